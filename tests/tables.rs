@@ -28,6 +28,7 @@ const COMPUTED: &[(&str, u16, &[&str])] = &[
     ("src/api/problem.rs", 429, &["The leader's queue is full"]),
     ("src/api/problem.rs", 503, &["A learner's answer cannot be read"]),
     ("src/api/problem.rs", 503, &["The node is stopping"]),
+    ("src/cli/join/ports.rs", 503, &["This machine waits to join its cluster"]),
     ("src/http/body/json.rs", 400, &["Malformed JSON", "Unexpected JSON"]),
     // It names a wrong header of another node.
     ("src/http/link/inbound.rs", 400, &[]),

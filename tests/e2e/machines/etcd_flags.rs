@@ -137,11 +137,18 @@ fn the_state_existing_forms_no_cluster() {
     for member in &members {
         member.start(&mut site, "--initial-cluster-state existing");
     }
-    let waits = |it: &Member| site.log(&it.name).contains("waiting to join the cluster");
-    site.wait("all wait", || members.iter().all(waits));
+    site.wait("all run", || members.iter().all(|it| it.status_of("/livez") == Some(200)));
     // A new cluster forms within a second or two.
     sleep(Duration::from_secs(4));
-    assert_eq!(members.map(|it| it.status_of("/health")), [None; 3]);
+    site.wait_for(&format!("why --url http://127.0.0.1:{}", members[0].port), "waits to join");
+    for (path, status) in [
+        ("/health", 503),
+        ("/readyz", 503),
+        ("/health?serializable=true", 200),
+        ("/learner/livez", 200),
+    ] {
+        assert_eq!(members.each_ref().map(|it| it.status_of(path)), [Some(status); 3], "{path}");
+    }
 }
 
 #[test]

@@ -1,35 +1,30 @@
 //! Asks a running cluster to let this machine in, before any of its nodes starts. The other side
 //! is in `node::machines::joins`.
 
+mod ports;
+
 use std::fs;
-use std::io::Write as _;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
-use hyper::body::Incoming;
 use hyper::header::CONTENT_TYPE;
-use hyper::{Method, Request, Response, StatusCode};
+use hyper::{Method, Request, StatusCode};
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
+use self::ports::Callback;
 use super::ask::anonymous_client;
-use super::backup::Replacement;
 use super::exit::{Exit, Failure};
 use super::{output, token, wait_for};
 use crate::config::{Config, MachineConfig, Url};
-use crate::http::body::{json as json_answer, parse_json, read_json};
-use crate::http::{self, Address, Body, BodyLimit, Problem, ServerLimits, Service, Tls};
+use crate::http::{self, Address, Tls};
 use crate::node::access::{self, Access};
 use crate::node::client::reason;
 use crate::node::machines::dialled;
-use crate::node::machines::joins::{
-    CALL_TIMEOUT, CHECK_PATH, JoinRequest, JoinResponse, KeyDelivery, PATH, proof,
-};
+use crate::node::machines::joins::{CALL_TIMEOUT, JoinRequest, JoinResponse, PATH};
 use crate::paxos::machines::Roster;
 use crate::storage::roster::{self, TableEpoch};
 use crate::types::Role;
@@ -46,6 +41,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 /// How long the peers may say that the machine was not added. They may not have heard of it yet.
 const REFUSED_MAX: Duration = Duration::from_secs(5);
+
+const ASKS: &str = "it asks the other members";
 
 const AUTO_TLS: &str = "with --peer-auto-tls, copy node.key from the data directory of a member, \
                         and start again";
@@ -67,13 +64,6 @@ enum Verdict {
     NotAdded,
     NotNow(String),
     Welcome(Box<Roster>, Address),
-}
-
-/// Answers the member that calls back.
-struct Callback {
-    secret: String,
-    key_file: Option<PathBuf>,
-    tls: Tls,
 }
 
 /// Prepares an empty machine of `paxosd run`. It joins if `paxosd init` has added it by a call.
@@ -116,14 +106,15 @@ impl Joining<'_> {
     /// Asks once. A machine with data starts in any case, because the quorum may need it.
     pub(super) fn try_once(self) -> Option<Roster> {
         let asked = wait_for(async {
-            let request = self.listen().await?;
+            let request = self.listen(&watch::Sender::new(ASKS.to_owned())).await?;
             Ok(timeout(REFUSED_MAX, self.ask_all(&request)).await)
         });
         if let Ok(Ok(Ok(Verdict::Welcome(roster, _)))) = asked { Some(*roster) } else { None }
     }
 
     async fn insist(&self) -> Result<Option<Roster>, Failure> {
-        let request = self.listen().await?;
+        let reason = watch::Sender::new(ASKS.to_owned());
+        let request = self.listen(&reason).await?;
         let (mut told_at, mut refused_at) = (None::<Instant>, None);
         loop {
             match self.ask_all(&request).await? {
@@ -145,51 +136,23 @@ impl Joining<'_> {
                         output::complain(&format!("waiting to join the cluster: {why}"));
                         told_at = Some(Instant::now());
                     }
+                    reason.send_replace(why);
                 }
             }
             sleep(PAUSE).await;
         }
     }
 
-    /// Serves the peer port for as long as this runtime lives.
-    async fn listen(&self) -> Result<JoinRequest, Failure> {
+    /// Serves the ports for as long as this runtime lives. They tell callers the `reason`.
+    async fn listen(&self, reason: &watch::Sender<String>) -> Result<JoinRequest, Failure> {
         let Self { config, own, has_number, .. } = *self;
         let line = own.line().ok_or_else(|| {
             Failure::new(Exit::Usage, "a machine with `api_ports` cannot join by call")
         })?;
         let key_file = Some(&config.api.node_key_file).filter(|it| !has_number && !it.is_empty());
-        let (secret, tls) = (token::secret(), self.access()?.tls());
-        let service = Arc::new(Callback {
-            secret: secret.clone(),
-            key_file: key_file.map(PathBuf::from),
-            tls,
-        });
-        let host = config.node(line.client()).and_then(|it| config.listen_host(it));
-        let usual = Url { host: host.unwrap_or("::").to_owned(), ..config.peer_url(&line.address) };
-        for url in Url::all_in(&own.peer_listen_urls)
-            .chain(own.peer_listen_urls.is_empty().then_some(usual))
-        {
-            let bound = if url.is_everywhere() {
-                http::bind_all(url.port).await
-            } else {
-                http::bind(&Address::new(url.host, url.port)).await
-            };
-            let listener =
-                bound.map_err(|it| anyhow::Error::new(it).context("open the peer port"))?;
-            let limits = || ServerLimits {
-                connections_max: 256,
-                header_read_timeout: CALL_TIMEOUT,
-                stall_timeout: CALL_TIMEOUT,
-                drain_timeout: Duration::ZERO,
-            };
-            tokio::spawn(http::serve(
-                listener,
-                limits,
-                service.clone(),
-                CancellationToken::new(),
-                TaskTracker::new(),
-            ));
-        }
+        let secret = token::secret();
+        let callback = Callback { secret: secret.clone(), key_file: key_file.map(PathBuf::from) };
+        ports::serve((config, own, &self.access()?), callback, reason).await?;
         let name =
             if has_number { line.member_name.clone() } else { Some(line.etcd_name().to_owned()) };
         Ok(JoinRequest {
@@ -319,48 +282,5 @@ impl Verdict {
             Self::NotNow(_) => 4,
             Self::Welcome(..) => 5,
         }
-    }
-}
-
-impl Service for Callback {
-    async fn call(self: Arc<Self>, mut request: Request<Incoming>) -> Response<Body> {
-        let result = match (request.uri().path(), request.method()) {
-            (CHECK_PATH, &Method::GET) => Ok(()),
-            (CHECK_PATH, &Method::POST) => self.take_key(&mut request).await,
-            _ => Err(Problem::unavailable(
-                "This machine waits to join its cluster",
-                Duration::from_secs(1),
-            )),
-        };
-        result.map_or_else(Problem::into_response, |()| {
-            json_answer(StatusCode::OK, &proof(&self.secret))
-        })
-    }
-
-    fn tls(&self) -> Tls {
-        self.tls.clone()
-    }
-}
-
-impl Callback {
-    /// The key is on disk before the response leaves, because the cluster sends it only once.
-    async fn take_key(&self, request: &mut Request<Incoming>) -> Result<(), Problem> {
-        let limit = BodyLimit {
-            name: "the limit of this call",
-            bytes_max: 16 << 10,
-            read_timeout: CALL_TIMEOUT,
-        };
-        let KeyDelivery { secret, keys } = parse_json(&read_json(request, &limit).await?)?;
-        if proof(&secret) != proof(&self.secret) {
-            return Err(Problem::forbidden("This machine has not asked you"));
-        }
-        let Some(file) = &self.key_file else { return Ok(()) };
-        let written = Replacement::of(file).and_then(|mut new| {
-            new.file.write_all(keys.as_bytes())?;
-            new.finish()
-        });
-        written.map_err(|error| {
-            Problem::unavailable("The key cannot be stored", PAUSE).detail(error.to_string())
-        })
     }
 }
