@@ -263,9 +263,21 @@ impl Config {
                 changes.taken.push(format!("nodes: {} added", describe(node)));
                 return node.clone();
             };
+            if node.id == me.id && self.has_same_ports(new, me) {
+                // Its address has changed only because an older machine has left the host. Nothing
+                // listens at that port, and the others still reach the old one.
+                let node = NodeConfig { api_port: me.api_port, ..node.clone() };
+                return changes.node(&at, true, was, &node);
+            }
             changes.node(&at, node.id == me.id, was, node)
         });
         nodes.collect()
+    }
+
+    /// Whether `me` is behind the same shared port for callers in both files.
+    fn has_same_ports(&self, new: &Self, me: &NodeConfig) -> bool {
+        let port = |config: &Self| config.sharing_machine(&me.name).map(MachineConfig::caller_port);
+        port(self).is_some() && port(self) == port(new)
     }
 }
 
