@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use tokio::sync::{mpsc, watch};
-use tracing::{error, warn};
+use tracing::{error, info, warn};
 
 use super::identities::Identities;
 use super::upkeep::Upkeep;
@@ -108,6 +108,9 @@ impl Worker {
                 }
             }
             Standing::Stranger(_) if self.identities.damage.is_some() => {}
+            Standing::Stranger(_) if self.waits_for_promotion() => {
+                info!("this acceptor votes once its machine is promoted");
+            }
             Standing::Stranger(_) | Standing::Outdated(_) => {
                 let state = state_of(standing);
                 let why = state.fault().unwrap_or_default();
@@ -115,6 +118,13 @@ impl Worker {
                 self.shared.ring.note("not-member", None, why);
             }
         }
+    }
+
+    fn waits_for_promotion(&self) -> bool {
+        self.shared.roster().is_some_and(|it| {
+            it.table().numbered(it.own().number).is_some()
+                && !it.epoch().acceptors.contains_key(&self.me)
+        })
     }
 
     fn release(&self, caller: Caller, from: NodeId, reply: Reply, out: &mut Vec<Outbound>) {
