@@ -18,6 +18,9 @@ pub(crate) struct TableMachine {
     pub(crate) member_name: Option<String>,
     pub(crate) peer_url: String,
     pub(crate) stage: MachineStage,
+    /// Whether `paxosd init` has added a machine that will replace it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_successor: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

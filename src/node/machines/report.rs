@@ -10,14 +10,16 @@ use crate::types::machines::Entry;
 /// The table as this node knows it.
 pub(crate) fn table(shared: &Shared) -> Option<TableReport> {
     let (roster, config) = (shared.roster()?, shared.config());
+    let entries = &roster.table().entries;
     let shown = |entry: &Entry| TableMachine {
         id: entry.id.to_string(),
         name: entry.machine.name.clone(),
         member_name: entry.machine.member_name.clone(),
         peer_url: config.peer_url(&entry.machine.address).to_string(),
         stage: stage(&roster, entry),
+        has_successor: entries.iter().any(|it| it.replaces.contains(&entry.machine.number)),
     };
-    let machines = roster.table().entries.iter().map(shown).collect();
+    let machines = entries.iter().map(shown).collect();
     let settings = format!("{:016x}", config.settings_digest());
     Some(TableReport { epoch: roster.epoch().number(), machines, settings })
 }

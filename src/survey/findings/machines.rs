@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use super::words::{argument, list, start};
 use super::{Findings, Kind, Picture, finding};
-use crate::survey::TableMachine;
 use crate::survey::ask::AskedNode;
 use crate::survey::cluster::{Finding, Machine};
+use crate::survey::{MachineStage, TableMachine};
 
 impl Picture<'_> {
     /// The machine of a node, if the configuration has one.
@@ -41,7 +41,7 @@ impl Picture<'_> {
     }
 
     /// Says how to replace a machine, in the way in which the cluster was started.
-    fn replace(&self, machine: &Machine) -> String {
+    pub(super) fn replace(&self, machine: &Machine) -> String {
         let Machine { name, nodes: [.., client] } = machine;
         let id = self
             .in_table(machine)
@@ -54,6 +54,13 @@ impl Picture<'_> {
             );
         }
         format!("`paxosd init HOST --replace {name}` prepares another machine.")
+    }
+
+    /// Whether `paxosd init` has run for it. The new machine has a finding of its own.
+    fn is_being_replaced(&self, machine: &Machine) -> bool {
+        self.in_table(machine).is_some_and(|it| {
+            it.has_successor || (it.stage == MachineStage::Unstarted && !self.has_etcd_flags())
+        })
     }
 
     fn in_table(&self, machine: &Machine) -> Option<&TableMachine> {
@@ -72,7 +79,9 @@ impl Picture<'_> {
     /// stay, because they say what no longer works.
     pub(super) fn machines_down(&self, found: &mut Findings) {
         let down: Vec<&Machine> = self.plan.machines.iter().filter(|it| self.is_down(it)).collect();
-        let Some(first) = down.first() else { return };
+        if down.is_empty() {
+            return;
+        }
         let is_down = |name: &String| down.iter().any(|machine| machine.nodes.contains(name));
         let is_replaced = |finding: &Finding, kind: Kind| {
             finding.kind == kind.word() && finding.nodes.iter().all(is_down)
@@ -93,7 +102,9 @@ impl Picture<'_> {
         }
         let mut advice = format!("Start paxosd on {names}, or check the network.");
         // Without a quorum, the members cannot change.
-        if self.has_quorum() {
+        if self.has_quorum()
+            && let Some(first) = down.iter().find(|it| !self.is_being_replaced(it))
+        {
             advice = format!("{advice} If {} is lost, {}", first.name, self.replace(first));
         }
         let nodes: Vec<&AskedNode> =

@@ -20,7 +20,8 @@ fn a_replacement_touches_only_the_new_machine_and_edits_still_work() {
     let before = fs::read(site.path(ADMIN_FILE)).unwrap();
     site.ok("init 127.0.0.13 --replace machine3");
     fs::write(site.path(ADMIN_FILE), &before).unwrap();
-    site.wait_for("why", "has not started yet");
+    let why = site.wait_for("why", "has not started yet");
+    assert!(!why.contains("--replace machine3"), "{why}");
     add(&mut site, "127.0.0.13 --replace machine3", "machine4");
     // These commands have the first file too.
     site.wait_for_members(&[1, 2, 4]);
