@@ -13,7 +13,8 @@
 //!
 //! A node also names its process in its calls, so that a [twin](link::Twins) is refused.
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::time::{Duration, Instant};
 
 use hyper::body::Incoming;
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
@@ -23,7 +24,7 @@ use super::body::Body;
 use super::link::{self, Twins};
 use super::problem::Problem;
 use super::server::Service;
-use super::tls::Tls;
+use super::tls::{Secured, Tls};
 use crate::paxos::state_machine::Outcome;
 use crate::types::EpochDigest;
 
@@ -50,6 +51,8 @@ pub struct ClusterId {
     epoch: Arc<RwLock<Option<(EpochDigest, HeaderValue)>>>,
     /// Only a node has them.
     twins: Option<Twins>,
+    /// When a node of another cluster with this name last called.
+    namesake_called_at: Arc<Mutex<Option<Instant>>>,
 }
 
 impl PartialEq for ClusterId {
@@ -104,7 +107,7 @@ impl ClusterId {
     #[must_use]
     pub fn new(name: &str) -> Self {
         let name = HeaderValue::try_from(name).expect("a cluster's name has letters and digits");
-        Self { name, epoch: Arc::default(), twins: None }
+        Self { name, epoch: Arc::default(), twins: None, namesake_called_at: Arc::default() }
     }
 
     /// The same cluster for one of its nodes, which refuses the calls of `twins`.
@@ -127,6 +130,18 @@ impl ClusterId {
         }
         let text = HeaderValue::try_from(epoch.to_string()).expect("hex digits fit a header");
         *self.epoch.write().unwrap_or_else(PoisonError::into_inner) = Some((epoch, text));
+    }
+
+    /// The same cluster for a port that other nodes do not call.
+    pub(crate) fn ignoring_namesakes(self) -> Self {
+        Self { namesake_called_at: Arc::default(), ..self }
+    }
+
+    /// Whether another cluster with this name has taken this node for its member, within `time`.
+    /// Without TLS, whoever reaches the node can cause that. So only its health depends on it.
+    pub(crate) fn is_wanted_by_namesake(&self, time: Duration) -> bool {
+        let called_at = self.namesake_called_at.lock().unwrap_or_else(PoisonError::into_inner);
+        called_at.is_some_and(|at| at.elapsed() < time)
     }
 
     /// The epoch as it is sent.
@@ -252,7 +267,15 @@ impl<S: Service> Service for OfCluster<S> {
         let mut response = match self.cluster.check_call(request.headers()) {
             // Links compare names themselves, and say which nodes do not fit.
             Err(OtherCluster::Name { .. }) if is_link => service.call(request).await,
-            Err(other) => misdirected(&other).into_response(),
+            Err(other) => {
+                let secured = request.extensions().get::<Secured>();
+                let has_certificate = secured.is_some_and(|it| it.certificate.is_some());
+                if other.epoch().is_some() && (has_certificate || self.tls().now().is_none()) {
+                    let called_at = self.cluster.namesake_called_at.lock();
+                    *called_at.unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+                }
+                misdirected(&other).into_response()
+            }
             Ok(()) => match self.cluster.refuse_twin(&request) {
                 Some(refusal) => refusal.into_response(),
                 None => service.call(request).await,

@@ -2,6 +2,7 @@
 //! a value is not copied.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 
 use tokio::sync::mpsc;
@@ -35,6 +36,8 @@ pub struct Neighbours {
     gossips: BTreeMap<NodeId, OnceLock<(GossipHandle, ClusterId)>>,
     /// By the numbers of the machines.
     rosters: Mutex<BTreeMap<u64, SharedRoster>>,
+    /// Whether the cluster is in its first epoch, and began empty.
+    pub(super) is_as_founded: AtomicBool,
     pub(super) trunks: Arc<Trunks>,
     pub(super) gossip_pool: SharedPool,
     pub(super) file: Polled<FileText>,
@@ -54,6 +57,7 @@ impl Neighbours {
         let gossips = nodes.iter().map(|node| (*node, OnceLock::new())).collect();
         Self {
             trunks: Arc::new(Trunks::of(&nodes)),
+            is_as_founded: AtomicBool::new(false),
             gossip_pool: SharedPool::default(),
             file: Polled::new(),
             memory_bytes: Polled::new(),
@@ -64,6 +68,12 @@ impl Neighbours {
             acceptor: OnceLock::new(),
             gossips,
         }
+    }
+
+    /// See [`ClusterId::is_wanted_by_namesake`].
+    pub(super) fn is_wanted_by_namesake(&self, time: std::time::Duration) -> bool {
+        let mut started = self.gossips.values().filter_map(OnceLock::get);
+        started.any(|(_, cluster)| cluster.is_wanted_by_namesake(time))
     }
 
     /// The roster of the machine of `node`. The first call reads it from the disk.

@@ -5,6 +5,7 @@ use std::io;
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
@@ -20,6 +21,13 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The pause between two probes at the start.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Why a machine of a second cluster is not healthy.
+pub(crate) const SECOND_CLUSTER: &str = "this machine has formed a new, empty cluster, but the \
+    members of an older one still call it";
+
+/// Members call a missing one again within a few seconds.
+const CALLED_WITHIN: Duration = Duration::from_secs(15);
 
 pub(crate) struct QuorumProbe {
     shared: Arc<Shared>,
@@ -56,6 +64,8 @@ pub(crate) fn machine_fault(shared: &Shared) -> Option<&'static str> {
     let state = neighbours.acceptor.get().map(|(acceptor, _)| acceptor.status().state);
     if shared.config().machines.is_empty() || neighbours.count() == 1 {
         None
+    } else if is_second_cluster(shared) {
+        Some(SECOND_CLUSTER)
     } else if !matches!(state, Some(AcceptorState::Voting(_))) {
         Some(
             "this machine does not vote; `paxosd why` says what to do. With etcd's flags, set \
@@ -66,6 +76,15 @@ pub(crate) fn machine_fault(shared: &Shared) -> Option<&'static str> {
     } else {
         None
     }
+}
+
+/// Whether this machine has formed a cluster alone, while the cluster that it belongs to runs. That
+/// happens to the first member of a grown cluster if it loses its disk, and keeps its flags. A
+/// restored cluster is meant to be another one.
+pub(crate) fn is_second_cluster(shared: &Shared) -> bool {
+    shared.config().machines.len() == 1
+        && shared.neighbours.is_as_founded.load(Ordering::Relaxed)
+        && shared.neighbours.is_wanted_by_namesake(CALLED_WITHIN)
 }
 
 /// When the probe first passes, logs the line that scripts wait for, and tells systemd.

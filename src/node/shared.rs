@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -192,6 +193,7 @@ impl Shared {
     /// it.
     pub(super) fn compare_with_file(&self, epoch: &Epoch) {
         self.cluster.set_epoch(epoch.id().founded);
+        self.neighbours.is_as_founded.store(epoch.succession.is_none(), Ordering::Relaxed);
         self.epoch.send_replace(Some(epoch.clone()));
         self.take_table(epoch);
         let Err(unlike) = self.config().agrees_with(epoch) else { return };

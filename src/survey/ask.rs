@@ -26,6 +26,9 @@ pub(super) const EPOCH: &str = "epoch";
 /// The health check that fails while a learner is far behind, or has never caught up.
 pub(super) const CAUGHT_UP: &str = "caught-up";
 
+/// The health check that fails at a machine that has formed a second cluster.
+pub(crate) const ONLY_CLUSTER: &str = "only-cluster";
+
 /// The check that a survey adds for a node that refuses it, or whose certificate it refuses.
 pub(super) const ACCESS: &str = "access";
 

@@ -45,6 +45,7 @@ use crate::config::{Config, Entrance, MachineConfig, NodeConfig};
 use crate::http::Address;
 use crate::types::{NodeId, Role};
 
+pub(crate) use ask::ONLY_CLUSTER;
 pub use ask::health_problem;
 pub use cluster::Cluster;
 pub(crate) use edit::PendingEdit;

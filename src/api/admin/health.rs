@@ -13,7 +13,8 @@ use crate::http::body::json as json_answer;
 use crate::http::{Body, Query};
 use crate::node::acceptor::{AcceptorHandle, AcceptorState};
 use crate::node::client::{LOADING, LearnerClient, NOT_CAUGHT_UP};
-use crate::node::readiness::QuorumProbe;
+use crate::node::readiness::{QuorumProbe, SECOND_CLUSTER, is_second_cluster};
+use crate::survey::ONLY_CLUSTER;
 use crate::types::{FormatVersion, Role};
 
 /// Why an acceptor with an empty directory is not healthy.
@@ -174,6 +175,9 @@ impl AdminService {
                 None => checks.push(stuck()),
                 Some(_) => checks.push(Check::passed("loop")),
             },
+        }
+        if self.shared.me.role == Role::Proposer && is_second_cluster(&self.shared) {
+            checks.push(Check::failed(ONLY_CLUSTER, SECOND_CLUSTER));
         }
         checks
     }

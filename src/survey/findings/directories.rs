@@ -104,10 +104,15 @@ impl Picture<'_> {
                  of one of the two."
                     .to_owned()
             }
-            Some(acceptor) => format!(
-                "If those are lost, start with empty ones, and run `paxosd members replace {}`.",
-                argument(acceptor)
-            ),
+            Some(acceptor) => match self.machine_of(acceptor).filter(|_| self.has_etcd_flags()) {
+                // With its old flags, the first member would form a cluster again.
+                Some(machine) => format!("If those are lost, {}", self.replace(machine)),
+                None => format!(
+                    "If those are lost, start with empty ones, and run `paxosd members replace \
+                     {}`.",
+                    argument(acceptor)
+                ),
+            },
             None => "If those are lost, start with empty ones.".to_owned(),
         };
         let advice = format!(

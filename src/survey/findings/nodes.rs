@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use super::directories::is_of_a_namesake;
 use super::words::{all_of, argument, because, verb};
 use super::{Findings, Kind, Picture, finding};
-use crate::survey::ask::{ACCESS, ADDRESS, AskedNode, CAUGHT_UP, EPOCH, Silence};
+use crate::survey::ask::{ACCESS, ADDRESS, AskedNode, CAUGHT_UP, EPOCH, ONLY_CLUSTER, Silence};
 use crate::survey::cluster::Finding;
 use crate::survey::measured::precise;
 use crate::survey::progress::Progress;
@@ -83,6 +83,25 @@ impl Picture<'_> {
                 self.whole(&[seen])
             );
             return Some(finding(Kind::NodeUnhealthy, &[seen], text, advice));
+        }
+        if seen.fails(ONLY_CLUSTER) {
+            let machine = self.whole(&[seen]);
+            let text = format!(
+                "{machine} has formed a new, empty cluster, but the members of an older one still \
+                 call it."
+            );
+            let advice = format!(
+                "If {machine} has lost its disk, save what callers have written to it since then \
+                 with `paxosd keys export`, stop it, and delete its new data. {} If the old \
+                 cluster is no longer needed, stop its members.",
+                if self.has_etcd_flags() {
+                    "Then run `etcdctl member remove` and `etcdctl member add` at another member, \
+                     and start it with the flags that this prints."
+                } else {
+                    "Then start it with a file that lists today's machines."
+                }
+            );
+            return Some(finding(Kind::OtherCluster, &[seen], text, advice));
         }
         if seen.fails(ACCESS) {
             let why = reason?.replacen("access: ", "", 1);

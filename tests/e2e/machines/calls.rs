@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use testkit::http::Http;
 
 use super::etcd_flags::{CERTIFY, shell};
+use super::etcd_restore::{restore, save};
 use super::logins::{enable, must, paxosd};
 use super::member::Member;
 use super::site::Site;
@@ -32,6 +33,7 @@ fn one_member_grows_to_three_by_learners_and_shrinks_again_under_load() {
         });
         group.refuses("promote", &json!({ "ID": id }), "can only promote a learner member");
         group.wait_until_healthy();
+        assert!(!group.site.log(name).contains("ERROR"), "{}", group.site.log(name));
     }
     group.why("All is well.");
     let (last, url) = (&group.members[2], group.url(group.members[2].peer_port));
@@ -49,9 +51,52 @@ fn one_member_grows_to_three_by_learners_and_shrinks_again_under_load() {
         let id = group.remove(0);
         group.refuses("remove", &json!({ "ID": id }), "member not found");
     }
+    // The members share a host, and the last one has become its oldest.
+    group.why("All is well.");
     let id = &group.listed(&group.members[0])["ID"];
     group.refuses("remove", &json!({ "ID": id }), "not enough started members");
     load.check(&group);
+}
+
+#[test]
+fn a_wiped_first_member_that_forms_a_second_cluster_is_not_healthy() {
+    let mut group = Group::of::<1>("http");
+    for name in ["b", "c"] {
+        let (new, _) = group.announce(name, false);
+        group.start(new);
+        group.wait_until_healthy();
+    }
+    group.wipe(0);
+    let first = &group.members[0];
+    first.start(&mut group.site, "");
+    group.why("has formed a new, empty cluster");
+    let read = first.serving(&group.site).ask("/v3/kv/range", &json!({ "key": base64("health") }));
+    assert!(read["error"].as_str().is_some_and(|it| it.contains("an older one")), "{read}");
+    assert_eq!(["/health", "/livez"].map(|it| first.status_of(it)), [Some(503), Some(200)]);
+
+    // As `why` advises.
+    group.members.rotate_left(1);
+    group.why("If those are lost, run `etcdctl member remove");
+    group.replace(2, "d");
+    group.members[2].assert_has_key(&group.site);
+}
+
+#[test]
+#[ignore = "needs etcd and etcdctl"]
+fn a_restored_first_member_is_healthy_while_an_old_one_calls_it() {
+    let mut group = Group::of::<1>("http");
+    let (new, _) = group.announce("b", false);
+    group.start(new);
+    group.wait_until_healthy();
+    let first = &group.members[0];
+    save(&group.site, first, "saved.db");
+    group.site.kill(&first.name);
+    restore(&group.site, first, "saved.db");
+    first.start(&mut group.site, "");
+    first.assert_has_key(&group.site);
+    let why = format!("why --url {}", group.url(group.members[1].port));
+    group.site.wait_until(&why, |it| it.contains("another cluster"));
+    assert_eq!(first.status_of("/health"), Some(200));
 }
 
 #[test]
@@ -80,6 +125,7 @@ fn a_dead_member_is_replaced_and_then_all_move_to_https() {
     group.wait_until_healthy();
     group.scheme = "https";
     assert_eq!(group.listed(&group.members[2])["name"], "a4");
+    group.members[2].assert_has_key(&group.site);
 }
 
 #[test]
@@ -203,9 +249,6 @@ fn thirty_members_are_replaced_in_a_row_under_load() {
     for turn in 0..30 {
         group.replace(turn % 2, &format!("n{turn}"));
     }
-    // The members share a host. Their oldest takes over its usual addresses at a restart.
-    group.site.kill(&group.members[0].name);
-    group.members[0].start(&mut group.site, "");
     group.why("All is well.");
     load.check(&group);
 }

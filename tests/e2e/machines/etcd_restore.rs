@@ -78,11 +78,11 @@ fn save_and_restore(site: &mut Site, members: [&Member; 2]) {
     }
 }
 
-fn save(site: &Site, member: &Member, file: &str) {
+pub(super) fn save(site: &Site, member: &Member, file: &str) {
     shell(site, &format!("etcdctl --endpoints 127.0.0.1:{} snapshot save {file}", member.port));
 }
 
-fn restore(site: &Site, Member { name, flags, .. }: &Member, file: &str) {
+pub(super) fn restore(site: &Site, Member { name, flags, .. }: &Member, file: &str) {
     let initial = &flags[flags.find("--initial").unwrap()..];
     shell(
         site,
