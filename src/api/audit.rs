@@ -7,6 +7,7 @@ use hyper::{Request, Response, StatusCode, Uri};
 use percent_encoding::percent_decode_str;
 
 use super::etcd;
+use super::kv::ONCE;
 use super::response::{HttpResult, counted_status};
 use super::revocation::REVOKED;
 use super::routes::{ADMINISTER, Endpoint};
@@ -69,7 +70,7 @@ impl Audited {
                 _ => "done",
             };
         } else if status == StatusCode::FORBIDDEN {
-            let why = "the request goes beyond the caller's rights or prefixes";
+            let why = "the request goes beyond the caller's permissions or prefixes";
             access.audit_refusal(Some(self.origin.or_about(object_in(uri))), "call", why);
         } else if status == StatusCode::UNAUTHORIZED {
             access.audit_refusal(Some(self.origin.or_about(object_in(uri))), "call", REVOKED);
@@ -101,7 +102,8 @@ pub(super) async fn refused(
 /// The user or the keys that `uri` names.
 fn object_in(uri: &Uri) -> Option<String> {
     let after = |route| {
-        let rest = uri.path().strip_prefix(route).filter(|it| !it.is_empty())?;
+        let path = uri.path().strip_prefix(ONCE).unwrap_or(uri.path());
+        let rest = path.strip_prefix(route).filter(|it| !it.is_empty())?;
         Some(quoted(&percent_decode_str(rest).collect::<Vec<_>>()))
     };
     let option = |name| Query::of(uri).bytes(name).map(|it| quoted(&it));

@@ -7,6 +7,7 @@ use std::sync::LazyLock;
 use hyper::{Response, StatusCode};
 use serde_json::{Map, Value, json};
 
+use super::kv::ONCE;
 use super::routes::{EVERY_ROLE, Endpoint, MONITOR, Route, role_routes};
 use crate::config::{Config, NodeConfig};
 use crate::etcd::Rpc;
@@ -60,8 +61,22 @@ fn operation((method, path, _, endpoint): &Route) -> Option<Value> {
     if let Endpoint::Etcd(rpc) = endpoint {
         return (path.starts_with("/v3/") && *rpc != Rpc::Unknown).then(|| etcd_operation(*rpc));
     }
-    let item = WRITTEN.get("paths")?.get(path.replace('*', ""))?;
-    item.get(method.as_str().to_ascii_lowercase()).cloned()
+    let plain = path.strip_prefix(ONCE);
+    let item = WRITTEN.get("paths")?.get(plain.unwrap_or(path).replace('*', ""))?;
+    let operation = item.get(method.as_str().to_ascii_lowercase())?.clone();
+    if plain.is_some() { demanding_key(operation) } else { Some(operation) }
+}
+
+/// The twin of `operation` below `/once`.
+fn demanding_key(mut operation: Value) -> Option<Value> {
+    for (field, suffix) in [("operationId", "Once"), ("summary", ", safe to retry at any node")] {
+        let text = operation.get_mut(field)?;
+        *text = format!("{}{suffix}", text.as_str()?).into();
+    }
+    let mut parameters = operation.get_mut("parameters")?.as_array_mut()?.iter_mut();
+    let key = parameters.find(|it| it.get("name").is_some_and(|it| it == "Idempotency-Key"))?;
+    key.as_object_mut()?.insert("required".to_owned(), true.into());
+    Some(operation)
 }
 
 /// etcd documents the fields of its messages.
@@ -131,6 +146,7 @@ mod tests {
     #[test]
     fn a_port_describes_only_what_it_serves() {
         let of_client = calls(&describe(&[Role::Client])["paths"]);
+        assert!(of_client.contains("POST /once/txn"));
         assert!(of_client.contains("PUT /keys/{key}") && !of_client.contains("GET /backup"));
     }
 

@@ -53,10 +53,17 @@ paths:
         - $ref: "#/components/parameters/key"
         - name: lease
           in: query
-          description: Delete the key when this lease ends. Without it, the key has no lease.
+          description: Delete the key when this lease expires. Without it, the key has no lease.
           schema: {type: integer, format: int64}
         - $ref: "#/components/parameters/ifMatch"
         - $ref: "#/components/parameters/ifNoneMatch"
+        - &once
+          name: Idempotency-Key
+          in: header
+          description: >-
+            A retry with the same key applies nothing, and gets the first outcome. Before format
+            version 9, the header is ignored, and calls below `/once` are refused.
+          schema: {type: string, minLength: 1}
         - $ref: "#/components/parameters/timeout"
       requestBody:
         description: The value. It is stored as it is.
@@ -76,6 +83,7 @@ paths:
       parameters:
         - $ref: "#/components/parameters/key"
         - $ref: "#/components/parameters/ifMatch"
+        - *once
         - $ref: "#/components/parameters/timeout"
       responses:
         "200": {$ref: "#/components/responses/Changed"}
@@ -118,6 +126,7 @@ paths:
       tags: [keys]
       parameters:
         - {name: prefix, in: query, required: true, schema: {type: string, minLength: 1}}
+        - *once
         - $ref: "#/components/parameters/timeout"
       responses:
         "200":
@@ -125,19 +134,21 @@ paths:
           content:
             application/json:
               schema:
-                type: object
-                required: [revision, deleted]
-                properties:
-                  revision: {$ref: "#/components/schemas/Count"}
-                  deleted: {$ref: "#/components/schemas/Count"}
+                allOf:
+                  - $ref: "#/components/schemas/Changed"
+                  - anyOf:
+                      - $ref: "#/components/schemas/Deleted"
+                      - $ref: "#/components/schemas/Omitted"
         "504": {$ref: "#/components/responses/OutcomeUnknown"}
         default: {$ref: "#/components/responses/Problem"}
   /txn:
     post:
       operationId: transaction
-      summary: Read and change several keys together, if conditions hold
+      summary: Read keys, change keys and append values together, if conditions hold
       tags: [keys]
-      parameters: [{$ref: "#/components/parameters/timeout"}]
+      parameters:
+        - *once
+        - $ref: "#/components/parameters/timeout"
       requestBody:
         content:
           application/json:
@@ -150,7 +161,7 @@ paths:
                 else: {type: array, items: {$ref: "#/components/schemas/Operation"}}
             example:
               if: [{key: leader, exists: false}]
-              then: [{put: {key: leader, value: web1}}]
+              then: [{put: {key: leader, value: web1}}, {append: {value: web1 leads}}]
               else: [{get: {key: leader}}]
       responses:
         "200":
@@ -163,15 +174,21 @@ paths:
                 properties:
                   succeeded: {type: boolean, description: Whether the conditions held.}
                   revision: {$ref: "#/components/schemas/Count"}
+                  last_index:
+                    description: Where the list ends now. Only if the transaction uses the list.
+                    $ref: "#/components/schemas/Count"
+                  repeated: {$ref: "#/components/schemas/Repeated"}
                   results:
                     type: array
                     items:
                       anyOf:
                         - $ref: "#/components/schemas/Keys"
                         - $ref: "#/components/schemas/Changed"
+                        - $ref: "#/components/schemas/Deleted"
+                        - $ref: "#/components/schemas/Omitted"
                         - type: object
-                          required: [deleted]
-                          properties: {deleted: {$ref: "#/components/schemas/Count"}}
+                          required: [index]
+                          properties: {index: {$ref: "#/components/schemas/Count"}}
         "504": {$ref: "#/components/responses/OutcomeUnknown"}
         default: {$ref: "#/components/responses/Problem"}
   /watch/keys:
@@ -196,7 +213,9 @@ paths:
         - $ref: "#/components/parameters/lastEventId"
         - $ref: "#/components/parameters/timeout"
       responses:
-        "200": {$ref: "#/components/responses/Events"}
+        "200":
+          description: Server-sent events. The id of each is its revision.
+          content: {text/event-stream: {schema: {$ref: "#/components/schemas/KeyEvent"}}}
         "410": {$ref: "#/components/responses/Gone"}
         default: {$ref: "#/components/responses/Problem"}
   /compact:
@@ -353,6 +372,34 @@ paths:
                         count: {$ref: "#/components/schemas/Count"}
                         bytes: {$ref: "#/components/schemas/Count"}
         default: {$ref: "#/components/responses/Problem"}
+  /store/history:
+    get:
+      operationId: getHistory
+      summary: List the versions of one key, the newest first
+      tags: [keys]
+      parameters:
+        - {name: key, in: query, required: true, schema: {type: string, minLength: 1}}
+        - name: before
+          in: query
+          description: Only versions with a lower revision.
+          schema: {$ref: "#/components/schemas/Count"}
+        - $ref: "#/components/parameters/limit"
+        - $ref: "#/components/parameters/consistency"
+        - $ref: "#/components/parameters/timeout"
+      responses:
+        "200":
+          description: A page. It is empty for a key that the history does not have.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [revision, compacted_revision, has_more, versions]
+                properties:
+                  revision: {$ref: "#/components/schemas/Count"}
+                  compacted_revision: {$ref: "#/components/schemas/Count"}
+                  has_more: {type: boolean}
+                  versions: {type: array, items: {$ref: "#/components/schemas/Change"}}
+        default: {$ref: "#/components/responses/Problem"}
   /store/prune:
     post:
       operationId: pruneLeases
@@ -406,7 +453,7 @@ paths:
       tags: [cluster]
       responses:
         "200":
-          description: The users, and the names in this node's file of tokens.
+          description: The users, and the names in this node's token file.
           content:
             application/json:
               schema:
@@ -669,19 +716,7 @@ paths:
       responses:
         "200":
           description: The value.
-          content:
-            application/json:
-              schema:
-                type: object
-                required: [index, value, slot, proposal_number, request_id, client_id, timestamp]
-                properties:
-                  index: {$ref: "#/components/schemas/Count"}
-                  value: {}
-                  slot: {$ref: "#/components/schemas/Count"}
-                  proposal_number: {$ref: "#/components/schemas/Count"}
-                  request_id: {type: string}
-                  client_id: {type: integer}
-                  timestamp: {type: string}
+          content: {application/json: {schema: {$ref: "#/components/schemas/Value"}}}
         "404": {$ref: "#/components/responses/NotFound"}
         "410": {$ref: "#/components/responses/Gone"}
         default: {$ref: "#/components/responses/Problem"}
@@ -689,7 +724,6 @@ paths:
     get:
       operationId: watchList
       summary: Stream new values of the list
-      description: The id of an event is the index, and its data is as in `/values/{index}`.
       tags: [list, endless]
       parameters:
         - name: from
@@ -698,7 +732,9 @@ paths:
           schema: {$ref: "#/components/schemas/Count"}
         - $ref: "#/components/parameters/lastEventId"
       responses:
-        "200": {$ref: "#/components/responses/Events"}
+        "200":
+          description: Server-sent events. The id of each is its index.
+          content: {text/event-stream: {schema: {$ref: "#/components/schemas/ValueEvent"}}}
         "410": {$ref: "#/components/responses/Gone"}
         default: {$ref: "#/components/responses/Problem"}
   /get-responses:
@@ -1046,7 +1082,7 @@ paths:
 
 components:
   securitySchemes:
-    token: {type: http, scheme: bearer, description: Needed if the cluster has a file of tokens.}
+    token: {type: http, scheme: bearer, description: Needed if the cluster has a token file.}
   headers:
     ETag:
       description: The revision of the key, in quotes.
@@ -1178,7 +1214,74 @@ components:
     Changed:
       type: object
       required: [revision]
-      properties: {revision: {$ref: "#/components/schemas/Count"}}
+      properties:
+        revision: {$ref: "#/components/schemas/Count"}
+        repeated: {$ref: "#/components/schemas/Repeated"}
+    Repeated:
+      description: >-
+        Whether this is the outcome of an earlier request. It is absent unless the cluster remembers
+        the request's `Idempotency-Key`.
+      type: boolean
+    Deleted:
+      type: object
+      required: [deleted]
+      properties: {deleted: {$ref: "#/components/schemas/Count"}}
+    Omitted:
+      description: In place of a result that the history no longer has.
+      type: object
+      required: [omitted]
+      properties: {omitted: {const: true}}
+    Change:
+      description: What a revision has done to one key.
+      oneOf:
+        - allOf:
+            - {type: object, required: [type], properties: {type: {const: put}}}
+            - $ref: "#/components/schemas/Key"
+        - type: object
+          required: [type, revision]
+          properties:
+            type: {const: delete}
+            key: {type: string}
+            key_base64: {$ref: "#/components/schemas/Base64"}
+            revision: {$ref: "#/components/schemas/Count"}
+    KeyEvent:
+      description: One event of a watch of keys. A block without `data` is no event.
+      type: object
+      properties:
+        id: {type: string}
+        event: {enum: [change, progress]}
+        data:
+          type: string
+          contentMediaType: application/json
+          contentSchema: {$ref: "#/components/schemas/Changes"}
+    Changes:
+      description: The changes of one revision. An event `progress` has none.
+      type: object
+      required: [revision]
+      properties:
+        revision: {$ref: "#/components/schemas/Count"}
+        changes: {type: array, minItems: 1, items: {$ref: "#/components/schemas/Change"}}
+    ValueEvent:
+      description: One event of a watch of the list. A block without `data` is no event.
+      type: object
+      properties:
+        id: {type: string}
+        data:
+          type: string
+          contentMediaType: application/json
+          contentSchema: {$ref: "#/components/schemas/Value"}
+    Value:
+      description: A value of the list, with its origin.
+      type: object
+      required: [index, value, slot, proposal_number, request_id, client_id, timestamp]
+      properties:
+        index: {$ref: "#/components/schemas/Count"}
+        value: {}
+        slot: {$ref: "#/components/schemas/Count"}
+        proposal_number: {$ref: "#/components/schemas/Count"}
+        request_id: {type: string}
+        client_id: {type: integer}
+        timestamp: {type: string}
     Key:
       description: A key or value that is not UTF-8 comes in base64.
       type: object
@@ -1210,10 +1313,11 @@ components:
                   key: {type: string}
                   key_base64: {$ref: "#/components/schemas/Base64"}
     Condition:
-      description: It needs a key, and holds if all other fields are equal.
+      description: It needs a key or `last_index`, and holds if all other fields are equal.
       type: object
       additionalProperties: false
       properties:
+        last_index: {description: Where the list ends., $ref: "#/components/schemas/Count"}
         key: {type: string}
         key_base64: {$ref: "#/components/schemas/Base64"}
         exists: {type: boolean}
@@ -1230,6 +1334,12 @@ components:
       properties:
         get: {$ref: "#/components/schemas/Selection"}
         delete: {$ref: "#/components/schemas/Selection"}
+        append:
+          description: Appends any JSON but null to the list.
+          type: object
+          required: [value]
+          additionalProperties: false
+          properties: {value: {not: {type: "null"}}}
         put:
           description: It needs a key and a value.
           type: object
@@ -1311,3 +1421,4 @@ components:
         request_id: {type: string}
         leader: {type: [integer, "null"]}
         quorum: {$ref: "#/components/schemas/Quorum"}
+        repeated: {$ref: "#/components/schemas/Repeated"}

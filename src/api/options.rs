@@ -18,7 +18,7 @@ pub(super) const CONDITION: &str = "\
     createrevision createdrevision modifyindex index version etag if ifmatch ifnonematch \
     ifrevision ifversion ifvalue ifabsent ifexists ifnotexists exists absent nx xx expected \
     expectedrevision expectedversion expectedindex compare ifindex overwrite=false replace=false \
-    create=false prevrev modrev ifmodrevision modifiedindex";
+    create=false prevrev modrev ifmodrevision modifiedindex iflastindex expectedlastindex";
 const LOCK: &str = "acquire release session";
 const LIFETIME: &str = "ttl ttlms ttls ttlseconds lease leaseid expire expires expiry expiration \
                         expireat expiresat expirein expiresin ex px maxage lifetime refresh \
@@ -48,6 +48,7 @@ const USE_LEASE: &str = "create a lease with POST /leases and {\"ttl\": SECONDS}
 const USE_TXN: &str = "put conditions, prefixes and leases into the body of POST /txn";
 const USE_WATCH: &str = "GET /watch/keys waits for changes";
 const USE_PAGES: &str = "choose keys with prefix=TEXT, after=KEY, limit=N and folders=true";
+const USE_VERSIONS: &str = "choose versions with key=KEY, before=REVISION and limit=N";
 
 /// What a call does with its options.
 struct Rules {
@@ -166,6 +167,16 @@ const OVERVIEW: Rules = Rules {
     ],
 };
 
+const HISTORY: Rules = Rules {
+    takes: &["key", "before", "limit"],
+    refuses: &[
+        (PAST, USE_VERSIONS),
+        (PART, USE_VERSIONS),
+        (MANY, "this call shows one key; GET /watch/keys has the changes of a prefix"),
+        (ORDER, "the newest version comes first"),
+    ],
+};
+
 const WHOLE_STORE: Rules = Rules {
     takes: &[],
     refuses: &[
@@ -177,7 +188,10 @@ const WHOLE_STORE: Rules = Rules {
 const APPEND: Rules = Rules {
     takes: &[],
     refuses: &[
-        (CONDITION, "the list has no conditions; the header Idempotency-Key makes a retry safe"),
+        (
+            CONDITION,
+            "POST /txn appends on a condition; the header Idempotency-Key makes a retry safe",
+        ),
         ("idempotencykey key requestid", "send Idempotency-Key as a header"),
         ("after before at", "this call appends at the end of the list"),
         (LIFETIME, "values of the list have no lifetime of their own; keys have leases"),
@@ -253,6 +267,9 @@ fn rules_of<B>(endpoint: Endpoint, request: &Request<B>) -> Option<&'static Rule
         | Endpoint::RaiseRevision
         | Endpoint::PruneLeases
         | Endpoint::Backup => &WHOLE_STORE,
+        Endpoint::Overview(Overview::History) | Endpoint::ReadOverview(Overview::History) => {
+            &HISTORY
+        }
         Endpoint::Overview(_) | Endpoint::ReadOverview(_) => &OVERVIEW,
         Endpoint::AddUser | Endpoint::RevokeUser => &CHANGE_USER,
         Endpoint::Send | Endpoint::Propose => &APPEND,

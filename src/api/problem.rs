@@ -8,6 +8,7 @@ use crate::http::Problem;
 use crate::kv::Refusal;
 use crate::node::client::{CallError, Rejection};
 use crate::paxos::state_machine::Outcome;
+use crate::types::FormatVersion;
 
 /// How long a caller should wait before it retries.
 pub(super) const RETRY: Duration = Duration::from_secs(1);
@@ -65,8 +66,7 @@ fn problem(error: CallError) -> Problem {
         CallError::UnreadableAnswer => Problem::unavailable(error.to_string(), RETRY)
             .hint("run the same version of paxosd on all nodes"),
         CallError::CutOff(quorum) => {
-            let problem =
-                read_too_late().hint("read through another node, or start the missing acceptors");
+            let problem = read_too_late().hint("ask another node, or start the missing acceptors");
             quorum.into_iter().fold(problem, |problem, quorum| problem.member("quorum", quorum))
         }
         CallError::NotServing(_) => {
@@ -103,6 +103,11 @@ fn rejected(why: Rejection) -> Problem {
             .hint("start and upgrade all nodes, and check cluster.format_max"),
         Rejection::NoLargeTxns => {
             Problem::unavailable("Not all nodes know large transactions yet", RETRY)
+                .hint("start and upgrade all nodes, and check cluster.format_max")
+        }
+        Rejection::NoExtras => {
+            Problem::unavailable("Not all nodes know this transaction yet", RETRY)
+                .member("needs_format", FormatVersion::TXN_EXTRAS.get())
                 .hint("start and upgrade all nodes, and check cluster.format_max")
         }
         Rejection::JournalFull(_) => {

@@ -96,7 +96,7 @@ pub fn ask_for_tokens<C: Schema>(config: &mut C) {
     });
 }
 
-/// One line of a file of tokens.
+/// One line of a token file.
 fn token_entry(name: &str, secret: &str, rights: &str) -> String {
     let mut hash = String::new();
     for byte in Sha256::digest(secret) {

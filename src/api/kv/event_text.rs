@@ -3,9 +3,9 @@
 use std::mem;
 
 use bytes::Bytes;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::json::describe;
+use super::json::change;
 use crate::etcd::events::Base64Writer;
 use crate::http::sse;
 use crate::kv::Event;
@@ -78,7 +78,7 @@ impl EventText {
         if mem::replace(&mut self.needs_comma, true) {
             self.text(",");
         }
-        let written = serde_json::to_writer(&mut self.out, &change(event, with_value));
+        let written = serde_json::to_writer(&mut self.out, &change(&event.entry, with_value));
         written.expect("changes are plain structures");
     }
 
@@ -105,19 +105,6 @@ impl EventText {
     }
 }
 
-fn change(event: &Event, with_value: bool) -> Value {
-    let is_deletion = event.entry.is_deletion();
-    let mut change = describe(&event.entry, with_value && !is_deletion);
-    if let Some(fields) = change.as_object_mut() {
-        fields.insert("type".to_owned(), if is_deletion { "delete" } else { "put" }.into());
-        if is_deletion {
-            fields.remove("created_revision");
-            fields.remove("version");
-        }
-    }
-    change
-}
-
 /// Writes a part of a JSON string. It may end inside a character, because only ASCII is escaped.
 fn escape(bytes: &[u8], out: &mut Vec<u8>) {
     for &byte in bytes {
@@ -132,6 +119,8 @@ fn escape(bytes: &[u8], out: &mut Vec<u8>) {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::Value;
+
     use super::*;
     use crate::kv::{Entry, Head, Key};
 

@@ -12,7 +12,7 @@ use paxosd_client::internal::KeyFields;
 use percent_encoding::percent_decode_str;
 use serde_json::{Map, Value, json};
 
-use super::allowed;
+use super::{ONCE, allowed};
 use crate::api::response::HttpResult;
 use crate::http::body::json as json_answer;
 use crate::http::{Body, Problem, Query};
@@ -21,7 +21,8 @@ use crate::types::Revision;
 
 /// The key in a path, behind `/keys/`. It may contain slashes, also at its end.
 pub(in crate::api) fn key_in(uri: &Uri) -> Bytes {
-    percent_decode_str(uri.path().strip_prefix("/keys/").unwrap_or_default()).collect()
+    let path = uri.path().strip_prefix(ONCE).unwrap_or(uri.path());
+    percent_decode_str(path.strip_prefix("/keys/").unwrap_or_default()).collect()
 }
 
 /// Checks that the caller may read what a `GET` of `uri` asks for: one key, or a prefix.
@@ -75,6 +76,20 @@ pub(in crate::api) fn describe(entry: &Entry, with_value: bool) -> Value {
         (modified.get(), created.get(), lease.map(LeaseId::get));
     let bytes = KeyFields::new(entry.key().as_bytes(), with_value.then(|| entry.value()));
     json!(KeyFields { revision, created_revision, version, lease, ..bytes })
+}
+
+/// A put or a deletion as an object.
+pub(super) fn change(entry: &Entry, with_value: bool) -> Value {
+    let is_deletion = entry.is_deletion();
+    let mut change = describe(entry, with_value && !is_deletion);
+    if let Some(fields) = change.as_object_mut() {
+        fields.insert("type".to_owned(), if is_deletion { "delete" } else { "put" }.into());
+        if is_deletion {
+            fields.remove("created_revision");
+            fields.remove("version");
+        }
+    }
+    change
 }
 
 /// The name of a key as an object: `key` if it is text, else `key_base64`.

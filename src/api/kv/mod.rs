@@ -1,6 +1,7 @@
 //! Keys, transactions, leases and watches over HTTP. Client nodes take the calls, and learners
 //! serve the reads.
 
+mod applied;
 mod caller;
 mod compaction;
 mod event_text;
@@ -18,6 +19,7 @@ mod stored;
 mod txn;
 mod writes;
 
+pub(super) use self::applied::ONCE;
 pub(super) use self::caller::{caller, prefixes_of};
 pub(super) use self::json::key_in;
 pub(super) use self::overview::Overview;

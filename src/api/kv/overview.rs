@@ -1,18 +1,22 @@
-//! `GET /store` and the paths below it: how full the store is, its leases and its locks.
-//! Learners answer, and client nodes forward the calls to them.
+//! `GET /store` and the paths below it: how full the store is, its leases and its locks, and
+//! the versions of a key. Learners answer, and client nodes forward the calls to them.
 
+use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode, Uri};
 use serde_json::{Value, json};
 
-use super::json::{check_read, describe, name, with_bytes};
+use super::json::{change, check_read, describe, name, with_bytes};
 use super::stored::{bytes_of, limit_of, page};
 use super::{KvService, StoreService, allowed};
 use crate::api::response::HttpResult;
 use crate::http::body::json as json_answer;
 use crate::http::{Problem, Query};
-use crate::kv::{Entry, LEASE_BYTES, LeaseId, LeaseSummary, LockSummary, OutOfScope, Scope, Share};
+use crate::kv::{
+    Entry, KeyRange, LEASE_BYTES, LeaseId, LeaseSummary, LockSummary, OutOfScope, Scope, Share,
+};
 use crate::node::client::UseHttp;
+use crate::types::Revision;
 
 /// The longest value of a holder or a waiter that is shown, in bytes.
 const VALUE_BYTES_MAX: usize = 256;
@@ -24,6 +28,7 @@ pub(in crate::api) enum Overview {
     Leases,
     Locks,
     Usage,
+    History,
 }
 
 impl Overview {
@@ -37,6 +42,10 @@ impl Overview {
             }
             Self::Size => Ok(()),
             Self::Leases | Self::Locks | Self::Usage => check_read(scope, uri),
+            Self::History => {
+                let key = KeyRange::One(key_of(Query::of(uri))?);
+                allowed(scope, |it| it.check_read(&key))
+            }
         }
     }
 }
@@ -69,6 +78,7 @@ impl StoreService {
             Overview::Leases => self.lease_page(query).await?,
             Overview::Locks => self.lock_page(query).await?,
             Overview::Usage => self.usage(query).await?,
+            Overview::History => self.history(query).await?,
         };
         Ok(json_answer(StatusCode::OK, &body))
     }
@@ -112,6 +122,23 @@ impl StoreService {
         self.read_blocking(query, read).await
     }
 
+    async fn history(&self, query: Query<'_>) -> Result<Value, Problem> {
+        let (key, limit) = (key_of(query)?, limit_of(query)?);
+        let before = Revision::new(query.parse("before")?.unwrap_or(u64::MAX));
+        let store = self.store(query).await?;
+        let read = move || {
+            let versions = store.versions_of(&key, before);
+            let (versions, has_more) = page(versions, limit, |it| bytes_of(it, true));
+            json!({
+                "revision": store.revision().get(),
+                "compacted_revision": store.compacted().get(),
+                "has_more": has_more,
+                "versions": versions.into_iter().map(|it| change(it, true)).collect::<Value>(),
+            })
+        };
+        self.read_blocking(query, read).await
+    }
+
     async fn lease_page(&self, query: Query<'_>) -> Result<Value, Problem> {
         let (limit, prefix) = (limit_of(query)?, query.bytes("prefix").unwrap_or_default());
         let after = query.parse("after")?.and_then(LeaseId::new);
@@ -145,6 +172,12 @@ impl StoreService {
 /// The numbers of keys and leases tell more about other callers than the size does.
 fn wants_counts(query: Query<'_>) -> Result<bool, Problem> {
     query.flag("counts", false)
+}
+
+fn key_of(query: Query<'_>) -> Result<Bytes, Problem> {
+    query.bytes("key").filter(|it| !it.is_empty()).ok_or_else(|| {
+        Problem::bad_request("Bad query").detail("`key` is missing or empty").hint("write ?key=KEY")
+    })
 }
 
 fn is_short(entry: &Entry) -> bool {

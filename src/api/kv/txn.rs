@@ -1,8 +1,9 @@
-//! `POST /txn`: several reads and writes of keys together, if conditions hold.
+//! `POST /txn`: several reads and writes of keys together, if conditions hold. It can also
+//! append to the list.
 //!
 //! ```json
-//! {"if": [{"key": "a", "revision": 5}], "then": [{"put": {"key": "a", "value": "x"}}],
-//!  "else": [{"get": {"key": "a"}}]}
+//! {"if": [{"key": "a", "revision": 5}], "then": [{"put": {"key": "a", "value": "x"}},
+//!  {"append": {"value": "a is x"}}], "else": [{"get": {"key": "a"}}]}
 //! ```
 
 use base64::Engine as _;
@@ -14,20 +15,20 @@ use paxosd_client::internal::{Action, ConditionBody, PutBody, Selection, TxnBody
 use serde_json::{Value, json};
 
 use super::KvService;
+use super::applied::lost;
 use super::json::list;
+use crate::api::list::check_values;
 use crate::api::request::{json_body, timeout_of};
 use crate::api::response::HttpResult;
+use crate::config::Limits;
 use crate::http::access::Admission;
 use crate::http::body::{json as json_answer, parse_json};
 use crate::http::{Problem, Query};
-use crate::kv;
 use crate::kv::{
-    Attach, Compare, Delete, DeleteAnswer, KeyRange, LeaseId, Lookup, LookupContent, Op, OpAnswer,
-    Put, Range, RangeAnswer, Relation, Target, Txn, TxnAnswer,
+    Attach, Compare, Delete, DeleteAnswer, Extras, KeyRange, LeaseId, Lookup, LookupContent, Op,
+    OpAnswer, Put, Range, RangeAnswer, Relation, Target, Txn, TxnAnswer,
 };
-use crate::node::client::Changed;
-use crate::paxos::state_machine::Outcome;
-use crate::types::Revision;
+use crate::types::{Index, Revision};
 
 impl KvService {
     /// Applies a transaction. If it only reads, it does not go through the log.
@@ -37,38 +38,82 @@ impl KvService {
         mut request: Request<Incoming>,
     ) -> HttpResult {
         let body = json_body(&self.settings.config(), &mut request).await?;
-        let txn = txn_of(parse_json(&body)?)?;
+        let Parsed { txn, extras, kinds } = parse(&self.settings.config().limits, &body)?;
         drop(body);
-        let timeout = timeout_of(&self.settings.config(), Query::of(request.uri()))?;
-        let (answer, revision) = if txn.is_read_only() {
-            let lookup = Lookup::Txn(txn);
-            let found = self.kv.look_up_for(caller, &lookup, true, timeout).await?;
-            let LookupContent::Txn(answer) = found.content else {
+        let uses_list = extras.uses_list();
+        if txn.is_read_only() && !uses_list {
+            let timeout = timeout_of(&self.settings.config(), Query::of(request.uri()))?;
+            let found = self.kv.look_up_for(caller, &Lookup::Txn(txn), true, timeout).await?;
+            let LookupContent::Txn(TxnAnswer { succeeded, answers }) = found.content else {
                 return Err(lost(found.revision));
             };
-            (answer, found.revision)
-        } else {
-            let change = kv::Request::Txn(txn);
-            let changed = self.kv.change_for(caller, change, timeout).await?;
-            let Changed { answer: Some(kv::Answer::Txn(answer)), after, .. } = changed else {
-                return Err(lost(changed.after));
-            };
-            (answer, after)
-        };
-        Ok(json_answer(StatusCode::OK, &described(&answer, revision)))
+            let body = kinds.describe(succeeded, Some(&answers), (found.revision, Index::ZERO));
+            return Ok(json_answer(StatusCode::OK, &body));
+        }
+        let applied = self.apply(caller, &request, (txn, extras)).await?;
+        let succeeded = applied.succeeded.ok_or_else(|| applied.lost())?;
+        let last_index = applied.receipt.map_or(Index::ZERO, |it| it.last_index);
+        let mut body =
+            kinds.describe(succeeded, applied.answers.as_deref(), (applied.after, last_index));
+        // A caller with prefixes may not know how long the list is.
+        if let (Value::Object(fields), true) = (&mut body, uses_list) {
+            fields.insert("last_index".to_owned(), last_index.get().into());
+        }
+        Ok(json_answer(StatusCode::OK, &applied.mark(body)))
     }
 }
 
-fn txn_of(body: TxnBody) -> Result<Txn, Problem> {
-    let ops = |actions: Vec<Action>| -> Result<Vec<Op>, Problem> {
-        actions.into_iter().map(op_of).collect()
+/// A transaction, split into what the store does and what the list does.
+#[derive(Debug)]
+struct Parsed {
+    txn: Txn,
+    extras: Extras,
+    kinds: Kinds,
+}
+
+/// The operations of both branches in the caller's order. The results have the same order.
+#[derive(Debug)]
+struct Kinds {
+    then: Vec<Kind>,
+    or_else: Vec<Kind>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Put,
+    Append,
+    /// Its result depends on the keys, which the cluster does not remember for a retry.
+    GetOrDelete,
+}
+
+fn parse(limits: &Limits, body: &[u8]) -> Result<Parsed, Problem> {
+    let TxnBody { conditions, then, or_else } = parse_json(body)?;
+    let mut indices = conditions.iter().filter_map(|it| it.last_index);
+    let last_index = indices.next();
+    if indices.any(|other| Some(other) != last_index) {
+        return Err(bad("two conditions name different values of `last_index`"));
+    }
+    let extras = Extras {
+        then: values_of(limits, &then)?,
+        or_else: values_of(limits, &or_else)?,
+        last_index: last_index.map(Index::new),
+        once: None,
     };
-    let compares = body.conditions.into_iter().map(compares_of);
-    Ok(Txn {
-        compares: compares.collect::<Result<Vec<_>, _>>()?.concat(),
-        then: ops(body.then)?,
-        or_else: ops(body.or_else)?,
-    })
+    let kinds = |actions: &[Action]| actions.iter().map(Kind::of).collect();
+    let kinds = Kinds { then: kinds(&then), or_else: kinds(&or_else) };
+    let ops = |actions: Vec<Action>| -> Result<Vec<Op>, Problem> {
+        actions.into_iter().filter_map(|it| op_of(it).transpose()).collect()
+    };
+    let compares = conditions.into_iter().filter(|it| !it.is_only_about_list()).map(compares_of);
+    let compares = compares.collect::<Result<Vec<_>, _>>()?.concat();
+    Ok(Parsed { txn: Txn { compares, then: ops(then)?, or_else: ops(or_else)? }, extras, kinds })
+}
+
+/// What one branch appends.
+fn values_of(limits: &Limits, actions: &[Action]) -> Result<Vec<Bytes>, Problem> {
+    let values: Vec<_> = actions.iter().filter_map(Action::appended).collect();
+    check_values(limits, &values)?;
+    Ok(values.iter().map(|it| Bytes::copy_from_slice(it.get().as_bytes())).collect())
 }
 
 fn compares_of(condition: ConditionBody) -> Result<Vec<Compare>, Problem> {
@@ -98,8 +143,10 @@ fn compares_of(condition: ConditionBody) -> Result<Vec<Compare>, Problem> {
     Ok(compares)
 }
 
-fn op_of(action: Action) -> Result<Op, Problem> {
-    Ok(match action {
+/// `None` for an append.
+fn op_of(action: Action) -> Result<Option<Op>, Problem> {
+    Ok(Some(match action {
+        Action::Append(_) => return Ok(None),
         Action::Get(which) => Op::Range(Range::of(keys_of(which)?)),
         Action::Delete(which) => {
             Op::Delete(Delete { keys: keys_of(which)?, returns_previous: false })
@@ -110,7 +157,7 @@ fn op_of(action: Action) -> Result<Op, Problem> {
             let lease = lease.and_then(LeaseId::new).map_or(Attach::None, Attach::To);
             Op::Put(Put { lease, ..Put::new(key, value) })
         }
-    })
+    }))
 }
 
 fn keys_of(which: Selection) -> Result<KeyRange, Problem> {
@@ -148,30 +195,44 @@ fn bad(why: &str) -> Problem {
     Problem::bad_request("Bad transaction").detail(why)
 }
 
-/// The transaction was applied, but its answer cannot be built any more.
-pub(super) fn lost(revision: Revision) -> Problem {
-    let outcome = Outcome::Keys { before: revision, after: revision };
-    Problem::gone("The answer is lost")
-        .outcome(outcome)
-        .detail(format!("the transaction was applied, at the latest in revision {revision}"))
-        .hint("read the keys to see what it has done")
-}
-
-/// The answer, with one result for each operation.
-fn described(TxnAnswer { succeeded, answers }: &TxnAnswer, revision: Revision) -> Value {
-    let results: Vec<Value> = answers.iter().map(|answer| result(answer, revision)).collect();
-    json!({ "succeeded": succeeded, "revision": revision.get(), "results": results })
-}
-
-fn result(answer: &OpAnswer, revision: Revision) -> Value {
-    match answer {
-        OpAnswer::Range(RangeAnswer { entries, has_more, .. }) => {
-            let entries: Vec<_> = entries.iter().collect();
-            list(&entries, true, (*has_more, revision))
+impl Kind {
+    const fn of(action: &Action) -> Self {
+        match action {
+            Action::Put(_) => Self::Put,
+            Action::Append(_) => Self::Append,
+            Action::Get(_) | Action::Delete(_) => Self::GetOrDelete,
         }
-        OpAnswer::Put(_) => json!({ "revision": revision.get() }),
-        OpAnswer::Delete(DeleteAnswer { count, .. }) => json!({ "deleted": count }),
-        OpAnswer::Txn(answer) => described(answer, revision),
+    }
+}
+
+impl Kinds {
+    /// The response, with one result for each operation. The appended values end at `last_index`.
+    fn describe(
+        &self,
+        succeeded: bool,
+        answers: Option<&[OpAnswer]>,
+        (revision, last_index): (Revision, Index),
+    ) -> Value {
+        let kinds = if succeeded { &self.then } else { &self.or_else };
+        let appends = kinds.iter().filter(|it| **it == Kind::Append);
+        let mut index = appends.fold(last_index, |index, _| index.previous());
+        let mut answers = answers.unwrap_or_default().iter();
+        let result = |kind: &Kind| {
+            if *kind == Kind::Append {
+                index = index.next();
+                return json!({ "index": index.get() });
+            }
+            match answers.next() {
+                Some(OpAnswer::Range(RangeAnswer { entries, has_more, .. })) => {
+                    list(&Vec::from_iter(entries), true, (*has_more, revision))
+                }
+                Some(OpAnswer::Delete(DeleteAnswer { count, .. })) => json!({ "deleted": count }),
+                _ if *kind == Kind::Put => json!({ "revision": revision.get() }),
+                Some(OpAnswer::Put(_) | OpAnswer::Txn(_)) | None => json!({ "omitted": true }),
+            }
+        };
+        let results: Value = kinds.iter().map(result).collect();
+        json!({ "succeeded": succeeded, "revision": revision.get(), "results": results })
     }
 }
 
@@ -180,7 +241,7 @@ mod tests {
     use super::*;
 
     fn read(body: &Value) -> Result<Txn, Problem> {
-        txn_of(parse_json(body.to_string().as_bytes())?)
+        Ok(parse(&Limits::default(), body.to_string().as_bytes())?.txn)
     }
 
     #[test]
@@ -226,6 +287,11 @@ mod tests {
             (json!({ "then": [{ "put": { "key": "a" } }] }), "`value` is missing"),
             (json!({ "then": [{ "put": { "key": "a", "value_base64": "?" } }] }), "value_base64"),
             (json!({ "than": [] }), "than"),
+            (json!({ "then": [{ "append": {} }] }), "`value`"),
+            (json!({ "then": [{ "append": { "value": null } }] }), "Value required"),
+            (json!({ "if": [{ "key": "a", "exists": true, "last_index": null }] }), "null"),
+            (json!({ "if": [{ "last_index": 1 }, { "last_index": 2 }] }), "different values"),
+            (json!({ "if": [{ "last_index": 1, "version": 2 }] }), "`key` is missing"),
         ] {
             let problem = read(&body).unwrap_err();
             assert_eq!(problem.status(), 400);

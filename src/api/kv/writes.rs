@@ -3,27 +3,24 @@
 use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::header::{HeaderMap, IF_MATCH, IF_NONE_MATCH};
-use hyper::{Request, StatusCode};
+use hyper::{Request, Response, StatusCode};
 use paxosd_client::Written;
 use serde_json::json;
 
 use super::KvService;
+use super::applied::Applied;
 use super::json::{key_in, no_key, with_etag};
-use super::txn::lost;
 use crate::api::conditions;
-use crate::api::request::{any_body, timeout_of};
+use crate::api::request::any_body;
 use crate::api::response::HttpResult;
 use crate::http::access::Admission;
 use crate::http::body::json as json_answer;
-use crate::http::{Problem, Query};
-use crate::kv;
+use crate::http::{Body, Problem, Query};
 use crate::kv::{
-    Attach, Compare, Content, Delete, DeleteAnswer, KeyRange, LeaseId, Op, OpAnswer, Put, Range,
-    Relation, Target, Txn, TxnAnswer,
+    Attach, Compare, Content, Delete, DeleteAnswer, Extras, KeyRange, LeaseId, Op, OpAnswer, Put,
+    Range, Relation, Target, Txn,
 };
-use crate::node::client::Changed;
 use crate::paxos::state_machine::Outcome;
-use crate::types::Revision;
 
 impl KvService {
     /// Writes a key. The body is its value, as it is. With `lease`, the key belongs to a lease.
@@ -37,9 +34,8 @@ impl KvService {
         let value = any_body(&self.settings.config(), &mut request).await?;
         let lease = lease.map_or(Attach::None, Attach::To);
         let put = Op::Put(Put { lease, ..Put::new(key.clone(), value) });
-        let (_, revision) = self.change_key(caller, &request, &key, put).await?;
-        let response = json_answer(StatusCode::OK, &Written::new(revision.get()));
-        Ok(with_etag(response, revision))
+        let applied = self.change_key(caller, &request, &key, put).await?;
+        Ok(with_etag(written(&applied), applied.after))
     }
 
     /// Deletes a key.
@@ -52,11 +48,11 @@ impl KvService {
         let key = key_in(request.uri());
         let keys = KeyRange::One(key.clone());
         let delete = Op::Delete(Delete { keys, returns_previous: false });
-        let (answer, revision) = self.change_key(caller, &request, &key, delete).await?;
-        if let Some(OpAnswer::Delete(DeleteAnswer { count: 0, .. })) = answer {
-            return Err(no_key(&key));
+        let applied = self.change_key(caller, &request, &key, delete).await?;
+        if applied.after == applied.before {
+            return Err(applied.mark_problem(no_key(&key)));
         }
-        Ok(json_answer(StatusCode::OK, &Written::new(revision.get())))
+        Ok(written(&applied))
     }
 
     /// Deletes all keys with a prefix, in one revision.
@@ -77,44 +73,37 @@ impl KvService {
                 )
         })?;
         let delete = Op::Delete(Delete { keys: KeyRange::prefix(prefix), returns_previous: false });
-        let change = kv::Request::Txn(Txn::of(vec![delete]));
-        let Changed { answer, after, .. } =
-            self.kv.change_for(caller, change, timeout_of(&self.settings.config(), query)?).await?;
-        let Some(kv::Answer::Txn(TxnAnswer { answers, .. })) = answer else {
-            return Err(lost(after));
+        let txn = (Txn::of(vec![delete]), Extras::default());
+        let applied = self.apply(caller, &request, txn).await?;
+        let revision = applied.after.get();
+        let body = match applied.answers.as_deref() {
+            Some([OpAnswer::Delete(DeleteAnswer { count, .. })]) => {
+                json!({ "revision": revision, "deleted": count })
+            }
+            None if applied.receipt.is_some() => json!({ "revision": revision, "omitted": true }),
+            Some(_) | None => return Err(applied.lost()),
         };
-        let [OpAnswer::Delete(DeleteAnswer { count, .. })] = answers[..] else {
-            return Err(lost(after));
-        };
-        Ok(json_answer(StatusCode::OK, &json!({ "revision": after.get(), "deleted": count })))
+        Ok(json_answer(StatusCode::OK, &applied.mark(body)))
     }
 
-    /// Applies `op` if the conditions of the request hold. Returns the answer to it, unless that is
-    /// lost, and the revision after it.
+    /// Applies `op` if the conditions of the request hold.
     async fn change_key(
         &self,
         caller: &Admission,
         request: &Request<Incoming>,
         key: &Bytes,
         op: Op,
-    ) -> Result<(Option<OpAnswer>, Revision), Problem> {
+    ) -> Result<Applied, Problem> {
         let compares: Vec<Compare> = condition(request.headers(), key)?.into_iter().collect();
         let is_certain = compares.is_empty();
         let read = Range { content: Content::Keys, ..Range::of(KeyRange::One(key.clone())) };
         // Without a condition, the caller need not be allowed to read.
         let or_else = if is_certain { Vec::new() } else { vec![Op::Range(read)] };
         let txn = Txn { compares, then: vec![op], or_else };
-        let timeout = timeout_of(&self.settings.config(), Query::of(request.uri()))?;
-        let change = kv::Request::Txn(txn);
-        let changed = self.kv.change_for(caller, change, timeout).await?;
-        let Changed { answer, before, after } = changed;
-        let (succeeded, mut answers) = match answer {
-            Some(kv::Answer::Txn(TxnAnswer { succeeded, answers })) => (succeeded, answers),
-            // The answer is lost. A transaction has changed something only if its condition held.
-            Some(_) | None => (is_certain || after > before, Vec::new()),
-        };
-        if succeeded {
-            return Ok((answers.pop(), after));
+        let applied = self.apply(caller, request, (txn, Extras::default())).await?;
+        // If the answer is lost: a transaction has changed something only if its condition held.
+        if applied.succeeded.unwrap_or(is_certain || applied.after > applied.before) {
+            return Ok(applied);
         }
         let problem = Problem::new(
             StatusCode::PRECONDITION_FAILED,
@@ -122,13 +111,22 @@ impl KvService {
             "Precondition failed",
             "The key has another revision",
         );
-        Err(match answers.pop() {
-            Some(OpAnswer::Range(found)) => {
+        let problem = applied.mark_problem(problem);
+        Err(match applied.answers.as_deref() {
+            Some([OpAnswer::Range(found)]) => {
                 let revision = found.entries.first().map_or(0, |entry| entry.modified().get());
                 problem.detail(format!("its revision is {revision}")).member("revision", revision)
             }
             Some(_) | None => problem,
         })
+    }
+}
+
+fn written(applied: &Applied) -> Response<Body> {
+    let written = Written::new(applied.after.get());
+    match applied.repeated() {
+        None => json_answer(StatusCode::OK, &written),
+        Some(_) => json_answer(StatusCode::OK, &applied.mark(json!(written))),
     }
 }
 

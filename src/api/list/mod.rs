@@ -14,7 +14,7 @@ mod write;
 pub(super) use self::responses::ResponseBody;
 pub(super) use self::values::{ValueBody, raw, read_query};
 pub use self::write::Write;
-pub(super) use self::write::{check_value, render_values};
+pub(super) use self::write::{KEY_HEADER, check_value, check_values, key_of, render_values};
 use crate::node::client::{LearnerClient, ListClient, LocalLearner};
 use crate::node::proposer::ProposerHandle;
 use crate::node::{Settings, Streams};

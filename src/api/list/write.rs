@@ -15,7 +15,7 @@ use crate::http::{Problem, Query};
 use crate::types::{Batch, IdempotencyKey, Operation};
 
 /// The header with the idempotency key.
-const KEY: HeaderName = HeaderName::from_static("idempotency-key");
+pub(in crate::api) const KEY_HEADER: HeaderName = HeaderName::from_static("idempotency-key");
 
 /// The longest `Idempotency-Key`, in bytes.
 const KEY_BYTES_MAX: usize = 255;
@@ -63,16 +63,10 @@ impl Write {
             (None, Some(values)) => (values, true),
             (None, None) => (Vec::new(), false),
         };
-        if given.is_empty() || given.iter().any(|value| value.get() == "null") {
-            return Err(Problem::bad_request("Value required")
-                .hint("send {\"value\": …} with any JSON value but null"));
+        if given.is_empty() {
+            return Err(value_required());
         }
-        if given.len() > limits.request_values {
-            return Err(too_many_values(limits, given.len()));
-        }
-        for value in &given {
-            check_value(limits, value)?;
-        }
+        check_values(limits, &given)?;
         // The usual body has no space for a condition, and is parsed only once.
         let frame = if is_list { r#"{"values":[}"# } else { r#"{"value":"# }.len();
         let known = frame + given.iter().map(|value| value.get().len() + 1).sum::<usize>();
@@ -94,7 +88,7 @@ impl Write {
 /// The text of the caller's `Idempotency-Key`. It may be a quoted string as in RFC 8941:
 /// `"order-1"` is the same key as `order-1`.
 pub(in crate::api) fn key_of(headers: &HeaderMap) -> Result<Option<Cow<'_, [u8]>>, Problem> {
-    let Some(header) = headers.get(KEY) else { return Ok(None) };
+    let Some(header) = headers.get(KEY_HEADER) else { return Ok(None) };
     let wrong = |why: String| Problem::bad_request("Bad Idempotency-Key").detail(why);
     let key = match header.as_bytes() {
         [b'"', quoted @ ..] => Cow::Owned(unquoted(quoted).ok_or_else(|| {
@@ -121,6 +115,21 @@ fn unquoted(quoted: &[u8]) -> Option<Vec<u8>> {
         });
     }
     Some(text)
+}
+
+/// Checks values that are appended together.
+pub(in crate::api) fn check_values(limits: &Limits, values: &[&RawValue]) -> Result<(), Problem> {
+    if values.iter().any(|value| value.get() == "null") {
+        return Err(value_required());
+    }
+    if values.len() > limits.request_values {
+        return Err(too_many_values(limits, values.len()));
+    }
+    values.iter().try_for_each(|value| check_value(limits, value))
+}
+
+fn value_required() -> Problem {
+    Problem::bad_request("Value required").hint("send {\"value\": …} with any JSON value but null")
 }
 
 /// Checks the length of one value.

@@ -87,6 +87,10 @@ const DECISIONS: &[(&str, &str)] = &[
     ("POST /saved-keys", "node"),
     ("GET /peer/store", "node"),
     ("POST /txn", "read+write prefix"),
+    ("PUT /once/keys/{*key}", "write prefix"),
+    ("DELETE /once/keys/{*key}", "write prefix"),
+    ("DELETE /once/keys", "write prefix"),
+    ("POST /once/txn", "read+write prefix"),
     ("POST /revision", "write"),
     ("POST /compact", "write"),
     ("GET /store", "read prefix"),
@@ -94,6 +98,7 @@ const DECISIONS: &[(&str, &str)] = &[
     ("GET /store/locks", "read prefix"),
     ("POST /store/prune", "write"),
     ("GET /store/usage", "read prefix"),
+    ("GET /store/history", "read prefix"),
     ("GET /caller", "read write prefix"),
     ("GET /watch/keys", "read prefix"),
     ("GET /leases", "read"),
@@ -294,7 +299,7 @@ fn status(guard: &Guard, route: &Route, secret: Option<&str>, tls: Option<&Secur
 fn the_manual_lists_every_route_with_the_rights_that_it_needs() {
     const PAGE: &str = "docs/reference/http-api.md";
     let page = read(PAGE);
-    let rows = rows(&page, &["call", "right"]);
+    let rows = rows(&page, &["call", "permission"]);
     let in_table = rows
         .iter()
         .flat_map(|row| codes(row[0]).into_iter().map(|call| (call.to_owned(), row[1].to_owned())));

@@ -6,7 +6,7 @@ use super::proof::Proof;
 use super::tokens::{Account, UserRights};
 use super::{Caller, Hash, Needs, Right};
 use crate::http::problem::Problem;
-use crate::kv::{OutOfScope, Scope};
+use crate::kv::{Extras, OutOfScope, Scope};
 use crate::types::Pass;
 
 const EVERYTHING: &[Right] = &[Right::Read, Right::Write, Right::Administer];
@@ -28,6 +28,9 @@ pub struct Admission {
     /// Whether the caller may write.
     pub may_write: bool,
     pub(crate) may_administer: bool,
+    /// The list has no prefixes, so it needs these rights on all keys.
+    may_read_list: bool,
+    may_append: bool,
     /// Whether it may have a backup with the hashes of the users.
     pub(crate) may_have_hashes: bool,
     /// Whether it is a node, or a caller of the file. The table of users does not matter then.
@@ -66,6 +69,20 @@ impl Admission {
         self.needs.is_open()
     }
 
+    /// Checks what a transaction does with the list.
+    pub(crate) fn check_list(&self, extras: &Extras) -> Result<(), Problem> {
+        let verb = if extras.appends() && !self.may_append {
+            "append to"
+        } else if extras.last_index.is_some() && !self.may_read_list {
+            "read"
+        } else {
+            return Ok(());
+        };
+        Err(Problem::forbidden("Not allowed")
+            .detail(format!("a caller that is limited to prefixes of keys may not {verb} the list"))
+            .hint("use a caller without prefixes, or keep the events in keys"))
+    }
+
     pub(crate) const fn has_token(&self) -> bool {
         self.proof.token.is_some()
     }
@@ -102,6 +119,8 @@ impl<'a> Identity<'a> {
             may_read: may(Right::Read),
             may_write: may(Right::Write),
             may_administer: may(Right::Administer),
+            may_read_list: self.may_on_all_keys().contains(&Right::Read),
+            may_append: self.may_on_all_keys().contains(&Right::Write),
             may_have_hashes: may(Right::Administer) || may(Right::Backup),
             is_of_files: self.is_of_files(),
             user_pass: self.account().and_then(|account| Some(account.user.as_ref()?.pass)),

@@ -2,7 +2,7 @@
 
 use super::{Line, Origin};
 use crate::kv::users::{Edit, Permission, Role};
-use crate::kv::{Answer, KeyRange, Op, Request, Txn};
+use crate::kv::{Answer, Extras, KeyRange, Op, Request, Txn};
 use crate::types::Revision;
 
 /// A longer key is cut.
@@ -10,8 +10,16 @@ const KEY_BYTES_MAX: usize = 200;
 
 impl Line {
     /// The line about a checked `request` of the current call, if the trail needs one.
-    pub(in crate::node) fn of_change(request: &Request, has_all: bool) -> Option<Box<Self>> {
-        let (action, detail) = describe(request, has_all)?;
+    pub(in crate::node) fn of_change(
+        request: &Request,
+        extras: Option<&Extras>,
+        has_all: bool,
+    ) -> Option<Box<Self>> {
+        let (action, mut detail) = describe(request, has_all)?;
+        if let Some(Extras { then, or_else, .. }) = extras.filter(|it| it.appends()) {
+            let appends = format!("append {} or else {} values", then.len(), or_else.len());
+            detail = if detail.is_empty() { appends } else { format!("{detail}; {appends}") };
+        }
         Some(Origin::current()?.line(action, Some(detail)))
     }
 
@@ -20,9 +28,18 @@ impl Line {
         &mut self,
         answer: Option<&Answer>,
         written: Option<Revision>,
+        else_appends: bool,
     ) {
-        let is_else = matches!(answer, Some(Answer::Txn(txn)) if !txn.succeeded);
-        self.outcome = if is_else && written.is_none() { "failed" } else { "done" };
+        let receipt = if let Some(Answer::WithReceipt(it, _)) = answer { Some(it) } else { None };
+        let is_else = matches!(answer, Some(Answer::Txn(txn)) if !txn.succeeded)
+            || receipt.is_some_and(|it| !it.succeeded);
+        self.outcome = if receipt.is_some_and(|it| it.is_repeat) {
+            "repeated"
+        } else if is_else && written.is_none() && !else_appends {
+            "failed"
+        } else {
+            "done"
+        };
         (self.branch, self.revision) = (is_else.then_some("else"), written.map(Revision::get));
     }
 }
@@ -31,7 +48,7 @@ fn describe(request: &Request, has_all: bool) -> Option<(&'static str, String)> 
     // The id of a lease is all that protects it while it has no keys.
     let write = |what: &str| has_all.then(|| ("write", what.to_owned()));
     match request {
-        Request::Within(_, request) => describe(request, has_all),
+        Request::Within(_, request) | Request::WithExtras(_, request) => describe(request, has_all),
         Request::Txn(txn) | Request::LargeTxn(_, txn) if deletes_range(txn) => {
             Some(("delete_range", writes_of(txn)))
         }

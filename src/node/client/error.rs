@@ -140,6 +140,9 @@ pub enum Rejection {
     /// Format version 8 is not in force yet.
     #[error("larger transactions need format version 8; upgrade all nodes")]
     NoLargeTxns,
+    /// Format version 9 is not in force yet.
+    #[error("appends in a transaction and idempotency keys on keys need format version 9")]
+    NoExtras,
     /// The journals are full, because these learners lag.
     #[error("they wait for learners to catch up: {}", .0.join(", "))]
     JournalFull(Vec<String>),

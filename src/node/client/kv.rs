@@ -1,5 +1,5 @@
-//! Sends changes of keys to the leader, and reads of keys to a learner. Both APIs for keys are
-//! built on this.
+//! The client for keys, and its reads, which go to a learner. Both APIs for keys are built on it.
+//! `changes` has its writes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,19 +11,16 @@ use tokio::time::timeout;
 use super::learners::{GRACE, post};
 use super::messages::STREAM;
 use super::search::{Miss, Tried, Unanswered, address_of, search, served_if};
-use super::sizes::{check_change, check_lookup};
-use super::{CallError, Feed, LearnerClient, Rejection, Rights};
+use super::sizes::check_lookup;
+use super::{CallError, Feed, LearnerClient, Rights};
 use crate::http::Body;
 use crate::http::access::{Admission, hashes_refused};
-use crate::kv::{
-    Answer, Lookup, LookupContent, LookupResult, Refusal, Request as Change, TxnLimits,
-};
+use crate::kv::{Lookup, LookupContent, LookupResult, TxnLimits};
 use crate::node::Shared;
-use crate::node::audit::{Line, refused_by_change, refused_by_lookup};
-use crate::node::gateway::{Call, GatewayHandle, WriteReply};
-use crate::paxos::state_machine::Outcome;
+use crate::node::audit::refused_by_lookup;
+use crate::node::gateway::GatewayHandle;
 use crate::reads::{Attempt, Read, Route};
-use crate::types::{Pass, Revision};
+use crate::types::Revision;
 
 /// How long a learner may take to begin a file of its keys. It reads all of them first.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -38,21 +35,9 @@ pub(super) type Found<T> = Tried<Result<T, CallError>, String>;
 #[derive(Debug, Clone)]
 pub struct KvClient {
     pub(super) shared: Arc<Shared>,
-    gateway: GatewayHandle,
+    pub(super) gateway: GatewayHandle,
     pub(super) learners: LearnerClient,
     pub(super) feed: Feed,
-}
-
-/// A change that was applied.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Changed {
-    /// The store's answer. `None` if it was lost: the change was applied, but its details are
-    /// unknown.
-    pub answer: Option<Answer>,
-    /// The revision before it.
-    pub before: Revision,
-    /// The revision after it. The same as before if it changed no key.
-    pub after: Revision,
 }
 
 impl KvClient {
@@ -89,101 +74,6 @@ impl KvClient {
     /// 64 random bits, for the id of a lease.
     pub(crate) fn random_u64(&self) -> u64 {
         self.shared.random_u64()
-    }
-
-    /// Sends `change` through the log, and waits until it is applied.
-    ///
-    /// # Errors
-    /// When it was refused or not applied, or its outcome is unknown after `timeout`.
-    pub async fn change(&self, change: Change, timeout: Duration) -> Result<Changed, CallError> {
-        self.change_for(&Admission::of_node(), change, timeout).await
-    }
-
-    /// The same for a caller, if it has the right.
-    pub(crate) async fn change_for(
-        &self,
-        caller: &Admission,
-        mut change: Change,
-        timeout: Duration,
-    ) -> Result<Changed, CallError> {
-        let mut rights = self.rights(caller);
-        rights.check(|it| it.check_request(&change), |it| refused_by_change(it, &change)).await?;
-        let config = self.shared.config();
-        let limits = config.txn_limits();
-        change = within(limits, change).map_err(CallError::Refused)?;
-        let line = Line::of_change(&change, config.api.audit_writes);
-        let changed = async move {
-            loop {
-                let is_large = matches!(change, Change::LargeTxn(..));
-                let confined = rights.scope().with_lease_check(change);
-                let is_confined = matches!(confined, Change::Within(..));
-                let if_unknown = is_large
-                    .then_some(Rejection::NoLargeTxns)
-                    .or(is_confined.then_some(Rejection::NoPrefixes));
-                let request = encoded(confined);
-                let changed =
-                    self.submit(request.clone(), rights.pass(), if_unknown, timeout).await;
-                // A refused transaction has changed nothing.
-                let grows = !is_large && may_lift(limits, changed.as_ref().err());
-                if !grows && !rights.retries(changed.as_ref().err()).await? {
-                    return changed;
-                }
-                change = unconfined(request);
-                if grows && let Change::Txn(txn) = change {
-                    change = Change::LargeTxn(limits, txn);
-                }
-                rights
-                    .check(|it| it.check_request(&change), |it| refused_by_change(it, &change))
-                    .await?;
-            }
-        }
-        .await;
-        if let Some(mut line) = line {
-            match &changed {
-                Ok(it) => {
-                    line.on_applied(it.answer.as_ref(), (it.after > it.before).then_some(it.after));
-                }
-                Err(CallError::Unknown { .. } | CallError::Stopping) => {}
-                Err(_) => line.outcome = "failed",
-            }
-        }
-        changed
-    }
-
-    /// `if_unknown` says why the learners may not know this kind of request.
-    async fn submit(
-        &self,
-        request: Bytes,
-        pass: Option<Pass>,
-        if_unknown: Option<Rejection>,
-        timeout: Duration,
-    ) -> Result<Changed, CallError> {
-        check_change(&self.shared.config(), &request)?;
-        let asked = self
-            .gateway
-            .ask(|reply| Call::Keys { request: request.clone(), timeout, reply }.with_pass(pass));
-        let WriteReply { id, answer } = asked.await.ok_or(CallError::Stopping)??;
-        let result = answer.ok_or(CallError::Stopping)?;
-        if let Some(why) = if_unknown
-            && result.outcome == Outcome::KeysRefused(Refusal::Malformed)
-        {
-            return Err(CallError::NotApplied { id, why });
-        }
-        let Outcome::Keys { before, after } = result.outcome else {
-            return Err(CallError::not_written(&self.shared, id, result.outcome, result.reason));
-        };
-        self.feed.on_answer(after);
-        let answer = match Answer::decode(result.keys) {
-            Ok(answer) => Some(answer),
-            // In a box, so that other writes need not carry its memory.
-            Err(_) => Box::pin(self.fetch_answer(request, before, timeout)).await,
-        };
-        if let Some(Answer::Lease(_)) = answer {
-            // A learner's deputy knows only the revision before its long slot.
-            let newest = self.feed.answered();
-            return Ok(Changed { answer, before: newest, after: newest });
-        }
-        Ok(Changed { answer, before, after })
     }
 
     /// Asks a learner about the keys. A linearizable answer contains every change that was
@@ -329,23 +219,6 @@ impl KvClient {
             Ok(Err(_)) | Err(_) => Err(CallError::LookupFailed(None)),
         }
     }
-
-    /// Asks a learner for the answer to an encoded request that was applied after the revision
-    /// `before`. The notice lacks the answer if it is too long for a message between nodes.
-    async fn fetch_answer(
-        &self,
-        request: Bytes,
-        before: Revision,
-        timeout: Duration,
-    ) -> Option<Answer> {
-        let path = format!("/answers?before={before}&timeout_ms={}", timeout.as_millis());
-        let (path, request) = (&path, &request);
-        let ask = |attempt| async move {
-            Ok((post_to(&self.shared, attempt, path, request).await?, None))
-        };
-        let read = Read::new(&[Route::Http], false, timeout);
-        Answer::decode(search(&self.shared, read, ask).await.ok()?).ok()
-    }
 }
 
 /// Posts `body` to a learner, and returns the body of its answer.
@@ -368,30 +241,8 @@ pub(super) fn lookup_failed(Unanswered { error, last, .. }: Unanswered<String>) 
     error.unwrap_or(CallError::LookupFailed(last))
 }
 
-/// Checks `change`. A transaction carries the `limits` only if it needs them, because learners of
-/// older versions cannot read them.
-fn within(limits: TxnLimits, change: Change) -> Result<Change, Refusal> {
-    let Change::Txn(txn) = change else { return change.check().map(|()| change) };
-    txn.check_within(limits)?;
-    let is_large = limits.may_lift(Refusal::TooManyOperations) && txn.check().is_err();
-    Ok(if is_large { Change::LargeTxn(limits, txn) } else { Change::Txn(txn) })
-}
-
-fn may_lift(limits: TxnLimits, error: Option<&CallError>) -> bool {
+pub(super) fn may_lift(limits: TxnLimits, error: Option<&CallError>) -> bool {
     matches!(error, Some(CallError::Refused(refusal)) if limits.may_lift(*refusal))
-}
-
-/// Encodes a request. The memory of its values is freed now, because the outcome may take long.
-fn encoded(request: Change) -> Bytes {
-    let bytes = request.to_bytes();
-    drop(request);
-    bytes
-}
-
-/// The caller's own request in one that this node has encoded.
-fn unconfined(request: Bytes) -> Change {
-    let change = Change::decode(request).expect("learners have read it");
-    if let Change::Within(_, change) = change { *change } else { change }
 }
 
 /// The path of a learner's `route`, with the options of a read.
@@ -418,18 +269,4 @@ fn unless_refused(found: LookupResult) -> Result<LookupResult, CallError> {
 pub(crate) fn reason(body: &[u8]) -> Option<String> {
     let body: serde_json::Value = serde_json::from_slice(body).ok()?;
     Some(body.get("detail").or_else(|| body.get("error"))?.as_str()?.to_owned())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::kv::{Op, Put, Txn};
-
-    #[test]
-    fn an_encoded_request_does_not_hold_the_value() {
-        let value = Bytes::from(vec![7; 100]);
-        let put = Op::Put(Put::new("a", value.clone()));
-        let encoded = encoded(Change::Txn(Txn::of(vec![put])));
-        assert!(value.is_unique() && encoded.len() > value.len());
-    }
 }

@@ -6,6 +6,7 @@
 //! - [`LocalLearner`] reads from the learner of this node.
 //! - `rights` checks a caller for them, by the table that `users` fetches.
 
+mod changes;
 mod error;
 mod kv;
 mod learners;
@@ -23,9 +24,11 @@ mod summary;
 mod users;
 mod watches;
 
+pub use self::changes::Changed;
+pub(crate) use self::changes::WantedExtras;
 pub use self::error::{CallError, Rejection};
+pub use self::kv::KvClient;
 pub(crate) use self::kv::reason;
-pub use self::kv::{Changed, KvClient};
 pub use self::learners::{LearnerClient, OverLink, UseHttp};
 #[cfg(test)]
 pub(crate) use self::list::Described;

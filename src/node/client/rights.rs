@@ -4,7 +4,7 @@
 use super::{CallError, confirm_users};
 use crate::http::access::{Admission, Denial, out_of_scope};
 use crate::kv::users::{Attempts, Setback};
-use crate::kv::{OutOfScope, Refusal, Scope};
+use crate::kv::{Extras, OutOfScope, Refusal, Scope};
 use crate::node::Shared;
 use crate::node::audit::Origin;
 use crate::types::Pass;
@@ -42,6 +42,18 @@ impl<'a> Rights<'a> {
             if !self.confirms_after(Setback::Denied) {
                 Origin::name_object(object(self.scope()));
                 return Err(self.denied(out_of_scope(self.scope(), why).into()));
+            }
+            self.renew().await?;
+        }
+        Ok(())
+    }
+
+    /// The same for what a transaction does with the list.
+    pub(super) async fn check_list(&mut self, extras: &Extras) -> Result<(), CallError> {
+        while let Err(problem) = self.admission().check_list(extras) {
+            if !self.confirms_after(Setback::Denied) {
+                Origin::name_object(Some("the list".to_owned()));
+                return Err(self.denied(problem.into()));
             }
             self.renew().await?;
         }

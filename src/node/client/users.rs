@@ -22,7 +22,8 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// Between two lookups for one call.
 const RETRY: Duration = Duration::from_millis(100);
 
-const UNCONFIRMED: &str = "no learner with a quorum answers, so the caller's rights are not known";
+const UNCONFIRMED: &str =
+    "no learner with a quorum answers, so the caller's permissions are not known";
 
 /// Follows the users until the node stops, if it obeys them.
 pub(in crate::node) fn follow_users(shared: &Arc<Shared>) {

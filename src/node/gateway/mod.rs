@@ -14,7 +14,7 @@ use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 
 use self::questions::Questions;
-use self::responses::Responses;
+use self::responses::{Responses, appended};
 use super::Shared;
 use super::inbox::{Input, Received};
 use super::wakeups::{Wakeup, Wakeups};
@@ -472,7 +472,7 @@ impl Task {
 
     /// Remembers the values of a delivered command, once, even if several learners report it.
     fn respond(&mut self, request: CommandId, answer: &WriteResult, values: Vec<Bytes>) {
-        let Outcome::Applied { first, .. } = answer.outcome else { return };
+        let Some((first, values)) = appended(answer, values) else { return };
         let Some((_, ballot)) = answer.chosen else { return };
         let Some(learner) = self.reporter.or_else(|| self.any_learner()) else { return };
         let at_ms = self.shared.clock.unix_ms();

@@ -2,11 +2,35 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
+use bytes::Bytes;
+
 use super::Response;
+use crate::kv::{Answer, Extras};
+use crate::paxos::gateway::WriteResult;
+use crate::paxos::state_machine::Outcome;
+use crate::types::Index;
 
 /// Bytes of the values that are kept. The newest value is always kept. After a restart, a learner
 /// returns as many.
 const BYTES_MAX: usize = 4 << 20;
+
+/// The values that a command has appended, with the index of the first. `sent` has the values of a
+/// write to the list, or the one encoded request to the keys.
+pub(super) fn appended(result: &WriteResult, sent: Vec<Bytes>) -> Option<(Index, Vec<Bytes>)> {
+    if let Outcome::Applied { first, .. } = result.outcome {
+        return Some((first, sent));
+    }
+    let request = sent.first().filter(|_| matches!(result.outcome, Outcome::Keys { .. }))?;
+    let extras = Extras::of_encoded(request, request).filter(Extras::appends)?;
+    let Answer::WithReceipt(receipt, _) = Answer::decode(result.keys.clone()).ok()? else {
+        return None;
+    };
+    let values = extras.values(receipt.succeeded);
+    let first = values.iter().fold(receipt.last_index.next(), |index, _| index.previous());
+    // Copies, because a slice would hold the whole request.
+    let copies = values.iter().map(|it| Bytes::copy_from_slice(it));
+    (!receipt.is_repeat).then(|| (first, copies.collect()))
+}
 
 /// The responses, oldest first.
 #[derive(Debug, Default)]

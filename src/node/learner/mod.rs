@@ -476,7 +476,8 @@ impl Task {
 
     /// The size of a checkpoint. It has the history too, which can be far larger than the keys.
     fn keys_bytes(&self) -> u64 {
-        self.learner.log().map_or(0, |log| log.store().bytes() + log.store().history_bytes())
+        let Some(log) = self.learner.log() else { return 0 };
+        log.store().bytes() + log.store().history_bytes() + log.receipt_bytes()
     }
 
     /// The most bytes of values in one message.

@@ -5,6 +5,7 @@
 
 use bytes::Bytes;
 
+use crate::kv::Answer;
 use crate::paxos::message::{Notice, Outbound, ToGateway};
 
 /// The most bytes that a notice needs in a message besides the answer of the keys.
@@ -33,7 +34,8 @@ fn split(notices: Vec<Notice>, bytes_max: usize) -> Vec<Vec<Notice>> {
     let (mut parts, mut part, mut bytes) = (Vec::new(), Vec::new(), 0);
     for mut notice in notices {
         if bytes_of(&notice) > bytes_max {
-            notice.keys = Bytes::new();
+            let short = Answer::decode(notice.keys).ok().and_then(|it| it.shortened());
+            notice.keys = short.map_or_else(Bytes::new, |it| it.to_bytes());
         }
         if bytes + bytes_of(&notice) > bytes_max {
             parts.push(std::mem::take(&mut part));

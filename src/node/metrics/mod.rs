@@ -87,6 +87,7 @@ pub struct Metrics {
     disk_sync: Durations,
     turn_records: Histogram,
     dropped: Counter,
+    repeated_changes: Counter,
     leader_changes: Counter,
     watches: WatchMetrics,
     archive: ArchiveMetrics,
@@ -177,6 +178,7 @@ impl Metrics {
             disk_sync: Durations::new(),
             turn_records: Histogram::new(exponential_buckets(1.0, 4.0, 8)),
             dropped: Counter::default(),
+            repeated_changes: Counter::default(),
             leader_changes: Counter::default(),
             watches: WatchMetrics::default(),
             archive: ArchiveMetrics::default(),
@@ -232,6 +234,11 @@ impl Metrics {
             metrics.dropped.clone(),
         );
         registry.register(
+            "keys_repeated_writes",
+            "Writes of keys that were not applied again, because of their idempotency key",
+            metrics.repeated_changes.clone(),
+        );
+        registry.register(
             "leader_changes",
             "New leaders that this node has seen",
             metrics.leader_changes.clone(),
@@ -263,6 +270,11 @@ impl Metrics {
         if matches!(outcome, Outcome::Applied { .. } | Outcome::Keys { .. }) {
             self.commit.observe(took.as_secs_f64());
         }
+    }
+
+    /// Counts a write of keys that its idempotency key has kept from being applied again.
+    pub(crate) fn repeated_change(&self) {
+        self.repeated_changes.inc();
     }
 
     /// Records how long a read waited until it could be served.

@@ -18,7 +18,7 @@ pub(super) static STARTED_S: LazyLock<i64> =
 pub(super) fn measured() -> Registry {
     let mut registry = Registry::with_prefix("process");
     let cpu = Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default();
-    registry.register("cpu_seconds", "Processor time", ConstCounter::new(cpu.as_secs_f64()));
+    registry.register("cpu_seconds", "CPU time", ConstCounter::new(cpu.as_secs_f64()));
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let number = |field: &str| {
         let value = status.lines().find_map(|line| line.strip_prefix(field))?;

@@ -7,6 +7,7 @@ mod prefixes;
 mod queries;
 mod removal;
 mod shares;
+mod transactions;
 mod users;
 pub(crate) mod users_of_etcd;
 
@@ -27,7 +28,7 @@ use crate::Cluster;
 const TEAM_A: (&str, &str) = ("a", "may: [read, write], prefixes: [a/], read_prefixes: [shared/]");
 const TEAM_B: (&str, &str) = ("b", "may: [read, write], prefixes: [b]");
 
-/// A cluster in one process and without TLS, whose file of tokens also has these `callers`.
+/// A cluster in one process and without TLS, whose token file also has these `callers`.
 fn cluster_of(callers: &[(&str, &str)]) -> Cluster {
     without_tls("the callers here show tokens of their own");
     let mut cluster = prepare(ask_for_tokens);
@@ -49,7 +50,7 @@ fn start_together(cluster: &mut Cluster) {
     cluster.wait_for_format();
 }
 
-/// Replaces all entries in the file of tokens but that of the test kit.
+/// Replaces all entries in the token file but that of the test kit.
 fn set_callers(cluster: &Cluster, callers: &[(&str, &str)]) {
     let file = &cluster.config.api.tokens_file;
     let mut lines = vec![fs::read_to_string(file).unwrap().lines().next().unwrap().to_owned()];

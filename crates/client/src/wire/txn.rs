@@ -1,6 +1,7 @@
 //! A transaction, which nodes decode with these types, and its results.
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::value::RawValue;
 
 use crate::Entry;
 
@@ -17,9 +18,9 @@ pub struct TxnBody {
     pub or_else: Vec<Action>,
 }
 
-/// What must hold for a key: everything that is named here.
+/// What must hold for a key, or for the list: everything that is named here.
 #[doc(hidden)]
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ConditionBody {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -38,6 +39,21 @@ pub struct ConditionBody {
     pub value: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub value_base64: Option<String>,
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    pub last_index: Option<u64>,
+}
+
+/// A script that has failed to find the index must not append without its condition.
+fn not_null<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
+    u64::deserialize(from).map(Some)
+}
+
+impl ConditionBody {
+    #[must_use]
+    pub fn is_only_about_list(&self) -> bool {
+        self.last_index.is_some()
+            && *self == Self { last_index: self.last_index, ..Self::default() }
+    }
 }
 
 /// One operation.
@@ -48,6 +64,23 @@ pub enum Action {
     Get(Selection),
     Put(PutBody),
     Delete(Selection),
+    Append(AppendBody),
+}
+
+impl Action {
+    /// Its value for the list.
+    #[must_use]
+    pub fn appended(&self) -> Option<&RawValue> {
+        if let Self::Append(AppendBody { value }) = self { Some(value) } else { None }
+    }
+}
+
+/// A value for the list, exactly as its caller wrote it.
+#[doc(hidden)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "an object with a `value`")]
+pub struct AppendBody {
+    pub value: Box<RawValue>,
 }
 
 /// One key, or all keys with a prefix.
@@ -90,6 +123,12 @@ pub struct TxnResult {
     pub revision: u64,
     /// One for each operation of the branch that ran.
     pub results: Vec<OpResult>,
+    /// The last index of the list after it, if it has an append or a condition on the list.
+    #[serde(default)]
+    pub last_index: Option<u64>,
+    /// Whether an earlier attempt with the same idempotency key has applied it.
+    #[serde(default)]
+    pub repeated: bool,
 }
 
 /// The result of one operation.
@@ -101,4 +140,9 @@ pub struct OpResult {
     pub keys: Vec<Entry>,
     /// How many keys it has deleted.
     pub deleted: u64,
+    /// The index of the value that it has appended.
+    pub index: Option<u64>,
+    /// Whether `keys` and `deleted` are unknown, because the history no longer has them. Only
+    /// [`Client::txn_once`](crate::Client::txn_once) returns such a result.
+    pub omitted: bool,
 }

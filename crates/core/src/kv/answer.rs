@@ -1,7 +1,7 @@
 //! The answers to requests, and the reasons to refuse one.
 
 use super::versions::count;
-use super::{Entry, TxnLimits};
+use super::{Entry, Receipt, TxnLimits};
 
 /// The answer to a request that was applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -12,6 +12,10 @@ pub enum Answer {
     Txn(TxnAnswer),
     /// How long the lease lasts from now on, in seconds. 0 if it has ended.
     Lease(u64),
+    /// The answer to a transaction with extras. Its results are absent if the history no longer has
+    /// them, or if they are too long for a message.
+    #[doc(hidden)]
+    WithReceipt(Box<Receipt>, Option<TxnAnswer>),
 }
 
 /// The answer to a transaction.
@@ -190,7 +194,24 @@ impl Refusal {
 impl Answer {
     /// Whether only a large transaction can have so long an answer.
     pub(crate) fn is_large(&self) -> bool {
-        matches!(self, Self::Txn(txn) if count(txn.entry_bytes()) > TxnLimits::USUAL.answer_bytes)
+        let (Self::Txn(txn) | Self::WithReceipt(_, Some(txn))) = self else { return false };
+        count(txn.entry_bytes()) > TxnLimits::USUAL.answer_bytes
+    }
+
+    /// The part of it that every message has room for, if there is one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn shortened(&self) -> Option<Self> {
+        let Self::WithReceipt(receipt, _) = self else { return None };
+        Some(Self::WithReceipt(receipt.clone(), None))
+    }
+
+    /// The answer to a transaction, given that to [one branch](super::Request::branch) of it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_branch(self, succeeded: bool) -> Option<TxnAnswer> {
+        let Self::Txn(txn) = self else { return None };
+        Some(TxnAnswer { succeeded: succeeded && txn.succeeded, ..txn })
     }
 }
 

@@ -51,6 +51,11 @@ impl Request {
                 );
                 if is_known { request.check() } else { Err(Refusal::Malformed) }
             }
+            Self::WithExtras(_, request) => {
+                let is_known =
+                    request.txn().is_some() && !matches!(**request, Self::WithExtras(..));
+                if is_known { request.check() } else { Err(Refusal::Malformed) }
+            }
             Self::Compact(_)
             | Self::Grant(_)
             | Self::Renew(_)

@@ -24,6 +24,11 @@ impl Store {
             || self.history_bytes() > CHANGE_BYTES * count(VISITS_MAX);
         is_large.then_some(Effort { store: self, visits_left: VISITS_MAX, is_repeat: false })
     }
+
+    /// Whether it is short work to answer `request` again from the history.
+    pub(crate) fn recalls_quickly(&self, request: &Request) -> bool {
+        self.effort().is_none_or(|it| Effort { is_repeat: true, ..it }.request(request).is_some())
+    }
 }
 
 /// Each function returns `None` when the work has become long.
@@ -31,7 +36,7 @@ impl Effort<'_> {
     pub(crate) fn request(&mut self, request: &Request) -> Option<()> {
         match request {
             Request::Txn(txn) | Request::LargeTxn(_, txn) => self.txn(txn),
-            Request::Within(_, request) => self.request(request),
+            Request::Within(_, request) | Request::WithExtras(_, request) => self.request(request),
             Request::Revoke(lease) => self.lease(*lease),
             Request::Tick(_) => self.store.leases.ending_soon().try_for_each(|it| self.lease(it)),
             Request::Compact(_)

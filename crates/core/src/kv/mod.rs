@@ -9,12 +9,14 @@
 //! caller to prefixes. `adoption` builds a store from the keys of an etcd.
 //! `overview` lists folders, leases and locks for people. `long` finds the requests that take long,
 //! and `renewals` keeps leases alive meanwhile. [`users`] has the callers and their rights.
+//! `extras` joins a transaction to the list.
 
 mod adoption;
 mod answer;
 mod check;
 mod entry;
 mod evaluation;
+mod extras;
 mod history;
 mod leases;
 mod long;
@@ -40,6 +42,7 @@ pub use self::answer::{Answer, DeleteAnswer, OpAnswer, RangeAnswer, Refusal, Txn
 pub use self::check::TxnLimits;
 pub use self::entry::{Entry, Head, Key, LeaseId};
 use self::evaluation::Evaluation;
+pub use self::extras::{Extras, Once, Receipt};
 use self::leases::Leases;
 pub use self::leases::{Tick, told_ttl};
 pub use self::lookup::{Lookup, LookupContent, LookupResult};
@@ -281,6 +284,7 @@ impl Store {
                 }
                 return self.apply_recording(request, record);
             }
+            Request::WithExtras(..) => return Err(Refusal::Malformed),
         };
         self.trim_history();
         let grown_bytes = self.versions.grown_bytes().saturating_sub(bytes_before);
@@ -312,6 +316,7 @@ impl Store {
         };
         match request {
             Request::Txn(_) | Request::LargeTxn(..) if before < self.compacted() => None,
+            Request::WithExtras(..) => None,
             Request::Txn(txn) => again(txn, TxnLimits::USUAL),
             Request::LargeTxn(limits, txn) => again(txn, *limits),
             Request::Within(_, request) => self.recall(request, before),
@@ -356,6 +361,13 @@ impl Store {
             Some(at) if at < self.compacted() => Err(Refusal::Compacted),
             at => Ok(self.versions.range(keys, at.unwrap_or(self.revision()))),
         }
+    }
+
+    /// The versions of one key that the history has, the newest first, with its deletions. All
+    /// were written `before` this revision.
+    #[doc(hidden)]
+    pub fn versions_of(&self, key: &[u8], before: Revision) -> impl Iterator<Item = &Entry> {
+        self.versions.of_key(Key::new(key), before.previous())
     }
 
     /// Evaluates a transaction that only reads.

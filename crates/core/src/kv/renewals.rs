@@ -16,6 +16,11 @@ impl Store {
         copy
     }
 
+    /// Whether it is such a copy.
+    pub(crate) const fn only_renews(&self) -> bool {
+        self.only_renews
+    }
+
     pub(super) fn follow_leases(&mut self, request: &Request) -> Result<Answer, Refusal> {
         match request {
             Request::Renew(lease) => return Ok(Answer::Lease(self.renew(*lease))),
@@ -39,6 +44,7 @@ impl Store {
             Request::Grant(_)
             | Request::Txn(_)
             | Request::LargeTxn(..)
+            | Request::WithExtras(..)
             | Request::Revoke(_)
             | Request::Tick(_)
             | Request::Compact(_)

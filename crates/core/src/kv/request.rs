@@ -5,7 +5,7 @@ use std::ops::Bound;
 use bytes::Bytes;
 
 use super::users::Edit;
-use super::{LeaseId, Limits, Quota, Tick, TxnLimits};
+use super::{Extras, LeaseId, Limits, Quota, Tick, TxnLimits};
 use crate::types::Revision;
 
 /// A command for the keys. Learners apply it in the order of the log.
@@ -48,6 +48,10 @@ pub enum Request {
     Users(Box<Edit>),
     /// A transaction with limits of its own. It needs format version 8.
     LargeTxn(TxnLimits, Txn),
+    /// A transaction that uses the list, or has an idempotency key. Only the state machine applies
+    /// it, and not a store alone. It needs format version 9.
+    #[doc(hidden)]
+    WithExtras(Box<Extras>, Box<Request>),
 }
 
 impl Request {
@@ -73,6 +77,7 @@ impl Request {
         match self {
             Self::Txn(txn) | Self::LargeTxn(_, txn) => puts(txn),
             Self::Within(_, request) => request.adds_data(),
+            Self::WithExtras(extras, request) => extras.appends() || request.adds_data(),
             Self::Grant(_) => true,
             Self::Compact(_)
             | Self::Renew(_)

@@ -175,7 +175,8 @@ impl Scope {
             | Request::Raise(_)
             | Request::Resize { .. }
             | Request::Expire(_)
-            | Request::Within(..) => Err(OutOfScope::Everybody),
+            | Request::Within(..)
+            | Request::WithExtras(..) => Err(OutOfScope::Everybody),
         }
     }
 
@@ -223,7 +224,9 @@ impl Request {
         match self {
             Self::Txn(txn) | Self::LargeTxn(_, txn) => attaches(txn, is_wanted),
             Self::Renew(lease) | Self::Revoke(lease) => is_wanted(*lease),
-            Self::Within(_, request) => request.uses_lease(is_wanted),
+            Self::Within(_, request) | Self::WithExtras(_, request) => {
+                request.uses_lease(is_wanted)
+            }
             Self::Compact(_)
             | Self::Grant(_)
             | Self::Tick(_)

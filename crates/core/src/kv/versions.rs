@@ -143,6 +143,20 @@ impl Versions {
         (before >= self.compacted).then(|| self.get(entry.key().as_bytes(), before))?
     }
 
+    /// The versions and deletions of `key` through the revision `at`, the newest first. They end
+    /// with the version that it had at the compacted revision, however much is freed.
+    pub(super) fn of_key(&self, key: Key, at: Revision) -> impl Iterator<Item = &Entry> {
+        let through = move |at: Revision| {
+            let newest = self.newest.get(&key).filter(|it| it.modified() <= at);
+            let entry = newest.or_else(|| self.older_version(&(key.clone(), at)))?;
+            let is_kept = entry.modified() > self.compacted
+                || self.get(key.as_bytes(), self.compacted).map(Entry::modified)
+                    == Some(entry.modified());
+            is_kept.then_some(entry)
+        };
+        iter::successors(through(at), move |entry| through(entry.modified().previous()))
+    }
+
     /// The keys in `keys` as they were at the revision `at`, in order.
     pub(super) fn range<'a>(
         &'a self,

@@ -203,7 +203,7 @@ pub enum Operation {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Pass {
-    /// By the file of tokens, or as a node. The table of users does not matter.
+    /// By the token file, or as a node. The table of users does not matter.
     File,
     /// As the user that has this number in the table. It is never 0.
     User(u64),

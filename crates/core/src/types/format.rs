@@ -66,6 +66,9 @@ impl FormatVersion {
     /// The version in which an epoch can have a table of machines.
     pub const MACHINES: Self = Self(9);
 
+    /// The version in which a transaction can append to the list, and have an idempotency key.
+    pub const TXN_EXTRAS: Self = Self(9);
+
     /// The highest version that this program reads and writes.
     pub const NEWEST: Self = Self(9);
 

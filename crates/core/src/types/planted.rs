@@ -513,6 +513,26 @@ bugs! {
     LeaveSleeperAlone,
     /// A machine takes the table of another cluster.
     EpochFromStranger,
+    /// A transaction is applied again although its idempotency key is remembered.
+    IgnoreTxnKey,
+    /// Another transaction with the same idempotency key gets the outcome of the first one.
+    KeyForAnyTxn,
+    /// A snapshot lacks the idempotency keys of transactions.
+    ForgetReceipts,
+    /// A transaction whose conditions did not hold is not remembered.
+    ForgetElse,
+    /// A transaction that the store refuses still appends its values.
+    AppendWhenRefused,
+    /// The condition on the last index of the list always holds.
+    IgnoreLastIndex,
+    /// A stored entry does not say which branch of a transaction has appended.
+    StoreWrongBranch,
+    /// The values of transactions do not move into volumes and backups.
+    DropTxnValues,
+    /// The values of transactions age the sessions, although a deputy cannot count them.
+    AgeByTxnValues,
+    /// A transaction with extras is applied before its format version is in force.
+    ExtrasBeforeFormat,
 }
 
 /// Whether `bug` is planted. In this build, no bug ever is.

@@ -39,7 +39,8 @@ pub fn request(request: &Request) -> (&'static str, Value) {
         | Request::Resize { .. }
         | Request::Expire(_)
         | Request::Users(_)
-        | Request::Within(..) => {
+        | Request::Within(..)
+        | Request::WithExtras(..) => {
             panic!("etcd has no such request: {request:?}")
         }
     }

@@ -44,6 +44,29 @@ fn every_revision_can_be_read_until_it_is_compacted() {
 }
 
 #[test]
+fn the_versions_of_a_key_end_where_the_history_does() {
+    let mut store = store(&[("a", "1"), ("ab", "1"), ("a", "2")]);
+    delete(&mut store, one("a"));
+    put(&mut store, "a", "3");
+    put(&mut store, "b", "1");
+    let versions = |store: &Store, before: u64| {
+        let found: Vec<_> = store.versions_of(b"a", revision(before)).cloned().collect();
+        texts(&found).join(" ")
+    };
+    assert_eq!(versions(&store, u64::MAX), "a=3 a deleted a=2 a=1");
+    assert_eq!([5, 3, 2, 0].map(|before| versions(&store, before)), ["a=2 a=1", "a=1", "", ""]);
+    assert_eq!(store.versions_of(b"", revision(9)).count(), 0);
+    for (to, left) in
+        [(3, "a=3 a deleted a=2 a=1"), (4, "a=3 a deleted a=2"), (5, "a=3"), (7, "a=3")]
+    {
+        compact(&mut store, to).unwrap();
+        assert_eq!(versions(&store, u64::MAX), left, "compacted at {to}");
+        store.free(u64::MAX);
+        assert_eq!(versions(&store, u64::MAX), left, "freed before {to}");
+    }
+}
+
+#[test]
 fn a_deletion_in_the_compacted_revision_still_reaches_a_watch_from_there() {
     // Lost by etcd: issues 18089 and 19179.
     let mut store = store(&[("a", "1")]);

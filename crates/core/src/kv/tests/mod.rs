@@ -41,7 +41,7 @@ fn write(store: &mut Store, ops: Vec<Op>) -> Revision {
 fn apply(store: &mut Store, txn: Txn) -> Result<TxnAnswer, Refusal> {
     match store.apply(&Request::Txn(txn))? {
         Answer::Txn(answer) => Ok(answer),
-        other @ (Answer::Done | Answer::Lease(_)) => panic!("{other:?}"),
+        other @ (Answer::Done | Answer::Lease(_) | Answer::WithReceipt(..)) => panic!("{other:?}"),
     }
 }
 

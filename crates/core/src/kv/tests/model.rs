@@ -75,7 +75,8 @@ impl Model {
             | Request::Resize { .. }
             | Request::Expire(_)
             | Request::Users(_)
-            | Request::Within(..) => {
+            | Request::Within(..)
+            | Request::WithExtras(..) => {
                 panic!("not in this test")
             }
         }

@@ -20,7 +20,7 @@ pub type TokenHash = [u8; 32];
 pub struct Table {
     /// How often it has changed.
     pub version: u64,
-    /// Whether callers must say who they are, even without a file of tokens.
+    /// Whether callers must say who they are, even without a token file.
     pub is_enabled: bool,
     /// The users, by name.
     pub users: BTreeMap<String, User>,

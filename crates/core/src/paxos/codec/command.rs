@@ -9,6 +9,7 @@ use super::record::{
     LATER_EPOCH, RecordError, WITH_FILE, WITH_MACHINES, file_record_bytes, layout_of, put_epoch,
     take_epoch, take_file_record,
 };
+use crate::kv::Extras;
 use crate::types::{
     Batch, Command, CommandId, Epoch, FormatVersion, IdempotencyKey, Index, NodeId, Operation,
     Pass, Sequence, SessionId,
@@ -265,12 +266,11 @@ pub struct Encoded<'b> {
 }
 
 impl Encoded<'_> {
-    /// How many values the command writes.
+    /// How many values the command writes. Those of a transaction depend on its outcome, and do not
+    /// count.
     #[must_use]
     pub fn value_count(&self) -> u64 {
-        let operation = self.batch.get(self.at.clone()).and_then(|it| it.get(HEAD_BYTES..));
-        let pass_bytes = if let Some([WITH_PASS, ..]) = operation { PASS_BYTES } else { 0 };
-        let count = match operation.and_then(|it| it.get(pass_bytes..)) {
+        let count = match self.operation() {
             Some([WRITE, rest @ ..]) => rest.first_chunk(),
             Some([WRITE_WITH_KEY, rest @ ..]) => rest.get(16..).and_then(<[u8]>::first_chunk),
             Some(_) | None => None,
@@ -284,6 +284,18 @@ impl Encoded<'_> {
     /// If the bytes are not exactly one command.
     pub fn decode(self) -> Result<Command, DecodeError> {
         Command::decode(self.batch.slice(self.at))
+    }
+
+    /// The extras, if the command is a transaction that has some.
+    pub(in crate::paxos) fn extras(&self) -> Option<Extras> {
+        let [KEYS, request @ ..] = self.operation()? else { return None };
+        Extras::of_encoded(self.batch, request)
+    }
+
+    /// The encoded operation, without its pass.
+    fn operation(&self) -> Option<&[u8]> {
+        let operation = self.batch.get(self.at.clone())?.get(HEAD_BYTES..)?;
+        operation.get(if let [WITH_PASS, ..] = operation { PASS_BYTES } else { 0 }..)
     }
 }
 

@@ -7,12 +7,13 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::command::DecodeError;
 use crate::kv::{
-    Answer, Attach, Beginning, Compare, Content, Delete, DeleteAnswer, Entry, Event, Events, Grant,
-    Head, Key, KeyRange, LeaseId, LeaseState, LeaseStatus, Limits, Lookup, LookupContent,
-    LookupResult, Op, OpAnswer, Piece, Put, Quota, Range, RangeAnswer, Refusal, Relation, Request,
-    Restoring, Sort, SortBy, Store, Target, Tick, Txn, TxnAnswer, TxnLimits, Watch, Window,
+    Answer, Attach, Beginning, Compare, Content, Delete, DeleteAnswer, Entry, Event, Events,
+    Extras, Grant, Head, Key, KeyRange, LeaseId, LeaseState, LeaseStatus, Limits, Lookup,
+    LookupContent, LookupResult, Once, Op, OpAnswer, Piece, Put, Quota, Range, RangeAnswer,
+    Receipt, Refusal, Relation, Request, Restoring, Sort, SortBy, Store, Target, Tick, Txn,
+    TxnAnswer, TxnLimits, Watch, Window,
 };
-use crate::types::Revision;
+use crate::types::{IdempotencyKey, Index, Revision};
 
 /// How deep transactions may lie inside each other. Their checks allow no more either.
 const DEPTH_MAX: u32 = 128;
@@ -101,6 +102,27 @@ macro_rules! messages {
 }
 
 messages! { Request Answer Lookup LookupResult Watch }
+
+impl Txn {
+    pub(crate) fn to_bytes(&self) -> Bytes {
+        encode(self)
+    }
+}
+
+impl Extras {
+    pub(crate) fn to_bytes(&self) -> Bytes {
+        encode(self)
+    }
+
+    /// Decodes the extras of a `request`, which is a part of `bytes`, but not its transaction.
+    #[must_use]
+    pub fn of_encoded(bytes: &Bytes, request: &[u8]) -> Option<Self> {
+        /// The number of [`Request::WithExtras`].
+        const WITH_EXTRAS: u8 = 20;
+        let [WITH_EXTRAS, rest @ ..] = request else { return None };
+        Input { bytes: bytes.slice_ref(rest), depth: 0 }.take().ok()
+    }
+}
 
 impl Store {
     /// The complete store as bytes.
@@ -231,6 +253,9 @@ structures! {
     LeaseState { id, ttl, ends_us, begins }
     Beginning { revision, compacted, limits, time_us, ticks, last_tick }
     Whole { beginning, leases, oldest, changes }
+    Extras { then, or_else, last_index, once }
+    Once { key, digest }
+    Receipt { succeeded, before, after, last_index, is_repeat }
 }
 
 alternatives! {
@@ -238,7 +263,7 @@ alternatives! {
         1 = Txn(txn), 2 = Compact(to), 3 = Grant(grant), 4 = Renew(lease), 5 = Revoke(lease),
         6 = Tick(tick), 7 = Limit(limits), 8 = Skip(to), 9 = Raise(above),
         10 = Within(keys, request), 16 = Resize { from, to }, 17 = Expire(to), 18 = Users(edit),
-        19 = LargeTxn(limits, txn)
+        19 = LargeTxn(limits, txn), 20 = WithExtras(extras, request)
     }
     Piece {
         1 = Beginning(beginning), 2 = Leases(leases), 3 = Entries(entries), 8 = Quota(quota),
@@ -251,7 +276,7 @@ alternatives! {
     Content { 1 = Whole, 2 = Keys, 3 = Count }
     SortBy { 1 = Key, 2 = Version, 3 = Created, 4 = Modified, 5 = Value }
     KeyRange { 1 = One(key), 2 = Between(first, end), 3 = From(first) }
-    Answer { 1 = Done, 2 = Txn(answer), 3 = Lease(ttl) }
+    Answer { 1 = Done, 2 = Txn(answer), 3 = Lease(ttl), 4 = WithReceipt(receipt, answer) }
     OpAnswer { 1 = Range(answer), 2 = Put(previous), 3 = Delete(answer), 4 = Txn(answer) }
     Lookup {
         1 = Range(range), 2 = Txn(txn), 3 = Lease(id), 4 = Leases, 5 = Size, 6 = Hash(at),
@@ -426,6 +451,34 @@ impl Coded for Revision {
 
     fn take(from: &mut Input) -> Result<Self, DecodeError> {
         Ok(Self::new(from.take()?))
+    }
+}
+
+impl Coded for Index {
+    fn size(&self) -> usize {
+        8
+    }
+
+    fn put(&self, out: &mut impl BufMut) {
+        out.put_u64_le(self.get());
+    }
+
+    fn take(from: &mut Input) -> Result<Self, DecodeError> {
+        from.take().map(Self::new)
+    }
+}
+
+impl Coded for IdempotencyKey {
+    fn size(&self) -> usize {
+        16
+    }
+
+    fn put(&self, out: &mut impl BufMut) {
+        out.put_u128_le(self.0);
+    }
+
+    fn take(from: &mut Input) -> Result<Self, DecodeError> {
+        from.array().map(u128::from_le_bytes).map(Self)
     }
 }
 

@@ -9,7 +9,7 @@ use crate::types::{
     FormatVersion, IdempotencyKey, Index, NodeId, Revision, Sequence, SessionId, Slot, ValueDigest,
 };
 
-use crate::kv::{Refusal, Store};
+use crate::kv::{Receipt, Refusal, Store};
 use crate::paxos::state_machine::{Gap, Gaps, KeyUse, Outcome, Session, Touch};
 
 /// The file `checkpoint` of a learner, without its keys. Their pieces follow as the field 6, and at
@@ -109,6 +109,12 @@ pub(in crate::paxos) struct LogBytes {
     /// The record of the configuration file. From format version 8 on.
     #[prost(bytes = "bytes", optional, tag = "13")]
     pub(in crate::paxos) file: Option<Bytes>,
+    /// How many values transactions have appended. From format version 9 on, like the next field.
+    #[prost(uint64, tag = "14")]
+    pub(in crate::paxos) txn_values: u64,
+    /// The idempotency keys of transactions.
+    #[prost(bytes = "bytes", tag = "15")]
+    pub(in crate::paxos) receipts: Bytes,
 }
 
 /// The keys, as programs of format version 5 wrote them.
@@ -164,6 +170,22 @@ pub(in crate::paxos) struct SessionBytes {
     touched_number: u64,
     #[prost(bool, tag = "8")]
     is_used: bool,
+    /// From format version 9 on.
+    #[prost(message, repeated, tag = "9")]
+    receipts: Vec<ReceiptBytes>,
+}
+
+/// What a receipt has besides the outcome of its command.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+struct ReceiptBytes {
+    #[prost(uint64, tag = "1")]
+    sequence: u64,
+    #[prost(bool, tag = "2")]
+    succeeded: bool,
+    #[prost(uint64, tag = "3")]
+    last_index: u64,
+    #[prost(bool, tag = "4")]
+    is_repeat: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
@@ -188,6 +210,9 @@ pub(in crate::paxos) struct KeyBytes {
     first: u64,
     #[prost(uint64, tag = "4")]
     last: u64,
+    /// How many values transactions had appended by then. From format version 9 on.
+    #[prost(uint64, tag = "5")]
+    pub(in crate::paxos) txn_values: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
@@ -221,7 +246,13 @@ pub(in crate::paxos) fn session(id: SessionId, session: &Session) -> SessionByte
         is_used: session.is_used,
         lowest_open: session.lowest_open.0,
         settled: session.settled.iter().map(|(sequence, it)| settled(*sequence, *it)).collect(),
+        receipts: session.receipts.iter().map(|(sequence, it)| receipt(*sequence, it)).collect(),
     }
+}
+
+const fn receipt(Sequence(sequence): Sequence, receipt: &Receipt) -> ReceiptBytes {
+    let Receipt { succeeded, last_index, is_repeat, .. } = *receipt;
+    ReceiptBytes { sequence, succeeded, last_index: last_index.get(), is_repeat }
 }
 
 fn settled(sequence: Sequence, outcome: Outcome) -> SettledBytes {
@@ -257,6 +288,12 @@ pub(in crate::paxos) fn read_session(bytes: SessionBytes) -> Option<(SessionId, 
     for it in bytes.settled {
         settled.insert(Sequence(it.sequence), read_settled(it)?);
     }
+    let mut receipts = BTreeMap::new();
+    for ReceiptBytes { sequence, succeeded, last_index, is_repeat } in bytes.receipts {
+        let (sequence, last_index) = (Sequence(sequence), Index::new(last_index));
+        let Outcome::Keys { before, after } = *settled.get(&sequence)? else { return None };
+        receipts.insert(sequence, Receipt { succeeded, before, after, last_index, is_repeat });
+    }
     let session = Session {
         origin: NodeId::new(u64::from(bytes.origin)).ok()?,
         opened: Slot::new(bytes.opened),
@@ -264,6 +301,7 @@ pub(in crate::paxos) fn read_session(bytes: SessionBytes) -> Option<(SessionId, 
         is_used: bytes.is_used,
         lowest_open: Sequence(bytes.lowest_open),
         settled,
+        receipts,
     };
     Some((SessionId(Uuid::from_slice(&bytes.id).ok()?), session))
 }
@@ -296,12 +334,13 @@ pub(in crate::paxos) fn read_gap(bytes: &GapBytes) -> Gap {
     Gap { from: Index::new(bytes.from), until: Index::new(bytes.until) }
 }
 
-pub(in crate::paxos) fn key(key: IdempotencyKey, used: &KeyUse) -> KeyBytes {
+pub(in crate::paxos) fn key(key: IdempotencyKey, used: &KeyUse, txn_values: u64) -> KeyBytes {
     KeyBytes {
         key: Bytes::copy_from_slice(&key.0.to_le_bytes()),
         digest: Bytes::copy_from_slice(&used.digest.0.to_le_bytes()),
         first: used.first.get(),
         last: used.last.get(),
+        txn_values,
     }
 }
 

@@ -835,7 +835,9 @@ impl Learner {
         self.offers.count(&delivered);
         for delivery in &mut delivered.deliveries {
             // All learners would copy a large answer. Its gateway fetches it from one of them.
-            let answer = delivery.answer.take().filter(|answer| !answer.is_large());
+            let answer = delivery.answer.take();
+            let answer =
+                answer.and_then(|it| if it.is_large() { it.shortened() } else { Some(*it) });
             let keys = answer.map_or_else(Bytes::new, |it| it.to_bytes());
             let (id, outcome) = (delivery.id, delivery.outcome);
             let notice = Notice { id, outcome, slot, ballot, keys };

@@ -11,6 +11,7 @@
 mod advance;
 mod checkpoint;
 mod chore;
+mod entry;
 mod marks;
 mod mend;
 mod opening;
@@ -31,12 +32,7 @@ mod volume;
 
 use std::cmp::Reverse;
 
-use bytes::Bytes;
-
-use crate::types::{
-    Ballot, Batch, Command, CommandId, Epoch, FormatVersion, Index, NodeId, Operation, Slot,
-    StorageId,
-};
+use crate::types::{Epoch, FormatVersion, Index, Slot, StorageId};
 
 use super::codec::record::{Record, Summary};
 use super::journal::{Journal, JournalError, Position, Recovery, SegmentInfo, Storage};
@@ -45,6 +41,7 @@ use super::state_machine::{Delivered, Gaps, StateMachine};
 pub use self::checkpoint::{Checkpoint, Decoder, Unreadable, snapshot_parts};
 pub use self::chore::Chore;
 use self::chore::Setback;
+pub use self::entry::{StoredEntry, ValueAt};
 pub use self::marks::Marks;
 pub use self::opening::{Inventory, LogDirectory, Opened, SetAside};
 #[doc(hidden)]
@@ -437,117 +434,5 @@ fn enter(state: &mut Option<(Epoch, StateMachine)>, epoch: Epoch) {
             *current = epoch;
         }
         Some(_) => {}
-    }
-}
-
-/// A delivered value and its details.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ValueAt {
-    /// The value's index.
-    pub index: Index,
-    /// The value, a JSON text.
-    pub value: Bytes,
-    /// The id of its command.
-    pub id: CommandId,
-    /// The gateway that sent the command.
-    pub origin: NodeId,
-    /// The slot that contains the command.
-    pub slot: Slot,
-    /// The ballot at which the slot was chosen.
-    pub ballot: Ballot,
-    /// When this learner delivered it, in milliseconds since 1970.
-    pub at_ms: u64,
-}
-
-/// A delivered slot, read from memory or from disk.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct StoredEntry {
-    /// The delivered slot.
-    pub slot: Slot,
-    /// The ballot at which it was chosen.
-    pub ballot: Ballot,
-    /// The index of its first value. If it has no value, the next free index.
-    pub first_index: Index,
-    /// The positions of the commands that added no value.
-    pub skipped: Vec<u32>,
-    /// The time of delivery, in milliseconds since 1970.
-    pub at_ms: u64,
-    /// The chosen batch.
-    pub batch: Batch,
-}
-
-impl StoredEntry {
-    /// Converts `record`, if it is an entry.
-    #[must_use]
-    pub fn from_record(record: Record) -> Option<Self> {
-        match record {
-            Record::Entry { slot, ballot, first_index, skipped, delivered_at_ms, batch } => {
-                Some(Self { slot, ballot, first_index, skipped, at_ms: delivered_at_ms, batch })
-            }
-            Record::Summary(_)
-            | Record::Epoch { .. }
-            | Record::Promise { .. }
-            | Record::Vote { .. }
-            | Record::Trim { .. }
-            | Record::Format { .. } => None,
-        }
-    }
-
-    /// The record from which it was made.
-    #[must_use]
-    pub fn into_record(self) -> Record {
-        let Self { slot, ballot, first_index, skipped, at_ms, batch } = self;
-        Record::Entry { slot, ballot, first_index, skipped, delivered_at_ms: at_ms, batch }
-    }
-
-    /// The values of this slot, in order.
-    #[must_use]
-    pub fn values(&self) -> Vec<ValueAt> {
-        self.values_in(Index::ZERO, Index::new(u64::MAX))
-    }
-
-    /// The values of this slot from the index `from` on and before `until`, in order. Most reads
-    /// want only the newest value, so the commands before it are not decoded.
-    #[must_use]
-    pub fn values_in(&self, from: Index, until: Index) -> Vec<ValueAt> {
-        let mut values = Vec::new();
-        let mut next = self.first_index;
-        for (position, command) in (0_u32..).zip(self.batch.encoded()) {
-            if next >= until {
-                break;
-            }
-            let count = command.value_count();
-            if count == 0 || self.skipped.contains(&position) {
-                continue;
-            }
-            let first = next;
-            next = first.plus(count);
-            if next <= from {
-                continue;
-            }
-            let Ok(Command { id, origin, operation, .. }) = command.decode() else { break };
-            let (_, Operation::Write { values: written, .. }) = operation.split() else { break };
-            for (index, value) in (first.get()..).map(Index::new).zip(written) {
-                if (from..until).contains(&index) {
-                    let Self { slot, ballot, at_ms, .. } = *self;
-                    values.push(ValueAt { index, value, id, origin, slot, ballot, at_ms });
-                }
-            }
-        }
-        values
-    }
-}
-
-impl From<&Entry> for StoredEntry {
-    fn from(entry: &Entry) -> Self {
-        let Delivered { slot, ballot, first_index, skipped, batch, .. } = &entry.delivered;
-        Self {
-            slot: *slot,
-            ballot: *ballot,
-            first_index: *first_index,
-            skipped: skipped.clone(),
-            at_ms: entry.at_ms,
-            batch: batch.clone(),
-        }
     }
 }

@@ -7,12 +7,11 @@
 
 use super::stream::length_of;
 use super::{Files, Mark, StoredEntry};
-use crate::paxos::codec::command::BatchBuilder;
 use crate::paxos::codec::record::Record;
 use crate::paxos::codec::snapshot::VolumeBytes;
 use crate::paxos::journal::{Generation, Position, StorageError, batch_of};
 use crate::paxos::state_machine::Gaps;
-use crate::types::{Bug, Index, Slot, planted};
+use crate::types::{Index, Slot};
 
 /// In a position, this bit tells a volume from a segment.
 const VOLUME: u64 = 1 << 63;
@@ -101,29 +100,6 @@ impl Volume {
         let VolumeBytes { number, slot, first, last, bytes, at_ms } = *stored;
         let (slot, first, last) = (Slot::new(slot), Index::new(first), Index::new(last));
         Self { number, slot, first, last, bytes, at_ms }
-    }
-}
-
-impl StoredEntry {
-    /// The entry with only the commands that have added values, and the index of the last value.
-    /// `None` if there is none.
-    #[must_use]
-    pub fn list_only(&self) -> Option<(Self, Index)> {
-        let (mut batch, mut count) = (BatchBuilder::default(), 0);
-        for (position, command) in (0_u32..).zip(self.batch.encoded()) {
-            let is_applied =
-                || !self.skipped.contains(&position) || planted(Bug::MoveRefusedValues);
-            if command.value_count() > 0 && is_applied() {
-                let values = command.value_count();
-                // Delivery has stopped at a command that cannot be decoded.
-                let Ok(command) = command.decode() else { break };
-                count += values;
-                batch.push(&command.to_bytes());
-            }
-        }
-        let last = self.first_index.plus(count).previous();
-        (!batch.is_empty())
-            .then(|| (Self { skipped: Vec::new(), batch: batch.finish(), ..*self }, last))
     }
 }
 

@@ -22,9 +22,9 @@ pub(super) struct IdempotencyKeys {
 }
 
 impl IdempotencyKeys {
-    /// The keys, the oldest first.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (IdempotencyKey, &KeyUse)> {
-        self.order.iter().filter_map(|(_, key)| Some((*key, self.used.get(key)?)))
+    /// The keys, the oldest first, each with the number of values at its use.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (IdempotencyKey, &KeyUse, Index)> {
+        self.order.iter().filter_map(|(values, key)| Some((*key, self.used.get(key)?, *values)))
     }
 
     /// The outcome of a write whose key was used before. Returns `None` if it was not.

@@ -3,15 +3,17 @@
 //! It depends only on the chosen batches in slot order. So every learner gets the same indices,
 //! outcomes and hash, also after a restart.
 //!
-//! `sessions` and `idempotency` remember what was applied. `list` counts and hashes the values.
-//! Beside the list stands the [`Store`] of the keys that callers read and write.
+//! `sessions`, `idempotency` and `receipts` remember what was applied. `list` counts and hashes the
+//! values. Beside the list stands the [`Store`] of the keys, and `extras` changes both at once.
 //! [`StateMachine::deliver`] is the one entrance to all of them.
 
+mod extras;
 mod gaps;
 mod idempotency;
 mod jump;
 mod list;
 mod outcome;
+mod receipts;
 mod sessions;
 #[cfg(test)]
 mod tests;
@@ -25,6 +27,7 @@ use crate::types::{
     Index, LogLimits, NodeId, Operation, Pass, Revision, Slot, planted,
 };
 
+pub(super) use self::extras::THEN_SKIPPED;
 pub use self::gaps::{Gap, Gaps};
 use self::idempotency::IdempotencyKeys;
 pub(super) use self::idempotency::KeyUse;
@@ -32,6 +35,7 @@ pub use self::jump::Jump;
 use self::list::List;
 pub use self::list::ListCheck;
 pub use self::outcome::Outcome;
+use self::receipts::Receipts;
 use self::sessions::Sessions;
 pub(super) use self::sessions::{Session, Touch};
 
@@ -52,6 +56,13 @@ pub struct Delivery {
     pub answer: Option<Box<Answer>>,
 }
 
+impl Delivery {
+    fn has_run_else(&self) -> bool {
+        matches!(self.answer.as_deref(), Some(Answer::WithReceipt(it, _)) if !it.succeeded)
+            && !planted(Bug::StoreWrongBranch)
+    }
+}
+
 /// The result of one delivered slot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Delivered {
@@ -63,7 +74,8 @@ pub struct Delivered {
     pub first_index: Index,
     /// The highest index after this slot.
     pub last_index: Index,
-    /// The positions of the commands in the batch that added no value.
+    /// The positions of the commands in the batch that added no value. With its highest bit set, a
+    /// position stands for a transaction that added the values of its second branch.
     pub skipped: Vec<u32>,
     /// The chosen batch.
     pub batch: Batch,
@@ -121,7 +133,10 @@ pub struct StateMachine {
     slot: Slot,
     sessions: Sessions,
     idempotency: IdempotencyKeys,
+    receipts: Receipts,
     list: List,
+    /// How many values of the list were appended by transactions.
+    txn_values: u64,
     store: Store,
     /// A hash over all changes of the keys; 0 if there was none.
     keys_hash: u128,
@@ -143,7 +158,9 @@ impl StateMachine {
             slot: Slot::ZERO,
             sessions: Sessions::default(),
             idempotency: IdempotencyKeys::default(),
+            receipts: Receipts::default(),
             list: List::default(),
+            txn_values: 0,
             store: Store::default(),
             keys_hash: 0,
             requests: 0,
@@ -201,7 +218,14 @@ impl StateMachine {
     /// A copy whose store [only renews leases](Store::for_renewals). Its sessions admit the same
     /// commands as these, because no outcome of the keys decides that.
     pub(super) fn for_renewals(&self) -> Self {
-        Self { store: self.store.for_renewals(), ..self.clone() }
+        Self {
+            sessions: self.sessions.clone(),
+            idempotency: self.idempotency.clone(),
+            receipts: Receipts::default(),
+            list: self.list.clone(),
+            store: self.store.for_renewals(),
+            ..*self
+        }
     }
 
     /// Takes the keys out. The state is of no use afterwards.
@@ -319,12 +343,17 @@ impl StateMachine {
                 skipped.push(position);
                 continue;
             }
+            let before = self.index();
             if let Operation::Keys { request } = &command.operation {
-                skipped.push(position);
-                deliveries.extend(self.request(&command, pass, request, &mut changes));
+                let delivery = self.request(&command, pass, request, &mut changes);
+                if self.index() == before {
+                    skipped.push(position);
+                } else if delivery.as_ref().is_some_and(Delivery::has_run_else) {
+                    skipped.push(position | THEN_SKIPPED);
+                }
+                deliveries.extend(delivery);
                 continue;
             }
-            let before = self.index();
             let outcome = self.apply(slot, &command, pass);
             if self.index() == before {
                 skipped.push(position);
@@ -371,12 +400,13 @@ impl StateMachine {
     /// The complete state, for a checkpoint.
     #[must_use]
     pub fn snapshot(&self) -> Snapshot {
+        let key = |(key, used, plain)| snapshot::key(key, used, self.values_at(used).beyond(plain));
         let log = LogBytes {
             slot: self.slot.get(),
             index: self.list.index.get(),
             hash: Bytes::copy_from_slice(&self.list.hash.to_le_bytes()),
             sessions: self.sessions.iter().map(|(id, it)| snapshot::session(*id, it)).collect(),
-            keys: self.idempotency.iter().map(|(key, used)| snapshot::key(key, used)).collect(),
+            keys: self.idempotency.iter().map(key).collect(),
             touches: self.sessions.touches(),
             format: if self.format == FormatVersion::FIRST { 0 } else { self.format.get() },
             gaps: self.list.gaps.iter().map(snapshot::gap).collect(),
@@ -384,6 +414,8 @@ impl StateMachine {
             requests: self.requests,
             jumped_ms: self.jumped_ms,
             file: self.file.map(file_record_bytes),
+            txn_values: self.txn_values,
+            receipts: self.receipts.to_bytes(),
             keys_hash: match self.keys_hash {
                 0 => Bytes::new(),
                 hash => Bytes::copy_from_slice(&hash.to_le_bytes()),
@@ -413,11 +445,13 @@ impl StateMachine {
         if !snapshot.keys_hash.is_empty() {
             log.keys_hash = u128::from_le_bytes(snapshot.keys_hash.as_ref().try_into().ok()?);
         }
-        for key in snapshot.keys.iter().filter(|_| !planted(Bug::ForgetKeys)) {
-            let (key, used) = snapshot::read_key(key)?;
-            let values = log.values_at(&used);
-            log.idempotency.insert(key, used, values);
+        for stored in snapshot.keys.iter().filter(|_| !planted(Bug::ForgetKeys)) {
+            let (key, used) = snapshot::read_key(stored)?;
+            let plain = log.values_at(&used).get().checked_sub(stored.txn_values)?;
+            log.idempotency.insert(key, used, Index::new(plain));
         }
+        log.txn_values = Some(snapshot.txn_values).filter(|it| *it <= log.count())?;
+        log.receipts = Receipts::restore(&snapshot.receipts)?;
         Some(log)
     }
 
@@ -442,10 +476,10 @@ impl StateMachine {
     }
 
     /// The age by which sessions are forgotten. It counts delivered values and requests to the
-    /// keys, not time, so all learners forget at the same point. A gap does not count. Idempotency
-    /// keys are forgotten by the number of values alone.
+    /// keys, not time, so all learners forget at the same point. A gap does not count, and a
+    /// transaction counts once. The list's idempotency keys are forgotten by its values alone.
     fn age(&self) -> Index {
-        Index::new(self.count()).plus(self.requests)
+        self.plain_values().plus(self.requests)
     }
 
     /// How many values there were when an idempotency key was used.
@@ -478,6 +512,9 @@ impl StateMachine {
         let repeats = |known: &Outcome| known.is_of_keys() && planted(Bug::RepeatRequest);
         if let Some(outcome) = self.sessions.known(command).filter(|known| !repeats(known)) {
             let answer = match (outcome, &request) {
+                (Outcome::Keys { .. }, Some(Request::WithExtras(_, txn))) => {
+                    self.sessions.receipt(command.id).map(|receipt| self.recall(txn, receipt))
+                }
                 (Outcome::Keys { before, .. }, Some(request)) => self.store.recall(request, before),
                 _ => None,
             };
@@ -485,17 +522,25 @@ impl StateMachine {
         }
         self.requests += 1;
         let before = self.store.revision();
-        let applied = match request {
-            Some(_) if !self.admits(pass) => Err(Refusal::NotAdmitted),
-            Some(request) => self.change(&request, changes),
-            None => Err(Refusal::Malformed),
+        let applied = match &request {
+            Some(_) if !self.admits(pass) => Err(Outcome::KeysRefused(Refusal::NotAdmitted)),
+            Some(whole @ Request::WithExtras(extras, txn)) => whole
+                .check()
+                .map_err(Outcome::KeysRefused)
+                .and_then(|()| self.transact(command.id, (extras, txn), changes)),
+            Some(request) => self.change(request, changes).map_err(Outcome::KeysRefused),
+            None => Err(Outcome::KeysRefused(Refusal::Malformed)),
         };
-        let (outcome, answer) = match applied {
-            Ok(answer) => (Outcome::Keys { before, after: self.store.revision() }, Some(answer)),
-            Err(refusal) => (Outcome::KeysRefused(refusal), None),
+        let outcome = match &applied {
+            Ok(Answer::WithReceipt(receipt, _)) => {
+                self.sessions.keep_receipt(command.id, **receipt);
+                Outcome::Keys { before: receipt.before, after: receipt.after }
+            }
+            Ok(_) => Outcome::Keys { before, after: self.store.revision() },
+            Err(outcome) => *outcome,
         };
         self.sessions.settle(command.id, outcome, self.age());
-        deliver(outcome, answer)
+        deliver(outcome, applied.ok())
     }
 
     /// The request after which no revision repeats that a caller may know and the log does not.
@@ -520,6 +565,9 @@ impl StateMachine {
     fn is_in_force(&self, request: &Request) -> bool {
         if let Request::Users(edit) = request {
             return self.format >= edit.format();
+        }
+        if let Request::WithExtras(..) = request {
+            return self.format >= FormatVersion::TXN_EXTRAS || planted(Bug::ExtrasBeforeFormat);
         }
         let inner = if let Request::Within(_, inner) = request { inner } else { request };
         if let Request::LargeTxn(..) = inner {
@@ -547,7 +595,9 @@ impl StateMachine {
         let before = self.store.revision();
         let answer = self.store.apply_recording(request, changes)?;
         self.keys_hash = self.store.chain(self.keys_hash, before);
-        if let Request::Users(_) = request {
+        if let Answer::Txn(_) = answer {
+            self.receipts.count();
+        } else if let Request::Users(_) = request {
             self.keys_hash =
                 xxh3_128(&[&self.keys_hash.to_le_bytes(), &*request.to_bytes()].concat());
         }
@@ -612,13 +662,14 @@ impl StateMachine {
             return outcome;
         }
         let (first, last) = self.list.append(command, values);
-        self.idempotency.insert(key, KeyUse { digest, first, last }, Index::new(self.count()));
+        self.idempotency.insert(key, KeyUse { digest, first, last }, self.plain_values());
         Outcome::Applied { first, last }
     }
 
     /// Forgets old sessions and keys.
     fn evict(&mut self) {
         self.sessions.evict(self.age(), self.limits);
-        self.idempotency.evict(Index::new(self.count()), self.limits);
+        self.idempotency.evict(self.plain_values(), self.limits);
+        self.receipts.evict(self.limits);
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::kv::Receipt;
 use crate::types::{Bug, planted};
 use crate::types::{Command, CommandId, Index, LogLimits, NodeId, Sequence, SessionId, Slot};
 
@@ -27,6 +28,8 @@ pub(in crate::paxos) struct Session {
     pub(in crate::paxos) is_used: bool,
     pub(in crate::paxos) lowest_open: Sequence,
     pub(in crate::paxos) settled: BTreeMap<Sequence, Outcome>,
+    /// For those of the settled commands that are transactions with extras.
+    pub(in crate::paxos) receipts: BTreeMap<Sequence, Receipt>,
 }
 
 /// All open sessions.
@@ -80,6 +83,7 @@ impl Sessions {
             is_used: false,
             lowest_open: command.lowest_open,
             settled: BTreeMap::new(),
+            receipts: BTreeMap::new(),
         });
         self.touch(id, age);
     }
@@ -100,6 +104,9 @@ impl Sessions {
         session.lowest_open = session.lowest_open.max(command.lowest_open.min(sequence));
         if session.settled.keys().next().is_some_and(|first| *first < session.lowest_open) {
             session.settled = session.settled.split_off(&session.lowest_open);
+            if !session.receipts.is_empty() {
+                session.receipts = session.receipts.split_off(&session.lowest_open);
+            }
         }
         None
     }
@@ -111,6 +118,17 @@ impl Sessions {
             session.is_used = true;
             session.settled.insert(command.sequence, outcome);
         }
+    }
+
+    /// Remembers the receipt of a new command.
+    pub(super) fn keep_receipt(&mut self, command: CommandId, receipt: Receipt) {
+        let session = self.open.get_mut(&command.session).expect("it has admitted the command");
+        session.receipts.insert(command.sequence, receipt);
+    }
+
+    /// The receipt of a settled command, if it has one.
+    pub(super) fn receipt(&self, command: CommandId) -> Option<Receipt> {
+        self.open.get(&command.session)?.receipts.get(&command.sequence).copied()
     }
 
     /// Cancels `target`, and returns its final outcome.

@@ -2,13 +2,15 @@
 
 use proptest::prelude::*;
 
-use super::{Outcome, StateMachine, UnreadableSlot};
-use crate::kv::{LeaseId, Refusal, Request, Tick};
+use super::{Delivery, Outcome, StateMachine, UnreadableSlot};
+use crate::kv::{
+    Answer, Delete, Extras, KeyRange, LeaseId, Op, Put, Receipt, Refusal, Request, Tick, Txn,
+};
 use crate::paxos::codec::command::BatchBuilder;
 use crate::paxos::fixture::*;
 use crate::types::{
-    Batch, Command, CommandId, FormatVersion, Index, LogLimits, Operation, Revision, Sequence,
-    SessionId,
+    Batch, Command, CommandId, FormatVersion, IdempotencyKey, Index, LogLimits, Operation,
+    Revision, Sequence, SessionId,
 };
 
 // Revisions.
@@ -286,12 +288,7 @@ fn a_request_to_the_keys_is_applied_once_and_takes_no_index() {
 #[test]
 fn a_repeated_request_gets_the_answer_that_it_had() {
     let mut story = Story::begin();
-    let answer = |story: &mut Story, command: &Command| {
-        let batch = Batch::of(std::slice::from_ref(command));
-        let next = story.log.slot().next();
-        let delivered = story.log.deliver(next, ballot(5, 1), batch).unwrap();
-        delivered.deliveries.into_iter().next().unwrap().answer
-    };
+    let answer = |story: &mut Story, command: &Command| story.deliver_one(command).answer;
     answer(&mut story, &put(1, 1, "a", "1"));
     let second = put(1, 2, "a", "2");
     let first = answer(&mut story, &second);
@@ -335,6 +332,58 @@ fn requests_to_the_keys_let_sessions_expire_but_no_idempotency_key() {
         assert_eq!(story.log.look_up(command_id(2, 1)), Outcome::Unknown);
         assert_eq!(story.deliver(&[write_once(1, 5, "k", &["a"])]), [repeated(1, 1)]);
     }
+}
+
+#[test]
+fn a_transaction_appends_only_when_every_learner_knows_extras() {
+    let mut story = Story::begin();
+    story.deliver(&[raise(8)]);
+    assert_eq!(story.receipt(&order(1, 1, 7, "a")), Err(Outcome::KeysRefused(Refusal::Malformed)));
+    assert_eq!((story.log.index(), story.log.store().revision()), (index(0), revision(1)));
+    story.deliver(&[raise(9)]);
+    let receipt = story.receipt(&order(1, 2, 7, "a")).unwrap();
+    assert_eq!((receipt.last_index, receipt.after), (index(1), revision(2)));
+}
+
+#[test]
+fn a_receipt_outlives_the_history_and_is_aged_by_transactions_alone() {
+    let mut story = Story::with(LogLimits { idempotency_window: 3, ..LIMITS });
+    story.deliver(&[raise(9), open(2)]);
+    let first = story.receipt(&order(1, 1, 7, "a")).unwrap();
+    let values = (2..9).map(|sequence| write(1, sequence, &["v"]));
+    story.deliver(&values.collect::<Vec<_>>());
+    story.deliver(&[put(1, 9, "a", "2"), put(1, 10, "a", "3")]);
+    story.deliver(&[request(1, 11, &Request::Compact(revision(4)))]);
+    assert_eq!(story.receipt(&order(2, 1, 7, "a")), Ok(Receipt { is_repeat: true, ..first }));
+    assert_eq!(story.receipt(&order(2, 2, 7, "b")), Err(Outcome::KeyReused));
+    assert_eq!((story.log.index(), story.log.store().revision()), (index(8), revision(4)));
+    story.deliver(&[put(1, 12, "a", "4")]);
+    assert_eq!(story.log.receipt_count(), 0);
+    assert!(!story.receipt(&order(2, 3, 7, "b")).unwrap().is_repeat);
+}
+
+#[test]
+fn learners_do_not_walk_a_range_of_a_large_store_again_for_a_retry() {
+    let mut story = Story::with(LogLimits { idempotency_window: 10_000, ..LIMITS });
+    story.deliver(&[raise(9)]);
+    let all = Delete { keys: KeyRange::prefix("k".into()), returns_previous: false };
+    let txn = Txn::of(vec![Op::Delete(all)]);
+    let once = Extras::default().once(IdempotencyKey(7), &txn).around(Request::Txn(txn));
+    let has_results = |story: &mut Story, sequence| {
+        let answer = story.deliver_one(&request(1, sequence, &once)).answer;
+        matches!(answer.as_deref(), Some(Answer::WithReceipt(_, Some(_))))
+    };
+    assert!(has_results(&mut story, 1) && has_results(&mut story, 2));
+    story.deliver(&(3..5000).map(|it| put(1, it, &format!("k{it}"), "")).collect::<Vec<_>>());
+    assert!(!has_results(&mut story, 5000));
+}
+
+#[test]
+fn the_values_of_transactions_do_not_age_the_keys_of_the_list() {
+    let mut story = Story::with(LogLimits { idempotency_window: 2, ..LIMITS });
+    story.deliver(&[raise(9), write_once(1, 1, "k", &["a"])]);
+    story.deliver(&[order(1, 2, 1, "b"), order(1, 3, 2, "c"), order(1, 4, 3, "d")]);
+    assert_eq!(story.deliver(&[write_once(1, 5, "k", &["a"])]), [repeated(1, 1)]);
 }
 
 #[test]
@@ -442,6 +491,7 @@ proptest! {
     ) {
         let limits = LogLimits { idempotency_window: 4, session_window: 6, sessions_max: 3 };
         let mut story = Story { log: StateMachine::new(limits) };
+        story.deliver(&[raise(9)]);
         for batch in before {
             story.deliver(&batch);
         }
@@ -492,6 +542,8 @@ fn any_command() -> impl Strategy<Value = Command> {
             .prop_map(|((life, sequence), key, texts)| write_once(life, sequence, key, &texts)),
         3 => (names(), prop::sample::select(vec!["", "a", "b"]))
             .prop_map(|((life, sequence), key)| put(life, sequence, key, "value")),
+        3 => (names(), 1..4_u128, prop::sample::select(vec!["", "a", "b"]))
+            .prop_map(|((life, sequence), once, key)| order(life, sequence, once, key)),
         1 => (names(), names()).prop_map(|((life, sequence), (other, target))| {
             cancel(life, sequence, command_id(other, target))
         }),
@@ -527,6 +579,27 @@ impl Story {
         let delivered = self.log.deliver(next, ballot(5, 1), Batch::of(commands)).unwrap();
         delivered.deliveries.into_iter().map(|delivery| delivery.outcome).collect()
     }
+
+    fn deliver_one(&mut self, command: &Command) -> Delivery {
+        let (next, batch) = (self.log.slot().next(), Batch::of(std::slice::from_ref(command)));
+        self.log.deliver(next, ballot(5, 1), batch).unwrap().deliveries.remove(0)
+    }
+
+    /// Delivers one transaction with extras.
+    fn receipt(&mut self, command: &Command) -> Result<Receipt, Outcome> {
+        let delivery = self.deliver_one(command);
+        let Some(Answer::WithReceipt(receipt, _)) = delivery.answer.as_deref() else {
+            return Err(delivery.outcome);
+        };
+        Ok(**receipt)
+    }
+}
+
+/// A transaction that writes `key` and appends it, under the idempotency key `once`.
+fn order(life: u128, sequence: u64, once: u128, key: &str) -> Command {
+    let txn = Txn::of(vec![Op::Put(Put::new(key.to_owned(), "ordered"))]);
+    let extras = Extras { then: values(&[key]), ..Extras::default() };
+    request(life, sequence, &extras.once(IdempotencyKey(once), &txn).around(Request::Txn(txn)))
 }
 
 /// The id with which a pending command must be cancelled, if it is orphaned.

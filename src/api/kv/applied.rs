@@ -1,0 +1,156 @@
+//! Applies the transaction behind each write of keys over HTTP, with its `Idempotency-Key`.
+
+use hyper::{Request, Uri};
+use serde_json::Value;
+
+use super::KvService;
+use crate::api::list::{KEY_HEADER, key_of};
+use crate::api::request::timeout_of;
+use crate::http::access::{Admission, hash};
+use crate::http::{Caller, Problem, Query};
+use crate::kv::{self, Answer, Extras, OpAnswer, Receipt, Txn};
+use crate::node::client::{CallError, Changed, WantedExtras};
+use crate::paxos::state_machine::Outcome;
+use crate::types::{IdempotencyKey, Revision};
+
+/// Below this path, a write is refused unless its idempotency key is obeyed.
+pub(in crate::api) const ONCE: &str = "/once";
+
+/// What a transaction has done.
+pub(super) struct Applied {
+    /// Whether its conditions held. `None` if the answer is lost.
+    pub(super) succeeded: Option<bool>,
+    /// One for each operation on keys. `None` if they are no longer known.
+    pub(super) answers: Option<Vec<OpAnswer>>,
+    pub(super) before: Revision,
+    pub(super) after: Revision,
+    /// Present if it had extras.
+    pub(super) receipt: Option<Receipt>,
+    has_key: bool,
+}
+
+impl KvService {
+    /// Sends `txn` through the log. `request` has its key and its timeout.
+    pub(super) async fn apply<B>(
+        &self,
+        caller: &Admission,
+        request: &Request<B>,
+        (txn, extras): (Txn, Extras),
+    ) -> Result<Applied, Problem> {
+        let timeout = timeout_of(&self.settings.config(), Query::of(request.uri()))?;
+        let key = idempotency_key(&caller.caller, request)?;
+        let wanted = (key.is_some() || extras.uses_list()).then(|| {
+            let is_optional = !extras.uses_list() && !is_once(request.uri());
+            let extras = key.into_iter().fold(extras, |extras, key| extras.once(key, &txn));
+            Box::new(WantedExtras { extras, is_optional })
+        });
+        let changed = self.kv.change_with(caller, kv::Request::Txn(txn), wanted, timeout).await;
+        let Changed { answer, before, after } = changed.map_err(problem)?;
+        let (receipt, answer) = match answer {
+            Some(Answer::WithReceipt(receipt, answer)) => (Some(*receipt), answer),
+            Some(Answer::Txn(answer)) => (None, Some(answer)),
+            Some(Answer::Done | Answer::Lease(_)) | None => (None, None),
+        };
+        let succeeded = answer.as_ref().map(|it| it.succeeded).or(receipt.map(|it| it.succeeded));
+        let answers = answer.map(|it| it.answers);
+        Ok(Applied { succeeded, answers, before, after, receipt, has_key: key.is_some() })
+    }
+}
+
+impl Applied {
+    /// Whether it repeats an earlier request. `None` unless the cluster remembers its key.
+    pub(super) fn repeated(&self) -> Option<bool> {
+        self.receipt.filter(|_| self.has_key).map(|it| it.is_repeat)
+    }
+
+    /// Adds `repeated` to the body of its response.
+    pub(super) fn mark(&self, mut body: Value) -> Value {
+        if let (Value::Object(fields), Some(repeated)) = (&mut body, self.repeated()) {
+            fields.insert("repeated".to_owned(), repeated.into());
+        }
+        body
+    }
+
+    /// The same for a condition that did not hold, or a key that did not exist. It tells a client
+    /// that no other attempt can be applied any more.
+    pub(super) fn mark_problem(&self, problem: Problem) -> Problem {
+        self.repeated().into_iter().fold(problem, |problem, it| problem.member("repeated", it))
+    }
+
+    /// The error for a caller that needs what is no longer known.
+    pub(super) fn lost(&self) -> Problem {
+        lost(self.after)
+    }
+}
+
+/// The transaction was applied, but its answer cannot be built any more.
+pub(super) fn lost(revision: Revision) -> Problem {
+    let outcome = Outcome::Keys { before: revision, after: revision };
+    Problem::gone("The answer is lost")
+        .outcome(outcome)
+        .detail(format!("the transaction was applied, at the latest in revision {revision}"))
+        .hint("read the keys to see what it has done")
+}
+
+fn is_once(uri: &Uri) -> bool {
+    uri.path().starts_with(ONCE)
+}
+
+/// Each caller has keys of its own. The hash is strong, so nobody can hit a key of another caller.
+fn idempotency_key<B>(
+    caller: &Caller,
+    request: &Request<B>,
+) -> Result<Option<IdempotencyKey>, Problem> {
+    let Some(header) = request.headers().get(KEY_HEADER).filter(|it| !it.is_empty()) else {
+        let missing = || {
+            Problem::bad_request("Bad Idempotency-Key")
+                .detail(format!("a call below {ONCE} needs this header"))
+                .outcome(Outcome::NotApplied)
+        };
+        return if is_once(request.uri()) { Err(missing()) } else { Ok(None) };
+    };
+    // Released nodes have taken any header here, so one that `/send` refuses counts as it is.
+    let key = key_of(request.headers()).ok().flatten();
+    let (kind, name) = match caller {
+        Caller::Anybody => (0, ""),
+        Caller::Node => (1, ""),
+        Caller::Named(name) => (2, &**name),
+    };
+    let text = key.as_deref().unwrap_or(header.as_bytes());
+    let digest = hash(&[&[kind], &hash(name.as_bytes())[..], text].concat());
+    Ok(digest.first_chunk().map(|half| IdempotencyKey(u128::from_le_bytes(*half))))
+}
+
+/// The usual hints are about the list, or about writes that are not safe to repeat.
+fn problem(error: CallError) -> Problem {
+    let is_reused = matches!(error, CallError::KeyReused(_));
+    let problem = Problem::from(error);
+    if !is_reused {
+        return problem;
+    }
+    problem.detail("this write was not applied, because its key belongs to another write").hint(
+        "a retry must repeat the first request, and its appended values byte for byte; a write \
+         with other conditions takes a new key",
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_caller_has_its_own_keys_and_only_once_demands_one() {
+        let key = |caller: &str, path: &str, header: &str| {
+            let request = Request::put(path).header(KEY_HEADER, header).body(()).unwrap();
+            idempotency_key(&Caller::Named(caller.into()), &request).map_err(|it| it.status())
+        };
+        let first = key("ann", "/keys/a", "b").unwrap();
+        assert_eq!(key("ann", "/once/txn", "\"b\""), Ok(first));
+        for (caller, header) in [("bob", "b"), ("ann", "c"), ("an", "nb"), ("ann", "\"b")] {
+            let other = key(caller, "/keys/a", header).unwrap();
+            assert!(other.is_some() && other != first, "{caller} {header}");
+        }
+        assert_eq!(key("ann", "/keys/once", ""), Ok(None));
+        assert_eq!(key("ann", "/once/keys/a", "").unwrap_err(), 400);
+    }
+}
