@@ -31,6 +31,7 @@
 //! - [`costs`]: what fixed scenarios send and write.
 
 mod acceptor_host;
+mod bank;
 pub mod costs;
 mod detours;
 pub mod disk;

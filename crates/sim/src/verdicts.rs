@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use paxosd_core::paxos::learner::Verdict;
+use paxosd_core::paxos::log_file::{Entry, StoredEntry};
 use paxosd_core::paxos::state_machine::{Delivered, Outcome};
 use paxosd_core::types::{CommandId, NodeId, Slot};
 
@@ -13,6 +14,8 @@ use crate::oracle::Oracle;
 pub(crate) struct Verdicts {
     /// The commands that were applied, each with the id under which it was sent.
     applied: BTreeMap<CommandId, (CommandId, Outcome)>,
+    /// For transactions, the same as a search finds it: by the values that they have appended.
+    appended: BTreeMap<CommandId, Outcome>,
     /// The commands of which a learner has said that they were not applied.
     denied: BTreeSet<CommandId>,
     /// The commands that a caller has cancelled by their request id.
@@ -34,6 +37,16 @@ impl Verdicts {
             return;
         }
         self.slot = delivered.slot;
+        if delivered.deliveries.iter().any(|it| it.outcome.is_of_keys()) {
+            let values =
+                StoredEntry::from(&Entry { delivered: delivered.clone(), at_ms: 0 }).values();
+            for of_one in values.chunk_by(|one, next| one.id == next.id) {
+                if let (Some(first), Some(last)) = (of_one.first(), of_one.last()) {
+                    let outcome = Outcome::Applied { first: first.index, last: last.index };
+                    self.appended.insert(first.id.request_id(), outcome);
+                }
+            }
+        }
         for delivery in &delivered.deliveries {
             let request = delivery.id.request_id();
             if !matches!(delivery.outcome, Outcome::Applied { .. } | Outcome::Keys { .. }) {
@@ -61,7 +74,10 @@ impl Verdicts {
         let applied = self.applied.get(&request).copied();
         let detail = || format!("learner {learner}: {request} is {verdict:?}; in fact {applied:?}");
         let is_applied = matches!(verdict.outcome, Outcome::Applied { .. } | Outcome::Keys { .. });
-        if is_applied && applied.is_none_or(|(_, outcome)| outcome != verdict.outcome) {
+        let is_true = |(_, outcome)| {
+            outcome == verdict.outcome || self.appended.get(&request) == Some(&verdict.outcome)
+        };
+        if is_applied && !applied.is_some_and(is_true) {
             oracle.accuse("answers match the log", detail());
         }
         if verdict.outcome == Outcome::NotApplied {

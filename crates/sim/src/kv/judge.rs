@@ -12,6 +12,7 @@ use paxosd_core::paxos::state_machine::{Delivered, Outcome, StateMachine};
 use paxosd_core::types::{CommandId, FormatVersion, Instant, LogLimits, Operation, Revision};
 
 use super::model::{Model, read};
+use super::transfers::Ledger;
 
 /// A rule that was broken, and how.
 pub(super) type Broken = (&'static str, String);
@@ -43,12 +44,14 @@ struct Life {
 /// Judges the keys of one run.
 #[derive(Debug)]
 pub(super) struct Judge {
-    log: StateMachine,
+    pub(super) log: StateMachine,
+    pub(super) limits: LogLimits,
     pub(super) model: Model,
+    pub(super) ledger: Ledger,
     /// What became of each request when it was applied first.
-    settled: BTreeMap<CommandId, Outcome>,
+    pub(super) settled: BTreeMap<CommandId, Outcome>,
     /// What each transaction answered then.
-    answers: BTreeMap<CommandId, TxnAnswer>,
+    pub(super) answers: BTreeMap<CommandId, TxnAnswer>,
     /// Requests of which a caller knows that they were not applied.
     denied: BTreeSet<CommandId>,
     lives: BTreeMap<LeaseId, Life>,
@@ -81,7 +84,9 @@ impl Judge {
     pub(super) fn new(limits: LogLimits) -> Self {
         Self {
             log: StateMachine::new(limits),
+            limits,
             model: Model::new(),
+            ledger: Ledger::default(),
             settled: BTreeMap::new(),
             answers: BTreeMap::new(),
             denied: BTreeSet::new(),
@@ -106,7 +111,8 @@ impl Judge {
         let Ok(mine) = self.log.deliver(slot.slot, slot.ballot, slot.batch.clone()) else {
             return Ok(());
         };
-        let mut outcomes = mine.deliveries.into_iter();
+        let mut outcomes = mine.deliveries.iter();
+        self.ledger.index = mine.first_index.previous();
         for command in slot.batch.commands().flatten() {
             match command.operation {
                 Operation::Seal { .. } | Operation::RecordFile { .. } => {}
@@ -116,13 +122,21 @@ impl Judge {
                 | Operation::Write { .. }
                 | Operation::Cancel { .. }
                 | Operation::WithPass { .. } => {
-                    outcomes.next();
+                    if let Some(Outcome::Applied { last, .. }) =
+                        outcomes.next().map(|it| it.outcome)
+                    {
+                        self.ledger.index = self.ledger.index.max(last);
+                    }
                 }
                 Operation::Keys { request } => match Request::decode(request) {
                     Ok(Request::Tick(_)) => self.on_tick(now, &mine.changes)?,
                     Ok(Request::Skip(to)) => self.model.skip_to(to),
                     Ok(Request::Resize { from, to }) => self.on_resize(from, to)?,
                     Ok(Request::Expire(to)) => self.on_expire(now, to)?,
+                    Ok(ref request @ Request::WithExtras(ref extras, _)) => {
+                        let delivery = outcomes.next().expect("it has a session");
+                        self.on_transfer(delivery, (request, extras), ticks)?;
+                    }
                     Ok(request) => {
                         let outcome = outcomes.next().map_or(Outcome::Refused, |it| it.outcome);
                         self.on_request(command.id.request_id(), &request, outcome, ticks)?;
@@ -134,7 +148,8 @@ impl Judge {
         }
         self.delivered_at.extend(mine.changes.iter().map(|it| (it.revision, now)));
         self.compare(self.log.store())?;
-        self.compare_history(self.log.store())
+        self.compare_history(self.log.store())?;
+        self.compare_list(mine)
     }
 
     /// An edit of the configuration file names this quota.
@@ -233,12 +248,18 @@ impl Judge {
     }
 
     /// Applies a request to the model. Returns why it is refused, if it is.
-    fn apply(&mut self, name: CommandId, request: &Request, ticks: u64) -> Option<Refusal> {
+    pub(super) fn apply(
+        &mut self,
+        name: CommandId,
+        request: &Request,
+        ticks: u64,
+    ) -> Option<Refusal> {
         let before = self.model.revision();
         match request {
             Request::Txn(txn) | Request::LargeTxn(_, txn) => match self.model.apply(txn) {
                 Ok(answer) => {
                     self.answers.insert(name, answer);
+                    self.ledger.txns += 1;
                     None
                 }
                 Err(refusal) => Some(refusal),
@@ -289,6 +310,7 @@ impl Judge {
             | Request::Skip(_)
             | Request::Resize { .. }
             | Request::Expire(_)
+            | Request::WithExtras(..)
             | Request::Users(_) => None,
         }
     }
@@ -337,14 +359,14 @@ impl Judge {
             });
         }
         let Outcome::Keys { before, after } = outcome else { return Ok(()) };
-        check(before >= floor, "writes follow real time", || {
+        check(before >= floor || self.is_repeat(name), "writes follow real time", || {
             format!("{name} was applied after {before}; {floor} was answered before it began")
         })?;
         check(self.settled.get(&name) == Some(&outcome), "answers match the log", || {
             format!("{name} got {outcome:?}, the log has {:?}", self.settled.get(&name))
         })?;
         self.answered = self.answered.max(after);
-        let Some(Answer::Txn(answer)) = answer else { return Ok(()) };
+        let Some(Answer::Txn(answer)) = answer else { return self.on_receipt(name, answer) };
         check(self.answers.get(&name) == Some(answer), "answers match the log", || {
             format!("{name} got {answer:?}, the log has {:?}", self.answers.get(&name))
         })

@@ -2,12 +2,13 @@
 //! three they are there beside the callers of the list.
 //!
 //! `judge` checks what they see, against the simple `model`. `quotas` changes the size of the
-//! store. The watchers here poll the history, as the daemon does.
-//! `watches` runs the hubs and clients that are to replace that.
+//! store. `transfers` joins the keys to the list. The watchers here poll the history, as the
+//! daemon does. `watches` runs the hubs and clients that are to replace that.
 
 mod judge;
 mod model;
 mod quotas;
+mod transfers;
 mod watches;
 
 use std::collections::BTreeMap;
@@ -90,6 +91,7 @@ pub(crate) struct KvCallers {
     quotas: QuotaFiles,
     /// The keys that every other request may reach.
     scope: Scope,
+    has_transfers: bool,
 }
 
 impl KvCallers {
@@ -104,6 +106,7 @@ impl KvCallers {
             watches: Watches::of(seed),
             quotas: QuotaFiles::of(seed),
             scope: scope_of(seed),
+            has_transfers: seed / 3 % 11 >= 9,
         })
     }
 
@@ -150,12 +153,15 @@ impl World {
     /// A caller does something with the keys. Returns false if it does not in this run, or not this
     /// time.
     pub(crate) fn ask_keys(&mut self, gateway: NodeId, number: u64, rng: &mut SimRng) -> bool {
-        let Some(keys) = &self.keys else { return false };
+        let Some(keys) = &mut self.keys else { return false };
         if rng.random_bool(0.5) {
             return false;
         }
         let (held, floor) = (keys.held.get(&gateway).copied(), keys.answered());
         let (asked, request) = match (rng.random_range(0..10_u32), held) {
+            _ if keys.has_transfers && rng.random_bool(0.5) => {
+                (Asked::Txn, keys.judge.next_transfer(number, rng))
+            }
             (0..=3, Some(lease)) => (Asked::Lease(lease), Request::Renew(lease)),
             (0..=5, None) => {
                 let lease = LeaseId::new(number.cast_signed()).expect("numbers begin with 1");

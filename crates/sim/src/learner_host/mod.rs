@@ -448,6 +448,13 @@ impl LearnerHost {
         (!check.leads_to(log)).then_some(Output::ValuesLost)
     }
 
+    /// All values of the list that it can read.
+    pub(crate) fn values(&self) -> Vec<bytes::Bytes> {
+        let all = (Index::FIRST, Index::new(u64::MAX));
+        let entries = self.search().values(all, usize::MAX, &self.files());
+        entries.iter().flat_map(StoredEntry::values).map(|it| it.value).collect()
+    }
+
     fn search(&self) -> Search {
         Search {
             marks: self.marks.all().to_vec(),

@@ -49,6 +49,16 @@ pub struct Case {
 /// All cases.
 pub const CASES: &[Case] = &[
     Case {
+        bug: Bug::ExtrasBeforeFormat,
+        play: upgrades::a_transaction_with_extras_waits_for_its_format,
+    },
+    Case { bug: Bug::AgeByTxnValues, play: renewals::a_deputy_keeps_the_sessions_of_its_learner },
+    Case {
+        bug: Bug::ForgetReceipts,
+        play: repairs::transfers_outlast_retention_a_repair_and_a_restart,
+    },
+    Case { bug: Bug::DropTxnValues, play: archive::at_any_moment_the_list_leads_to_the_balances },
+    Case {
         bug: Bug::PromoteBehind,
         play: fleet::a_machine_that_is_behind_gets_no_vote_and_blocks_nothing,
     },

@@ -18,14 +18,17 @@ use paxosd_core::types::{
     Batch, Command, CommandId, Epoch, FormatVersion, Instant, LearnerId, NodeId, Operation,
     Revision, Sequence, SessionId, Slot,
 };
+use rand::RngExt as _;
 use uuid::Uuid;
 
 use super::directed::{ballot, learner_config};
 use super::ground;
+use crate::bank::{self, Balances, Transfer};
 use crate::disk::{Disk, Harm, SimStorage, journal_piece};
 use crate::host::{Arrival, Known, Output, ids};
 use crate::learner_host::LearnerHost;
 use crate::report::LEARNERS;
+use crate::rng::SimRng;
 
 /// Each learner has lost another part of the same volume.
 pub(super) fn three_damaged_copies_repair_each_other() {
@@ -44,6 +47,39 @@ pub(super) fn three_damaged_copies_repair_each_other() {
         files.0.borrow_mut().is_scrub_due = true;
     }
     three.assert_repaired();
+}
+
+/// Retention moves the events of transfers into volumes, and one learner then loses a volume. All
+/// transfers are sent again after a restart.
+pub(super) fn transfers_outlast_retention_a_repair_and_a_restart() {
+    let ([first, ..], mut three) = (learners(), Three::new(&learners()));
+    let (mut rng, mut sent) = (SimRng::of_seed(1), Vec::new());
+    for number in 1..=90 {
+        let log = three.running.get(&first).and_then(|it| it.learner().log()).expect("it runs");
+        let mut transfer = Transfer::new(number, log.store(), &mut rng);
+        transfer.last_index = rng.random_ratio(1, 4).then(|| log.index().next());
+        sent.push(Operation::Keys { request: transfer.request().to_bytes() });
+        three.choose(|_| sent.last().expect("it was just added").clone());
+    }
+    let [_, volumes, ..] = three.files(first).files_by_kind();
+    let volume = volumes.first().expect("the events have moved into volumes");
+    three.files(first).harm(*volume, Harm::Missing, |_| 0).expect("it has the file");
+    three.start(first);
+    three.assert_repaired();
+    let before = three.running.get(&first).map(LearnerHost::values);
+    for retry in &sent {
+        three.choose(|_| retry.clone());
+    }
+    three.assert_repaired();
+    for host in three.running.values() {
+        let (values, mut replayed) = (host.values(), Balances::new());
+        assert!(Some(&values) == before.as_ref(), "a retry appends again");
+        for value in &values {
+            bank::replay(&mut replayed, value);
+        }
+        let balances = host.learner().log().map(|log| bank::balances(log.store()));
+        assert!(!replayed.is_empty() && Some(replayed) == balances, "events are lost");
+    }
 }
 
 /// The checkpoint is older than the lost start, so nothing names the newest volumes.

@@ -1,6 +1,6 @@
-//! Directed cases for what format version 8 changes in the store of keys.
+//! Directed cases for what format versions 8 and 9 change in the store of keys.
 
-use paxosd_core::kv::{Op, Put, Request, Txn, TxnLimits};
+use paxosd_core::kv::{Op, Put, Request, Store, Txn, TxnLimits};
 use paxosd_core::paxos::learner::{Input, Learner};
 use paxosd_core::paxos::message::{Accepted, ToLearner};
 use paxosd_core::types::{Batch, Command, FormatVersion, Operation, Sequence, Slot};
@@ -8,6 +8,8 @@ use paxosd_core::types::{Batch, Command, FormatVersion, Operation, Sequence, Slo
 use super::directed::{ballot, formed_learner};
 use super::ground::{self, NOW};
 use super::renewals::id;
+use crate::bank::Transfer;
+use crate::rng::SimRng;
 
 pub(super) fn a_large_transaction_waits_for_its_format() {
     let puts = (0..200).map(|number| Op::Put(Put::new(number.to_string(), "")));
@@ -20,6 +22,17 @@ pub(super) fn a_large_transaction_waits_for_its_format() {
         assert!(keys(7) == Some(0), "a learner applies what an older one refuses");
         assert_eq!(keys(8), Some(200));
     }
+}
+
+pub(super) fn a_transaction_with_extras_waits_for_its_format() {
+    let request = Transfer::new(1, &Store::default(), &mut SimRng::of_seed(1)).request();
+    let sizes = |format| {
+        let write = Operation::Keys { request: request.to_bytes() };
+        let learner = after([raise(format), Operation::Open, write]);
+        learner.log().map(|log| (log.store().len(), log.count()))
+    };
+    assert!(sizes(8) == Some((0, 0)), "a learner applies what an older one refuses");
+    assert_eq!(sizes(9), Some((2, 1)));
 }
 
 pub(super) fn only_a_new_store_gets_an_id_of_its_own() {

@@ -12,12 +12,14 @@ use paxosd_core::backup::archive::{
 };
 use paxosd_core::backup::{Backup, Continuation};
 use paxosd_core::kv::KeyRange;
+use paxosd_core::paxos::log_file::StoredEntry;
 use paxosd_core::paxos::state_machine::{Jump, StateMachine};
 use paxosd_core::types::{Instant, Revision, Slot};
 use rand::RngExt as _;
 
 use self::world::{Cluster, SimBucket};
 use super::ground;
+use crate::bank::{self, Balances};
 use crate::rng::SimRng;
 
 /// A day in 2026.
@@ -93,6 +95,38 @@ pub(super) fn a_repeated_write_is_kept_once() {
     }
     world.write_chain(0);
     assert!(world.extract(Target::Newest).is_ok(), "a repeated write is kept twice");
+}
+
+/// Several transfers share a slot, and some are retries. Extracts also end inside such a slot.
+pub(super) fn at_any_moment_the_list_leads_to_the_balances() {
+    let (mut world, mut host) = (World::new(1), Host::new());
+    for round in 0..12 {
+        world.cluster.transfer();
+        if round >= 3 {
+            world.round(&mut host);
+            world.store_base(&mut host);
+        }
+    }
+    let spans = Catalog::read(&world.bucket).expect("the bucket works").spans;
+    let (first, last) = spans
+        .first()
+        .and_then(|it| it.first.as_ref().zip(it.last.as_ref()))
+        .expect("it has a chain");
+    assert!(last.revision.beyond(first.revision) > 10, "few transfers have succeeded");
+    let revisions = (first.revision.get()..=last.revision.get()).map(Revision::new);
+    for target in
+        revisions.map(Target::Revision).chain((first.at_ms..=last.at_ms).map(Target::Time))
+    {
+        let file = world.extract_file(target).expect("the archive is sound");
+        let (mut backup, mut replayed) =
+            (Backup::open(&*file).expect("it is a backup"), Balances::new());
+        while let Some(entries) = backup.values().expect("it is sound") {
+            for value in entries.iter().flat_map(StoredEntry::values) {
+                bank::replay(&mut replayed, &value.value);
+            }
+        }
+        assert!(replayed == bank::balances(backup.log().store()), "an extract has half a transfer");
+    }
 }
 
 pub(super) fn a_slow_base_loses_no_slots() {
@@ -235,9 +269,9 @@ impl World {
         if has_other_histories { 0 } else { targets.len() }
     }
 
-    /// The state in an extracted backup of the cluster, and the highest revision that it names.
-    #[expect(clippy::unwrap_in_result, reason = "these are the checks of the case")]
-    fn extract(&self, target: Target) -> Result<(StateMachine, Revision), ArchiveError> {
+    /// An extracted backup of the cluster.
+    #[expect(clippy::unwrap_in_result, reason = "memory does not fail")]
+    fn extract_file(&self, target: Target) -> Result<Vec<u8>, ArchiveError> {
         let mut catalog = Catalog::read(&self.bucket).map_err(ArchiveError::Unreachable)?;
         if let Some(id) = &self.history {
             catalog.choose_history(id);
@@ -247,6 +281,13 @@ impl World {
         extract.values.set_position(0);
         let mut file = Vec::new();
         extract.write_to(&mut file).expect("it is in memory");
+        Ok(file)
+    }
+
+    /// The state in it, and the highest revision that it names.
+    #[expect(clippy::unwrap_in_result, reason = "these are the checks of the case")]
+    fn extract(&self, target: Target) -> Result<(StateMachine, Revision), ArchiveError> {
+        let file = self.extract_file(target)?;
         let mut backup = Backup::open(&*file).expect("an extract is a backup");
         while backup.slots().expect("an extract is a sound backup").is_some() {}
         assert!(

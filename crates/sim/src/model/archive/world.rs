@@ -17,6 +17,7 @@ use paxosd_core::types::{
 use rand::RngExt as _;
 use uuid::Uuid;
 
+use crate::bank::Transfer;
 use crate::model::directed::ballot;
 use crate::model::ground;
 use crate::rng::SimRng;
@@ -133,6 +134,22 @@ impl Cluster {
                 Operation::Keys { request: Request::Txn(Txn::of(vec![put])).to_bytes() }
             };
             commands.push(self.command(operation));
+        }
+        self.choose(Batch::of(&commands));
+    }
+
+    /// Chooses a slot with three transfers. Each is sent twice, and a few are declined.
+    pub(super) fn transfer(&mut self) {
+        let (mut commands, mut store) = (Vec::new(), self.log.store().clone());
+        for _ in 0..3 {
+            let transfer = Transfer::new(self.rng.random::<u32>().into(), &store, &mut self.rng);
+            if self.rng.random_ratio(3, 4) {
+                store.apply(&Request::Txn(transfer.txn.clone())).expect("it is valid");
+            }
+            let request = transfer.request().to_bytes();
+            commands.extend(
+                [(); 2].map(|()| self.command(Operation::Keys { request: request.clone() })),
+            );
         }
         self.choose(Batch::of(&commands));
     }
