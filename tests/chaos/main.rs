@@ -11,6 +11,7 @@
     reason = "in a test a panic is the answer, in its helpers too"
 )]
 
+mod bank;
 mod kv;
 mod lock;
 mod nemesis;
@@ -35,6 +36,7 @@ use testkit::env_number;
 use testkit::layout;
 use testkit::network::Network;
 
+use bank::Transfers;
 use nemesis::{Deeds, Fault, Nemesis};
 use record::{Figures, Record};
 use watches::Watchers;
@@ -110,6 +112,9 @@ struct Run {
     fenced: usize,
     /// The changes that each watcher got, and the notices of progress of all.
     watched: (usize, usize),
+    transfers: Transfers,
+    /// Whether the format version in force allows them.
+    has_transfers: bool,
 }
 
 /// Hurts a cluster for `lasts` while callers use it, and judges what they were answered.
@@ -129,6 +134,7 @@ fn run(mut cluster: Cluster, processes: &[String], seed: u64, lasts: Duration) -
     cluster.poll("writes are applied again", || (record.applied_so_far() >= goal).then_some(()));
     cluster.poll("the lock changes hands", || workload.lock().has_changed_hands().then_some(()));
     let lasted = began.elapsed();
+    let bank = workload.bank();
     let (key_calls, fenced) = workload.finish();
     let watched = judge_watchers(&cluster, watchers);
     let learners = cluster.names_of(Role::Learner);
@@ -137,7 +143,12 @@ fn run(mut cluster: Cluster, processes: &[String], seed: u64, lasts: Duration) -
         record.log(u64::from(learner.id.get()), &values);
     }
     judge(&cluster, &record);
+    let balances = cluster.poll("the balances are read", || {
+        cluster.runtime().block_on(bank::balances(&cluster.client(1)))
+    });
     Run {
+        transfers: bank.judge(&values, &balances),
+        has_transfers: cluster.config.cluster.format_max != 8,
         deeds,
         figures: record.figures(),
         lasted,
@@ -208,6 +219,12 @@ impl Run {
         if self.key_calls == 0 {
             doubts.push("no key was used".to_owned());
         }
+        let Transfers { applied, repeated, refused } = self.transfers;
+        assert!(self.has_transfers || applied == 0, "a transfer was applied before its format");
+        let proofs = if self.has_transfers { applied.min(repeated) } else { refused };
+        if proofs == 0 {
+            doubts.push("no transfer was applied and repeated, or refused".to_owned());
+        }
         if self.watched.0 == 0 || self.watched.1 == 0 {
             doubts.push("the watchers got no changes, or no progress".to_owned());
         }
@@ -240,6 +257,8 @@ impl fmt::Display for Run {
         writeln!(f, "{:>8} changes for each watcher", self.watched.0)?;
         writeln!(f, "{:>8} notices of progress", self.watched.1)?;
         writeln!(f, "{:>8} writes with an old fencing token, all refused", self.fenced)?;
+        writeln!(f, "{:>8} transfers", self.transfers.applied)?;
+        writeln!(f, "{:>8} retries of transfers with the first outcome", self.transfers.repeated)?;
         writeln!(f, "{:>8} leader changes", self.leader_changes())?;
         write!(f, "{:>8} operations/s", self.operations_per_s())
     }

@@ -14,30 +14,32 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
+use super::bank::Bank;
 use super::kv::KvHistory;
 use super::lock::Lock;
 use super::record::Record;
 
-/// Callers of the list, of the keys and of the lock.
+/// Callers of the list, of the keys, of the lock and of the bank.
 const CALLERS: u64 = 48;
 const KEY_CALLERS: u64 = 4;
 const LOCK_CALLERS: u64 = 3;
+const BANK_CALLERS: u64 = 2;
 
 /// Between two operations of a caller. One that was held up makes up for it, so the load is what it
 /// is meant to be whenever the cluster can take it.
 const PACE: Duration = Duration::from_millis(40);
 
 /// What a caller lets its gateway try.
-const TIMEOUT_MS: u64 = 1500;
+pub(crate) const TIMEOUT_MS: u64 = 1500;
 
 /// How long a caller waits for an answer: no gateway that runs takes so long.
-const GIVE_UP: Duration = Duration::from_secs(4);
+pub(crate) const GIVE_UP: Duration = Duration::from_secs(4);
 
 /// How often a caller asks again, in the hope of an outcome.
 const ATTEMPTS_MAX: usize = 6;
 
 /// Between two attempts.
-const PAUSE: Duration = Duration::from_millis(200);
+pub(crate) const PAUSE: Duration = Duration::from_millis(200);
 
 /// One write in so many has several values.
 const LIST_ONE_IN: u32 = 8;
@@ -66,6 +68,7 @@ struct Shared {
     record: Arc<Record>,
     keys: KvHistory,
     lock: Lock,
+    bank: Arc<Bank>,
     stop: AtomicBool,
 }
 
@@ -82,9 +85,10 @@ impl Workload {
             record,
             keys: KvHistory::default(),
             lock: Lock::default(),
+            bank: Arc::default(),
             stop: AtomicBool::new(false),
         });
-        let callers = (0..CALLERS + KEY_CALLERS + LOCK_CALLERS)
+        let callers = (0..CALLERS + KEY_CALLERS + LOCK_CALLERS + BANK_CALLERS)
             .map(|number| {
                 let rng = ChaCha8Rng::seed_from_u64(seed.wrapping_mul(CALLERS) ^ number);
                 runtime.spawn(Client { number, rng, shared: shared.clone() }.run())
@@ -95,6 +99,10 @@ impl Workload {
 
     pub(crate) fn lock(&self) -> &Lock {
         &self.shared.lock
+    }
+
+    pub(crate) fn bank(&self) -> Arc<Bank> {
+        self.shared.bank.clone()
     }
 
     /// Lets every caller finish what it is at, and judges the keys and the lock. Returns how many
@@ -137,6 +145,11 @@ impl Client {
                 break;
             }
             match self.rng.random_range(0..4) {
+                _ if self.number >= CALLERS + KEY_CALLERS + LOCK_CALLERS => {
+                    let Shared { gateways, record, bank, .. } = &*self.shared;
+                    let name = format!("{}-{turn}", self.number);
+                    bank.transfer(&name, (gateways, record), &mut self.rng).await;
+                }
                 _ if self.number >= CALLERS => self.use_keys().await,
                 0 => self.write_once(turn).await,
                 1 => self.write_until_known(turn).await,
