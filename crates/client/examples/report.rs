@@ -2,7 +2,8 @@
 
 use std::{env, fs, time::Duration};
 
-use paxosd_client::{Client, Condition, Op, Txn};
+use paxosd_client::{Client, Op, Txn};
+use tokio::time::sleep;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -14,21 +15,23 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 
     let report = client.lock("report").run(async |lock| {
         for part in 1..=20 {
-            let index = client.append(&format!("part {part}")).await?.index;
-            let key = format!("progress/{index}");
-            let txn = Txn::new().when(lock.is_held()).when(Condition::absent(&key));
-            let txn = txn.then(Op::put(&key, "done"));
-            // The put makes its own condition false, so a repetition cannot apply it twice.
-            while let Err(error) = client.txn(&txn).await {
-                if !error.is_temporary() {
-                    return Err(error);
+            let key = format!("progress/{}/{part}", lock.fencing_token());
+            let txn = Txn::new().when(lock.is_held()).then(Op::put(&key, "done"));
+            let txn = txn.then(Op::append(&format!("part {part}"))?);
+            // With its own idempotency key, the transaction is safe to repeat after any error.
+            let done = loop {
+                match client.txn_once(&key, &txn).await {
+                    Err(error) if error.is_temporary() => sleep(Duration::from_millis(200)).await,
+                    done => break done?,
                 }
-                tokio::time::sleep(Duration::from_millis(200)).await;
-            }
+            };
+            let Some(index) = done.results.last().and_then(|it| it.index) else {
+                return Err("the lock is lost".into());
+            };
             eprintln!("part {part}: index {index}, revision {}", progress.next().await?.revision);
-            tokio::time::sleep(Duration::from_millis(100)).await;
+            sleep(Duration::from_millis(100)).await;
         }
         Ok(())
     });
-    Ok(report.await??)
+    report.await?
 }

@@ -17,6 +17,7 @@ pub(crate) struct Details {
     pub(crate) outcome: Outcome,
     pub(crate) message: String,
     pub(crate) problem: Option<Problem>,
+    pub(crate) idempotency_key: Option<String>,
 }
 
 /// What went wrong.
@@ -121,6 +122,13 @@ impl Error {
         )
     }
 
+    /// The idempotency key that all attempts of a write of keys had. With it,
+    /// [`txn_once`](crate::Client::txn_once) safely repeats a transaction whose outcome is unknown.
+    #[must_use]
+    pub fn idempotency_key(&self) -> Option<&str> {
+        self.0.idempotency_key.as_deref()
+    }
+
     /// What the node advises.
     #[must_use]
     pub fn hint(&self) -> Option<&str> {
@@ -141,7 +149,7 @@ impl Error {
 
     pub(crate) fn new(kind: ErrorKind, message: impl fmt::Display) -> Self {
         let (outcome, message) = (Outcome::NotApplied, message.to_string());
-        Self(Box::new(Details { kind, outcome, message, problem: None }))
+        Self(Box::new(Details { kind, outcome, message, problem: None, idempotency_key: None }))
     }
 
     pub(crate) fn not_understood(why: impl fmt::Display) -> Self {

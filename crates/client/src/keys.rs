@@ -7,8 +7,8 @@ use http::header::{HeaderValue, IF_MATCH, IF_NONE_MATCH};
 use serde_json::json;
 
 use crate::failover::{Call, Effect};
-use crate::wire::encoded;
-use crate::{Client, Entry, Error, ErrorKind, Response, Result, Written};
+use crate::wire::{PAGE_ITEMS_MAX, encoded};
+use crate::{Client, Entry, Error, ErrorKind, History, Response, Result, Written};
 
 impl Client {
     /// Reads a key. `None` if it does not exist.
@@ -21,15 +21,28 @@ impl Client {
         if_found(self.entry(key.as_ref(), Some(revision)).await)
     }
 
-    /// Writes a key, at most once.
+    /// Writes a key. It is written once, however many nodes the client has to ask.
     pub fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Put<'_> {
         let call = Call::new(Effect::Write, Method::PUT, path(key.as_ref()));
         Put { client: self, call: call.body(Bytes::copy_from_slice(value.as_ref())), lease: None }
     }
 
-    /// Deletes a key, at most once. Fails with [`ErrorKind::NotFound`] if it does not exist.
+    /// Deletes a key, also only once. Fails with [`ErrorKind::NotFound`] if it does not exist.
     pub fn delete(&self, key: impl AsRef<[u8]>) -> Delete<'_> {
         Delete { client: self, call: Call::new(Effect::Write, Method::DELETE, path(key.as_ref())) }
+    }
+
+    /// Reads up to `limit` versions of a key, the newest first. With `before`, they are older than
+    /// that revision. Large values end a page early.
+    pub async fn history(
+        &self,
+        key: impl AsRef<[u8]>,
+        before: Option<u64>,
+        limit: u64,
+    ) -> Result<Response<History>> {
+        let (key, limit) = (encoded(key.as_ref()), limit.min(PAGE_ITEMS_MAX));
+        let call = self.look_up(format!("/store/history?key={key}&limit={limit}"));
+        self.call(call.option("before", before)).await
     }
 
     /// Drops the history before `revision`.
@@ -78,7 +91,7 @@ impl<'c> IntoFuture for Put<'c> {
     type IntoFuture = BoxFuture<'c, Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.client.call(self.call.option("lease", self.lease)))
+        Box::pin(self.client.write(self.call.option("lease", self.lease), None))
     }
 }
 
@@ -102,7 +115,7 @@ impl<'c> IntoFuture for Delete<'c> {
     type IntoFuture = BoxFuture<'c, Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.client.call(self.call))
+        Box::pin(self.client.write(self.call, None))
     }
 }
 

@@ -45,7 +45,8 @@ impl Client {
     }
 
     /// A lock repeats its grant, because an unused lease expires by itself.
-    pub(crate) async fn grant_as(&self, effect: Effect, ttl: Duration) -> Result<Response<Lease>> {
+    #[doc(hidden)]
+    pub async fn grant_as(&self, effect: Effect, ttl: Duration) -> Result<Response<Lease>> {
         let seconds = ttl.as_secs().saturating_add((ttl.subsec_nanos() > 0).into());
         self.hold(Call::post(effect, "/leases", &json!({ "ttl": seconds }))?, seconds).await
     }

@@ -12,7 +12,8 @@
 //! ```
 //!
 //! All calls begin at [`Client`], and need a tokio runtime. If a node fails, the client asks the
-//! next one. A write is never applied twice: if its response is lost, [`Error::outcome`] says so.
+//! next one. A write is never applied twice. If no node can tell whether it was applied,
+//! [`Error::outcome`] says so.
 
 #![expect(clippy::missing_errors_doc, reason = "all calls fail alike, as `ErrorKind` describes")]
 
@@ -47,7 +48,7 @@ pub use self::pages::Keys;
 pub use self::txn::{Condition, Op, Txn};
 pub use self::values::Values;
 pub use self::watch::Watch;
-pub use self::wire::keys::{Change, ChangeKind, Changes, Entry, KeysPage, Written};
+pub use self::wire::keys::{Change, ChangeKind, Changes, Entry, History, KeysPage, Written};
 pub use self::wire::leases::{Granted, LeaseStatus};
 pub use self::wire::list::{Appended, AppendedAll, ValuesPage};
 pub use self::wire::txn::{OpResult, TxnResult};
@@ -61,5 +62,5 @@ pub mod internal {
     pub use crate::wire::keys::KeyFields;
     pub use crate::wire::problem::Problem;
     pub use crate::wire::store::{LockStatus, Name, Raised, Share, Usage};
-    pub use crate::wire::txn::{Action, ConditionBody, PutBody, Selection, TxnBody};
+    pub use crate::wire::txn::{Action, AppendBody, ConditionBody, PutBody, Selection, TxnBody};
 }

@@ -2,12 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use http::header::{HeaderName, HeaderValue};
 use serde::Serialize;
 use uuid::Uuid;
 
 use crate::failover::{Call, Effect};
-use crate::{Appended, AppendedAll, Client, Error, ErrorKind, Response, Result};
+use crate::{Appended, AppendedAll, Client, Response, Result};
 
 impl Client {
     /// Appends `value` as JSON. It is stored once, however many nodes the client has to ask.
@@ -35,14 +34,7 @@ impl Client {
     }
 
     fn send(&self, key: &str, field: &str, content: impl Serialize) -> Result<Call> {
-        let key = HeaderValue::try_from(key).map_err(|_| {
-            Error::new(
-                ErrorKind::InvalidInput,
-                format!("{key:?} has characters that are not allowed"),
-            )
-        })?;
         let path = if self.skips_gateways { "/propose" } else { "/send" };
-        let call = Call::post(Effect::Idempotent, path, &BTreeMap::from([(field, content)]))?;
-        Ok(call.header(HeaderName::from_static("idempotency-key"), key))
+        Call::post(Effect::Idempotent, path, &BTreeMap::from([(field, content)]))?.keyed(key)
     }
 }

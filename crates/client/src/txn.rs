@@ -1,17 +1,38 @@
 //! Builds and sends transactions.
 
+use serde::Serialize;
+use serde_json::value::to_raw_value;
+
 use crate::failover::{Call, Effect};
 use crate::wire::to_fields;
-use crate::wire::txn::{Action, ConditionBody, PutBody, Selection, TxnBody};
-use crate::{Client, Response, Result, TxnResult};
+use crate::wire::txn::{Action, AppendBody, ConditionBody, PutBody, Selection, TxnBody};
+use crate::{Client, Error, ErrorKind, Outcome, Response, Result, TxnResult};
 
 impl Client {
-    /// Applies a transaction, at most once. A condition that does not hold is no error: see
-    /// [`TxnResult::succeeded`].
+    /// Applies a transaction. It is applied once, however many nodes the client has to ask. A
+    /// condition that does not hold is no error: see [`TxnResult::succeeded`].
     pub async fn txn(&self, txn: &Txn) -> Result<Response<TxnResult>> {
+        let result = self.transact(txn, None).await?;
+        if result.results.iter().any(|it| it.omitted) {
+            let why = format!("revision {} was applied, but its results are lost", result.revision);
+            return Err(Error::new(ErrorKind::Gone, why).with_outcome(Outcome::Applied));
+        }
+        Ok(result)
+    }
+
+    /// The same with your own idempotency key. After any error, you can repeat the call with that
+    /// key, also from another process. A late repetition may have
+    /// [omitted](crate::OpResult::omitted) results. It needs format version 9.
+    pub async fn txn_once(&self, key: &str, txn: &Txn) -> Result<Response<TxnResult>> {
+        self.transact(txn, Some(key)).await
+    }
+
+    async fn transact(&self, txn: &Txn, key: Option<&str>) -> Result<Response<TxnResult>> {
         let mut actions = txn.0.then.iter().chain(&txn.0.or_else);
-        let only_reads = actions.all(|it| matches!(it, Action::Get(_)));
-        self.txn_body(if only_reads { Effect::None } else { Effect::Write }, &txn.0).await
+        if actions.all(|it| matches!(it, Action::Get(_))) {
+            return self.txn_body(Effect::None, &txn.0).await;
+        }
+        self.write(Call::post(Effect::Write, "/txn", &txn.0)?, key).await
     }
 
     #[doc(hidden)]
@@ -20,7 +41,7 @@ impl Client {
     }
 }
 
-/// Reads and writes of keys that happen together, in one revision.
+/// Reads and writes of keys that happen together, in one revision, and the values that they append.
 ///
 /// ```
 /// use paxosd_client::{Condition, Op, Txn};
@@ -29,7 +50,9 @@ impl Client {
 ///     .when(Condition::value("bank/ana", "100"))
 ///     .then(Op::put("bank/ana", "70"))
 ///     .then(Op::put("bank/bia", "30"))
+///     .then(Op::append("ana has paid 30 to bia")?)
 ///     .or_else(Op::get("bank/ana"));
+/// # Ok::<(), paxosd_client::Error>(())
 /// ```
 #[derive(Debug, Clone, Default)]
 #[must_use]
@@ -60,7 +83,14 @@ impl Txn {
     }
 }
 
-/// What must hold for one key.
+#[doc(hidden)]
+impl From<TxnBody> for Txn {
+    fn from(body: TxnBody) -> Self {
+        Self(body)
+    }
+}
+
+/// What must hold for one key, or for the list.
 #[derive(Debug, Clone)]
 #[must_use]
 pub struct Condition(ConditionBody);
@@ -95,6 +125,11 @@ impl Condition {
     /// It has this version.
     pub fn version(key: impl AsRef<[u8]>, version: u64) -> Self {
         Self(ConditionBody { version: Some(version), ..about(key.as_ref()) })
+    }
+
+    /// The list ends at this index. That of an empty list is 0.
+    pub fn last_index(index: u64) -> Self {
+        Self(ConditionBody { last_index: Some(index), ..ConditionBody::default() })
     }
 }
 
@@ -132,6 +167,14 @@ impl Op {
     /// Deletes all keys that begin with `prefix`. An empty prefix deletes all keys.
     pub fn delete_prefix(prefix: &str) -> Self {
         Self(Action::Delete(Selection { prefix: Some(prefix.into()), ..Selection::default() }))
+    }
+
+    /// Appends `value` to the list, as JSON. Fails if it cannot be encoded.
+    pub fn append(value: &(impl Serialize + ?Sized)) -> Result<Self> {
+        let value = to_raw_value(value).map_err(|error| {
+            Error::new(ErrorKind::InvalidInput, format!("cannot encode the value: {error}"))
+        })?;
+        Ok(Self(Action::Append(AppendBody { value })))
     }
 
     fn write(key: &[u8], value: &[u8], lease: Option<i64>) -> Self {

@@ -96,6 +96,25 @@ impl Call {
         self
     }
 
+    /// Adds an idempotency key.
+    pub(crate) fn keyed(self, key: &str) -> Result<Self> {
+        let value = HeaderValue::try_from(key).map_err(|_| {
+            let why = format!("{key:?} has characters that are not allowed");
+            Error::new(ErrorKind::InvalidInput, why)
+        })?;
+        let call = self.header(HeaderName::from_static("idempotency-key"), value);
+        Ok(Self { effect: Effect::Idempotent, ..call })
+    }
+
+    /// The same write of keys in the form that no node applies without obeying `key`.
+    pub(super) fn once(self, key: &str) -> Result<Self> {
+        Self { path: format!("/once{}", self.path), ..self }.keyed(key)
+    }
+
+    pub(super) const fn body_bytes(&self) -> usize {
+        self.body.len()
+    }
+
     pub(crate) fn body(self, body: Bytes) -> Self {
         Self { body, ..self }
     }

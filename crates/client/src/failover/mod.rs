@@ -1,11 +1,12 @@
 //! Asks the nodes until one does what is asked.
 //!
 //! A `call` that is safe to repeat goes to one node after the other, in `turns`, and the first
-//! `answer` counts. Any other write goes only to a node that has just shown that it works. If no
-//! node serves the call, `setbacks` says why.
+//! `answer` counts. `once` makes writes of keys safe to repeat. Any other write goes only to a node
+//! that has just shown that it works. If no node serves the call, `setbacks` says why.
 
 mod answer;
 mod call;
+mod once;
 mod setbacks;
 mod turns;
 
@@ -38,6 +39,7 @@ struct Choice {
     wrote_at: Option<Instant>,
     /// Whether any node has ever answered.
     has_answered: bool,
+    support: once::Support,
 }
 
 impl Preferred {

@@ -33,6 +33,8 @@ pub(super) enum Act {
     Lags,
     /// Its certificate is from another CA.
     Foreign,
+    /// A proxy before it answers with this status.
+    Proxy(u16),
     // These apply it first.
     Hangs,
     Breaks,
@@ -51,6 +53,10 @@ pub(super) struct State {
     pub(super) asked: Vec<usize>,
     /// One change for each revision.
     pub(super) history: Vec<Value>,
+    /// The nodes of a release, which has no path `/once`.
+    pub(super) released: Vec<usize>,
+    /// The outcome of each write of keys, under its idempotency key.
+    receipts: BTreeMap<Vec<u8>, Option<Value>>,
     /// Each value with its idempotency key.
     pub(super) list: Vec<(String, Value)>,
     /// The seconds of each lease, and the uptime at which it ends.
@@ -64,6 +70,8 @@ impl Cluster {
             script: Vec::new(),
             asked: Vec::new(),
             history: Vec::new(),
+            released: Vec::new(),
+            receipts: BTreeMap::new(),
             list: Vec::new(),
             leases: BTreeMap::new(),
         })))
@@ -147,7 +155,7 @@ impl State {
         self.asked.extend((!is_probe).then_some(node));
         match self.script.get(node) {
             Some(Starts) if is_probe => Busy,
-            Some(Busy | Breaks | Late | Act::Follows) if is_probe => Works,
+            Some(Busy | Breaks | Late | Act::Follows | Act::Proxy(_)) if is_probe => Works,
             Some(act) => *act,
             None if self.rng.random_bool(0.6) => Works,
             None => *[Closed, Busy, Hangs, Breaks, Late, Slow].choose(&mut self.rng).unwrap(),
@@ -155,9 +163,23 @@ impl State {
     }
 
     /// `None` is a 404.
-    fn apply(&mut self, request: &Request<Bytes>) -> Option<Value> {
+    fn serve(&mut self, node: usize, request: &Request<Bytes>) -> Option<Value> {
+        let path = request.uri().path();
+        let Some(path) = path.strip_prefix("/once").filter(|_| !self.released.contains(&node))
+        else {
+            return self.apply(path, request);
+        };
+        let key = request.headers()["idempotency-key"].as_bytes().to_vec();
+        if !self.receipts.contains_key(&key) {
+            let outcome = self.apply(path, request);
+            self.receipts.insert(key.clone(), outcome);
+        }
+        self.receipts[&key].clone()
+    }
+
+    fn apply(&mut self, path: &str, request: &Request<Bytes>) -> Option<Value> {
         let body: Value = serde_json::from_slice(request.body()).unwrap_or_default();
-        let path = request.uri().path().trim_start_matches('/');
+        let path = path.trim_start_matches('/');
         let (route, rest) = path.split_once('/').unwrap_or((path, ""));
         let (now, id) = (self.history.len(), rest.parse().unwrap_or(0));
         Some(match (request.method().as_str(), route) {
@@ -218,6 +240,9 @@ impl Transport for Node {
         Box::pin(async move {
             cluster.pause(20).await;
             let act = cluster.state().act(*node, request.uri().path() == "/leases/1");
+            let (path, is_long) = (request.uri().path(), request.body().len() > 100_000);
+            let is_unread = path.starts_with("/once") && cluster.state().released.contains(node);
+            let act = if is_unread && is_long { Act::Breaks } else { act };
             let answer = match act {
                 Act::Closed => return Err(Error::not_sent(ErrorKind::Unreachable, "closed")),
                 Act::Busy => return Ok(reply(503, &json!({ "outcome": "not_applied" }))),
@@ -226,6 +251,7 @@ impl Transport for Node {
                 Act::Lags if option(&request, "consistency") == "stale" => {
                     return Ok(reply(400, &json!({})));
                 }
+                Act::Proxy(status) => return Ok(reply(status, &json!("a page of a proxy"))),
                 Act::Refuses => return Ok(reply(400, &json!({}))),
                 Act::Works
                 | Act::Starts
@@ -233,7 +259,7 @@ impl Transport for Node {
                 | Act::Hangs
                 | Act::Breaks
                 | Act::Late
-                | Act::Slow => cluster.state().apply(&request),
+                | Act::Slow => cluster.state().serve(*node, &request),
             };
             cluster.pause(if act == Act::Slow { 6000 } else { 20 }).await;
             Ok(match (act, answer) {

@@ -12,7 +12,7 @@ use super::cluster::Cluster;
 use super::in_virtual_time;
 use crate::Outcome::{NotApplied, Unknown};
 use crate::failover::{Call, Effect};
-use crate::{ErrorKind, Result};
+use crate::{ErrorKind, Op, Result, Txn};
 
 #[test]
 fn a_request_that_is_safe_to_repeat_passes_nodes_that_fail_in_any_way() {
@@ -49,6 +49,59 @@ fn any_other_write_never_reaches_two_nodes_that_may_apply_it() {
     ] {
         let (result, asked) = ask(Effect::Write, &nodes);
         assert_eq!((result.map_err(|it| it.outcome()), asked), (outcome, sent_to), "{nodes:?}");
+    }
+}
+
+#[test]
+fn a_put_is_retried_only_in_a_form_that_no_release_applies() {
+    for (nodes, released, outcome, writes) in [
+        ([Breaks, Works], vec![], Ok(1), 1),
+        ([Late, Works], vec![], Ok(1), 1),
+        ([Works, Works], vec![0, 1], Ok(1), 1),
+        ([Late, Works], vec![1], Err(Unknown), 1),
+        ([Breaks, Works], vec![0, 1], Err(Unknown), 0),
+    ] {
+        in_virtual_time(async {
+            let cluster = Cluster::new(0);
+            cluster.state().script = nodes.to_vec();
+            cluster.state().released.clone_from(&released);
+            let put = cluster.client(2).put("a", "").await;
+            let put = put.map(|it| it.revision).map_err(|it| it.outcome());
+            let seen = (put, cluster.state().history.len());
+            assert_eq!(seen, (outcome, writes), "{nodes:?} {released:?}");
+        });
+    }
+}
+
+#[test]
+fn a_long_value_reaches_a_release_that_would_not_read_it_below_once() {
+    in_virtual_time(async {
+        let cluster = Cluster::new(0);
+        cluster.state().script = vec![Works];
+        cluster.state().released = vec![0];
+        assert_eq!(cluster.client(1).put("a", vec![0; 200_000]).await.unwrap().revision, 1);
+    });
+}
+
+#[test]
+fn the_refusal_of_a_proxy_is_not_taken_for_an_old_cluster() {
+    for (status, kind) in
+        [(401, Some(ErrorKind::Denied)), (403, Some(ErrorKind::Denied)), (429, None)]
+    {
+        in_virtual_time(async {
+            let (cluster, txn) = (Cluster::new(0), Txn::new().then(Op::put("a", "")));
+            cluster.state().script = vec![Act::Proxy(status)];
+            let client = cluster.client(1);
+            let error = client.txn_once("k", &txn).await.unwrap_err();
+            assert!(kind.is_none_or(|it| it == error.kind()), "{status}: {error}");
+            client.put("a", "").await.unwrap_err();
+
+            cluster.state().script = vec![Breaks];
+            cluster.state().asked.clear();
+            client.put("a", "").await.unwrap_err();
+            assert!(cluster.state().asked.len() > 1, "{status}: it has not retried");
+            assert_eq!(cluster.state().history.len(), 1);
+        });
     }
 }
 

@@ -14,8 +14,17 @@ const SEEDS: u64 = 200;
 
 #[test]
 fn a_put_is_applied_at_most_once_and_its_outcome_is_true() {
+    let [new, mixed, released] = [&[][..], &[0], &[0, 1, 2]].map(doubts_about_puts);
+    assert!(released > SEEDS && mixed > 0, "{mixed}, {released}");
+    // If the only node hangs, no time is left for a retry.
+    assert!(new < released / 5, "retries settle most doubts: {new}, {released}");
+}
+
+/// Counts the puts whose outcome stays unknown, if these nodes are of a release.
+fn doubts_about_puts(released: &[usize]) -> u64 {
     let mut doubts = 0;
     for_each_seed(async |cluster, client| {
+        cluster.state().released = released.to_vec();
         for number in 0..20 {
             let key = number.to_string();
             let outcome =
@@ -27,7 +36,7 @@ fn a_put_is_applied_at_most_once_and_its_outcome_is_true() {
             doubts += u64::from(outcome == Outcome::Unknown);
         }
     });
-    assert!(doubts > SEEDS);
+    doubts
 }
 
 #[test]

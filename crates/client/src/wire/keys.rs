@@ -88,6 +88,18 @@ pub struct KeysPage {
     pub has_more: bool,
 }
 
+/// Versions of one key.
+#[derive(Debug, Clone, Deserialize)]
+#[non_exhaustive]
+pub struct History {
+    /// Its puts and deletions, the newest first.
+    pub versions: Vec<Change>,
+    /// Whether the history has older ones.
+    pub has_more: bool,
+    /// Versions that were replaced by this revision are gone.
+    pub compacted_revision: u64,
+}
+
 /// The response to a write.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 #[non_exhaustive]

@@ -33,6 +33,10 @@ pub struct Problem {
     pub hint: Option<String>,
     /// The next index of the list that is not deleted.
     pub(crate) oldest_index: Option<u64>,
+    /// Present if the cluster remembers this outcome under the idempotency key.
+    pub(crate) repeated: Option<bool>,
+    /// The format version that the call needs is not in force.
+    needs_format: Option<u32>,
     error: Option<String>,
     outcome: Option<String>,
     quorum: Quorum,
@@ -62,6 +66,12 @@ impl Problem {
     /// What the node says has happened.
     pub fn reason(&self) -> Option<&str> {
         self.detail.as_deref().or(self.error.as_deref())
+    }
+
+    /// Whether a call below `/once` has met an older cluster, or a proxy that does not pass it on.
+    pub(crate) fn lacks_once(&self) -> bool {
+        let is_of_proxy = self.status.is_none() && matches!(self.http_status.as_u16(), 403..=405);
+        self.needs_format.is_some() || matches!(self.status, Some(404 | 405)) || is_of_proxy
     }
 
     pub(crate) fn into_error(self, node: &dyn Transport, is_for_leader: bool) -> Error {
