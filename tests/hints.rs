@@ -72,6 +72,7 @@ fn every_setting_is_in_the_configuration() {
     // It is written only if it is set.
     config.api.open_member_list = true;
     config.api.users = true;
+    config.api.cors_origins.push(String::new());
     config.tls.peer_common_names.push(String::new());
     config.tls.peer_hostnames.push(String::new());
     config.backup.max_age_s = 1;
@@ -140,7 +141,7 @@ fn words(command: &str) -> Vec<String> {
         }
     }
     let words = words.into_iter().filter(|word| !word.is_empty());
-    words.take_while(|word| !["#", "|", ">"].contains(&word.as_str())).collect()
+    words.take_while(|word| !["#", "|", ">", "<"].contains(&word.as_str())).collect()
 }
 
 /// The options that are not part of a whole command.

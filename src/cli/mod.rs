@@ -5,9 +5,9 @@
 //!   `input`: lines and values that are read.
 //! - `endpoint`: finds the nodes to ask. `ask`: asks one after another. `survey`: finds out how all
 //!   nodes are, and `machines` shows that by machine.
-//! - `daemon`, `dev`, `send`, `read`, `keys`, `leases`, `lock`, `locks`, `logs`, `get`, `status`,
-//!   `why`, `members`, `health`, `backup`, `restore`, `recover`, `scrub`, `bench`, `check`,
-//!   `users`, `archive`, `etcd`, `diff`, `manifests`: one verb each.
+//! - `daemon`, `dev`, `send`, `read`, `keys`, `txn`, `leases`, `lock`, `locks`, `logs`, `get`,
+//!   `status`, `why`, `members`, `health`, `backup`, `restore`, `recover`, `scrub`, `bench`,
+//!   `check`, `users`, `archive`, `etcd`, `diff`, `manifests`: one verb each.
 //! - `token`: makes tokens, and finds the one that the other verbs show. `certs`: makes
 //!   certificates. `init`: uses both to prepare the machines of a cluster.
 //! - `manual`: completions and manual pages, for packages.
@@ -50,6 +50,7 @@ mod status;
 mod survey;
 mod tips;
 mod token;
+mod txn;
 mod users;
 mod why;
 
@@ -117,6 +118,7 @@ fn dispatch(verb: Verb, env: &Env) -> Result<(), Failure> {
         Verb::Send(args) => wait_for(send::send(args, env)),
         Verb::Read(args) => wait_for(read::read(args, env)),
         Verb::Keys(args) => wait_for(keys::keys(args, env)),
+        Verb::Txn(args) => wait_for(txn::txn(args, env)),
         Verb::Lock(args) => wait_for(lock::lock(args, env)),
         Verb::Leases(args) => wait_for(leases::leases(args, env)),
         Verb::Locks(args) => wait_for(locks::locks(&args, env)),

@@ -39,7 +39,8 @@ const KEYS: Words = &[
     (&["read", "cat", "show"], "`paxosd keys get KEY` prints a value"),
     (&["ls", "dir", "range", "scan", "values"], "`paxosd keys list PREFIX` prints keys"),
     (&["del", "rm", "remove", "unset"], "`paxosd keys delete KEY` deletes a key"),
-    (&["tail", "follow", "events", "history"], "`paxosd keys watch PREFIX` prints changes"),
+    (&["tail", "follow", "events"], "`paxosd keys watch PREFIX` prints changes"),
+    (&["versions", "log"], "`paxosd keys history KEY` prints earlier versions"),
     (&["dump", "save", "backup"], "`paxosd keys export PREFIX` prints keys as lines of JSON"),
     (&["load", "restore"], "`paxosd keys import FILE` writes the keys of a file"),
 ];

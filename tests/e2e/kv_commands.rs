@@ -48,6 +48,54 @@ fn deleted_keys_can_be_read_at_a_revision_until_it_is_compacted() {
 }
 
 #[test]
+fn the_history_of_a_key_has_its_versions_and_deletions() {
+    let cluster = start();
+    for line in ["put a 1", "put ab x", "put a 2\n", "delete a", "put a 3"] {
+        ok(&cluster, &format!("keys {line}"));
+    }
+    let all = "6\tput\t3\n5\tdelete\n4\tput\t2\\u000a\n2\tput\t1\n";
+    assert_eq!(ok(&cluster, "keys history a"), all);
+    assert_eq!(ok(&cluster, "keys history a --before 6 --limit 1"), "5\tdelete\n");
+    ok(&cluster, "keys compact 4");
+    let output = command(&cluster, "keys history a").output().unwrap();
+    assert_eq!(output.stdout, all.strip_suffix("2\tput\t1\n").unwrap().as_bytes());
+    assert!(String::from_utf8_lossy(&output.stderr).contains("compacted"), "{output:?}");
+    assert!(refused(&cluster, "keys history nobody").contains("no version"));
+}
+
+#[test]
+fn a_key_with_a_ttl_ends_by_itself_and_a_refused_one_leaves_no_lease() {
+    let cluster = start();
+    ok(&cluster, "keys put a 1");
+    refused(&cluster, "keys put a 2 --ttl 1h --if-absent");
+    assert!(rows(&ok(&cluster, "leases list")).is_empty());
+    ok(&cluster, "keys put a 2 --ttl 2");
+    assert_eq!(ok(&cluster, "keys get a"), "2");
+    cluster.poll("the key ends", || ok(&cluster, "keys list").is_empty().then_some(()));
+}
+
+#[test]
+fn a_transaction_prints_its_results_and_its_key_makes_it_safe_to_repeat() {
+    let cluster = start();
+    let then = json!([{ "put": { "key": "a", "value": "1" } }, { "append": { "value": [1] } }]);
+    let or_else = json!([{ "get": { "key": "a" } }]);
+    let txn = json!({ "if": [{ "key": "a", "exists": false }], "then": then, "else": or_else });
+    let once = format!("txn --key k {txn}");
+    assert_eq!(ok(&cluster, &once), "ok: revision 2, last index 1\nappend\tindex 1\n");
+    assert!(ok(&cluster, &once).starts_with("ok: revision 2, last index 1 (applied before)\n"));
+    let other = command(&cluster, &format!("txn {txn}")).output().unwrap();
+    assert_eq!(other.status.code(), Some(4), "{other:?}");
+    assert_eq!(other.stdout, b"else: revision 2, last index 1\nget\ta\t1\n");
+    let reused = refused(&cluster, &format!("txn --key k {}", json!({ "then": then })));
+    assert!(reused.contains("another write"), "{reused}");
+    for wrong in ["[]", "{\"than\":[]}", "{"] {
+        let output = command(&cluster, &format!("txn {wrong}")).output().unwrap();
+        assert_eq!(output.status.code(), Some(2), "{output:?}");
+    }
+    assert_eq!(cluster.values("learner1"), [json!([1])]);
+}
+
+#[test]
 fn a_list_of_several_pages_shows_one_revision_to_a_slow_reader() {
     let cluster = start();
     ok(&cluster, "keys put z old");

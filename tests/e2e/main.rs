@@ -57,6 +57,7 @@ mod strangers;
 mod survey;
 mod tls;
 mod together;
+mod transactions;
 mod twins;
 mod typos;
 mod upgrade;

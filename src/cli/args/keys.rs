@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 
 use super::InUnit;
-use super::{GatewayArgs, ImportArgs};
+use super::{GatewayArgs, HistoryArgs, ImportArgs};
 use crate::config::Unit;
 
 /// What to do with keys.
@@ -24,6 +24,7 @@ pub enum KeysCommand {
         "paxosd keys put config/port 80"
         "paxosd keys put config/port 81 --if-revision 7   # if nobody has changed it"
         "paxosd keys put leader me --if-absent --lease 4711"
+        "paxosd keys put maintenance on --ttl 10m"
     ))]
     Put {
         /// The key. It may contain slashes.
@@ -37,9 +38,13 @@ pub enum KeysCommand {
         /// Only if the key was last changed in this revision.
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
         if_revision: Option<u64>,
-        /// Delete the key when this lease ends.
+        /// Delete the key when this lease expires.
         #[arg(long, value_name = "ID", value_parser = lease_id, allow_negative_numbers = true)]
         lease: Option<i64>,
+        /// Delete the key after this time. It gets a new lease of its own.
+        #[arg(long, value_name = "SECONDS", conflicts_with = "lease")]
+        #[arg(value_parser = InUnit(Unit::Seconds, clap::value_parser!(u64).range(1..)))]
+        ttl: Option<u64>,
         /// The nodes to ask.
         #[command(flatten)]
         gateways: GatewayArgs,
@@ -164,6 +169,15 @@ pub enum KeysCommand {
     /// without the history.
     #[command(after_help = example!("paxosd keys usage" "paxosd keys usage /registry/ --limit 10"))]
     Usage(OverviewArgs),
+    /// Print the versions of a key, the newest first.
+    ///
+    /// Each line has a revision, `put` and the value, or `delete`. The cluster keeps replaced
+    /// versions only as long as its history reaches.
+    #[command(after_help = example!(
+        "paxosd keys history config/port"
+        "paxosd keys get config/port --revision 7 > old   # the bytes of one version"
+    ))]
+    History(HistoryArgs),
 }
 
 /// What to do with leases.
@@ -203,10 +217,10 @@ pub enum LeasesCommand {
         #[arg(long)]
         keep: bool,
     },
-    /// End a lease, and delete its keys.
+    /// Revoke a lease, and delete its keys.
     #[command(after_help = example!("paxosd leases revoke 4711"))]
     Revoke(LeaseArgs),
-    /// End the idle leases that have no keys.
+    /// Revoke the idle leases that have no keys.
     #[command(after_help = example!("paxosd leases prune --idle 10m"))]
     Prune {
         /// How long nobody must have renewed a lease. Default: half of its time. With less, a

@@ -32,8 +32,10 @@ pub use super::archive::{ArchiveArgs, MomentArgs};
 pub use super::bench::args::{Api, BenchArgs, Work};
 pub use super::diff::DiffArgs;
 pub use super::init::InitArgs;
+pub use super::keys::HistoryArgs;
 pub use super::lock::{LockArgs, LockChildArgs};
 pub use super::manifests::ManifestsArgs;
+pub use super::txn::TxnArgs;
 // The names of earlier versions.
 pub use self::{
     KeysCommand as KeysOrder, LeasesCommand as LeasesOrder, LockChildArgs as UnderArgs,
@@ -155,6 +157,16 @@ pub enum Verb {
         "paxosd keys delete config/greeting"
     ))]
     Keys(KeysArgs),
+    /// Change keys and append values together, if conditions hold.
+    ///
+    /// If a condition does not hold, only the operations of `else` run, and the exit code is 4.
+    #[command(after_help = example!(
+        "paxosd txn '{\"if\": [{\"key\": \"order/7\", \"exists\": false}],"
+        "  \"then\": [{\"put\": {\"key\": \"order/7\", \"value\": \"paid\"}},"
+        "           {\"append\": {\"value\": {\"paid\": 7}}}]}'"
+        "paxosd txn --key order-7 - < transaction.json"
+    ))]
+    Txn(TxnArgs),
     /// Grant, list, renew and revoke leases, which let keys expire.
     #[command(after_help = example!(
         "paxosd leases grant 30                       # prints an id, such as 4711"
@@ -186,7 +198,7 @@ pub enum Verb {
         "paxosd logs acceptor1 learner1 --follow  # two nodes, as it happens"
     ))]
     Logs(LogsArgs),
-    /// Send a GET request to one node and print the answer.
+    /// Send a GET request to one node and print the response.
     #[command(after_help = example!(
         "paxosd get client1 /get-responses"
         "paxosd get client1 /get-responses --pick /responses  # one per line"
@@ -275,7 +287,7 @@ pub enum Verb {
     /// Check all files of the cluster for damage now, and wait for their repair.
     ///
     /// The nodes do this by themselves after a start and once a day, more slowly. The exit code is
-    /// 0 if all files are sound in the end, 1 if damage is left, and 3 if a node does not answer.
+    /// 0 if all files are intact in the end, 1 if damage is left, and 3 if a node does not answer.
     #[command(after_help = example!(
         "paxosd scrub            # all acceptors and learners"
         "paxosd scrub learner2   # one node, or one machine"
@@ -308,7 +320,7 @@ pub enum Verb {
     Manifests(ManifestsArgs),
     /// Add, list and revoke the callers of a running cluster.
     ///
-    /// It needs `api.users: true`, which `paxosd init` writes, and the right to administer.
+    /// It needs `api.users: true`, which `paxosd init` writes, and the permission to administer.
     #[command(after_help = example!(
         "paxosd users add orders --may read,write   # prints its token"
         "paxosd users list"
@@ -343,7 +355,7 @@ pub enum Verb {
     Run(RunArgs),
     /// Run one machine with the flags and variables of etcd.
     ///
-    /// The program does the same if its name is `etcd`. Each flag is translated, ignored with a
+    /// The binary does the same if its name is `etcd`. Each flag is translated, ignored with a
     /// warning, or refused; docs/operate/etcd-flags.md has the table.
     #[command(after_help = example!(
         "paxosd etcd                  # one process, on port 2379"

@@ -4,7 +4,9 @@
 pub(super) fn advice(line: &str) -> Option<&'static str> {
     let (verb, order) = line.split_once(' ').unwrap_or((line, ""));
     Some(match (verb, order) {
-        ("send", _) => "Safe with the same input and the same --key. Otherwise it writes again.",
+        ("send" | "txn", _) => {
+            "Safe with the same input and the same --key. Otherwise it writes again."
+        }
         ("keys", "put" | "delete") => "Not safe: it may undo a newer write. Read the key first.",
         ("keys", "import") => {
             "It continues, but undoes newer deletions; with --overwrite, writes too."
@@ -23,7 +25,7 @@ pub(super) fn advice(line: &str) -> Option<&'static str> {
         ("certs", _) => "Each run can make new certificates.",
         ("dev" | "run" | "etcd", "") | ("archive", "run") => "Safe once the first run has ended.",
         ("keys" | "leases" | "users" | "archive" | "", "") => return None,
-        ("keys", "get" | "list" | "watch" | "export" | "usage")
+        ("keys", "get" | "list" | "watch" | "export" | "usage" | "history")
         | ("leases" | "users", "list" | "show")
         | ("members", "")
         | (

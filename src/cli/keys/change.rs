@@ -1,6 +1,11 @@
 //! Prints what a change of the key-value store has done, or that nobody knows.
 
-use paxosd_client::{Error, ErrorKind, Op, Response, Txn, TxnResult, Written};
+use std::time::Duration;
+
+use paxosd_client::internal::Effect;
+use paxosd_client::{
+    Client, Error, ErrorKind, Op, Outcome, Put, Response, Txn, TxnResult, Written,
+};
 
 use crate::cli::args::{Format, GatewayArgs};
 use crate::cli::ask::connect;
@@ -33,6 +38,32 @@ pub(super) fn print_key(
 ) -> Result<(), Failure> {
     let doubt = doubting("the key was changed", "read the key before you try again");
     output::answer(format, written.map_err(doubt), confirmation)
+}
+
+/// Writes a key with a new lease.
+pub(super) async fn put_expiring(
+    client: &Client,
+    put: Put<'_>,
+    ttl: Duration,
+    args: &GatewayArgs,
+) -> Result<(), Failure> {
+    // A second lease does no harm, so the grant may go to any node.
+    let lease = match client.grant_as(Effect::None, ttl).await {
+        Ok(lease) => lease.into_inner(),
+        Err(error) => {
+            // The node's hint is about the outcome of the grant.
+            let is_temporary = error.is_temporary();
+            let failure = Failure::from(error).about("the key was not written");
+            let failure = if is_temporary { failure.hint("try again later") } else { failure };
+            return output::answer(args.output, Err(failure), confirmation);
+        }
+    };
+    let written = put.lease(lease.id()).await;
+    if written.as_ref().is_err_and(|it| it.outcome() == Outcome::NotApplied && !it.is_temporary()) {
+        // An unused lease expires by itself, but perhaps only after days.
+        lease.end().await.ok();
+    }
+    print_key(written, args.output)
 }
 
 /// Deletes all keys that begin with `prefix`, and prints how many they were.

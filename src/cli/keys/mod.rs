@@ -2,16 +2,19 @@
 
 pub(super) mod change;
 mod export;
+mod history;
 mod import;
 mod usage;
 mod watch;
 
 use std::io::{self, IsTerminal as _, Read};
 use std::str::Utf8Chunk;
+use std::time::Duration;
 
 use bytes::Bytes;
 use paxosd_client::Keys;
 
+pub use self::history::HistoryArgs;
 use crate::cli::args::{Format, KeysArgs, KeysCommand};
 use crate::cli::ask::connect;
 use crate::cli::ask::hints::of_read;
@@ -23,7 +26,7 @@ use crate::config::Env;
 /// Does what `args` say.
 pub(super) async fn keys(args: KeysArgs, env: &Env) -> Result<(), Failure> {
     match args.order {
-        KeysCommand::Put { key, value, if_absent, if_revision, lease, gateways } => {
+        KeysCommand::Put { key, value, if_absent, if_revision, lease, ttl, gateways } => {
             let value = if value == "-" { standard_input()? } else { value.into_bytes().into() };
             let client = connect(&gateways, env).await?;
             let mut put = client.put(key, value);
@@ -32,6 +35,10 @@ pub(super) async fn keys(args: KeysArgs, env: &Env) -> Result<(), Failure> {
             }
             if let Some(revision) = if_revision {
                 put = put.if_revision(revision);
+            }
+            if let Some(ttl) = ttl {
+                return change::put_expiring(&client, put, Duration::from_secs(ttl), &gateways)
+                    .await;
             }
             if let Some(lease) = lease {
                 put = put.lease(lease);
@@ -84,6 +91,7 @@ pub(super) async fn keys(args: KeysArgs, env: &Env) -> Result<(), Failure> {
             export::export(&client, &prefix, revision).await
         }
         KeysCommand::Usage(args) => usage::usage(&args, env).await,
+        KeysCommand::History(args) => history::history(&args, env).await,
         KeysCommand::Import(args) => import::import(&args, env).await,
     }
 }
@@ -118,7 +126,7 @@ pub(super) fn shown(bytes: &[u8]) -> String {
     bytes.utf8_chunks().map(chunk).collect()
 }
 
-fn standard_input() -> Result<Bytes, Failure> {
+pub(super) fn standard_input() -> Result<Bytes, Failure> {
     let mut bytes = Vec::new();
     let read = io::stdin().lock().take(INPUT_BYTES_MAX + 1).read_to_end(&mut bytes);
     read.map_err(|error| Failure::io("read standard input", &error))?;
