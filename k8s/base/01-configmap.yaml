@@ -155,7 +155,7 @@ data:
       value_bytes: 1048576          # maximum size of one value as JSON; larger ones get status 413
       request_bytes: 8388608        # maximum size of a request's body; larger ones get status 413
       request_values: 10000         # maximum number of values in one request; more get status 413
-      idempotency_window: 1000000   # (fixed) remember an Idempotency-Key for this many further values
+      idempotency_window: 1000000   # (fixed) remember an Idempotency-Key for this many further writes
       session_window: 1000000       # (fixed) forget an unused client session after this many values
       sessions_max: 100000          # (fixed) client sessions to remember; above it, the session that
                                     # has been unused for longest is forgotten

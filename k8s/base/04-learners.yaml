@@ -1,4 +1,4 @@
-# Written by `paxosd manifests`. Put your changes into an overlay. Checksum: 2464957a
+# Written by `paxosd manifests`. Put your changes into an overlay. Checksum: f506d004
 # The learners: each keeps all values in order on its volume, and serves reads.
 # Only the first node has comments. The others differ in name, id and ports.
 
@@ -172,7 +172,7 @@ spec:
               memory: 128Mi
             limits:
               cpu: "1"
-              memory: 2Gi
+              memory: 2304Mi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -320,7 +320,7 @@ spec:
               memory: 128Mi
             limits:
               cpu: "1"
-              memory: 2Gi
+              memory: 2304Mi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

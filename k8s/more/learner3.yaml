@@ -127,7 +127,7 @@ spec:
               memory: 128Mi
             limits:
               cpu: "1"
-              memory: 2Gi
+              memory: 2304Mi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

@@ -78,7 +78,7 @@ fn node(node: &NodeConfig) -> String {
     let (cpu, memory, memory_max, startup_s) = match node.role {
         Role::Proposer => ("50m", "64Mi", "1Gi", 120),
         Role::Acceptor => ("100m", "128Mi", "1536Mi", 600),
-        Role::Learner => ("100m", "128Mi", "2Gi", 1800),
+        Role::Learner => ("100m", "128Mi", "2304Mi", 1800),
         Role::Client => ("50m", "64Mi", "1280Mi", 120),
     };
     fill(

@@ -26,9 +26,9 @@ const ASK_S: u64 = 1;
 /// Bytes of a node that holds nothing yet, its threads, connections and queues.
 pub(crate) const PROCESS_BYTES: u64 = 64 << 20;
 
-/// Bytes that a learner needs for one idempotency key and for its copy in a checkpoint; 520 were
-/// measured.
-pub(crate) const KEY_BYTES: u64 = 640;
+/// Bytes that a learner needs for one idempotency key of each kind, and for their copies in a
+/// checkpoint. 520 were measured for the list.
+pub(crate) const KEY_BYTES: u64 = 640 + 256;
 
 /// What all ten may ask of a machine with 4 GB and two processors, beside Kubernetes itself.
 const REQUESTS_BYTES_MAX: u64 = 1 << 30;
