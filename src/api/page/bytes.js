@@ -2,9 +2,17 @@
 
 import { visible } from "./dom.js";
 
+/** A function takes only so many arguments. */
+const CHUNK_BYTES = 8192;
+
 /** The bytes of `text` in UTF-8. */
 export function fromText(text) {
-    return Array.from(new TextEncoder().encode(text), (byte) => String.fromCharCode(byte)).join("");
+    const array = new TextEncoder().encode(text);
+    let bytes = "";
+    for (let at = 0; at < array.length; at += CHUNK_BYTES) {
+        bytes += String.fromCharCode.apply(null, array.subarray(at, at + CHUNK_BYTES));
+    }
+    return bytes;
 }
 
 /** The field `name` of an answer, which has it as text or in base64. */
@@ -23,14 +31,25 @@ export function fromUrl(text) {
     return fromText(text).replace(/%([0-9a-f]{2})/gi, byte);
 }
 
-/** `bytes` as text. If they are not UTF-8, all but ASCII are written as \x escapes. */
-export function toText(bytes) {
+/** `bytes` as text, or null if they are not UTF-8. A byte order mark stays. */
+export function utf8(bytes) {
+    const array = new Uint8Array(bytes.length);
+    for (let at = 0; at < bytes.length; at++) array[at] = bytes.charCodeAt(at);
     try {
-        const array = Uint8Array.from(bytes, (byte) => byte.charCodeAt(0));
         return new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(array);
     } catch {
-        return bytes.replace(/[^ -~]/g, (byte) => `\\x${hex(byte)}`);
+        return null;
     }
+}
+
+/** `bytes` as text. If they are not UTF-8, all but ASCII are written as \x escapes. */
+export function toText(bytes) {
+    return utf8(bytes) ?? toAscii(bytes);
+}
+
+/** `bytes` with all but printable ASCII written as \x escapes. */
+export function toAscii(bytes) {
+    return bytes.replace(/[^ -~]/g, (byte) => `\\x${hex(byte)}`);
 }
 
 /** `bytes` as one line for people, cut after `most` characters. */

@@ -78,6 +78,15 @@ export async function post(path, body, headers = {}) {
     }
 }
 
+/**
+ * A new idempotency key. `crypto.randomUUID` exists only on pages that came over HTTPS or from this
+ * machine.
+ */
+export function randomKey() {
+    const numbers = crypto.getRandomValues(new Uint32Array(4));
+    return `page-${[...numbers].map((number) => number.toString(16).padStart(8, "0")).join("")}`;
+}
+
 /** Parses JSON. The ids of leases become text, because a number cannot have all their digits. */
 export function parse(text) {
     const isId = (name, value) => (name === "id" || name === "lease") && typeof value === "number";

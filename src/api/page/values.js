@@ -1,7 +1,7 @@
 // The form that sends a value, and the list of the newest values.
 
 import { byId, element, keep, setText, visible } from "./dom.js";
-import { post } from "./source.js";
+import { post, randomKey } from "./source.js";
 import { bytes, count, milliseconds, say } from "./words.js";
 
 const form = byId("send");
@@ -73,12 +73,6 @@ function reason(status) {
 function tell(className, text) {
     result.className = className;
     setText(result, text);
-}
-
-/** `crypto.randomUUID` exists only on pages that came over HTTPS or from this machine. */
-function randomKey() {
-    const numbers = crypto.getRandomValues(new Uint32Array(4));
-    return `page-${[...numbers].map((number) => number.toString(16).padStart(8, "0")).join("")}`;
 }
 
 function makeValue(value) {
