@@ -9,11 +9,12 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from playwright.sync_api import Browser, Page, sync_playwright
+from playwright.sync_api import Browser, ConsoleMessage, Page, sync_playwright
 
 from fake_cluster import Cluster, Server
 
 #: Opens a page at a URL: `visit(url, width=…, dark=…, locale=…, calm=…, token=…)`.
+#: With `failing=True`, the console may report requests that failed.
 Visit = Callable[..., Page]
 
 #: Makes a stand-in for a cluster and serves it below a path.
@@ -45,6 +46,7 @@ def visit(browser: Browser) -> Iterator[Visit]:
         locale: str = "en-US",
         calm: bool = False,
         token: str = "",
+        failing: bool = False,
     ) -> Page:
         context = browser.new_context(
             viewport={"width": width, "height": 900},
@@ -53,8 +55,13 @@ def visit(browser: Browser) -> Iterator[Visit]:
             reduced_motion="reduce" if calm else "no-preference",
             http_credentials={"username": "any", "password": token} if token else None,
         )
+
+        def on_console(message: ConsoleMessage) -> None:
+            if not (failing and message.text.startswith("Failed to load resource")):
+                messages.append(f"{message.type}: {message.text}")
+
         page = context.new_page()
-        page.on("console", lambda message: messages.append(f"{message.type}: {message.text}"))
+        page.on("console", on_console)
         page.on("pageerror", lambda error: messages.append(f"error: {error}"))
         page.goto(url)
         page.locator("#headline-text").wait_for()

@@ -4,103 +4,28 @@ from __future__ import annotations
 
 import json
 import os
-import socket
-import subprocess
-import time
-import urllib.error
-import urllib.request
 from collections.abc import Iterator
-from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
 from urllib.parse import quote
 
 import pytest
-from playwright.sync_api import Page, expect
+from playwright.sync_api import expect
 
 from conftest import Serve, Visit
+from real_cluster import LONG_ID, Store, running
 from test_dev import HOSTILE, PATIENCE_MS
 from test_page import is_as_wide_as_the_window, violations
 
 #: How many keys the large folder has. Set the variable to try a million.
 MANY = int(os.environ.get("PAXOSD_PAGE_KEYS", "2000"))
 
-#: The id of a lease that a number of JavaScript cannot hold.
-LONG_ID = 2**62 + 1
-
-RIGHTS = {"admin": "", "team": "--prefix team/ --read-prefix config/"}
-
-
-@dataclass
-class Store:
-    """A cluster with one node of each role, and the tokens of its callers."""
-
-    url: str
-    tokens: dict[str, str]
-
-    def call(self, method: str, path: str, body: object = None) -> dict[str, Any]:
-        """Makes a call that must succeed."""
-        data = body if isinstance(body, bytes | None) else json.dumps(body).encode()
-        token = self.tokens["admin"]
-        headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/json"}
-        request = urllib.request.Request(f"{self.url}{path}", data, headers, method=method)
-        for _ in range(300):
-            try:
-                with urllib.request.urlopen(request) as answer:
-                    return dict(json.load(answer))
-            except urllib.error.URLError as error:
-                # The cluster may still be starting. Then nothing was applied.
-                if isinstance(error, urllib.error.HTTPError) and error.code != 503:
-                    raise
-                time.sleep(0.1)
-        raise AssertionError(f"the cluster does not serve {method} {path}")
-
-    def put(self, key: str | bytes, value: str | bytes, lease: int = 0) -> None:
-        """Writes a key."""
-        data = value.encode() if isinstance(value, str) else value
-        self.call("PUT", f"keys/{quote(key, safe='')}?lease={lease}", data)
-
-    def open(self, visit: Visit, place: str = "", caller: str = "admin", **how: object) -> Page:
-        """Opens the page of the keys."""
-        return visit(f"{self.url}page/keys.html#{place}", token=self.tokens[caller], **how)
-
-
-def free_ports(count: int) -> list[int]:
-    """Ports at which nobody listens."""
-    sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
-    ports = [it.getsockname()[1] for it in sockets]
-    for it in sockets:
-        it.close()
-    return ports
-
 
 @pytest.fixture(scope="module")
 def store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Store]:
     """Run a cluster with some keys, leases and locks."""
-    folder, program = tmp_path_factory.mktemp("keys"), os.environ["PAXOSD_BIN"]
-
-    def token(line: str) -> str:
-        return subprocess.check_output([program, *line.split()], cwd=folder, text=True).strip()
-
-    (folder / "node.key").write_text(token("token"))
-    line = "token {} --may read,write --file tokens.yaml {}"
-    tokens = {name: token(line.format(name, more)) for name, more in RIGHTS.items()}
-    ports = free_ports(8)
-    nodes = [
-        {"name": role, "id": at + 1, "role": role, "host": "127.0.0.1"}
-        | {"api_port": ports[at], "monitor_port": ports[at + 4]}
-        for at, role in enumerate(["client", "proposer", "acceptor", "learner"])
-    ]
-    api = {"tokens_file": "tokens.yaml", "node_key_file": "node.key"}
-    (folder / "cluster.yaml").write_text(json.dumps({"nodes": nodes, "api": api}))
-    command = [program, "run", "--config", "cluster.yaml", "--host", "127.0.0.1"]
-    with subprocess.Popen(command, cwd=folder) as process:
-        try:
-            store = Store(f"http://127.0.0.1:{ports[0]}/", tokens)
-            fill(store)
-            yield store
-        finally:
-            process.terminate()
+    with running(tmp_path_factory.mktemp("keys")) as store:
+        fill(store)
+        yield store
 
 
 def fill(store: Store) -> None:
