@@ -19,7 +19,10 @@ const STYLE: &str = "text/css; charset=utf-8";
 /// What `GET /page/{file}` serves: its name, its type and its text.
 const FILES: &[(&str, &str, &str)] = &[
     ("bytes.js", SCRIPT, include_str!("bytes.js")),
+    ("compare.js", SCRIPT, include_str!("compare.js")),
+    ("difference.js", SCRIPT, include_str!("difference.js")),
     ("dom.js", SCRIPT, include_str!("dom.js")),
+    ("draft.js", SCRIPT, include_str!("draft.js")),
     ("figures.js", SCRIPT, include_str!("figures.js")),
     ("flight.js", SCRIPT, include_str!("flight.js")),
     ("folders.js", SCRIPT, include_str!("folders.js")),

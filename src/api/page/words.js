@@ -269,8 +269,6 @@ const TEXTS = {
         "{size}, versão {version}. Gravada na revisão {revision}, criada na {created}.",
     ],
     key_lease: ["It ends with lease {lease}.", "Expira com o lease {lease}."],
-    key_changes: ["Changes", "Alterações"],
-    key_changes_none: ["Changes appear here as they happen.", "As alterações aparecem aqui em tempo real."],
     key_deleted: ["deleted", "apagada"],
     leases: ["Leases", "Leases"],
     leases_none: ["No key with this prefix has a lease.", "Nenhuma chave com este prefixo tem lease."],
@@ -287,6 +285,129 @@ const TEXTS = {
         "There are more. Choose a longer prefix to see them.",
         "Há mais. Escolha um prefixo mais longo para vê-los.",
     ],
+
+    // The history of a key.
+    versions: ["History", "Histórico"],
+    versions_older: ["Older versions", "Versões mais antigas"],
+    versions_none: [
+        "Changes appear here as they happen.",
+        "As alterações aparecem aqui em tempo real.",
+    ],
+    versions_compacted: [
+        "Older versions are no longer kept.",
+        "As versões mais antigas não são mais guardadas.",
+    ],
+    versions_unavailable: [
+        "The history is not available until all nodes are upgraded. New changes appear here.",
+        "O histórico só fica disponível depois de atualizar todos os nós. As novas alterações aparecem aqui.",
+    ],
+    versions_failed: [
+        "The history cannot be read: {reason}",
+        "Não foi possível ler o histórico: {reason}",
+    ],
+    value_empty: ["empty", "vazio"],
+    version_title: ["Revision {revision}", "Revisão {revision}"],
+    version_deleted: ["This revision deleted the key.", "Esta revisão apagou a chave."],
+    version_changes: ["What this revision changed", "O que esta revisão alterou"],
+    version_first: [
+        "The version before this one is not available.",
+        "A versão anterior a esta não está disponível.",
+    ],
+    version_restore: ["Restore this version…", "Restaurar esta versão…"],
+    loading: ["Loading…", "Carregando…"],
+    difference_none: ["The values are equal.", "Os valores são iguais."],
+    difference_added: ["Added: ", "Adicionada: "],
+    difference_removed: ["Removed: ", "Removida: "],
+    difference_equal: ["Unchanged lines: {count}", "Linhas sem alteração: {count}"],
+    difference_more: ["Lines not shown: {count}", "Linhas não exibidas: {count}"],
+    difference_coarse: [
+        "The values differ too much to compare them line by line.",
+        "Os valores são diferentes demais para comparar linha por linha.",
+    ],
+
+    // Changing a key.
+    key_new: ["New key", "Nova chave"],
+    key_create: ["Create", "Criar"],
+    key_edit: ["Edit", "Editar"],
+    key_delete: ["Delete", "Apagar"],
+    cancel: ["Cancel", "Cancelar"],
+    discard: ["Discard my changes", "Descartar minhas alterações"],
+    retry: ["Try again", "Tentar de novo"],
+    editor_name: ["Key", "Chave"],
+    editor_current: ["The current value", "O valor atual"],
+    editor_changes: ["What you would change", "O que você alteraria"],
+    create_title: ["New key", "Nova chave"],
+    create_submit: ["Create", "Criar"],
+    edit_title: ["Edit the key", "Editar a chave"],
+    edit_submit: ["Save", "Salvar"],
+    restore_title: [
+        "Restore the value of revision {revision}?",
+        "Restaurar o valor da revisão {revision}?",
+    ],
+    restore_submit: ["Restore", "Restaurar"],
+    delete_title: ["Delete this key?", "Apagar esta chave?"],
+    delete_submit: ["Delete", "Apagar"],
+    force_put: ["Overwrite the current value", "Sobrescrever o valor atual"],
+    force_create: ["Create the key again", "Criar a chave de novo"],
+    force_delete: ["Delete it anyway", "Apagar mesmo assim"],
+    escapes: ["Use escapes", "Usar escapes"],
+    escapes_note: [
+        "Write any byte like \\xff, and a backslash as \\\\.",
+        "Escreva qualquer byte como \\xff, e uma barra invertida como \\\\.",
+    ],
+    escapes_bad: [
+        "“{text}” is not an escape. Write a byte like \\xff, and a backslash as \\\\.",
+        "“{text}” não é um escape. Escreva um byte como \\xff, e uma barra invertida como \\\\.",
+    ],
+    escapes_needed: [
+        "This value needs escapes: it has bytes that a text field would hide or change.",
+        "Este valor precisa de escapes: ele tem bytes que um campo de texto esconderia ou alteraria.",
+    ],
+    crlf_note: [
+        "Lines end with CRLF, and are saved that way.",
+        "As linhas terminam em CRLF e são salvas assim.",
+    ],
+    lease_kept: [
+        "The key keeps lease {lease}, and expires with it.",
+        "A chave mantém o lease {lease} e expira com ele.",
+    ],
+    lease_dropped: [
+        "The key had a lease. It is written without one, and will not expire.",
+        "A chave tinha um lease. Ela será gravada sem lease e não vai expirar.",
+    ],
+    name_empty: ["The key needs a name.", "A chave precisa de um nome."],
+    name_forbidden: ["You may not write this key.", "Você não pode gravar esta chave."],
+    unsaved: [
+        "Your changes are not saved. Save them, or discard them.",
+        "Suas alterações não foram salvas. Salve ou descarte-as.",
+    ],
+    conflict_changed: [
+        "The key has changed since you opened it.",
+        "A chave foi alterada depois que você a abriu.",
+    ],
+    conflict_deleted: [
+        "The key was deleted after you opened it.",
+        "A chave foi apagada depois que você a abriu.",
+    ],
+    conflict_exists: ["This key already exists.", "Esta chave já existe."],
+    conflict_unread: [
+        "The key has changed, and its current value cannot be read. Try again.",
+        "A chave foi alterada, e não foi possível ler o valor atual. Tente de novo.",
+    ],
+    write_none: ["Your change was not applied.", "Sua alteração não foi aplicada."],
+    write_earlier: [
+        "Your earlier attempt may have been applied.",
+        "Sua tentativa anterior pode ter sido aplicada.",
+    ],
+    write_refused: ["The node says: {reason}", "O nó informa: {reason}"],
+    write_unknown: [
+        "It is not known whether your change was applied. Try again: it is applied at most once.",
+        "Não se sabe se sua alteração foi aplicada. Tente de novo: ela será aplicada no máximo uma vez.",
+    ],
+    put_done: ["Saved in revision {revision}.", "Chave salva na revisão {revision}."],
+    delete_done: ["Deleted in revision {revision}.", "Chave apagada na revisão {revision}."],
+    put_already: ["The key already has this value.", "A chave já tem este valor."],
+    delete_already: ["The key is already deleted.", "A chave já foi apagada."],
 };
 
 let language = chosen();
