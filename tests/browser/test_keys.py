@@ -58,7 +58,7 @@ def test_the_page_of_the_cluster_leads_to_a_value_and_its_changes(
     expect(page.locator("#key-facts")).to_have_text("This key does not exist.")
     store.put("config/web/port", "443")
     expect(page.locator("#key-value")).to_have_text("443")
-    expect(page.locator("#key-changes li > :first-child")).to_have_text(["443", "deleted"])
+    expect(page.locator("#versions button > :first-child")).to_have_text(["443", "deleted", "8080"])
     page.locator("#trail").get_by_role("link", name="config/").click()
     expect(page.locator("#children code")).to_have_text(["db", "web/"])
     page.go_back()
@@ -120,7 +120,7 @@ def test_keys_and_values_stay_text(visit: Visit, store: Store, kind: str) -> Non
     page.locator("#locks a").click()
     expect(page.locator("#key-value")).to_be_visible()
     store.put(f"{prefix}{text}/{lease:x}", text, lease)
-    expect(page.locator("#key-changes li")).to_have_count(1)
+    expect(page.locator("#versions li")).to_have_count(2)
     shown = "".join(f"\\u{ord(it):04x}" if it in "\a\x1b\u202e\u2028" else it for it in text)
     for place in ["#children", "#leases", "#locks", "#key-name", "#key-value"]:
         assert shown in page.locator(place).inner_text(), place
@@ -158,8 +158,8 @@ def test_it_is_accessible_and_fits_the_window(
     caller, locale = ("team", "pt-BR") if dark else ("admin", "en-US")
     page = store.open(visit, "key=config/db", caller, width=width, dark=dark, locale=locale)
     expect(page.locator("#key-value")).to_contain_text("db1.example")
-    store.put("config/db", json.dumps({"host": "db1.example", "port": width}, indent=2))
-    expect(page.locator("#key-changes li")).to_have_count(1)
+    store.put("config/db", json.dumps({"host": "db1.example", "port": width + dark}, indent=2))
+    expect(page.locator("#versions li").first).to_contain_text(str(width + dark))
     name = f"keys-{width}-{'dark' if dark else 'light'}.png"
     page.screenshot(path=pictures / name, full_page=True)
     assert violations(page) == ""

@@ -1,38 +1,38 @@
-// One key: its value, and its changes as they happen.
+// One key: its value, its changes as they happen, and the buttons that change it.
 
-import { cut, field, toLine, toText, toUrl } from "./bytes.js";
-import { byId, element, keep, setText, visible } from "./dom.js";
-import { get, parse } from "./source.js";
-import { bytes, clock, count, say } from "./words.js";
-
-/** The most characters of a value that are shown, and of a value in the list of changes. */
-const VALUE_CHARS_MAX = 10_000;
-const CHANGE_CHARS_MAX = 80;
-
-/** The most changes that are listed. */
-const CHANGES_MAX = 10;
+import { toLine, toUrl } from "./bytes.js";
+import { byId, setText } from "./dom.js";
+import * as editor from "./editor.js";
+import { parse } from "./source.js";
+import { readKey } from "./store.js";
+import { NAME_CHARS_MAX, facts, showValue } from "./version.js";
+import { Versions } from "./versions.js";
+import { say } from "./words.js";
 
 /** A key may change thousands of times a second. The page shows the changes together. */
 const GATHER_MS = 100;
 
-/** The open key: its `name`, its newest `version` (null if absent), `changes`, and the `stream`. */
+/** The open key: its `name`, its newest `version` (null if absent), `versions`, and the `stream`. */
 let open = null;
 let gathering = 0;
+
+/** The `name` and `version` on the screen. A write depends on these, not on a newer, unseen version. */
+let shown = null;
 
 /** Opens the key `name`, or none if that is empty. If it is open, only mends a broken stream. */
 export async function follow(name) {
     if (open?.name === name && open.stream && open.stream.readyState !== EventSource.CLOSED) return;
-    const changes = open?.name === name ? open.changes : [];
     close();
     if (name === "") return show();
-    const mine = { name, version: null, changes, stream: null };
+    const mine = { name, version: null, versions: null, stream: null };
     open = mine;
-    // A list, because it names the revision of the store, and a path cannot have the key `..`.
-    const page = await get(`../keys?limit=1&prefix=${toUrl(name)}`);
+    const { version, revision } = await readKey(name);
     if (open !== mine) return;
-    mine.version = page.keys.find((it) => field(it, "key") === name) ?? null;
-    mine.stream = new EventSource(`../watch/keys?key=${toUrl(name)}&from=${page.revision + 1}`);
+    mine.version = version;
+    mine.versions = new Versions(name, revision + 1, (old) => restorer(name, old));
+    mine.stream = new EventSource(`../watch/keys?key=${toUrl(name)}&from=${revision + 1}`);
     mine.stream.addEventListener("change", (message) => onChange(mine, parse(message.data)));
+    loadOlder();
     show();
 }
 
@@ -42,52 +42,42 @@ export function close() {
     open = null;
 }
 
-function onChange(key, { revision, changes: [change] }) {
+/** Shows the open key. */
+export function show() {
+    byId("key-none").hidden = open !== null;
+    byId("key").hidden = !open?.stream;
+    byId("key-actions").hidden = !open?.stream || !editor.mayWrite(open.name);
+    if (!open?.stream) return;
+    const { name, version, versions } = open;
+    shown = { name, version };
+    setText(byId("key-name"), toLine(name, NAME_CHARS_MAX));
+    setText(byId("key-facts"), version ? facts(version) : say("key_absent"));
+    showValue(byId("key-value"), version);
+    setText(byId("key-edit"), say(version ? "key_edit" : "key_create"));
+    if (!version && document.activeElement === byId("key-delete")) byId("key-edit").focus();
+    byId("key-delete").hidden = !version;
+    versions.show();
+}
+
+function onChange(key, { changes: [change] }) {
     key.version = change.type === "put" ? change : null;
-    const text = key.version && visible(valueText(change, CHANGE_CHARS_MAX).replace(/[\n\t]/g, " "));
-    key.changes = [{ revision, text, at: Date.now() }, ...key.changes].slice(0, CHANGES_MAX);
+    key.versions.add(change);
     gathering ||= setTimeout(() => {
         gathering = 0;
         show();
     }, GATHER_MS);
 }
 
-/** Shows the open key. */
-export function show() {
-    byId("key-none").hidden = open !== null;
-    byId("key").hidden = !open?.stream;
-    if (!open?.stream) return;
-    const { name, version, changes } = open;
-    setText(byId("key-name"), toLine(name, 1000));
-    setText(byId("key-facts"), version ? facts(version) : say("key_absent"));
-    const text = version ? valueText(version, VALUE_CHARS_MAX) : "";
-    byId("key-value").hidden = text === "";
-    setText(byId("key-value"), text.replace(/[^\n\t]+/g, visible));
-    byId("key-changes-none").hidden = changes.length > 0;
-    keep(byId("key-changes"), changes, (change) => change.revision, makeChange, updateChange);
+function loadOlder() {
+    open?.versions?.loadOlder().then(show);
 }
 
-function valueText(version, most) {
-    return cut(version.value ?? toText(field(version, "value").slice(0, most + 1)), most);
+function restorer(name, old) {
+    const { version } = shown;
+    if (!editor.mayWrite(name) || old.revision === version?.revision) return null;
+    return () => editor.restore(name, shown.name === name ? shown.version : version, old);
 }
 
-function facts(version) {
-    const isText = "value" in version;
-    const size = isText ? new Blob([version.value]).size : field(version, "value").length;
-    const all = say("key_facts", {
-        size: bytes(size),
-        version: count(version.version),
-        revision: count(version.revision),
-        created: count(version.created_revision),
-    });
-    return version.lease ? `${all} ${say("key_lease", { lease: version.lease })}` : all;
-}
-
-function makeChange({ text }) {
-    return element("li", "", element(text === null ? "em" : "code", ""), element("span", "aside"));
-}
-
-function updateChange(row, { revision, text, at }) {
-    setText(row.firstElementChild, text ?? say("key_deleted"));
-    setText(row.lastElementChild, `${clock(at)}, ${say("revision", { revision: count(revision) })}`);
-}
+byId("key-edit").addEventListener("click", () => editor.edit(shown.name, shown.version));
+byId("key-delete").addEventListener("click", () => editor.remove(shown.name, shown.version));
+byId("versions-older").addEventListener("click", loadOlder);

@@ -1,12 +1,15 @@
 // The page that shows the keys. It makes the same calls as any program, with the rights of its
 // reader. This file reads the store again and again, and hands the answers on:
 //
-//   folders.js  the keys below a prefix     leases.js  leases and locks     key.js  one key, live
+//   folders.js  the keys below a prefix     leases.js    leases and locks
+//   key.js      one key, live               versions.js  its history
+//   editor.js   changes a key
 //
 // Each answer is one short page, so the size of the store does not matter.
 
 import { fromText, toLine, toText, toUrl } from "./bytes.js";
 import { byId, setText, visible } from "./dom.js";
+import * as editor from "./editor.js";
 import * as folders from "./folders.js";
 import * as key from "./key.js";
 import { offerLanguages } from "./language.js";
@@ -70,6 +73,8 @@ function show({ caller, roots, where, store, keys, leases, locks }) {
     const note = roots.length > 0 ? say("keys_limited", { name: caller.name, prefixes }) : "";
     setText(byId("headline-note"), note);
     showStore(store);
+    editor.permit(caller);
+    byId("key-new").hidden = !editor.mayWrite(where.prefix);
     folders.show(keys, where, roots);
     showLeases(leases);
     showLocks(locks);
@@ -110,6 +115,17 @@ function showPrefix() {
 byId("find").addEventListener("submit", (event) => {
     event.preventDefault();
     location.hash = linkTo({ prefix: fromText(byId("find-prefix").value), after: "" });
+});
+
+byId("key-new").addEventListener("click", () => {
+    const { prefix } = place();
+    const folder = prefix.slice(0, prefix.lastIndexOf("/") + 1);
+    editor.create(editor.mayWrite(folder) ? folder : prefix);
+});
+
+editor.start((name) => {
+    if (name === place().key) refresh();
+    else location.hash = linkTo({ key: name });
 });
 
 let shownKey = place().key;

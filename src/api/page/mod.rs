@@ -23,6 +23,7 @@ const FILES: &[(&str, &str, &str)] = &[
     ("difference.js", SCRIPT, include_str!("difference.js")),
     ("dom.js", SCRIPT, include_str!("dom.js")),
     ("draft.js", SCRIPT, include_str!("draft.js")),
+    ("editor.js", SCRIPT, include_str!("editor.js")),
     ("figures.js", SCRIPT, include_str!("figures.js")),
     ("flight.js", SCRIPT, include_str!("flight.js")),
     ("folders.js", SCRIPT, include_str!("folders.js")),
@@ -44,7 +45,10 @@ const FILES: &[(&str, &str, &str)] = &[
     ("sheet.js", SCRIPT, include_str!("sheet.js")),
     ("slots.js", SCRIPT, include_str!("slots.js")),
     ("source.js", SCRIPT, include_str!("source.js")),
+    ("store.js", SCRIPT, include_str!("store.js")),
     ("values.js", SCRIPT, include_str!("values.js")),
+    ("version.js", SCRIPT, include_str!("version.js")),
+    ("versions.js", SCRIPT, include_str!("versions.js")),
     ("ways.js", SCRIPT, include_str!("ways.js")),
     ("words.js", SCRIPT, include_str!("words.js")),
 ];

@@ -7,6 +7,9 @@ const PAUSE_MS_MIN = 500;
 /** The node sends its state each second. After this long without it, the connection is dead. */
 const SILENCE_MS_MAX = 8_000;
 
+/** A node waits 30 seconds for a body, and then some seconds for the outcome. */
+const POST_MS_MAX = 45_000;
+
 /**
  * Listens to `cluster/events` and connects again whenever that ends.
  *
@@ -62,15 +65,16 @@ export function listen(on) {
 }
 
 /**
- * Posts JSON to a path beside this page. Returns the status and the JSON of the answer; the status
- * is 0 if no answer came.
+ * Posts JSON to a path beside this page: `body` is an object, or its JSON as text. Returns the status
+ * and the JSON of the answer; the status is 0 if no answer came.
  */
 export async function post(path, body, headers = {}) {
     try {
         const answer = await fetch(path, {
             method: "POST",
             headers: { "Content-Type": "application/json", ...headers },
-            body: JSON.stringify(body),
+            body: typeof body === "string" ? body : JSON.stringify(body),
+            signal: AbortSignal.timeout(POST_MS_MAX),
         });
         return { status: answer.status, body: await answer.json().catch(() => ({})) };
     } catch {
@@ -95,13 +99,21 @@ export function parse(text) {
     );
 }
 
-/** Gets JSON from a path beside this page. Throws an error with the reason that the node gives. */
+/**
+ * Gets JSON from a path beside this page. Throws an error with the reason that the node gives, and
+ * with its `status`.
+ */
 export async function get(path) {
     const answer = await fetch(path, { signal: AbortSignal.timeout(SILENCE_MS_MAX) }).catch(() => null);
     if (!answer) throw new Error();
     const text = await answer.text();
     if (answer.ok) return parse(text);
     const isProblem = answer.headers.get("Content-Type")?.includes("json");
-    const { detail = String(answer.status), hint } = isProblem ? JSON.parse(text) : {};
-    throw new Error(hint ? `${detail}; ${hint}` : detail);
+    const error = new Error(reasonOf(answer.status, isProblem ? JSON.parse(text) : {}));
+    throw Object.assign(error, { status: answer.status });
+}
+
+/** What a problem document says to people. */
+export function reasonOf(status, { error, detail = error ?? String(status), hint }) {
+    return hint ? `${detail}; ${hint}` : detail;
 }

@@ -1,0 +1,302 @@
+// The dialog that creates, edits, restores or deletes a key. Each write has the condition that the
+// key is still as the person saw it. If it is not, the dialog shows the current value and keeps what
+// the person typed.
+
+import { field, fromText, toLine } from "./bytes.js";
+import { showDifference, showNote } from "./difference.js";
+import { byId, notify, setText, visible } from "./dom.js";
+import { escaped, escapedLine, fromDraft, toDraft, unescaped } from "./draft.js";
+import { randomKey } from "./source.js";
+import { readKey, transaction, write } from "./store.js";
+import { NAME_CHARS_MAX, facts, showValue } from "./version.js";
+import { count, say } from "./words.js";
+
+/** The difference follows the typing after this pause. */
+const TYPING_MS = 250;
+
+const dialog = byId("editor");
+const nameField = byId("editor-name");
+const valueField = byId("editor-value");
+const message = byId("editor-message");
+
+/** The last answer of `GET /caller`. It only decides what is offered: the node checks each write. */
+let caller = null;
+let onWritten = null;
+let typing = 0;
+
+/**
+ * What the dialog does, or null while it is closed:
+ *
+ *   kind        "create", "edit", "restore" or "delete"
+ *   name        the key; for "create", the name that was last sent
+ *   base        the version that the person saw, or null for an absent key
+ *   old         for "restore", the version to bring back
+ *   form        the form of the draft in the value field
+ *   hadLease    whether a version that the person saw had a lease
+ *   isDirty     whether the person has typed
+ *   isConflict  whether `base` came from a conflict, so that a write needs the button that overwrites
+ *   isSending   whether a write waits for its response
+ *   unknown     the `json` and idempotency `key` of the last write whose outcome is unknown, or null
+ */
+let task = null;
+
+/** `written(name)` hears of each key that was changed. */
+export function start(written) {
+    onWritten = written;
+}
+
+/** Takes the permissions from an answer of `GET /caller`. */
+export function permit(answer) {
+    caller = answer;
+}
+
+/** Whether the caller may write all keys that begin with `prefix`. */
+export function mayWrite(prefix) {
+    if (!caller?.may_write) return false;
+    const isLimited = caller.prefixes.length + caller.read_prefixes.length > 0;
+    return !isLimited || caller.prefixes.some((root) => prefix.startsWith(fromText(root)));
+}
+
+/** Asks for a new key, whose name begins with `prefix` at first. */
+export function create(prefix) {
+    nameField.value = escapedLine(prefix);
+    begin({ kind: "create", name: prefix, base: null }, nameField);
+}
+
+/** Edits the key `name`, which is at the version `base`, or absent if that is null. */
+export function edit(name, base) {
+    begin({ kind: "edit", name, base }, valueField);
+}
+
+/** Asks whether to write the value of the version `old` again. */
+export function restore(name, base, old) {
+    begin({ kind: "restore", name, base, old }, byId("editor-cancel"));
+}
+
+/** Asks whether to delete the key `name`. */
+export function remove(name, base) {
+    begin({ kind: "delete", name, base }, byId("editor-cancel"));
+}
+
+function begin(what, focus) {
+    const { kind, name, base, old } = what;
+    const hadLease = Boolean(base?.lease ?? (!base && old?.lease));
+    task = { ...what, hadLease, isDirty: false, isConflict: false, isSending: false, unknown: null };
+    setText(byId("editor-title"), say(`${kind}_title`, { revision: count(old?.revision) }));
+    setText(byId("editor-key"), kind === "create" ? "" : toLine(name, NAME_CHARS_MAX));
+    byId("editor-naming").hidden = kind !== "create";
+    byId("editor-typing").hidden = kind !== "create" && kind !== "edit";
+    setDraft(toDraft(kind === "edit" && base ? field(base, "value") : ""));
+    setText(message, "");
+    show();
+    dialog.showModal();
+    valueField.setSelectionRange(0, 0);
+    focus.focus();
+}
+
+function setDraft({ form, text }) {
+    task.form = form;
+    valueField.value = text;
+    byId("editor-escapes").checked = form === "escapes";
+    setText(byId("editor-value-note"), form === "text" ? "" : say(`${form}_note`));
+}
+
+/** The bytes to write, or null to delete. Throws an error for people if an escape is wrong. */
+function wanted() {
+    if (task.kind === "delete") return null;
+    if (task.kind === "restore") return field(task.old, "value");
+    return fromDraft({ form: task.form, text: valueField.value });
+}
+
+function show() {
+    const { kind, base, isConflict } = task;
+    const isDelete = kind === "delete";
+    byId("editor-current").hidden = !base || !(isConflict || isDelete);
+    if (!byId("editor-current").hidden) {
+        setText(byId("editor-current-facts"), facts(base));
+        showValue(byId("editor-current-value"), base);
+    }
+    const lease = base?.lease ? say("lease_kept", base) : task.hadLease ? say("lease_dropped") : "";
+    setText(byId("editor-lease"), isDelete ? "" : lease);
+    showChanges();
+    showButtons();
+}
+
+function showChanges() {
+    const { kind, base, isConflict } = task;
+    const isCompared = kind === "restore" || (kind !== "delete" && isConflict && base !== null);
+    byId("editor-comparison").hidden = !isCompared;
+    if (!isCompared) return;
+    try {
+        showDifference(byId("editor-difference"), base ? field(base, "value") : "", wanted());
+    } catch (error) {
+        showNote(byId("editor-difference"), error.message);
+    }
+}
+
+// The button that overwrites is in another place than the one that saves, so that a second click or
+// a repeated key press cannot overwrite a value that nobody has looked at.
+function showButtons() {
+    const { kind, base, isConflict, isDirty, isSending, unknown } = task;
+    const [force, cancel, submit] = ["force", "cancel", "submit"].map((it) => byId(`editor-${it}`));
+    force.hidden = !isConflict;
+    setText(force, say(kind === "delete" ? "force_delete" : base ? "force_put" : "force_create"));
+    setText(cancel, say(unknown ? "close" : isDirty ? "discard" : "cancel"));
+    submit.className = kind === "delete" ? "primary danger" : "primary";
+    setText(submit, say(unknown && !isConflict ? "retry" : `${kind}_submit`));
+    // Not `disabled`, which would take the focus away.
+    force.setAttribute("aria-disabled", String(isSending));
+    cancel.setAttribute("aria-disabled", String(isSending));
+    submit.setAttribute("aria-disabled", String(isSending || isConflict));
+    nameField.readOnly = isSending;
+    valueField.readOnly = isSending;
+}
+
+function tell(...sentences) {
+    setText(message, sentences.join(" "));
+    message.scrollIntoView({ block: "nearest" });
+}
+
+async function send() {
+    if (task.isSending) return;
+    let value;
+    try {
+        if (task.kind === "create") task.name = newName();
+        value = wanted();
+    } catch (error) {
+        return tell(error.message);
+    }
+    const json = transaction(task.name, task.base, value);
+    const key = task.unknown?.json === json ? task.unknown.key : randomKey();
+    task.isSending = true;
+    setText(message, "");
+    showButtons();
+    const result = await write(json, key);
+    if (result.outcome === "unknown" || result.outcome === "forgotten") task.unknown = { json, key };
+    const isStale = result.outcome === "conflict" || result.outcome === "forgotten";
+    const current = isStale ? await readKey(task.name).catch(() => null) : null;
+    task.isSending = false;
+    onResult(result, current, value);
+}
+
+function newName() {
+    const name = unescaped(nameField.value);
+    if (name === "") throw new Error(say("name_empty"));
+    if (!mayWrite(name)) throw new Error(say("name_forbidden"));
+    return name;
+}
+
+/** `current` is the key as it was read after a conflict, or null. */
+function onResult({ outcome, revision, reason }, current, value) {
+    const act = value === null ? "delete" : "put";
+    if (outcome === "applied") return finish(say(`${act}_done`, { revision: count(revision) }));
+    if (current && (current.version && field(current.version, "value")) === value) {
+        return finish(say(`${act}_already`));
+    }
+    // A refused retry says nothing about the attempt before it.
+    const fate = say(task.unknown ? "write_earlier" : "write_none");
+    if (current) return onConflict(current.version, fate);
+    // The person has decided to overwrite, so a retry needs no second decision.
+    if (outcome === "unknown" && task.isConflict) {
+        task.isConflict = false;
+        byId("editor-submit").focus();
+    }
+    show();
+    if (outcome === "unknown") tell(say("write_unknown"));
+    else if (outcome === "refused") tell(fate, say("write_refused", { reason: visible(reason) }));
+    else tell(fate, say("conflict_unread"));
+}
+
+function onConflict(version, fate) {
+    const what = !version ? "conflict_deleted" : task.base ? "conflict_changed" : "conflict_exists";
+    task.hadLease = version ? false : task.hadLease || Boolean(task.base?.lease);
+    task.base = version;
+    task.isConflict = true;
+    show();
+    tell(say(what), fate);
+    message.focus();
+}
+
+function finish(text) {
+    const { name } = task;
+    close();
+    notify(text);
+    onWritten(name);
+}
+
+function close() {
+    task = null;
+    clearTimeout(typing);
+    dialog.close();
+    valueField.value = "";
+}
+
+/** Whether closing the dialog would lose a draft, or the response to a write. */
+function isBusy() {
+    return task !== null && (task.isDirty || task.isSending);
+}
+
+byId("editor-form").addEventListener("submit", (event) => {
+    event.preventDefault();
+    if (task.isConflict) message.focus();
+    else send();
+});
+// The second half of a double click may hit a button that has just appeared. It would confirm a
+// question that nobody has read, or discard a draft.
+dialog.addEventListener(
+    "click",
+    (event) => {
+        if (event.detail <= 1 || !event.target.closest("button")) return;
+        event.preventDefault();
+        event.stopPropagation();
+    },
+    { capture: true },
+);
+byId("editor-force").addEventListener("click", send);
+byId("editor-cancel").addEventListener("click", () => {
+    if (!task.isSending) close();
+});
+
+nameField.addEventListener("input", () => {
+    // A conflict was about the key with the earlier name.
+    Object.assign(task, { base: null, hadLease: false, isConflict: false, isDirty: true });
+    setText(message, "");
+    show();
+});
+valueField.addEventListener("input", () => {
+    task.isDirty = true;
+    showButtons();
+    clearTimeout(typing);
+    typing = setTimeout(showChanges, TYPING_MS);
+});
+byId("editor-escapes").addEventListener("click", (event) => {
+    try {
+        const bytes = wanted();
+        const draft = event.target.checked ? { form: "escapes", text: escaped(bytes) } : toDraft(bytes);
+        if (!event.target.checked && draft.form === "escapes") throw new Error(say("escapes_needed"));
+        setDraft(draft);
+    } catch (error) {
+        event.preventDefault();
+        tell(error.message);
+    }
+});
+
+dialog.addEventListener("keydown", (event) => {
+    if (event.isComposing) return;
+    if (event.key === "Enter" && (event.ctrlKey || event.metaKey) && !byId("editor-typing").hidden) {
+        event.preventDefault();
+        byId("editor-form").requestSubmit();
+    } else if (event.key === "Escape" && isBusy()) {
+        event.preventDefault();
+        if (message.textContent === "" && !task.isSending) tell(say("unsaved"));
+    }
+});
+// A browser may close a dialog without asking, for example for a phone's back button.
+dialog.addEventListener("close", () => {
+    if (dialog.open || task === null) return;
+    if (isBusy()) dialog.showModal();
+    else close();
+});
+addEventListener("beforeunload", (event) => {
+    if (isBusy()) event.preventDefault();
+});

@@ -1,0 +1,41 @@
+// Describes one version of a key, as the node sends it: its value and its facts.
+
+import { cut, field, toAscii } from "./bytes.js";
+import { setText, visible } from "./dom.js";
+import { bytes, count, say } from "./words.js";
+
+/** The most characters of a value that are shown, and of a value in a list. */
+const VALUE_CHARS_MAX = 10_000;
+const SUMMARY_CHARS_MAX = 80;
+
+/** The most characters of a key's name that are shown. */
+export const NAME_CHARS_MAX = 1000;
+
+/** Shows the value of `version` in `node`. Hides `node` if `version` is null or its value empty. */
+export function showValue(node, version) {
+    const text = version ? valueText(version, VALUE_CHARS_MAX) : "";
+    node.hidden = text === "";
+    setText(node, text.replace(/[^\n\t]+/g, visible));
+}
+
+/** The start of the value, on one line. */
+export function summary(version) {
+    return visible(valueText(version, SUMMARY_CHARS_MAX).replace(/[\n\t]/g, " "));
+}
+
+/** The size, the revisions and the lease, as sentences. */
+export function facts(version) {
+    const isText = "value" in version;
+    const size = isText ? new Blob([version.value]).size : field(version, "value").length;
+    const all = say("key_facts", {
+        size: bytes(size),
+        version: count(version.version),
+        revision: count(version.revision),
+        created: count(version.created_revision),
+    });
+    return version.lease ? `${all} ${say("key_lease", { lease: version.lease })}` : all;
+}
+
+function valueText(version, most) {
+    return cut(version.value ?? toAscii(field(version, "value").slice(0, most + 1)), most);
+}
