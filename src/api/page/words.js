@@ -522,7 +522,9 @@ export function percent(part) {
 }
 
 function unit(number, name, digits) {
-    const style = { style: "unit", unit: name, unitDisplay: "short", maximumFractionDigits: digits };
+    // The short form of bytes has no plural in English.
+    const unitDisplay = name === "byte" ? "long" : "short";
+    const style = { style: "unit", unit: name, unitDisplay, maximumFractionDigits: digits };
     return new Intl.NumberFormat(tag(), style).format(number);
 }
 
