@@ -15,7 +15,7 @@ use tracing::{Instrument as _, Span};
 
 use super::admission::{admit, refuse_unchecked};
 use super::audit::Audited;
-use super::cors::ListedOrigin;
+use super::cors::{ListedOrigin, refuse_unasked};
 use super::files::Port;
 use super::listeners::{Leads, Listeners};
 use super::machine::{Audience, MachinePort, NodeServices, OtherRoles};
@@ -58,17 +58,18 @@ pub fn start(
         Role::Proposer => Some("propose"),
         Role::Acceptor | Role::Learner => None,
     };
-    let service = |router, send, other_roles| {
+    let service = |cluster, router, send, other_roles| {
         let (shared, services) = (shared.clone(), services.clone());
-        let cluster = shared.cluster.clone();
         Arc::new(OfCluster::new(
             cluster,
             PortService { shared, services, router, send, other_roles },
         ))
     };
     let is_client = role == Role::Client;
-    let api = service(api_routes(role)?, send, is_client.then(|| other_roles.clone()));
-    let monitor = service(table(MONITOR.iter())?, None, None);
+    let cluster = shared.cluster.clone();
+    let api =
+        service(cluster.clone(), api_routes(role)?, send, is_client.then(|| other_roles.clone()));
+    let monitor = service(cluster.ignoring_namesakes(), table(MONITOR.iter())?, None, None);
     for (listener, url, leads) in listeners.0 {
         let port = match leads {
             Leads::Own(port) => port,
@@ -156,10 +157,13 @@ impl Service for PortService {
         let method = request.method().clone();
         let uri = request.uri().clone();
         let path = route_of(uri.path());
-        let origin = request.headers().get(ORIGIN);
+        let named = request.headers().get(ORIGIN);
         let origin =
-            origin.and_then(|it| ListedOrigin::of(it, &self.shared.config().api.cors_origins));
-        if let Some(response) = origin.as_ref().and_then(|it| it.preflight(&request)) {
+            named.and_then(|it| ListedOrigin::of(it, &self.shared.config().api.cors_origins));
+        if let Some(response) = named.and_then(|_| match &origin {
+            Some(listed) => listed.preflight(&request),
+            None => refuse_unasked(&request).map(Problem::into_response),
+        }) {
             return response;
         }
         let resumes = event_source::resumes(&request);

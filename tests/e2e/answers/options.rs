@@ -1,6 +1,7 @@
 //! Options are obeyed or refused, and browsers get only what is meant for them.
 
 use serde_json::json;
+use testkit::secured;
 
 use super::put;
 use crate::kv_commands::{command, start, start_with};
@@ -116,6 +117,12 @@ fn only_a_listed_website_may_call_from_a_browser() {
             let headers = preflight.header("access-control-allow-headers");
             assert_eq!(headers, expected.and(Some("if-match")));
             assert_eq!(missing.header("access-control-allow-credentials"), None);
+            if secured::token_line(port).is_empty() {
+                let post =
+                    |more| raw::call(port, "POST", "/send", &[&from, more], br#"{"value":1}"#);
+                assert_eq!(post("accept: */*").status, expected.map_or(403, |_| 200));
+                assert_eq!(post("sec-fetch-site: same-origin").status, 200);
+            }
         }
     }
 }
