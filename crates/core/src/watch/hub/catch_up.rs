@@ -104,7 +104,7 @@ impl Hub {
                 break;
             }
             // Previous versions cost a lookup each, so only a revision that matches gets them.
-            if entries.iter().any(|it| index.matching(it.key().as_bytes()).next().is_some()) {
+            if entries.iter().any(|it| index.contains(it.key().as_bytes())) {
                 let changes = Arc::new(store.with_previous(revision, entries));
                 for stopped in self.offer(&changes, &mut index, out) {
                     readers.remove(&stopped);

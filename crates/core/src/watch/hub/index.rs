@@ -1,11 +1,10 @@
 //! Finds the watches whose range contains a key, without a look at the others.
 //!
-//! All keys of a range begin with the same *stem*: the common prefix of its two ends. So only the
-//! ranges whose stem is a prefix of the key can contain it. At most 256 different prefix ranges
-//! share a stem. Other ranges can share one in any number, and are then tested one by one.
+//! This is an interval tree: an AVL tree of ranges, ordered by their first keys. Each node knows
+//! the farthest end below it. So a key that no range contains takes one path from the root.
 
-use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet};
+use std::cmp::Ordering;
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
@@ -13,77 +12,178 @@ use crate::kv::KeyRange;
 
 /// Watches by their key range.
 #[derive(Debug)]
-pub(super) struct Index<T> {
-    stems: BTreeMap<Bytes, BTreeMap<KeyRange, BTreeSet<T>>>,
-    /// How many stems there are of each length.
-    lengths: BTreeMap<usize, usize>,
+pub(super) struct Index<T>(Option<Box<Node<T>>>);
+
+/// One range, and the ranges before and after it.
+#[derive(Debug)]
+struct Node<T> {
+    first: Bytes,
+    end: End,
+    watches: BTreeSet<T>,
+    left: Index<T>,
+    right: Index<T>,
+    /// The highest end of this node and those below it.
+    farthest: End,
+    height: u8,
+}
+
+/// Where a range ends, in the order of the keys.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum End {
+    At { key: Bytes, is_included: bool },
+    Never,
 }
 
 impl<T> Default for Index<T> {
     fn default() -> Self {
-        Self { stems: BTreeMap::new(), lengths: BTreeMap::new() }
+        Self(None)
     }
 }
 
 impl<T: Copy + Ord> Index<T> {
-    pub(super) fn is_empty(&self) -> bool {
-        self.stems.is_empty()
+    pub(super) const fn is_empty(&self) -> bool {
+        self.0.is_none()
     }
 
     pub(super) fn insert(&mut self, keys: &KeyRange, watch: T) {
-        let ranges = self.stems.entry(stem(keys)).or_insert_with_key(|stem| {
-            *self.lengths.entry(stem.len()).or_default() += 1;
-            BTreeMap::new()
-        });
-        ranges.entry(keys.clone()).or_default().insert(watch);
+        self.edit((keys.first(), &End::of(keys)), |watches| watches.insert(watch));
     }
 
     /// Removes a watch, if it is there.
     pub(super) fn remove(&mut self, keys: &KeyRange, watch: T) {
-        let stem = stem(keys);
-        let Some(ranges) = self.stems.get_mut(&stem) else { return };
-        let Some(watches) = ranges.get_mut(keys) else { return };
-        watches.remove(&watch);
-        if watches.is_empty() {
-            ranges.remove(keys);
-        }
-        if !ranges.is_empty() {
-            return;
-        }
-        self.stems.remove(&stem);
-        if let Entry::Occupied(mut count) = self.lengths.entry(stem.len()) {
-            *count.get_mut() -= 1;
-            if *count.get() == 0 {
-                count.remove();
-            }
-        }
+        self.edit((keys.first(), &End::of(keys)), |watches| watches.remove(&watch));
     }
 
-    /// The watches whose range contains `key`.
-    pub(super) fn matching(&self, key: &[u8]) -> impl Iterator<Item = T> {
-        let ranges = self.candidates(key).filter(|(keys, _)| keys.contains(key));
-        ranges.flat_map(|(_, watches)| watches.iter().copied())
+    /// Adds the watches whose range contains `key` to `found`.
+    pub(super) fn matching(&self, key: &[u8], found: &mut Vec<T>) {
+        self.search(key, &mut |node| {
+            if node.contains(key) {
+                found.extend(&node.watches);
+            }
+            false
+        });
+    }
+
+    /// Whether the range of any watch contains `key`.
+    pub(super) fn contains(&self, key: &[u8]) -> bool {
+        self.search(key, &mut |node| node.contains(key))
     }
 
     /// All watches.
-    pub(super) fn into_watches(self) -> impl Iterator<Item = T> {
-        self.stems.into_values().flat_map(BTreeMap::into_values).flatten()
+    pub(super) fn into_watches(mut self) -> impl Iterator<Item = T> {
+        std::iter::from_fn(move || self.take_first()).flat_map(|node| node.watches)
     }
 
-    /// The ranges whose stem is a prefix of `key`.
-    fn candidates(&self, key: &[u8]) -> impl Iterator<Item = (&KeyRange, &BTreeSet<T>)> {
-        let prefixes = self.lengths.keys().map_while(|length| key.get(..*length));
-        prefixes.filter_map(|prefix| self.stems.get(prefix)).flatten()
+    /// Visits the nodes on the paths to the ranges that contain `key`, until `stops` says so.
+    fn search(&self, key: &[u8], stops: &mut impl FnMut(&Node<T>) -> bool) -> bool {
+        let Some(node) = self.0.as_ref().filter(|it| it.farthest.is_after(key)) else {
+            return false;
+        };
+        node.left.search(key, stops)
+            || stops(node)
+            || (node.first <= *key && node.right.search(key, stops))
+    }
+
+    /// Changes the watches of a range. It has a node only while it has watches.
+    fn edit(&mut self, range: (&Bytes, &End), change: impl FnOnce(&mut BTreeSet<T>) -> bool) {
+        let mut node = self.0.take().unwrap_or_else(|| Node::leaf(range));
+        match range.cmp(&(&node.first, &node.end)) {
+            Ordering::Less => node.left.edit(range, change),
+            Ordering::Greater => node.right.edit(range, change),
+            Ordering::Equal => drop(change(&mut node.watches)),
+        }
+        if node.watches.is_empty() {
+            let Some(mut next) = node.right.take_first() else { return *self = node.left };
+            (next.left, next.right) = (node.left, node.right);
+            node = next;
+        }
+        self.0 = Some(node.balanced());
+    }
+
+    /// Takes out the node of the lowest range.
+    fn take_first(&mut self) -> Option<Box<Node<T>>> {
+        let mut node = self.0.take()?;
+        let Some(first) = node.left.take_first() else {
+            self.0 = node.right.0.take();
+            return Some(node);
+        };
+        self.0 = Some(node.balanced());
+        Some(first)
+    }
+
+    fn height(&self) -> u8 {
+        self.0.as_ref().map_or(0, |node| node.height)
     }
 }
 
-fn stem(keys: &KeyRange) -> Bytes {
-    match keys {
-        KeyRange::One(key) => key.clone(),
-        KeyRange::Between(first, end) => {
-            first.slice(..first.iter().zip(end).take_while(|(one, other)| one == other).count())
+impl<T: Copy + Ord> Node<T> {
+    fn leaf((first, end): (&Bytes, &End)) -> Box<Self> {
+        Box::new(Self {
+            first: first.clone(),
+            end: end.clone(),
+            watches: BTreeSet::new(),
+            left: Index::default(),
+            right: Index::default(),
+            farthest: end.clone(),
+            height: 1,
+        })
+    }
+
+    fn contains(&self, key: &[u8]) -> bool {
+        self.first <= *key && self.end.is_after(key)
+    }
+
+    /// The root of the same ranges, after one side has grown or shrunk by a level.
+    fn balanced(mut self: Box<Self>) -> Box<Self> {
+        if let Some(mut left) = self.left.0.take_if(|it| it.height > self.right.height() + 1) {
+            if let Some(inner) = left.right.0.take_if(|it| it.height > left.left.height()) {
+                left = inner.above_its_left(left);
+            }
+            return left.above_its_right(self);
         }
-        KeyRange::From(_) => Bytes::new(),
+        if let Some(mut right) = self.right.0.take_if(|it| it.height > self.left.height() + 1) {
+            if let Some(inner) = right.left.0.take_if(|it| it.height > right.right.height()) {
+                right = inner.above_its_right(right);
+            }
+            return right.above_its_left(self);
+        }
+        self.measured()
+    }
+
+    /// Rotates: this node was the right child of `parent`, which becomes its left child.
+    fn above_its_left(mut self: Box<Self>, mut parent: Box<Self>) -> Box<Self> {
+        parent.right.0 = self.left.0.take();
+        self.left.0 = Some(parent.measured());
+        self.measured()
+    }
+
+    /// The same in the other direction.
+    fn above_its_right(mut self: Box<Self>, mut parent: Box<Self>) -> Box<Self> {
+        parent.left.0 = self.right.0.take();
+        self.right.0 = Some(parent.measured());
+        self.measured()
+    }
+
+    fn measured(mut self: Box<Self>) -> Box<Self> {
+        self.height = 1 + self.left.height().max(self.right.height());
+        let below = self.left.0.iter().chain(&self.right.0).map(|node| &node.farthest);
+        self.farthest = below.fold(&self.end, Ord::max).clone();
+        self
+    }
+}
+
+impl End {
+    fn of(keys: &KeyRange) -> Self {
+        match keys {
+            KeyRange::One(key) => Self::At { key: key.clone(), is_included: true },
+            KeyRange::Between(_, end) => Self::At { key: end.clone(), is_included: false },
+            KeyRange::From(_) => Self::Never,
+        }
+    }
+
+    fn is_after(&self, other: &[u8]) -> bool {
+        let Self::At { key, is_included } = self else { return true };
+        (&**key, *is_included) > (other, false)
     }
 }
 
@@ -97,7 +197,7 @@ mod tests {
     proptest! {
         #[test]
         fn it_finds_exactly_the_ranges_that_contain_a_key(
-            ends in vec((vec(0..3_u8, 1..4), vec(0..3_u8, 0..4)), 0..30),
+            ends in vec((vec(0..3_u8, 1..4), vec(0..3_u8, 0..4)), 0..90),
             key in vec(0..3_u8, 1..5),
         ) {
             let ranges = ends.into_iter().map(|(key, end)| KeyRange::new(key.into(), end.into()));
@@ -107,30 +207,68 @@ mod tests {
             for (watch, keys) in &ranges {
                 index.insert(keys, *watch);
             }
-            for (watch, keys) in removed {
+            for (watch, keys) in removed.iter().chain(removed) {
                 index.remove(keys, *watch);
+                prop_assert!(is_balanced(&index));
             }
 
-            let mut found: Vec<usize> = index.matching(&key).collect();
+            let mut found = Vec::new();
+            index.matching(&key, &mut found);
+            prop_assert_eq!(index.contains(&key), !found.is_empty());
             found.sort_unstable();
             let expected = kept.iter().filter(|(_, keys)| keys.contains(&key)).map(|it| it.0);
             prop_assert_eq!(found, expected.collect::<Vec<_>>());
 
-            for (watch, keys) in kept {
-                index.remove(keys, *watch);
-            }
-            prop_assert!(index.is_empty() && index.lengths.is_empty());
+            let all: BTreeSet<usize> = index.into_watches().collect();
+            prop_assert_eq!(all, kept.iter().map(|it| it.0).collect());
         }
     }
 
     #[test]
-    fn a_key_is_tested_against_few_of_50_000_ranges() {
-        let mut index = Index::default();
-        for number in 0..25_000 {
-            index.insert(&KeyRange::prefix(format!("/pods/{number}/").into()), number);
-            index.insert(&KeyRange::One(format!("/pods/{number}/a").into()), number);
+    fn ten_times_the_ranges_make_the_search_for_an_unwatched_key_at_most_twice_as_long() {
+        let key = |name: &str, number: u32| Bytes::from(format!("{name}{number:06}"));
+        let shapes: [&dyn Fn(u32) -> KeyRange; 5] = [
+            &|it| KeyRange::One(key("m", 2 * it)),
+            &|it| KeyRange::prefix(key("m", 2 * it)),
+            &|it| KeyRange::From(key("z", it)),
+            &|it| KeyRange::Between(key("a", it), key("b", it)),
+            &|it| {
+                let (first, end) = if it % 2 == 0 { ("a", "b") } else { ("n", "z") };
+                KeyRange::Between(key(first, it), key(end, 99_999 - it))
+            },
+        ];
+        for shape in shapes {
+            let [few, many] = [500, 5000].map(|count| {
+                let mut index = Index::default();
+                (0..count).for_each(|watch| index.insert(&shape(watch), watch));
+                let keys = (0..count).map(|it| key("m", 2 * it + 1));
+                let visits = keys.map(|key| visits(&index, &key)).max().unwrap();
+                assert!(is_balanced(&index) && visits <= index.height());
+                (0..count).for_each(|watch| index.remove(&shape(watch), watch));
+                assert!(index.is_empty());
+                visits
+            });
+            assert!(many <= 2 * few, "{:?}: {few}, {many}", shape(0));
         }
-        assert_eq!(index.matching(b"/pods/12345/a").collect::<Vec<_>>(), [12345, 12345]);
-        assert_eq!(index.candidates(b"/pods/12345/a").count(), 6);
+    }
+
+    fn visits(index: &Index<u32>, key: &[u8]) -> u8 {
+        let mut visits = 0;
+        let is_watched = index.search(key, &mut |node| {
+            visits += 1;
+            node.contains(key)
+        });
+        assert!(!is_watched);
+        visits
+    }
+
+    fn is_balanced<T: Copy + Ord>(index: &Index<T>) -> bool {
+        index.0.iter().all(|node| {
+            let (left, right) = (node.left.height(), node.right.height());
+            left.abs_diff(right) <= 1
+                && node.height == 1 + left.max(right)
+                && is_balanced(&node.left)
+                && is_balanced(&node.right)
+        })
     }
 }

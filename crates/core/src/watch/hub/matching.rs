@@ -73,7 +73,7 @@ impl Hub {
         let (mut too_large, mut matching) = (Vec::new(), Vec::new());
         for (position, event) in changes.events.iter().enumerate() {
             matching.clear();
-            matching.extend(index.matching(event.entry.key().as_bytes()));
+            index.matching(event.entry.key().as_bytes(), &mut matching);
             for &key in &matching {
                 let Some(stream) = self.streams.get_mut(&key.stream) else { continue };
                 let Some(watcher) = stream.watchers.get(&key.number) else { continue };
