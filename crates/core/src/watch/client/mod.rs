@@ -230,15 +230,13 @@ impl Client {
     /// How many watches there are, and how many of them are not current.
     #[must_use]
     pub fn count_watches(&self) -> (usize, usize) {
-        let watchers = || self.streams.values().flat_map(|stream| stream.watchers.values());
-        (watchers().count(), watchers().filter(|watcher| !watcher.is_current).count())
+        let counts = self.streams.values().map(Stream::count_watches);
+        counts.fold((0, 0), |sum, count| (sum.0 + count.0, sum.1 + count.1))
     }
 
     fn on_create(&mut self, id: WatchId, watcher: Watcher) {
         let Some(stream) = self.streams.get_mut(&id.stream) else { return };
-        let is_last = stream.watchers.last_key_value().is_none_or(|(last, _)| *last < id.number);
-        assert!(is_last, "the numbers of a stream's watches rise");
-        stream.watchers.insert(id.number, watcher);
+        stream.insert(id.number, watcher);
         self.unsent.insert(id);
     }
 
@@ -325,7 +323,7 @@ impl Client {
         self.unsent.remove(&id);
         self.creating.remove(&id);
         let Some(stream) = self.touch(id.stream) else { return };
-        if stream.watchers.remove(&id.number).is_some() {
+        if stream.remove(id.number) {
             // The request may wait for the start of this watch.
             stream.ask_progress_again();
             stream.tell(now, revision, notice, out);

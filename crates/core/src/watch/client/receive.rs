@@ -92,11 +92,9 @@ impl Client {
         self.finish_cancel(now, id, out);
     }
 
-    /// A watch has become current, or has fallen behind.
     fn on_moved(&mut self, id: WatchId, next: Revision, is_current: bool) {
-        if let Some(watcher) = self.watcher(id) {
-            watcher.advance(next);
-            watcher.is_current = is_current;
+        if let Some(stream) = self.streams.get_mut(&id.stream) {
+            stream.on_moved(id.number, next, is_current);
         }
     }
 

@@ -19,7 +19,7 @@ pub(super) struct Watcher {
     /// Its position, without the announcements since it became current. Unknown until a hub has
     /// created a watch that has no start.
     pub(super) next: Option<Revision>,
-    pub(super) is_current: bool,
+    is_current: bool,
     /// The revision with which the caller was told that it has begun.
     pub(super) created: Option<Revision>,
     /// Whether the caller has canceled it, but cannot be told so yet.
@@ -53,6 +53,10 @@ impl Watcher {
     pub(super) fn advance(&mut self, next: Revision) {
         self.next = self.next.max(Some(next));
     }
+
+    fn quiet_at(&self) -> Option<Instant> {
+        self.quiet.map(|quiet| self.told_at + quiet)
+    }
 }
 
 /// How far the caller's request for progress is.
@@ -81,6 +85,10 @@ pub(super) struct Stream {
     id: StreamId,
     pub(super) needs_leader: bool,
     pub(super) watchers: BTreeMap<u64, Watcher>,
+    /// How many of them are current.
+    current: usize,
+    /// No watch is due for a [`Notice::Quiet`] before this time.
+    quiet_at: Option<Instant>,
     pub(super) credit: Credit,
     pub(super) progress: Progress,
     /// The caller waits for a progress of at least this revision.
@@ -98,6 +106,8 @@ impl Stream {
             id,
             needs_leader,
             watchers: BTreeMap::new(),
+            current: 0,
+            quiet_at: None,
             credit: Credit::default(),
             progress: Progress::NotWanted,
             awaited: Revision::ZERO,
@@ -105,6 +115,33 @@ impl Stream {
             unfinished: None,
             read_at: Instant::default(),
         }
+    }
+
+    pub(super) fn insert(&mut self, number: u64, watcher: Watcher) {
+        let is_last = self.watchers.last_key_value().is_none_or(|(last, _)| *last < number);
+        assert!(is_last, "the numbers of a stream's watches rise");
+        self.quiet_at = self.quiet_at.into_iter().chain(watcher.quiet_at()).min();
+        self.watchers.insert(number, watcher);
+    }
+
+    /// Returns whether it had this watch.
+    pub(super) fn remove(&mut self, number: u64) -> bool {
+        let Some(watcher) = self.watchers.remove(&number) else { return false };
+        self.current -= usize::from(watcher.is_current);
+        true
+    }
+
+    /// A watch has become current, or has fallen behind.
+    pub(super) fn on_moved(&mut self, number: u64, next: Revision, is_current: bool) {
+        let Some(watcher) = self.watchers.get_mut(&number) else { return };
+        watcher.advance(next);
+        self.current = self.current + usize::from(is_current) - usize::from(watcher.is_current);
+        watcher.is_current = is_current;
+    }
+
+    /// How many watches it has, and how many of them are not current.
+    pub(super) fn count_watches(&self) -> (usize, usize) {
+        (self.watchers.len(), self.watchers.len() - self.current)
     }
 
     /// The watch in the middle of whose revision the stream is.
@@ -189,11 +226,12 @@ impl Stream {
 
     /// Tells the positions of the current watches that have been quiet for long enough.
     pub(super) fn tell_quiet(&mut self, now: Instant, announced: Revision, out: &mut Vec<Effect>) {
-        if self.unfinished.is_some() || self.credit.has_unread() {
+        let is_early = self.quiet_at.is_none_or(|at| now < at);
+        if is_early || self.unfinished.is_some() || self.credit.has_unread() {
             return;
         }
         for (&number, watcher) in &mut self.watchers {
-            let is_due = watcher.quiet.is_some_and(|quiet| now.since(watcher.told_at) >= quiet);
+            let is_due = watcher.quiet_at().is_some_and(|at| at <= now);
             // Its position is higher if it begins in the future, or has come from a faster hub.
             let is_reached = || {
                 watcher.position(announced) == Some(announced.next())
@@ -206,6 +244,7 @@ impl Stream {
                 out.push(Effect::Tell(self.id, Notice::Quiet(id, announced)));
             }
         }
+        self.quiet_at = self.watchers.values().filter_map(Watcher::quiet_at).min();
     }
 
     /// The hub is gone, after it had announced this revision.
@@ -214,6 +253,7 @@ impl Stream {
             watcher.next = watcher.position(announced);
             watcher.is_current = false;
         }
+        self.current = 0;
         self.credit.on_channel_lost();
         self.ask_progress_again();
         if planted(Bug::ProgressFalls) {
