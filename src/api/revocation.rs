@@ -22,7 +22,7 @@ use crate::http::{Body, Guard, Problem, grpc};
 const GRACE: Duration = Duration::from_secs(1);
 
 /// What the caller is told.
-pub(super) const REVOKED: &str = "the rights of the caller have changed";
+pub(super) const REVOKED: &str = "the permissions of the caller have changed";
 
 /// Waits until `admission` is no longer valid. The last guard that `guards` has seen allows it.
 async fn revoked(guards: &mut watch::Receiver<Arc<Guard>>, admission: &Admission) {

@@ -77,7 +77,7 @@ impl UsersService {
         Ok(json_answer(StatusCode::OK, &body))
     }
 
-    /// `POST /users`, with an entry like those in the file of tokens.
+    /// `POST /users`, with an entry like those in the token file.
     pub(super) async fn add(
         &self,
         caller: &Admission,
@@ -219,7 +219,7 @@ fn not_ready(error: &UsersError) -> Problem {
 }
 
 fn in_file(name: &str) -> Problem {
-    Problem::conflict("Not possible").detail(format!("`{name}` is a caller of the file of tokens"))
+    Problem::conflict("Not possible").detail(format!("`{name}` is a caller of the token file"))
 }
 
 fn described(table: &Table, (name, user): (&String, &User)) -> Value {

@@ -58,7 +58,7 @@ pub(super) fn token(args: &TokenArgs, env: &Env) -> Result<(), Failure> {
 
 /// Says that `file` is new, and where the cluster has its tokens if that is another file.
 fn about_new_file(file: &Path, env: &Env) -> String {
-    let new = format!("{} is a new file of tokens, with only this caller", file.display());
+    let new = format!("{} is a new token file, with only this caller", file.display());
     // The directory of `paxosd init` has the original beside the configuration.
     let beside = config_file(None, env).with_file_name("tokens.yaml");
     let named = cluster(None, env).map(|config| PathBuf::from(config.api.tokens_file));

@@ -47,7 +47,7 @@ pub(super) async fn users(args: UsersArgs, env: &Env) -> Result<(), Failure> {
             let text = |answer: Answer| {
                 answer.warn();
                 if answer.in_file.contains(&name) {
-                    output::complain("warning: the file of tokens still has a caller of that name");
+                    output::complain("warning: the token file still has a caller of that name");
                 }
                 format!("ok: {} is revoked", shown(name.as_bytes()))
             };
@@ -101,7 +101,7 @@ async fn list(gateways: &GatewayArgs, env: &Env) -> Result<(), Failure> {
     }
     output::line(&table.render(output::takes_colour(env), output::width()))?;
     if !answer.in_file.is_empty() {
-        output::complain(&format!("the file of tokens also has {}", answer.in_file.join(", ")));
+        output::complain(&format!("the token file also has {}", answer.in_file.join(", ")));
     }
     answer.warn();
     Ok(())

@@ -81,7 +81,7 @@ fn check_and_run_say_what_is_wrong_with_a_file() {
         ("ca.crt", own.into(), "that file has no certificate of a CA"),
         ("../tokens.yaml", secret.clone().into(), "tokens.yaml: this is not a list of tokens"),
         ("../tokens.yaml", b"# Jo\xe3o\n".into(), "save this one as UTF-8"),
-        ("../node.key", read("../tokens.yaml").into(), "node.key: this is a file of tokens"),
+        ("../node.key", read("../tokens.yaml").into(), "node.key: this is a file with tokens"),
     ];
     for (name, bytes, says) in wrong {
         let good = read(name);

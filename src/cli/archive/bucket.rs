@@ -89,7 +89,7 @@ impl Archive {
         match (self.url.starts_with("s3:"), is_refused) {
             (false, _) => failure,
             (true, true) => {
-                failure.hint("check AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and their rights")
+                failure.hint("check AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and their permissions")
             }
             (true, false) => failure
                 .hint("try again later; or check the bucket, AWS_REGION and AWS_ENDPOINT_URL"),

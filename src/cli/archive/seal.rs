@@ -41,7 +41,7 @@ impl Keys {
     fn parse(text: &str) -> Option<Self> {
         let key = |line: &str| {
             (line.len() >= KEY_CHARS_MIN && !line.contains(char::is_whitespace)).then_some(())?;
-            // Not the plain hash: a file of tokens would show that, if a token is used as the key.
+            // Not the plain hash: a token file would show that, if a token is used as the key.
             let key = hash(format!("paxosd-archive {line}").as_bytes());
             Some((*hash(&key).first_chunk()?, RandomizedNonceKey::new(&AES_256_GCM, &key).ok()?))
         };

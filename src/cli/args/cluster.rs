@@ -39,7 +39,7 @@ pub struct MembersArgs {
         global = true
     )]
     pub timeout_ms: u64,
-    /// How to print the answer.
+    /// How to print the response.
     #[arg(short, long, value_enum, default_value_t = Format::Text, global = true)]
     pub output: Format,
     /// What to change. Without it, nothing changes.
@@ -110,7 +110,7 @@ pub struct GetArgs {
     pub name: String,
     /// The path, with its query, such as /health. Put it in quotes if it has a `?` or `&`.
     pub path: String,
-    /// Print only one part of the JSON answer, named by a JSON pointer (RFC 6901) such as
+    /// Print only one part of the JSON response, named by a JSON pointer (RFC 6901) such as
     /// /events/0. Arrays and objects are printed one element per line.
     #[arg(long, value_name = "POINTER")]
     pub pick: Option<String>,

@@ -23,7 +23,7 @@ pub(in crate::cli) enum UsersCommand {
         "paxosd users add team-a --may read,write --prefix a/"
     ))]
     Add(NewUser),
-    /// Print the users with their rights.
+    /// Print the users with their permissions.
     #[command(after_help = example!("paxosd users list"))]
     List(GatewayArgs),
     /// Delete a user. Its token, password or certificate stops working on all nodes.
@@ -42,7 +42,7 @@ pub(in crate::cli) struct NewUser {
     /// The name of the user, for the list and the audit trail.
     pub(in crate::cli) name: String,
     /// What the user may do.
-    #[arg(long, value_name = "RIGHTS", value_enum, value_delimiter = ',', required = true)]
+    #[arg(long, value_name = "PERMISSIONS", value_enum, value_delimiter = ',', required = true)]
     pub(in crate::cli) may: Vec<May>,
     /// Limit the user to the keys that begin with PREFIX. May be given more than once.
     #[arg(long = "prefix", value_name = "PREFIX")]
@@ -64,9 +64,9 @@ pub struct TokenArgs {
     #[arg(requires = "may", requires = "file")]
     pub name: Option<String>,
     /// What the caller may do.
-    #[arg(long, value_name = "RIGHTS", value_enum, value_delimiter = ',', requires = "name")]
+    #[arg(long, value_name = "PERMISSIONS", value_enum, value_delimiter = ',', requires = "name")]
     pub may: Vec<May>,
-    /// The file of tokens, which `api.tokens_file` names in the configuration. It gets the hash of
+    /// The token file, which `api.tokens_file` names in the configuration. It gets the hash of
     /// the token, not the token itself.
     #[arg(long, value_name = "FILE", requires = "name")]
     pub file: Option<PathBuf>,
@@ -146,7 +146,7 @@ pub enum May {
 }
 
 impl May {
-    /// The right in the file of tokens.
+    /// The right in the token file.
     #[must_use]
     pub const fn right(self) -> Right {
         match self {

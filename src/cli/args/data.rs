@@ -34,7 +34,7 @@ pub struct GatewayArgs {
         value_parser = InUnit(Unit::Milliseconds, clap::value_parser!(u64).range(1..=3_600_000))
     )]
     pub timeout_ms: u64,
-    /// How to print the answer.
+    /// How to print the response.
     #[arg(short, long, value_enum, default_value_t = Format::Text)]
     pub output: Format,
 }
@@ -104,7 +104,7 @@ pub struct ReadArgs {
     pub limit: Option<u64>,
     /// Print all values, from the first one or from --from on.
     ///
-    /// With --output json, each line is one answer, with many values.
+    /// With --output json, each line is one response, with many values.
     #[arg(long)]
     pub all: bool,
     /// Go on with new values as they are written, until Ctrl-C.

@@ -47,10 +47,10 @@ pub struct BenchArgs {
         value_parser = InUnit(Unit::Seconds, clap::value_parser!(u64).range(0..=3_600))
     )]
     pub warmup_seconds: u64,
-    /// Send N requests a second, however fast the answers come.
+    /// Send N requests a second, however fast the responses come.
     ///
     /// This is an open loop: latency counts from the moment when a request was due. Without it,
-    /// each caller sends its next request when it has its answer (a closed loop).
+    /// each caller sends its next request when it has its response (a closed loop).
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     pub rate: Option<u64>,
     /// The size of each value in bytes.

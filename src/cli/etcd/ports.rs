@@ -102,7 +102,9 @@ fn translate_peers(
         refuse_unused(flags, "peer-", "listen-peer-urls")?;
     }
     if key::is_default(dir, members, flags) && !peers.iter().all(Url::is_loopback) {
-        flags.warn("the peer port has no CA and no secret token: who reaches it has all rights");
+        flags.warn(
+            "the peer port has no CA and no secret token: who reaches it has all permissions",
+        );
     }
     document.set("api", "node_key_file", dir.key_file());
     Ok(())

@@ -13,14 +13,14 @@ use crate::kv::users::{ROOT, Table};
 /// Decides about each call. Without tokens, users and a CA for callers, it allows everything.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Guard {
-    /// The file of tokens, if there is one.
+    /// The token file, if there is one.
     pub tokens: Option<Tokens>,
     /// The keys of the other nodes.
     pub keys: Option<NodeKeys>,
     /// Whether callers must encrypt.
     pub needs_tls: bool,
     /// Whether `tls.client_ca_file` is set. Then callers must identify themselves even without a
-    /// file of tokens.
+    /// token file.
     pub needs_certificate: bool,
     /// The CAs that vouch for the common names of callers.
     pub issuers: Option<Issuers>,
@@ -30,7 +30,7 @@ pub struct Guard {
     pub hosts: Vec<String>,
     /// What the certificate of a node that is not listed allows.
     pub unlisted: UnlistedRights,
-    /// The users of the cluster, with `api.users`. The file of tokens is asked first.
+    /// The users of the cluster, with `api.users`. The token file is asked first.
     pub users: Option<Users>,
     /// What the certificate of a node must have besides.
     pub peers: AllowedPeers,

@@ -37,7 +37,7 @@ pub(crate) const CHECKS_USERS: HeaderName = HeaderName::from_static("paxos-check
 /// A shorter secret could be guessed.
 const SECRET_CHARS_MIN: usize = 32;
 
-/// A line of the file of tokens, for messages.
+/// A line of the token file, for messages.
 const ENTRY: &str = "`- {name: NAME, sha256: HASH, may: [read]}`";
 
 /// What a token allows.
@@ -57,7 +57,7 @@ pub enum Right {
 }
 
 impl Right {
-    /// The word in the file of tokens.
+    /// The word in the token file.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -182,7 +182,7 @@ impl NodeKeys {
         }
         // Everybody may read that file, so its lines must never count as keys.
         if Tokens::parse(text).is_ok_and(|tokens| !tokens.is_empty()) {
-            return Err(SecretsError::OtherFile("of tokens"));
+            return Err(SecretsError::OtherFile("with tokens"));
         }
         let (mut shown, mut accepted) = (None, Vec::new());
         let lines = text.lines().map(str::trim).enumerate();

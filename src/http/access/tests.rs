@@ -1,4 +1,4 @@
-//! Tests of the guard and of the file of tokens.
+//! Tests of the guard and of the token file.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -131,7 +131,7 @@ fn a_file_with_a_mistake_is_refused_as_a_whole() {
         assert!(!refused.contains(KEY), "{refused}");
     }
     let tokens = Tokens::line("a", "x", &[Right::Read]);
-    assert_eq!(NodeKeys::parse(&tokens), Err(SecretsError::OtherFile("of tokens")));
+    assert_eq!(NodeKeys::parse(&tokens), Err(SecretsError::OtherFile("with tokens")));
     assert_eq!(NodeKeys::parse("\n"), Err(SecretsError::NoKey));
     assert_eq!(NodeKeys::parse(&format!("{KEY}\nshort")), Err(SecretsError::Key(2)));
 }

@@ -1,4 +1,4 @@
-//! The file of tokens: one entry for each caller, with its rights.
+//! The token file: one entry for each caller, with its rights.
 //!
 //! ```yaml
 //! - {name: orders, sha256: 9f86d081…, may: [read, write], prefixes: [orders/]}

@@ -86,7 +86,7 @@ impl NamedFile {
         if self.setting.is_empty() { text.to_owned() } else { format!("{}: {text}", self.setting) }
     }
 
-    /// The file of tokens, if `config` names one.
+    /// The token file, if `config` names one.
     pub(super) fn tokens(config: &Config) -> Option<Self> {
         let path = &config.api.tokens_file;
         (!path.is_empty()).then(|| Self::new("api.tokens_file", path, None))

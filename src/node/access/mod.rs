@@ -245,7 +245,7 @@ async fn follow(shared: &Shared, mut admitted: watch::Receiver<Admitted>) {
         shared.access.tls.set_alias(own_alias(&config, &me));
         let known = shared.access.certificates();
         match tokio::task::spawn_blocking(move || read_again(&config, Some(&me), known)).await {
-            // Half of a file of tokens or keys is a valid file too.
+            // Half of a token file or keys is a valid file too.
             Ok(Ok(found))
                 if is_edited(&in_use, &found.guard) && last_read.as_ref() != Some(&found.guard) =>
             {
@@ -301,7 +301,7 @@ async fn until_enabled(mut guards: watch::Receiver<Arc<Guard>>) {
     guards.wait_for(|guard| guard.are_users_enabled()).await.ok();
 }
 
-/// Whether a file of tokens or keys that both guards use has changed.
+/// Whether a token file or keys that both guards use has changed.
 fn is_edited(old: &Guard, new: &Guard) -> bool {
     matches!((&old.tokens, &new.tokens), (Some(old), Some(new)) if old != new)
         || matches!((&old.keys, &new.keys), (Some(old), Some(new)) if old != new)

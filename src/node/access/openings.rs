@@ -62,8 +62,8 @@ fn by_certificate(guard: &Guard, peers: &Certificates) -> Option<Opening> {
     };
     Some(Opening {
         text: format!(
-            "Both ports have the same CA. So the peer port gives all rights to {whose}, if its \
-             certificate names the host of a member."
+            "Both ports have the same CA. So the peer port gives all permissions to {whose}, if \
+             its certificate names the host of a member."
         ),
         advice: format!(
             "Restart the members one at a time with --peer-cert-allowed-cn \
@@ -94,7 +94,7 @@ fn by_key(config: &Config, guard: &Guard, exposed: Option<u32>) -> Option<Openin
         "restart them one at a time"
     };
     Some(Opening {
-        text: format!("The peer port gives all rights to {whom}."),
+        text: format!("The peer port gives all permissions to {whom}."),
         advice: format!(
             "Replace the key in `node.key`, in the data directories. Do each step on all members, \
              and {then}: add the same new key from `paxosd token` as a second line; swap the \

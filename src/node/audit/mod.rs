@@ -117,7 +117,7 @@ impl Drop for Line {
     }
 }
 
-/// Logs that the file of tokens has changed the rights of the caller `name`.
+/// Logs that the token file has changed the rights of the caller `name`.
 pub(super) fn rights_changed(name: &str, how: &str) {
     let (caller, detail) = ("(the file of tokens)", format!("{how} {name}"));
     info!(target: TARGET, caller, action = "change_rights", outcome = "done", detail, "audit");

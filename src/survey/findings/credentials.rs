@@ -19,7 +19,7 @@ pub(in crate::survey) struct Credentials {
     refused: Option<String>,
     expiry: Option<Expiry>,
     renewals: Vec<Renewal>,
-    /// The digest of its file of tokens. It is empty if there is no file.
+    /// The digest of its token file. It is empty if there is no file.
     tokens: Option<String>,
     /// Whether it has started with `api.users`.
     obeys_users: bool,
@@ -107,7 +107,7 @@ impl Picture<'_> {
             "The tokens of {} differ from those of the others. A removed token may still work.",
             self.whole(&nodes).replace(' ', ", "),
         );
-        let advice = "Copy the newest file of tokens to all machines. Running nodes follow.";
+        let advice = "Copy the newest token file to all machines. Running nodes follow.";
         Some(finding(Kind::TokensDiffer, &nodes, text, advice))
     }
 

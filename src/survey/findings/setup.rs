@@ -29,7 +29,7 @@ impl Picture<'_> {
         let changes = self.plan.leader_changes;
         if changes >= LEADER_CHANGES_MIN {
             let text = format!("The leader has changed {changes} times in ten minutes.");
-            let advice = "Look for slow disks, a bad network, or machines without processor time. \
+            let advice = "Look for slow disks, a bad network, or machines without CPU time. \
                           `paxosd logs` shows why each leader stepped down. Planned restarts and \
                           changes of the members count too.";
             found.certain.push(finding(Kind::LeaderChanges, &[], text, advice).with_value(changes));

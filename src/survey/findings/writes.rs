@@ -109,10 +109,10 @@ impl Picture<'_> {
             missing.iter().copied().filter(|seen| seen.is_silent()).collect();
         let lacking = self.quorum.need - self.quorum.have;
         let mut advice = match silent.len() {
-            0 => "Mend these acceptors; their own findings say how.".to_owned(),
+            0 => "Repair these acceptors; their own findings say how.".to_owned(),
             some if some < lacking => {
                 format!(
-                    "{} Mend the others too; their own findings say how.",
+                    "{} Repair the others too; their own findings say how.",
                     self.start(&silent, lacking)
                 )
             }
@@ -214,7 +214,7 @@ impl Picture<'_> {
         let silent: Vec<&AskedNode> =
             nodes.iter().copied().filter(|seen| seen.is_silent()).collect();
         let advice = match silent[..] {
-            [] => "Mend one of them; their own findings say how.".to_owned(),
+            [] => "Repair one of them; their own findings say how.".to_owned(),
             [..] => self.start(&silent, 1),
         };
         Some(finding(kind, &nodes, text, advice))
@@ -234,7 +234,7 @@ impl Picture<'_> {
             let silent: Vec<&AskedNode> =
                 missing.iter().copied().filter(|seen| seen.is_silent()).collect();
             let advice = match silent[..] {
-                [] => "Mend it if you can; its own finding says how.".to_owned(),
+                [] => "Repair it if you can; its own finding says how.".to_owned(),
                 [..] => self.bring_back(&silent),
             };
             found.certain.push(finding(Kind::NoSpareAcceptor, &missing, text, advice));

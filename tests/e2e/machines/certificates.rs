@@ -173,7 +173,7 @@ fn a_second_ca_is_never_made_silently() {
 fn a_second_file_of_tokens_is_never_made_silently() {
     let site = Site::new();
     let first = site.run("token one --may read --file first.yaml");
-    assert!(text(&first).contains("first.yaml is a new file of tokens"), "{first:?}");
+    assert!(text(&first).contains("first.yaml is a new token file"), "{first:?}");
     assert!(!text(&first).contains("warning") && first.stdout.len() == 65, "{first:?}");
     site.ok("init 127.0.0.11");
     let said = site.ok("token two --may read --file tokens.yaml");

@@ -12,7 +12,7 @@ use super::member::Member;
 use super::site::Site;
 use crate::raw;
 
-const WARNING: &str = "port gives all rights";
+const WARNING: &str = "port gives all permissions";
 const WHY: &str = "why --config m1.etcd/from-flags.yaml";
 
 #[test]

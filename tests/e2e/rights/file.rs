@@ -1,4 +1,4 @@
-//! The file of tokens while it is written, its passwords, and who needs none.
+//! The token file while it is written, its passwords, and who needs none.
 
 use std::fs;
 use std::process::Command;

@@ -95,7 +95,7 @@ fn streams_end_when_their_rights_shrink_and_others_go_on() {
         // A stream that ends regularly has a last, empty chunk.
         assert!(!stream.until_cut().ends_with("\r\n0\r\n\r\n"));
     }
-    waiter.wait_for("the rights of the caller have changed");
+    waiter.wait_for("the permissions of the caller have changed");
     cluster.poll("team A has left the queue", || (queue() == 1).then_some(()));
     assert_eq!(ask(client, TOKEN, "PUT /keys/b/later", &json!(1)).status, 200);
     staying.wait_for("b/later");

@@ -35,7 +35,7 @@ fn one_command_adds_a_user_on_all_ten_nodes_and_one_revokes_it() {
     for (line, error) in [
         ("users add team --may read", "already"),
         ("users add x --may administer --prefix a", "cannot administer"),
-        ("users revoke reader", "file of tokens"),
+        ("users revoke reader", "token file"),
         ("users revoke nobody", "no user"),
     ] {
         let output = paxosd(&cluster, line, &[]);
