@@ -49,6 +49,8 @@ pub(super) enum Silence {
     Down,
     /// Something listens there, but does not answer.
     Mute,
+    /// Its machine has an empty directory, and no member has told it its place yet.
+    Joining,
     /// A node of another cluster is there.
     Stranger(OtherCluster),
 }
@@ -225,7 +227,8 @@ pub(super) async fn ask(client: &HttpClient, target: Target, timeout: Duration) 
                 Measured::default(),
             ))
         }
-        Ok(reply) if is_starting(&reply) => Err(Silence::Mute),
+        Ok(reply) if is_away(&reply, "starting") => Err(Silence::Mute),
+        Ok(reply) if is_away(&reply, "joining") => Err(Silence::Joining),
         Ok(reply) => {
             let mut state = State::of(&reply);
             // A removed machine may still run at the address of its successor.
@@ -263,9 +266,10 @@ pub(super) async fn ask(client: &HttpClient, target: Target, timeout: Duration) 
 }
 
 /// Whether the node's machine has answered in its place, because the node does not serve yet.
-fn is_starting(reply: &Reply) -> bool {
+/// The problem then has the member `why`.
+fn is_away(reply: &Reply, why: &str) -> bool {
     let problem = || serde_json::from_slice::<serde_json::Value>(&reply.body).unwrap_or_default();
-    reply.status == StatusCode::SERVICE_UNAVAILABLE && problem().get("starting").is_some()
+    reply.status == StatusCode::SERVICE_UNAVAILABLE && problem().get(why).is_some()
 }
 
 /// Asks an older proposer for the names of the learners that count.
@@ -386,7 +390,7 @@ impl AskedNode {
 
     /// Whether nothing answers at its address.
     pub(super) fn is_silent(&self) -> bool {
-        matches!(self.answer, Err(Silence::Down | Silence::Mute))
+        matches!(self.answer, Err(Silence::Down | Silence::Mute | Silence::Joining))
     }
 
     /// What the node does, in one word.
@@ -395,7 +399,7 @@ impl AskedNode {
             Ok(report) => report,
             Err(Silence::Down) => return "down",
             Err(Silence::Mute) if self.target.is_paused => return "paused",
-            Err(Silence::Mute) => return "no answer",
+            Err(Silence::Mute | Silence::Joining) => return "no answer",
             Err(Silence::Stranger(_)) => return "other cluster",
         };
         match self.target.role {
@@ -414,6 +418,7 @@ impl AskedNode {
         match &self.answer {
             Ok(report) => reason(&report.failed),
             Err(Silence::Stranger(other)) => Some(format!("the node there {other}")),
+            Err(Silence::Joining) => Some("its machine waits to join the cluster".to_owned()),
             Err(Silence::Down | Silence::Mute) => (!self.target.has_address())
                 .then(|| "it is a member, but the configuration does not list it".to_owned()),
         }

@@ -128,6 +128,7 @@ impl Service for Port {
             ("/metrics", _) => Ok(Response::new(Body::empty())),
             (CHECK_PATH, Some(callback)) => callback.answer(&mut request).await,
             _ => Err(Problem::unavailable(WAITS, Duration::from_secs(1))
+                .member("joining", true)
                 .detail(self.detail())
                 .hint("start the other members, or correct their addresses on this machine")),
         };

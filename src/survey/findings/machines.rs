@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::words::{argument, list, start};
 use super::{Findings, Kind, Picture, finding};
-use crate::survey::ask::AskedNode;
+use crate::survey::ask::{AskedNode, Silence};
 use crate::survey::cluster::{Finding, Machine};
 use crate::survey::{MachineStage, TableMachine};
 
@@ -56,6 +56,16 @@ impl Picture<'_> {
         format!("`paxosd init HOST --replace {name}` prepares another machine.")
     }
 
+    /// An empty machine asks only those that it lists, and they may all have been replaced.
+    fn introduce(&self, names: &str) -> String {
+        let list = if self.has_etcd_flags() {
+            "today's members in `--initial-cluster`"
+        } else {
+            "the same file as the newest machine"
+        };
+        format!("Check the network. If this lasts, give {names} {list}, and restart it.")
+    }
+
     /// Whether `paxosd init` has run for it. The new machine has a finding of its own.
     fn is_being_replaced(&self, machine: &Machine) -> bool {
         self.in_table(machine).is_some_and(|it| {
@@ -96,19 +106,25 @@ impl Picture<'_> {
             self.in_table(machine).map_or_else(|| machine.name.clone(), TableMachine::label)
         };
         let labels = list(&down.iter().map(label).collect::<Vec<_>>(), "and");
-        let mut text = format!("{labels} {} down.", if down.len() == 1 { "is" } else { "are" });
+        let nodes: Vec<&AskedNode> =
+            self.nodes.iter().filter(|it| is_down(&it.target.name)).collect();
+        let are = if down.len() == 1 { "is" } else { "are" };
+        let (mut text, mut advice) =
+            if nodes.iter().all(|it| matches!(it.answer, Err(Silence::Joining))) {
+                (format!("{labels} {are} waiting to join the cluster."), self.introduce(&names))
+            } else {
+                let advice = format!("Start paxosd on {names}, or check the network.");
+                (format!("{labels} {are} down."), advice)
+            };
         if has_no_spare {
             text += " If one more machine fails, nothing can be written.";
         }
-        let mut advice = format!("Start paxosd on {names}, or check the network.");
         // Without a quorum, the members cannot change.
         if self.has_quorum()
             && let Some(first) = down.iter().find(|it| !self.is_being_replaced(it))
         {
             advice = format!("{advice} If {} is lost, {}", first.name, self.replace(first));
         }
-        let nodes: Vec<&AskedNode> =
-            self.nodes.iter().filter(|it| is_down(&it.target.name)).collect();
         found.certain.insert(0, finding(Kind::MachineDown, &nodes, text, advice));
     }
 }

@@ -52,7 +52,7 @@ impl Picture<'_> {
                     }
                     found.certain.push(finding(Kind::OtherCluster, &[seen], text, advice));
                 }
-                Err(Silence::Down | Silence::Mute) => {}
+                Err(Silence::Down | Silence::Mute | Silence::Joining) => {}
                 Ok(_) => found.certain.extend(self.illness(seen)),
             }
         }

@@ -12,6 +12,28 @@ const FIRST: [&str; 3] = ["machine1", "machine2", "machine3"];
 const ADMIN_FILE: &str = "paxosd-cluster/admin/cluster.yaml";
 
 #[test]
+#[ignore = "needs some minutes"]
+fn why_helps_a_wiped_machine_whose_file_lists_only_former_ones() {
+    let mut site = cluster(Path::new(PROGRAM));
+    for (old, new, members) in [(3, 4, [1, 2, 4]), (2, 5, [1, 4, 5]), (1, 6, [4, 5, 6])] {
+        add(&mut site, &format!("127.0.0.1{new} --replace machine{old}"), &format!("machine{new}"));
+        fs::copy(site.path(ADMIN_FILE), site.path("cluster.yaml")).unwrap();
+        site.wait_for_members(&members);
+        site.kill(&format!("machine{old}"));
+    }
+    site.kill("machine4");
+    fs::remove_dir_all(site.path("machine4/data")).unwrap();
+    launch(&mut site, Path::new(PROGRAM), "machine4");
+    let why = site.wait_for("why", "machine4 is waiting to join");
+    assert!(!why.contains("users") && !why.contains("503"), "{why}");
+
+    site.kill("machine4");
+    fs::copy(site.path("machine6/cluster.yaml"), site.path("machine4/cluster.yaml")).unwrap();
+    launch(&mut site, Path::new(PROGRAM), "machine4");
+    site.wait_for("get learner4 /keys/hello?consistency=stale", "world");
+}
+
+#[test]
 fn a_replacement_touches_only_the_new_machine_and_edits_still_work() {
     let mut site = cluster(Path::new(PROGRAM));
     site.kill("machine3");

@@ -72,7 +72,7 @@ impl Year {
         if words.starts_with("start ") {
             changes.extend(meant.iter().map(|name| self.hosts.start(name)));
         }
-        if words.starts_with("restart ") || words.ends_with(", restart it") {
+        if words.starts_with("restart ") || words.ends_with(" restart it") {
             self.restart(&meant, Signal::TERM);
             changes.push(true);
         }
