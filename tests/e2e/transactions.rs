@@ -29,7 +29,7 @@ fn a_transaction_appends_the_values_of_the_branch_that_runs() {
     assert_eq!(transact(&cluster, &behind), failed);
     let no_lease = json!({ "put": { "key": "b", "value": "", "lease": 77 } });
     let refused = cluster.client(1).post("/txn", &json!({ "then": [append("z"), no_lease] }));
-    assert_eq!(refused.unwrap().json["outcome"], "not_applied");
+    assert_eq!(refused.unwrap().status, 409);
 
     assert_eq!(cluster.values("learner1"), ["first", "x", "y", "late"]);
     let responses = cluster.client(1).get("/get-responses").unwrap().json["responses"].take();

@@ -118,10 +118,10 @@ fn only_a_listed_website_may_call_from_a_browser() {
             assert_eq!(headers, expected.and(Some("if-match")));
             assert_eq!(missing.header("access-control-allow-credentials"), None);
             if secured::token_line(port).is_empty() {
-                let post =
+                let send =
                     |more| raw::call(port, "POST", "/send", &[&from, more], br#"{"value":1}"#);
-                assert_eq!(post("accept: */*").status, expected.map_or(403, |_| 200));
-                assert_eq!(post("sec-fetch-site: same-origin").status, 200);
+                assert_eq!(send("accept: */*").status, expected.map_or(403, |_| 200));
+                assert_eq!(send("sec-fetch-site: same-origin").status, 200);
             }
         }
     }
