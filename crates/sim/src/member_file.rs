@@ -361,7 +361,11 @@ mod tests {
         let edits =
             |seed: &u64| Options::draw(&mut SimRng::new(*seed, Of::Options), false).edits_file;
         let mut followed = 0;
-        for seed in (0..).filter(edits).take(10) {
+        // Few runs get as far as a change, and each new kind of caller shuffles which ones.
+        for (count, seed) in (0..).filter(edits).take(30).enumerate() {
+            if count >= 10 && followed >= 3 {
+                break;
+            }
             let report = runner::run(seed, false);
             assert_eq!(report.violation, None, "seed {seed}");
             followed += report.counters.faults.get(FOLLOWED).copied().unwrap_or(0);
