@@ -52,6 +52,15 @@ fn refilled(release: Option<&str>) -> (Cluster, u64) {
     });
     cluster.wait_for_format();
     let (client, value, count) = (cluster.client(1), "v".repeat(30_000), 1200);
+    // A store that only grows may keep its whole log, and would send that instead.
+    let put = |value: &str| json!([{ "put": { "key": "early", "value": value } }]);
+    let only_in_log = json!({ "then": put(""), "else": put(&value) });
+    cluster.poll("learner1 has deleted its first slots", || {
+        for _ in 0..10 {
+            assert_eq!(client.post("/txn", &only_in_log).unwrap().status, 200);
+        }
+        files(&cluster, "learner1", "segments/", &format!("{:020}", 1)).is_empty().then_some(())
+    });
     let fill = &|first| {
         for number in (first..count).step_by(8) {
             let put = client.call(Method::PUT, &format!("/keys/{number}"), &[], value.as_str());
