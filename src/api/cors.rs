@@ -6,12 +6,11 @@
 use hyper::header::{
     ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN,
     ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE, ACCESS_CONTROL_REQUEST_HEADERS,
-    ACCESS_CONTROL_REQUEST_METHOD, AUTHORIZATION, CONTENT_TYPE, HOST, HeaderMap, HeaderValue,
-    ORIGIN, VARY,
+    ACCESS_CONTROL_REQUEST_METHOD, HeaderMap, HeaderValue, ORIGIN, VARY,
 };
 use hyper::{Method, Request, Response, StatusCode};
 
-use crate::http::{Body, Problem};
+use crate::http::Body;
 
 const METHODS: HeaderValue = HeaderValue::from_static("GET, HEAD, POST, PUT, DELETE");
 
@@ -21,30 +20,6 @@ const EXPOSED: HeaderValue =
 
 /// How long a browser may remember the answer to a preflight request, in seconds.
 const MAX_AGE_S: u32 = 600;
-
-/// A browser posts a body of these types, or of no type, without asking the node first.
-const UNASKED_TYPES: [&str; 3] =
-    ["text/plain", "application/x-www-form-urlencoded", "multipart/form-data"];
-
-/// Refuses a post that a page of another website has sent without a preflight request. Without
-/// tokens, nothing else would stop it.
-pub(super) fn refuse_unasked<B>(request: &Request<B>) -> Option<Problem> {
-    let text = |name: &str| request.headers().get(name).and_then(|it| it.to_str().ok());
-    let origin = text(ORIGIN.as_str())?;
-    // A proxy may change the host. Then only the browser knows that the page is our own.
-    let is_own = origin.split_once("://").map(|(_, host)| host) == text(HOST.as_str())
-        || text("sec-fetch-site") == Some("same-origin");
-    let is_unasked = text(CONTENT_TYPE.as_str()).is_none_or(|kind| {
-        UNASKED_TYPES.iter().any(|it| kind.to_ascii_lowercase().starts_with(it))
-    });
-    // The guard judges requests with a token or a password.
-    let is_anonymous = !request.headers().contains_key(AUTHORIZATION);
-    (request.method() == Method::POST && is_unasked && is_anonymous && !is_own).then(|| {
-        Problem::forbidden("Another website")
-            .detail("a page of another website sent this request")
-            .hint("list its origin in api.cors_origins")
-    })
-}
 
 /// The listed website from whose page a request comes.
 pub(super) struct ListedOrigin(HeaderValue);

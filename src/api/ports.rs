@@ -15,7 +15,7 @@ use tracing::{Instrument as _, Span};
 
 use super::admission::{admit, refuse_unchecked};
 use super::audit::Audited;
-use super::cors::{ListedOrigin, refuse_unasked};
+use super::cors::ListedOrigin;
 use super::files::Port;
 use super::listeners::{Leads, Listeners};
 use super::machine::{Audience, MachinePort, NodeServices, OtherRoles};
@@ -25,7 +25,7 @@ use super::separate::Separation;
 use super::services::Services;
 use super::{App, elsewhere, etcd, event_source, files, revocation};
 use crate::etcd::{Rpc, route_of};
-use crate::http::access::{Admission, SeparatePort};
+use crate::http::access::{Admission, ListedWebsite, SeparatePort};
 use crate::http::body::{pretty, within_budget};
 use crate::http::{
     Body, Claim, ConnectionSlots, Guard, Listener, Needs, OfCluster, Problem, Query, Router,
@@ -153,18 +153,18 @@ pub(super) struct PortService {
 }
 
 impl Service for PortService {
-    async fn call(self: Arc<Self>, request: Request<Incoming>) -> Response<Body> {
+    async fn call(self: Arc<Self>, mut request: Request<Incoming>) -> Response<Body> {
         let method = request.method().clone();
         let uri = request.uri().clone();
         let path = route_of(uri.path());
         let named = request.headers().get(ORIGIN);
         let origin =
             named.and_then(|it| ListedOrigin::of(it, &self.shared.config().api.cors_origins));
-        if let Some(response) = named.and_then(|_| match &origin {
-            Some(listed) => listed.preflight(&request),
-            None => refuse_unasked(&request).map(Problem::into_response),
-        }) {
-            return response;
+        if let Some(listed) = &origin {
+            if let Some(response) = listed.preflight(&request) {
+                return response;
+            }
+            request.extensions_mut().insert(ListedWebsite);
         }
         let resumes = event_source::resumes(&request);
         let mut guards = self.shared.access.guards();

@@ -1,10 +1,10 @@
 //! Decides who makes a call, and whether that caller may make it.
 
-use hyper::header::{HOST, HeaderMap, HeaderValue, ORIGIN};
-use hyper::{Method, Request};
+use hyper::Request;
 
 use super::admission::Identity;
 use super::proof::{Proof, SeparatePort, token_for};
+use super::website::{needs_no_consent, writes_from_elsewhere};
 use super::{Admission, Caller, Denial, Hash, Needs, NodeKeys, Tokens, Users, hash};
 use crate::http::problem::Problem;
 use crate::http::tls::{AllowedPeers, Certificate, Issuers, ListedNode, OpenedPlain, Secured};
@@ -83,6 +83,7 @@ impl Guard {
             self.identify(&self.proof_in(request), needs)?;
         }
         if needs.is_open() {
+            refuse_other_website(&Identity::Anybody, false, request)?;
             return Ok(Identity::Anybody.admission(needs, Proof::default()));
         }
         let proof = self.proof_in(request);
@@ -104,16 +105,7 @@ impl Guard {
                 .into());
         }
         let identity = self.identify(&proof, needs)?;
-        let is_sent_unasked = match identity {
-            Identity::Token(_) => proof.is_password,
-            Identity::Certificate(_) | Identity::Vouched { .. } => true,
-            Identity::Anybody | Identity::Node => false,
-        };
-        if is_sent_unasked && is_from_elsewhere(request.method(), request.headers()) {
-            return Err(Problem::forbidden("Another website")
-                .detail("a page of another website sent this request")
-                .into());
-        }
+        refuse_other_website(&identity, proof.is_password, request)?;
         identity.check(needs)?;
         Ok(identity.admission(needs, proof.clone()))
     }
@@ -337,11 +329,26 @@ fn only_for_nodes() -> Denial {
         .into()
 }
 
-/// Whether a page of another website makes a browser send a request that changes something. Then
-/// the browser says where the page is from.
-fn is_from_elsewhere(method: &Method, headers: &HeaderMap) -> bool {
-    let text = |name| headers.get(name).and_then(|value: &HeaderValue| value.to_str().ok());
-    let Some(origin) = text(ORIGIN) else { return false };
-    let site = origin.split_once("://").map_or(origin, |(_, site)| site);
-    !matches!(*method, Method::GET | Method::HEAD) && text(HOST) != Some(site)
+/// Refuses a write of another website, unless its page has shown a token, or nobody needs one and
+/// the website is listed.
+fn refuse_other_website<B>(
+    identity: &Identity<'_>,
+    is_password: bool,
+    request: &Request<B>,
+) -> Result<(), Problem> {
+    if !writes_from_elsewhere(request) {
+        return Ok(());
+    }
+    let hint = match identity {
+        Identity::Token(_) if !is_password => return Ok(()),
+        // The browser or a proxy may have added whatever these show.
+        Identity::Anybody | Identity::Node if !needs_no_consent(request) => return Ok(()),
+        Identity::Anybody | Identity::Node => "list its origin in api.cors_origins",
+        Identity::Token(_) | Identity::Certificate(_) | Identity::Vouched { .. } => {
+            "the page must send a token itself"
+        }
+    };
+    Err(Problem::forbidden("Another website")
+        .detail("a page of another website sent this request")
+        .hint(hint))
 }

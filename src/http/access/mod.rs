@@ -13,6 +13,7 @@ mod proof;
 mod tests;
 mod tokens;
 mod users;
+mod website;
 
 use std::fmt;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -30,6 +31,7 @@ pub(crate) use self::proof::SeparatePort;
 pub use self::tokens::{Entry, Tokens, is_name};
 pub use self::users::Users;
 pub(crate) use self::users::{LOGIN_PREFIX, rights_of};
+pub(crate) use self::website::ListedWebsite;
 
 /// The header of a node that checks its callers against the table of users, and of the commands.
 pub(crate) const CHECKS_USERS: HeaderName = HeaderName::from_static("paxos-checks-users");

@@ -91,6 +91,21 @@ fn without_tokens_everybody_may_do_everything() {
 }
 
 #[test]
+fn another_website_cannot_write_with_what_a_proxy_asks_for_or_adds() {
+    let key = format!("Bearer {KEY}");
+    for (guard, shown) in [(Guard::default(), "Basic YTpi"), (guard(), key.as_str())] {
+        let mut request = request(shown);
+        assert!(guard.admit(WRITE, &request).is_ok());
+        request.headers_mut().insert(ORIGIN, HeaderValue::from_static("http://b:1"));
+        for needs in [WRITE, Needs::Encryption] {
+            assert_eq!(guard.admit(needs, &request).unwrap_err().status(), 403, "{shown}");
+        }
+        request.extensions_mut().insert(ListedWebsite);
+        assert!(guard.admit(WRITE, &request).is_ok());
+    }
+}
+
+#[test]
 fn a_browser_shows_the_token_as_a_password_and_only_for_pages_of_this_node() {
     let basic = |pair: &str| format!("Basic {}", STANDARD.encode(pair));
     assert_eq!(status(WRITE, &basic("anybody:secret-1")), 200);

@@ -121,6 +121,8 @@ fn only_a_listed_website_may_call_from_a_browser() {
                 let send =
                     |more| raw::call(port, "POST", "/send", &[&from, more], br#"{"value":1}"#);
                 assert_eq!(send("accept: */*").status, expected.map_or(403, |_| 200));
+                let for_a_proxy = "authorization: Basic YTpi";
+                assert_eq!(send(for_a_proxy).status, expected.map_or(403, |_| 200));
                 assert_eq!(send("sec-fetch-site: same-origin").status, 200);
             }
         }
