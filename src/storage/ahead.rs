@@ -1,43 +1,97 @@
-//! Reads a long file on a second thread, while the first one decodes it.
+//! Reads and decodes the fields of a checkpoint on several threads, while one takes them in order.
 
 use std::io::{self, Read};
+use std::num::NonZero;
 use std::panic::resume_unwind;
-use std::sync::mpsc;
+use std::sync::mpsc::{self, Receiver, SyncSender};
+use std::sync::{Mutex, PoisonError};
 use std::thread;
 
 use super::checkpoint::READ_BYTES;
+use crate::paxos::log_file::{Field, Unreadable};
 
-/// So many buffers go round between the two threads.
-const BUFFERS: usize = 4;
+/// More threads would only wait for the one that takes the fields.
+const THREADS_MAX: usize = 4;
 
-/// Passes the rest of `file` to `take` in parts, and returns its checksum.
+/// So many fields for each thread may wait.
+const WAITING_MAX: usize = 4;
+
+/// Gets a field when its thread has decoded it.
+type Coming = Receiver<Result<Field, Unreadable>>;
+
+/// Passes the fields in the rest of `file` to `take`, until one is unreadable. Returns the checksum
+/// of that whole rest, and whether all fields were taken.
 pub(super) fn read_ahead(
-    mut file: impl Read + Send,
-    mut take: impl FnMut(&[u8]),
-) -> io::Result<u32> {
-    let (to_taker, filled) = mpsc::sync_channel(BUFFERS);
-    let (to_reader, emptied) = mpsc::sync_channel(BUFFERS);
-    let read = move || {
-        let (mut sum, bytes_max) = (0, u64::try_from(READ_BYTES).unwrap_or(u64::MAX));
-        for mut part in (0..BUFFERS).map(|_| Vec::with_capacity(READ_BYTES)).chain(emptied) {
-            part.clear();
-            (&mut file).take(bytes_max).read_to_end(&mut part)?;
-            sum = crc32c::crc32c_append(sum, &part);
-            if part.is_empty() || to_taker.send(part).is_err() {
-                break;
-            }
+    file: impl Read + Send,
+    mut take: impl FnMut(Field) -> Result<(), Unreadable>,
+) -> io::Result<(u32, bool)> {
+    let threads = thread::available_parallelism().map_or(1, NonZero::get).min(THREADS_MAX);
+    let source = Mutex::new(Source { file, early: Vec::new(), sum: 0 });
+    let is_taken = thread::scope(|scope| {
+        // When the receiver is dropped, also by a panic of `take`, the threads end.
+        let (to_taker, in_order) = mpsc::sync_channel(threads * WAITING_MAX);
+        let start = |to_taker| {
+            let (thread, source) = (thread::Builder::new().name("checkpoint".into()), &source);
+            thread.spawn_scoped(scope, move || decode(source, &to_taker))
+        };
+        let decoders: io::Result<Vec<_>> = vec![to_taker; threads].into_iter().map(start).collect();
+        let decoders = decoders?;
+        let taken = in_order.into_iter().try_for_each(|it| take(it.recv().or(Err(Unreadable))??));
+        for decoder in decoders {
+            decoder.join().unwrap_or_else(|panic| resume_unwind(panic))?;
         }
-        Ok(sum)
-    };
-    // The channels move in, so a panic of `take` closes them, and the reader ends.
-    thread::scope(move |scope| {
-        let reader = thread::Builder::new().name("checkpoint".into()).spawn_scoped(scope, read)?;
-        for part in filled {
-            take(&part);
-            drop(to_reader.send(part));
+        io::Result::Ok(taken.is_ok())
+    })?;
+    let mut source = source.into_inner().unwrap_or_else(PoisonError::into_inner);
+    while source.read(&mut Vec::new(), READ_BYTES)? > 0 {}
+    Ok((source.sum, is_taken))
+}
+
+/// Decodes one field after the other, until the file or the taker has ended.
+fn decode(source: &Mutex<Source<impl Read>>, to_taker: &SyncSender<Coming>) -> io::Result<()> {
+    loop {
+        let (reply, coming) = mpsc::sync_channel(1);
+        let mut source = source.lock().unwrap_or_else(PoisonError::into_inner);
+        let bytes = source.next_field()?;
+        // The lock keeps the order.
+        if bytes.is_empty() || to_taker.send(coming).is_err() {
+            return Ok(());
         }
-        reader.join().unwrap_or_else(|panic| resume_unwind(panic))
-    })
+        drop(source);
+        drop(reply.send(Field::decode(bytes.into())));
+    }
+}
+
+/// The file, which one thread reads at a time.
+struct Source<R> {
+    file: R,
+    /// What was read beyond the last field.
+    early: Vec<u8>,
+    /// The checksum of all that was read.
+    sum: u32,
+}
+
+impl<R: Read> Source<R> {
+    /// The next field in a buffer of its own, or some bytes that are none. Empty at the end.
+    fn next_field(&mut self) -> io::Result<Vec<u8>> {
+        let mut bytes = std::mem::take(&mut self.early);
+        self.read(&mut bytes, Field::HEAD_BYTES_MAX)?;
+        let length = Field::length(&bytes).unwrap_or(bytes.len());
+        self.read(&mut bytes, length)?;
+        self.early = bytes.split_off(length.min(bytes.len()));
+        Ok(bytes)
+    }
+
+    /// Reads until `bytes` have this `length`, or the file ends. Returns how many are new.
+    fn read(&mut self, bytes: &mut Vec<u8>, length: usize) -> io::Result<usize> {
+        let (known, missing) = (bytes.len(), length.saturating_sub(bytes.len()));
+        // A damaged length can be anything.
+        bytes.reserve_exact(missing.min(4 * READ_BYTES));
+        let most = u64::try_from(missing).unwrap_or(u64::MAX);
+        let count = (&mut self.file).take(most).read_to_end(bytes)?;
+        self.sum = crc32c::crc32c_append(self.sum, bytes.split_at(known).1);
+        Ok(count)
+    }
 }
 
 #[cfg(test)]
@@ -46,25 +100,51 @@ mod tests {
     use std::panic::catch_unwind;
 
     use super::*;
+    use crate::paxos::log_file::Decoder;
+
+    /// A field with the number 1 and no contents.
+    const SHORT: [u8; 2] = [1 << 3 | 2, 0];
 
     #[test]
-    fn all_bytes_arrive_in_order_although_the_buffers_are_used_again() {
-        let bytes: Vec<u8> = (0..=250).cycle().take(2 * BUFFERS * READ_BYTES + 7).collect();
-        let mut taken = Vec::new();
-        let sum = read_ahead(&bytes[..], |part| taken.extend_from_slice(part)).unwrap();
-        assert!(taken == bytes);
-        assert_eq!(sum, crc32c::crc32c(&bytes));
+    fn fields_of_any_length_arrive_in_order() {
+        let fields = (0..300_usize).map(|number| {
+            let mut field = Vec::new();
+            let contents = vec![u8::try_from(number % 251).unwrap(); number.pow(2) % 5000];
+            prost::encoding::bytes::encode(1, &contents, &mut field);
+            field
+        });
+        let (fields, mut taken) = (fields.collect::<Vec<_>>(), Vec::new());
+        let take = |field| {
+            taken.push(format!("{field:?}"));
+            Ok(())
+        };
+        let bytes = fields.concat();
+        assert_eq!(read_ahead(&bytes[..], take).unwrap(), (crc32c::crc32c(&bytes), true));
+        let decoded = fields.into_iter().map(|it| Field::decode(it.into()).unwrap());
+        assert!(decoded.map(|field| format!("{field:?}")).eq(taken));
+    }
+
+    #[test]
+    fn the_checksum_covers_what_follows_an_unreadable_field() {
+        let endless = [SHORT[0], 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f];
+        for bad in [&[0][..], &endless] {
+            let bytes = [&SHORT[..], bad, &vec![7; 3 * READ_BYTES]].concat();
+            let mut state = Decoder::without_digest();
+            let read = read_ahead(&bytes[..], |field| state.add_field(field));
+            assert_eq!(read.unwrap(), (crc32c::crc32c(&bytes), false));
+        }
     }
 
     #[test]
     fn an_error_of_the_disk_is_returned() {
         let unreadable = File::open(env!("CARGO_MANIFEST_DIR")).unwrap();
-        let error = read_ahead(b"sound".chain(unreadable), |_| {}).unwrap_err();
+        let error = read_ahead(SHORT.chain(unreadable), |_| Ok(())).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::IsADirectory);
     }
 
     #[test]
-    fn a_panic_of_the_taker_ends_the_reader() {
-        assert!(catch_unwind(|| read_ahead(io::repeat(1), |_| panic!("on purpose"))).is_err());
+    fn a_panic_of_the_taker_ends_the_threads() {
+        let fields = || io::repeat(SHORT[0]);
+        assert!(catch_unwind(|| read_ahead(fields(), |_| panic!("on purpose"))).is_err());
     }
 }

@@ -168,17 +168,12 @@ pub fn read_checkpoint(dir: &Path) -> Result<Option<Checkpoint>, DiskError> {
     }
     let (crc, _) =
         split_header(&header).ok_or_else(|| damaged("it is not a checkpoint of this version"))?;
-    let mut state = Ok(Decoder::without_digest());
-    let decode = |part: &[u8]| {
-        if let Ok(Err(error)) = state.as_mut().map(|state| state.add(part)) {
-            state = Err(error);
-        }
-    };
-    let sum = read_ahead(&file, decode).map_err(failed)?;
+    let mut state = Decoder::without_digest();
+    let (sum, is_read) = read_ahead(&file, |field| state.add_field(field)).map_err(failed)?;
     if sum != crc {
         return Err(damaged("its checksum is wrong"));
     }
-    let state = state.ok().and_then(Decoder::finish_checked);
+    let state = is_read.then_some(state).and_then(Decoder::finish_checked);
     state.map(Some).ok_or_else(|| damaged("its contents are wrong, or a later version wrote it"))
 }
 

@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use bytes::{Buf as _, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use prost::Message as _;
 use prost::encoding::{WireType, decode_key, decode_varint};
 use xxhash_rust::xxh3::Xxh3;
@@ -26,9 +26,6 @@ const DIGEST_BYTES: usize = 16;
 
 /// What makes the digest a field, with the number 7. Snapshots of format versions 4 and 5 lack it.
 const DIGEST_HEAD: [u8; 2] = [7 << 3 | 2, 16];
-
-/// The most bytes of a field before its contents: its number and its length.
-const FIELD_HEAD_BYTES: usize = 20;
 
 /// A checkpoint that is being written. Each item is the next part of its bytes.
 #[derive(Debug)]
@@ -112,6 +109,73 @@ impl fmt::Debug for Digest {
 #[error("it is damaged, or a later version wrote it")]
 pub struct Unreadable;
 
+/// One decoded field of a checkpoint. Decoding is most of the work of loading, and needs no other
+/// field. So a host can do it on several threads.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct Field(Content);
+
+#[derive(Debug)]
+enum Content {
+    /// One of the first fields, as it was written.
+    Head(Bytes),
+    Keys(Piece),
+}
+
+/// What the first bytes of a field say.
+struct Layout {
+    is_piece: bool,
+    /// Where its contents begin.
+    contents: usize,
+    length: usize,
+}
+
+impl Field {
+    /// So many bytes of a field always tell its length.
+    pub const HEAD_BYTES_MAX: usize = 20;
+
+    /// The length of the field that `bytes` begin with, if they tell it.
+    #[must_use]
+    pub fn length(bytes: &[u8]) -> Option<usize> {
+        Some(Layout::of(bytes).ok()??.length)
+    }
+
+    /// Decodes exactly one field.
+    ///
+    /// # Errors
+    /// When `bytes` are anything else.
+    pub fn decode(bytes: Bytes) -> Result<Self, Unreadable> {
+        let layout = Layout::of(&bytes)?.filter(|it| it.length == bytes.len()).ok_or(Unreadable)?;
+        if !layout.is_piece {
+            return Ok(Self(Content::Head(bytes)));
+        }
+        let piece = Piece::decode(bytes.slice(layout.contents..)).map_err(|_| Unreadable)?;
+        Ok(Self(Content::Keys(piece)))
+    }
+}
+
+impl Layout {
+    /// `None` if more bytes are needed.
+    fn of(bytes: &[u8]) -> Result<Option<Self>, Unreadable> {
+        let mut after = bytes;
+        let key = decode_key(&mut after);
+        let (Ok((number, kind)), Ok(value)) = (key, decode_varint(&mut after)) else {
+            return if bytes.len() < Field::HEAD_BYTES_MAX { Ok(None) } else { Err(Unreadable) };
+        };
+        let count = match kind {
+            WireType::Varint => 0,
+            WireType::LengthDelimited => usize::try_from(value).map_err(|_| Unreadable)?,
+            WireType::SixtyFourBit
+            | WireType::ThirtyTwoBit
+            | WireType::StartGroup
+            | WireType::EndGroup => return Err(Unreadable),
+        };
+        let contents = bytes.len() - after.len();
+        let length = contents.checked_add(count).ok_or(Unreadable)?;
+        Ok(Some(Self { is_piece: number == PIECE, contents, length }))
+    }
+}
+
 /// Reads a checkpoint while its bytes arrive. It keeps the state, but not the bytes.
 #[derive(Debug, Default)]
 pub struct Decoder {
@@ -146,6 +210,22 @@ impl Decoder {
     pub fn add(&mut self, bytes: &[u8]) -> Result<(), Unreadable> {
         self.rest.extend_from_slice(bytes);
         self.read_fields(DIGEST_BYTES)
+    }
+
+    /// Takes the next field, in place of its bytes. It does not count for the digest.
+    ///
+    /// # Errors
+    /// When no checkpoint can have it there. Nothing more can be added then.
+    #[doc(hidden)]
+    pub fn add_field(&mut self, Field(content): Field) -> Result<(), Unreadable> {
+        match (content, &mut self.keys) {
+            (Content::Head(bytes), _) => self.head.extend_from_slice(&bytes),
+            (Content::Keys(piece), Some(keys)) => keys.add(piece).ok_or(Unreadable)?,
+            (Content::Keys(piece), None) => {
+                self.keys = Some(Restoring::begin(&piece).ok_or(Unreadable)?);
+            }
+        }
+        Ok(())
     }
 
     /// The checkpoint, if all of it has arrived and its digest is right.
@@ -188,51 +268,19 @@ impl Decoder {
 
     /// Reads the fields that end before the last `spared` bytes.
     fn read_fields(&mut self, spared: usize) -> Result<(), Unreadable> {
-        while let Some((number, head, field)) = self.next_field(spared)? {
+        loop {
+            let (known, _) = self.rest.split_at(self.rest.len().saturating_sub(spared));
+            let Some(layout) = Layout::of(known)?.filter(|it| it.length <= known.len()) else {
+                return Ok(());
+            };
+            let field = self.rest.split_to(layout.length).freeze();
             if !self.skips_digest {
                 self.digest.0.update(&field);
             }
-            if number != PIECE {
-                self.head.extend_from_slice(&field);
-            } else if !self.skips_keys {
-                self.add_keys(field.slice(head..)).ok_or(Unreadable)?;
+            if !(layout.is_piece && self.skips_keys) {
+                self.add_field(Field::decode(field)?)?;
             }
         }
-        Ok(())
-    }
-
-    fn add_keys(&mut self, piece: Bytes) -> Option<()> {
-        let piece = Piece::decode(piece).ok()?;
-        if let Some(keys) = &mut self.keys {
-            return keys.add(piece);
-        }
-        self.keys = Some(Restoring::begin(&piece)?);
-        Some(())
-    }
-
-    /// Takes the next field, if all of it is there. Returns its number, the length of what comes
-    /// before its contents, and all of its bytes.
-    fn next_field(&mut self, spared: usize) -> Result<Option<(u32, usize, Bytes)>, Unreadable> {
-        let (known, _) = self.rest.split_at(self.rest.len().saturating_sub(spared));
-        let mut after = known;
-        let key = decode_key(&mut after);
-        let (Ok((number, kind)), Ok(value)) = (key, decode_varint(&mut after)) else {
-            let may_continue = known.len() < FIELD_HEAD_BYTES;
-            return if may_continue { Ok(None) } else { Err(Unreadable) };
-        };
-        let length = match kind {
-            WireType::Varint => 0,
-            WireType::LengthDelimited => usize::try_from(value).map_err(|_| Unreadable)?,
-            WireType::SixtyFourBit
-            | WireType::ThirtyTwoBit
-            | WireType::StartGroup
-            | WireType::EndGroup => return Err(Unreadable),
-        };
-        if after.remaining() < length {
-            return Ok(None);
-        }
-        let head = known.len() - after.len();
-        Ok(Some((number, head, self.rest.split_to(head + length).freeze())))
     }
 }
 

@@ -38,6 +38,8 @@ use super::codec::record::{Record, Summary};
 use super::journal::{Journal, JournalError, Position, Recovery, SegmentInfo, Storage};
 use super::state_machine::{Delivered, Gaps, StateMachine};
 
+#[doc(hidden)]
+pub use self::checkpoint::Field;
 pub use self::checkpoint::{Checkpoint, Decoder, Unreadable, snapshot_parts};
 pub use self::chore::Chore;
 use self::chore::Setback;
