@@ -133,8 +133,7 @@ impl Reader {
         let path = whole::path_of(&self.dir, FileId::Log(generation));
         let file = File::open(&path).map_err(DiskError::io("open", &path))?;
         let extent = extent(&file).map_err(DiskError::io("inspect", &path))?;
-        // For replays, which never trust the cache. Advice about single ranges was slower on a fast
-        // disk.
+        // For replays. Advice about single ranges was slower on a fast disk.
         fadvise(&file, 0, None, Advice::Sequential).ok();
         let open = Arc::new(Open { file, path, extent });
         if files.len() >= OPEN_FILES_MAX {

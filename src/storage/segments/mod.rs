@@ -86,7 +86,9 @@ impl Segments {
         sync_directory(parent)?;
         let mut live = list(&dir)?;
         // A killed process may have left a batch in the cache that is not on the disk yet.
-        forget_cached(&dir, &live, live.last())?;
+        // A learner's older segments were synced from the cache, so it has what the disk has.
+        let doubted = if matches!(route, Route::Direct) { live.len() } else { 1 };
+        forget_cached(&dir, live.iter().rev().take(doubted), live.last())?;
         let shelf = Arc::new(Shelf::open(dir, segment_bytes, route, !live.is_empty())?);
         let end = live.last().map(|&generation| Position { generation, offset: 0 });
         let newest = Newest::find(parent)?;
@@ -261,12 +263,12 @@ pub(super) fn list(dir: &Path) -> Result<BTreeSet<Generation>, DiskError> {
 /// failed sync, the kernel treats it as written, so the next sync succeeds without writing it.
 ///
 /// Writes the segment `unsynced` first. Older ones were synced before it began.
-pub(super) fn forget_cached(
+pub(super) fn forget_cached<'a>(
     dir: &Path,
-    live: &BTreeSet<Generation>,
+    segments: impl IntoIterator<Item = &'a Generation>,
     unsynced: Option<&Generation>,
 ) -> Result<(), DiskError> {
-    for &generation in live {
+    for &generation in segments {
         let path = path_of(dir, generation);
         let file = File::open(&path).map_err(DiskError::io("open", &path))?;
         if Some(&generation) == unsynced {
