@@ -25,6 +25,8 @@ pub(super) struct Shelf {
     pub(super) segment_bytes: u64,
     pub(super) route: Route,
     spares: Mutex<Spares>,
+    /// Held while a spare file is written. Two at a time would each take twice as long.
+    writing: Mutex<()>,
 }
 
 #[derive(Debug, Default)]
@@ -45,13 +47,22 @@ impl Shelf {
         let spares = Mutex::new(tidy_spares(&dir, segment_bytes, has_segments)?);
         // A killed process may have created files whose names are not durable yet.
         sync_directory(&dir)?;
-        Ok(Self { dir, segment_bytes, route, spares })
+        Ok(Self { dir, segment_bytes, route, spares, writing: Mutex::default() })
     }
 
     /// Takes a spare file that is still complete, or else creates one.
     pub(super) fn take_spare(&self) -> Result<PathBuf, DiskError> {
+        let mut writing = None;
         loop {
-            let Some(spare) = self.lock_spares().ready.pop() else { return self.write_spare() };
+            let ready = self.lock_spares().ready.pop();
+            let Some(spare) = ready else {
+                if writing.is_some() {
+                    return self.write_spare();
+                }
+                // The recycler may be about to finish one.
+                writing = Some(self.writing.lock());
+                continue;
+            };
             if is_whole(&spare, self.segment_bytes) {
                 return Ok(spare);
             }
@@ -62,6 +73,7 @@ impl Shelf {
 
     /// Makes so many spare files ready.
     pub(super) fn prepare(&self, count: usize) -> Result<(), DiskError> {
+        let _writing = self.writing.lock();
         while self.lock_spares().ready.len() < count {
             let spare = self.write_spare()?;
             self.lock_spares().ready.push(spare);
