@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::message::{JournalPressure, Outbound, ToProposer, ToWitness};
 use crate::types::{
-    AcceptorId, Ballot, EpochId, Instant, Membership, NodeId, ProposerId, Relation,
+    AcceptorId, Ballot, Bug, EpochId, Instant, Membership, NodeId, ProposerId, Relation, planted,
 };
 
 /// What a witness must know of its acceptor. The acceptor's host renews it after each turn, before
@@ -30,8 +30,8 @@ pub struct Voter {
 #[derive(Debug, Clone)]
 pub struct Witness {
     timeout: Duration,
-    /// Until then, the witness says that there is a leader. It has just started, and a healthy
-    /// leader may not have reached it yet.
+    /// Until then, the witness says that there is a leader, if one can exist. It has just started,
+    /// and a healthy leader may not have reached it yet.
     quiet_until: Instant,
     /// The epoch in which it answered last.
     epoch: Option<EpochId>,
@@ -93,7 +93,7 @@ impl Witness {
             ToWitness::IsLeaderAlive { nonce } => to(ToProposer::LeaderAlive {
                 acceptor: me,
                 nonce,
-                led: self.is_led(now),
+                led: self.leader(now).is_some() || self.is_led(now) && self.knows_rival_of(from),
                 promised: self.promised,
             }),
             ToWitness::Resign { ballot } => {
@@ -166,6 +166,15 @@ impl Witness {
     pub fn promised(&self) -> Option<Ballot> {
         self.promised
     }
+
+    /// Whether the time after a start can protect another proposer than `asker`. A leader has the
+    /// promises of a quorum, so one witness of each quorum knows of it. But a later epoch has a
+    /// leader before it has promises.
+    fn knows_rival_of(&self, asker: NodeId) -> bool {
+        let is_later = self.epoch.is_some_and(|epoch| epoch.number > 1);
+        let is_rival = |promised: Ballot| promised.proposer.node() != asker;
+        self.promised.map_or(is_later, is_rival) && !planted(Bug::ForgetLeaderAtStart)
+    }
 }
 
 #[cfg(test)]
@@ -233,6 +242,25 @@ mod tests {
         let witness = settled();
         assert!(witness.is_led(at(299)));
         assert!(!witness.is_led(at(300)));
+    }
+
+    #[test]
+    fn after_a_start_only_a_possible_rival_makes_a_proposer_wait() {
+        let is_led = |epoch, promised, asker| {
+            let membership = Membership::new(epoch).unwrap();
+            let sender = (node(asker), Some(membership.id()));
+            let membership = Some(membership);
+            let voter = Voter { membership, votes: true, promised, ..Voter::default() };
+            let question = ToWitness::IsLeaderAlive { nonce: 1 };
+            match settled().answer(at(1), (acceptor(4), &voter), sender, &question) {
+                Some(Outbound::Proposer(_, ToProposer::LeaderAlive { led, .. })) => led,
+                other => panic!("{other:?}"),
+            }
+        };
+        assert!(!is_led(epoch(), None, 1), "the cluster is new");
+        assert!(!is_led(epoch(), Some(ballot(5)), 1), "it was the leader itself");
+        assert!(is_led(epoch(), Some(ballot(5)), 2));
+        assert!(is_led(successor(&epoch(), &[4, 5, 6], 9), None, 1));
     }
 
     #[test]

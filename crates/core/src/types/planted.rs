@@ -351,6 +351,8 @@ bugs! {
     KeepShortTimeout,
     /// Proposers that start together all begin an election at once.
     StartTogether,
+    /// A witness that has restarted lets a proposer replace a leader that it has not heard yet.
+    ForgetLeaderAtStart,
     /// A leader that was just elected fights a rival of the same election.
     FightRival,
     /// During a long slot, a lease is renewed although it was revoked meanwhile.

@@ -21,6 +21,19 @@ pub(super) fn proposers_that_start_together_do_not_compete() {
     assert_eq!(site.ballots.len(), 1, "proposers that start together compete");
 }
 
+pub(super) fn machines_that_restart_keep_their_leader() {
+    let mut site = Site::start();
+    site.run(1_000, &[]);
+    let (now, leader) = (site.now, site.leader());
+    for machine in site.machines.iter_mut().filter(|it| it.place != leader) {
+        *machine = Machine { voter: machine.voter.clone(), ..Machine::start(machine.place, now) };
+    }
+    // Its heartbeats are late, but within the timeout.
+    site.run(200, &[leader]);
+    site.run(2_000, &[]);
+    assert_eq!(site.ballots.len(), 1, "machines that restart replace a healthy leader");
+}
+
 pub(super) fn a_stall_of_all_machines_causes_no_election() {
     let mut site = Site::start();
     site.run(1_000, &[]);
@@ -82,9 +95,8 @@ struct Machine {
 
 impl Site {
     fn start() -> Self {
-        let now = NOW + TIMEOUT;
-        let machines = (0..ACCEPTORS).map(|place| Machine::start(place, now)).collect();
-        Self { now, machines, ballots: Vec::new() }
+        let machines = (0..ACCEPTORS).map(|place| Machine::start(place, NOW)).collect();
+        Self { now: NOW, machines, ballots: Vec::new() }
     }
 
     fn leader(&self) -> usize {
@@ -142,7 +154,7 @@ impl Machine {
         step(Input::Received { from, epoch: None, message: ToProposer::Epoch(None) });
         let membership = Membership::new(ground::epoch()).ok();
         let voter = Voter { membership, votes: true, ..Voter::default() };
-        Self { place, proposer, witness: Witness::new(NOW, TIMEOUT), voter, inbox: VecDeque::new() }
+        Self { place, proposer, witness: Witness::new(now, TIMEOUT), voter, inbox: VecDeque::new() }
     }
 
     fn has(&self, node: NodeId) -> bool {
