@@ -1,5 +1,5 @@
 //! Benchmarks of the parts of a node: the journal's turn, each role's step, the encoding of
-//! messages, gossip, and the keys. They open no sockets, and only one group writes to a disk.
+//! messages, gossip, the keys and watches. They open no sockets, and only one group writes to a disk.
 //!
 //! `cargo bench` measures everything, and `cargo bench -- learner` only what has that name. `cargo
 //! test --bench inside` runs each benchmark once, to check that it still works.
@@ -14,6 +14,7 @@ mod kv;
 mod leader;
 mod learner;
 mod memory;
+mod watches;
 
 use std::time::Duration;
 
@@ -36,5 +37,6 @@ fn main() {
     codec::bench(&mut criterion);
     gossip::bench(&mut criterion);
     kv::bench(&mut criterion);
+    watches::bench(&mut criterion);
     criterion.final_summary();
 }

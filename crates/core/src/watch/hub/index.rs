@@ -57,7 +57,7 @@ impl<T: Copy + Ord> Index<T> {
     /// Adds the watches whose range contains `key` to `found`.
     pub(super) fn matching(&self, key: &[u8], found: &mut Vec<T>) {
         self.search(key, &mut |node| {
-            if node.contains(key) {
+            if node.end.is_after(key) {
                 found.extend(&node.watches);
             }
             false
@@ -66,7 +66,7 @@ impl<T: Copy + Ord> Index<T> {
 
     /// Whether the range of any watch contains `key`.
     pub(super) fn contains(&self, key: &[u8]) -> bool {
-        self.search(key, &mut |node| node.contains(key))
+        self.search(key, &mut |node| node.end.is_after(key))
     }
 
     /// All watches.
@@ -74,14 +74,29 @@ impl<T: Copy + Ord> Index<T> {
         std::iter::from_fn(move || self.take_first()).flat_map(|node| node.watches)
     }
 
-    /// Visits the nodes on the paths to the ranges that contain `key`, until `stops` says so.
+    /// Visits the ranges that begin at `key` or before and may contain it, until `stops` says so.
     fn search(&self, key: &[u8], stops: &mut impl FnMut(&Node<T>) -> bool) -> bool {
-        let Some(node) = self.0.as_ref().filter(|it| it.farthest.is_after(key)) else {
-            return false;
-        };
-        node.left.search(key, stops)
-            || stops(node)
-            || (node.first <= *key && node.right.search(key, stops))
+        let mut next = &self.0;
+        while let Some(node) = next {
+            if node.first > *key {
+                next = &node.left.0;
+            } else if node.left.search_ends(key, stops) || stops(node) {
+                return true;
+            } else {
+                next = &node.right.0;
+            }
+        }
+        false
+    }
+
+    /// The same for ranges that all begin early enough.
+    fn search_ends(&self, key: &[u8], stops: &mut impl FnMut(&Node<T>) -> bool) -> bool {
+        self.0.as_ref().is_some_and(|node| {
+            node.farthest.is_after(key)
+                && (node.left.search_ends(key, stops)
+                    || stops(node)
+                    || node.right.search_ends(key, stops))
+        })
     }
 
     /// Changes the watches of a range. It has a node only while it has watches.
@@ -127,10 +142,6 @@ impl<T: Copy + Ord> Node<T> {
             farthest: end.clone(),
             height: 1,
         })
-    }
-
-    fn contains(&self, key: &[u8]) -> bool {
-        self.first <= *key && self.end.is_after(key)
     }
 
     /// The root of the same ranges, after one side has grown or shrunk by a level.
@@ -256,7 +267,7 @@ mod tests {
         let mut visits = 0;
         let is_watched = index.search(key, &mut |node| {
             visits += 1;
-            node.contains(key)
+            node.end.is_after(key)
         });
         assert!(!is_watched);
         visits
