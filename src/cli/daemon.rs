@@ -22,6 +22,7 @@ pub(super) fn run(args: &RunArgs, env: &Env, warnings: &[String]) -> Result<(), 
     if let Some(parent) = args.parent {
         die_with(parent)?;
     }
+    let huge_pages = node::huge_pages::put_off();
     let file = config_file(args.config.as_deref(), env);
     let config = Config::load(&file, env)?;
     let nodes = chosen(args, file, &config, env).map_err(|errors| {
@@ -39,6 +40,7 @@ pub(super) fn run(args: &RunArgs, env: &Env, warnings: &[String]) -> Result<(), 
     }
     api::files::raise_limit();
     let runtime = runtime(&config).context("start the runtime")?;
+    runtime.spawn(huge_pages);
     let outcome = runtime.block_on(daemon::run(config, nodes, log));
     // A read that hangs on a broken disk must not keep the process alive.
     runtime.shutdown_background();

@@ -14,6 +14,7 @@ mod disk;
 pub mod failure;
 pub mod gateway;
 pub mod gossip;
+pub(crate) mod huge_pages;
 pub mod inbox;
 pub(crate) mod last_good;
 pub mod learner;
