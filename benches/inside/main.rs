@@ -1,5 +1,5 @@
 //! Benchmarks of the parts of a node: the journal's turn, each role's step, the encoding of
-//! messages, gossip, the keys and watches. They open no sockets, and only one group writes to a disk.
+//! messages, gossip, keys and watches. They open no sockets, and only one group writes to a disk.
 //!
 //! `cargo bench` measures everything, and `cargo bench -- learner` only what has that name. `cargo
 //! test --bench inside` runs each benchmark once, to check that it still works.

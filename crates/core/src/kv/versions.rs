@@ -275,7 +275,7 @@ impl Versions {
             self.newest.insert(key, entry)
         }?;
         self.bytes -= bytes_of(&before);
-        // A stored digest would be quicker, but would hide damage that a write has copied from here.
+        // A stored digest would be quicker, but would hide damage that a write copies from here.
         self.sum = self.sum.wrapping_sub(before.digest());
         Some(before)
     }
