@@ -93,7 +93,8 @@ impl Witness {
             ToWitness::IsLeaderAlive { nonce } => to(ToProposer::LeaderAlive {
                 acceptor: me,
                 nonce,
-                led: self.leader(now).is_some() || self.is_led(now) && self.knows_rival_of(from),
+                led: self.leader(now).is_some()
+                    || now < self.quiet_until && self.knows_rival_of(from),
                 promised: self.promised,
             }),
             ToWitness::Resign { ballot } => {

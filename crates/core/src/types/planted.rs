@@ -351,6 +351,12 @@ bugs! {
     KeepShortTimeout,
     /// Proposers that start together all begin an election at once.
     StartTogether,
+    /// After the leader is killed, all proposers begin an election at once.
+    SucceedTogether,
+    /// A witness that notices a broken link late is not asked again.
+    AskOnce,
+    /// A learner waits for slots that only a replaced leader would have sent.
+    AwaitOldLeader,
     /// A witness that has restarted lets a proposer replace a leader that it has not heard yet.
     ForgetLeaderAtStart,
     /// A leader that was just elected fights a rival of the same election.

@@ -130,6 +130,12 @@ pub const CASES: &[Case] = &[
     Case { bug: Bug::BlameLeader, play: stalls::a_stall_of_all_machines_causes_no_election },
     Case { bug: Bug::KeepShortTimeout, play: stalls::a_needless_election_is_not_repeated },
     Case { bug: Bug::StartTogether, play: stalls::proposers_that_start_together_do_not_compete },
+    Case { bug: Bug::SucceedTogether, play: stalls::one_proposer_succeeds_a_killed_leader_at_once },
+    Case { bug: Bug::AskOnce, play: stalls::one_proposer_succeeds_a_killed_leader_at_once },
+    Case {
+        bug: Bug::AwaitOldLeader,
+        play: stalls::a_learner_fetches_at_once_what_a_replaced_leader_chose,
+    },
     Case { bug: Bug::ForgetLeaderAtStart, play: stalls::machines_that_restart_keep_their_leader },
     Case { bug: Bug::ReuseBallot, play: stalls::a_refused_leader_takes_a_new_ballot },
     Case { bug: Bug::FightRival, play: stalls::a_new_leader_yields_to_a_rival },

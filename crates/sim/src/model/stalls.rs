@@ -1,15 +1,17 @@
-//! Directed cases about needless elections. Three machines have the shipped timeouts and a sound
+//! Directed cases about elections. Three machines have the shipped timeouts and a sound
 //! network, but stand still at times. Unlike in the model, time passes here.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use paxosd_core::paxos::event::Event;
-use paxosd_core::paxos::message::{Message, Outbound, Refusal, ToAcceptor, ToProposer};
+use paxosd_core::paxos::learner;
+use paxosd_core::paxos::message::{Message, Outbound, Refusal, ToAcceptor, ToLearner, ToProposer};
 use paxosd_core::paxos::proposer::{Effect, Input, Peers, Proposer};
 use paxosd_core::paxos::witness::{Voter, Witness};
 use paxosd_core::types::{Ballot, Instant, Membership, NodeId, Slot};
 
+use super::directed::{ballot, formed_learner};
 use super::ground::{self, ACCEPTORS, NOW};
 
 const HEARTBEAT: Duration = Duration::from_millis(50);
@@ -32,6 +34,44 @@ pub(super) fn machines_that_restart_keep_their_leader() {
     site.run(200, &[leader]);
     site.run(2_000, &[]);
     assert_eq!(site.ballots.len(), 1, "machines that restart replace a healthy leader");
+}
+
+pub(super) fn one_proposer_succeeds_a_killed_leader_at_once() {
+    for late_ms in [0, 1, 5, 20] {
+        let mut site = Site::start();
+        site.run(1_000, &[]);
+        let killed = ground::proposer(site.machines.remove(site.leader()).place).node();
+        // Its last heartbeats arrive.
+        site.run(1, &[]);
+        for machine in &mut site.machines {
+            machine.proposer.step(site.now, Input::LinkDown(killed), &mut Vec::new());
+        }
+        site.run(late_ms, &[]);
+        site.machines.iter_mut().for_each(|it| it.witness.on_link_down(killed));
+        site.run(late_ms + 8, &[]);
+        assert!(site.ballots.len() > 1, "a late witness delays a failover");
+        site.run(2_000, &[]);
+        assert_eq!(site.ballots.len(), 2, "the successors of a killed leader compete");
+    }
+}
+
+pub(super) fn a_learner_fetches_at_once_what_a_replaced_leader_chose() {
+    let mut learner = formed_learner();
+    let mut fetches_after = |round, first_unchosen| {
+        let (ballot, first_unchosen) = (ballot(round), Slot::new(first_unchosen));
+        let (from, epoch, mut out) = (ballot.proposer.node(), learner.epoch(), Vec::new());
+        let message = ToLearner::Heartbeat { ballot, first_unchosen };
+        learner.step(NOW, learner::Input::Received { from, epoch, message }, &mut out);
+        learner.flush(NOW, &mut out);
+        if learner.deadline() == Some(NOW) {
+            learner.tick(NOW, &mut out);
+        }
+        out.iter().any(|it| matches!(it, learner::Effect::Event(Event::Fetches { .. })))
+    };
+    assert!(!fetches_after(1, 1) && !fetches_after(2, 1), "nothing is missing");
+    assert!(!fetches_after(2, 2), "the slot is on its way");
+    assert!(fetches_after(3, 2), "a learner waits for a replaced leader");
+    assert!(!fetches_after(4, 2), "the page is on its way");
 }
 
 pub(super) fn a_stall_of_all_machines_causes_no_election() {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::paxos::log_file::Transfer;
-use crate::types::{AcceptorId, Bug, Index, Instant, LearnerId, Slot, planted};
+use crate::types::{AcceptorId, Ballot, Bug, Index, Instant, LearnerId, Slot, planted};
 
 use super::{
     Accepted, Effect, Event, Learner, LearnerSettings, Outbound, ToAcceptor, ToLearner, ToProposer,
@@ -45,6 +45,11 @@ pub(super) struct CatchUp {
     pub(super) target: Slot,
     /// The highest index that another learner has reported.
     target_index: Index,
+    /// The highest ballot of a heartbeat.
+    leader: Option<Ballot>,
+    /// The last slot that was chosen before this leader was heard, until the learner fetches. An
+    /// earlier leader may have died before it told of these slots, and this one does not send them.
+    inherited: Slot,
     /// Since when the next slot has been missing.
     stuck_since: Instant,
     /// A message that begins to arrive until then may bring the next slot.
@@ -187,6 +192,8 @@ impl CatchUp {
         Self {
             target: Slot::ZERO,
             target_index: Index::ZERO,
+            leader: None,
+            inherited: Slot::ZERO,
             stuck_since: now,
             expects_until: now,
             arriving_at: now,
@@ -204,6 +211,14 @@ impl CatchUp {
 
     pub(super) fn aim(&mut self, slot: Slot) {
         self.target = self.target.max(slot);
+    }
+
+    pub(super) fn on_heartbeat(&mut self, ballot: Ballot, first_unchosen: Slot) {
+        self.aim(first_unchosen.previous());
+        if self.leader.is_some_and(|before| before < ballot) && !planted(Bug::AwaitOldLeader) {
+            self.inherited = first_unchosen.previous();
+        }
+        self.leader = self.leader.max(Some(ballot));
     }
 
     /// A later epoch has begun after `seal`. Its acceptors know nothing of what was before.
@@ -320,6 +335,20 @@ impl Learner {
             && transfer.has_hole_after(self.delivered_index())
     }
 
+    /// Ends the wait for slots that nobody will send, unless the learner is fetching already.
+    pub(super) fn hasten_fetch(&mut self, now: Instant) {
+        if self.lacks_inherited() {
+            self.catch_up.fetch_at = now;
+        }
+    }
+
+    fn lacks_inherited(&self) -> bool {
+        let Pace { wanted_since, next_page, .. } = self.catch_up.pace;
+        self.catch_up.inherited > self.delivered_slot()
+            && wanted_since.is_none()
+            && next_page.is_none()
+    }
+
     pub(super) fn tick_catch_up(&mut self, now: Instant, out: &mut Vec<Effect>) {
         let Some(target) = self.lag_through() else { return };
         if let Some((at, learner)) = self.catch_up.pace.next_page
@@ -335,9 +364,10 @@ impl Learner {
             && (self.catch_up.is_stranded || !is_arriving);
         if now >= self.catch_up.fetch_at {
             self.catch_up.fetch_at = now + self.config.settings.gap;
-            if stuck >= self.config.settings.gap && !is_arriving {
+            if (stuck >= self.config.settings.gap || self.lacks_inherited()) && !is_arriving {
                 self.fetch(now, out);
             }
+            self.catch_up.inherited = Slot::ZERO;
         }
         if now >= self.catch_up.fill_at {
             // The leader may need a new phase 1 to decide the slot. This does not help a learner

@@ -435,6 +435,7 @@ impl Learner {
     /// reads that have arrived share one question to the acceptors.
     pub fn flush(&mut self, now: Instant, out: &mut Vec<Effect>) {
         self.deliver(now, out);
+        self.hasten_fetch(now);
         self.drop_overtaken(out);
         self.answer_audits(out);
         self.note_caught_up();
@@ -632,7 +633,7 @@ impl Learner {
             }
             ToLearner::Heartbeat { ballot, first_unchosen } => {
                 self.see_leader(ballot);
-                self.catch_up.aim(first_unchosen.previous());
+                self.catch_up.on_heartbeat(ballot, first_unchosen);
             }
             ToLearner::Votes { acceptor, votes, next_slot, trimmed_slot, .. } => {
                 self.on_votes(now, acceptor, votes, next_slot, trimmed_slot, out);

@@ -9,6 +9,9 @@ use crate::types::{AcceptorId, Ballot, Bug, Instant, NodeId, ProposerId, Tally, 
 use super::{Effect, Event, Phase, Proposer, StepDown};
 use crate::paxos::message::{Outbound, Refusal, ToProposer, ToWitness};
 
+/// The shortest wait before witnesses get the same question again.
+const REPEAT_MIN: Duration = Duration::from_millis(1);
+
 /// The reason why a proposer does not hand over leadership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
@@ -66,9 +69,14 @@ impl Proposer {
 
     /// How long a proposer that has just learned the epoch lets those with lower ids go first.
     pub(super) fn first_wait(&self) -> Duration {
-        let lower = self.peers.proposers.range(..self.config.me);
-        let first = lower.filter(|it| self.up.contains(&it.node()) && !planted(Bug::StartTogether));
+        let first = self.ahead().filter(|_| !planted(Bug::StartTogether));
         first.map(|_| self.config.settings.timeout / 3).sum()
+    }
+
+    /// The reachable proposers that begin an election before this one.
+    fn ahead(&self) -> impl Iterator<Item = NodeId> {
+        let lower = self.peers.proposers.range(..self.config.me).map(|it| it.node());
+        lower.filter(|node| self.up.contains(node))
     }
 
     /// Waits for the current leader, or if there is none, for the next time to ask. Returns the
@@ -104,6 +112,10 @@ impl Proposer {
                 }
             }
             Phase::Asking { until, .. } if now >= until => self.follow(now, out),
+            Phase::Asking { nonce, unled, until, repeat_at: Some(at) } if now >= at => {
+                self.ask_witnesses(nonce, &unled, out);
+                self.phase = Phase::Asking { nonce, unled, until, repeat_at: None };
+            }
             Phase::Forming(_)
             | Phase::Following { .. }
             | Phase::Asking { .. }
@@ -115,14 +127,18 @@ impl Proposer {
 
     fn ask(&mut self, now: Instant, out: &mut Vec<Effect>) {
         self.nonce += 1;
-        let nonce = self.nonce;
-        for acceptor in self.candidates() {
-            out.push(Effect::Send(Outbound::Witness(acceptor, ToWitness::IsLeaderAlive { nonce })));
-        }
+        let (nonce, unled) = (self.nonce, Tally::default());
+        self.ask_witnesses(nonce, &unled, out);
         out.push(Effect::Event(Event::Asks));
         let until =
             now + self.config.settings.timeout / 2 + self.jitter(self.config.settings.timeout / 2);
-        self.phase = Phase::Asking { nonce, unled: Tally::default(), until };
+        self.phase = Phase::Asking { nonce, unled, until, repeat_at: None };
+    }
+
+    fn ask_witnesses(&self, nonce: u64, except: &Tally, out: &mut Vec<Effect>) {
+        for acceptor in self.candidates().into_iter().filter(|it| !except.contains(*it)) {
+            out.push(Effect::Send(Outbound::Witness(acceptor, ToWitness::IsLeaderAlive { nonce })));
+        }
     }
 
     pub(super) fn on_led(
@@ -133,8 +149,16 @@ impl Proposer {
         led: bool,
         out: &mut Vec<Effect>,
     ) {
-        let Phase::Asking { nonce: asked, unled, .. } = &mut self.phase else { return };
-        if nonce != *asked || led {
+        let Phase::Asking { nonce: asked, unled, repeat_at, .. } = &mut self.phase else { return };
+        if nonce != *asked {
+            return;
+        }
+        if led {
+            // The links of a killed process break one after the other, so this witness may know
+            // better in a moment. Each wait is as long as all before it.
+            if let Some(lost_at) = self.lost_leader_at.filter(|_| !planted(Bug::AskOnce)) {
+                repeat_at.get_or_insert(now + now.since(lost_at).max(REPEAT_MIN));
+            }
             return;
         }
         unled.insert(acceptor);
@@ -201,13 +225,16 @@ impl Proposer {
         }
     }
 
-    /// The link to the leader is broken. Asks the acceptors soon, after a short random time, so
-    /// that two proposers rarely ask together.
+    /// The link to the leader is broken. The first of the other proposers asks the acceptors at
+    /// once. Each further one waits a heartbeat longer, so that they do not compete.
     pub(super) fn on_leader_link_down(&mut self, now: Instant, node: NodeId) {
         if self.followed.is_some_and(|(ballot, _)| ballot.proposer == ProposerId(node)) {
             self.followed = None;
+            self.lost_leader_at = Some(now);
             if let Phase::Following { .. } = self.phase {
-                let wait = self.jitter(self.config.settings.heartbeat / 2);
+                let first =
+                    self.ahead().filter(|it| self.counts(*it) && !planted(Bug::SucceedTogether));
+                let wait: Duration = first.map(|_| self.config.settings.heartbeat).sum();
                 self.phase = Phase::Following { ask_at: now + wait };
             }
         }

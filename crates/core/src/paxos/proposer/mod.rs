@@ -212,6 +212,8 @@ enum Phase {
         unled: Tally,
         /// When to stop waiting for answers.
         until: Instant,
+        /// When to ask the other acceptors again.
+        repeat_at: Option<Instant>,
     },
     /// Phase 1.
     Preparing(Preparing),
@@ -248,6 +250,8 @@ pub struct Proposer {
     stuck: StuckLearners,
     /// The highest ballot of another leader, and the time of its last heartbeat.
     followed: Option<(Ballot, Instant)>,
+    /// When the link to a leader last broke.
+    lost_leader_at: Option<Instant>,
     deposed_at: Option<Instant>,
     stalls: Stalls,
     heard: BTreeMap<AcceptorId, Instant>,
@@ -361,6 +365,7 @@ impl Proposer {
             settle_from: None,
             stuck: StuckLearners::default(),
             followed: None,
+            lost_leader_at: None,
             deposed_at: None,
             stalls: Stalls::default(),
             heard: BTreeMap::new(),
@@ -427,7 +432,7 @@ impl Proposer {
         match &self.phase {
             Phase::Forming(formation) => Some(formation.ask_at),
             Phase::Following { ask_at } => Some(*ask_at),
-            Phase::Asking { until, .. } => Some(*until),
+            Phase::Asking { until, repeat_at, .. } => Some(repeat_at.unwrap_or(*until).min(*until)),
             Phase::Preparing(preparing) => Some(preparing.deadline()),
             Phase::Leading(leading) => Some(leading.deadline(self.spare_delays())),
             Phase::Left => None,
