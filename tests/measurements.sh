@@ -31,6 +31,7 @@ compare --only paxosd --three "${briefly[@]}"
 compare --only paxosd --keys "${briefly[@]}"
 compare --keys --cells targets --rounds 1 --seconds 1 --etcd "$(command -v etcd)"
 compare --baseline "$PAXOSD_BIN" --rounds 1 --seconds 1
+compare --baseline "$PAXOSD_BIN" --cells get --rounds 1 --seconds 1
 compare --store 5000 --page-keys 1000
 compare --only paxosd --overwritten 1000 --megabytes-per-second 5 --periods 2 --period-seconds 1
 compare --only paxosd --kubernetes "$KUBE_APISERVER" --rounds 1 --seconds 1

@@ -29,8 +29,8 @@ use serde::Serialize;
 
 use crate::options::Options;
 use crate::plan::tables::{
-    BASELINE_CELL, BASELINE_SYSTEMS, KEYS_CELLS, KEYS_SYSTEMS, PAIR, TARGET_CELLS, THREE_CELLS,
-    THREE_SYSTEMS,
+    BASELINE_CELL, BASELINE_PAIR, BASELINE_SYSTEMS, KEYS_CELLS, KEYS_SYSTEMS, PAIR, TARGET_CELLS,
+    THREE_CELLS, THREE_SYSTEMS,
 };
 use crate::reports::{chart, document, list};
 use crate::results::{Results, write_json};
@@ -69,8 +69,12 @@ fn run(options: &Options) -> Result<()> {
     }
     if options.baseline.is_some() {
         let target = Target::of(options, "baseline")?;
-        let systems = BASELINE_SYSTEMS.as_flattened();
-        let results = rounds::measure_these(options, systems, vec![BASELINE_CELL])?;
+        let (systems, cells) = if options.cells.is_empty() {
+            (BASELINE_SYSTEMS.as_flattened(), vec![BASELINE_CELL])
+        } else {
+            (BASELINE_PAIR.as_slice(), rounds::chosen(&options.cells, &TARGET_CELLS)?)
+        };
+        let results = rounds::measure_these(options, systems, cells)?;
         target.show(&reports::baseline::markdown(&results), &results)?;
         return none_failed(results.failures());
     }

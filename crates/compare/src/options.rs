@@ -40,13 +40,13 @@ pub(crate) struct Options {
     #[arg(long, value_name = "PATH")]
     pub(crate) etcd: Option<PathBuf>,
     /// Measures instead /send with 64 callers beside this older paxosd, on ten nodes and on three
-    /// machines.
+    /// machines. With --cells, measures these of the targets of --keys.
     #[arg(
         long,
         value_name = "PATH",
         conflicts_with_all = [
-            "only", "cells", "failover", "members", "grown", "keys", "kubernetes", "large", "ten",
-            "three", "from"
+            "only", "failover", "members", "grown", "keys", "kubernetes", "large", "ten", "three",
+            "from"
         ]
     )]
     pub(crate) baseline: Option<PathBuf>,

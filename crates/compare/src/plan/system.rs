@@ -32,6 +32,8 @@ pub(crate) enum System {
     /// The program of `--baseline`, as ten nodes and as three machines.
     OldTen,
     OldThree,
+    /// The keys of those three machines, over gRPC.
+    OldGrpc,
 }
 
 /// The systems that `--ten` compares, in the order in which they take turns.
@@ -53,6 +55,7 @@ impl System {
             Self::ThreeGrpc => "three-grpc",
             Self::OldTen => "old-ten",
             Self::OldThree => "old-three",
+            Self::OldGrpc => "old-grpc",
         }
     }
 
@@ -68,6 +71,7 @@ impl System {
             Self::Three => "paxosd, three processes",
             Self::OldTen => "baseline",
             Self::OldThree => "baseline, three processes",
+            Self::OldGrpc => "baseline gRPC",
         }
     }
 
@@ -80,7 +84,8 @@ impl System {
             | Self::ThreeHttp
             | Self::ThreeGrpc
             | Self::OldTen
-            | Self::OldThree => Product::Paxosd,
+            | Self::OldThree
+            | Self::OldGrpc => Product::Paxosd,
             Self::EtcdHttp | Self::EtcdGrpc => Product::Etcd,
             Self::Zookeeper => Product::Zookeeper,
         }
@@ -88,7 +93,10 @@ impl System {
 
     /// Whether it is paxosd in three processes.
     pub(crate) const fn is_three(self) -> bool {
-        matches!(self, Self::Three | Self::ThreeHttp | Self::ThreeGrpc | Self::OldThree)
+        matches!(
+            self,
+            Self::Three | Self::ThreeHttp | Self::ThreeGrpc | Self::OldThree | Self::OldGrpc
+        )
     }
 
     /// Whether there is such work to ask it for.
@@ -97,7 +105,7 @@ impl System {
             Work::Learner => self == Self::Paxosd,
             Work::Leader => matches!(self, Self::Three | Self::EtcdHttp | Self::EtcdGrpc),
             Work::Watch => matches!(self, Self::KeysGrpc | Self::ThreeGrpc | Self::EtcdGrpc),
-            Work::Keys(_) => matches!(self, Self::ThreeGrpc | Self::EtcdGrpc),
+            Work::Keys(_) => matches!(self, Self::ThreeGrpc | Self::OldGrpc | Self::EtcdGrpc),
             Work::Write | Work::Read | Work::Stale | Work::Bulk => true,
         }
     }

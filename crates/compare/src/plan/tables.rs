@@ -54,4 +54,7 @@ pub(crate) const THREE_CELLS: [Cell; 5] = [
 pub(crate) const BASELINE_SYSTEMS: [[System; 2]; 2] =
     [[System::Paxosd, System::OldTen], [System::Three, System::OldThree]];
 
+/// The same two for the loads of the keys.
+pub(crate) const BASELINE_PAIR: [System; 2] = [System::ThreeGrpc, System::OldGrpc];
+
 pub(crate) const BASELINE_CELL: Cell = Cell { work: Work::Write, clients: 64 };

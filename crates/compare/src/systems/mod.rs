@@ -156,7 +156,7 @@ impl Cluster {
             System::EtcdHttp | System::KeysHttp | System::ThreeHttp => {
                 etcd::http_callers(cell, doors, self.known)
             }
-            System::EtcdGrpc | System::KeysGrpc | System::ThreeGrpc => {
+            System::EtcdGrpc | System::KeysGrpc | System::ThreeGrpc | System::OldGrpc => {
                 etcd::grpc_callers(cell, doors, self.known)
             }
             System::Zookeeper => zookeeper::callers(cell, doors, self.known),

@@ -74,7 +74,7 @@ impl Programs {
 
     /// The paxosd that the nodes of `system` run.
     pub(super) fn paxosd_of(&self, system: System) -> &Path {
-        let is_old = matches!(system, System::OldTen | System::OldThree);
+        let is_old = matches!(system, System::OldTen | System::OldThree | System::OldGrpc);
         self.baseline.as_ref().filter(|_| is_old).unwrap_or(&self.paxosd)
     }
 
@@ -208,7 +208,7 @@ fn version_in(name: &str) -> Option<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::tables::BASELINE_SYSTEMS;
+    use crate::plan::tables::{BASELINE_PAIR, BASELINE_SYSTEMS};
 
     #[test]
     fn a_program_older_than_its_sources_is_told() {
@@ -225,7 +225,7 @@ mod tests {
     fn only_the_old_systems_run_the_baseline() {
         let programs =
             Programs { paxosd: "new".into(), baseline: Some("old".into()), ..Programs::default() };
-        for pair in BASELINE_SYSTEMS {
+        for pair in BASELINE_SYSTEMS.into_iter().chain([BASELINE_PAIR]) {
             assert_eq!(
                 pair.map(|system| programs.paxosd_of(system)),
                 ["new", "old"].map(Path::new)
