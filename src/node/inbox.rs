@@ -9,7 +9,7 @@ use tracing::debug;
 use crate::budget::{Budgets, MemoryBudget, Permit};
 use crate::http::link::{BadFrame, Deliver, LinkEvent, LinkId};
 use crate::paxos::acceptor::Request;
-use crate::paxos::codec::frame;
+use crate::paxos::codec::frame::Parts;
 use crate::paxos::detours::Detours;
 use crate::paxos::message::{Envelope, Message, ToGateway, ToLearner, ToProposer, ToWitness};
 use crate::types::{EpochId, NodeId, Role};
@@ -198,12 +198,21 @@ impl Deliver for Arc<Inboxes> {
     async fn deliver(
         &self,
         from: NodeId,
-        _link: LinkId,
+        link: LinkId,
         frames: Vec<Bytes>,
+    ) -> Result<(), BadFrame> {
+        self.deliver_parts(from, link, frames.into_iter().map(Parts::from).collect()).await
+    }
+
+    async fn deliver_parts(
+        &self,
+        from: NodeId,
+        _link: LinkId,
+        frames: Vec<Parts>,
     ) -> Result<(), BadFrame> {
         let mut sorted = Sorted::default();
         for frame in frames {
-            let bytes = frame.len();
+            let bytes = frame.bytes();
             if let Some(envelope) = self.past_detours(decode(from, frame)?) {
                 sorted.add(envelope, bytes);
             }
@@ -306,9 +315,9 @@ impl<T> Sort<T> {
 const COPY_BYTES_MAX: usize = 32 << 10;
 
 /// Decodes a frame that came over the link of this node.
-fn decode(link: NodeId, frame: Bytes) -> Result<Envelope, BadFrame> {
-    let frame = if frame.len() <= COPY_BYTES_MAX { Bytes::copy_from_slice(&frame) } else { frame };
-    let envelope = frame::decode(frame).map_err(|error| BadFrame(error.to_string()))?;
+fn decode(link: NodeId, frame: Parts) -> Result<Envelope, BadFrame> {
+    let frame = if frame.bytes() <= COPY_BYTES_MAX { frame.copied().into() } else { frame };
+    let envelope = frame.decode().map_err(|error| BadFrame(error.to_string()))?;
     let from = envelope.from;
     if from != link {
         return Err(BadFrame(format!("a message of node {from} over the link of node {link}")));
@@ -355,11 +364,11 @@ mod tests {
             learner: None,
             batch: Batch::from_bytes(Bytes::from_static(b"value")),
         });
-        let frame = frame::encode(&Envelope { from: link, epoch: None, message });
+        let frame = Parts::of(&Envelope { from: link, epoch: None, message }).joined();
         let mut buffer = bytes::BytesMut::with_capacity(64 << 10);
         buffer.extend_from_slice(&frame);
         let buffer = buffer.freeze();
-        let message = decode(link, buffer.clone()).unwrap().message;
+        let message = decode(link, buffer.clone().into()).unwrap().message;
         let Message::Acceptor(ToAcceptor::Accept { batch, .. }) = message else {
             panic!("an accept")
         };

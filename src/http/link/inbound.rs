@@ -31,6 +31,7 @@ use crate::http::problem::Problem;
 use crate::http::server::Wire;
 use crate::http::stream::Stream;
 use crate::http::tls::{Outdated, Secured, Tls};
+use crate::paxos::codec::frame::Parts;
 use crate::types::NodeId;
 
 /// Bytes that one read may fill: many small frames, or a part of a large one.
@@ -53,6 +54,17 @@ pub trait Deliver: Send + Sync + 'static {
         link: LinkId,
         frames: Vec<Bytes>,
     ) -> impl Future<Output = Result<(), BadFrame>> + Send;
+
+    /// The same for frames that may share their payloads.
+    #[doc(hidden)]
+    fn deliver_parts(
+        &self,
+        from: NodeId,
+        link: LinkId,
+        frames: Vec<Parts>,
+    ) -> impl Future<Output = Result<(), BadFrame>> + Send {
+        self.deliver(from, link, frames.into_iter().map(Parts::joined).collect())
+    }
 }
 
 /// A frame that is not a valid message, and why.
@@ -400,7 +412,7 @@ impl<D: Deliver> InboundLinks<D> {
             Source::Own(stream, early) => (stream, early),
             Source::Shared(mut inlet) => loop {
                 let Some(frames) = inlet.next().await else { return End::Closed };
-                if let Err(error) = self.sink.deliver(node, link, frames).await {
+                if let Err(error) = self.sink.deliver_parts(node, link, frames).await {
                     return End::Refused(error);
                 }
             },

@@ -63,10 +63,20 @@ impl LinkSocket {
     /// Writes as much as is taken without waiting. With TLS, some of it may wait in memory until
     /// [`LinkSocket::try_flush`].
     pub(super) fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
-        let Some(tls) = &self.tls else { return self.tcp.try_write(bytes) };
+        self.try_write_both(bytes, &[])
+    }
+
+    /// The same for two parts, with one system call.
+    pub(super) fn try_write_both(&self, first: &[u8], second: &[u8]) -> io::Result<usize> {
+        let parts = [first, second].map(IoSlice::new);
+        let tls = match &self.tls {
+            Some(tls) => tls,
+            None if second.is_empty() => return self.tcp.try_write(first),
+            None => return self.tcp.try_write_vectored(&parts),
+        };
         let mut tls = lock(tls);
         self.push(&mut tls)?;
-        let count = tls.writer().write(bytes)?;
+        let count = tls.writer().write_vectored(&parts)?;
         match self.push(&mut tls) {
             Err(error) if error.kind() != io::ErrorKind::WouldBlock => Err(error),
             Ok(()) | Err(_) => Ok(count),

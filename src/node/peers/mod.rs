@@ -5,7 +5,6 @@ pub(super) mod relay;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use bytes::Bytes;
 use tokio::sync::watch;
 use tracing::debug;
 
@@ -13,7 +12,7 @@ use self::relay::Relay;
 use super::neighbours::Neighbours;
 use crate::http::Address;
 use crate::http::link::Links;
-use crate::paxos::codec::frame;
+use crate::paxos::codec::frame::Parts;
 use crate::paxos::detours::{Detours, Hops};
 use crate::paxos::message::{Envelope, Outbound};
 use crate::types::{
@@ -106,7 +105,7 @@ impl Peers {
     /// Sends messages at once, without waking another task. Drops them as [`Peers::send`] does, and
     /// returns how many were dropped.
     pub fn send_now(&self, epoch: Option<EpochId>, outbounds: Vec<Outbound>) -> usize {
-        let mut by_node = Vec::<(NodeId, Vec<Bytes>)>::new();
+        let mut by_node = Vec::<(NodeId, Vec<Parts>)>::new();
         let mut near = Vec::<(NodeId, Vec<Envelope>)>::new();
         let mut dropped = 0;
         for outbound in outbounds {
@@ -177,7 +176,7 @@ impl Peers {
             return self.neighbours.send(to, vec![envelope]) == 0;
         }
         let Some(frame) = self.frame(to, &envelope) else { return false };
-        let sent = self.links.send(to, frame);
+        let sent = self.links.send_parts(to, frame);
         if let Err(error) = &sent {
             debug!(%to, %error, "message dropped");
         }
@@ -185,12 +184,12 @@ impl Peers {
     }
 
     /// `None` if the program of the receiver is too old to read the message: it could misread it.
-    fn frame(&self, to: NodeId, envelope: &Envelope) -> Option<Bytes> {
+    fn frame(&self, to: NodeId, envelope: &Envelope) -> Option<Parts> {
         if self.is_too_old(to, || envelope.format()) {
             debug!(%to, "message dropped: the node needs a newer version of paxosd to read it");
             return None;
         }
-        Some(frame::encode(envelope))
+        Some(Parts::of(envelope))
     }
 
     /// Whether the program of `node` is too old to read something of this format version.

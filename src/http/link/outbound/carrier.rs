@@ -4,7 +4,6 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
@@ -18,6 +17,7 @@ use crate::http::link::socket::LinkSocket;
 use crate::http::link::trunk::{Outlet, Status, Trunk};
 use crate::http::link::twins::Twins;
 use crate::http::tls::Secured;
+use crate::paxos::codec::frame::Parts;
 use crate::types::{FormatVersion, Incarnation, NodeId};
 
 /// How long waiting frames may take to be sent when the node stops.
@@ -107,10 +107,10 @@ impl Carrier {
     }
 
     /// Takes a frame, which a task writes.
-    pub(super) fn push(&self, to: NodeId, frame: Bytes, most: usize) -> Result<(), SendError> {
+    pub(super) fn push(&self, to: NodeId, frame: Parts, most: usize) -> Result<(), SendError> {
         match self {
             Self::Shared(it) => it.push(to, frame, most).map(|()| it.trunk.write_soon()),
-            Self::Own(connection, ..) => connection.push(to, frame),
+            Self::Own(connection, ..) => connection.push(to, frame.joined()),
         }
     }
 

@@ -30,6 +30,7 @@ use crate::budget::{Budgets, MemoryBudget};
 use crate::http::access::Bearer;
 use crate::http::address::Address;
 use crate::http::tls::Tls;
+use crate::paxos::codec::frame::Parts;
 use crate::types::{FormatVersion, NodeId};
 
 /// The configuration of outbound links.
@@ -209,6 +210,11 @@ impl Links {
     /// # Errors
     /// When the frame was not queued: it was certainly not sent.
     pub fn send(&self, node: NodeId, frame: Bytes) -> Result<(), SendError> {
+        self.send_parts(node, frame.into())
+    }
+
+    /// The same for a frame in parts.
+    pub(crate) fn send_parts(&self, node: NodeId, frame: Parts) -> Result<(), SendError> {
         self.measure(&frame)?;
         self.connection(node)?.push(node, frame, self.config.queue_frames_max)
     }
@@ -217,11 +223,11 @@ impl Links {
     /// For a thread outside the runtime, this avoids waking the link's task. Never waits. Returns
     /// an error for each frame that was certainly not sent.
     pub fn send_now(&self, node: NodeId, frames: Vec<Bytes>) -> Vec<SendError> {
-        self.send_all_now(vec![(node, frames)])
+        self.send_all_now(vec![(node, frames.into_iter().map(Parts::from).collect())])
     }
 
     /// The same for several nodes, with one write for each trunk.
-    pub(crate) fn send_all_now(&self, by_node: Vec<(NodeId, Vec<Bytes>)>) -> Vec<SendError> {
+    pub(crate) fn send_all_now(&self, by_node: Vec<(NodeId, Vec<Parts>)>) -> Vec<SendError> {
         let (mut refused, mut trunks) = (Vec::new(), Vec::new());
         for (node, mut frames) in by_node {
             frames.retain(|frame| self.measure(frame).map_err(|it| refused.push(it)).is_ok());
@@ -234,6 +240,7 @@ impl Links {
                     }
                 }
                 Ok(Carrier::Own(connection, ..)) => {
+                    let frames = frames.into_iter().map(Parts::joined).collect();
                     refused.extend(connection.push_now(node, frames));
                 }
                 Err(error) => refused.extend(frames.iter().map(|_| error)),
@@ -245,8 +252,8 @@ impl Links {
         refused
     }
 
-    fn measure(&self, frame: &Bytes) -> Result<(), SendError> {
-        let (bytes, bytes_max) = (frame.len(), self.config.frame_bytes_max);
+    fn measure(&self, frame: &Parts) -> Result<(), SendError> {
+        let (bytes, bytes_max) = (frame.bytes(), self.config.frame_bytes_max);
         if bytes > bytes_max { Err(SendError::TooLarge { bytes, bytes_max }) } else { Ok(()) }
     }
 

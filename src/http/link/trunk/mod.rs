@@ -28,6 +28,7 @@ use hyper::header::{HeaderName, HeaderValue};
 pub(super) use self::receiver::{Caller, Inlet, Listener, receive};
 pub(super) use self::sender::{Outlet, Status, Trunk};
 use crate::http::address::Address;
+use crate::paxos::codec::frame::Parts;
 use crate::types::NodeId;
 
 /// With this header, the dialler offers a trunk, and the listener takes it.
@@ -95,8 +96,8 @@ impl Trunks {
 }
 
 /// What a frame counts in the window: about the memory that it takes while it waits.
-const fn cost(frame: &[u8]) -> usize {
-    frame.len() + 64
+const fn cost(frame: &Parts) -> usize {
+    frame.bytes() + 64
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

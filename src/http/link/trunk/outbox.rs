@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 
-use super::record::{BODY_BYTES_MAX, Recent, kind, number, put};
+use super::record::{BODY_BYTES_MAX, Recent, kind, number, put, put_head};
 use super::{WINDOW_BYTES, cost};
 use crate::budget::{MemoryBudget, OwnedPermit};
 use crate::http::link::connection::has_room;
-use crate::paxos::codec::frame::is_heartbeat;
+use crate::paxos::codec::frame::{Parts, is_heartbeat};
 
 /// What one link may add to a write. A longer frame goes in pieces.
 const SHARE_BYTES: usize = 64 << 10;
@@ -36,7 +36,7 @@ pub(super) struct Outbox {
 
 #[derive(Debug)]
 struct Queue {
-    frames: VecDeque<Bytes>,
+    frames: VecDeque<Parts>,
     /// Covers the `frames`.
     permit: OwnedPermit,
     /// The cost of the frames that have begun, and that the receiver has not taken yet.
@@ -47,7 +47,7 @@ struct Queue {
 #[derive(Debug)]
 struct Long {
     link: u32,
-    frame: Bytes,
+    frame: Parts,
     rest: Bytes,
 }
 
@@ -69,21 +69,21 @@ impl Outbox {
     }
 
     /// Takes a frame, unless too many wait. Returns whether it has.
-    pub(super) fn push(&mut self, link: u32, frame: Bytes, frames_max: usize) -> bool {
+    pub(super) fn push(&mut self, link: u32, frame: Parts, frames_max: usize) -> bool {
         let is_busy = self.is_in_pieces(link);
         let Some(queue) = self.queues.get_mut(&link) else { return false };
-        if (is_busy || queue.permit.bytes() > SHARE_BYTES) && is_heartbeat(&frame) {
+        if (is_busy || queue.permit.bytes() > SHARE_BYTES) && is_heartbeat(&frame.head) {
             queue.in_window += cost(&frame);
-            put(&mut self.urgent, kind::FRAME, link, &[&frame]);
+            put(&mut self.urgent, kind::FRAME, link, &[&frame.head]);
             return true;
         }
-        if queue.frames.len() >= frames_max || !has_room(&queue.permit, frame.len()) {
+        if queue.frames.len() >= frames_max || !has_room(&queue.permit, frame.bytes()) {
             return false;
         }
         if queue.frames.is_empty() {
             self.waiting.push_back(link);
         }
-        queue.permit.grow(frame.len());
+        queue.permit.grow(frame.bytes());
         queue.frames.push_back(frame);
         true
     }
@@ -120,8 +120,9 @@ impl Outbox {
             && self.queues.get(&link).is_some_and(|queue| queue.in_window >= WINDOW_BYTES)
     }
 
-    /// Appends the records of the next write to `out`: none if no link may send.
-    pub(super) fn fill(&mut self, out: &mut BytesMut) {
+    /// Appends the records of the next write to `out`: none if no link may send. If the last one is
+    /// a piece of a long frame, its body is not copied but returned.
+    pub(super) fn fill(&mut self, out: &mut BytesMut) -> Bytes {
         out.extend_from_slice(&self.urgent);
         self.urgent.clear();
         let mut waiting = std::mem::take(&mut self.waiting);
@@ -129,14 +130,16 @@ impl Outbox {
         self.waiting = waiting;
 
         let piece_bytes = self.piece_bytes();
-        let Some(Long { link, rest, .. }) = &mut self.long else { return };
-        put(out, kind::MORE, *link, &[&rest.split_to(rest.len().min(piece_bytes))]);
+        let Some(Long { link, rest, .. }) = &mut self.long else { return Bytes::new() };
+        let piece = rest.split_to(rest.len().min(piece_bytes));
+        put_head(out, kind::MORE, *link, piece.len());
         if let Some(Long { link, frame, .. }) = self.long.take_if(|it| it.rest.is_empty()) {
             self.recent.add(&frame);
             // The next long frame is that of another link.
             let position = self.waiting.iter().position(|it| *it == link);
             self.waiting.rotate_left(position.map_or(0, |it| it + 1));
         }
+        piece
     }
 
     /// Appends the share of `link`. Returns whether frames of it still wait.
@@ -150,17 +153,23 @@ impl Outbox {
             }
             if let Some((position, head)) = self.recent.find(frame) {
                 put(out, kind::REPEAT, link, &[&number(position), head]);
-            } else if frame.len() <= SHARE_BYTES {
-                put(out, kind::FRAME, link, &[frame]);
+            } else if frame.bytes() <= SHARE_BYTES {
+                put(out, kind::FRAME, link, &[&frame.head, &frame.shared]);
                 self.recent.add(frame);
             } else if self.long.is_none() {
-                put(out, kind::BEGIN, link, &[&number(frame.len())]);
-                self.long = Some(Long { link, frame: frame.clone(), rest: frame.clone() });
+                put(out, kind::BEGIN, link, &[&number(frame.bytes())]);
+                let rest = if frame.shared.is_empty() {
+                    frame.head.clone()
+                } else {
+                    put(out, kind::MORE, link, &[&frame.head]);
+                    frame.shared.clone()
+                };
+                self.long = Some(Long { link, frame: frame.clone(), rest });
             } else {
                 return true;
             }
             queue.in_window += cost(frame);
-            queue.permit.shrink_to(queue.permit.bytes() - frame.len());
+            queue.permit.shrink_to(queue.permit.bytes() - frame.bytes());
             queue.frames.pop_front();
         }
         false

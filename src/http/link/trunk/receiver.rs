@@ -5,7 +5,7 @@ use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-use bytes::{Bytes, BytesMut};
+use bytes::{BufMut as _, Bytes, BytesMut};
 use hyper::{HeaderMap, Request};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf};
 use tokio::sync::Notify;
@@ -18,10 +18,14 @@ use crate::http::link::{CALLED, CalledFrom, InboundConfig, field};
 use crate::http::poll_on_wake::PollOnWake;
 use crate::http::stream::Stream;
 use crate::http::tls::Secured;
+use crate::paxos::codec::frame::Parts;
 use crate::types::NodeId;
 
 /// A read has room for at least so many bytes, and the buffer grows by four times as many.
 const READ_BYTES_MIN: usize = 16 << 10;
+
+/// While a long frame arrives, the buffer takes only so much, and pieces go straight to the frame.
+const BETWEEN_PIECES_BYTES: usize = 4 << 10;
 
 /// While more frames wait, short ones are copied, so that they keep no read buffer in memory.
 const SHARING_MAX: usize = 16;
@@ -75,7 +79,7 @@ struct Mailbox<T> {
 
 #[derive(Default)]
 struct Arrived {
-    frames: Vec<Bytes>,
+    frames: Vec<Parts>,
     cost: usize,
     has_ended: bool,
 }
@@ -167,11 +171,21 @@ impl Receiver {
             }
             if let Some(began) = began {
                 *lock(&self.progress) = Some((began, Instant::now()));
+                if let Some(mut rest) = self.assembler.rest_of_piece(&mut buffer) {
+                    while rest.has_remaining_mut() {
+                        if stream.read_buf(&mut rest).await? == 0 {
+                            return Ok(());
+                        }
+                        *lock(&self.progress) = Some((began, Instant::now()));
+                    }
+                    continue;
+                }
             }
             if buffer.capacity() - buffer.len() < READ_BYTES_MIN {
-                buffer.reserve(4 * if began.is_some() { BODY_BYTES_MAX } else { READ_BYTES_MIN });
+                buffer.reserve(4 * READ_BYTES_MIN);
             }
-            if stream.read_buf(&mut buffer).await? == 0 {
+            let most = if began.is_some() { BETWEEN_PIECES_BYTES } else { usize::MAX };
+            if stream.read_buf(&mut (&mut buffer).limit(most)).await? == 0 {
                 return Ok(());
             }
         }
@@ -213,7 +227,7 @@ impl Receiver {
         Inlet { link, arrived, replies: self.replies.clone(), taken: 0 }
     }
 
-    fn pass_on(&self, link: u32, frame: Bytes) -> io::Result<()> {
+    fn pass_on(&self, link: u32, frame: Parts) -> io::Result<()> {
         let Some(link) = self.links.get(&link) else { return Ok(()) };
         link.change(|arrived| {
             if arrived.has_ended {
@@ -223,8 +237,8 @@ impl Receiver {
             if arrived.cost > self.cost_max {
                 return Err(invalid("the peer exceeds the window of a link"));
             }
-            let shares = arrived.frames.len() < SHARING_MAX || frame.len() > BODY_BYTES_MAX;
-            arrived.frames.push(if shares { frame } else { Bytes::copy_from_slice(&frame) });
+            let shares = arrived.frames.len() < SHARING_MAX || frame.bytes() > BODY_BYTES_MAX;
+            arrived.frames.push(if shares { frame } else { frame.copied().into() });
             Ok(())
         })
     }
@@ -232,7 +246,7 @@ impl Receiver {
 
 impl Inlet {
     /// All frames that have arrived, or `None` at the end. The role must have the earlier ones.
-    pub(in crate::http::link) async fn next(&mut self) -> Option<Vec<Bytes>> {
+    pub(in crate::http::link) async fn next(&mut self) -> Option<Vec<Parts>> {
         if self.taken >= WINDOW_BYTES / 4 {
             let credit = number(std::mem::take(&mut self.taken));
             self.replies.change(|out| put(out, kind::CREDIT, self.link, &[&credit]));

@@ -6,10 +6,12 @@
 use std::collections::VecDeque;
 use std::io;
 
+use bytes::buf::Limit;
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 
-use crate::paxos::codec::frame::payload;
+use crate::paxos::codec::frame::Parts;
 
+const HEAD_BYTES: usize = 9;
 pub(super) const BODY_BYTES_MAX: usize = 128 << 10;
 
 /// Both ends remember the payloads from this length on, up to these limits, and the newest one.
@@ -48,24 +50,35 @@ pub(super) struct Record {
 impl Record {
     /// Takes the first record out of `buffer`, if all of it is there.
     pub(super) fn take(buffer: &mut BytesMut) -> io::Result<Option<Self>> {
-        let Some(mut head) = buffer.get(..9) else { return Ok(None) };
-        let (kind, link, length) = (head.get_u8(), head.get_u32_le(), take_number(&mut head)?);
-        if length > BODY_BYTES_MAX {
-            return Err(invalid("a record is too long"));
-        }
-        if buffer.len() < 9 + length {
+        let Some((kind, link, length)) = head(buffer)? else { return Ok(None) };
+        if buffer.len() < HEAD_BYTES + length {
             return Ok(None);
         }
-        buffer.advance(9);
+        buffer.advance(HEAD_BYTES);
         Ok(Some(Self { kind, link, body: buffer.split_to(length).freeze() }))
     }
 }
 
-/// Appends a record whose body has these `parts`.
-pub(super) fn put(out: &mut BytesMut, kind: u8, link: u32, parts: &[&[u8]]) {
+/// The kind, the link and the body's length of the first record in `buffer`.
+fn head(buffer: &[u8]) -> io::Result<Option<(u8, u32, usize)>> {
+    let Some(mut head) = buffer.get(..HEAD_BYTES) else { return Ok(None) };
+    let (kind, link, length) = (head.get_u8(), head.get_u32_le(), take_number(&mut head)?);
+    if length > BODY_BYTES_MAX {
+        return Err(invalid("a record is too long"));
+    }
+    Ok(Some((kind, link, length)))
+}
+
+/// Appends a record up to its body, which has this `length`.
+pub(super) fn put_head(out: &mut BytesMut, kind: u8, link: u32, length: usize) {
     out.put_u8(kind);
     out.put_u32_le(link);
-    out.put_slice(&number(parts.iter().map(|part| part.len()).sum()));
+    out.put_slice(&number(length));
+}
+
+/// Appends a record whose body has these `parts`.
+pub(super) fn put(out: &mut BytesMut, kind: u8, link: u32, parts: &[&[u8]]) {
+    put_head(out, kind, link, parts.iter().map(|part| part.len()).sum());
     for part in parts {
         out.put_slice(part);
     }
@@ -91,8 +104,8 @@ pub(super) struct Recent {
 }
 
 impl Recent {
-    pub(super) fn add(&mut self, frame: &Bytes) {
-        let payload = payload(frame);
+    pub(super) fn add(&mut self, frame: &Parts) {
+        let (_, payload) = frame.split();
         if payload.len() < RECENT_BYTES_MIN {
             return;
         }
@@ -102,16 +115,17 @@ impl Recent {
         {
             self.bytes -= oldest.len();
         }
-        self.payloads.push_front(frame.slice_ref(payload));
+        self.payloads.push_front(frame.payload());
     }
 
     /// The position of the payload of `frame`, and the bytes before that payload.
-    pub(super) fn find<'f>(&self, frame: &'f [u8]) -> Option<(usize, &'f [u8])> {
-        let (head, payload) = frame.split_at(frame.len() - payload(frame).len());
+    pub(super) fn find<'f>(&self, frame: &'f Parts) -> Option<(usize, &'f [u8])> {
+        let (head, payload) = frame.split();
         if payload.len() < RECENT_BYTES_MIN || head.len() > BODY_BYTES_MAX / 2 {
             return None;
         }
-        Some((self.payloads.iter().position(|it| it == payload)?, head))
+        let is_same = |it: &Bytes| std::ptr::eq(it.as_ref(), payload) || it == payload;
+        Some((self.payloads.iter().position(is_same)?, head))
     }
 }
 
@@ -130,7 +144,7 @@ impl Assembler {
     }
 
     /// The frame that a record completes, if any.
-    pub(super) fn add(&mut self, kind: u8, mut body: Bytes) -> io::Result<Option<Bytes>> {
+    pub(super) fn add(&mut self, kind: u8, mut body: Bytes) -> io::Result<Option<Parts>> {
         let frame = match (kind, &mut self.long) {
             (kind::FRAME, _) => body,
             (kind::BEGIN, None) => {
@@ -148,13 +162,28 @@ impl Assembler {
                 let payload = self.recent.payloads.get(take_number(&mut body)?);
                 let payload = payload.ok_or_else(|| invalid("a repeated payload is unknown"))?;
                 self.checked(body.len() + payload.len())?;
-                return Ok(Some([&body[..], payload].concat().into()));
+                return Ok(Some(Parts { head: body, shared: payload.clone() }));
             }
             _ => return Err(invalid("a record is unknown, or out of place")),
         };
         self.checked(frame.len())?;
+        let frame = frame.into();
         self.recent.add(&frame);
         Ok(Some(frame))
+    }
+
+    /// If `buffer` has only the beginning of a piece, returns the place for its other bytes in the
+    /// frame. The caller must fill that. The piece stays in `buffer`, with an empty body.
+    pub(super) fn rest_of_piece(&mut self, buffer: &mut BytesMut) -> Option<Limit<&mut Vec<u8>>> {
+        let (frame, frame_bytes) = self.long.as_mut()?;
+        let Ok(Some((kind::MORE, link, length))) = head(buffer) else { return None };
+        let (_, arrived) = buffer.split_at(HEAD_BYTES);
+        let fits = frame.len() + length <= *frame_bytes;
+        let missing = length.checked_sub(arrived.len()).filter(|_| fits)?;
+        frame.extend_from_slice(arrived);
+        buffer.clear();
+        put(buffer, kind::MORE, link, &[]);
+        Some(frame.limit(missing))
     }
 
     fn checked(&self, length: usize) -> io::Result<usize> {

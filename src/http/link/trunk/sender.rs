@@ -6,6 +6,7 @@ use std::net::Shutdown;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use bytes::buf::Chain;
 use bytes::{Buf as _, Bytes, BytesMut};
 use hyper::HeaderMap;
 use socket2::SockRef;
@@ -21,6 +22,7 @@ use crate::http::link::{Identity, SILENCE_MAX, SendError};
 use crate::http::poll_on_wake::PollOnWake;
 use crate::http::stream::Stream;
 use crate::http::tls::Secured;
+use crate::paxos::codec::frame::Parts;
 use crate::types::NodeId;
 
 /// After so many writes, a thread leaves the rest to the task.
@@ -44,7 +46,7 @@ pub(in crate::http::link) struct Trunk {
 struct State {
     outbox: Outbox,
     /// Records that the socket has not taken yet. Absent while a thread writes them.
-    unwritten: Option<BytesMut>,
+    unwritten: Option<Chain<BytesMut, Bytes>>,
     links: BTreeMap<u32, Link>,
     next_link: u32,
 }
@@ -78,7 +80,7 @@ impl Trunk {
         budget: &Arc<MemoryBudget>,
     ) -> io::Result<Outlet> {
         limit_unsent(stream.tcp(), BODY_BYTES_MAX)?;
-        let (outbox, unwritten) = (Outbox::default(), Some(BytesMut::new()));
+        let (outbox, unwritten) = (Outbox::default(), Some(BytesMut::new().chain(Bytes::new())));
         let state = Mutex::new(State { outbox, unwritten, links: BTreeMap::new(), next_link: 0 });
         let (secured, socket) = (stream.secured(), LinkSocket::new(stream)?);
         let trunk = Arc::new(Self { socket, state, wake: Notify::new(), peer, secured });
@@ -182,15 +184,16 @@ impl Trunk {
         let mut state = lock(&self.state);
         for _ in 0..WRITES_MAX {
             let Some(mut bytes) = state.unwritten.take() else { return Ok(false) };
-            if bytes.is_empty() {
-                state.outbox.fill(&mut bytes);
+            if !bytes.has_remaining() {
+                *bytes.last_mut() = state.outbox.fill(bytes.first_mut());
             }
-            if bytes.is_empty() {
+            if !bytes.has_remaining() {
                 state.unwritten = Some(bytes);
                 return self.socket.try_flush().map(|()| false);
             }
             drop(state);
-            let written = self.socket.try_write(&bytes).map(|count| bytes.advance(count));
+            let written = self.socket.try_write_both(bytes.first_ref(), bytes.last_ref());
+            let written = written.map(|count| bytes.advance(count));
             state = lock(&self.state);
             state.unwritten = Some(bytes);
             written?;
@@ -252,7 +255,7 @@ impl Outlet {
     pub(in crate::http::link) fn push(
         &self,
         to: NodeId,
-        frame: Bytes,
+        frame: Parts,
         frames_max: usize,
     ) -> Result<(), SendError> {
         let state = &mut *lock(&self.trunk.state);
@@ -281,7 +284,7 @@ impl Outlet {
     pub(in crate::http::link) async fn drained(&self) {
         let is_drained = |state: &State| {
             state.outbox.is_drained(self.link)
-                && state.unwritten.as_ref().is_some_and(BytesMut::is_empty)
+                && state.unwritten.as_ref().is_some_and(|it| !it.has_remaining())
                 && !self.trunk.socket.has_unsent()
         };
         while !self.is_closed() && !is_drained(&lock(&self.trunk.state)) {

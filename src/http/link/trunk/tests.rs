@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::{BufMut as _, Bytes, BytesMut};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::outbox::Outbox;
-use super::record::{Assembler, Record, kind};
+use super::record::{Assembler, Record, kind, number, put_head};
 use super::{WINDOW_BYTES, cost};
 use crate::budget::Budgets;
+use crate::paxos::codec::frame::Parts;
 
 const ACCEPT: u8 = 0x14;
 const HEARTBEAT: u8 = 0x21;
@@ -80,6 +81,14 @@ fn a_link_that_ends_within_a_frame_disturbs_no_other() {
     assert_eq!(wire.received[&1], wire.sent[&1]);
 }
 
+#[test]
+fn a_piece_beyond_the_end_of_its_frame_gets_no_place() {
+    let (mut assembler, mut buffer) = (Assembler::new(MIB), BytesMut::new());
+    assembler.add(kind::BEGIN, number(10).to_vec().into()).unwrap();
+    put_head(&mut buffer, kind::MORE, 0, 11);
+    assert!(assembler.rest_of_piece(&mut buffer).is_none());
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 
@@ -106,7 +115,7 @@ proptest! {
         for (kind, number, more) in records {
             let body = [&number.to_le_bytes()[..], &vec![0; more]].concat();
             let frame = assembler.add(kind, body.into()).unwrap_or_default();
-            prop_assert!(frame.unwrap_or_default().len() <= 20);
+            prop_assert!(frame.unwrap_or_default().bytes() <= 20);
         }
     }
 }
@@ -138,24 +147,39 @@ impl Wire {
 
     fn push(&mut self, link: u32, frame: Bytes) {
         self.sent.entry(link).or_default().push(frame.clone());
-        assert!(self.outbox.push(link, frame, usize::MAX));
+        // The last link has its frames in one part.
+        let at = if link == 2 { frame.len() } else { 16 };
+        let parts = Parts { head: frame.slice(..at), shared: frame.slice(at..) };
+        assert!(self.outbox.push(link, parts, usize::MAX));
     }
 
     /// Returns whether there was something to write.
     fn write(&mut self) -> bool {
         let mut out = BytesMut::new();
-        self.outbox.fill(&mut out);
-        let length = out.len();
-        while let Some(Record { kind, link, body }) = Record::take(&mut out).unwrap() {
+        let piece = self.outbox.fill(&mut out);
+        let length = out.len() + piece.len();
+        // A read ends within the piece, or after it.
+        let (early, late) = piece.split_at(piece.len().min(self.bytes % 200_000));
+        out.put_slice(early);
+        self.receive(&mut out);
+        if let Some(mut rest) = self.assembler.rest_of_piece(&mut out) {
+            assert_eq!(rest.remaining_mut(), late.len());
+            rest.put_slice(late);
+        }
+        self.receive(&mut out);
+        self.bytes += length;
+        length > 0
+    }
+
+    fn receive(&mut self, buffer: &mut BytesMut) {
+        while let Some(Record { kind, link, body }) = Record::take(buffer).unwrap() {
             if kind != kind::CLOSE
                 && let Some(frame) = self.assembler.add(kind, body).unwrap()
             {
                 self.outbox.credit(link, if self.stalled == Some(link) { 0 } else { cost(&frame) });
-                self.received.entry(link).or_default().push(frame);
+                self.received.entry(link).or_default().push(frame.joined());
             }
         }
-        self.bytes += length;
-        length > 0
     }
 
     fn drain(&mut self) {

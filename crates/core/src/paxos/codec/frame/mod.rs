@@ -21,6 +21,7 @@
 
 mod body;
 mod kind;
+mod parts;
 mod reader;
 mod repair;
 mod writer;
@@ -31,6 +32,8 @@ use crate::paxos::message::{Envelope, Message};
 use crate::types::{EpochDigest, EpochId, NodeIdError};
 
 use self::body::node;
+#[doc(hidden)]
+pub use self::parts::Parts;
 use self::reader::Reader;
 use self::writer::Writer;
 
@@ -99,22 +102,19 @@ impl From<TryGetError> for WireError {
 /// When a value or the body reaches 4 GiB, which the limits in the configuration prevent.
 #[must_use]
 pub fn encode(envelope: &Envelope) -> Bytes {
-    let writer = Writer { envelope };
-    match &envelope.message {
-        Message::Acceptor(message) => writer.for_acceptor(message),
-        Message::Witness(message) => writer.for_witness(message),
-        Message::Proposer(message) => writer.for_proposer(message),
-        Message::Learner(message) => writer.for_learner(message),
-        Message::Gateway(message) => writer.for_gateway(message),
-        Message::Relay(message) => writer.for_relay(message),
-    }
+    Writer { envelope, has_payload: true }.write()
 }
 
 /// Decodes a frame. Its values share the frame's memory, and keep all of it allocated.
 ///
 /// # Errors
 /// When the frame is not exactly one message of this format. The content of values is not checked.
-pub fn decode(mut frame: Bytes) -> Result<Envelope, WireError> {
+pub fn decode(frame: Bytes) -> Result<Envelope, WireError> {
+    decode_parts(frame, Bytes::new())
+}
+
+/// The payload is `shared`, unless that is empty.
+fn decode_parts(mut frame: Bytes, shared: Bytes) -> Result<Envelope, WireError> {
     let version = frame.try_get_u8()?;
     if version != FORMAT_VERSION {
         return Err(WireError::Version(version));
@@ -137,7 +137,12 @@ pub fn decode(mut frame: Bytes) -> Result<Envelope, WireError> {
         (flags & EPOCH_PRESENT != 0).then_some(EpochId::first(founded))
     };
     let body = take(&mut frame, body_length)?;
-    let mut reader = Reader { kind, body, payload: frame };
+    let payload = match (frame.len(), shared.len()) {
+        (_, 0) => frame,
+        (0, _) => shared,
+        (rest, _) => return Err(WireError::Trailing(rest)),
+    };
+    let mut reader = Reader { kind, body, payload };
     let message = match kind & kind::RECEIVER {
         kind::ACCEPTOR => Message::Acceptor(reader.for_acceptor()?),
         kind::WITNESS => Message::Witness(reader.for_witness()?),
@@ -151,17 +156,6 @@ pub fn decode(mut frame: Bytes) -> Result<Envelope, WireError> {
         0 => Ok(Envelope { from, epoch, message }),
         rest => Err(WireError::Trailing(rest)),
     }
-}
-
-/// The values at the end of an encoded frame. They are empty if it is no frame.
-#[doc(hidden)]
-#[must_use]
-pub fn payload(frame: &[u8]) -> &[u8] {
-    let Some((header, rest)) = frame.split_first_chunk::<HEADER_BYTES>() else { return &[] };
-    let [_, _, _, flags, _, _, _, _, _, _, _, _, length @ ..] = *header;
-    let epoch = if flags & LATER_EPOCH == 0 { 0 } else { LATER_EPOCH_BYTES };
-    let body = usize::try_from(u32::from_le_bytes(length)).unwrap_or(usize::MAX);
-    rest.get(body.saturating_add(epoch)..).unwrap_or_default()
 }
 
 /// Whether an encoded frame only shows that a node lives, so that it may overtake others. The

@@ -4,7 +4,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::paxos::codec::record::file_record_bytes;
 use crate::paxos::message::{
-    Accepted, Envelope, ToAcceptor, ToGateway, ToLearner, ToProposer, ToRelay, ToWitness,
+    Accepted, Envelope, Message, ToAcceptor, ToGateway, ToLearner, ToProposer, ToRelay, ToWitness,
 };
 use crate::types::{FormatVersion, Slot};
 
@@ -16,9 +16,22 @@ use super::{EPOCH_PRESENT, FORMAT_VERSION, HEADER_BYTES, LATER_EPOCH, LATER_EPOC
 #[derive(Clone, Copy)]
 pub(super) struct Writer<'a> {
     pub(super) envelope: &'a Envelope,
+    /// Without it, the frame ends after its body.
+    pub(super) has_payload: bool,
 }
 
 impl Writer<'_> {
+    pub(super) fn write(self) -> Bytes {
+        match &self.envelope.message {
+            Message::Acceptor(message) => self.for_acceptor(message),
+            Message::Witness(message) => self.for_witness(message),
+            Message::Proposer(message) => self.for_proposer(message),
+            Message::Learner(message) => self.for_learner(message),
+            Message::Gateway(message) => self.for_gateway(message),
+            Message::Relay(message) => self.for_relay(message),
+        }
+    }
+
     /// A frame without values.
     fn frame(self, kind: u8, body: &impl prost::Message) -> Bytes {
         self.frame_with(kind, body, [])
@@ -29,7 +42,7 @@ impl Writer<'_> {
     where
         V: IntoIterator<Item = &'v Bytes, IntoIter: Clone>,
     {
-        let values = values.into_iter();
+        let values = values.into_iter().filter(|_| self.has_payload);
         let body_bytes = body.encoded_len();
         let payload_bytes = values.clone().map(Bytes::len).sum::<usize>();
         let epoch = self.envelope.epoch;
@@ -53,7 +66,7 @@ impl Writer<'_> {
         out.freeze()
     }
 
-    pub(super) fn for_acceptor(self, message: &ToAcceptor) -> Bytes {
+    fn for_acceptor(self, message: &ToAcceptor) -> Bytes {
         match message {
             ToAcceptor::Identify { nonce } => {
                 self.frame(kind::IDENTIFY, &body::Ask { nonce: *nonce })
@@ -99,7 +112,7 @@ impl Writer<'_> {
         }
     }
 
-    pub(super) fn for_relay(self, message: &ToRelay) -> Bytes {
+    fn for_relay(self, message: &ToRelay) -> Bytes {
         let to = |node| body::Relay { to: node_number(node), ..body::Relay::default() };
         match *message {
             ToRelay::Seek => self.frame(kind::SEEK, &body::Relay::default()),
@@ -115,7 +128,7 @@ impl Writer<'_> {
         }
     }
 
-    pub(super) fn for_witness(self, message: &ToWitness) -> Bytes {
+    fn for_witness(self, message: &ToWitness) -> Bytes {
         match message {
             ToWitness::Heartbeat { ballot } => {
                 self.frame(kind::WITNESS_HEARTBEAT, &body::Leader::from(ballot))
@@ -129,7 +142,7 @@ impl Writer<'_> {
         }
     }
 
-    pub(super) fn for_proposer(self, message: &ToProposer) -> Bytes {
+    fn for_proposer(self, message: &ToProposer) -> Bytes {
         match message {
             ToProposer::Identity(identity) => {
                 self.frame(kind::PROPOSER_IDENTITY, &body::Identity::from(identity))
@@ -232,7 +245,7 @@ impl Writer<'_> {
         self.frame_with(kind, &body, [batch.bytes()])
     }
 
-    pub(super) fn for_learner(self, message: &ToLearner) -> Bytes {
+    fn for_learner(self, message: &ToLearner) -> Bytes {
         match message {
             ToLearner::Vote(vote) => self.frame(kind::LEARNER_VOTE, &body::Vote::from(vote)),
             ToLearner::Proposed(accepted) => self.proposal(kind::PROPOSED, accepted),
@@ -318,7 +331,7 @@ impl Writer<'_> {
         }
     }
 
-    pub(super) fn for_gateway(self, message: &ToGateway) -> Bytes {
+    fn for_gateway(self, message: &ToGateway) -> Bytes {
         match message {
             ToGateway::Notices { learner, notices } => {
                 let body = body::Notices {

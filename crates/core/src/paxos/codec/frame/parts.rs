@@ -1,0 +1,148 @@
+//! Frames whose payload stays where it is, so that a long batch is not copied for each receiver.
+
+use bytes::Bytes;
+
+use super::writer::Writer;
+use super::{HEADER_BYTES, LATER_EPOCH, LATER_EPOCH_BYTES, WireError, decode_parts};
+use crate::paxos::message::{Envelope, Message, ToAcceptor, ToLearner, ToProposer};
+
+/// A shorter payload is cheaper to copy than to share.
+const SHARED_BYTES_MIN: usize = 1 << 10;
+
+/// A frame in two parts.
+#[doc(hidden)]
+#[derive(Debug, Clone, Default)]
+pub struct Parts {
+    /// All bytes before `shared`.
+    pub head: Bytes,
+    /// The whole payload, or nothing.
+    pub shared: Bytes,
+}
+
+impl Parts {
+    /// Encodes a message as [`encode`](super::encode) does, but shares a long batch or command.
+    #[must_use]
+    pub fn of(envelope: &Envelope) -> Self {
+        let shared = written_value(&envelope.message).filter(|it| it.len() >= SHARED_BYTES_MIN);
+        let head = Writer { envelope, has_payload: shared.is_none() }.write();
+        Self { head, shared: shared.cloned().unwrap_or_default() }
+    }
+
+    /// The length of the frame.
+    #[must_use]
+    pub const fn bytes(&self) -> usize {
+        self.head.len() + self.shared.len()
+    }
+
+    /// The bytes before the payload, and the payload. That is empty if this is no frame.
+    #[must_use]
+    pub fn split(&self) -> (&[u8], &[u8]) {
+        let within = payload_offset(&self.head).filter(|_| self.shared.is_empty());
+        within.and_then(|at| self.head.split_at_checked(at)).unwrap_or((&self.head, &self.shared))
+    }
+
+    /// The payload, without a copy.
+    #[must_use]
+    pub fn payload(&self) -> Bytes {
+        if self.shared.is_empty() {
+            self.head.slice_ref(self.split().1)
+        } else {
+            self.shared.clone()
+        }
+    }
+
+    /// The frame in memory of its own.
+    #[must_use]
+    pub fn copied(&self) -> Bytes {
+        [&self.head[..], &self.shared].concat().into()
+    }
+
+    /// The frame in one piece.
+    #[must_use]
+    pub fn joined(self) -> Bytes {
+        if self.shared.is_empty() { self.head } else { self.copied() }
+    }
+
+    /// Decodes the frame.
+    ///
+    /// # Errors
+    /// As [`decode`](super::decode).
+    pub fn decode(self) -> Result<Envelope, WireError> {
+        decode_parts(self.head, self.shared)
+    }
+}
+
+impl From<Bytes> for Parts {
+    fn from(head: Bytes) -> Self {
+        Self { head, shared: Bytes::new() }
+    }
+}
+
+/// The only value of a message on the path of a write. Other values may hold a memory permit,
+/// which must not stay among the recent payloads of a link.
+fn written_value(message: &Message) -> Option<&Bytes> {
+    if let Message::Acceptor(ToAcceptor::Accept { batch, .. }) = message {
+        Some(batch.bytes())
+    } else if let Message::Learner(ToLearner::Proposed(it) | ToLearner::Chosen(it)) = message {
+        Some(it.batch.bytes())
+    } else if let Message::Proposer(ToProposer::Submit { commands, .. }) = message
+        && let [only] = commands.as_slice()
+    {
+        Some(&only.command)
+    } else {
+        None
+    }
+}
+
+fn payload_offset(frame: &[u8]) -> Option<usize> {
+    let [_, _, _, flags, _, _, _, _, _, _, _, _, length @ ..] =
+        *frame.first_chunk::<HEADER_BYTES>()?;
+    let epoch = if flags & LATER_EPOCH == 0 { 0 } else { LATER_EPOCH_BYTES };
+    usize::try_from(u32::from_le_bytes(length)).ok()?.checked_add(HEADER_BYTES + epoch)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::paxos::codec::frame::encode;
+    use crate::paxos::fixture::{epoch, node, successor};
+    use crate::paxos::message::{Accepted, Submission};
+    use crate::types::{Ballot, Batch, SessionId, Slot};
+
+    #[test]
+    fn the_parts_are_the_same_frame_and_share_a_long_value() {
+        let epochs = [None, Some(epoch().id()), Some(successor(&epoch(), &[4, 5, 6], 9).id())];
+        for length in [1, SHARED_BYTES_MIN - 1, SHARED_BYTES_MIN, 100_000] {
+            let value = Bytes::from(vec![7; length]);
+            for (message, epoch) in messages(&value).into_iter().zip(epochs) {
+                let envelope = Envelope::new(node(1), epoch, message);
+                let (parts, whole) = (Parts::of(&envelope), encode(&envelope));
+                assert_eq!(parts.copied(), whole);
+                assert_eq!(parts.split(), Parts::from(whole).split());
+                assert_eq!(parts.payload(), value);
+                let decoded = parts.decode().unwrap();
+                let is_shared = written_value(&decoded.message).unwrap().as_ptr() == value.as_ptr();
+                assert_eq!((decoded, is_shared), (envelope, length >= SHARED_BYTES_MIN));
+            }
+        }
+    }
+
+    #[test]
+    fn a_payload_in_both_parts_is_refused() {
+        let [message, ..] = messages(&"two".into());
+        let head = encode(&Envelope::new(node(1), None, message));
+        assert_eq!(Parts { head, shared: "more".into() }.decode(), Err(WireError::Trailing(3)));
+    }
+
+    fn messages(value: &Bytes) -> [Message; 3] {
+        let (ballot, slot) = (Ballot::from_proposal_number(101).unwrap(), Slot::FIRST);
+        let (batch, session) = (Batch::from_bytes(value.clone()), SessionId::by_hand(1));
+        let commands = vec![Submission { id: session.probe(), command: value.clone() }];
+        let (first_unchosen, learner) = (slot, None);
+        [
+            Message::Learner(ToLearner::Chosen(Accepted { slot, ballot, batch: batch.clone() })),
+            Message::Proposer(ToProposer::Submit { session, number: 1, commands }),
+            Message::Acceptor(ToAcceptor::Accept { ballot, slot, first_unchosen, learner, batch }),
+        ]
+    }
+}
