@@ -351,6 +351,8 @@ bugs! {
     KeepShortTimeout,
     /// Proposers that start together all begin an election at once.
     StartTogether,
+    /// A new cluster waits a whole round for a learner that starts after the proposer.
+    AskLearnerLate,
     /// After the leader is killed, all proposers begin an election at once.
     SucceedTogether,
     /// A witness that notices a broken link late is not asked again.

@@ -136,6 +136,10 @@ pub const CASES: &[Case] = &[
         bug: Bug::AwaitOldLeader,
         play: stalls::a_learner_fetches_at_once_what_a_replaced_leader_chose,
     },
+    Case {
+        bug: Bug::AskLearnerLate,
+        play: stalls::a_learner_is_asked_for_its_epoch_when_its_link_is_up,
+    },
     Case { bug: Bug::ForgetLeaderAtStart, play: stalls::machines_that_restart_keep_their_leader },
     Case { bug: Bug::ReuseBallot, play: stalls::a_refused_leader_takes_a_new_ballot },
     Case { bug: Bug::FightRival, play: stalls::a_new_leader_yields_to_a_rival },

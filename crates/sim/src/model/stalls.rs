@@ -23,6 +23,15 @@ pub(super) fn proposers_that_start_together_do_not_compete() {
     assert_eq!(site.ballots.len(), 1, "proposers that start together compete");
 }
 
+pub(super) fn a_learner_is_asked_for_its_epoch_when_its_link_is_up() {
+    let (mut proposer, mut out) =
+        (Proposer::new(ground::proposer_config(0, 1), NOW, [0; 32]), Vec::new());
+    proposer.tick(NOW, &mut Vec::new());
+    proposer.step(NOW, Input::LinkUp(ground::learner().node()), &mut out);
+    let question = Effect::Send(Outbound::Learner(ground::learner(), ToLearner::AskEpoch));
+    assert!(out == [question], "a new cluster waits for the next round");
+}
+
 pub(super) fn machines_that_restart_keep_their_leader() {
     let mut site = Site::start();
     site.run(1_000, &[]);

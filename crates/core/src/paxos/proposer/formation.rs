@@ -117,6 +117,16 @@ impl Proposer {
         }
     }
 
+    /// A link is up. If a new cluster waits for that learner, it need not wait for the next round.
+    pub(super) fn ask_new_learner(&self, learner: LearnerId, out: &mut Vec<Effect>) {
+        if matches!(self.phase, Phase::Forming(_))
+            && self.learners_to_ask().contains(&learner)
+            && !planted(Bug::AskLearnerLate)
+        {
+            out.extend(ask(Role::Learner, learner.node()).map(Effect::Send));
+        }
+    }
+
     /// The learners that must say that they know no epoch before a cluster is formed. Programs that
     /// do not understand the question know no epoch that a change of the members began.
     fn learners_to_ask(&self) -> BTreeSet<LearnerId> {

@@ -636,6 +636,7 @@ impl Proposer {
             out.extend(self.memory.remind(acceptor).map(Effect::Send));
             out.push(Effect::Send(Outbound::Acceptor(acceptor, identify)));
         }
+        self.ask_new_learner(LearnerId(node), out);
         match &mut self.phase {
             Phase::Preparing(preparing) => preparing.resend_to(acceptor, out),
             Phase::Leading(leading) => {
