@@ -1,6 +1,6 @@
 //! Puts off transparent huge pages until the process has work that gains from them.
 //!
-//! The allocator asks for them from the start. They would double the memory of an empty machine.
+//! The allocator asks for them from the start. They add half to the memory of an empty machine.
 
 use std::time::Duration;
 

@@ -52,19 +52,19 @@ impl Shelf {
 
     /// Takes a spare file that is still complete, or else creates one.
     pub(super) fn take_spare(&self) -> Result<PathBuf, DiskError> {
-        let mut writing = None;
+        if let Some(spare) = self.take_ready() {
+            return Ok(spare);
+        }
+        // The recycler may be about to finish one.
+        let _writing = self.writing.lock();
+        self.take_ready().map_or_else(|| self.write_spare(), Ok)
+    }
+
+    fn take_ready(&self) -> Option<PathBuf> {
         loop {
-            let ready = self.lock_spares().ready.pop();
-            let Some(spare) = ready else {
-                if writing.is_some() {
-                    return self.write_spare();
-                }
-                // The recycler may be about to finish one.
-                writing = Some(self.writing.lock());
-                continue;
-            };
+            let spare = self.lock_spares().ready.pop()?;
             if is_whole(&spare, self.segment_bytes) {
-                return Ok(spare);
+                return Some(spare);
             }
             // The next start deletes it otherwise.
             drop(fs::remove_file(&spare));
