@@ -146,11 +146,11 @@ impl Wire {
     }
 
     fn push(&mut self, link: u32, frame: Bytes) {
-        self.sent.entry(link).or_default().push(frame.clone());
         // The last link has its frames in one part.
         let at = if link == 2 { frame.len() } else { 16 };
         let parts = Parts { head: frame.slice(..at), shared: frame.slice(at..) };
         assert!(self.outbox.push(link, parts, usize::MAX));
+        self.sent.entry(link).or_default().push(frame);
     }
 
     /// Returns whether there was something to write.
