@@ -60,8 +60,8 @@ use source::Source;
 pub use text::{Encoding, NotText};
 pub(crate) use units::Unit;
 pub(crate) use url::Url;
-use xxhash_rust::xxh3::xxh3_64;
 
+use crate::types::xxh3::xxh3_64;
 use crate::types::{AcceptorId, NodeId, Quorum, Role};
 
 /// The monitor ports of a development cluster start after this number, in the order of ids.

@@ -3,11 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use serde_yaml::Mapping;
-use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Config, ConfigError, MachineConfig, Url, rules};
 use crate::types::NodeId;
 use crate::types::machines::{Machine, PeerAddress};
+use crate::types::xxh3::xxh3_64;
 
 impl Config {
     /// The name of the file in which `paxosd etcd` keeps its copy of the table.

@@ -18,10 +18,10 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::net::UnixListener;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
-use xxhash_rust::xxh3::xxh3_64;
 
 use crate::config::Config;
 use crate::types::NodeId;
+use crate::types::xxh3::xxh3_64;
 
 /// How long either side waits for the other.
 const TIMEOUT: Duration = Duration::from_secs(1);

@@ -19,7 +19,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::sleep;
-use xxhash_rust::xxh3::xxh3_128;
 
 use super::format::Answers;
 use super::lease::stopped;
@@ -38,6 +37,7 @@ use crate::kv::{
 use crate::node::audit::Origin;
 use crate::node::client::CallError;
 use crate::types::Revision;
+use crate::types::xxh3::xxh3_128;
 
 /// How long the lease of a caller lasts if the caller has none, in seconds.
 const TTL: i64 = 60;

@@ -211,7 +211,7 @@ fn refused(reply: &Reply) -> HttpResult {
 /// three acceptors makes the same batch.
 fn manual_batch(ballot: Ballot, slot: Slot, value: &str, origin: NodeId) -> Batch {
     let text = format!("{}/{slot}/{origin}/{value}", ballot.proposal_number());
-    let digest = xxhash_rust::xxh3::xxh3_128(text.as_bytes());
+    let digest = crate::types::xxh3::xxh3_128(text.as_bytes());
     let session = SessionId::by_hand(digest);
     let command = |sequence, operation| Command {
         id: CommandId { session, sequence: Sequence(sequence) },

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::xxh3_64;
 
 use super::restored::Restored;
 use super::{DataDir, Flags, wrong};
@@ -14,6 +13,7 @@ use crate::paxos::machines::Roster;
 use crate::storage::roster;
 use crate::types::Role;
 use crate::types::machines::{self, PeerAddress};
+use crate::types::xxh3::xxh3_64;
 
 /// Where etcd listens for its peers, unless a flag says otherwise.
 pub(super) const PEER_URL: &str = "http://localhost:2380";

@@ -4,8 +4,6 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use xxhash_rust::xxh3::xxh3_64;
-
 use super::VARIABLES;
 use crate::cli::ask::http_client_of;
 use crate::cli::endpoint::endpoint_of;
@@ -16,6 +14,7 @@ use crate::config::{Config, Env, MachineConfig, NodeConfig};
 use crate::paxos::machines::{MemberCall, NewMachine};
 use crate::types::Role;
 use crate::types::machines::{Machine, MemberId};
+use crate::types::xxh3::xxh3_64;
 
 /// Lies in `admin` while the cluster may have a machine that the administrator's file lacks.
 pub(super) const UNFINISHED: &str = "adding";

@@ -15,10 +15,10 @@ use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 use x509_parser::parse_x509_certificate;
-use xxhash_rust::xxh3::xxh3_64;
 
 use super::{TlsError, certificates};
 use crate::types::Role;
+use crate::types::xxh3::xxh3_64;
 
 const LOCALHOST: &str = "localhost";
 

@@ -33,7 +33,6 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use tracing::{debug, warn};
-use xxhash_rust::xxh3::xxh3_64;
 
 pub(crate) use self::certificate::descends_from;
 use self::certificate::roots;
@@ -47,6 +46,7 @@ use self::refusal::{cause, fault, is_about_time};
 use self::verifier::Explaining;
 use super::http2::PROTOCOLS;
 use super::stream::{Socket, Stream};
+use crate::types::xxh3::xxh3_64;
 
 /// What is encrypted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -5,11 +5,11 @@ use std::time::Duration;
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
-use xxhash_rust::xxh3::xxh3_64;
 
 use super::search::Unanswered;
 use super::{KvClient, LocalLearner};
 use crate::node::learner::Call;
+use crate::types::xxh3::xxh3_64;
 
 /// How long the learners may take.
 const TIMEOUT: Duration = Duration::from_secs(1);

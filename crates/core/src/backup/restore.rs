@@ -3,7 +3,6 @@
 use std::io::{Cursor, Read};
 
 use uuid::Uuid;
-use xxhash_rust::xxh3::Xxh3;
 
 use super::{Backup, BackupError, Contents, end_part};
 use crate::kv::users::Edit;
@@ -11,6 +10,7 @@ use crate::kv::{RAISE_MAX, Request, Store};
 use crate::paxos::journal::{JournalError, Storage, StorageError};
 use crate::paxos::log_file::{Entry, Files, LogFile, Retention};
 use crate::paxos::state_machine::{Jump, StateMachine};
+use crate::types::xxh3::Hash64;
 use crate::types::{
     Ballot, Batch, Command, CommandId, Epoch, EpochDigest, FormatVersion, Incarnation, Index,
     LogLimits, NodeId, Operation, ProposerId, Revision, Sequence, SessionId, Slot,
@@ -157,7 +157,7 @@ pub fn load<S: Storage, R: Read>(
 /// same way agree on it.
 fn beginning(cluster: &str, contents: &Contents, continuation: Continuation) -> Epoch {
     let Contents { epoch, slot, index, hash, .. } = contents;
-    let mut digest = Xxh3::new();
+    let mut digest = Hash64::default();
     digest.update(&hash.to_le_bytes());
     digest.update(&slot.get().to_le_bytes());
     // The hash does not contain the indices that are skipped at the end.

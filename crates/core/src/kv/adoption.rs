@@ -2,12 +2,11 @@
 //!
 //! The keys keep their revisions, versions and leases. The store can get their history too.
 
-use xxhash_rust::xxh3::Xxh3;
-
 use super::leases::Leases;
 use super::{Entry, Grant, Head, Key, LeaseId, NamedQuota, Quota, SKIP_MAX, Store, TTL_MAX};
 use super::{hash_into, versions};
 use crate::types::Revision;
+use crate::types::xxh3::Hash128;
 
 /// The highest revision of the other store. The jumps of a restored cluster must fit above it.
 const REVISION_MAX: u64 = SKIP_MAX / 2;
@@ -145,7 +144,7 @@ impl Store {
 
     /// A hash over the newest keys, the leases, the quota, the users and the extent of the history.
     pub(crate) fn digest(&self) -> u128 {
-        let mut hash = Xxh3::new();
+        let mut hash = Hash128::default();
         let quota = self.quota.map_or([0, 0], |it| [it.max_bytes, it.history_ms]);
         let users = self.users().is_used().then(|| self.users.digest());
         for number in [self.revision().get()].into_iter().chain(quota).chain(users) {
@@ -162,7 +161,7 @@ impl Store {
         for entry in self.versions.newest() {
             hash_into(&mut hash, entry);
         }
-        hash.digest128()
+        hash.digest()
     }
 }
 

@@ -6,9 +6,9 @@ use std::fmt;
 use std::num::NonZeroI64;
 
 use triomphe::ThinArc;
-use xxhash_rust::xxh3::xxh3_64;
 
 use crate::types::Revision;
+use crate::types::xxh3::xxh3_64;
 
 /// Memory that a key takes besides its bytes and those of its value.
 const ENTRY_BYTES: usize = 128;

@@ -2,9 +2,9 @@
 //! an idempotency key. The state machine obeys these, and the store never sees them (ADR 0063).
 
 use bytes::Bytes;
-use xxhash_rust::xxh3::Xxh3;
 
 use super::{Request, Txn};
+use crate::types::xxh3::Hash64;
 use crate::types::{IdempotencyKey, Index, Revision};
 
 /// The extras of one transaction.
@@ -50,7 +50,7 @@ impl Extras {
     /// not cover limits and prefixes, which may differ between the nodes that get a retry.
     #[must_use]
     pub fn once(self, key: IdempotencyKey, txn: &Txn) -> Self {
-        let mut digest = Xxh3::new();
+        let mut digest = Hash64::default();
         digest.update(&self.to_bytes());
         digest.update(&txn.to_bytes());
         Self { once: Some(Once { key, digest: digest.digest() }), ..self }

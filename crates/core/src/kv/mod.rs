@@ -35,8 +35,6 @@ pub mod users;
 mod versions;
 mod watch;
 
-use xxhash_rust::xxh3::{Xxh3, xxh3_64};
-
 pub use self::adoption::{Adoption, AdoptionError};
 pub use self::answer::{Answer, DeleteAnswer, OpAnswer, RangeAnswer, Refusal, TxnAnswer};
 pub use self::check::TxnLimits;
@@ -58,6 +56,7 @@ pub(super) use self::snapshot::{Beginning, LeaseState, Piece, Pieces, Restoring}
 use self::users::Users;
 use self::versions::{Versions, count};
 pub use self::watch::{Changes, Event, Events, Watch};
+use crate::types::xxh3::{Hash128, xxh3_64};
 use crate::types::{Bug, Epoch, Revision, planted};
 
 /// The longest time that a lease can last, in seconds.
@@ -445,12 +444,12 @@ impl Store {
         if changes.peek().is_none() {
             return hash;
         }
-        let mut chained = Xxh3::new();
+        let mut chained = Hash128::default();
         chained.update(&hash.to_le_bytes());
         for entry in changes.flat_map(|(_, changes)| changes.iter()) {
             hash_into(&mut chained, entry);
         }
-        chained.digest128()
+        chained.digest()
     }
 
     fn commit(
@@ -539,13 +538,12 @@ impl Store {
     }
 }
 
-fn hash_into(hash: &mut Xxh3, entry: &Entry) {
+fn hash_into(hash: &mut Hash128, entry: &Entry) {
     let Head { created, modified, version, lease } = *entry.head();
     let lease = lease.map_or(0, LeaseId::get).unsigned_abs();
     let length = count(entry.key().as_bytes().len());
-    for number in [created.get(), modified.get(), version, lease, length] {
-        hash.update(&number.to_le_bytes());
-    }
+    let numbers = [created.get(), modified.get(), version, lease, length];
+    hash.update(numbers.map(u64::to_le_bytes).as_flattened());
     hash.update(entry.key().as_bytes());
     hash.update(entry.value());
 }

@@ -7,8 +7,8 @@ use std::str::FromStr;
 
 use bytes::Bytes;
 use uuid::Uuid;
-use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
+use super::xxh3::{Hash128, xxh3_64, xxh3_128};
 use super::{Epoch, FileRecord, FormatVersion, Index, NodeId};
 
 /// The id of a gateway's session. Learners remember sessions to apply each command only once.
@@ -275,12 +275,12 @@ impl Operation {
     /// The digest of all values of a write. It includes their lengths.
     #[must_use]
     pub fn value_digest(values: &[Bytes]) -> ValueDigest {
-        let mut hash = Xxh3::new();
+        let mut hash = Hash128::default();
         for value in values {
             hash.update(&value.len().to_le_bytes());
             hash.update(value);
         }
-        ValueDigest(hash.digest128())
+        ValueDigest(hash.digest())
     }
 }
 
@@ -333,7 +333,7 @@ impl Batch {
     /// The digest that votes for this batch contain.
     #[must_use]
     pub fn digest(&self) -> BatchDigest {
-        BatchDigest(xxhash_rust::xxh3::xxh3_64(&self.0))
+        BatchDigest(xxh3_64(&self.0))
     }
 }
 

@@ -8,9 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-use xxhash_rust::xxh3::Xxh3;
-
 use super::machines::SealedTable;
+use super::xxh3::Hash64;
 use super::{
     AcceptorId, Ballot, FormatVersion, LearnerId, Listing, Quorum, QuorumError, Slot, StorageId,
 };
@@ -105,7 +104,7 @@ impl Epoch {
     /// The digest of all fields. Equal epochs have equal digests.
     #[must_use]
     pub fn digest(&self) -> EpochDigest {
-        let mut hash = Xxh3::new();
+        let mut hash = Hash64::default();
         hash.update(&self.cluster.len().to_le_bytes());
         hash.update(self.cluster.as_bytes());
         for (acceptor, storage) in &self.acceptors {

@@ -13,6 +13,8 @@ mod planted;
 mod quorum;
 mod slot;
 mod time;
+#[doc(hidden)]
+pub mod xxh3;
 
 pub use ballot::{Ballot, Incarnation, ParseBallotError};
 pub use command::{

@@ -16,8 +16,6 @@ mod tests;
 
 use std::sync::{Arc, OnceLock};
 
-use xxhash_rust::xxh3::xxh3_64;
-
 use self::draft::Draft;
 pub use self::edit::Edit;
 use self::index::Index;
@@ -29,6 +27,7 @@ pub use self::replica::{Attempts, Fetched, Replica, Setback};
 pub use self::table::{Credential, Permission, Powers, ROOT, Role, Table, TokenHash, User};
 use super::snapshot::Piece;
 use super::{Refusal, Store};
+use crate::types::xxh3::xxh3_64;
 use crate::types::{Bug, Pass, planted};
 
 /// The largest encoded table. Every node fetches all of it after each change.

@@ -12,13 +12,11 @@ mod recorded;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::hash::Hasher as _;
 use std::str::FromStr;
-
-use xxhash_rust::xxh3::Xxh3;
 
 pub use self::recorded::{FilePlan, KnownFile, RECORD_KEY};
 use super::proposer::{ChangeMembers, Members};
+use crate::types::xxh3::Hash64;
 use crate::types::{AcceptorId, Bug, Epoch, LearnerId, NodeId, planted};
 
 /// The key under which a proposer publishes [`Edits::report`] by gossip.
@@ -174,14 +172,14 @@ impl Edits {
     }
 
     fn own_report(&self, epoch: u64) -> Report {
-        let mut digest = Xxh3::new();
+        let mut digest = Hash64::default();
         for acceptor in &self.now.acceptors {
-            digest.write(&[b'a', acceptor.node().get()]);
+            digest.update(&[b'a', acceptor.node().get()]);
         }
         for learner in &self.now.learners {
-            digest.write(&[b'l', learner.node().get()]);
+            digest.update(&[b'l', learner.node().get()]);
         }
-        Report { listed: digest.finish(), epoch, difference: self.difference() }
+        Report { listed: digest.digest(), epoch, difference: self.difference() }
     }
 }
 

@@ -2,10 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use xxhash_rust::xxh3::xxh3_64;
-
 use super::{Edit, OtherNodes, nodes};
 use crate::paxos::proposer::Members;
+use crate::types::xxh3::xxh3_64;
 use crate::types::{AcceptorId, Bug, Epoch, FileRecord, LearnerId, Listing, NodeId, Role, planted};
 
 /// The key under which a proposer publishes [`KnownFile::report`] by gossip.

@@ -4,7 +4,7 @@
 //! get the old outcome. So a command's number is a *tag*: the nanoseconds at its arrival.
 //! The clock may show any time. It only serves as a source of chance that no snapshot contains.
 
-use xxhash_rust::xxh3::xxh3_128_with_seed;
+use twox_hash::XxHash3_128;
 
 use super::{Effect, Event, Gateway, OPENING, Outcome, Purpose, Session, WriteResult};
 use crate::types::{Bug, Instant, Operation, Sequence, SessionId, planted};
@@ -43,7 +43,7 @@ impl Gateway {
                 Purpose::Session | Purpose::Resolve { .. } => drop(self.close(sequence)),
             }
         }
-        let life = xxh3_128_with_seed(self.session.0.as_bytes(), now.as_nanos());
+        let life = XxHash3_128::oneshot_with_seed(now.as_nanos(), self.session.0.as_bytes());
         self.session = SessionId::first_of(life.to_le_bytes());
         (self.state, self.renewals) = (Session::Opening, 0);
         self.insert(now, OPENING, Operation::Open, Purpose::Session);

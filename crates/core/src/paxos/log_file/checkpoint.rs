@@ -8,7 +8,6 @@ use std::fmt;
 use bytes::{Bytes, BytesMut};
 use prost::Message as _;
 use prost::encoding::{WireType, decode_key, decode_varint};
-use xxhash_rust::xxh3::Xxh3;
 
 use super::{Cut, LogStart, Volume};
 use crate::kv::{self, Piece, Restoring};
@@ -16,6 +15,7 @@ use crate::paxos::codec::record::{Record, Summary};
 use crate::paxos::codec::snapshot::{CheckpointBytes, Snapshot};
 use crate::paxos::journal::Generation;
 use crate::paxos::state_machine::StateMachine;
+use crate::types::xxh3::Hash128;
 use crate::types::{Epoch, Index, Slot, StorageId};
 
 /// The field with a piece of the keys.
@@ -90,17 +90,17 @@ pub fn snapshot_parts(epoch: &Epoch, log: &Snapshot) -> impl Iterator<Item = Vec
 
 /// The digest of what was written or read so far.
 #[derive(Default)]
-struct Digest(Box<Xxh3>);
+struct Digest(Box<Hash128>);
 
 impl Digest {
     fn bytes(&self) -> [u8; DIGEST_BYTES] {
-        self.0.digest128().to_le_bytes()
+        self.0.digest().to_le_bytes()
     }
 }
 
 impl fmt::Debug for Digest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:032x}", self.0.digest128())
+        write!(f, "{:032x}", self.0.digest())
     }
 }
 

@@ -15,11 +15,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::xxh3_64;
 
 pub(super) use self::draft::Draft;
 pub use self::roster::{Notes, Roster};
 use crate::types::machines::{Entry, Machine, MemberId, PeerAddress, Table};
+use crate::types::xxh3::xxh3_64;
 use crate::types::{Bug, Epoch, NodeId, planted};
 
 /// The key under which a proposer publishes [`file_report`] or [`Roster::report`] by gossip.

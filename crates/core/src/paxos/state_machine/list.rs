@@ -1,10 +1,10 @@
 //! Counts the values in the list, and keeps a hash over all of them. The values are on disk.
 
 use bytes::Bytes;
-use xxhash_rust::xxh3::Xxh3;
 
 use super::{Gap, Gaps, StateMachine};
 use crate::paxos::log_file::StoredEntry;
+use crate::types::xxh3::Hash128;
 use crate::types::{Bug, CommandId, Index, planted};
 
 /// How long the list is, and a hash over all of it.
@@ -109,11 +109,11 @@ impl ListCheck {
 }
 
 fn chain(before: u128, index: Index, command: CommandId, value: &[u8]) -> u128 {
-    let mut hash = Xxh3::new();
+    let mut hash = Hash128::default();
     hash.update(&before.to_le_bytes());
     hash.update(&index.get().to_le_bytes());
     hash.update(command.session.0.as_bytes());
     hash.update(&command.sequence.0.to_le_bytes());
     hash.update(value);
-    hash.digest128()
+    hash.digest()
 }

@@ -19,9 +19,9 @@ mod sessions;
 mod tests;
 
 use bytes::Bytes;
-use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
 use super::codec::record::{file_record_bytes, take_file_record};
+use crate::types::xxh3::{Hash128, xxh3_128};
 use crate::types::{
     Ballot, Batch, Bug, Command, CommandId, Epoch, FileRecord, FormatVersion, IdempotencyKey,
     Index, LogLimits, NodeId, Operation, Pass, Revision, Slot, planted,
@@ -258,10 +258,10 @@ impl StateMachine {
         if self.keys_hash == 0 {
             return self.list.hash;
         }
-        let mut hash = Xxh3::new();
+        let mut hash = Hash128::default();
         hash.update(&self.list.hash.to_le_bytes());
         hash.update(&self.keys_hash.to_le_bytes());
-        hash.digest128()
+        hash.digest()
     }
 
     /// A hash over index, command id and value of everything in the list. Two logs at the same
