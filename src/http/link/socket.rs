@@ -76,7 +76,8 @@ impl LinkSocket {
         };
         let mut tls = lock(tls);
         self.push(&mut tls)?;
-        let count = tls.writer().write_vectored(&parts)?;
+        let count =
+            tls.writer().write_vectored(if second.is_empty() { &parts[..1] } else { &parts })?;
         match self.push(&mut tls) {
             Err(error) if error.kind() != io::ErrorKind::WouldBlock => Err(error),
             Ok(()) | Err(_) => Ok(count),

@@ -184,7 +184,8 @@ impl Receiver {
             if buffer.capacity() - buffer.len() < READ_BYTES_MIN {
                 buffer.reserve(4 * READ_BYTES_MIN);
             }
-            let most = if began.is_some() { BETWEEN_PIECES_BYTES } else { usize::MAX };
+            let may_be_piece = began.is_some() && buffer.is_empty();
+            let most = if may_be_piece { BETWEEN_PIECES_BYTES } else { usize::MAX };
             if stream.read_buf(&mut (&mut buffer).limit(most)).await? == 0 {
                 return Ok(());
             }
