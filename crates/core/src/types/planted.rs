@@ -357,6 +357,10 @@ bugs! {
     SucceedTogether,
     /// A witness that notices a broken link late is not asked again.
     AskOnce,
+    /// Witnesses that lost the leader at different times count as a quorum without one.
+    AddOldAnswers,
+    /// On slow disks, each successor of a killed leader interrupts the one before it.
+    SucceedInSilence,
     /// A learner waits for slots that only a replaced leader would have sent.
     AwaitOldLeader,
     /// A witness that has restarted lets a proposer replace a leader that it has not heard yet.

@@ -140,6 +140,11 @@ pub const CASES: &[Case] = &[
         bug: Bug::AskLearnerLate,
         play: stalls::a_learner_is_asked_for_its_epoch_when_its_link_is_up,
     },
+    Case { bug: Bug::AddOldAnswers, play: stalls::links_that_break_in_turn_keep_the_leader },
+    Case {
+        bug: Bug::SucceedInSilence,
+        play: stalls::one_proposer_succeeds_a_killed_leader_at_once,
+    },
     Case { bug: Bug::ForgetLeaderAtStart, play: stalls::machines_that_restart_keep_their_leader },
     Case { bug: Bug::ReuseBallot, play: stalls::a_refused_leader_takes_a_new_ballot },
     Case { bug: Bug::FightRival, play: stalls::a_new_leader_yields_to_a_rival },

@@ -46,13 +46,14 @@ pub(super) fn machines_that_restart_keep_their_leader() {
 }
 
 pub(super) fn one_proposer_succeeds_a_killed_leader_at_once() {
-    for late_ms in [0, 1, 5, 20] {
+    for (late_ms, sync_ms) in [(0, 0), (1, 0), (5, 0), (20, 0), (0, 120)] {
         let mut site = Site::start();
         site.run(1_000, &[]);
         let killed = ground::proposer(site.machines.remove(site.leader()).place).node();
         // Its last heartbeats arrive.
         site.run(1, &[]);
         for machine in &mut site.machines {
+            machine.synced_at = site.now + Duration::from_millis(sync_ms);
             machine.proposer.step(site.now, Input::LinkDown(killed), &mut Vec::new());
         }
         site.run(late_ms, &[]);
@@ -62,6 +63,23 @@ pub(super) fn one_proposer_succeeds_a_killed_leader_at_once() {
         site.run(2_000, &[]);
         assert_eq!(site.ballots.len(), 2, "the successors of a killed leader compete");
     }
+}
+
+pub(super) fn links_that_break_in_turn_keep_the_leader() {
+    let mut site = Site::start();
+    site.run(1_020, &[]);
+    let ballot = *site.ballots.first().expect("there is a leader");
+    let leader = ballot.proposer.node();
+    for place in 1..ACCEPTORS {
+        let machine = site.machines.get_mut(place).expect("each place has a machine");
+        machine.proposer.step(site.now, Input::LinkDown(leader), &mut Vec::new());
+        machine.witness.on_link_down(leader);
+        site.run(10, &[]);
+        // The leader greets a witness as soon as their link is back.
+        site.machines.iter_mut().for_each(|it| it.witness.on_heartbeat(site.now, ballot));
+    }
+    site.run(2_000, &[]);
+    assert_eq!(site.ballots.len(), 1, "a leader with a quorum is replaced");
 }
 
 pub(super) fn a_learner_fetches_at_once_what_a_replaced_leader_chose() {
@@ -139,6 +157,8 @@ struct Machine {
     proposer: Proposer,
     witness: Witness,
     voter: Voter,
+    /// Until then, its acceptor waits for the disk.
+    synced_at: Instant,
     inbox: VecDeque<(NodeId, Message)>,
 }
 
@@ -203,7 +223,14 @@ impl Machine {
         step(Input::Received { from, epoch: None, message: ToProposer::Epoch(None) });
         let membership = Membership::new(ground::epoch()).ok();
         let voter = Voter { membership, votes: true, ..Voter::default() };
-        Self { place, proposer, witness: Witness::new(now, TIMEOUT), voter, inbox: VecDeque::new() }
+        Self {
+            place,
+            proposer,
+            witness: Witness::new(now, TIMEOUT),
+            voter,
+            synced_at: now,
+            inbox: VecDeque::new(),
+        }
     }
 
     fn has(&self, node: NodeId) -> bool {
@@ -217,12 +244,14 @@ impl Machine {
         if self.proposer.deadline().is_some_and(|due| due <= now) {
             self.proposer.tick(now, &mut out);
         }
-        for (from, message) in self.inbox.drain(..) {
+        for (from, message) in std::mem::take(&mut self.inbox) {
             if let Message::Proposer(message) = message {
                 self.proposer.step(now, Input::Received { from, epoch, message }, &mut out);
             } else if let Message::Witness(message) = message {
                 let voter = (acceptor, &self.voter);
                 answers.extend(self.witness.answer(now, voter, (from, epoch), &message));
+            } else if now < self.synced_at {
+                self.inbox.push_back((from, message));
             } else if let Message::Acceptor(ToAcceptor::Prepare { ballot, from_slot }) = message
                 && self.voter.promised <= Some(ballot)
             {

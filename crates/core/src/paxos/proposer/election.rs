@@ -9,7 +9,7 @@ use crate::types::{AcceptorId, Ballot, Bug, Instant, NodeId, ProposerId, Tally, 
 use super::{Effect, Event, Phase, Proposer, StepDown};
 use crate::paxos::message::{Outbound, Refusal, ToProposer, ToWitness};
 
-/// The shortest wait before witnesses get the same question again.
+/// The shortest wait before witnesses are asked again.
 const REPEAT_MIN: Duration = Duration::from_millis(1);
 
 /// The reason why a proposer does not hand over leadership.
@@ -112,9 +112,14 @@ impl Proposer {
                 }
             }
             Phase::Asking { until, .. } if now >= until => self.follow(now, out),
-            Phase::Asking { nonce, unled, until, repeat_at: Some(at) } if now >= at => {
-                self.ask_witnesses(nonce, &unled, out);
-                self.phase = Phase::Asking { nonce, unled, until, repeat_at: None };
+            Phase::Asking { unled: earlier, repeat_at: Some(at), .. } if now >= at => {
+                // All witnesses answer again. The leader may be back at those that had lost it.
+                self.ask(now, out);
+                if planted(Bug::AddOldAnswers)
+                    && let Phase::Asking { unled, .. } = &mut self.phase
+                {
+                    *unled = earlier;
+                }
             }
             Phase::Forming(_)
             | Phase::Following { .. }
@@ -127,18 +132,14 @@ impl Proposer {
 
     fn ask(&mut self, now: Instant, out: &mut Vec<Effect>) {
         self.nonce += 1;
-        let (nonce, unled) = (self.nonce, Tally::default());
-        self.ask_witnesses(nonce, &unled, out);
+        let nonce = self.nonce;
+        for acceptor in self.candidates() {
+            out.push(Effect::Send(Outbound::Witness(acceptor, ToWitness::IsLeaderAlive { nonce })));
+        }
         out.push(Effect::Event(Event::Asks));
         let until =
             now + self.config.settings.timeout / 2 + self.jitter(self.config.settings.timeout / 2);
-        self.phase = Phase::Asking { nonce, unled, until, repeat_at: None };
-    }
-
-    fn ask_witnesses(&self, nonce: u64, except: &Tally, out: &mut Vec<Effect>) {
-        for acceptor in self.candidates().into_iter().filter(|it| !except.contains(*it)) {
-            out.push(Effect::Send(Outbound::Witness(acceptor, ToWitness::IsLeaderAlive { nonce })));
-        }
+        self.phase = Phase::Asking { nonce, unled: Tally::default(), until, repeat_at: None };
     }
 
     pub(super) fn on_led(
@@ -165,6 +166,10 @@ impl Proposer {
         let unled = *unled;
         if self.is_phase1(&unled) {
             self.prepare(now, out);
+            // On slow disks, the next successor asks before the promises are written.
+            if self.lost_leader_at.take().is_some() && !planted(Bug::SucceedInSilence) {
+                self.announce_phase_1(now, out);
+            }
         }
     }
 
@@ -183,6 +188,7 @@ impl Proposer {
             Phase::Forming(_) => {}
             Phase::Following { .. } | Phase::Asking { .. } => {
                 self.followed = Some((ballot, now));
+                self.lost_leader_at = None;
                 self.follow(now, out);
             }
             Phase::Preparing(_) | Phase::Leading(_) => {

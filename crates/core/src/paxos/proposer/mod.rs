@@ -212,7 +212,7 @@ enum Phase {
         unled: Tally,
         /// When to stop waiting for answers.
         until: Instant,
-        /// When to ask the other acceptors again.
+        /// When to ask again, because a witness may not know yet that the leader is gone.
         repeat_at: Option<Instant>,
     },
     /// Phase 1.
@@ -250,7 +250,7 @@ pub struct Proposer {
     stuck: StuckLearners,
     /// The highest ballot of another leader, and the time of its last heartbeat.
     followed: Option<(Ballot, Instant)>,
-    /// When the link to a leader last broke.
+    /// When the link to the leader broke, until a leader is heard or an election begins.
     lost_leader_at: Option<Instant>,
     deposed_at: Option<Instant>,
     stalls: Stalls,

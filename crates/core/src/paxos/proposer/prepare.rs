@@ -261,7 +261,7 @@ impl Proposer {
     /// A promise with many pages can take longer than any timeout. Meanwhile, this proposer sends
     /// heartbeats to the witnesses. Otherwise the other proposers would start elections too, and no
     /// phase 1 would ever finish.
-    fn announce_phase_1(&mut self, now: Instant, out: &mut Vec<Effect>) {
+    pub(super) fn announce_phase_1(&mut self, now: Instant, out: &mut Vec<Effect>) {
         let give_up_at = now + self.timeout();
         let Phase::Preparing(preparing) = &mut self.phase else { return };
         preparing.give_up_at = give_up_at;
