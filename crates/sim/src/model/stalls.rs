@@ -83,15 +83,15 @@ pub(super) fn links_that_break_in_turn_keep_the_leader() {
 }
 
 pub(super) fn a_learner_fetches_at_once_what_a_replaced_leader_chose() {
-    let mut learner = formed_learner();
+    let (mut learner, now) = (formed_learner(), NOW + Duration::from_secs(10));
     let mut fetches_after = |round, first_unchosen| {
         let (ballot, first_unchosen) = (ballot(round), Slot::new(first_unchosen));
         let (from, epoch, mut out) = (ballot.proposer.node(), learner.epoch(), Vec::new());
         let message = ToLearner::Heartbeat { ballot, first_unchosen };
-        learner.step(NOW, learner::Input::Received { from, epoch, message }, &mut out);
-        learner.flush(NOW, &mut out);
-        if learner.deadline() == Some(NOW) {
-            learner.tick(NOW, &mut out);
+        learner.step(now, learner::Input::Received { from, epoch, message }, &mut out);
+        learner.flush(now, &mut out);
+        if learner.deadline() <= Some(now) {
+            learner.tick(now, &mut out);
         }
         out.iter().any(|it| matches!(it, learner::Effect::Event(Event::Fetches { .. })))
     };
