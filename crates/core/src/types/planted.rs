@@ -367,6 +367,8 @@ bugs! {
     ForgetLeaderAtStart,
     /// A leader that was just elected fights a rival of the same election.
     FightRival,
+    /// The same, but only if slow links or disks delay the refusal.
+    FightFarRival,
     /// During a long slot, a lease is renewed although it was revoked meanwhile.
     RenewRevoked,
     /// During a long slot, a lease is renewed although it has expired meanwhile.

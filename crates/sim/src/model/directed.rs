@@ -148,6 +148,7 @@ pub const CASES: &[Case] = &[
     Case { bug: Bug::ForgetLeaderAtStart, play: stalls::machines_that_restart_keep_their_leader },
     Case { bug: Bug::ReuseBallot, play: stalls::a_refused_leader_takes_a_new_ballot },
     Case { bug: Bug::FightRival, play: stalls::a_new_leader_yields_to_a_rival },
+    Case { bug: Bug::FightFarRival, play: stalls::a_new_leader_yields_to_a_rival },
     Case { bug: Bug::RenewRevoked, play: renewals::a_deputy_answers_as_its_learner_will },
     Case { bug: Bug::RenewExpired, play: renewals::a_deputy_answers_as_its_learner_will },
     Case { bug: Bug::RenewShared, play: renewals::a_deputy_answers_as_its_learner_will },

@@ -128,11 +128,14 @@ pub(super) fn a_needless_election_is_not_repeated() {
 }
 
 pub(super) fn a_new_leader_yields_to_a_rival() {
-    let mut site = Site::start();
-    site.run(10, &[]);
-    site.refuse_leader();
-    site.run(100, &[]);
-    assert_eq!(site.ballots.len(), 1, "a new leader fights the rival of its election");
+    for sync_ms in [0, 80] {
+        let mut site = Site::start();
+        site.machines.iter_mut().for_each(|it| it.synced_at = NOW + Duration::from_millis(sync_ms));
+        site.run(10 + 2 * sync_ms, &[]);
+        site.refuse_leader();
+        site.run(100, &[]);
+        assert_eq!(site.ballots.len(), 1, "a new leader fights the rival of its election");
+    }
 }
 
 pub(super) fn a_refused_leader_takes_a_new_ballot() {

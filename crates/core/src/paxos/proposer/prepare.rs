@@ -41,6 +41,7 @@ pub(super) struct Preparing {
     /// Ballots written by hand do not count.
     led: BTreeMap<Slot, Ballot>,
     trimmed: Slot,
+    began_at: Instant,
     resend_at: Instant,
     give_up_at: Instant,
     heartbeat_at: Instant,
@@ -202,6 +203,7 @@ impl Proposer {
             best: BTreeMap::new(),
             led: BTreeMap::new(),
             trimmed: Slot::ZERO,
+            began_at: now,
             resend_at: now + self.config.settings.resend,
             give_up_at: now + self.timeout(),
             heartbeat_at: now,
@@ -303,6 +305,11 @@ impl Proposer {
         let first = preparing.from_slot.max(preparing.trimmed.next());
         self.chosen_through = self.chosen_through.max(first.previous());
         let promised = preparing.complete;
+        let took = if planted(Bug::FightFarRival) {
+            Duration::ZERO
+        } else {
+            now.since(preparing.began_at)
+        };
         let quorum = membership.quorum();
         let Settled { open, chosen, next_slot, is_sealed, begins } = preparing.settle(quorum);
         out.push(Effect::Event(Event::Elected { ballot, next_slot }));
@@ -310,7 +317,8 @@ impl Proposer {
         let near = &self.peers.near;
         let mut leading = Leading::new(now, ballot, open, next_slot, quorum, &promised, near);
         leading.is_sealed = is_sealed;
-        leading.contested_until = now + self.config.settings.heartbeat;
+        // A refusal crosses the same links and disks as the promises did.
+        leading.contested_until = now + self.config.settings.heartbeat + took * 2;
         // An earlier leader may have proposed a seal that no acceptor of this quorum has seen. When
         // a slot of this leader is chosen, that seal is void, and the nodes that it would have
         // added are not needed.
