@@ -336,8 +336,8 @@ mod tests {
             ("name: b, host: h2, number: 2, idss: 1", "unknown key `idss`"),
             ("name: b, host: h2, number: 2, api_ports: [1, 1, 2, 3]", "api_ports: h2:1 is already"),
             ("name: b, host: H1, number: 2, peer_port: 2", "a has this host already"),
-            ("name: b, host: h2, number: 2, port: 7001", "peer_port: this machine uses the number"),
-            ("name: b, host: h2, number: 2, peer_port: 4001", "peer_port: this machine uses"),
+            ("name: b, host: h2, number: 2, port: 7001", "peer_port: this machine uses 7001"),
+            ("name: b, host: h2, number: 2, peer_port: 4001", "peer_port: this machine uses 4001"),
             (
                 "name: b, host: h2, number: 2, port: 1, api_ports: [4, 3, 2, 1]",
                 "remove one of them",

@@ -124,10 +124,14 @@ impl MachineConfig {
         ];
         taken.extend(self.api_ports.map(|_| client));
         shared.into_iter().find_map(|(key, port)| {
-            let is_taken = taken.contains(&port?);
-            taken.extend(port);
-            let message = "this machine uses the number for something else; write another port";
-            is_taken.then(|| (key, message.to_owned()))
+            let port = port?;
+            let is_taken = taken.contains(&port);
+            taken.push(port);
+            let message = format!(
+                "this machine uses {port} for something else; write another port, and not \
+                 {proposer}, {acceptor} or {learner}, which name its nodes"
+            );
+            is_taken.then_some((key, message))
         })
     }
 }
