@@ -29,21 +29,6 @@ pub(crate) fn a_learner_catches_up_over_a_slow_link() {
     }
 }
 
-pub(crate) fn a_catch_up_outlasts_the_loss_of_a_machine() {
-    for (lost, left) in [(LEARNERS, LEARNERS + 2), (LEARNERS + 2, LEARNERS)] {
-        let mut world = with_late_learner(Layout::ThreeMachines);
-        let counts = world.count(|world| {
-            world.bring_back_lost();
-            world.run_for(7 * SECOND);
-            assert!(world.learner_host(LEARNERS + 1).learner().is_far_behind(), "it seems ready");
-            world.lose_machine_of(lost);
-            world.run_for(12 * SECOND);
-        });
-        assert!(counts.bytes_sent < 36_000_000, "a catch-up floods its link: {counts:?}");
-        assert_eq!(world.revision_of(LEARNERS + 1), world.revision_of(left), "it stays behind");
-    }
-}
-
 /// The second learner is down, and has missed 24 MB.
 fn with_late_learner(layout: Layout) -> World {
     let mut world = World::calm(layout);
@@ -182,6 +167,25 @@ impl World {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_catch_up_outlasts_the_loss_of_a_machine() {
+        for (lost, left) in [(LEARNERS, LEARNERS + 2), (LEARNERS + 2, LEARNERS)] {
+            let mut world = with_late_learner(Layout::ThreeMachines);
+            let counts = world.count(|world| {
+                world.bring_back_lost();
+                world.run_for(7 * SECOND);
+                assert!(
+                    world.learner_host(LEARNERS + 1).learner().is_far_behind(),
+                    "it seems ready"
+                );
+                world.lose_machine_of(lost);
+                world.run_for(12 * SECOND);
+            });
+            assert!(counts.bytes_sent < 36_000_000, "a catch-up floods its link: {counts:?}");
+            assert_eq!(world.revision_of(LEARNERS + 1), world.revision_of(left), "it stays behind");
+        }
+    }
 
     #[test]
     fn a_small_state_replaces_many_overwritten_slots() {

@@ -29,8 +29,8 @@ use super::acceptor::open;
 use super::ground::{self, LATER, NOW};
 use super::proposer::born;
 use super::{
-    addresses, archive, files, journals, renewals, repairs, restores, rollbacks, stalls, upgrades,
-    users,
+    addresses, archive, files, journals, lags, renewals, repairs, restores, rollbacks, stalls,
+    upgrades, users,
 };
 use crate::disk::{Disk, SimStorage, part_of};
 use crate::kv::progress_does_not_fall_at_a_failover;
@@ -134,7 +134,7 @@ pub const CASES: &[Case] = &[
     Case { bug: Bug::AskOnce, play: stalls::one_proposer_succeeds_a_killed_leader_at_once },
     Case {
         bug: Bug::AwaitOldLeader,
-        play: stalls::a_learner_fetches_at_once_what_a_replaced_leader_chose,
+        play: lags::the_slots_of_a_replaced_leader_are_fetched_at_once,
     },
     Case {
         bug: Bug::AskLearnerLate,
@@ -246,7 +246,7 @@ pub const CASES: &[Case] = &[
     Case { bug: Bug::TickSlowlyAlways, play: slow::leases_expire_on_time },
     Case { bug: Bug::SendOldestSnapshot, play: slow::a_wiped_learner_gets_the_current_state_once },
     Case { bug: Bug::AskValuesWhileArriving, play: slow::lost_values_cross_a_slow_link_once },
-    Case { bug: Bug::ResolveLongLag, play: slow::a_catch_up_outlasts_the_loss_of_a_machine },
+    Case { bug: Bug::ResolveLongLag, play: lags::the_leader_is_the_last_source_of_a_long_lag },
     Case { bug: Bug::MoveRefusedValues, play: archive::a_repeated_write_is_kept_once },
     Case { bug: Bug::ListChainOnce, play: archive::stores::what_is_reported_can_be_restored },
     Case { bug: Bug::CallOutageDamage, play: archive::stores::throttling_is_no_damage },

@@ -22,6 +22,7 @@ pub mod directed;
 mod files;
 mod ground;
 mod journals;
+mod lags;
 mod lexicon;
 mod proposer;
 mod renewals;

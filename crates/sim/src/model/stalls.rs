@@ -5,13 +5,11 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use paxosd_core::paxos::event::Event;
-use paxosd_core::paxos::learner;
 use paxosd_core::paxos::message::{Message, Outbound, Refusal, ToAcceptor, ToLearner, ToProposer};
 use paxosd_core::paxos::proposer::{Effect, Input, Peers, Proposer};
 use paxosd_core::paxos::witness::{Voter, Witness};
 use paxosd_core::types::{Ballot, Instant, Membership, NodeId, Slot};
 
-use super::directed::{ballot, formed_learner};
 use super::ground::{self, ACCEPTORS, NOW};
 
 const HEARTBEAT: Duration = Duration::from_millis(50);
@@ -80,25 +78,6 @@ pub(super) fn links_that_break_in_turn_keep_the_leader() {
     }
     site.run(2_000, &[]);
     assert_eq!(site.ballots.len(), 1, "a leader with a quorum is replaced");
-}
-
-pub(super) fn a_learner_fetches_at_once_what_a_replaced_leader_chose() {
-    let (mut learner, now) = (formed_learner(), NOW + Duration::from_secs(10));
-    let mut fetches_after = |round, first_unchosen| {
-        let (ballot, first_unchosen) = (ballot(round), Slot::new(first_unchosen));
-        let (from, epoch, mut out) = (ballot.proposer.node(), learner.epoch(), Vec::new());
-        let message = ToLearner::Heartbeat { ballot, first_unchosen };
-        learner.step(now, learner::Input::Received { from, epoch, message }, &mut out);
-        learner.flush(now, &mut out);
-        if learner.deadline() <= Some(now) {
-            learner.tick(now, &mut out);
-        }
-        out.iter().any(|it| matches!(it, learner::Effect::Event(Event::Fetches { .. })))
-    };
-    assert!(!fetches_after(1, 1) && !fetches_after(2, 1), "nothing is missing");
-    assert!(!fetches_after(2, 2), "the slot is on its way");
-    assert!(fetches_after(3, 2), "a learner waits for a replaced leader");
-    assert!(!fetches_after(4, 2), "the page is on its way");
 }
 
 pub(super) fn a_stall_of_all_machines_causes_no_election() {
