@@ -25,7 +25,7 @@ fn the_same_seed_gives_the_same_trace() {
 
 #[test]
 fn a_catch_up_from_votes_neither_waits_for_a_dead_learner_nor_repeats_pages() {
-    for seed in [99_576_074_976, 99_576_077_231] {
+    for seed in [99_576_074_976, 99_576_077_231, 164_655_748_837] {
         let violation = runner::run(seed, false).violation;
         assert!(violation.is_none(), "seed {seed}: {violation:?}");
     }

@@ -363,6 +363,8 @@ bugs! {
     SucceedInSilence,
     /// A learner waits for slots that only a replaced leader would have sent.
     AwaitOldLeader,
+    /// A learner fetches the same votes again and again while their slot is not chosen.
+    FetchUnchosen,
     /// A witness that has restarted lets a proposer replace a leader that it has not heard yet.
     ForgetLeaderAtStart,
     /// A leader that was just elected fights a rival of the same election.

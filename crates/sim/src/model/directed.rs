@@ -149,6 +149,10 @@ pub const CASES: &[Case] = &[
     Case { bug: Bug::ReuseBallot, play: stalls::a_refused_leader_takes_a_new_ballot },
     Case { bug: Bug::FightRival, play: stalls::a_new_leader_yields_to_a_rival },
     Case { bug: Bug::FightFarRival, play: stalls::a_new_leader_yields_to_a_rival },
+    Case {
+        bug: Bug::FetchUnchosen,
+        play: lags::votes_are_not_fetched_for_ever_while_a_quorum_is_missing,
+    },
     Case { bug: Bug::RenewRevoked, play: renewals::a_deputy_answers_as_its_learner_will },
     Case { bug: Bug::RenewExpired, play: renewals::a_deputy_answers_as_its_learner_will },
     Case { bug: Bug::RenewShared, play: renewals::a_deputy_answers_as_its_learner_will },

@@ -1,11 +1,12 @@
 //! Directed cases about when a learner asks for missing slots, and whom.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use paxosd_core::paxos::event::Event;
 use paxosd_core::paxos::learner::{Effect, Input, Learner};
-use paxosd_core::paxos::message::ToLearner;
-use paxosd_core::types::{LearnerId, Slot};
+use paxosd_core::paxos::message::{ToLearner, Vote};
+use paxosd_core::types::{Batch, LearnerId, Slot};
 
 use super::directed::{ballot, formed_learner};
 use super::ground::{self, NOW};
@@ -36,6 +37,21 @@ pub(super) fn the_leader_is_the_last_source_of_a_long_lag() {
         }
     }
     panic!("the leader is never asked");
+}
+
+pub(super) fn votes_are_not_fetched_for_ever_while_a_quorum_is_missing() {
+    let mut learner = formed_learner();
+    let (acceptor, digest) = (ground::acceptor(0), Batch::noop().digest());
+    let message = ToLearner::Vote(Vote { acceptor, slot: Slot::FIRST, ballot: ballot(1), digest });
+    let (from, epoch) = (acceptor.node(), learner.epoch());
+    learner.step(NOW, Input::Received { from, epoch, message }, &mut Vec::new());
+    let mut fetches = |seconds: Range<u64>, first_unchosen| {
+        let effects = seconds.flat_map(|second| heartbeat(&mut learner, second, 1, first_unchosen));
+        effects.filter(|it| matches!(it, Effect::Event(Event::Fetches { .. }))).count()
+    };
+    assert!(fetches(0..20, 1) > 0, "the leader may have missed a vote");
+    assert!(fetches(20..60, 1) == 0, "the same votes flood a link");
+    assert!(fetches(60..70, 2) > 0, "a chosen slot is not fetched");
 }
 
 /// A turn of the learner in this `second`, with a heartbeat of the leader of `round`.

@@ -50,6 +50,8 @@ pub(super) struct CatchUp {
     /// The last slot that was chosen before this leader was heard, until the learner fetches. An
     /// earlier leader may have died before it told of these slots, and this one does not send them.
     inherited: Slot,
+    /// The first slot that is not chosen, if this leader has named it since the last fetch.
+    unchosen: Option<Slot>,
     /// Since when the next slot has been missing.
     stuck_since: Instant,
     /// A message that begins to arrive until then may bring the next slot.
@@ -194,6 +196,7 @@ impl CatchUp {
             target_index: Index::ZERO,
             leader: None,
             inherited: Slot::ZERO,
+            unchosen: None,
             stuck_since: now,
             expects_until: now,
             arriving_at: now,
@@ -218,7 +221,9 @@ impl CatchUp {
         if self.leader.is_some_and(|before| before < ballot) && !planted(Bug::AwaitOldLeader) {
             self.inherited = first_unchosen.previous();
         }
-        self.leader = self.leader.max(Some(ballot));
+        if self.leader <= Some(ballot) {
+            (self.leader, self.unchosen) = (Some(ballot), Some(first_unchosen));
+        }
     }
 
     /// A later epoch has begun after `seal`. Its acceptors know nothing of what was before.
@@ -422,6 +427,10 @@ impl Learner {
         let is_trimmed = self.catch_up.trimmed >= from_slot;
         let attempt = self.catch_up.attempts;
         self.catch_up.attempts += 1;
+        // While the leader waits for a quorum, the acceptors would only send the same votes again.
+        let is_in_vain = self.catch_up.unchosen.take() == Some(from_slot)
+            && attempt >= FETCHES_PER_ROUND
+            && !planted(Bug::FetchUnchosen);
         let is_learners_turn = if is_trimmed {
             attempt % 4 != 3
         } else if self.catch_up.pace.pages.is_some() || !self.catch_up.offers.is_empty() {
@@ -430,9 +439,10 @@ impl Learner {
             attempt % 2 == usize::from(!is_long)
         };
         if is_learners_turn && !self.learners.is_empty() {
-            return self.ask_next_learner(now, out);
+            self.ask_next_learner(now, out);
+        } else if !is_in_vain {
+            self.fetch_votes(now, out);
         }
-        self.fetch_votes(now, out);
     }
 
     fn fetch_votes(&mut self, now: Instant, out: &mut Vec<Effect>) {
