@@ -50,7 +50,7 @@ pub(super) struct CatchUp {
     /// The last slot that was chosen before this leader was heard, until the learner fetches. An
     /// earlier leader may have died before it told of these slots, and this one does not send them.
     inherited: Slot,
-    /// The first slot that is not chosen, if this leader has named it since the last fetch.
+    /// The first slot that is not chosen, if this leader has named it since the acceptors' turn.
     unchosen: Option<Slot>,
     /// Since when the next slot has been missing.
     stuck_since: Instant,
@@ -427,10 +427,6 @@ impl Learner {
         let is_trimmed = self.catch_up.trimmed >= from_slot;
         let attempt = self.catch_up.attempts;
         self.catch_up.attempts += 1;
-        // While the leader waits for a quorum, the acceptors would only send the same votes again.
-        let is_in_vain = self.catch_up.unchosen.take() == Some(from_slot)
-            && attempt >= FETCHES_PER_ROUND
-            && !planted(Bug::FetchUnchosen);
         let is_learners_turn = if is_trimmed {
             attempt % 4 != 3
         } else if self.catch_up.pace.pages.is_some() || !self.catch_up.offers.is_empty() {
@@ -439,8 +435,11 @@ impl Learner {
             attempt % 2 == usize::from(!is_long)
         };
         if is_learners_turn && !self.learners.is_empty() {
-            self.ask_next_learner(now, out);
-        } else if !is_in_vain {
+            return self.ask_next_learner(now, out);
+        }
+        // While the leader waits for a quorum, the acceptors would only send the same votes again.
+        let is_unchosen = self.catch_up.unchosen.take() == Some(from_slot);
+        if !is_unchosen || attempt < FETCHES_PER_ROUND || planted(Bug::FetchUnchosen) {
             self.fetch_votes(now, out);
         }
     }
