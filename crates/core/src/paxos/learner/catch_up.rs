@@ -468,6 +468,10 @@ impl Learner {
         let asks = is_first && !self.learners.is_subset(&self.catch_up.offers);
         if asks {
             self.catch_up.fetch_at = now;
+            // The next turn must be a learner's. Votes would bring all that the snapshot saves.
+            if self.catch_up.offers.len() == 1 && self.catch_up.trimmed <= self.delivered_slot() {
+                self.catch_up.attempts = 0;
+            }
         }
         asks
     }
