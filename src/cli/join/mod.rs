@@ -44,6 +44,11 @@ const REFUSED_MAX: Duration = Duration::from_secs(5);
 
 const ASKS: &str = "it asks the other members";
 
+const NO_TABLE: &str = "the members have no table of machines, as after a restore; this machine \
+                        starts from its file in a few seconds";
+
+const NOT_ADDED: &str = "the members do not know this machine yet";
+
 const AUTO_TLS: &str = "with --peer-auto-tls, copy node.key from the data directory of a member, \
                         and start again";
 
@@ -117,28 +122,26 @@ impl Joining<'_> {
         let request = self.listen(&reason).await?;
         let (mut told_at, mut refused_at) = (None::<Instant>, None);
         loop {
-            match self.ask_all(&request).await? {
+            let verdict = self.ask_all(&request).await?;
+            let mut may_lag =
+                || refused_at.get_or_insert_with(Instant::now).elapsed() < REFUSED_MAX;
+            let why = match verdict {
                 Verdict::Welcome(roster, peer) => {
                     return self.check_key(&peer).await.map(|()| Some(*roster));
                 }
                 // A call has added it, so either that peer lags, or the cluster was restored.
-                Verdict::NoTable
-                    if self.has_number
-                        && refused_at.get_or_insert_with(Instant::now).elapsed() < REFUSED_MAX => {}
+                Verdict::NoTable if self.has_number && may_lag() => NO_TABLE.to_owned(),
                 Verdict::NoTable => return Ok(None),
-                Verdict::NotAdded | Verdict::OtherCluster => {
-                    if refused_at.get_or_insert_with(Instant::now).elapsed() > REFUSED_MAX {
-                        return Err(self.not_added(&request));
-                    }
-                }
-                Verdict::Silent(why) | Verdict::NotNow(why) => {
-                    if told_at.is_none_or(|at| at.elapsed() > CALL_TIMEOUT) {
-                        output::complain(&format!("waiting to join the cluster: {why}"));
-                        told_at = Some(Instant::now());
-                    }
-                    reason.send_replace(why);
-                }
+                Verdict::NotAdded | Verdict::OtherCluster if may_lag() => NOT_ADDED.to_owned(),
+                Verdict::NotAdded | Verdict::OtherCluster => return Err(self.not_added(&request)),
+                Verdict::Silent(why) | Verdict::NotNow(why) => why,
+            };
+            let is_news = why == NO_TABLE && why != *reason.borrow();
+            if is_news || told_at.is_none_or(|at| at.elapsed() > CALL_TIMEOUT) {
+                output::complain(&format!("waiting to join the cluster: {why}"));
+                told_at = Some(Instant::now());
             }
+            reason.send_replace(why);
             sleep(PAUSE).await;
         }
     }

@@ -56,14 +56,15 @@ impl Picture<'_> {
         format!("`paxosd init HOST --replace {name}` prepares another machine.")
     }
 
-    /// An empty machine asks only those that it lists, and they may all have been replaced.
+    /// An empty machine asks only those that it lists, and they may all have been replaced. But
+    /// after a restore it waits a while by design, and a restart begins that wait again.
     fn introduce(&self, names: &str) -> String {
         let list = if self.has_etcd_flags() {
             "today's members in `--initial-cluster`"
         } else {
             "the same file as the newest machine"
         };
-        format!("Check the network. If this lasts, give {names} {list}, and restart it.")
+        format!("Check the network. If this lasts 30 seconds, give {names} {list}, and restart it.")
     }
 
     /// Whether `paxosd init` has run for it. The new machine has a finding of its own.

@@ -26,11 +26,34 @@ fn why_helps_a_wiped_machine_whose_file_lists_only_former_ones() {
     launch(&mut site, Path::new(PROGRAM), "machine4");
     let why = site.wait_for("why", "machine4 is waiting to join");
     assert!(!why.contains("users") && !why.contains("503"), "{why}");
+    assert!(why.replace(char::is_whitespace, "").contains("lasts30seconds"), "{why}");
 
     site.kill("machine4");
     fs::copy(site.path("machine6/cluster.yaml"), site.path("machine4/cluster.yaml")).unwrap();
     launch(&mut site, Path::new(PROGRAM), "machine4");
     site.wait_for("get learner4 /keys/hello?consistency=stale", "world");
+}
+
+#[test]
+fn an_added_machine_says_why_it_waits_after_a_restore() {
+    let mut site = cluster(Path::new(PROGRAM));
+    site.ok("backup saved");
+    site.kill("machine3");
+    add(&mut site, "127.0.0.13 --replace machine3", "machine4");
+    site.wait_for_members(&[1, 2, 4]);
+    let machines = ["machine1", "machine2", "machine4"];
+    for name in machines {
+        site.kill(name);
+        shell(&site, &format!("rm -r {name}/data; cp {ADMIN_FILE} {name}"));
+    }
+    let restore = "restore ../saved --config cluster.yaml --name learner1";
+    shell(&site, &format!("cp {ADMIN_FILE} .; cd machine1; {PROGRAM} {restore}"));
+    for name in machines {
+        launch(&mut site, Path::new(PROGRAM), name);
+    }
+    site.wait_for("get learner4 /keys/hello?consistency=stale", "world");
+    let log = site.log("machine4");
+    assert!(log.contains("starts from its file in a few seconds"), "{log}");
 }
 
 #[test]

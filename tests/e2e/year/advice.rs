@@ -3,11 +3,19 @@
 //! The administrator knows the truth, such as which host is lost. That only answers the conditions
 //! in the advice. What the advice does not ask for stays undone.
 
+use std::time::Duration;
+
 use paxosd::survey::cluster::Finding;
 use rustix::process::Signal;
 
 use super::Year;
 use super::layout::carry_out;
+
+/// How long the advice says to wait before one acts, if it names a time.
+pub(super) fn wait(finding: &Finding) -> Option<Duration> {
+    let (seconds, _) = finding.advice.split_once("If this lasts ")?.1.split_once(" seconds")?;
+    seconds.parse().ok().map(Duration::from_secs)
+}
 
 impl Year {
     /// Returns whether the advice has changed anything.
@@ -39,7 +47,8 @@ impl Year {
             "it is lost" if finding.kind == "member_waits" => {
                 !self.hosts.exists(&first(&finding.text))
             }
-            "this lasts" | "it is lost" => true,
+            "it is lost" => true,
+            _ if condition.starts_with("this lasts") => true,
             "that does not help" => !has_acted || self.last_advice == finding.advice,
             "this file is right" => self.hosts.has_file(&first(&finding.text)),
             "it is an old one" => !self.hosts.has_file(&first(&finding.text)),

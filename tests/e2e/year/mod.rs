@@ -44,10 +44,6 @@ const WELL_FOR: Duration = Duration::from_secs(2);
 /// Findings count when they have stayed the same for this long.
 const SAME_FOR: Duration = Duration::from_secs(4);
 
-/// After a restore, an empty machine asks its peers for five seconds and up to three rounds more,
-/// before it believes that they have no table. A restart begins that wait again.
-const JOINING_FOR: Duration = Duration::from_secs(20);
-
 /// How often the administrator may have to act after one step.
 const ROUNDS_MAX: usize = 4;
 
@@ -191,9 +187,8 @@ impl Year {
             if now != before {
                 (since, before) = (Instant::now(), now);
             }
-            let is_joining =
-                findings.iter().flatten().any(|it| it.text.contains("waiting to join"));
-            let same_for = if is_joining { JOINING_FOR } else { SAME_FOR };
+            let same_for =
+                findings.iter().flatten().filter_map(advice::wait).fold(SAME_FOR, Ord::max);
             match findings {
                 Ok(none) if none.is_empty() && since.elapsed() >= WELL_FOR => return none,
                 Ok(findings) if since.elapsed() >= same_for => return findings,
