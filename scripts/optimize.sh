@@ -201,6 +201,7 @@ for cluster in nodes machines; do
     # Learners load their keys when they start.
     stop
     start "$cluster"
+    load write --clients 3 --api etcd-grpc --keys 20 --value-bytes 500000
     stop
     rm -r -- "$work/data"
 done
