@@ -14,7 +14,7 @@ use super::files::FileReport;
 use super::findings::Credentials;
 use super::limits::Used;
 use super::measured::Measured;
-use super::{PendingEdit, TIMEOUT, Target};
+use super::{LONG_TIMEOUT, PendingEdit, TIMEOUT, Target};
 use crate::http::client::Fault;
 use crate::http::link::Twin;
 use crate::http::{Address, ClientError, HttpClient, OtherCluster, Reply, epoch_of};
@@ -216,8 +216,7 @@ fn failed_checks(reply: &Reply) -> Vec<Check> {
 
 /// Asks `target` for its state, its health and its metrics.
 pub(super) async fn ask(client: &HttpClient, target: Target, timeout: Duration) -> AskedNode {
-    let path = target.path("/view-logs?limit=0&brief=true&typed=true");
-    let answer = match client.exchange(&target.ask_at, &path, Request::default(), timeout).await {
+    let answer = match view_logs(client, &target, timeout).await {
         Ok(reply) if matches!(reply.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => {
             let detail = "it refuses the key or the token of the one who asks";
             Ok(Report::new(
@@ -263,6 +262,21 @@ pub(super) async fn ask(client: &HttpClient, target: Target, timeout: Duration) 
         Err(fault) => Err(Silence::of(fault.error)),
     };
     AskedNode { target, answer }
+}
+
+/// A late request goes on in the background, so that the next survey finds its connection. On a slow
+/// link, each survey would otherwise begin the handshakes again, and none would finish them.
+async fn view_logs(client: &HttpClient, target: &Target, after: Duration) -> Result<Reply, Fault> {
+    let path = target.path("/view-logs?limit=0&brief=true&typed=true");
+    let (client, to) = (client.clone(), target.ask_at.clone());
+    let mut exchange =
+        Box::pin(
+            async move { client.exchange(&to, &path, Request::default(), LONG_TIMEOUT).await },
+        );
+    tokio::time::timeout(after, &mut exchange).await.unwrap_or_else(|_| {
+        tokio::spawn(exchange);
+        Err(ClientError::Timeout { to: target.ask_at.clone(), after }.into())
+    })
 }
 
 /// Whether the node's machine has answered in its place, because the node does not serve yet.

@@ -4,7 +4,7 @@
 use tokio::task::JoinSet;
 
 use super::cluster::{Finding, Severity};
-use super::{Kind, Plan, TIMEOUT};
+use super::{Kind, LONG_TIMEOUT, Plan, TIMEOUT};
 use crate::http::{ClientError, HttpClient};
 use crate::types::Role;
 
@@ -16,9 +16,9 @@ pub(crate) async fn closed_entrance(client: &HttpClient, plan: &Plan) -> Option<
         let target = targets.find(|it| it.role == Role::Client)?.clone();
         let (client, machine) = (client.clone(), machine.name.clone());
         trying.spawn(async move {
-            // A lost packet is no firewall.
-            for _ in 0..2 {
-                let answer = client.get(&target.api, &target.path("/health"), TIMEOUT).await;
+            // A lost packet or a slow handshake is no firewall.
+            for timeout in [TIMEOUT, LONG_TIMEOUT] {
+                let answer = client.get(&target.api, &target.path("/health"), timeout).await;
                 if !matches!(answer, Err(ClientError::NotSent { .. } | ClientError::Timeout { .. }))
                 {
                     return None;
@@ -40,4 +40,21 @@ pub(crate) async fn closed_entrance(client: &HttpClient, plan: &Plan) -> Option<
         nodes: vec![target.name],
         value: None,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::survey::cluster::Machine;
+    use crate::survey::fixture::{client, nodes_with_handshakes_of};
+
+    #[tokio::test]
+    async fn a_port_with_a_slow_handshake_is_not_called_closed() {
+        let mut plan = nodes_with_handshakes_of(&[1200]).await;
+        let node = &mut plan.nodes[0];
+        (node.role, node.api) = (Role::Client, node.ask_at.clone());
+        let nodes = [(); 4].map(|()| node.name.clone());
+        plan.machines = vec![Machine { name: "machine1".to_owned(), nodes }];
+        assert!(closed_entrance(&client(), &plan).await.is_none());
+    }
 }

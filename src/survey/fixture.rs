@@ -78,3 +78,30 @@ pub(super) fn client() -> HttpClient {
         answer_bytes_max: 1 << 20,
     })
 }
+
+/// Starts nodes that answer on a new connection only after so many milliseconds.
+pub(super) async fn nodes_with_handshakes_of(delays_ms: &[u64]) -> Plan {
+    let mut plan = plan();
+    plan.nodes.truncate(delays_ms.len());
+    for (node, &delay_ms) in plan.nodes.iter_mut().zip(delays_ms) {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        node.ask_at = listener.local_addr().unwrap().into();
+        tokio::spawn(async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                tokio::spawn(answer_after(Duration::from_millis(delay_ms), stream));
+            }
+        });
+    }
+    plan
+}
+
+async fn answer_after(delay: Duration, mut stream: tokio::net::TcpStream) {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    let body = r#"{"checks": [], "metrics": ""}"#;
+    let answer = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+    tokio::time::sleep(delay).await;
+    while stream.read(&mut [0; 4096]).await.is_ok_and(|count| count > 0) {
+        drop(stream.write_all(answer.as_bytes()).await);
+    }
+}

@@ -61,6 +61,9 @@ pub(crate) use table::{MachineStage, TableMachine, TableReport};
 /// How long a node may take to answer.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The same where the network may be slow, rather than the node.
+const LONG_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// What a survey needs to know in advance.
 #[derive(Debug, Clone, Default)]
 pub struct Plan {

@@ -11,15 +11,12 @@ use super::cluster::{Cluster, Finding, Leader, Node, Value, Votes};
 use super::findings::{Findings, Kind, Picture};
 use super::members::{count, mark_members};
 use super::progress::{Progress, rates};
-use super::{Plan, hosts};
+use super::{LONG_TIMEOUT, Plan, hosts};
 use crate::http::{HttpClient, OtherCluster};
 use crate::types::{NodeId, Role};
 
 /// If a finding must be confirmed, how long to wait before the nodes are asked again.
 const SECOND_LOOK: Duration = Duration::from_millis(300);
-
-/// How long the nodes get if none has answered in the usual time.
-const LONG_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Makes surveys. It compares each with the one before, so surveys within a few seconds have rates.
 #[derive(Debug)]
@@ -200,7 +197,7 @@ fn shown(seen: &AskedNode, progress: &BTreeMap<NodeId, Progress>) -> Node {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::survey::fixture::{plan, seen};
+    use crate::survey::fixture::{nodes_with_handshakes_of, plan, seen};
 
     #[test]
     fn of_two_leaders_the_one_that_is_followed_counts() {
@@ -258,22 +255,16 @@ mod tests {
 
     #[tokio::test]
     async fn a_cluster_whose_answers_are_all_slow_is_not_called_dead() {
-        use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let mut plan = plan();
-        plan.nodes.truncate(1);
-        plan.nodes[0].ask_at = listener.local_addr().unwrap().into();
-        tokio::spawn(async move {
-            let body = r#"{"checks": [], "metrics": ""}"#;
-            let answer = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
-            while let Ok((mut stream, _)) = listener.accept().await {
-                drop(stream.read(&mut [0; 4096]).await);
-                sleep(Duration::from_millis(1200)).await;
-                drop(stream.write_all(answer.as_bytes()).await);
-            }
-        });
+        let plan = nodes_with_handshakes_of(&[1200]).await;
         assert!(!surveyor().ask_all(&plan).await[0].is_silent());
+    }
+
+    #[tokio::test]
+    async fn a_slow_handshake_does_not_begin_again_with_each_survey() {
+        let (plan, surveyor) = (nodes_with_handshakes_of(&[0, 1500]).await, surveyor());
+        surveyor.ask_all(&plan).await;
+        sleep(Duration::from_secs(1)).await;
+        assert!(!surveyor.ask_all(&plan).await[1].is_silent());
     }
 
     fn surveyor() -> Surveyor {
