@@ -365,6 +365,10 @@ bugs! {
     AwaitOldLeader,
     /// A learner fetches the same votes again and again while their slot is not chosen.
     FetchUnchosen,
+    /// After lost requests, a learner fetches votes although it was offered a snapshot.
+    FetchDespiteOffer,
+    /// A learner takes one useless snapshot after the other, and never asks the acceptors.
+    TakeOffersForEver,
     /// A witness that has restarted lets a proposer replace a leader that it has not heard yet.
     ForgetLeaderAtStart,
     /// A leader that was just elected fights a rival of the same election.

@@ -153,6 +153,14 @@ pub const CASES: &[Case] = &[
         bug: Bug::FetchUnchosen,
         play: lags::votes_are_not_fetched_for_ever_while_a_quorum_is_missing,
     },
+    Case {
+        bug: Bug::FetchDespiteOffer,
+        play: lags::another_learner_is_asked_after_the_offer_of_a_snapshot,
+    },
+    Case {
+        bug: Bug::TakeOffersForEver,
+        play: lags::the_acceptors_are_asked_after_a_snapshot_was_put_off,
+    },
     Case { bug: Bug::RenewRevoked, play: renewals::a_deputy_answers_as_its_learner_will },
     Case { bug: Bug::RenewExpired, play: renewals::a_deputy_answers_as_its_learner_will },
     Case { bug: Bug::RenewShared, play: renewals::a_deputy_answers_as_its_learner_will },

@@ -4,9 +4,9 @@ use std::ops::Range;
 use std::time::Duration;
 
 use paxosd_core::paxos::event::Event;
-use paxosd_core::paxos::learner::{Effect, Input, Learner};
-use paxosd_core::paxos::message::{ToLearner, Vote};
-use paxosd_core::types::{Batch, LearnerId, Slot};
+use paxosd_core::paxos::learner::{Arrived, Effect, Input, Learner};
+use paxosd_core::paxos::message::{SnapshotPart, ToLearner, Vote};
+use paxosd_core::types::{Batch, LearnerId, NodeId, Slot};
 
 use super::directed::{ballot, formed_learner};
 use super::ground::{self, NOW};
@@ -52,6 +52,56 @@ pub(super) fn votes_are_not_fetched_for_ever_while_a_quorum_is_missing() {
     assert!(fetches(0..20, 1) > 0, "the leader may have missed a vote");
     assert!(fetches(20..60, 1) == 0, "the same votes flood a link");
     assert!(fetches(60..70, 2) > 0, "a chosen slot is not fetched");
+}
+
+pub(super) fn another_learner_is_asked_after_the_offer_of_a_snapshot() {
+    for lost_requests in 1..6 {
+        let (mut learner, [first, _]) = one_of_three();
+        for second in 0..=lost_requests {
+            heartbeat(&mut learner, second, 1, 30);
+        }
+        offer(&mut learner, lost_requests, first);
+        let asked = sources(&heartbeat(&mut learner, lost_requests, 1, 30));
+        assert!(matches!(asked[..], [Some(_)]), "votes bring all that a snapshot would save");
+    }
+}
+
+pub(super) fn the_acceptors_are_asked_after_a_snapshot_was_put_off() {
+    let (mut learner, [first, second]) = one_of_three();
+    let turn = |learner: &mut Learner, at| sources(&heartbeat(learner, at, 1, 1_000_000));
+    turn(&mut learner, 0);
+    assert!(matches!(turn(&mut learner, 1)[..], [Some(_)]), "a long lag begins with a learner");
+    let useless = Arrived { from: second, slot: Slot::new(29) };
+    learner.put_off_arrived(NOW + Duration::from_secs(1), useless);
+    offer(&mut learner, 1, first);
+    let asked = [turn(&mut learner, 1), turn(&mut learner, 2)].concat();
+    assert!(matches!(asked[..], [Some(_), None]), "one useless snapshot follows the other");
+}
+
+/// A learner, and the two others that it knows.
+fn one_of_three() -> (Learner, [LearnerId; 2]) {
+    let others = [ground::gateway(), ground::proposer(0).node()].map(LearnerId);
+    let peers =
+        Input::Peers { learners: others.into(), proposers: [].into(), acceptors: [].into() };
+    let mut learner = formed_learner();
+    learner.step(NOW, peers, &mut Vec::new());
+    (learner, others)
+}
+
+/// The first part of a snapshot arrives from `source` in this `second`.
+fn offer(learner: &mut Learner, second: u64, source: LearnerId) {
+    let part = SnapshotPart { slot: Slot::new(29), offset: 0 };
+    let message = ToLearner::Snapshot { learner: source, part, length: 2, bytes: "a".into() };
+    let input = Input::Received { from: source.node(), epoch: learner.epoch(), message };
+    learner.step(NOW + Duration::from_secs(second), input, &mut Vec::new());
+}
+
+/// Which learners are asked for slots. `None` stands for the acceptors.
+fn sources(effects: &[Effect]) -> Vec<Option<NodeId>> {
+    let source = |effect: &Effect| {
+        if let Effect::Event(Event::Fetches { peer, .. }) = effect { Some(*peer) } else { None }
+    };
+    effects.iter().filter_map(source).collect()
 }
 
 /// A turn of the learner in this `second`, with a heartbeat of the leader of `round`.

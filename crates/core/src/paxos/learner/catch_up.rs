@@ -469,7 +469,13 @@ impl Learner {
         if asks {
             self.catch_up.fetch_at = now;
             // The next turn must be a learner's. Votes would bring all that the snapshot saves.
-            if self.catch_up.offers.len() == 1 && self.catch_up.trimmed <= self.delivered_slot() {
+            // But if a snapshot was just put off, only the acceptors may be able to help.
+            let is_put_off = self.learners.iter().any(|it| self.mending.shuns(now, *it));
+            if self.catch_up.offers.len() == 1
+                && self.catch_up.trimmed <= self.delivered_slot()
+                && (!is_put_off || planted(Bug::TakeOffersForEver))
+                && !planted(Bug::FetchDespiteOffer)
+            {
                 self.catch_up.attempts = 0;
             }
         }
