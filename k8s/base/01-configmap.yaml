@@ -147,8 +147,8 @@ data:
       dead_ms: 3000                 # time without news after which a node counts as down
       forget_ms: 3600000            # time after which a node that is down is forgotten, unless this
                                     # file lists it
-      fanout: 3                     # how many nodes a node asks in a round; while all is well, the
-                                    # nodes of one process share this work
+      fanout: 3                     # how many nodes a node asks in a round; the nodes of one
+                                    # process share this work
 
     # Limits for requests, connections and memory.
     limits:

@@ -11,7 +11,7 @@
 //!   A ── POST /gossip: what B's digest lacked, if anything ─► B
 //! ```
 //!
-//! While all is well, one node asks for all that share its process (`speaker`).
+//! One node asks for all that share its process (`speaker`).
 //!
 //! A node is alive as long as its version increases. Repeated messages and wall clocks do not
 //! count. A phi accrual failure detector judges how long a node has been silent. Gossip never
@@ -69,6 +69,8 @@ pub struct Gossip {
     seeds: BTreeSet<Address>,
     /// The other nodes of this process.
     neighbours: BTreeSet<NodeId>,
+    /// The calm rounds that must still pass to make up for those in which it asked for itself.
+    owed_rounds: u32,
     /// Whether the configuration must list all machines.
     is_closed: bool,
     leader: Option<LeaderHint>,
@@ -115,6 +117,7 @@ impl Gossip {
             seeds: others(seeds, &table.me().member),
             table,
             neighbours: BTreeSet::new(),
+            owed_rounds: 0,
             is_closed: false,
             leader: None,
             in_flight: BTreeMap::new(),
@@ -158,7 +161,7 @@ impl Gossip {
         self.forget_outsiders(out);
         let timeout = self.config.exchange_timeout;
         self.in_flight.retain(|_, since| now.since(*since) < timeout);
-        let targets = self.calm_targets(now).unwrap_or_else(|| self.targets());
+        let targets = self.shared_targets(now).unwrap_or_else(|| self.targets());
         if targets.is_empty() {
             return;
         }
@@ -394,24 +397,7 @@ impl Gossip {
     /// Chooses the nodes to ask in this round. Most are alive. Sometimes one is dead or was never
     /// heard of, so that both sides notice when a network partition ends.
     fn targets(&mut self) -> Vec<Address> {
-        let me = self.table.me().member.id;
-        let is_lost = |entry: &&table::Entry| entry.state == State::Dead || !entry.heard;
-        let others = || self.table.entries().filter(|entry| entry.member.id != me);
-        let is_free = |address: &&Address| !self.in_flight.contains_key(*address);
-        let known: BTreeSet<&Address> = others().map(|entry| &entry.member.address).collect();
-        let mut live: Vec<Address> = others()
-            .filter(|entry| !is_lost(entry))
-            .map(|entry| &entry.member.address)
-            .filter(is_free)
-            .cloned()
-            .collect();
-        let mut lost: Vec<Address> = others()
-            .filter(is_lost)
-            .map(|entry| &entry.member.address)
-            .chain(self.seeds.iter().filter(|seed| !known.contains(seed)))
-            .filter(is_free)
-            .cloned()
-            .collect();
+        let (mut live, mut lost) = self.live_and_lost();
         let mut targets = Vec::new();
         let lost_wanted = if live.is_empty() {
             self.config.fanout
@@ -424,6 +410,29 @@ impl Gossip {
             }
         }
         targets
+    }
+
+    /// The addresses without an open exchange: of live nodes, and of dead or unknown ones.
+    fn live_and_lost(&self) -> (Vec<Address>, Vec<Address>) {
+        let me = self.table.me().member.id;
+        let is_lost = |entry: &&table::Entry| entry.state == State::Dead || !entry.heard;
+        let others = || self.table.entries().filter(|entry| entry.member.id != me);
+        let is_free = |address: &&Address| !self.in_flight.contains_key(*address);
+        let known: BTreeSet<&Address> = others().map(|entry| &entry.member.address).collect();
+        let live = others()
+            .filter(|entry| !is_lost(entry))
+            .map(|entry| &entry.member.address)
+            .filter(is_free)
+            .cloned()
+            .collect();
+        let lost = others()
+            .filter(is_lost)
+            .map(|entry| &entry.member.address)
+            .chain(self.seeds.iter().filter(|seed| !known.contains(seed)))
+            .filter(is_free)
+            .cloned()
+            .collect();
+        (live, lost)
     }
 
     fn message(&self) -> GossipMessage {

@@ -172,6 +172,23 @@ fn nodes_ask_for_themselves_when_their_speaker_is_silent() {
 }
 
 #[test]
+fn no_live_node_is_suspected_when_a_machine_fails_after_another_node() {
+    for seed in 0..10 {
+        let mut net = Net::of_machines(seed);
+        net.run(Duration::from_secs(1));
+        net.kill(10);
+        net.run(Duration::from_secs(7));
+        net.events.clear();
+        for number in [2, 5, 8] {
+            net.kill(number);
+        }
+        net.run(Duration::from_secs(8));
+        assert_eq!(net.others_think(5), [State::Dead; 6], "seed {seed}");
+        assert_eq!(net.events.len(), 2 * 3 * 6, "seed {seed}: {:?}", net.events);
+    }
+}
+
+#[test]
 fn machines_learn_of_a_new_node_and_find_each_other_after_a_partition() {
     let mut net = Net::of_machines(2);
     net.run(Duration::from_secs(5));

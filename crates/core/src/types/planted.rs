@@ -369,6 +369,8 @@ bugs! {
     FetchDespiteOffer,
     /// A learner takes one useless snapshot after the other, and never asks the acceptors.
     TakeOffersForEver,
+    /// While the news of any node is late, all nodes of a process gossip at their full rate.
+    GossipStorm,
     /// A witness that has restarted lets a proposer replace a leader that it has not heard yet.
     ForgetLeaderAtStart,
     /// A leader that was just elected fights a rival of the same election.

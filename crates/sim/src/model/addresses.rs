@@ -1,5 +1,5 @@
-//! Directed cases in which machines are replaced, and their addresses are used again. Each machine
-//! is an acceptor and a client that gossip.
+//! Directed cases in which machines fail or are replaced, and their addresses are used again. Each
+//! machine is an acceptor and a client that gossip.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::num::NonZeroU16;
@@ -49,6 +49,15 @@ pub(super) fn a_machine_is_out_when_it_is_neither_listed_nor_a_member() {
     assert_eq!(site.admit(&after, (3, 3)), [true; 12], "a listed machine is shut out");
 }
 
+pub(super) fn a_silent_machine_does_not_multiply_the_gossip_of_the_others() {
+    let mut site = Site::of(&[(1, 1), (2, 2), (3, 3), (4, 4), (5, 5)]);
+    site.share_processes();
+    let calm = site.run();
+    site.stop((5, 5));
+    site.run();
+    assert!(site.run() <= 3 * calm, "gossip grows when news is late");
+}
+
 /// The nodes that run, by their addresses.
 struct Site {
     now: Instant,
@@ -72,6 +81,15 @@ impl Site {
             let incarnation = incarnation.expect("a case is short") + 1;
             let gossip = Gossip::new(self.now, config(), me, incarnation, &seeds(file), seed);
             self.nodes.insert(address, (machine, gossip.expect("the file is valid")));
+        }
+    }
+
+    /// From now on, the nodes of each machine run in one process.
+    fn share_processes(&mut self) {
+        for (address, (machine, gossip)) in std::mem::take(&mut self.nodes) {
+            let others = nodes_of(machine).into_iter().filter(|it| it.address != address);
+            let gossip = gossip.with_neighbours(others.map(|it| it.id).collect());
+            self.nodes.insert(address, (machine, gossip));
         }
     }
 
@@ -121,8 +139,10 @@ impl Site {
         }
     }
 
-    /// Lets so much time pass that all news has spread, and silent nodes count as dead.
-    fn run(&mut self) {
+    /// Lets so much time pass that all news has spread, and silent nodes count as dead. Returns how
+    /// many requests have reached another machine.
+    fn run(&mut self) -> usize {
+        let mut requests = 0;
         for _ in 0..100 {
             self.now = self.now + Duration::from_millis(100);
             let mut effects = VecDeque::new();
@@ -133,6 +153,7 @@ impl Site {
             }
             while let Some((from, effect)) = effects.pop_front() {
                 let Effect::Exchange { to, request } = effect else { continue };
+                requests += usize::from(to.host != from.host && self.nodes.contains_key(&to));
                 let asked = self.step(&to, Input::Asked { ticket: Ticket(0), message: request });
                 let end = match asked.into_iter().last() {
                     Some(Effect::Reply { answer: Ok(reply), .. }) => Input::Answered { to, reply },
@@ -141,6 +162,7 @@ impl Site {
                 effects.extend(self.step(&from, end).into_iter().map(|it| (from.clone(), it)));
             }
         }
+        requests
     }
 
     fn step(&mut self, at: &Address, input: Input) -> Vec<Effect> {

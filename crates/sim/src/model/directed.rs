@@ -161,6 +161,10 @@ pub const CASES: &[Case] = &[
         bug: Bug::TakeOffersForEver,
         play: lags::the_acceptors_are_asked_after_a_snapshot_was_put_off,
     },
+    Case {
+        bug: Bug::GossipStorm,
+        play: addresses::a_silent_machine_does_not_multiply_the_gossip_of_the_others,
+    },
     Case { bug: Bug::RenewRevoked, play: renewals::a_deputy_answers_as_its_learner_will },
     Case { bug: Bug::RenewExpired, play: renewals::a_deputy_answers_as_its_learner_will },
     Case { bug: Bug::RenewShared, play: renewals::a_deputy_answers_as_its_learner_will },
