@@ -288,7 +288,7 @@ pub enum ToProposer {
         /// The reason.
         refusal: Refusal,
     },
-    /// The answer to `IsLeaderAlive`.
+    /// The answer to `IsLeaderAlive`. With nonce 0, it answers the heartbeat of a replaced leader.
     LeaderAlive {
         /// The acceptor whose witness answers.
         acceptor: AcceptorId,

@@ -87,6 +87,11 @@ impl Witness {
         match *message {
             ToWitness::Heartbeat { ballot } => {
                 self.on_heartbeat(now, ballot);
+                if self.promised > Some(ballot) && self.leader(now).is_some() {
+                    // Without writes, no refusal would tell it that it was replaced.
+                    let (acceptor, promised) = (me, self.promised);
+                    return to(ToProposer::LeaderAlive { acceptor, nonce: 0, led: true, promised });
+                }
                 let pressure = voter.pressure.clone();
                 to(ToProposer::HeartbeatAck { acceptor: me, ballot, pressure })
             }

@@ -371,6 +371,10 @@ bugs! {
     TakeOffersForEver,
     /// While the news of any node is late, all nodes of a process gossip at their full rate.
     GossipStorm,
+    /// A leader repeats a slow phase 1 for its learners without a pause.
+    RepeatPhase1AtOnce,
+    /// An idle leader that is cut from its successor never finds out that it was replaced.
+    LeadBesideSuccessor,
     /// A witness that has restarted lets a proposer replace a leader that it has not heard yet.
     ForgetLeaderAtStart,
     /// A leader that was just elected fights a rival of the same election.

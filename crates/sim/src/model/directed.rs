@@ -165,6 +165,14 @@ pub const CASES: &[Case] = &[
         bug: Bug::GossipStorm,
         play: addresses::a_silent_machine_does_not_multiply_the_gossip_of_the_others,
     },
+    Case {
+        bug: Bug::RepeatPhase1AtOnce,
+        play: stalls::a_slow_phase_1_is_repeated_only_after_a_pause,
+    },
+    Case {
+        bug: Bug::LeadBesideSuccessor,
+        play: stalls::a_leader_that_is_cut_from_its_successor_steps_down,
+    },
     Case { bug: Bug::RenewRevoked, play: renewals::a_deputy_answers_as_its_learner_will },
     Case { bug: Bug::RenewExpired, play: renewals::a_deputy_answers_as_its_learner_will },
     Case { bug: Bug::RenewShared, play: renewals::a_deputy_answers_as_its_learner_will },

@@ -126,6 +126,40 @@ pub(super) fn a_refused_leader_takes_a_new_ballot() {
     assert!(site.ballots.is_sorted_by(|old, new| old < new), "a ballot is used again");
 }
 
+pub(super) fn a_slow_phase_1_is_repeated_only_after_a_pause() {
+    let mut site = Site::start();
+    site.machines.iter_mut().for_each(|it| it.trimmed_slot = Slot::FIRST);
+    site.run(1_000, &[]);
+    let request = ToProposer::ResolveSlots { from_slot: Slot::FIRST, through: Slot::FIRST };
+    for _ in 0..10_000 {
+        let elections = site.ballots.len();
+        site.run(1, &[]);
+        for machine in &mut site.machines {
+            machine.inbox.push_back((ground::learner().node(), Message::Proposer(request.clone())));
+            if site.ballots.len() > elections {
+                machine.synced_at = site.now + Duration::from_millis(200);
+            }
+        }
+    }
+    assert!(site.ballots.len() > 10, "a stuck learner gets no help");
+    assert!(site.ballots.len() < 20, "one phase 1 follows the other");
+}
+
+pub(super) fn a_leader_that_is_cut_from_its_successor_steps_down() {
+    let mut site = Site::start();
+    site.run(1_000, &[]);
+    let old = site.leader();
+    site.run(1_000, &[old]);
+    for _ in 0..2_000 {
+        let inbox = &mut site.machines.get_mut(old).expect("it has a machine").inbox;
+        inbox.retain(|(_, it)| !matches!(it, Message::Proposer(ToProposer::Heartbeat { .. })));
+        site.run(1, &[]);
+    }
+    let leaders = site.machines.iter().filter(|it| it.proposer.status(site.now).is_leader);
+    assert_eq!(leaders.count(), 1, "a replaced leader goes on");
+    assert_eq!(site.ballots.len(), 2, "it fights its successor");
+}
+
 struct Site {
     now: Instant,
     machines: Vec<Machine>,
@@ -141,6 +175,7 @@ struct Machine {
     voter: Voter,
     /// Until then, its acceptor waits for the disk.
     synced_at: Instant,
+    trimmed_slot: Slot,
     inbox: VecDeque<(NodeId, Message)>,
 }
 
@@ -211,6 +246,7 @@ impl Machine {
             witness: Witness::new(now, TIMEOUT),
             voter,
             synced_at: now,
+            trimmed_slot: Slot::ZERO,
             inbox: VecDeque::new(),
         }
     }
@@ -244,7 +280,7 @@ impl Machine {
                     from_slot,
                     accepted: Vec::new(),
                     next_slot: None,
-                    trimmed_slot: Slot::ZERO,
+                    trimmed_slot: self.trimmed_slot,
                     led: Vec::new(),
                 };
                 answers.push(Outbound::Proposer(ballot.proposer, promise));

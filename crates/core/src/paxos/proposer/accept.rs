@@ -51,6 +51,8 @@ pub(super) struct Leading {
     pub(super) elected_at: Instant,
     /// Until then, a higher ballot is probably that of a rival who is being elected.
     pub(super) contested_until: Instant,
+    /// Until then, no learner makes it repeat phase 1.
+    pub(super) settled_until: Instant,
     /// The change of the members that is under way.
     pub(super) change: Option<Box<Change>>,
     /// Whether the last slot contains a seal, which ends the epoch. Nothing may follow it.
@@ -97,6 +99,7 @@ impl Leading {
             ballot,
             elected_at: now,
             contested_until: now,
+            settled_until: now,
             change: None,
             is_sealed: false,
             open,
@@ -607,8 +610,8 @@ impl Proposer {
         // voted for them may be gone. Only a new phase 1 can find them. Later slots are in flight,
         // and are sent again anyway.
         let is_below = from_slot < leading.first_unchosen() && !leading.is_draining();
-        let is_settled =
-            self.deposed_at.is_some_and(|at| now.since(at) < self.config.settings.timeout);
+        let is_settled = now < leading.settled_until
+            || self.deposed_at.is_some_and(|at| now.since(at) < self.config.settings.timeout);
         // While all acceptors can vote, a quorum still has the slot, and the learner can fetch it.
         // On a busy machine that takes a while, and a new phase 1 would only add to the load.
         let timeout = self.config.settings.timeout;

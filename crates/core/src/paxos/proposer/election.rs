@@ -173,6 +173,23 @@ impl Proposer {
         }
     }
 
+    /// A witness answers a heartbeat: it hears a later leader. The replaced one must fall silent,
+    /// because the nodes that hear it look for no detour to its successor.
+    pub(super) fn yield_to(
+        &mut self,
+        now: Instant,
+        witness: AcceptorId,
+        promised: Ballot,
+        out: &mut Vec<Effect>,
+    ) {
+        self.stalls.on_heard_again(now, witness.node(), &self.config.settings);
+        let Phase::Leading(leading) = &self.phase else { return };
+        if leading.ballot < promised && !planted(Bug::LeadBesideSuccessor) {
+            self.step_down(now, StepDown::Deposed(promised), out);
+            self.follow(now, out);
+        }
+    }
+
     /// Another proposer says that it is the leader.
     pub(super) fn on_heartbeat(&mut self, now: Instant, ballot: Ballot, out: &mut Vec<Effect>) {
         self.see(Some(ballot));

@@ -319,6 +319,11 @@ impl Proposer {
         leading.is_sealed = is_sealed;
         // A refusal crosses the same links and disks as the promises did.
         leading.contested_until = now + self.config.settings.heartbeat + took * 2;
+        // Requests that arrive now are older than the answers, and writes need their time too.
+        if self.settle_from.is_some() && !planted(Bug::RepeatPhase1AtOnce) {
+            let pause_max = self.config.settings.timeout * super::stuck::SLOW_TIMEOUTS;
+            leading.settled_until = now + pause_max.min(took * 2);
+        }
         // An earlier leader may have proposed a seal that no acceptor of this quorum has seen. When
         // a slot of this leader is chosen, that seal is void, and the nodes that it would have
         // added are not needed.

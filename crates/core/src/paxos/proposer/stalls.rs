@@ -61,6 +61,18 @@ impl Stalls {
         }
     }
 
+    /// The same for an answer that does not name the ballot.
+    pub(super) fn on_heard_again(
+        &mut self,
+        now: Instant,
+        node: NodeId,
+        settings: &ProposerSettings,
+    ) {
+        if let Some(&(ballot, _)) = self.heard.get(&node) {
+            self.on_heard(now, (node, ballot), settings);
+        }
+    }
+
     /// The silence of `node` is no stall.
     pub(super) fn on_link_down(&mut self, node: NodeId) {
         self.heard.remove(&node);
