@@ -38,7 +38,7 @@ slow() {
     for what in links disks cpu; do
         for layout in machines{,} ten_nodes; do
             PAXOSD_YEAR_SLOW=$what PAXOSD_E2E_SEED=$SRANDOM \
-                cargo test --test e2e -- --ignored "a_whole_year_of_$layout"
+                cargo test --release --test e2e -- --ignored "a_whole_year_of_$layout"
         done
     done
 }
