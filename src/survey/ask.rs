@@ -264,8 +264,8 @@ pub(super) async fn ask(client: &HttpClient, target: Target, timeout: Duration) 
     AskedNode { target, answer }
 }
 
-/// A late request goes on in the background, so that the next survey finds its connection. On a slow
-/// link, each survey would otherwise begin the handshakes again, and none would finish them.
+/// A late request goes on in the background, so that the next survey finds its connection. On a
+/// slow link, each survey would otherwise begin the handshakes again, and none would finish them.
 async fn view_logs(client: &HttpClient, target: &Target, after: Duration) -> Result<Reply, Fault> {
     let path = target.path("/view-logs?limit=0&brief=true&typed=true");
     let (client, to) = (client.clone(), target.ask_at.clone());
