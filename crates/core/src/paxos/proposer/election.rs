@@ -148,8 +148,13 @@ impl Proposer {
         acceptor: AcceptorId,
         nonce: u64,
         led: bool,
+        promised: Option<Ballot>,
         out: &mut Vec<Effect>,
     ) {
+        self.see(promised);
+        if let Some(promised) = promised.filter(|_| led && nonce == 0) {
+            self.yield_to(now, acceptor, promised, out);
+        }
         let Phase::Asking { nonce: asked, unled, repeat_at, .. } = &mut self.phase else { return };
         if nonce != *asked {
             return;
@@ -175,7 +180,7 @@ impl Proposer {
 
     /// A witness answers a heartbeat: it hears a later leader. The replaced one must fall silent,
     /// because the nodes that hear it look for no detour to its successor.
-    pub(super) fn yield_to(
+    fn yield_to(
         &mut self,
         now: Instant,
         witness: AcceptorId,

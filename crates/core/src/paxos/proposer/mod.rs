@@ -569,11 +569,7 @@ impl Proposer {
             }
             ToProposer::LeaderAlive { acceptor, nonce, led, promised } => {
                 self.hear(acceptor, now);
-                self.see(promised);
-                if let Some(promised) = promised.filter(|_| led && nonce == 0) {
-                    self.yield_to(now, acceptor, promised, out);
-                }
-                self.on_led(now, acceptor, nonce, led, out);
+                self.on_led(now, acceptor, nonce, led, promised, out);
             }
             ToProposer::HeartbeatAck { acceptor, ballot, pressure } => {
                 self.hear(acceptor, now);
