@@ -27,18 +27,21 @@ pub(crate) enum Step {
     RestartBeforeCheckpoint,
     EndCheckpoint,
     RestartAfterCheckpoint,
+    /// The restart before has filled the page cache.
+    RestartWarm,
     CatchUp,
     Backup,
     Delete,
 }
 
-pub(crate) const STEPS: [Step; 9] = [
+pub(crate) const STEPS: [Step; 10] = [
     Step::Fill,
     Step::Read,
     Step::BeginCheckpoint,
     Step::RestartBeforeCheckpoint,
     Step::EndCheckpoint,
     Step::RestartAfterCheckpoint,
+    Step::RestartWarm,
     Step::CatchUp,
     Step::Backup,
     Step::Delete,

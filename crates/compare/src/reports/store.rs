@@ -19,6 +19,7 @@ pub(crate) const fn title(step: Step) -> &'static str {
         Step::RestartBeforeCheckpoint => "restart before that checkpoint (worst case)",
         Step::EndCheckpoint => "overwrite until a checkpoint is written",
         Step::RestartAfterCheckpoint => "restart after a checkpoint",
+        Step::RestartWarm => "restart again, with a warm cache",
         Step::CatchUp => "a wiped machine catches up",
         Step::Backup => "backup",
         Step::Delete => "delete half of the keys",
@@ -74,7 +75,8 @@ pub(crate) fn of_steps(measured: &Measured<Vec<Taken>>, options: &Options) -> St
     format!(
         "{} {FILLERS} callers fill the store, with {BATCH_KEYS} keys in a transaction. One caller \
          reads it in pages of {}. A restart follows `kill -9` of a follower, and lasts until that \
-         machine answers a linearizable read. etcd has no checkpoints, so it just restarts twice. \
+         machine answers a linearizable read. The first two restarts have none of its keys in the \
+         page cache. etcd has no checkpoints, so they are alike. \
          While a machine catches up, and during the deletion, {} callers put small values; the gap \
          is the longest time in which no put succeeds.{}\n\n{}\n\n\
          Memory is that of the largest process. For etcd it includes the mapped pages of its file.\

@@ -12,6 +12,7 @@ use testkit::procfs;
 use tokio::time::{Instant, sleep};
 
 use super::{in_turn, series};
+use crate::host::disk::drop_from_cache;
 use crate::loads::driver::{self, WARM_UP};
 use crate::loads::series::Series;
 use crate::loads::tally::Summary;
@@ -132,8 +133,11 @@ impl Steps<'_> {
                 fs::remove_file(&file).with_context(|| format!("remove {}", file.display()))?;
                 return Ok(Outcome::after(took));
             }
-            Step::RestartBeforeCheckpoint | Step::RestartAfterCheckpoint => {
+            Step::RestartBeforeCheckpoint | Step::RestartAfterCheckpoint | Step::RestartWarm => {
                 let machine = self.kill().await?;
+                if step != Step::RestartWarm {
+                    drop_from_cache(&self.cluster.keys_dir(machine)?)?;
+                }
                 return self.restart(machine).await.map(Outcome::after);
             }
             Step::CatchUp => return self.catch_up().await,
