@@ -95,8 +95,8 @@ impl Writer {
         &self.path
     }
 
-    /// Writes `batch` at `offset`, and fills the rest of the last block with zeros.
-    pub(super) fn write(&mut self, offset: u64, batch: &[u8]) -> io::Result<()> {
+    /// Writes the parts of `batch` at `offset`, and fills the rest of the last block with zeros.
+    pub(super) fn write(&mut self, offset: u64, batch: &[&[u8]]) -> io::Result<()> {
         if let Some(blocks) = &mut self.blocks {
             match blocks.write(&self.file, offset, batch) {
                 // The disk needs larger blocks. Write everything again through the cache.
@@ -113,18 +113,23 @@ impl Writer {
 
     /// Fills the last page. Otherwise the kernel would have to read the rest of it, if it is not in
     /// the cache.
-    fn write_cached(&mut self, offset: u64, batch: &[u8]) -> io::Result<()> {
-        let end = offset + bytes(batch.len());
+    fn write_cached(&mut self, mut offset: u64, batch: &[&[u8]]) -> io::Result<()> {
+        let end = offset + bytes_in(batch);
         let padded = end.next_multiple_of(bytes(BLOCK)).min(self.end);
         self.unsynced = Some((self.unsynced.map_or(offset, |(first, _)| first), padded));
         let padding = usize::try_from(padded.saturating_sub(end)).map_err(io::Error::other)?;
         let padding = PADDING.get(..padding).unwrap_or_default();
-        let parts = [IoSlice::new(batch), IoSlice::new(padding)];
-        let written = retry_on_intr(|| pwritev(&self.file, &parts, offset))?;
-        match batch.get(written..) {
-            Some(rest) => self.file.write_all_at(rest, offset + bytes(written)),
-            None => Ok(()),
+        let mut parts: Vec<_> = batch.iter().copied().chain([padding]).map(IoSlice::new).collect();
+        let mut rest = parts.as_mut_slice();
+        while offset < end {
+            let written = retry_on_intr(|| pwritev(&self.file, rest, offset))?;
+            if written == 0 {
+                return Err(ErrorKind::WriteZero.into());
+            }
+            IoSlice::advance_slices(&mut rest, written);
+            offset += bytes(written);
         }
+        Ok(())
     }
 
     #[cfg(test)]
@@ -157,17 +162,23 @@ impl Blocks {
         Self { block, memory, start: 0, known: 0 }
     }
 
-    fn write(&mut self, file: &File, mut offset: u64, mut batch: &[u8]) -> io::Result<()> {
-        while !batch.is_empty() {
-            let start = offset - offset % bytes(self.block);
-            let head = usize::try_from(offset - start).map_err(io::Error::other)?;
-            self.know(file, start, head)?;
-            let (now, rest) = batch.split_at(batch.len().min(MEMORY - head));
-            self.write_behind(file, head, now)?;
-            offset += bytes(now.len());
-            batch = rest;
+    fn write(&mut self, file: &File, offset: u64, batch: &[&[u8]]) -> io::Result<()> {
+        let start = offset - offset % bytes(self.block);
+        let mut end = usize::try_from(offset - start).map_err(io::Error::other)?;
+        self.know(file, start, end)?;
+        for mut part in batch.iter().copied() {
+            while !part.is_empty() {
+                if end == MEMORY {
+                    self.write_first(file, end)?;
+                    end = 0;
+                    self.know(file, self.start + bytes(self.known), end)?;
+                }
+                let (now, rest) = part.split_at(part.len().min(MEMORY - end));
+                self.first(end + now.len()).split_at_mut(end).1.copy_from_slice(now);
+                (end, part) = (end + now.len(), rest);
+            }
         }
-        Ok(())
+        self.write_first(file, end)
     }
 
     /// Makes sure that the first `head` bytes of the block at `start` are in memory.
@@ -186,14 +197,11 @@ impl Blocks {
         Ok(())
     }
 
-    /// Writes `batch` after the first `head` bytes, which are in memory. Keeps the last two blocks.
-    fn write_behind(&mut self, file: &File, head: usize, batch: &[u8]) -> io::Result<()> {
+    /// Writes the first `end` bytes of the memory. Keeps the last two blocks.
+    fn write_first(&mut self, file: &File, end: usize) -> io::Result<()> {
         let (block, start) = (self.block, self.start);
-        let end = head + batch.len();
         let blocks = self.first(end.next_multiple_of(block));
-        let (filled, padding) = blocks.split_at_mut(end);
-        filled.split_at_mut(head).1.copy_from_slice(batch);
-        padding.fill(0);
+        blocks.split_at_mut(end).1.fill(0);
         file.write_all_at(blocks, start)?;
         let kept = (end - end % block).saturating_sub(block);
         blocks.copy_within(kept.., 0);
@@ -218,6 +226,10 @@ impl fmt::Debug for Blocks {
             .field("known", known)
             .finish_non_exhaustive()
     }
+}
+
+pub(super) fn bytes_in(parts: &[&[u8]]) -> u64 {
+    parts.iter().map(|part| bytes(part.len())).sum()
 }
 
 fn bytes(length: usize) -> u64 {
@@ -265,13 +277,27 @@ mod tests {
                     writer = Writer::open(&path, 4 << 20, route).unwrap();
                 }
                 let start = usize::try_from(offset).unwrap();
-                writer.write(offset, &vec![nth; length]).unwrap();
+                writer.write(offset, &[&vec![nth; length]]).unwrap();
                 writer.sync().unwrap();
                 expected[start..start + length].fill(nth);
                 let end = (start + length).next_multiple_of(BLOCK);
                 expected[start + length..end].fill(0);
                 assert!(std::fs::read(&path).unwrap() == expected, "{route:?}, write {nth}");
             }
+        }
+    }
+
+    /// The kernel takes at most 1,024 parts in one call.
+    #[test]
+    fn thousands_of_parts_are_written_in_order() {
+        let batch: Vec<u8> = (0..251).cycle().take(3 * MEMORY).collect();
+        for route in ROUTES {
+            let file = tempfile::NamedTempFile::new().unwrap();
+            std::fs::write(&file, vec![7; 4 * MEMORY]).unwrap();
+            let mut writer = Writer::open(file.path(), bytes(4 * MEMORY), route).unwrap();
+            writer.write(8, &batch.chunks(1001).collect::<Vec<_>>()).unwrap();
+            let expected = [&[7; 8][..], &batch, &[0; BLOCK - 8], &[7]].concat();
+            assert!(std::fs::read(&file).unwrap().starts_with(&expected), "{route:?}");
         }
     }
 
@@ -298,7 +324,7 @@ mod tests {
                 }
                 let content = u8::try_from(nth + 100).unwrap();
                 let batch = [vec![content; length], vec![0; BEHIND]].concat();
-                writer.write(bytes(end), &batch).unwrap();
+                writer.write(bytes(end), &[&batch]).unwrap();
                 expected.truncate(end);
                 expected.extend(batch);
                 end += length.next_multiple_of(8);
@@ -316,8 +342,8 @@ mod tests {
         std::fs::write(&path, vec![7; 4 * BLOCK]).unwrap();
         let mut writer = Writer::open(&path, bytes(4 * BLOCK), Route::Direct).unwrap();
         writer.blocks = Some(Blocks::new(8));
-        writer.write(16, &[1; 100]).unwrap();
-        writer.write(116, &[2; 100]).unwrap();
+        writer.write(16, &[&[1; 100]]).unwrap();
+        writer.write(116, &[&[2; 100]]).unwrap();
         let read = std::fs::read(&path).unwrap();
         assert_eq!(read[..16], [7; 16]);
         assert_eq!((&read[16..116], &read[116..216]), (&[1; 100][..], &[2; 100][..]));
@@ -331,7 +357,7 @@ mod tests {
         let path = temp.path().join("7.seg");
         std::fs::write(&path, vec![7; 5000]).unwrap();
         let mut writer = Writer::open(&path, 4992, Route::Direct).unwrap();
-        writer.write(4984, &[1; 8]).unwrap();
+        writer.write(4984, &[&[1; 8]]).unwrap();
         assert_eq!(
             std::fs::read(&path).unwrap()[4980..],
             [[7; 4].as_slice(), &[1; 8], &[7; 8]].concat()

@@ -25,7 +25,7 @@ use rustix::fs::{Advice, StatFs, fadvise};
 use self::recycler::{Order, Recycler};
 use self::shelf::Shelf;
 use super::checkpoint::sync_directory;
-use super::direct::{Route, Writer};
+use super::direct::{Route, Writer, bytes_in};
 use super::newest::Newest;
 use super::whole::is_bad_sector;
 use super::{DiskError, Reader};
@@ -183,9 +183,18 @@ impl Storage for Segments {
         offset: u64,
         bytes: &[u8],
     ) -> Result<(), StorageError> {
-        let count = u64::try_from(bytes.len()).unwrap_or(u64::MAX);
+        self.write_parts(generation, offset, &[bytes])
+    }
+
+    fn write_parts(
+        &mut self,
+        generation: Generation,
+        offset: u64,
+        parts: &[&[u8]],
+    ) -> Result<(), StorageError> {
+        let count = bytes_in(parts);
         let file = self.file(generation)?;
-        Ok(file.write(offset, bytes).map_err(DiskError::writing("write", file.path(), count))?)
+        Ok(file.write(offset, parts).map_err(DiskError::writing("write", file.path(), count))?)
     }
 
     fn sync(&mut self, generation: Generation) -> Result<(), StorageError> {

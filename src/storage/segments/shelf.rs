@@ -158,7 +158,7 @@ impl Shelf {
         for offset in (0..self.segment_bytes).step_by(ZEROS) {
             let left = usize::try_from(self.segment_bytes - offset).map_err(io::Error::other)?;
             let (piece, _) = zeros.split_at(left.min(ZEROS));
-            writer.write(offset, piece)?;
+            writer.write(offset, &[piece])?;
         }
         Ok(())
     }

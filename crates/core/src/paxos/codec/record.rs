@@ -186,6 +186,13 @@ impl Record {
     /// # Panics
     /// When a list is longer than the limits of the configuration allow.
     pub fn encode(&self, out: &mut BytesMut) {
+        if let Some(batch) = self.encode_head(out) {
+            out.put_slice(batch);
+        }
+    }
+
+    /// Appends all but the batch to `out`, and returns the batch.
+    pub(crate) fn encode_head(&self, out: &mut BytesMut) -> Option<&Bytes> {
         out.put_u8(self.kind());
         out.put_u8(self.layout());
         match self {
@@ -201,7 +208,7 @@ impl Record {
                 }
                 put_ballot(out, *ballot);
                 out.put_u64_le(slot.get());
-                out.put_slice(batch.bytes());
+                return Some(batch.bytes());
             }
             Self::Trim { slot } => out.put_u64_le(slot.get()),
             Self::Format { version } => out.put_u32_le(version.get()),
@@ -215,9 +222,10 @@ impl Record {
                 for position in skipped {
                     out.put_u32_le(*position);
                 }
-                out.put_slice(batch.bytes());
+                return Some(batch.bytes());
             }
         }
+        None
     }
 
     /// Decodes one record, which must use all of `bytes`. Its batch shares the memory of `bytes`.

@@ -132,21 +132,39 @@ pub(super) fn begin(frame: &mut BytesMut) {
 
 /// Appends `record`, after its length.
 pub(super) fn push(frame: &mut BytesMut, record: &Record) {
+    if let Some(batch) = push_head(frame, record) {
+        frame.put_slice(batch);
+    }
+}
+
+/// The same, but returns the record's batch, which must follow.
+pub(super) fn push_head<'a>(frame: &mut BytesMut, record: &'a Record) -> Option<&'a Bytes> {
     let start = frame.len();
     frame.put_u32_le(0);
-    record.encode(frame);
-    let length = u32::try_from(frame.len() - start - 4).expect("a record is far below 4 GiB");
+    let batch = record.encode_head(frame);
+    let length = frame.len() - start - 4 + batch.map_or(0, Bytes::len);
+    let length = u32::try_from(length).expect("a record is far below 4 GiB");
     frame
         .get_mut(start..start + 4)
         .expect("the length field was just written")
         .copy_from_slice(&length.to_le_bytes());
+    batch
 }
 
 /// Fills in the header of the frame, and pads the frame to a multiple of eight bytes.
 pub(super) fn seal(frame: &mut BytesMut, stamp: Stamp) {
-    let payload = u32::try_from(frame.len() - HEADER).expect("a segment is below 4 GiB");
-    let mut header = frame.get_mut(CHECKED..HEADER).expect("the header's room is there");
-    header.put_u32_le(payload);
+    let (room, payload) = frame.split_at_mut(HEADER);
+    room.copy_from_slice(&header_of(&[payload], stamp));
+    frame.put_bytes(0, frame.len().next_multiple_of(ALIGNMENT) - frame.len());
+}
+
+/// The header of a frame whose payload has these parts.
+pub(super) fn header_of(payload: &[&[u8]], stamp: Stamp) -> [u8; HEADER] {
+    let mut bytes = [0; HEADER];
+    let (mut front, checked) = bytes.split_at_mut(CHECKED);
+    let length: usize = payload.iter().map(|part| part.len()).sum();
+    let mut header = &mut *checked;
+    header.put_u32_le(u32::try_from(length).expect("a segment is below 4 GiB"));
     let (version, floor) = stamp.salt.map_or((VERSION.into(), stamp.floor.get()), |Salt(salt)| {
         (salt >> 32, salt << 32 | (stamp.generation.get() - stamp.floor.get()))
     });
@@ -154,11 +172,9 @@ pub(super) fn seal(frame: &mut BytesMut, stamp: Stamp) {
     header.put_u64_le(stamp.generation.get());
     header.put_u64_le(stamp.sequence);
     header.put_u64_le(floor);
-    let crc = crc32c::crc32c(frame.get(CHECKED..).expect("the header's room is there"));
-    let mut front = frame.get_mut(..CHECKED).expect("the header's room is there");
     front.put_slice(&MAGIC);
-    front.put_u32_le(crc);
-    frame.put_bytes(0, frame.len().next_multiple_of(ALIGNMENT) - frame.len());
+    front.put_u32_le(payload.iter().copied().fold(crc32c::crc32c(checked), crc32c::crc32c_append));
+    bytes
 }
 
 /// A header whose checksum is not checked yet.

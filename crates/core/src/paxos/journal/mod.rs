@@ -11,6 +11,7 @@
 //! If only the last batch is damaged, or everything from some batch to the end, it looks like a
 //! torn tail. The journal detects this only before an end that its storage has noted.
 
+mod body;
 mod frame;
 mod harmless;
 #[cfg(test)]
@@ -24,9 +25,11 @@ mod upkeep;
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::Range;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 
+use self::body::Body;
 pub(crate) use self::frame::Salt;
 use self::frame::{ALIGNMENT, HEADER, Scanned, Stamp, Window};
 pub use self::recovery::{Recovery, Torn};
@@ -280,7 +283,7 @@ pub struct Journal<S> {
     first_batches: BTreeMap<Generation, u64>,
     /// No later segment was found damaged.
     damaged_through: Option<Generation>,
-    body: BytesMut,
+    body: Body,
     opening: BytesMut,
     staged: Vec<Staged>,
 }
@@ -419,16 +422,15 @@ impl<S: Storage> Journal<S> {
         self.next_segment().map(|_| ())
     }
 
-    /// Encodes each record once, and leaves room for a header before them.
+    /// Encodes each record once.
     fn stage<'a>(&mut self, records: impl Iterator<Item = &'a Record>) {
-        frame::begin(&mut self.body);
         self.staged.clear();
         for record in records {
             if let Some(ballot) = record.promises() {
                 assert!(Some(ballot) >= self.promised, "a durable promise never falls");
                 self.promised = Some(ballot);
             }
-            frame::push(&mut self.body, record);
+            self.body.push(record);
             self.staged.push(Staged::of(record, self.body.len()));
         }
     }
@@ -472,6 +474,7 @@ impl<S: Storage> Journal<S> {
             }
             from = until;
         }
+        self.body.clear();
         Ok(())
     }
 
@@ -492,18 +495,8 @@ impl<S: Storage> Journal<S> {
         if planted(Bug::RetireEarly) {
             self.retire_released()?;
         }
-        let stamp =
-            Stamp { generation, sequence: self.sequence + 1, floor: self.floor, salt: self.salt };
-        let whole = offset > 0 && from == 0 && until == self.staged.len();
-        let mut frame =
-            if whole { std::mem::take(&mut self.body) } else { self.assemble(offset, from, until) };
-        frame::seal(&mut frame, stamp);
-        let end = offset + u64::try_from(frame.len()).unwrap_or(u64::MAX);
-        let behind = self.tail_bytes.saturating_sub(end);
-        frame.put_bytes(0, usize::try_from(behind).map_or(HEADER, |behind| behind.min(HEADER)));
-
-        self.storage
-            .write(generation, offset, &frame)
+        let end = self
+            .write_frame(position, self.start_of(from)..self.start_of(until))
             .map_err(JournalError::storage("write a batch", position))?;
         if !planted(Bug::AnswerBeforeSync) {
             self.storage
@@ -511,9 +504,6 @@ impl<S: Storage> Journal<S> {
                 .map_err(JournalError::storage("sync a batch", position))?;
         }
 
-        if whole {
-            self.body = frame;
-        }
         self.sequence += 1;
         self.tail = Some(Position { generation, offset: end });
         if offset == 0
@@ -528,19 +518,26 @@ impl<S: Storage> Journal<S> {
         self.retire_released()
     }
 
-    /// Builds the frame for some of the staged records. In a new segment, it begins with the
-    /// summary.
-    fn assemble(&self, offset: u64, from: usize, until: usize) -> BytesMut {
-        let mut frame = BytesMut::new();
-        frame::begin(&mut frame);
-        if offset == 0 {
-            frame.put_slice(&self.opening);
-        }
-        let part = self.start_of(from)..self.start_of(until);
-        // With the padding and the empty header that follow it.
-        frame.reserve(part.len() + ALIGNMENT + HEADER);
-        frame.put_slice(self.body.get(part).expect("staged records are in the body"));
-        frame
+    /// Writes a frame with this range of the body, and returns where it ends. In a new segment, it
+    /// begins with the summary.
+    fn write_frame(&mut self, at: Position, range: Range<usize>) -> Result<u64, StorageError> {
+        let Position { generation, offset } = at;
+        let opening: &[u8] = if offset == 0 { &self.opening } else { &[] };
+        let payload = opening.len() + range.len();
+        let mut parts = Vec::with_capacity(4);
+        parts.extend(Some(opening).filter(|it| !it.is_empty()));
+        self.body.list(range, &mut parts);
+        let stamp =
+            Stamp { generation, sequence: self.sequence + 1, floor: self.floor, salt: self.salt };
+        let header = frame::header_of(&parts, stamp);
+        parts.insert(0, &header);
+
+        let end = offset + u64::try_from(frame::frame_bytes(payload)).unwrap_or(u64::MAX);
+        let behind = usize::try_from(self.tail_bytes.saturating_sub(end)).unwrap_or(usize::MAX);
+        let zeros = payload.next_multiple_of(ALIGNMENT) - payload + behind.min(HEADER);
+        parts.push([0; ALIGNMENT + HEADER].split_at(zeros).0);
+        self.storage.write_parts(generation, offset, &parts)?;
+        Ok(end)
     }
 
     /// Releases the segments that are no longer needed according to the disk, the oldest first.
@@ -592,7 +589,7 @@ impl<S: Storage> Journal<S> {
     }
 
     fn start_of(&self, staged: usize) -> usize {
-        staged.checked_sub(1).map_or(HEADER, |before| self.end_of(before))
+        staged.checked_sub(1).map_or(0, |before| self.end_of(before))
     }
 
     fn end_of(&self, staged: usize) -> usize {

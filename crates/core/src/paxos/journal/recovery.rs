@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
 
+use super::body::Body;
 use super::frame::{Behind, Due, Salt, Scanned, Sealed, WINDOW, Window};
 use super::harmless::{self, BadSectors};
 use super::{
@@ -127,7 +128,7 @@ impl<S: Storage> Journal<S> {
             salt: past.salt,
             first_batches: past.first_batches,
             damaged_through: flawed.max(spent.last().copied()),
-            body: BytesMut::new(),
+            body: Body::default(),
             opening: BytesMut::new(),
             staged: Vec::new(),
         };

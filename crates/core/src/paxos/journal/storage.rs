@@ -102,6 +102,17 @@ pub trait Storage: fmt::Debug {
         bytes: &[u8],
     ) -> Result<(), StorageError>;
 
+    /// Writes `parts` one after the other, as one [`Storage::write`].
+    #[doc(hidden)]
+    fn write_parts(
+        &mut self,
+        generation: Generation,
+        offset: u64,
+        parts: &[&[u8]],
+    ) -> Result<(), StorageError> {
+        self.write(generation, offset, &parts.concat())
+    }
+
     /// Makes all writes to the segment durable.
     ///
     /// # Errors

@@ -1,0 +1,108 @@
+//! The encoded records of one commit. A long batch is not copied, but written from where it is.
+
+use std::ops::Range;
+
+use bytes::{BufMut, Bytes, BytesMut};
+
+use super::frame;
+use crate::paxos::codec::record::Record;
+
+/// Copying a shorter batch costs less than another part in the write.
+const SHARED_BYTES_MIN: usize = 16 << 10;
+
+/// Records, each after its length.
+#[derive(Debug, Default)]
+pub(super) struct Body {
+    copied: BytesMut,
+    /// The long batches, each with the offset in `copied` where it belongs.
+    shared: Vec<(usize, Bytes)>,
+    shared_bytes: usize,
+}
+
+impl Body {
+    pub(super) fn len(&self) -> usize {
+        self.copied.len() + self.shared_bytes
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.copied.clear();
+        self.shared.clear();
+        self.shared_bytes = 0;
+    }
+
+    pub(super) fn push(&mut self, record: &Record) {
+        let Some(batch) = frame::push_head(&mut self.copied, record) else { return };
+        if batch.len() < SHARED_BYTES_MIN {
+            self.copied.put_slice(batch);
+        } else {
+            self.shared.push((self.copied.len(), batch.clone()));
+            self.shared_bytes += batch.len();
+        }
+    }
+
+    /// Appends the bytes in `range` to `parts`.
+    pub(super) fn list<'a>(&'a self, range: Range<usize>, parts: &mut Vec<&'a [u8]>) {
+        let mut start = 0;
+        let mut add = |part: &'a [u8]| {
+            let within = |offset: usize| offset.saturating_sub(start).min(part.len());
+            let wanted = part.get(within(range.start)..within(range.end));
+            parts.extend(wanted.filter(|it| !it.is_empty()));
+            start += part.len();
+        };
+        let mut from = 0;
+        for (until, batch) in &self.shared {
+            add(self.copied.get(from..*until).expect("the offsets ascend"));
+            add(batch);
+            from = *until;
+        }
+        add(self.copied.split_at(from).1);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use proptest::sample::{Index, select};
+
+    use super::*;
+    use crate::types::{Ballot, Batch, Slot};
+
+    const LENGTHS: [usize; 5] = [0, 9, SHARED_BYTES_MIN - 1, SHARED_BYTES_MIN, 40_001];
+
+    fn vote(bytes: Bytes) -> Record {
+        let ballot = Ballot::from_proposal_number(101).unwrap();
+        Record::Vote { epoch: 1, ballot, slot: Slot::FIRST, batch: Batch::from_bytes(bytes) }
+    }
+
+    proptest! {
+        #[test]
+        fn any_range_has_the_bytes_of_the_copied_records(
+            lengths in prop::collection::vec(select(&LENGTHS), 0..6),
+            ends: [Index; 2],
+        ) {
+            let (mut body, mut whole, mut parts) = (Body::default(), BytesMut::new(), Vec::new());
+            for (length, byte) in lengths.into_iter().zip(1..) {
+                let record = vote(vec![byte; length].into());
+                body.push(&record);
+                frame::push(&mut whole, &record);
+            }
+            prop_assert_eq!(body.len(), whole.len());
+            let [one, other] = ends.map(|end| end.index(whole.len() + 1));
+            let range = one.min(other)..one.max(other);
+            body.list(range.clone(), &mut parts);
+            prop_assert!(parts.concat() == whole[range]);
+        }
+    }
+
+    #[test]
+    fn a_long_batch_is_shared_until_the_body_is_cleared() {
+        let batch = Bytes::from(vec![7; SHARED_BYTES_MIN]);
+        let (mut body, mut parts) = (Body::default(), Vec::new());
+        body.push(&vote(batch.clone()));
+        body.list(0..body.len(), &mut parts);
+        assert_eq!(parts[1].as_ptr(), batch.as_ptr());
+        body.clear();
+        assert!(batch.is_unique());
+        assert_eq!(body.len(), 0);
+    }
+}
