@@ -230,6 +230,7 @@ impl Stream {
         if is_early || self.unfinished.is_some() || self.credit.has_unread() {
             return;
         }
+        self.quiet_at = None;
         for (&number, watcher) in &mut self.watchers {
             let is_due = watcher.quiet_at().is_some_and(|at| at <= now);
             // Its position is higher if it begins in the future, or has come from a faster hub.
@@ -243,8 +244,8 @@ impl Stream {
                 let id = WatchId { stream: self.id, number };
                 out.push(Effect::Tell(self.id, Notice::Quiet(id, announced)));
             }
+            self.quiet_at = self.quiet_at.into_iter().chain(watcher.quiet_at()).min();
         }
-        self.quiet_at = self.watchers.values().filter_map(Watcher::quiet_at).min();
     }
 
     /// The hub is gone, after it had announced this revision.
