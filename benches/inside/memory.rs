@@ -69,6 +69,19 @@ impl Storage for Memory {
         Ok(())
     }
 
+    fn write_parts(
+        &mut self,
+        generation: Generation,
+        mut offset: u64,
+        parts: &[&[u8]],
+    ) -> Result<(), StorageError> {
+        for part in parts {
+            self.write(generation, offset, part)?;
+            offset += u64::try_from(part.len()).map_err(StorageError::new)?;
+        }
+        Ok(())
+    }
+
     fn sync(&mut self, _: Generation) -> Result<(), StorageError> {
         Ok(())
     }
