@@ -6,6 +6,7 @@
 //! prepares them, and that deletes or reuses old segments.
 
 mod recycler;
+mod replay;
 mod shelf;
 #[cfg(test)]
 mod tests;
@@ -23,6 +24,7 @@ use bytes::Bytes;
 use rustix::fs::{Advice, StatFs, fadvise};
 
 use self::recycler::{Order, Recycler};
+use self::replay::ReadAhead;
 use self::shelf::Shelf;
 use super::checkpoint::sync_directory;
 use super::direct::{Route, Writer, bytes_in};
@@ -56,6 +58,7 @@ pub struct Segments {
     /// The segment that is being written.
     current: Option<(Generation, Writer)>,
     reader: Reader,
+    ahead: ReadAhead,
     recycler: Recycler,
     copies_on_write: bool,
     observer: Option<SyncObserver>,
@@ -103,6 +106,7 @@ impl Segments {
             noted_end,
             current: None,
             reader,
+            ahead: ReadAhead::default(),
             recycler,
             copies_on_write: rustix::fs::statfs(parent).is_ok_and(|it| is_copying(&it)),
             observer: None,
@@ -162,7 +166,16 @@ impl Storage for Segments {
         offset: u64,
         length: usize,
     ) -> Result<Bytes, StorageError> {
-        Ok(self.reader.bytes(generation, offset, length)?)
+        let held = self.ahead.get(generation, offset, length);
+        Ok(held.map_or_else(|| self.reader.bytes(generation, offset, length), Ok)?)
+    }
+
+    fn on_replay(&mut self, generation: Generation) {
+        // An acceptor keeps its votes, and each would keep the memory of its whole segment.
+        if self.shelf.route == Route::Cached {
+            let next = Some(generation.next()).filter(|next| Some(next) < self.live.last());
+            self.ahead.advance(&self.reader, next);
+        }
     }
 
     fn create(&mut self, generation: Generation) -> Result<(), StorageError> {

@@ -268,6 +268,58 @@ fn a_journal_full_of_short_votes_takes_its_segments_and_the_spares() {
     assert!(bytes <= (8 + spares) * (SEGMENT + END_BYTES), "{bytes} bytes for {slot} votes");
 }
 
+#[test]
+fn long_and_short_batches_are_replayed_across_segments() {
+    let ballot = Ballot::from_proposal_number(101).unwrap();
+    let votes = (1..60_u8).map(|nth| {
+        let batch = Batch::from_bytes(vec![nth; usize::from(nth % 5) * 9001].into());
+        Record::Vote { epoch: 1, ballot, slot: Slot::new(nth.into()), batch }
+    });
+    let votes: Vec<_> = votes.collect();
+    for role in [Role::Acceptor, Role::Learner] {
+        let temp = tempfile::tempdir().unwrap();
+        let open = || open_as(role, temp.path(), 128 << 10);
+        let (mut journal, _) = Journal::open(open(), None, |_, _| Ok(())).unwrap();
+        for commit in votes.chunks(7) {
+            (journal, _) = journal.append(commit, summary).unwrap();
+        }
+        drop(journal);
+        let mut found = Vec::new();
+        let visit = |_, record| {
+            found.extend(Some(record).filter(|it| matches!(it, Record::Vote { .. })));
+            Ok(())
+        };
+        assert!(Journal::open(open(), None, visit).unwrap().1.segments > 7);
+        assert!(found == votes, "{role:?}");
+    }
+}
+
+#[test]
+fn a_learner_reads_ahead_until_its_last_segment() {
+    // The larger segments are read ahead only in part.
+    for (segment_bytes, last_bytes) in [(4096, b"old"), (18 << 20, b"new")] {
+        let temp = tempfile::tempdir().unwrap();
+        let mut segments = open_as(Role::Learner, temp.path(), segment_bytes);
+        let all @ [first, second, last] = [1, 2, 3].map(Generation::new);
+        let mark = |segments: &mut Segments, generation, text: &[u8]| {
+            segments.write(generation, 0, text).unwrap();
+            segments.write(generation, segment_bytes - 3, text).unwrap();
+        };
+        for generation in all {
+            segments.create(generation).unwrap();
+            mark(&mut segments, generation, b"old");
+        }
+        segments.on_replay(first);
+        segments.on_replay(second);
+        mark(&mut segments, second, b"new");
+        assert_eq!(segments.read(second, 0, 3).unwrap(), "old");
+        assert_eq!(segments.read(second, segment_bytes - 3, 9).unwrap(), last_bytes[..]);
+        segments.on_replay(last);
+        mark(&mut segments, last, b"new");
+        assert_eq!([second, last].map(|it| segments.read(it, 0, 3).unwrap()), ["new"; 2]);
+    }
+}
+
 /// The records in a journal with segments of 512 bytes.
 fn trims(path: &Path) -> Result<Vec<Record>, JournalError> {
     let mut found = Vec::new();

@@ -93,9 +93,11 @@ impl<S: Storage> Journal<S> {
                 if from.is_some_and(|from| *generation < from) {
                     replay.skip(&storage, *generation)?;
                 } else {
+                    storage.on_replay(*generation);
                     replay.read_closed(&storage, *generation)?;
                 }
             }
+            storage.on_replay(*last);
             tail = Some(replay.read_last(&mut storage, *last)?);
         }
         let Replay { mut past, mut found, flawed, .. } = replay;

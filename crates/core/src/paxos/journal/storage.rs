@@ -83,6 +83,10 @@ pub trait Storage: fmt::Debug {
         length: usize,
     ) -> Result<Bytes, StorageError>;
 
+    /// The journal reads this whole segment now, and then the later ones. It writes only the last.
+    #[doc(hidden)]
+    fn on_replay(&mut self, _generation: Generation) {}
+
     /// Creates a segment. It contains zeros, or the old data of a retired segment. When this
     /// returns, the file's name is durable.
     ///
