@@ -31,7 +31,7 @@ data_dir: ./data                # (restart)
 
 cluster:
   name: paxos                   # (fixed) nodes refuse messages from a cluster with another name
-  # format_max: 9               # 1 keeps the way back to the version before an upgrade open
+  # format_max: 9               # in an upgrade, the old version's format keeps the way back
 
 # The nodes of the cluster:
 #
@@ -95,7 +95,7 @@ learner:
   window_slots: 4096            # count votes up to this far ahead; fetch later slots afterwards
   gap_ms: 20                    # time to wait for a missing slot before fetching it
   fill_after_ms: 300            # time to wait before asking the leader to decide a missing slot
-  checkpoint_slots: 10000       # slots between checkpoints
+  checkpoint_slots: 10000       # slots between checkpoints, while the store is small
   page_values_max: 10000        # maximum number of values in one page of an answer
   read_waiters_max: 16384       # reads that can wait at the same time; more get status 429
   # Learners keep all values, unless you set one of these limits. What exceeds any of them is deleted.
