@@ -138,6 +138,7 @@ pub(super) fn push(frame: &mut BytesMut, record: &Record) {
 }
 
 /// The same, but returns the record's batch, which must follow.
+#[expect(clippy::unwrap_in_result, reason = "`None` is a record without a batch, not a failure")]
 pub(super) fn push_head<'a>(frame: &mut BytesMut, record: &'a Record) -> Option<&'a Bytes> {
     let start = frame.len();
     frame.put_u32_le(0);
