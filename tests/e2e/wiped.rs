@@ -139,7 +139,7 @@ fn a_learner_whose_log_has_rotted_heals_under_load() {
     cluster.kill9("learner1");
     rot(&cluster, "learner1");
     cluster.start_node("learner1");
-    cluster.wait_logged("learner1", "a new log begins with all that is intact");
+    cluster.wait_logged("learner1", "a new log begins with all that is intact, and other nodes");
     load.wait_for(&cluster, 50);
     cluster.wait_healthy("learner1");
     load.finish().check(&cluster.agreed_values(&LEARNERS));

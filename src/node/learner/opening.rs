@@ -43,7 +43,9 @@ pub(super) fn open(
     let Opened { log, kept, damage, .. } = opened.context("replay the learner's log")?;
     info!(slot = %log.slot(), records = kept.recovery.records, "log replayed");
     if let Some(damage) = damage {
-        disk::note_damage(shared, format!("{damage}; a new log begins with all that is intact"));
+        let next = "a new log begins with all that is intact, and other nodes must send the rest; \
+                    if this learner does not serve, see `paxosd why`";
+        disk::note_damage(shared, format!("{damage}; {next}"));
         disk::note_repaired(shared, 1);
     }
     for file in log.condition().damaged {
