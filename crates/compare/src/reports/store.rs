@@ -81,7 +81,7 @@ pub(crate) fn of_steps(measured: &Measured<Vec<Taken>>, options: &Options) -> St
          is the longest time in which no put succeeds.{}\n\n{}\n\n\
          Memory is that of the largest process. For etcd it includes the mapped pages of its file.\
          \n\n{}\n\n{}",
-        introduction(measured, "--store"),
+        introduction(measured, &format!("--page-keys {} --store", options.page_keys)),
         grouped(options.page_keys),
         STEP_WRITERS,
         bewares(&measured.conditions.machine),
@@ -115,11 +115,15 @@ pub(crate) fn of_steady(measured: &Measured<Steady>, options: &Options) -> Strin
     let named = NAMES.into_iter().zip(both);
     let failed: Vec<_> =
         named.filter_map(|(name, it)| Some((name.to_owned(), &it?.failed))).collect();
+    let command = format!(
+        "--periods {} --period-seconds {} --megabytes-per-second {} --overwritten",
+        options.periods, options.period_seconds, options.megabytes_per_second
+    );
     format!(
         "{} {} callers overwrite the keys in their order, {} in a transaction, for {} periods of \
          {} s at {} MB/s. Between two periods, a compaction drops all history. Each figure is that \
          of the machine that has most.{}\n\n{}\n\n{}",
-        introduction(measured, &format!("--periods {} --overwritten", options.periods)),
+        introduction(measured, &command),
         STEADY_WRITERS,
         STEADY_BATCH_KEYS,
         options.periods,
@@ -187,6 +191,7 @@ mod tests {
         assert_eq!(measured.failures(), 0, "those of etcd are only told");
         let text = of_steps(&measured, &Options::parse_from(["compare"]));
         for told in [
+            "--page-keys 10000 --store 1000",
             "| fill | 6.00 s | 10.00 s | 0.60x | | |",
             "| read in pages | 3.00 s | 10.00 s | 0.30x | | |",
             "| fill | 1599 MiB | 1000 MiB | 9 MiB |",
@@ -211,6 +216,7 @@ mod tests {
         let measured = measured([steady(140_000_000, 9_000), steady(100_000_000, 50_000)]);
         let text = of_steady(&measured, &Options::parse_from(["compare"]));
         for told in [
+            "--periods 10 --period-seconds 60 --megabytes-per-second 20 --overwritten 1000",
             "| 20.0 MB/s | 20.0 MB/s |",
             "| p99 of a transaction | 3.00 ms | 3.00 ms |",
             "| 3.50 | 2.50 |",
