@@ -32,6 +32,7 @@ pub(crate) struct MemoryStorage {
     pub(crate) writes: usize,
     pub(crate) last_write: Option<(Generation, usize, Vec<u8>)>,
     pub(crate) syncs: usize,
+    pub(crate) replayed: Vec<Generation>,
     /// How many more syncs succeed before one fails.
     pub(crate) syncs_left: Option<usize>,
 }
@@ -101,6 +102,10 @@ impl Storage for MemoryStorage {
         let from = usize::try_from(offset).map_or(bytes.len(), |from| from.min(bytes.len()));
         let until = from.saturating_add(length).min(bytes.len());
         Ok(Bytes::copy_from_slice(&bytes[from..until]))
+    }
+
+    fn on_replay(&mut self, generation: Generation) {
+        self.replayed.push(generation);
     }
 
     fn create(&mut self, generation: Generation) -> Result<(), StorageError> {

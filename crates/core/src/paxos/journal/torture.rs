@@ -68,6 +68,18 @@ fn a_journal_without_a_salt_loses_only_the_batch_with_a_flipped_bit() {
 }
 
 #[test]
+fn the_storage_is_told_which_segments_are_replayed() {
+    let mut journal = fresh(MemoryStorage::new(SEGMENT));
+    for slot in 1..=20 {
+        (journal, _) = journal.append(&[vote(slot, 90)], || summary(1)).unwrap();
+    }
+    let (disk, all) = (journal.storage.crashed(), journal.storage.segments());
+    assert!(all.len() > 3, "{all:?}");
+    let (journal, _) = Journal::open(disk, Some(all[1]), |_, _| Ok(())).unwrap();
+    assert_eq!(journal.storage.replayed, all[1..]);
+}
+
+#[test]
 fn a_sealed_reply_is_not_printed() {
     let sealed = format!("{:?}", Pending::after(vote(1, 9), "the answer").with("for whom"));
     assert!(sealed.contains("Vote") && !sealed.contains("the answer"), "{sealed}");
