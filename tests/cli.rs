@@ -774,6 +774,15 @@ async fn why_says_what_to_do_and_how_bad_it_is() {
 }
 
 #[tokio::test]
+async fn why_leads_to_the_file_when_a_node_cannot_report() {
+    let node = StandIn::start(&[(503, r#"{"detail":"no quorum"}"#)]).await;
+    let output = program(&["why"]).env("PAXOSD_ENDPOINTS", node.url()).output().await.unwrap();
+    assert_eq!(code(&output), 3);
+    let told = err(&output);
+    assert!(told.contains("--config in place of --url or PAXOSD_ENDPOINTS"), "{told}");
+}
+
+#[tokio::test]
 async fn status_for_scripts_is_one_document() {
     let dir = tempfile::tempdir().unwrap();
     let voter = StandIn::start(&[(200, r#"{"durable_slot":12,"trimmed_slot":3}"#)]).await;

@@ -74,8 +74,8 @@ impl Answers {
         } else if problem.http_status == StatusCode::SERVICE_UNAVAILABLE
             && let Some(why) = problem.reason()
         {
-            let hint = "give --config in place of --url; with etcd's flags, the file is \
-                        from-flags.yaml in the data directory";
+            let hint = "give --config in place of --url or PAXOSD_ENDPOINTS; with etcd's flags, \
+                        the file is from-flags.yaml in the data directory";
             let failure = Failure::new(Exit::Unavailable, format!("{endpoint}: {why}"));
             self.refusal.get_or_insert(failure.hint(hint));
         } else {
