@@ -23,7 +23,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY: Duration = Duration::from_millis(100);
 
 const UNCONFIRMED: &str =
-    "no learner with a quorum answers, so the caller's permissions are not known";
+    "no learner with a quorum answers, so this node cannot look up the users, if there are any";
 
 /// Follows the users until the node stops, if it obeys them.
 pub(in crate::node) fn follow_users(shared: &Arc<Shared>) {

@@ -115,6 +115,8 @@ fn a_machine_that_misses_a_revocation_never_serves_the_caller() {
             })
         };
         assert!(statuses().iter().all(|status| matches!(status, 503 | 504)));
+        let answer = format!("{:?}", ask(port, &token, "GET /users", &Value::Null));
+        assert!(answer.contains("look up the users, if there are any"), "{answer}");
         network.heal(cut);
         cluster.poll("the machine refuses the user", || {
             let statuses = statuses();
