@@ -1,5 +1,6 @@
 //! Splits the key-value store into pieces for a snapshot, and rebuilds it from them.
 
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 use std::{fmt, iter, mem};
 
@@ -54,8 +55,8 @@ pub(crate) struct LeaseState {
 }
 
 /// The pieces of a store. It has its own copy of the store, which shares the memory of the first
-/// one. So that one can change meanwhile.
-pub(crate) struct Pieces(Box<dyn Iterator<Item = Piece> + Send + Sync>);
+/// one. So that one can change meanwhile. A learner holds it, and must keep its auto traits.
+pub(crate) struct Pieces(Box<dyn Iterator<Item = Piece> + Send + Sync + UnwindSafe + RefUnwindSafe>);
 
 impl Store {
     /// All that the store contains.
