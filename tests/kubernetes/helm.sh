@@ -40,12 +40,14 @@ call() {
         "${scheme:-https}://paxos.default.svc:6001$2" "${@:3}"
 }
 
-# expect_members RELEASE COUNT: exactly these machines are members, and all are healthy.
+# expect_members RELEASE COUNT: exactly these machines are members, and all are healthy and ready.
 expect_members() {
     local acceptors learners
     acceptors=$(seq -s ', ' -f acceptor%g "$2") learners=$(seq -s ', ' -f learner%g "$2")
     soon "that vote: $acceptors"$'\n'"learners that count: $learners"$'\n' kubectl exec "$1-1" -- paxosd members
     soon "$2 of $2 machines healthy" kubectl exec "$1-1" -- paxosd status
+    # Kubernetes learns it only with its next probe. Until then, the chart refuses a restart.
+    seq -f "pod/$1-%g" "$2" | xargs kubectl wait --for=condition=Ready --timeout=30s >/dev/null
 }
 
 # expect_all_writes RELEASE: in each of its three learners.
