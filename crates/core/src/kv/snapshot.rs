@@ -56,7 +56,9 @@ pub(crate) struct LeaseState {
 
 /// The pieces of a store. It has its own copy of the store, which shares the memory of the first
 /// one. So that one can change meanwhile. A learner holds it, and must keep its auto traits.
-pub(crate) struct Pieces(Box<dyn Iterator<Item = Piece> + Send + Sync + UnwindSafe + RefUnwindSafe>);
+pub(crate) struct Pieces(
+    Box<dyn Iterator<Item = Piece> + Send + Sync + UnwindSafe + RefUnwindSafe>,
+);
 
 impl Store {
     /// All that the store contains.
