@@ -67,7 +67,9 @@ impl History {
 
     /// Memory that reads and watches from the revision `first` on need, in bytes.
     pub(super) fn bytes_from(&self, first: Revision) -> u64 {
-        self.revisions.get(self.place_of(first)).map_or(0, |it| {
+        // A learner asks in each turn, and usually for all that is in memory.
+        let oldest = self.oldest().filter(|it| it.revision >= first);
+        oldest.or_else(|| self.revisions.get(self.place_of(first))).map_or(0, |it| {
             let unneeded = if it.revision == first { it.replaced_bytes } else { 0 };
             self.added_bytes - it.bytes_before - unneeded
         })
