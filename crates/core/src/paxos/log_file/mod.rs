@@ -364,8 +364,10 @@ impl<S: Storage> LogFile<S> {
         if !matches!(records, [Record::Format { .. }]) {
             self.journal.use_format(self.format);
         }
-        let summary = self.summary();
-        let (journal, positions) = self.journal.append(records, || summary)?;
+        // Only a new segment needs the summary, with its copy of the epoch.
+        let Self { storage, ref epoch, slot, index, format, .. } = self;
+        let summary = || Summary::Learner { storage, epoch: epoch.clone(), slot, index, format };
+        let (journal, positions) = self.journal.append(records, summary)?;
         Ok((Self { journal, ..self }, positions))
     }
 }

@@ -226,7 +226,7 @@ impl<S: Storage> LogFile<S> {
     /// # Errors
     /// When the disk fails. The store is consumed.
     pub fn settle(mut self) -> Result<Self, JournalError> {
-        let Some(epoch) = self.epoch.clone().filter(|_| self.is_unsettled()) else {
+        let Some(epoch) = self.epoch.as_ref().filter(|_| self.is_unsettled()).cloned() else {
             return Ok(self);
         };
         let record = Record::Epoch { epoch, active: true };
