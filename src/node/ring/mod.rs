@@ -293,7 +293,11 @@ impl Ring {
         }
         state.entries.push_back((seq, at_ms, what));
         drop(state);
-        self.inner.newest.send_replace(seq);
+        // A signal costs more than the event, and usually nobody follows the ring.
+        self.inner.newest.send_if_modified(|newest| {
+            *newest = seq;
+            self.inner.newest.receiver_count() > 0
+        });
     }
 }
 
@@ -339,6 +343,16 @@ mod tests {
         assert_eq!(seqs(ring.since(4, 10)), [5]);
         assert_eq!(seqs(ring.since(0, 1)), [3]);
         assert_eq!(seqs(ring.newest(2)), [4, 5]);
+    }
+
+    #[test]
+    fn a_late_follower_has_the_newest_number_and_hears_of_the_next_event() {
+        let ring = Ring::new(Clock::start(), 3, 1000);
+        ring.event(trims(1));
+        let changes = ring.changes();
+        assert_eq!((*changes.borrow(), changes.has_changed().unwrap()), (1, false));
+        ring.event(trims(2));
+        assert_eq!((*changes.borrow(), changes.has_changed().unwrap()), (2, true));
     }
 
     #[test]
