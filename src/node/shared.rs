@@ -156,6 +156,9 @@ impl Shared {
     /// Sends the messages of a turn. If possible, it writes them before it returns, so that no
     /// other task has to wake up. Messages to the same node are sent together.
     pub fn send_now(&self, epoch: Option<EpochId>, mut outbounds: Vec<Outbound>) {
+        if outbounds.is_empty() {
+            return;
+        }
         for outbound in outbounds.extract_if(.., |outbound| outbound.to() == self.me.id) {
             self.send(epoch, outbound);
         }
