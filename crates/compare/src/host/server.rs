@@ -90,15 +90,36 @@ impl Server {
     /// Stops it in good order, or else kills it; returns when it, and the `children` that it may
     /// have, have ended.
     pub(crate) async fn stop(mut self, children: &[u32]) -> Result<()> {
+        let children: Vec<Child> = children.iter().copied().filter_map(Child::find).collect();
         if self.process.runs() {
             self.process.signal(Signal::TERM);
         }
         if timeout(STOP_TIMEOUT, until(|| !self.process.runs())).await.is_err() {
             self.kill().await?;
         }
-        timeout(CHILDREN_TIMEOUT, until(|| !children.iter().any(|pid| procfs::runs(*pid))))
+        timeout(CHILDREN_TIMEOUT, until(|| !children.iter().any(Child::runs)))
             .await
             .with_context(|| format!("wait for the nodes of {}", self.name))
+    }
+}
+
+/// A child of a server. Once it has ended, a busy machine may give its id to another process.
+#[derive(Debug, PartialEq, Eq)]
+struct Child {
+    pid: u32,
+    /// When it started, in clock ticks since the boot.
+    started: u64,
+}
+
+impl Child {
+    fn find(pid: u32) -> Option<Self> {
+        let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+        let started = stat.rsplit_once(") ")?.1.split(' ').nth(19)?.parse().ok()?;
+        Some(Self { pid, started })
+    }
+
+    fn runs(&self) -> bool {
+        procfs::runs(self.pid) && Self::find(self.pid).as_ref() == Some(self)
     }
 }
 
@@ -141,6 +162,13 @@ mod tests {
         let held = (0..100).find_map(bind).unwrap();
         assert!(!free_ports(5).unwrap().contains(&ports[0]));
         drop(held);
+    }
+
+    #[test]
+    fn a_later_process_with_the_same_id_is_not_the_child() {
+        let this = Child::find(std::process::id()).unwrap();
+        assert!(this.runs());
+        assert!(!Child { started: this.started - 1, ..this }.runs());
     }
 
     #[test]
