@@ -204,8 +204,9 @@ fn a_caller_without_a_token() -> Stage {
 #[test]
 fn status_counts_members_that_the_file_omits_until_they_are_removed() {
     let stage = members_that_the_file_omits();
-    let status = stage.wait_until(&["status"], |code, _| code == 0);
-    assert!(status.contains("2 of 3 acceptors vote, 2 needed; 8 of 10 nodes healthy"), "{status}");
+    // One proposer can lead before the other knows the epoch.
+    let counts = "2 of 3 acceptors vote, 2 needed; 8 of 10 nodes healthy";
+    let status = stage.wait_until(&["status"], |code, said| code == 0 && said.contains(counts));
     assert!(status.contains("Warning: acceptor 6 and learner 9 are still members"), "{status}");
     // The learner has to be named in this request, although no node knows its address.
     stage.change_members(&["remove", "6"]);
