@@ -124,6 +124,7 @@ fn keys_that_are_too_long_for_a_url_are_listed_and_exported() {
 
 #[test]
 fn keys_that_are_too_long_for_a_range_request_are_listed_and_exported() {
+    testkit::turns::heavy("a debug build takes seconds for so much JSON");
     let cluster = start();
     let client = cluster.client(1);
     // They differ only at their ends, and a page has only one of them.

@@ -22,6 +22,7 @@ fn puts(count: usize) -> Value {
 
 #[test]
 fn raised_limits_hold_exactly_and_with_gzip() {
+    testkit::turns::heavy("a debug build takes seconds for so much JSON");
     without_tls("the channel for gRPC does not encrypt");
     let cluster = Cluster::ten_with(raised);
     cluster.wait_for_format();
