@@ -70,8 +70,8 @@ fn a_journal_without_a_salt_loses_only_the_batch_with_a_flipped_bit() {
 #[test]
 fn the_storage_is_told_which_segments_are_replayed() {
     let mut journal = fresh(MemoryStorage::new(SEGMENT));
-    for slot in 1..=20 {
-        (journal, _) = journal.append(&[vote(slot, 90)], || summary(1)).unwrap();
+    for _ in 0..20 {
+        (journal, _) = journal.append(&[vote(1, 90)], || summary(1)).unwrap();
     }
     let (disk, all) = (journal.storage.crashed(), journal.storage.segments());
     assert!(all.len() > 3, "{all:?}");
