@@ -19,16 +19,26 @@
 //! - [`daemon`]: starts the nodes of a process and their API.
 //! - [`cli`]: the command line, and a whole cluster on one machine.
 
+#[path = "../crates/api/src/lib.rs"]
 pub mod api;
+#[path = "../crates/http/src/budget/mod.rs"]
 pub mod budget;
+#[path = "../crates/cli/src/lib.rs"]
 pub mod cli;
+#[path = "../crates/config/src/lib.rs"]
 pub mod config;
+#[path = "../crates/api/src/daemon.rs"]
 pub mod daemon;
+#[path = "../crates/etcd/src/lib.rs"]
 pub mod etcd;
 mod former;
+#[path = "../crates/http/src/lib.rs"]
 pub mod http;
+#[path = "../crates/node/src/lib.rs"]
 pub mod node;
+#[path = "../crates/storage/src/lib.rs"]
 pub mod storage;
+#[path = "../crates/survey/src/lib.rs"]
 pub mod survey;
 
 pub use paxosd_core::{backup, gossip, kv, reads, types, watch};
