@@ -3,8 +3,8 @@
 //! The Rust items of this crate are the insides of the program, not a library for others. Programs
 //! use its HTTP routes, etcd's API or the command line.
 //!
-//! The modules, the lowest layer first. Each uses only its own folder and modules that come earlier
-//! in this list:
+//! Each layer is a crate in `crates/`. This crate only gives them the paths that were released. The
+//! lowest layer comes first:
 //!
 //! - [`types`], [`kv`], [`watch`], [`reads`], [`paxos`], [`backup`] and [`gossip`]: the pure core,
 //!   see [`paxosd_core`].
@@ -19,28 +19,20 @@
 //! - [`daemon`]: starts the nodes of a process and their API.
 //! - [`cli`]: the command line, and a whole cluster on one machine.
 
-#[path = "../crates/api/src/lib.rs"]
-pub mod api;
-#[path = "../crates/http/src/budget/mod.rs"]
-pub mod budget;
-#[path = "../crates/cli/src/lib.rs"]
-pub mod cli;
-#[path = "../crates/config/src/lib.rs"]
-pub mod config;
-#[path = "../crates/api/src/daemon.rs"]
-pub mod daemon;
-#[path = "../crates/etcd/src/lib.rs"]
-pub mod etcd;
-mod former;
-#[path = "../crates/http/src/lib.rs"]
 pub mod http;
-#[path = "../crates/node/src/lib.rs"]
 pub mod node;
-#[path = "../crates/storage/src/lib.rs"]
-pub mod storage;
-#[path = "../crates/survey/src/lib.rs"]
-pub mod survey;
+pub mod paxos;
 
+pub use paxosd_api as api;
+pub use paxosd_cli as cli;
+pub use paxosd_config as config;
 pub use paxosd_core::{backup, gossip, kv, reads, types, watch};
+pub use paxosd_etcd as etcd;
+pub use paxosd_http::budget;
+pub use paxosd_storage as storage;
+pub use paxosd_survey as survey;
 
-pub use self::former::paxos;
+/// Runs the nodes of a process, and serves their API.
+pub mod daemon {
+    pub use paxosd_api::daemon::run;
+}

@@ -6,21 +6,21 @@ use std::time::Duration;
 
 use hyper::Request;
 use hyper::body::Incoming;
+use paxosd_core::kv::Refusal;
+use paxosd_core::types::Role;
+use paxosd_etcd::Rpc;
+use paxosd_http::access::{Admission, CHECKS_USERS, Denial};
+use paxosd_http::body::is_ndjson;
+use paxosd_http::{Caller, Guard, Needs, Problem, Query, link};
+use paxosd_node::Shared;
+use paxosd_node::client::problem::refused;
+use paxosd_node::client::{confirm_users, log_demands_users};
 use tokio::sync::watch;
 use tracing::info;
 
-use super::problem::refused;
 use super::request::{is_linearizable, timeout_of};
 use super::routes::{ADMINISTER, Endpoint};
 use super::{audit, options};
-use crate::etcd::Rpc;
-use crate::http::access::{Admission, CHECKS_USERS, Denial};
-use crate::http::body::is_ndjson;
-use crate::http::{Caller, Guard, Needs, Problem, Query, link};
-use crate::kv::Refusal;
-use crate::node::Shared;
-use crate::node::client::{confirm_users, log_demands_users};
-use crate::types::Role;
 
 /// How long a call that needs no quorum waits for newer users.
 pub(super) const PATIENCE: Duration = Duration::from_millis(500);

@@ -4,6 +4,11 @@ use std::sync::Arc;
 
 use hyper::body::Incoming;
 use hyper::{Request, Response, StatusCode, Uri};
+use paxosd_etcd::Rpc;
+use paxosd_http::access::{Admission, Denial};
+use paxosd_http::{Body, Caller, Needs, Problem, Query, called_from};
+use paxosd_node::access::Access;
+use paxosd_node::audit::{Line, Origin, quoted};
 use percent_encoding::percent_decode_str;
 
 use super::etcd;
@@ -11,11 +16,6 @@ use super::kv::ONCE;
 use super::response::{HttpResult, counted_status};
 use super::revocation::REVOKED;
 use super::routes::{ADMINISTER, Endpoint};
-use crate::etcd::Rpc;
-use crate::http::access::{Admission, Denial};
-use crate::http::{Body, Caller, Needs, Problem, Query, called_from};
-use crate::node::access::Access;
-use crate::node::audit::{Line, Origin, quoted};
 
 const MEMBER_LIST: &str = "it lists the members without a login; `api.open_member_list: true` \
                            allows that, for Patroni up to 4.1.0 and `etcdctl --cluster`";

@@ -4,15 +4,15 @@ use std::fmt;
 
 use hyper::Request;
 use hyper::body::{Body as _, Incoming};
+use paxosd_config::Config;
+use paxosd_core::paxos::state_machine::Outcome;
+use paxosd_http::Problem;
 use serde::Deserializer as _;
 use serde::de::{MapAccess, Visitor};
 use serde_json::value::RawValue;
 
 use super::options::CONDITION;
 use super::request::any_body;
-use crate::config::Config;
-use crate::http::Problem;
-use crate::paxos::state_machine::Outcome;
 
 /// In a body, these may as well describe the value.
 const DESCRIPTIONS: [&str; 5] = ["revision", "rev", "index", "version", "etag"];

@@ -1,8 +1,17 @@
-//! Runs the nodes of a process, and serves their API. Only this file knows both.
+//! Runs the nodes of a process, and serves their API.
 
 use std::sync::Arc;
+use std::thread;
 
 use anyhow::Context as _;
+use paxosd_config::{Config, MachineConfig, NodeConfig, Origin};
+use paxosd_core::types::Incarnation;
+use paxosd_node::client::Feed;
+use paxosd_node::neighbours::Neighbours;
+use paxosd_node::reload::{self, Reloads};
+use paxosd_node::start::{PreparedNode, RunningNode, rng};
+use paxosd_node::telemetry::LogControl;
+use paxosd_node::{Failure, HugePages, readiness};
 use rand_chacha::rand_core::Rng as _;
 use rustix::process::Signal;
 use tokio::signal::unix::{SignalKind, signal};
@@ -10,15 +19,27 @@ use tokio::sync::{Barrier, mpsc};
 use tokio::task::JoinSet;
 use tracing::{Instrument as _, Span, error_span, info};
 
-use crate::api::{self, App, OtherRoles};
-use crate::config::{Config, MachineConfig, NodeConfig, Origin};
-use crate::node::client::Feed;
-use crate::node::neighbours::Neighbours;
-use crate::node::reload::{self, Reloads};
-use crate::node::start::{PreparedNode, RunningNode, rng};
-use crate::node::telemetry::LogControl;
-use crate::node::{Failure, readiness};
-use crate::types::Incarnation;
+use crate::{App, OtherRoles};
+
+/// Starts a runtime, and waits for [`run`] in it. Async code is compiled in the crate that polls it,
+/// so this keeps the daemon out of the command line's crate, which is not built for speed.
+///
+/// # Errors
+/// When the runtime cannot start, or [`run`] fails.
+pub fn run_blocking(
+    config: Config,
+    nodes: Vec<(NodeConfig, Origin)>,
+    log: LogControl,
+    huge_pages: HugePages,
+) -> anyhow::Result<()> {
+    crate::files::raise_limit();
+    let runtime = runtime(&config).context("start the runtime")?;
+    runtime.spawn(huge_pages.allow_when_useful());
+    let outcome = runtime.block_on(run(config, nodes, log));
+    // A read that hangs on a broken disk must not keep the process alive.
+    runtime.shutdown_background();
+    outcome
+}
 
 /// Runs `nodes` of the cluster `config` until SIGTERM or SIGINT. Meanwhile, each applies changes of
 /// the configuration file, which it finds with its `Origin`.
@@ -89,6 +110,27 @@ pub async fn run(
     }
 }
 
+/// The runtime. With one thread it is tokio's simple one, which runs tasks in the order in which
+/// they were woken: a role handles everything that has just arrived in one go.
+fn runtime(config: &Config) -> std::io::Result<tokio::runtime::Runtime> {
+    let threads = config.limits.threads.and_then(|threads| threads.try_into().ok());
+    match threads.unwrap_or_else(workers) {
+        1 => tokio::runtime::Builder::new_current_thread().enable_all().build(),
+        workers => {
+            tokio::runtime::Builder::new_multi_thread().worker_threads(workers).enable_all().build()
+        }
+    }
+}
+
+/// The default of `limits.threads`: half of the processors that this process may use. Waking a
+/// second thread costs more than the little work of one message, and the machine also runs other
+/// nodes and the kernel's part of the work.
+fn workers() -> usize {
+    const WORKERS_MAX: usize = 8;
+    let processors = thread::available_parallelism().map_or(1, usize::from);
+    (processors / 2).clamp(1, WORKERS_MAX)
+}
+
 /// Starts nodes at the same time. The first error ends it.
 async fn all(
     starting: Vec<impl Future<Output = anyhow::Result<RunningNode>> + Send + 'static>,
@@ -108,7 +150,7 @@ async fn start(
     other_roles: &OtherRoles,
 ) -> anyhow::Result<RunningNode> {
     // First, so that a port that is taken is reported before a long log is read.
-    let listeners = api::bind(&prepared.shared).await?;
+    let listeners = crate::bind(&prepared.shared).await?;
     let node = prepared.start().await?;
     let RunningNode { shared, roles, gossip, inbound, serving, .. } = &node;
     let app = App {
@@ -116,10 +158,10 @@ async fn start(
         roles: roles.clone(),
         gossip: gossip.clone(),
         inbound: inbound.clone(),
-        live: api::admin::start_surveys(shared, gossip),
+        live: crate::admin::start_surveys(shared, gossip),
         feed: Feed::default(),
     };
-    api::start(app, listeners, other_roles, serving)?;
+    crate::start(app, listeners, other_roles, serving)?;
     let (config, me) = (shared.config(), &shared.me);
     let (api, monitor) = (config.api_entrance(me).port, config.monitor_entrance(me).port);
     let peer = config.machine_of(&me.name).and_then(MachineConfig::open_peer_port);

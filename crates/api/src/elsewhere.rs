@@ -1,12 +1,12 @@
 //! Hints for callers that ask the wrong node or port: where their path is served.
 
 use hyper::Method;
+use paxosd_config::{Config, NodeConfig};
+use paxosd_core::types::Role;
+use paxosd_http::{Missed, Problem};
+use paxosd_survey::Target;
 
 use super::routes::{role_routes, table};
-use crate::config::{Config, NodeConfig};
-use crate::http::{Missed, Problem};
-use crate::survey::Target;
-use crate::types::Role;
 
 /// The error for a request that `me` has no route for. If another node or port serves the path, a
 /// hint gives its URL.
@@ -50,12 +50,13 @@ fn server_of<'c>(
 
 #[cfg(test)]
 mod tests {
+    use paxosd_config::Env;
+
     use super::*;
-    use crate::config::Env;
 
     #[test]
     fn a_caller_at_the_wrong_node_or_port_learns_the_url() {
-        let text = include_str!("../../config/cluster.yaml").to_owned();
+        let text = include_str!("../../../config/cluster.yaml").to_owned();
         let config = Config::parse("cluster.yaml".to_owned(), text, &Env::new()).unwrap();
         let hint = |me: &str, method: Method, path: &str| {
             let me = config.named(me).unwrap();

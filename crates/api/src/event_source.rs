@@ -4,9 +4,9 @@
 use bytes::Bytes;
 use hyper::header::{ACCEPT, CACHE_CONTROL};
 use hyper::{Request, Response, StatusCode};
+use paxosd_http::{Body, sse};
 
 use super::request::first_event;
-use crate::http::{Body, sse};
 
 /// Whether `request` is a watch of an `EventSource` that has a position. One without must get its
 /// error, or it would take itself for open, and miss events.

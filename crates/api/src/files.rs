@@ -3,11 +3,10 @@
 //! A connection needs an open file, and so does a journal segment. An acceptor or learner that
 //! cannot open its next segment must end, so connections never get all files.
 
+use paxosd_core::types::Role;
+use paxosd_http::{REFUSALS_MAX, RESERVE};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tracing::warn;
-
-use crate::http::{REFUSALS_MAX, RESERVE};
-use crate::types::Role;
 
 /// Reserved for the disk, the configuration file, name lookups, listeners, timers and the log.
 const OWN: usize = 64;
@@ -84,7 +83,7 @@ mod tests {
 
     #[test]
     fn the_units_allow_each_node_of_a_machine_its_connections() {
-        let wanted = crate::config::Limits::default().connections_max;
+        let wanted = paxosd_config::Limits::default().connections_max;
         for unit in ["paxosd@.service", "paxosd-host@.service"] {
             let path = format!("{}/packaging/{unit}", env!("CARGO_MANIFEST_DIR"));
             let text = std::fs::read_to_string(path).unwrap();

@@ -1,6 +1,6 @@
 //! What callers see: the routes of each role, and a service for each group of them.
 //!
-//! A service reads a request, calls a client of [`crate::node::client`], and writes the response.
+//! A service reads a request, calls a client of [`paxosd_node::client`], and writes the response.
 //!
 //! - `ports` serves the two ports of a node, `routes` has the table, and `services` picks the
 //!   handler. `machine` serves the ports that nodes share. `revocation` ends the calls of a caller
@@ -12,13 +12,16 @@
 //!   keys with etcd's API.
 //! - [`admin`]: health, metrics, events, members and backups. [`page`]: the live page. `manual`:
 //!   ballots by hand. `users`: the users in the log.
-//! - `request`, `response` and `problem` have what all services share.
+//! - `request` and `response` have what all services share.
+//! - `daemon` starts the nodes of a process, and these routes.
 
 pub mod admin;
 mod admission;
 mod audit;
 mod conditions;
 mod cors;
+#[doc(hidden)]
+pub mod daemon;
 mod elsewhere;
 mod etcd;
 mod event_source;
@@ -32,7 +35,6 @@ mod openapi;
 mod options;
 pub mod page;
 mod ports;
-mod problem;
 mod request;
 mod response;
 mod revocation;
@@ -43,15 +45,16 @@ mod users;
 
 use std::sync::Arc;
 
+use paxosd_http::link::InboundLinks;
+use paxosd_node::client::Feed;
+use paxosd_node::gossip::GossipHandle;
+use paxosd_node::inbox::Inboxes;
+use paxosd_node::{Roles, Shared};
+
 use self::admin::LiveCluster;
 pub use self::listeners::{Listeners, bind};
 pub use self::machine::OtherRoles;
 pub use self::ports::start;
-use crate::http::link::InboundLinks;
-use crate::node::client::Feed;
-use crate::node::gossip::GossipHandle;
-use crate::node::inbox::Inboxes;
-use crate::node::{Roles, Shared};
 
 /// The parts of a running node, from which [`start`] makes its services.
 #[derive(Clone)]

@@ -1,14 +1,14 @@
 //! Opens the ports of a node, and those of its machine.
 
 use anyhow::Context as _;
+use paxosd_config::{Config, NodeConfig, Url};
+use paxosd_core::types::Role;
+use paxosd_http::{Address, Listener};
+use paxosd_node::Shared;
 use tracing::info;
 
 use super::files::Port;
 use super::machine::Audience;
-use crate::config::{Config, NodeConfig, Url};
-use crate::http::{self, Address, Listener};
-use crate::node::Shared;
-use crate::types::Role;
 
 /// The listeners of a node, each with its URL and the service that it leads to.
 #[derive(Debug)]
@@ -42,9 +42,9 @@ pub async fn bind(shared: &Shared) -> anyhow::Result<Listeners> {
             let is_everywhere =
                 if listed.is_empty() { host.is_none() } else { url.is_everywhere() };
             let bound = if is_everywhere {
-                http::bind_all(url.port).await
+                paxosd_http::bind_all(url.port).await
             } else {
-                http::bind(&Address::new(&url.host, url.port)).await
+                paxosd_http::bind(&Address::new(&url.host, url.port)).await
             };
             let listener = bound.with_context(|| format!("open the {} port", leads.name()))?;
             listeners.push((Listener::Tcp(listener), url, leads));

@@ -8,14 +8,14 @@ use std::time::Duration;
 use hyper::body::Incoming;
 use hyper::http::uri::PathAndQuery;
 use hyper::{Method, Request, Response, Uri};
+use paxosd_config::Entrance;
+use paxosd_core::types::Role;
+use paxosd_http::{Body, OfCluster, Problem, Service, Tls};
+use paxosd_node::Shared;
 use tracing::{Instrument as _, Span};
 
 use super::ports::PortService;
 use super::separate::Separation;
-use crate::config::Entrance;
-use crate::http::{Body, OfCluster, Problem, Service, Tls};
-use crate::node::Shared;
-use crate::types::Role;
 
 /// When to ask a node again that still reads its directory.
 const RETRY: Duration = Duration::from_secs(1);

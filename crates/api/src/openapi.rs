@@ -5,15 +5,15 @@
 use std::sync::LazyLock;
 
 use hyper::{Response, StatusCode};
+use paxosd_config::{Config, NodeConfig};
+use paxosd_core::types::Role;
+use paxosd_etcd::Rpc;
+use paxosd_http::body::json_bytes;
+use paxosd_http::{Body, Needs};
 use serde_json::{Map, Value, json};
 
 use super::kv::ONCE;
 use super::routes::{EVERY_ROLE, Endpoint, MONITOR, Route, role_routes};
-use crate::config::{Config, NodeConfig};
-use crate::etcd::Rpc;
-use crate::http::body::json_bytes;
-use crate::http::{Body, Needs};
-use crate::types::Role;
 
 static WRITTEN: LazyLock<Map<String, Value>> = LazyLock::new(|| {
     serde_yaml::from_str(include_str!("openapi.yaml")).expect("a test reads this file")
@@ -140,7 +140,7 @@ mod tests {
         let mut described = calls(&describe(&ROLES)["paths"]);
         described.extend(calls(&WRITTEN["paths"]));
         assert!(LEFT_OUT.iter().all(|call| described.insert((*call).to_owned())));
-        assert_same("src/api/openapi.yaml", &in_table.collect(), &described);
+        assert_same("crates/api/src/openapi.yaml", &in_table.collect(), &described);
     }
 
     #[test]

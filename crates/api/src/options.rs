@@ -5,11 +5,11 @@
 
 use hyper::Request;
 use hyper::header::{CONTENT_RANGE, IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE};
+use paxosd_core::paxos::state_machine::Outcome;
+use paxosd_http::{Problem, Query};
 
 use super::kv::{Overview, key_in};
 use super::routes::Endpoint;
-use crate::http::{Problem, Query};
-use crate::paxos::state_machine::Outcome;
 
 // The names are in lower case, without `_` and `-`, and have spaces between them. With
 // `=false`, only that value asks for something.
@@ -337,9 +337,10 @@ fn check_headers<B>(endpoint: Endpoint, request: &Request<B>) -> Result<(), Prob
 
 #[cfg(test)]
 mod tests {
+    use paxosd_core::types::Role;
+
     use super::*;
-    use crate::api::routes::api_routes;
-    use crate::types::Role;
+    use crate::routes::api_routes;
 
     /// The hint with which a client node refuses a call such as `GET /keys?a=b if-match`.
     #[expect(clippy::unwrap_in_result, reason = "a wrong call is a mistake of the test")]

@@ -9,6 +9,16 @@ use std::time::Duration;
 use hyper::body::Incoming;
 use hyper::header::ORIGIN;
 use hyper::{Method, Request, Response, Uri};
+use paxosd_core::types::Role;
+use paxosd_etcd::{Rpc, route_of};
+use paxosd_http::access::{Admission, ListedWebsite, SeparatePort};
+use paxosd_http::body::{pretty, within_budget};
+use paxosd_http::{
+    Body, Claim, ConnectionSlots, Guard, Listener, Needs, OfCluster, Problem, Query, Router,
+    ServerLimits, Service, Tls, serve_fairly,
+};
+use paxosd_node::Shared;
+use paxosd_node::audit::Origin;
 use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
 use tracing::{Instrument as _, Span};
@@ -24,16 +34,6 @@ use super::routes::{ADMINISTER, Endpoint, MONITOR, api_routes, table};
 use super::separate::Separation;
 use super::services::Services;
 use super::{App, elsewhere, etcd, event_source, files, revocation};
-use crate::etcd::{Rpc, route_of};
-use crate::http::access::{Admission, ListedWebsite, SeparatePort};
-use crate::http::body::{pretty, within_budget};
-use crate::http::{
-    Body, Claim, ConnectionSlots, Guard, Listener, Needs, OfCluster, Problem, Query, Router,
-    ServerLimits, Service, Tls, serve_fairly,
-};
-use crate::node::Shared;
-use crate::node::audit::Origin;
-use crate::types::Role;
 
 /// How long an idle connection stays open. A request that arrives while we close gets no response,
 /// so callers and proxies must close first: nginx and most load balancers do after 60 s, Go and
@@ -296,8 +296,8 @@ mod tests {
     #[test]
     fn our_own_client_closes_idle_connections_first() {
         let shipped = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("config/cluster.yaml");
-        let config = crate::config::Config::load(&shipped, &crate::config::Env::new()).unwrap();
-        let ours = crate::node::start::client_limits(&config).idle_timeout;
+        let config = paxosd_config::Config::load(&shipped, &paxosd_config::Env::new()).unwrap();
+        let ours = paxosd_node::start::client_limits(&config).idle_timeout;
         // An older node closes after 60 s.
         assert!(ours < Duration::from_secs(60) && ours < IDLE_TIMEOUT);
     }

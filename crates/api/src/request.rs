@@ -6,14 +6,13 @@ use bytes::Bytes;
 use hyper::Request;
 use hyper::body::Incoming;
 use hyper::header::{CONTENT_ENCODING, HeaderMap, HeaderValue};
+use paxosd_config::{Config, Unit};
+use paxosd_core::types::{CommandId, ParseCommandIdError};
+use paxosd_http::body::{parse_json, read, read_json};
+use paxosd_http::{BodyLimit, Problem, Query, sse};
+use paxosd_node::client::node_call_bytes_max;
 use serde::Deserialize;
 use serde_json::value::RawValue;
-
-use crate::config::{Config, Unit};
-use crate::http::body::{parse_json, read, read_json};
-use crate::http::{BodyLimit, Problem, Query, sse};
-use crate::node::client::node_call_bytes_max;
-use crate::types::{CommandId, ParseCommandIdError};
 
 /// How long a body may take to arrive.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);

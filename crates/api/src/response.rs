@@ -4,13 +4,12 @@ use std::collections::BTreeMap;
 
 use hyper::header::{HeaderName, HeaderValue};
 use hyper::{Response, StatusCode};
+use paxosd_http::body::{BodyError, BodySender};
+use paxosd_http::{Body, Problem};
 use serde::Serialize;
 use serde_json::Value;
 use serde_json::value::{RawValue, to_raw_value};
 use tokio::task::spawn_blocking;
-
-use crate::http::body::{BodyError, BodySender};
-use crate::http::{Body, Problem};
 
 /// The header with the name of the learner that served a read.
 const SERVED_BY: HeaderName = HeaderName::from_static("paxos-served-by");

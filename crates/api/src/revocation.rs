@@ -8,15 +8,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::{Method, Response};
+use paxosd_etcd::Code;
+use paxosd_http::access::Admission;
+use paxosd_http::body::BodyError;
+use paxosd_http::{Body, Guard, Problem, grpc};
+use paxosd_node::client::problem::RETRY;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tokio_util::task::TaskTracker;
-
-use super::problem::RETRY;
-use crate::etcd::Code;
-use crate::http::access::Admission;
-use crate::http::body::BodyError;
-use crate::http::{Body, Guard, Problem, grpc};
 
 /// How long a call may still take to get its answer. Most writes need not end in doubt then.
 const GRACE: Duration = Duration::from_secs(1);

@@ -1,14 +1,14 @@
 //! Applies the rules that each port of a machine has with `callers.separate` (ADR 0054).
 
 use hyper::Request;
+use paxosd_config::Config;
+use paxosd_etcd::route_of;
+use paxosd_http::access::{Denial, SeparatePort};
+use paxosd_http::tls::Secured;
+use paxosd_http::{Problem, Tls, grpc};
+use paxosd_node::access::Access;
 
 use super::machine::Audience;
-use crate::config::Config;
-use crate::etcd::route_of;
-use crate::http::access::{Denial, SeparatePort};
-use crate::http::tls::Secured;
-use crate::http::{Problem, Tls, grpc};
-use crate::node::access::Access;
 
 /// What a port for monitoring serves. It may be open to all, so it shows no keys and no values.
 const PROBES: [&str; 4] = ["/health", "/livez", "/readyz", "/metrics"];

@@ -6,6 +6,13 @@ use std::sync::Arc;
 
 use hyper::Request;
 use hyper::body::Incoming;
+use paxosd_core::types::Role;
+use paxosd_http::access::Admission;
+use paxosd_http::boxed;
+use paxosd_http::link::InboundLinks;
+use paxosd_node::client::{KvClient, LearnerClient, ListClient, LocalLearner};
+use paxosd_node::inbox::Inboxes;
+use paxosd_node::{Settings, Shared, Streams};
 
 use super::admin::{AdminService, ArchiveService, LiveCluster, MembersService};
 use super::etcd::EtcdService;
@@ -16,13 +23,6 @@ use super::response::HttpResult;
 use super::routes::Endpoint;
 use super::users::{self, UsersService};
 use super::{App, admin, conditions, etcd, manual, openapi, page};
-use crate::http::access::Admission;
-use crate::http::boxed;
-use crate::http::link::InboundLinks;
-use crate::node::client::{KvClient, LearnerClient, ListClient, LocalLearner};
-use crate::node::inbox::Inboxes;
-use crate::node::{Settings, Shared, Streams};
-use crate::types::Role;
 
 /// The services of a node. Those of other roles are `None`.
 pub(super) struct Services {

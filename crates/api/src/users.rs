@@ -5,6 +5,16 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
+use paxosd_config::NodeConfig;
+use paxosd_core::kv::users::{Edit, Table, User};
+use paxosd_core::kv::{Refusal, Request as Change};
+use paxosd_core::types::Revision;
+use paxosd_http::access::{Admission, Entry, Tokens, rights_of};
+use paxosd_http::body::{json as json_answer, parse_json};
+use paxosd_http::{Address, Guard, HttpClient, Problem, Right};
+use paxosd_node::Shared;
+use paxosd_node::access::Access;
+use paxosd_node::client::{CallError, KvClient, confirm_users};
 use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
 
@@ -12,16 +22,6 @@ use super::admission::PATIENCE;
 use super::kv::prefixes_of;
 use super::request::json_body;
 use super::response::HttpResult;
-use crate::config::NodeConfig;
-use crate::http::access::{Admission, Entry, Tokens, rights_of};
-use crate::http::body::{json as json_answer, parse_json};
-use crate::http::{Address, Guard, HttpClient, Problem, Right};
-use crate::kv::users::{Edit, Table, User};
-use crate::kv::{Refusal, Request as Change};
-use crate::node::Shared;
-use crate::node::access::Access;
-use crate::node::client::{CallError, KvClient, confirm_users};
-use crate::types::Revision;
 
 /// The most prefixes of one new user. Each of its requests with a lease carries them.
 const PREFIXES_MAX: usize = 1000;

@@ -1,11 +1,12 @@
 //! `paxosd check`: checks a configuration file, and the files with secrets that it names.
 
+use paxosd_config::{Config, Env};
+use paxosd_node::access::Inspection;
+
 use super::args::CheckArgs;
 use super::endpoint::config_file;
 use super::exit::{Exit, Failure};
 use super::output;
-use crate::config::{self, Config, Env};
-use crate::node::access::Inspection;
 
 /// A warning names at most this many files.
 const FILES_MAX: usize = 6;
@@ -14,7 +15,7 @@ const FILES_MAX: usize = 6;
 /// only worth a warning: each machine has only the private keys of its nodes, for their user.
 pub(super) fn check(args: &CheckArgs, env: &Env) -> Result<(), Failure> {
     let file = config_file(args.file.as_deref(), env);
-    let summary = config::check(&file, env)?;
+    let summary = paxosd_config::check(&file, env)?;
     let config = Config::load(&file, env)?;
     let Inspection { errors, mut warnings, absent, unreadable } =
         Inspection::of(&config, config.identify(None, env).ok().as_ref());

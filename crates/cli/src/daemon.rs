@@ -5,14 +5,14 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::Context;
+use paxosd_config::{Config, ConfigErrors, Env, NodeConfig, Origin};
+use paxosd_core::types::Role;
+use paxosd_node::{HugePages, telemetry};
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
 
 use super::args::RunArgs;
 use super::endpoint::{config_file, own_machine};
 use super::exit::{Exit, Failure};
-use crate::config::{Config, ConfigErrors, Env, NodeConfig, Origin};
-use crate::types::Role;
-use crate::{api, daemon, node};
 
 /// How long it may take to print why the node ended.
 const LAST_WORDS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -22,7 +22,7 @@ pub(super) fn run(args: &RunArgs, env: &Env, warnings: &[String]) -> Result<(), 
     if let Some(parent) = args.parent {
         die_with(parent)?;
     }
-    let huge_pages = node::huge_pages::put_off();
+    let huge_pages = HugePages::put_off();
     let file = config_file(args.config.as_deref(), env);
     let config = Config::load(&file, env)?;
     let nodes = chosen(args, file, &config, env).map_err(|errors| {
@@ -34,16 +34,11 @@ pub(super) fn run(args: &RunArgs, env: &Env, warnings: &[String]) -> Result<(), 
             .sharing_machine(&node.name)
             .map_or(Ok(()), |it| super::join::prepare(&config, it))?;
     }
-    let (log, last_lines) = node::telemetry::init(&config.log).context("start the log")?;
+    let (log, last_lines) = telemetry::init(&config.log).context("start the log")?;
     for warning in warnings {
         tracing::warn!("{warning}");
     }
-    api::files::raise_limit();
-    let runtime = runtime(&config).context("start the runtime")?;
-    runtime.spawn(huge_pages);
-    let outcome = runtime.block_on(daemon::run(config, nodes, log));
-    // A read that hangs on a broken disk must not keep the process alive.
-    runtime.shutdown_background();
+    let outcome = paxosd_api::daemon::run_blocking(config, nodes, log, huge_pages);
     drop(last_lines);
     outcome.map_err(|error| {
         let failure = Failure::from(error);
@@ -90,27 +85,6 @@ fn end_soon(exit: Exit) {
     };
     // Without this thread the process still ends, as long as somebody reads.
     drop(thread::Builder::new().name("end".to_owned()).spawn(end));
-}
-
-/// The runtime. With one thread it is tokio's simple one, which runs tasks in the order in which
-/// they were woken: a role handles everything that has just arrived in one go.
-fn runtime(config: &Config) -> std::io::Result<tokio::runtime::Runtime> {
-    let threads = config.limits.threads.and_then(|threads| threads.try_into().ok());
-    match threads.unwrap_or_else(workers) {
-        1 => tokio::runtime::Builder::new_current_thread().enable_all().build(),
-        workers => {
-            tokio::runtime::Builder::new_multi_thread().worker_threads(workers).enable_all().build()
-        }
-    }
-}
-
-/// The default of `limits.threads`: half of the processors that this process may use. Waking a
-/// second thread costs more than the little work of one message, and the machine also runs other
-/// nodes and the kernel's part of the work.
-fn workers() -> usize {
-    const WORKERS_MAX: usize = 8;
-    let processors = thread::available_parallelism().map_or(1, usize::from);
-    (processors / 2).clamp(1, WORKERS_MAX)
 }
 
 /// Asks the kernel to kill this process when the process `parent` ends, in whatever way. Nobody

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use paxosd_config::{Config, ConfigErrors, Env, NodeConfig, Origin};
 
 use super::exit::{Exit, Failure};
 use super::output::{self, printable};
-use crate::config::{Config, ConfigErrors, Env, NodeConfig, Origin};
 
 /// Which files to compare.
 #[derive(Debug, Args)]

@@ -5,10 +5,9 @@ use std::io;
 use std::process::ExitCode;
 
 use paxosd_client::{Error, ErrorKind};
-
-use crate::config::ConfigErrors;
-use crate::http::BindError;
-use crate::storage::DiskError;
+use paxosd_config::ConfigErrors;
+use paxosd_http::BindError;
+use paxosd_storage::DiskError;
 
 /// The exit codes, as `paxosd --help` lists them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

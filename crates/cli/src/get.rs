@@ -6,6 +6,9 @@ use std::time::Duration;
 
 use hyper::http::uri::PathAndQuery;
 use paxosd_client::internal::{Answer, Call};
+use paxosd_config::Env;
+use paxosd_core::types::Role;
+use paxosd_http::sse;
 use serde_json::value::RawValue;
 
 use super::args::GetArgs;
@@ -13,9 +16,6 @@ use super::ask::{SILENCE_MAX, client_of};
 use super::endpoint::Nodes;
 use super::exit::{Exit, Failure};
 use super::output;
-use crate::config::Env;
-use crate::http::sse;
-use crate::types::Role;
 
 /// Sends the request and prints the answer.
 pub(super) async fn get(args: GetArgs, env: &Env) -> Result<(), Failure> {

@@ -4,6 +4,10 @@
 use std::path::Path;
 use std::time::Duration;
 
+use paxosd_config::{Entrance, Env, NodeConfig, variable};
+use paxosd_http::{Address, Tls};
+use paxosd_survey::health_problem;
+
 use super::args::HealthArgs;
 use super::ask::{anonymous_client, why};
 use super::dev;
@@ -14,9 +18,6 @@ use super::endpoint::{
 use super::exit::{Exit, Failure};
 use super::output;
 use super::token::trusted;
-use crate::config::{Entrance, Env, NodeConfig, variable};
-use crate::http::{Address, Tls};
-use crate::survey::health_problem;
 
 /// How long the node may take to answer. Docker and Kubernetes wait longer for a health check.
 const TIMEOUT: Duration = Duration::from_secs(2);

@@ -3,8 +3,9 @@
 use std::fmt;
 use std::io::{self, BufRead, Read};
 
+use paxosd_config::Encoding;
+
 use super::exit::{Exit, Failure};
-use crate::config::Encoding;
 
 /// The most bytes of one value or line; no cluster can be configured to take more.
 pub(super) const INPUT_BYTES_MAX: u64 = 256 << 20;

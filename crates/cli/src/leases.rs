@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use paxosd_client::{LeaseStatus, Notice};
+use paxosd_config::Env;
 use serde_json::json;
 
 use super::args::{Format, GatewayArgs, LeaseArgs, LeasesArgs, LeasesCommand, OverviewArgs};
@@ -12,7 +13,6 @@ use super::exit::Failure;
 use super::keys::change::{confirmation, doubting};
 use super::keys::shown;
 use super::output::{self, Cell, NOTHING, Table};
-use crate::config::Env;
 
 /// Does what `args` say.
 pub(super) async fn leases(args: LeasesArgs, env: &Env) -> Result<(), Failure> {

@@ -57,11 +57,10 @@ mod why;
 use std::ffi::OsString;
 use std::path::Path;
 
-use crate::config::Env;
-
 use args::{Cli, Verb};
 pub use exit::Exit;
 use exit::Failure;
+use paxosd_config::Env;
 
 /// Runs the command line `args` in the environment `env`, and returns how it ended. The first of
 /// `args` is the name of the program.

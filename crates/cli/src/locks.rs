@@ -2,6 +2,7 @@
 
 use paxosd_client::Entry;
 use paxosd_client::internal::LockStatus;
+use paxosd_config::Env;
 
 use super::args::{Format, OverviewArgs};
 use super::ask::hints::of_read;
@@ -9,7 +10,6 @@ use super::ask::overview;
 use super::exit::Failure;
 use super::keys::shown;
 use super::output::{self, Cell, NOTHING, Table};
-use crate::config::Env;
 
 /// Prints one row for each lock.
 pub(super) async fn locks(args: &OverviewArgs, env: &Env) -> Result<(), Failure> {

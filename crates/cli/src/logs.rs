@@ -5,6 +5,8 @@ use std::time::Duration;
 use http_body_util::{BodyExt, Full};
 use hyper::{Request, StatusCode};
 use paxosd_client::internal::Problem;
+use paxosd_config::Env;
+use paxosd_http::{Body, HttpClient, sse};
 use serde::Deserialize;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -15,8 +17,6 @@ use super::ask::{SILENCE_MAX, why};
 use super::endpoint::{Endpoint, Node, Nodes, refusal};
 use super::exit::{Exit, Failure, IS_IT_RUNNING};
 use super::output;
-use crate::config::Env;
-use crate::http::{Body, HttpClient, sse};
 
 /// How long a node may take until its answer begins.
 const TIMEOUT: Duration = Duration::from_secs(2);

@@ -1,10 +1,11 @@
 //! Shows the state of a cluster by machine, for `paxosd status`.
 
+use paxosd_core::types::Role;
+use paxosd_survey::Cluster;
+use paxosd_survey::cluster::{Machine, Node};
+
 use super::output::{Cell, NOTHING, Table, Tone, printable};
 use super::survey::{SILENT, below_table, tone};
-use crate::survey::Cluster;
-use crate::survey::cluster::{Machine, Node};
-use crate::types::Role;
 
 /// How many machines are healthy, in words. `None` if the configuration has no machines.
 pub(super) fn health(cluster: &Cluster) -> Option<String> {

@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use hyper::StatusCode;
+use paxosd_core::paxos::machines::{CallRefusal, MemberCall};
+use paxosd_http::{ClientError, HttpClient};
+use paxosd_node::client::reason;
+use paxosd_node::machines::calls::{CallRequest, CallResponse, PATH};
+use paxosd_storage::roster::TableEpoch;
 use serde_json::json;
 
 use super::endpoint::Endpoint;
 use super::exit::{Exit, Failure};
-use crate::http::{ClientError, HttpClient};
-use crate::node::client::reason;
-use crate::node::machines::calls::{CallRequest, CallResponse, PATH};
-use crate::paxos::machines::{CallRefusal, MemberCall};
-use crate::storage::roster::TableEpoch;
 
 /// How long a machine may take to show that it reaches a leader, and its response to arrive.
 const MARGIN: Duration = Duration::from_secs(2);

@@ -4,6 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use paxosd_client::internal::{Answer, Call, Effect};
+use paxosd_config::Env;
+use paxosd_core::paxos::machines::MemberCall;
+use paxosd_core::types::Role;
+use paxosd_core::types::machines::MemberId;
+use paxosd_survey::cluster::Machine;
+use paxosd_survey::{MachineStage, PendingEdit, TableMachine, id_in};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -13,12 +19,6 @@ use super::endpoint::{Endpoint, Node, Nodes};
 use super::exit::{Exit, Failure};
 use super::survey::state_of;
 use super::{member_calls, output};
-use crate::config::Env;
-use crate::paxos::machines::MemberCall;
-use crate::survey::cluster::Machine;
-use crate::survey::{MachineStage, PendingEdit, TableMachine, id_in};
-use crate::types::Role;
-use crate::types::machines::MemberId;
 
 const PATH: &str = "/members";
 

@@ -5,12 +5,12 @@ use std::io::{self, ErrorKind, IsTerminal, Write};
 use std::os::fd::AsFd;
 
 use paxosd_client::Response;
+use paxosd_config::Env;
 use terminal_size::{Height, Width, terminal_size_of};
 use textwrap::{Options, WordSeparator, WordSplitter, WrapAlgorithm};
 
 use super::args::Format;
 use super::exit::{Exit, Failure};
-use crate::config::Env;
 
 /// Spaces between two columns.
 const GAP: &str = "  ";

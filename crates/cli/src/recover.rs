@@ -5,15 +5,16 @@ use std::error::Error;
 use std::io;
 use std::iter;
 
+use paxosd_config::Env;
+use paxosd_core::paxos::journal::Torn;
+use paxosd_core::types::{AcceptorId, Index, Role};
+use paxosd_storage::{BackupError, Contents, DiskError, Survivors, SurvivorsError, is_bad_sector};
+
 use super::args::RecoverArgs;
 use super::backup::keys_in;
 use super::exit::{Exit, Failure};
 use super::output;
 use super::restore::Founder;
-use crate::config::Env;
-use crate::paxos::journal::Torn;
-use crate::storage::{BackupError, Contents, DiskError, Survivors, SurvivorsError, is_bad_sector};
-use crate::types::{AcceptorId, Index, Role};
 
 /// Says what is left, asks, and begins the new cluster.
 pub(super) fn recover(args: &RecoverArgs, env: &Env) -> Result<(), Failure> {
@@ -185,10 +186,10 @@ fn is_of_system(error: &SurvivorsError) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use paxosd_core::paxos::journal::{Generation, JournalError, Position, StorageError};
     use rustix::io::Errno;
 
     use super::*;
-    use crate::paxos::journal::{Generation, JournalError, Position, StorageError};
 
     #[test]
     fn only_damaged_data_may_be_left_out() {

@@ -5,6 +5,9 @@ use std::time::Duration;
 use hyper::Method;
 use paxosd_client::ErrorKind;
 use paxosd_client::internal::{Call, Effect};
+use paxosd_config::Env;
+use paxosd_core::types::Role;
+use paxosd_survey::files::{FileReport, ScrubReport};
 use tokio::time::{Instant, sleep};
 
 use super::args::ScrubArgs;
@@ -13,9 +16,6 @@ use super::backup::counted;
 use super::endpoint::{Node, Nodes};
 use super::exit::{Exit, Failure};
 use super::output::{self, printable};
-use crate::config::Env;
-use crate::survey::files::{FileReport, ScrubReport};
-use crate::types::Role;
 
 /// How long a node may take to answer.
 const TIMEOUT: Duration = Duration::from_secs(3);

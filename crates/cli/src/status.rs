@@ -1,11 +1,12 @@
 //! `paxosd status`: prints the state of all nodes, and which one is the leader.
 
+use paxosd_config::Env;
+
 use super::args::{StatusArgs, StatusFormat};
 use super::endpoint::Nodes;
 use super::exit::{Exit, Failure};
 use super::survey::{check_writes, headline, records, remarks, state_of, strangers, table};
 use super::{machines, output};
-use crate::config::Env;
 
 /// Prints the state of all nodes. The exit code says whether the cluster takes writes.
 pub(super) async fn status(args: StatusArgs, env: &Env) -> Result<(), Failure> {

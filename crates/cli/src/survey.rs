@@ -1,16 +1,17 @@
 //! Gets the state of the cluster, and shows it as a table or as records for scripts.
 
+use paxosd_config::{Config, Env, NodeConfig, variable};
+use paxosd_core::types::{NodeId, Role};
+use paxosd_http::HttpClient;
+use paxosd_node::clock::rfc3339;
+use paxosd_survey::capacity::size;
+use paxosd_survey::cluster::{Node, Severity, Votes};
+use paxosd_survey::{Cluster, Kind, Plan, Surveyor, Target, closed_entrance};
+
 use super::endpoint::{Answers, Endpoint, Nodes, Source, host_of};
 use super::exit::{Exit, Failure, IS_IT_RUNNING};
 use super::machines;
 use super::output::{Cell, NOTHING, Table, Tone, printable, wrapped};
-use crate::config::{Config, Env, NodeConfig, variable};
-use crate::http::HttpClient;
-use crate::node::clock::rfc3339;
-use crate::survey::capacity::size;
-use crate::survey::cluster::{Node, Severity, Votes};
-use crate::survey::{Cluster, Kind, Plan, Surveyor, Target, closed_entrance};
-use crate::types::{NodeId, Role};
 
 /// The states of a node that does not answer.
 pub(super) const SILENT: [&str; 2] = ["down", "no answer"];
@@ -403,9 +404,10 @@ pub(super) fn tone(node: &Node) -> Tone {
 
 #[cfg(test)]
 mod tests {
+    use paxosd_survey::cluster::Leader;
+
     use super::*;
-    use crate::cli::endpoint::shipped_dev;
-    use crate::survey::cluster::Leader;
+    use crate::endpoint::shipped_dev;
 
     /// The shipped nodes, each with its state, its slot and its index; those not listed are down.
     fn cluster(states: &[(&str, &str, u64, Option<u64>)]) -> Cluster {

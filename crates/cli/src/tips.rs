@@ -103,7 +103,7 @@ fn tip(error: &Error, verb: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::args::Cli;
+    use crate::args::Cli;
 
     fn told(args: &[&str]) -> String {
         let mut error = Cli::parse_line(["paxosd"].iter().chain(args)).unwrap_err();

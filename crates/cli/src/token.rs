@@ -5,18 +5,18 @@ use std::io::{ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use paxosd_config::{Config, Env, variable};
+use paxosd_http::access::{Entry, NodeKeys, Tokens};
+use paxosd_http::tls::pem::Content;
+use paxosd_http::{Bearer, Certificates, Tls, TlsMode};
+use paxosd_node::access::{NamedFile, authorities, certificates, showing};
+use paxosd_node::own_alias;
 use uuid::Uuid;
 
 use super::args::TokenArgs;
 use super::endpoint::{cluster, config_file};
 use super::exit::{Exit, Failure};
 use super::output;
-use crate::config::{Config, Env, variable};
-use crate::http::access::{Entry, NodeKeys, Tokens};
-use crate::http::tls::pem::Content;
-use crate::http::{Bearer, Certificates, Tls, TlsMode};
-use crate::node::access::{NamedFile, authorities, certificates, showing};
-use crate::node::own_alias;
 
 const PAXOSD_TOKEN: &str = "PAXOSD_TOKEN";
 pub(super) const PAXOSD_TOKEN_FILE: &str = "PAXOSD_TOKEN_FILE";
@@ -193,10 +193,10 @@ fn node_key(config: &Config) -> Option<Bearer> {
 #[cfg(test)]
 mod tests {
     use hyper::header::{AUTHORIZATION, HeaderMap};
+    use paxosd_http::Right;
 
     use super::*;
-    use crate::cli::endpoint::shipped_dev;
-    use crate::http::Right;
+    use crate::endpoint::shipped_dev;
 
     #[test]
     fn a_token_comes_from_the_environment_or_from_a_file() {

@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use clap::Args;
 use paxosd_client::internal::{Action, TxnBody};
 use paxosd_client::{Error, OpResult, Txn, TxnResult};
+use paxosd_config::Env;
 
 use super::args::GatewayArgs;
 use super::ask::connect;
@@ -12,7 +13,6 @@ use super::ask::hints::{KEY, TIMEOUT};
 use super::exit::{Exit, Failure};
 use super::keys::{shown, standard_input};
 use super::{input, output};
-use crate::config::Env;
 
 /// Which transaction to apply.
 #[derive(Debug, Args)]

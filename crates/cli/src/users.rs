@@ -2,6 +2,8 @@
 
 use hyper::Method;
 use paxosd_client::internal::{Call, Effect};
+use paxosd_config::Env;
+use paxosd_http::access::Entry;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde_json::{Map, json};
@@ -13,8 +15,6 @@ use super::keys::change::doubting;
 use super::keys::shown;
 use super::output::{self, NOTHING, Table};
 use super::token::secret;
-use crate::config::Env;
-use crate::http::access::Entry;
 
 #[derive(Deserialize)]
 struct Answer {

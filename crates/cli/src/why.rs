@@ -1,5 +1,8 @@
 //! `paxosd why`: says what is wrong with the cluster, and what to do.
 
+use paxosd_config::Env;
+use paxosd_survey::Cluster;
+use paxosd_survey::cluster::{Finding, Severity};
 use serde::Serialize;
 
 use super::args::{WhyArgs, WhyFormat};
@@ -7,9 +10,6 @@ use super::endpoint::Nodes;
 use super::exit::{Exit, Failure};
 use super::output::{self, Tone, printable};
 use super::survey::{all_down, headline, state_of, word};
-use crate::config::Env;
-use crate::survey::Cluster;
-use crate::survey::cluster::{Finding, Severity};
 
 /// What `--output json` prints.
 #[derive(Serialize)]

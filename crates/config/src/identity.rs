@@ -2,12 +2,13 @@
 
 use std::fmt;
 
+use paxosd_core::types::{NodeId, Role, RoleError};
+
 use super::environment::{Env, variable};
 use super::error::{ConfigError, ConfigErrors, Location, did_you_mean};
 use super::locate::KeyPath;
 use super::rules::{not_a_host, not_a_label, socket};
 use super::schema::{Config, NodeConfig};
-use crate::types::{NodeId, Role, RoleError};
 
 /// The monitor port of a node that the file does not list, unless `PAXOSD_MONITOR_PORT` sets it.
 const MONITOR_PORT: u16 = 8000;

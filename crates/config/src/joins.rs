@@ -9,12 +9,14 @@ use super::schema::Config;
 
 impl Config {
     /// The name of the file that marks the machine or learner `name`.
-    pub(crate) fn join_marker_name(name: &str) -> String {
+    #[doc(hidden)]
+    pub fn join_marker_name(name: &str) -> String {
         format!("{name}.joins")
     }
 
     /// The file that marks `node` or its machine, if there is one. Blocks.
-    pub(crate) fn join_marker(&self, node: &str) -> Option<PathBuf> {
+    #[doc(hidden)]
+    pub fn join_marker(&self, node: &str) -> Option<PathBuf> {
         let name = self.machine_of(node).map_or(node, |machine| &machine.name);
         let path = Path::new(&self.source.file).with_file_name(Self::join_marker_name(name));
         // In doubt, no empty cluster is formed.

@@ -48,8 +48,11 @@ pub use error::{ConfigError, ConfigErrors, Location};
 pub use identity::Seed;
 pub use machines::MachineConfig;
 pub use origin::Origin;
+use paxosd_core::types::xxh3::xxh3_64;
+use paxosd_core::types::{AcceptorId, NodeId, Quorum, Role};
 pub use ports::Entrance;
-pub(crate) use rules::not_a_label;
+#[doc(hidden)]
+pub use rules::not_a_label;
 pub use schema::{
     Acceptor, Api, Backup, Callers, Client, Cluster, Config, Election, Etcd, Events, Gossip,
     Journal, Keys, Learner, Limits, Log, LogFormat, LogLevel, NodeConfig, Proposer, Tls, TlsMode,
@@ -58,18 +61,18 @@ pub use schema::{
 use serde_yaml::Value;
 use source::Source;
 pub use text::{Encoding, NotText};
-pub(crate) use units::Unit;
-pub(crate) use url::Url;
-
-use crate::types::xxh3::xxh3_64;
-use crate::types::{AcceptorId, NodeId, Quorum, Role};
+#[doc(hidden)]
+pub use units::Unit;
+#[doc(hidden)]
+pub use url::Url;
 
 /// The monitor ports of a development cluster start after this number, in the order of ids.
 const DEV_MONITOR_BASE: u16 = 8000;
 
 impl Config {
     /// The proposers and members that the file lists.
-    pub(crate) fn listing(&self) -> crate::types::Listing {
+    #[doc(hidden)]
+    pub fn listing(&self) -> paxosd_core::types::Listing {
         self.nodes.iter().map(|node| (node.id, node.role)).collect()
     }
 

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use paxosd_core::types::{NodeId, Role};
 use serde::Deserialize;
 
 use super::error::ConfigError;
@@ -11,7 +12,6 @@ use super::schema::{Config, Kind, NodeConfig, Settings};
 use super::source::Source;
 use super::url::Url;
 use super::written;
-use crate::types::{NodeId, Role};
 
 /// The roles of a machine's nodes, in the order of its lists.
 pub(super) const ROLES: [Role; 4] = [Role::Proposer, Role::Acceptor, Role::Learner, Role::Client];
@@ -115,7 +115,8 @@ impl MachineConfig {
     }
 
     /// The ids that follow from `number`.
-    pub(crate) fn ids_of(number: u64) -> [u64; 4] {
+    #[doc(hidden)]
+    pub fn ids_of(number: u64) -> [u64; 4] {
         [3, 2, 1, 0].map(|it| 4 * number - it)
     }
 
@@ -252,7 +253,7 @@ impl<'a> Checked<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Env, Followed};
+    use crate::{Env, Followed};
 
     fn parse(machines: &[&str]) -> Result<Config, String> {
         let lines = machines.iter().map(|machine| format!("  - {{{machine}}}\n"));

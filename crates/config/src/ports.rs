@@ -4,10 +4,11 @@
 //! no prefix. Among nodes, each keeps an address of its own, such as `host:4001`, although nothing
 //! listens there: gossip and links tell nodes apart by it.
 
+use paxosd_core::types::Role;
+
 use super::machines::{MachineConfig, ROLES};
 use super::schema::{Config, NodeConfig};
 use super::url::Url;
-use crate::types::Role;
 
 /// The API ports of a machine's nodes, unless it lists others.
 pub(super) const API_PORTS: [u16; 4] = [3001, 4001, 5001, 6001];
@@ -192,7 +193,8 @@ impl Config {
     }
 
     /// The URLs at which callers reach `machine`, as far as this file tells.
-    pub(crate) fn client_urls(&self, machine: &MachineConfig) -> Vec<Url> {
+    #[doc(hidden)]
+    pub fn client_urls(&self, machine: &MachineConfig) -> Vec<Url> {
         if !machine.client_urls.is_empty() {
             return Url::all_in(&machine.client_urls).collect();
         }
@@ -206,7 +208,7 @@ impl Config {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Env;
+    use crate::Env;
 
     fn config() -> Config {
         let text = "machines:

@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use paxosd_core::types::Role;
+
 use super::error::ConfigError;
 use super::locate::KeyPath;
 use super::schema::{Config, Etcd, TlsMode};
-use crate::types::Role;
 
 /// How many bytes a message or journal record needs besides the values of a request, with some
 /// reserve.
@@ -324,7 +325,7 @@ impl Rules<'_> {
 
 /// Checks that `name` is a DNS label, because names are also hosts and directories. Returns the
 /// error message if not.
-pub(crate) fn not_a_label(name: &str) -> Option<String> {
+pub fn not_a_label(name: &str) -> Option<String> {
     let inner = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit();
     let sound = (1..=63).contains(&name.len())
         && name.chars().all(|letter| inner(letter) || letter == '-')

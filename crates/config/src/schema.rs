@@ -3,6 +3,7 @@
 use std::fmt;
 use std::path::PathBuf;
 
+use paxosd_core::types::{NodeId, Role};
 use serde::de::{Error as _, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -12,7 +13,6 @@ use super::locate::KeyPath;
 use super::machines::MachineConfig;
 use super::source::Source;
 use super::written;
-use crate::types::{NodeId, Role};
 
 /// Which values a setting can have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -720,11 +720,11 @@ pub(super) fn section(name: &str) -> Option<Settings> {
 
 /// Reads and writes a node id as a number.
 mod id {
+    use paxosd_core::types::NodeId;
     use serde::de::Error;
     use serde::{Deserializer, Serializer};
 
-    use crate::config::written::Written;
-    use crate::types::NodeId;
+    use crate::written::Written;
 
     #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde hands a reference")]
     pub(super) fn serialize<S: Serializer>(id: &NodeId, out: S) -> Result<S::Ok, S::Error> {
@@ -738,10 +738,9 @@ mod id {
 
 /// Reads and writes a role as a word.
 mod role {
+    use paxosd_core::types::Role;
     use serde::de::Error;
     use serde::{Deserialize, Deserializer, Serializer};
-
-    use crate::types::Role;
 
     #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde hands a reference")]
     pub(super) fn serialize<S: Serializer>(role: &Role, out: S) -> Result<S::Ok, S::Error> {

@@ -10,15 +10,18 @@ use super::url::Url;
 
 impl Config {
     /// The name of the file that `paxosd etcd` writes.
-    pub(crate) const FROM_FLAGS: &str = "from-flags.yaml";
+    #[doc(hidden)]
+    pub const FROM_FLAGS: &str = "from-flags.yaml";
 
     /// Whether it was made from etcd's flags.
-    pub(crate) fn is_from_flags(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_from_flags(&self) -> bool {
         self.source.file.ends_with(Self::FROM_FLAGS)
     }
 
     /// Whether callers use TLS at a port whose URLs the file does not list.
-    pub(crate) const fn callers_encrypt(&self) -> bool {
+    #[doc(hidden)]
+    pub const fn callers_encrypt(&self) -> bool {
         let Callers { separate, certificate_file, .. } = &self.callers;
         !if *separate { certificate_file } else { &self.tls.ca_file }.is_empty()
     }
@@ -96,7 +99,7 @@ fn mixed_schemes(urls: &[String]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use crate::config::{Config, Env};
+    use crate::{Config, Env};
 
     #[test]
     fn a_setting_that_would_have_no_effect_is_refused() {

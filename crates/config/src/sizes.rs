@@ -1,7 +1,8 @@
 //! Sizes that follow from the settings.
 
+use paxosd_core::kv::TxnLimits;
+
 use super::Config;
-use crate::kv::TxnLimits;
 
 /// Bytes that a message or a segment needs besides a single command. The largest part is the
 /// summary at the start of a segment, which names up to 99 members.
@@ -9,7 +10,8 @@ const AROUND_COMMAND_BYTES: usize = 8 << 10;
 
 impl Config {
     /// How large the transactions of this node's callers may be.
-    pub(crate) const fn txn_limits(&self) -> TxnLimits {
+    #[doc(hidden)]
+    pub const fn txn_limits(&self) -> TxnLimits {
         TxnLimits::new(self.txn.operations, self.txn.answer_bytes)
     }
 

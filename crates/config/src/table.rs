@@ -2,19 +2,21 @@
 
 use std::path::{Path, PathBuf};
 
+use paxosd_core::types::NodeId;
+use paxosd_core::types::machines::{Machine, PeerAddress};
+use paxosd_core::types::xxh3::xxh3_64;
 use serde_yaml::Mapping;
 
 use super::{Config, ConfigError, MachineConfig, Url, rules};
-use crate::types::NodeId;
-use crate::types::machines::{Machine, PeerAddress};
-use crate::types::xxh3::xxh3_64;
 
 impl Config {
     /// The name of the file in which `paxosd etcd` keeps its copy of the table.
-    pub(crate) const ROSTER_OF_FLAGS: &str = "member.roster";
+    #[doc(hidden)]
+    pub const ROSTER_OF_FLAGS: &str = "member.roster";
 
     /// Where the machine `name` keeps its copy of the table.
-    pub(crate) fn roster_file(&self, name: &str) -> PathBuf {
+    #[doc(hidden)]
+    pub fn roster_file(&self, name: &str) -> PathBuf {
         if self.is_from_flags() {
             return Path::new(&self.source.file).with_file_name(Self::ROSTER_OF_FLAGS);
         }
@@ -22,24 +24,28 @@ impl Config {
     }
 
     /// The machines as a table has them. `None` unless all nodes share the ports of a machine.
-    pub(crate) fn lines(&self) -> Option<Vec<Machine>> {
+    #[doc(hidden)]
+    pub fn lines(&self) -> Option<Vec<Machine>> {
         let lines: Option<Vec<_>> = self.machines.iter().map(MachineConfig::line).collect();
         lines.filter(|it| !it.is_empty())
     }
 
     /// This configuration with other machines. They keep the URLs that only the file has.
-    pub(crate) fn with_machines(&self, lines: &[Machine]) -> Self {
+    #[doc(hidden)]
+    pub fn with_machines(&self, lines: &[Machine]) -> Self {
         self.checked_with(lines).0
     }
 
     /// Why no configuration can have these machines, if none can.
-    pub(crate) fn fault_with(&self, lines: &[Machine]) -> Option<String> {
+    #[doc(hidden)]
+    pub fn fault_with(&self, lines: &[Machine]) -> Option<String> {
         let (config, errors) = self.checked_with(lines);
         errors.into_iter().chain(rules::check(&config)).next().map(|it| it.message)
     }
 
     /// As [`Config::digest`], for a cluster with a table. The machines in its files may lag.
-    pub(crate) fn settings_digest(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn settings_digest(&self) -> u64 {
         if self.callers.separate {
             return self.with_machines(&[]).digest();
         }
@@ -49,7 +55,8 @@ impl Config {
     }
 
     /// The URL of a peer port.
-    pub(crate) fn peer_url(&self, address: &PeerAddress) -> Url {
+    #[doc(hidden)]
+    pub fn peer_url(&self, address: &PeerAddress) -> Url {
         Url::at(address, self.scheme() == "https")
     }
 
@@ -69,17 +76,20 @@ impl Config {
 
 impl MachineConfig {
     /// The node ids of the machines 1, 2, 3, …
-    pub(crate) fn id_groups() -> Vec<[NodeId; 4]> {
+    #[doc(hidden)]
+    pub fn id_groups() -> Vec<[NodeId; 4]> {
         (1..=Self::NUMBER_MAX).filter_map(|number| typed(Self::ids_of(number))).collect()
     }
 
     /// The `ids` that a file needs for `line`, unless they follow from its number.
-    pub(crate) fn ids_for(line: &Machine) -> Option<[u64; 4]> {
+    #[doc(hidden)]
+    pub fn ids_for(line: &Machine) -> Option<[u64; 4]> {
         Some(line.nodes.map(|it| it.get().into())).filter(|ids| *ids != Self::ids_of(line.number))
     }
 
     /// This machine as a table has it. `None` if its nodes have ports of their own.
-    pub(crate) fn line(&self) -> Option<Machine> {
+    #[doc(hidden)]
+    pub fn line(&self) -> Option<Machine> {
         let port = self.open_peer_port().filter(|_| !self.has_node_ports())?;
         Some(Machine {
             number: self.number(),
@@ -115,16 +125,16 @@ impl MachineConfig {
 }
 
 impl Url {
-    pub(crate) fn at(address: &PeerAddress, is_https: bool) -> Self {
+    pub fn at(address: &PeerAddress, is_https: bool) -> Self {
         Self { is_https, host: address.host.clone(), port: address.port }
     }
 
-    pub(crate) fn peer_address(self) -> PeerAddress {
+    pub fn peer_address(self) -> PeerAddress {
         PeerAddress { host: self.host, port: self.port }
     }
 
     /// Of several peer URLs of a member, all members pick the one with the highest rank.
-    pub(crate) fn rank(&self) -> impl Ord + use<> {
+    pub fn rank(&self) -> impl Ord + use<> {
         (!self.is_loopback(), self.clone())
     }
 }

@@ -5,7 +5,7 @@ use serde_yaml::Value;
 
 use super::*;
 
-const SHIPPED: &str = include_str!("../../config/cluster.yaml");
+const SHIPPED: &str = include_str!("../../../config/cluster.yaml");
 
 /// A small valid cluster. From line 2 on, each line has one node.
 const SMALL: &str = "\
@@ -48,7 +48,7 @@ fn identified(
 
 /// The shipped file has settings that the first release does not know in comments, so that old
 /// nodes can still read it during an upgrade. This removes the `# ` before them.
-pub(in crate::config) fn with_new_settings(shipped: &str) -> String {
+pub(crate) fn with_new_settings(shipped: &str) -> String {
     let is_new = |line: &str| {
         let key = line.strip_prefix("  # ").and_then(|rest| rest.split_once(": "));
         key.is_some_and(|(key, _)| {
@@ -117,7 +117,7 @@ mod the_shipped_file {
 
     #[test]
     fn is_checked_in_one_line() {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("config/cluster.yaml");
+        let path = testkit::documents::path("config/cluster.yaml");
         assert_eq!(
             check(&path, &Env::new()).unwrap(),
             "ok: 10 nodes (3 proposers, 3 acceptors, 2 learners, 2 clients), quorum 2 of 3"

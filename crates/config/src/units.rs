@@ -8,7 +8,7 @@ use bytesize::ByteSize;
 
 /// What a plain number counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Unit {
+pub enum Unit {
     Bytes,
     Milliseconds,
     Seconds,
@@ -35,7 +35,7 @@ impl Unit {
     }
 
     /// How many of this unit `text` stands for. The error says what is wrong with it.
-    pub(crate) fn read(self, text: &str) -> Result<u64, String> {
+    pub fn read(self, text: &str) -> Result<u64, String> {
         let text = text.trim();
         if let Ok(number) = text.parse() {
             return Ok(number);
@@ -69,7 +69,7 @@ impl Unit {
     }
 
     /// The other way to write a number of this unit, for an error message.
-    pub(crate) const fn example(self) -> &'static str {
+    pub const fn example(self) -> &'static str {
         match self {
             Self::Bytes => "a size such as 64KiB or 8GiB",
             Self::Milliseconds => "a duration such as 500ms or 2s",
@@ -80,7 +80,7 @@ impl Unit {
     }
 
     /// Its name in the plural.
-    pub(crate) const fn name(self) -> &'static str {
+    pub const fn name(self) -> &'static str {
         match self {
             Self::Bytes => "bytes",
             Self::Milliseconds => "milliseconds",

@@ -7,30 +7,30 @@ use std::str::FromStr;
 use super::rules::{not_a_host, socket};
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Url {
-    pub(crate) is_https: bool,
+pub struct Url {
+    pub is_https: bool,
     /// An IPv6 address has no brackets here.
-    pub(crate) host: String,
-    pub(crate) port: u16,
+    pub host: String,
+    pub port: u16,
 }
 
 impl Url {
-    pub(crate) const fn scheme(&self) -> &'static str {
+    pub const fn scheme(&self) -> &'static str {
         if self.is_https { "https" } else { "http" }
     }
 
     /// Whether its host stands for all addresses of a machine.
-    pub(crate) fn is_everywhere(&self) -> bool {
+    pub fn is_everywhere(&self) -> bool {
         self.host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified())
     }
 
     /// Whether only this machine reaches it.
-    pub(crate) fn is_loopback(&self) -> bool {
+    pub fn is_loopback(&self) -> bool {
         self.host == "localhost" || self.host.parse::<IpAddr>().is_ok_and(|it| it.is_loopback())
     }
 
     /// The URLs among `texts`. The rules of the configuration refuse all other texts.
-    pub(crate) fn all_in(texts: &[String]) -> impl Iterator<Item = Self> {
+    pub fn all_in(texts: &[String]) -> impl Iterator<Item = Self> {
         texts.iter().filter_map(|text| text.parse().ok())
     }
 }

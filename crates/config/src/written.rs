@@ -207,7 +207,7 @@ impl Visitor<'_> for AnyScalar {
 
 #[cfg(test)]
 mod tests {
-    use crate::config::{Config, Env};
+    use crate::{Config, Env};
 
     fn parse(settings: &str, env: &[(&str, &str)]) -> Result<Config, String> {
         let text = format!("machines: [{{name: m, host: 127.0.0.1, number: 1}}]\n{settings}");

@@ -1,14 +1,14 @@
 //! Converts the answers of the key-value store into etcd's response messages.
 
 use bytes::Bytes;
+use paxosd_core::kv::{self, DeleteAnswer, Entry, Head, LeaseId, OpAnswer, RangeAnswer, TxnAnswer};
+use paxosd_core::types::Revision;
 use prost::Message as _;
 
 use super::messages::{
-    DeleteRangeResponse, Event, EventType, KeyValue, PutResponse, RangeResponse, ResponseHeader,
-    ResponseOp, TxnResponse, WatchResponse,
+    DeleteRangeResponse, Event, EventType, KeyValue, MemberAddResponse, MemberListResponse,
+    PutResponse, RangeResponse, ResponseHeader, ResponseOp, TxnResponse, WatchResponse,
 };
-use crate::kv::{self, DeleteAnswer, Entry, Head, LeaseId, OpAnswer, RangeAnswer, TxnAnswer};
-use crate::types::Revision;
 
 /// The term in every answer. Some clients leave a server whose term is lower than that of another
 /// one. Here any server has the newest state or says that it cannot answer, so all have the same.
@@ -118,7 +118,8 @@ impl From<&Entry> for KeyValue {
 
 impl KeyValue {
     /// Its revisions, version and lease. A negative number becomes 0, which no key has.
-    pub(crate) fn head(&self) -> Head {
+    #[doc(hidden)]
+    pub fn head(&self) -> Head {
         let number = |number: i64| u64::try_from(number).unwrap_or(0);
         Head {
             created: Revision::new(number(self.create_revision)),
@@ -170,6 +171,17 @@ pub fn fragments(answer: WatchResponse, is_wanted: bool) -> Vec<WatchResponse> {
         last.fragment = false;
     }
     parts
+}
+
+impl MemberAddResponse {
+    /// The response after the member `id` was added to `list`.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn new(list: MemberListResponse, id: u64) -> Self {
+        let MemberListResponse { header, members } = list;
+        let member = members.iter().find(|it| it.ID == id).cloned();
+        Self { header, member, members }
+    }
 }
 
 #[cfg(test)]

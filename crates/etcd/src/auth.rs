@@ -7,6 +7,7 @@
 use std::fmt;
 
 use bytes::{Buf, BufMut, Bytes};
+use paxosd_core::kv::{KeyRange, users};
 use prost::DecodeError;
 use prost::encoding::{DecodeContext, WireType, int32, skip_field};
 use serde::de::{Deserialize, Deserializer, IgnoredAny, MapAccess, Unexpected, Visitor};
@@ -16,7 +17,6 @@ use super::field::{self, Field, Json, OfJson, Part};
 use super::messages::ResponseHeader;
 use super::requests::range_end;
 use super::schema::{enumerations, messages};
-use crate::kv::{KeyRange, users};
 
 messages! {
     /// Gets or deletes a user, or adds a role.
@@ -55,7 +55,8 @@ enumerations! {
 
 impl Permission {
     /// The same for the table. `None` if its type is unknown.
-    pub(crate) fn for_table(self) -> Option<users::Permission> {
+    #[doc(hidden)]
+    pub fn for_table(self) -> Option<users::Permission> {
         let (may_read, may_write) = match self.permType {
             PermissionType::Read => (true, false),
             PermissionType::Write => (false, true),

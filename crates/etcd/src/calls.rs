@@ -20,7 +20,8 @@ macro_rules! calls {
             }
 
             /// Its path in gRPC.
-            pub(crate) const fn grpc_path(self) -> &'static str {
+            #[doc(hidden)]
+            pub const fn grpc_path(self) -> &'static str {
                 match self {
                     $(Self::$call => [$($other,)* $path][0],)*
                 }

@@ -2,9 +2,8 @@
 
 use std::borrow::Cow;
 
+use paxosd_core::kv::{OutOfScope, Refusal};
 use serde::Serialize;
-
-use crate::kv::{OutOfScope, Refusal};
 
 /// The kind of an error: a status code of gRPC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

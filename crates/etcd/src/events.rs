@@ -5,6 +5,8 @@ use std::mem;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use paxosd_core::kv::{Entry, Event};
+use paxosd_core::watch::{Outline, Piece};
 use prost::Message as _;
 use prost::encoding::{WireType, encode_key, encode_varint};
 
@@ -12,8 +14,6 @@ use super::answers::{self, PART_BYTES_MAX, fragments};
 use super::error::{Code, Error};
 use super::messages::{KeyValue, WatchResponse};
 use super::ranges::{KEY, VALUE, entry_bytes, field_bytes, numbers, put_number, wide, write_json};
-use crate::kv::{Entry, Event};
-use crate::watch::{Outline, Piece};
 
 /// The tag of `WatchResponse.events`, and those of an `Event`.
 const EVENTS: u32 = 11;
@@ -335,14 +335,14 @@ fn kv_bytes(entry: &Entry, value_len: u64) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use paxosd_core::kv::{Head, Key, LeaseId};
+    use paxosd_core::types::Revision;
     use proptest::collection::vec;
     use proptest::option;
     use proptest::prelude::*;
 
     use super::*;
-    use crate::etcd::Member;
-    use crate::kv::{Head, Key, LeaseId};
-    use crate::types::Revision;
+    use crate::Member;
 
     proptest! {
         #[test]

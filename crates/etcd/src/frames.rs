@@ -46,15 +46,15 @@ impl Frames {
 
 /// One message as it was sent, perhaps with gzip.
 #[derive(Debug)]
-pub(crate) struct Packed {
+pub struct Packed {
     bytes: Bytes,
     /// The length that gzip announces for the message itself.
-    pub(crate) unpacked_bytes: Option<usize>,
+    pub unpacked_bytes: Option<usize>,
 }
 
 impl Packed {
     /// The first message in `bytes`, if it has at most `bytes_max`, packed and unpacked.
-    pub(crate) fn first_in(mut bytes: Bytes, bytes_max: usize) -> Result<Self, Error> {
+    pub fn first_in(mut bytes: Bytes, bytes_max: usize) -> Result<Self, Error> {
         let length = first_length(&bytes, bytes_max)?;
         let length = length.ok_or_else(|| Error::invalid("the message is not complete"))?;
         let flags = bytes.split_to(HEAD_BYTES).get_u8();
@@ -70,7 +70,7 @@ impl Packed {
     }
 
     /// As [`Self::unpack`], unless that takes much time and memory.
-    pub(crate) fn unpack_short(self) -> Result<Bytes, Error> {
+    pub fn unpack_short(self) -> Result<Bytes, Error> {
         if self.unpacked_bytes > Some(UNPACKED_BYTES_MAX) {
             let text = "with gzip, only a write may have more than 32 KiB; do not compress this";
             return Err(Error::new(Code::ResourceExhausted, text));
@@ -79,7 +79,7 @@ impl Packed {
     }
 
     /// The message, still encoded. It never unpacks more than was announced.
-    pub(crate) fn unpack(self) -> Result<Bytes, Error> {
+    pub fn unpack(self) -> Result<Bytes, Error> {
         let Some(length) = self.unpacked_bytes else { return Ok(self.bytes) };
         let (mut message, mut gzip) = (vec![0; length], GzDecoder::new(&*self.bytes));
         // The last read compares the checksum.
@@ -142,7 +142,7 @@ mod tests {
     use flate2::read::GzEncoder;
 
     use super::*;
-    use crate::etcd::messages::LeaseStatus;
+    use crate::messages::LeaseStatus;
 
     #[test]
     fn messages_are_read_wherever_the_stream_is_cut() {

@@ -13,7 +13,8 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod answers;
-pub(crate) mod auth;
+#[doc(hidden)]
+pub mod auth;
 pub mod bolt;
 mod calls;
 mod error;
@@ -25,14 +26,17 @@ pub mod ranges;
 mod requests;
 mod schema;
 mod snapshot;
-pub(crate) mod wal;
+#[doc(hidden)]
+pub mod wal;
 mod weight;
 
 pub use self::answers::{Member, event, fragments};
-pub(crate) use self::bolt::is_database;
+#[doc(hidden)]
+pub use self::bolt::is_database;
 pub use self::calls::{Rpc, route_of};
 pub use self::error::{Code, Error};
-pub(crate) use self::frames::Packed;
+#[doc(hidden)]
+pub use self::frames::Packed;
 pub use self::frames::{Frames, frame, message_in, unframe};
 pub use self::requests::watch;
 pub use self::snapshot::{Saved, SavedError, Snapshot};

@@ -4,13 +4,13 @@
 //! follow each other, so the header, the parts and the totals together are the whole answer.
 
 use bytes::{BufMut as _, Bytes};
+use paxosd_core::kv::{Entry, Extent, Head, LeaseId};
 use prost::Message as _;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
 use serde::Serialize;
 
 use super::error::{Code, Error};
 use super::messages::{RangeResponse, ResponseHeader};
-use crate::kv::{Entry, Extent, Head, LeaseId};
 
 /// The tags of `RangeResponse.kvs`, and of the key and the value in a `KeyValue`.
 const KVS: u32 = 2;
@@ -210,13 +210,13 @@ pub(super) fn wide(number: usize) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use paxosd_core::kv::{Key, RangeAnswer};
+    use paxosd_core::types::Revision;
     use proptest::prelude::*;
 
     use super::*;
-    use crate::etcd::messages::RangeStreamResponse;
-    use crate::etcd::{Member, frame};
-    use crate::kv::{Key, RangeAnswer};
-    use crate::types::Revision;
+    use crate::messages::RangeStreamResponse;
+    use crate::{Member, frame};
 
     proptest! {
         #[test]

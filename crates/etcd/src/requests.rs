@@ -1,17 +1,17 @@
 //! Converts etcd's request messages into requests to the key-value store.
 
 use bytes::Bytes;
+use paxosd_core::kv::{
+    self, Attach, Content, Delete, KeyRange, LeaseId, Op, Put, Range, Relation, Sort, SortBy,
+    Target, Txn, Watch, Window,
+};
+use paxosd_core::types::Revision;
 
 use super::error::Error;
 use super::messages::{
     Compare, CompareResult, CompareTarget, DeleteRangeRequest, FilterType, PutRequest,
     RangeRequest, RequestOp, SortOrder, SortTarget, TxnRequest, WatchCreateRequest,
 };
-use crate::kv::{
-    self, Attach, Content, Delete, KeyRange, LeaseId, Op, Put, Range, Relation, Sort, SortBy,
-    Target, Txn, Watch, Window,
-};
-use crate::types::Revision;
 
 impl TryFrom<RangeRequest> for Range {
     type Error = Error;

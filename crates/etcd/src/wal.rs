@@ -15,13 +15,13 @@ const SNAPSHOT: u64 = 5;
 
 /// A member that the restore was told of.
 #[derive(Debug, Deserialize)]
-pub(crate) struct RestoredMember {
+pub struct RestoredMember {
     id: u64,
-    pub(crate) name: String,
+    pub name: String,
     #[serde(rename = "peerURLs")]
-    pub(crate) peer_urls: Vec<String>,
+    pub peer_urls: Vec<String>,
     #[serde(skip)]
-    pub(crate) is_own: bool,
+    pub is_own: bool,
 }
 
 #[derive(Message)]
@@ -43,7 +43,7 @@ struct Inner {
 }
 
 /// The members in the `log`. `None` unless a restore has written all of it.
-pub(crate) fn restored_members(log: Bytes) -> Option<Vec<RestoredMember>> {
+pub fn restored_members(log: Bytes) -> Option<Vec<RestoredMember>> {
     let records = records_in(log)?;
     let [
         (CHECKSUM, _),

@@ -1,10 +1,10 @@
 //! Refuses requests that are short to send, but would take much memory to read. An empty operation
 //! of a transaction takes two bytes in a request, and hundreds in memory.
 
+use paxosd_core::kv::Refusal;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 
 use super::error::Error;
-use crate::kv::Refusal;
 
 /// The most objects in a request. With the usual limits, a transaction of two levels has fewer.
 const OBJECTS_MAX: usize = 50_000;
@@ -72,7 +72,7 @@ mod tests {
     use prost::Message as _;
 
     use super::*;
-    use crate::etcd::messages::{Compare, PutRequest, RequestOp, TxnRequest};
+    use crate::messages::{Compare, PutRequest, RequestOp, TxnRequest};
 
     fn nested(count: usize, txn: TxnRequest) -> TxnRequest {
         let op = RequestOp { request_txn: Some(txn), ..RequestOp::default() };

@@ -80,13 +80,13 @@ impl Server {
 }
 
 /// A CA of its own for a test.
-pub(crate) struct Authority {
+pub(super) struct Authority {
     pub(super) pem: String,
     issuer: Issuer<'static, KeyPair>,
 }
 
 impl Authority {
-    pub(crate) fn new() -> Self {
+    pub(super) fn new() -> Self {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let key = KeyPair::generate().unwrap();
@@ -104,7 +104,7 @@ impl Authority {
     }
 
     /// A certificate with this common name, and these alternative names and extended key usages.
-    pub(crate) fn issue_to(
+    pub(super) fn issue_to(
         &self,
         common_name: &str,
         names: &[&str],
@@ -120,7 +120,7 @@ impl Authority {
     }
 
     /// The certificates of a node of this authority, whose callers have theirs from `callers`.
-    pub(crate) fn certify_beside(&self, callers: &Self) -> Certificates {
+    pub(super) fn certify_beside(&self, callers: &Self) -> Certificates {
         let (authorities, client_authorities) = (self.pem.clone(), Some(callers.pem.clone()));
         let own = Some(self.issue("node", |_| {}));
         let pem = Pem { mode: TlsMode::Required, authorities, client_authorities, own };

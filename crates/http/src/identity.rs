@@ -19,14 +19,14 @@ use std::time::{Duration, Instant};
 use hyper::body::Incoming;
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use hyper::{Request, Response, StatusCode};
+use paxosd_core::paxos::state_machine::Outcome;
+use paxosd_core::types::EpochDigest;
 
 use super::body::Body;
 use super::link::{self, Twins};
 use super::problem::Problem;
 use super::server::Service;
 use super::tls::{Secured, Tls};
-use crate::paxos::state_machine::Outcome;
-use crate::types::EpochDigest;
 
 /// The name of a cluster, in calls and when a link opens.
 pub(super) const CLUSTER: HeaderName = HeaderName::from_static("paxos-cluster");
@@ -133,13 +133,15 @@ impl ClusterId {
     }
 
     /// The same cluster for a port that other nodes do not call.
-    pub(crate) fn ignoring_namesakes(self) -> Self {
+    #[doc(hidden)]
+    pub fn ignoring_namesakes(self) -> Self {
         Self { namesake_called_at: Arc::default(), ..self }
     }
 
     /// Whether another cluster with this name has taken this node for its member, within `time`.
     /// Without TLS, whoever reaches the node can cause that. So only its health depends on it.
-    pub(crate) fn is_wanted_by_namesake(&self, time: Duration) -> bool {
+    #[doc(hidden)]
+    pub fn is_wanted_by_namesake(&self, time: Duration) -> bool {
         let called_at = self.namesake_called_at.lock().unwrap_or_else(PoisonError::into_inner);
         called_at.is_some_and(|at| at.elapsed() < time)
     }
@@ -304,12 +306,14 @@ fn misdirected(other: &OtherCluster) -> Problem {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::http::fixture::{LIMITS, Raw, Responder, Server, TIMEOUT};
-    use crate::http::{Address, ClientError, ClientLimits, HttpClient, bind};
-    use crate::types::{FormatVersion, Incarnation, NodeId, Role};
     use std::collections::BTreeMap;
     use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use paxosd_core::types::{FormatVersion, Incarnation, NodeId, Role};
+
+    use super::*;
+    use crate::fixture::{LIMITS, Raw, Responder, Server, TIMEOUT};
+    use crate::{Address, ClientError, ClientLimits, HttpClient, bind};
 
     const CLIENT_LIMITS: ClientLimits = ClientLimits {
         connect_timeout: TIMEOUT,

@@ -14,6 +14,7 @@ pub mod access;
 pub mod address;
 pub mod body;
 mod boxed;
+pub mod budget;
 pub mod client;
 pub mod duplex;
 pub mod grpc;
@@ -33,12 +34,13 @@ pub mod sse;
 pub mod stream;
 pub mod tls;
 
-pub use crate::former::http::*;
 pub use access::{Bearer, Caller, Guard, Needs, Right};
 pub use address::Address;
 pub use body::{Body, BodyLimit};
-pub(crate) use boxed::boxed;
-pub(crate) use client::SharedPool;
+#[doc(hidden)]
+pub use boxed::boxed;
+#[doc(hidden)]
+pub use client::SharedPool;
 pub use client::{ClientError, ClientLimits, HttpClient, Reply};
 pub use http2::MayWait;
 pub use identity::{ClusterId, OfCluster, OtherCluster, epoch_of};
@@ -49,13 +51,12 @@ pub use query::Query;
 #[expect(deprecated, reason = "the former name stays")]
 pub use routes::Found;
 pub use routes::{Missed, RouteMatch, Router};
-pub(crate) use server::{
-    Claim, ConnectionSlots, Holder, Listener, RESERVE, called_from, serve_fairly,
-};
+#[doc(hidden)]
+pub use server::{Claim, ConnectionSlots, Holder, Listener, RESERVE, called_from, serve_fairly};
 pub use server::{REFUSALS_MAX, ServerLimits, Service, serve};
 pub use shared_ports::SharedPorts;
 pub use stream::Stream;
 pub use tls::{Certificates, Tls, TlsMode};
 
 #[cfg(test)]
-pub(crate) mod fixture;
+mod fixture;

@@ -10,11 +10,11 @@ use hyper::header::{
     WWW_AUTHENTICATE,
 };
 use hyper::{Method, Response, StatusCode};
+use paxosd_core::paxos::state_machine::Outcome;
 use serde::{Serialize, Serializer};
 use serde_json::Value;
 
 use super::body::{Body, json_bytes};
-use crate::paxos::state_machine::Outcome;
 
 /// The media type of a problem.
 pub const PROBLEM_JSON: HeaderValue = HeaderValue::from_static("application/problem+json");

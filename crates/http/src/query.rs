@@ -42,12 +42,14 @@ impl<'a> Query<'a> {
     }
 
     /// The bytes that the value of `name` stands for.
-    pub(crate) fn bytes(self, name: &str) -> Option<Bytes> {
+    #[doc(hidden)]
+    pub fn bytes(self, name: &str) -> Option<Bytes> {
         Some(percent_decode_str(self.get(name)?).collect())
     }
 
     /// All names with their values, as they were sent. Skips empty names.
-    pub(crate) fn options(self) -> impl Iterator<Item = (&'a str, &'a str)> {
+    #[doc(hidden)]
+    pub fn options(self) -> impl Iterator<Item = (&'a str, &'a str)> {
         let pairs = self.0.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
         pairs.filter(|(name, _)| !name.is_empty())
     }
@@ -57,7 +59,8 @@ impl<'a> Query<'a> {
     ///
     /// # Errors
     /// 400 if the URL becomes too long.
-    pub(crate) fn make_canonical(uri: &mut Uri) -> Result<(), Problem> {
+    #[doc(hidden)]
+    pub fn make_canonical(uri: &mut Uri) -> Result<(), Problem> {
         let query = Query::of(uri);
         if !query.0.contains(['+', '%']) {
             return Ok(());

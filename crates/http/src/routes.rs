@@ -145,8 +145,9 @@ pub type Found<'router, 'path, T> = RouteMatch<'router, 'path, T>;
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use hyper::header::ALLOW;
+
+    use super::*;
 
     fn table() -> Router<&'static str> {
         Router::new([

@@ -133,7 +133,8 @@ impl Reader {
     }
 
     /// The same for events of any length. One revision can delete all keys of a store.
-    pub(crate) fn read_any(&mut self, bytes: &[u8]) -> Vec<String> {
+    #[doc(hidden)]
+    pub fn read_any(&mut self, bytes: &[u8]) -> Vec<String> {
         self.read_within(bytes, usize::MAX).expect("no event is larger than all memory")
     }
 
@@ -212,10 +213,12 @@ impl EventStream {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::http::fixture::{Raw, Responder, Server, in_time};
-    use http_body_util::BodyExt;
     use std::sync::Mutex;
+
+    use http_body_util::BodyExt;
+
+    use super::*;
+    use crate::fixture::{Raw, Responder, Server, in_time};
 
     fn event(id: u64, data: &str) -> Event {
         Event { id: Some(id), event: Some("value"), data: data.to_owned() }

@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::sync::Arc;
 
+use paxosd_config::{Config, MachineConfig, NodeConfig, Url};
+use paxosd_core::gossip::View;
+use paxosd_core::types::Role;
+use paxosd_storage::replace_file;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 
 use super::Shared;
 use super::clock::next_second;
 use super::gossip::{Call, GossipHandle};
-use crate::config::{Config, MachineConfig, NodeConfig, Url};
-use crate::gossip::View;
-use crate::storage::replace_file;
-use crate::types::Role;
 
 /// The keys in gossip, one for each URL.
 const KEYS: [&str; 4] = ["url1", "url2", "url3", "url4"];
@@ -22,10 +22,10 @@ const KEYS: [&str; 4] = ["url1", "url2", "url3", "url4"];
 const FILE: &str = "client-urls.json";
 
 /// The URLs that each machine had when this one last heard of it, by its name.
-pub(crate) type LastUrls = BTreeMap<String, Vec<String>>;
+pub type LastUrls = BTreeMap<String, Vec<String>>;
 
 /// Keeps these URLs across restarts. `etcdctl --cluster` skips a member that has none.
-pub(crate) fn remember(shared: &Arc<Shared>, gossip: GossipHandle) -> watch::Receiver<LastUrls> {
+pub fn remember(shared: &Arc<Shared>, gossip: GossipHandle) -> watch::Receiver<LastUrls> {
     let (last, receiver) = watch::channel(LastUrls::new());
     if shared.config().callers.separate {
         let following = follow(shared.clone(), gossip, last);
@@ -73,16 +73,12 @@ pub(super) fn facts(config: &Config, me: &NodeConfig) -> Vec<(&'static str, Stri
 }
 
 /// The ports at which callers reach `machine` now.
-pub(crate) fn client_urls(
-    me: (&Config, &NodeConfig),
-    view: &View,
-    machine: &MachineConfig,
-) -> Vec<Url> {
+pub fn client_urls(me: (&Config, &NodeConfig), view: &View, machine: &MachineConfig) -> Vec<Url> {
     Url::all_in(&listed_urls(me, view, machine, &LastUrls::new())).collect()
 }
 
 /// The URLs of `machine`, as the node `me` knows them. There are none until it has heard of them.
-pub(crate) fn listed_urls(
+pub fn listed_urls(
     (config, me): (&Config, &NodeConfig),
     view: &View,
     machine: &MachineConfig,

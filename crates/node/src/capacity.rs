@@ -5,15 +5,15 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use paxosd_core::paxos::learner::LearnerStatus;
+use paxosd_storage::outvoted_folders;
+use paxosd_survey::Kind;
+use paxosd_survey::capacity::{Capacity, Disk, KeyStore, Shortage};
 use tracing::warn;
 
 use super::clock::next_second;
 use super::disk::Glance;
 use super::{Roles, Shared};
-use crate::paxos::learner::LearnerStatus;
-use crate::storage::outvoted_folders;
-use crate::survey::Kind;
-use crate::survey::capacity::{Capacity, Disk, KeyStore, Shortage};
 
 /// The kind of its events.
 const SHORTAGE: &str = "shortage";
@@ -36,13 +36,13 @@ pub(super) fn start(shared: &Arc<Shared>, roles: &Roles) {
 }
 
 /// What the node has room for: its store as it is now, and the last measurement of its machine.
-pub(crate) async fn capacity(shared: &Shared, roles: &Roles) -> Capacity {
+pub async fn capacity(shared: &Shared, roles: &Roles) -> Capacity {
     let keys = roles.learner_status().await.as_ref().and_then(key_store);
     Capacity { keys, ..shared.metrics.capacity().machine() }
 }
 
 /// The size of a learner's store. Absent until it knows the cluster.
-pub(crate) fn key_store(status: &LearnerStatus) -> Option<KeyStore> {
+pub fn key_store(status: &LearnerStatus) -> Option<KeyStore> {
     status.keys_usage.map(|usage| KeyStore {
         count: usage.keys,
         leases: usage.leases,

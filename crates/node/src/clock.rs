@@ -4,9 +4,8 @@ use std::sync::LazyLock;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use chrono::{DateTime, SecondsFormat, SubsecRound as _, Utc};
+use paxosd_core::types::Instant;
 use rustix::time::{ClockId, Timespec, clock_gettime};
-
-use crate::types::Instant;
 
 /// One year in nanoseconds.
 const YEAR_NANOS: u64 = 365 * 24 * 3600 * 1_000_000_000;

@@ -6,9 +6,11 @@ use tracing::debug;
 /// Reports a failure that must end the process. Only the first one counts.
 #[derive(Debug, Clone)]
 pub struct Failure {
-    pub(crate) to: mpsc::Sender<anyhow::Error>,
+    #[doc(hidden)]
+    pub to: mpsc::Sender<anyhow::Error>,
     /// The name of the node, if the process runs several.
-    pub(crate) node: Option<String>,
+    #[doc(hidden)]
+    pub node: Option<String>,
 }
 
 impl Failure {
@@ -21,7 +23,8 @@ impl Failure {
     }
 
     /// Adds the name of the node to `error`.
-    pub(crate) fn named(&self, error: anyhow::Error) -> anyhow::Error {
+    #[doc(hidden)]
+    pub fn named(&self, error: anyhow::Error) -> anyhow::Error {
         match &self.node {
             Some(node) => error.context(node.clone()),
             None => error,

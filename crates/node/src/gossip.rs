@@ -7,6 +7,13 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use bytes::Bytes;
+use paxosd_config::{Config, NodeConfig};
+use paxosd_core::gossip::{
+    Address, Admitted, Effect, Event, Gossip, GossipConfig, GossipMessage, GossipReply, Host,
+    Input, LeaderHint, Member, Refusal, Seed, State, Ticket, View, incarnation_at,
+};
+use paxosd_core::types::{Ballot, EpochDigest, Instant, NodeId, Role};
+use paxosd_http::{ClientError, OtherCluster};
 use tokio::sync::{mpsc, oneshot, watch};
 use tracing::{debug, info, warn};
 
@@ -15,13 +22,6 @@ use super::clock::next_second;
 use super::peers::{Directory, Peer};
 use super::twins::TwinWatch;
 use super::{Roles, Shared, gateway, learner, names};
-use crate::config::{Config, NodeConfig};
-use crate::gossip::{
-    Address, Admitted, Effect, Event, Gossip, GossipConfig, GossipMessage, GossipReply, Host,
-    Input, LeaderHint, Member, Refusal, Seed, State, Ticket, View, incarnation_at,
-};
-use crate::http::{self, ClientError, OtherCluster};
-use crate::types::{Ballot, EpochDigest, Instant, NodeId, Role};
 
 /// What the rest of the node asks of gossip.
 #[derive(Debug)]
@@ -161,7 +161,8 @@ fn address(host: &str, port: u16) -> anyhow::Result<Address> {
 fn directory_of(gossip: &Gossip) -> Directory {
     let mut peers = BTreeMap::new();
     for (member, _) in gossip.members() {
-        let address = http::Address::new(member.address.host.as_str(), member.address.port.get());
+        let address =
+            paxosd_http::Address::new(member.address.host.as_str(), member.address.port.get());
         peers.insert(member.id, Peer { id: member.id, role: member.role, address });
     }
     Directory(peers)
@@ -390,7 +391,7 @@ impl Task {
         let Ok(json) = serde_json::to_vec(&request) else { return };
         let shared = self.shared.clone();
         self.await_end(async move {
-            let address = http::Address::new(to.host.as_str(), to.port.get());
+            let address = paxosd_http::Address::new(to.host.as_str(), to.port.get());
             let (pool, json) = (&shared.neighbours.gossip_pool, Bytes::from(json));
             match pool.post_json(&shared.http, (&address, "/gossip"), json, EXCHANGE_TIMEOUT).await
             {
@@ -471,7 +472,7 @@ impl Task {
         self.shared.ring.note("epoch", None, text);
     }
 
-    fn called_at(&self, address: &Address) -> http::Address {
+    fn called_at(&self, address: &Address) -> paxosd_http::Address {
         self.shared.called_at(address.host.as_str(), address.port.get())
     }
 

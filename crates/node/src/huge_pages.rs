@@ -14,12 +14,24 @@ const OWN_BYTES_MIN: usize = 24 << 20;
 /// A learner loads its keys right after the start, so the first looks come quickly.
 const FIRST_WAITS_MS: [u64; 6] = [10, 20, 40, 80, 160, 320];
 
-/// Switches huge pages off. The returned task switches them on again, unless they were off before.
-pub(crate) fn put_off() -> impl Future<Output = ()> {
-    let is_put_off = transparent_huge_pages_are_disabled() == Ok(false)
-        && disable_transparent_huge_pages(true).is_ok();
-    async move {
-        if !is_put_off {
+/// Whether this process has put off huge pages.
+#[derive(Debug)]
+#[must_use]
+pub struct HugePages {
+    is_put_off: bool,
+}
+
+impl HugePages {
+    /// Switches huge pages off.
+    pub fn put_off() -> Self {
+        let is_put_off = transparent_huge_pages_are_disabled() == Ok(false)
+            && disable_transparent_huge_pages(true).is_ok();
+        Self { is_put_off }
+    }
+
+    /// Switches them on again when the process has grown, unless they were off before.
+    pub async fn allow_when_useful(self) {
+        if !self.is_put_off {
             return;
         }
         let mut waits = FIRST_WAITS_MS.into_iter().map(Duration::from_millis);

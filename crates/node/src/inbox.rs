@@ -3,16 +3,15 @@
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
+use paxosd_core::paxos::acceptor::Request;
+use paxosd_core::paxos::codec::frame::Parts;
+use paxosd_core::paxos::detours::Detours;
+use paxosd_core::paxos::message::{Envelope, Message, ToGateway, ToLearner, ToProposer, ToWitness};
+use paxosd_core::types::{EpochId, NodeId, Role};
+use paxosd_http::budget::{Budgets, MemoryBudget, Permit};
+use paxosd_http::link::{BadFrame, Deliver, LinkEvent, LinkId};
 use tokio::sync::mpsc;
 use tracing::debug;
-
-use crate::budget::{Budgets, MemoryBudget, Permit};
-use crate::http::link::{BadFrame, Deliver, LinkEvent, LinkId};
-use crate::paxos::acceptor::Request;
-use crate::paxos::codec::frame::Parts;
-use crate::paxos::detours::Detours;
-use crate::paxos::message::{Envelope, Message, ToGateway, ToLearner, ToProposer, ToWitness};
-use crate::types::{EpochId, NodeId, Role};
 
 use super::Shared;
 use super::acceptor::{AcceptorInbox, Caller, Turn};
@@ -194,7 +193,7 @@ pub async fn watch_links(
     }
 }
 
-impl Deliver for Arc<Inboxes> {
+impl Deliver for Inboxes {
     async fn deliver(
         &self,
         from: NodeId,
@@ -350,9 +349,10 @@ impl Sorted {
 
 #[cfg(test)]
 mod tests {
+    use paxosd_core::paxos::message::{Envelope, ToAcceptor};
+    use paxosd_core::types::{Ballot, Batch, Slot};
+
     use super::*;
-    use crate::paxos::message::{Envelope, ToAcceptor};
-    use crate::types::{Ballot, Batch, Slot};
 
     #[test]
     fn a_value_that_is_kept_does_not_keep_the_read_buffer_in_memory() {

@@ -10,6 +10,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use paxosd_config::Config;
+use paxosd_core::types::NodeId;
+use paxosd_core::types::xxh3::xxh3_64;
 use rustix::net::sockopt::socket_peercred;
 use rustix::process::geteuid;
 use serde::{Deserialize, Serialize};
@@ -19,10 +22,6 @@ use tokio::net::UnixListener;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use crate::config::Config;
-use crate::types::NodeId;
-use crate::types::xxh3::xxh3_64;
-
 /// How long either side waits for the other.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -31,11 +30,11 @@ const INSTALLED_DATA: &str = "/var/lib/paxosd";
 
 /// The configuration of a running node.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct LastGood {
+pub struct LastGood {
     /// The text of the last file that the node has accepted.
-    pub(crate) text: String,
+    pub text: String,
     /// Why it refuses the present file, if it does.
-    pub(crate) refusal: Option<String>,
+    pub refusal: Option<String>,
 }
 
 /// Answers the commands that use `file`, for as long as it is polled.
@@ -65,7 +64,7 @@ pub(super) async fn serve(
 }
 
 /// Asks the nodes on this machine that follow `file`.
-pub(crate) fn ask(file: &Path) -> Vec<LastGood> {
+pub fn ask(file: &Path) -> Vec<LastGood> {
     let Ok(prefix) = socket_prefix(file) else { return Vec::new() };
     let began = Instant::now();
     (1..=NodeId::MAX)

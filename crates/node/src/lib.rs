@@ -5,21 +5,27 @@
 
 pub mod acceptor;
 pub mod access;
-pub(crate) mod advertised;
-pub(crate) mod audit;
-pub(crate) mod capacity;
+#[doc(hidden)]
+pub mod advertised;
+#[doc(hidden)]
+pub mod audit;
+#[doc(hidden)]
+pub mod capacity;
 pub mod client;
 pub mod clock;
 mod disk;
 pub mod failure;
 pub mod gateway;
 pub mod gossip;
-pub(crate) mod huge_pages;
+mod huge_pages;
 pub mod inbox;
-pub(crate) mod last_good;
+#[doc(hidden)]
+pub mod last_good;
 pub mod learner;
-pub(crate) mod limits;
-pub(crate) mod machines;
+#[doc(hidden)]
+pub mod limits;
+#[doc(hidden)]
+pub mod machines;
 pub mod metrics;
 mod names;
 pub mod neighbours;
@@ -27,13 +33,16 @@ mod own_host;
 pub mod peers;
 mod polled;
 pub mod proposer;
-pub(crate) mod readiness;
+#[doc(hidden)]
+pub mod readiness;
 pub mod reload;
 pub mod ring;
 mod roles;
-pub(crate) mod roster;
+#[doc(hidden)]
+pub mod roster;
 pub mod shared;
-pub(crate) mod start;
+#[doc(hidden)]
+pub mod start;
 pub mod tasks;
 pub mod telemetry;
 mod twins;
@@ -44,12 +53,16 @@ use tokio::sync::oneshot;
 use tracing::debug;
 
 pub use self::failure::Failure;
-pub(crate) use self::own_host::{own_alias, own_host};
+#[doc(hidden)]
+pub use self::huge_pages::HugePages;
+#[doc(hidden)]
+pub use self::own_host::{own_alias, own_host};
 pub use self::roles::Roles;
-pub(crate) use self::roles::proposer_status;
+#[doc(hidden)]
+pub use self::roles::proposer_status;
 pub use self::shared::Shared;
-pub(crate) use self::views::{Settings, Streams};
-pub use crate::former::node::*;
+#[doc(hidden)]
+pub use self::views::{Settings, Streams};
 
 /// An acceptor trims its log again when the learners have stored this many more slots than it has
 /// trimmed.

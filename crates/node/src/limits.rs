@@ -3,14 +3,15 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use paxosd_http::ConnectionSlots;
+use paxosd_http::budget::Budgets;
+use paxosd_survey::limits::{Limited, Used};
+
 use super::client::Shares;
-use crate::budget::Budgets;
-use crate::http::ConnectionSlots;
-use crate::survey::limits::{Limited, Used};
 
 /// The ports at which a node listens.
 #[derive(Debug, Default)]
-pub(crate) struct Ports(Mutex<Vec<OpenPort>>);
+pub struct Ports(Mutex<Vec<OpenPort>>);
 
 #[derive(Debug)]
 struct OpenPort {
@@ -21,7 +22,7 @@ struct OpenPort {
 
 impl Ports {
     /// Adds a port. Its server keeps the limit in the returned number.
-    pub(crate) fn add(&self, number: u16, slots: ConnectionSlots) -> Arc<AtomicUsize> {
+    pub fn add(&self, number: u16, slots: ConnectionSlots) -> Arc<AtomicUsize> {
         let connections_max = Arc::<AtomicUsize>::default();
         let port = OpenPort { number, slots, connections_max: connections_max.clone() };
         self.0.lock().unwrap_or_else(PoisonError::into_inner).push(port);
@@ -29,7 +30,7 @@ impl Ports {
     }
 
     /// The use of each port.
-    pub(crate) fn used(&self) -> Vec<Used> {
+    pub fn used(&self) -> Vec<Used> {
         let ports = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let used = |port: &OpenPort| Used {
             what: Limited::Connections { port: port.number },
@@ -42,7 +43,7 @@ impl Ports {
 }
 
 /// The use of the memory for watches and for callers that wait for locks.
-pub(crate) fn watches_used() -> Used {
+pub fn watches_used() -> Used {
     let budget = &Budgets::of_process().watches;
     let (taken, max) = (budget.used_bytes(), budget.bytes_max());
     Used { what: Limited::Watches, taken, max, largest: Shares::of_watches().largest() }

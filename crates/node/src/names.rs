@@ -6,10 +6,11 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use paxosd_config::Config;
+use paxosd_core::types::NodeId;
+use paxosd_http::access::is_name;
+
 use super::peers::Directory;
-use crate::config::Config;
-use crate::http::access::is_name;
-use crate::types::NodeId;
 
 /// The key under which each node publishes its name in gossip.
 pub(super) const GOSSIP_KEY: &str = "name";
@@ -58,8 +59,9 @@ fn own_host(config: &Config, directory: &Directory, node: NodeId) -> Option<Stri
 
 #[cfg(test)]
 mod tests {
+    use paxosd_config::Env;
+
     use super::*;
-    use crate::config::Env;
 
     #[test]
     fn an_unlisted_node_has_its_last_name_unless_a_listed_one_has_that() {

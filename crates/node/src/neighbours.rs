@@ -5,6 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 
+use paxosd_config::{Config, NodeConfig};
+use paxosd_core::paxos::message::{
+    Accepted, Envelope, Message, ToAcceptor, ToGateway, ToLearner, ToProposer, ToRelay,
+};
+use paxosd_core::types::{LearnerId, NodeId};
+use paxosd_http::link::{LinkEvent, Trunks};
+use paxosd_http::{ClusterId, SharedPool};
 use tokio::sync::mpsc;
 use tracing::debug;
 
@@ -16,13 +23,6 @@ use super::metrics::Metrics;
 use super::polled::Polled;
 use super::reload::FileText;
 use super::roster::{self, SharedRoster};
-use crate::config::{Config, NodeConfig};
-use crate::http::link::{LinkEvent, Trunks};
-use crate::http::{ClusterId, SharedPool};
-use crate::paxos::message::{
-    Accepted, Envelope, Message, ToAcceptor, ToGateway, ToLearner, ToProposer, ToRelay,
-};
-use crate::types::{LearnerId, NodeId};
 
 /// Who runs in this process, and how to reach those that have started.
 #[derive(Debug)]
@@ -203,10 +203,11 @@ pub(super) fn value_bytes(message: &Message) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use paxosd_core::paxos::message::ToWitness;
+    use paxosd_core::types::Role;
+
     use super::*;
-    use crate::node::inbox::Input;
-    use crate::paxos::message::ToWitness;
-    use crate::types::Role;
+    use crate::inbox::Input;
 
     type Inbox = mpsc::Receiver<Input<ToWitness, ()>>;
 

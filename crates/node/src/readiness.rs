@@ -8,13 +8,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use paxosd_core::types::Role;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use super::acceptor::AcceptorState;
 use super::client::{Feed, KvClient, NOT_CAUGHT_UP};
 use super::{Roles, Shared};
-use crate::types::Role;
 
 /// How long the read of a probe may take.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -23,20 +23,20 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Why a machine of a second cluster is not healthy.
-pub(crate) const SECOND_CLUSTER: &str = "this machine has formed a new, empty cluster, but the \
+pub const SECOND_CLUSTER: &str = "this machine has formed a new, empty cluster, but the \
     members of an older one still call it";
 
 /// Members call a missing one again within a few seconds.
 const CALLED_WITHIN: Duration = Duration::from_secs(15);
 
-pub(crate) struct QuorumProbe {
+pub struct QuorumProbe {
     shared: Arc<Shared>,
     kv: KvClient,
 }
 
 impl QuorumProbe {
     /// `None` unless this is a client node with `etcd.quorum_health`.
-    pub(crate) fn of(shared: &Arc<Shared>, roles: &Roles) -> Option<Self> {
+    pub fn of(shared: &Arc<Shared>, roles: &Roles) -> Option<Self> {
         let is_wanted = shared.config().etcd.quorum_health && shared.me.role == Role::Client;
         let gateway = roles.gateway.clone().filter(|_| is_wanted)?;
         let kv = KvClient::new(shared.clone(), gateway, Feed::default());
@@ -45,7 +45,7 @@ impl QuorumProbe {
 
     /// Why the machine is no part of a working quorum. Whoever waits for its health may stop the
     /// next machine then, so it is not enough that the others serve its reads.
-    pub(crate) async fn fault(&self) -> Option<&'static str> {
+    pub async fn fault(&self) -> Option<&'static str> {
         let shared = &self.shared;
         let can_read = shared.leader().is_some()
             && !shared.is_cut_off()
@@ -59,7 +59,7 @@ impl QuorumProbe {
 }
 
 /// Why the machine of this node could not stand in for another one.
-pub(crate) fn machine_fault(shared: &Shared) -> Option<&'static str> {
+pub fn machine_fault(shared: &Shared) -> Option<&'static str> {
     let neighbours = &shared.neighbours;
     let state = neighbours.acceptor.get().map(|(acceptor, _)| acceptor.status().state);
     if shared.config().machines.is_empty() || neighbours.count() == 1 {
@@ -81,14 +81,14 @@ pub(crate) fn machine_fault(shared: &Shared) -> Option<&'static str> {
 /// Whether this machine has formed a cluster alone, while the cluster that it belongs to runs. That
 /// happens to the first member of a grown cluster if it loses its disk, and keeps its flags. A
 /// restored cluster is meant to be another one.
-pub(crate) fn is_second_cluster(shared: &Shared) -> bool {
+pub fn is_second_cluster(shared: &Shared) -> bool {
     shared.config().machines.len() == 1
         && shared.neighbours.is_as_founded.load(Ordering::Relaxed)
         && shared.neighbours.is_wanted_by_namesake(CALLED_WITHIN)
 }
 
 /// When the probe first passes, logs the line that scripts wait for, and tells systemd.
-pub(crate) fn announce(shared: &Arc<Shared>, roles: &Roles) {
+pub fn announce(shared: &Arc<Shared>, roles: &Roles) {
     let Some(probe) = QuorumProbe::of(shared, roles) else { return };
     let announced = shared.closing.clone().run_until_cancelled_owned(async move {
         while probe.fault().await.is_some() {

@@ -8,6 +8,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use paxosd_config::{Config, ConfigErrors, Followed, NodeConfig, Origin};
+use paxosd_core::paxos::machines::Roster;
+use paxosd_core::types::machines::Machine;
 use tokio::signal::unix::Signal;
 use tokio::sync::watch;
 use tracing::{info, warn};
@@ -15,19 +18,17 @@ use tracing::{info, warn};
 use super::clock::next_second;
 use super::telemetry::LogControl;
 use super::{Shared, access, gossip, last_good, roster};
-use crate::config::{Config, ConfigErrors, Followed, NodeConfig, Origin};
-use crate::paxos::machines::Roster;
-use crate::types::machines::Machine;
 
 /// What a node needs to follow its configuration file.
 #[derive(Debug)]
-pub(crate) struct Reloads {
+#[doc(hidden)]
+pub struct Reloads {
     /// Where the configuration came from.
-    pub(crate) origin: Origin,
+    pub origin: Origin,
     /// Changes the log level.
-    pub(crate) log: Arc<LogControl>,
+    pub log: Arc<LogControl>,
     /// SIGHUP.
-    pub(crate) hangup: Signal,
+    pub hangup: Signal,
 }
 
 /// A changed file must stay the same for this long before it counts. An editor may still be
@@ -52,7 +53,8 @@ struct Watcher {
 }
 
 /// Starts the task.
-pub(crate) fn start(shared: &Arc<Shared>, reloads: Reloads) {
+#[doc(hidden)]
+pub fn start(shared: &Arc<Shared>, reloads: Reloads) {
     shared.metrics.config_runs(shared.config().digest());
     let judged = Ok(shared.config().text().to_owned());
     let (refusal, refusals) = watch::channel(None);

@@ -3,6 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use paxosd_core::paxos::learner::LearnerStatus;
+use paxosd_core::paxos::proposer::ProposerStatus;
+use paxosd_core::types::{LearnerId, Role};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
@@ -13,9 +16,6 @@ use super::inbox::Inboxes;
 use super::learner::{self, LearnerHandle};
 use super::proposer::{self, ProposerHandle};
 use super::shared::Local;
-use crate::paxos::learner::LearnerStatus;
-use crate::paxos::proposer::ProposerStatus;
-use crate::types::{LearnerId, Role};
 
 /// Inputs that may wait for a role.
 const INPUTS_WAITING_MAX: usize = 4096;
@@ -54,7 +54,7 @@ impl Roles {
 }
 
 /// The state of `proposer`. `None` if there is none, or it does not answer in time.
-pub(crate) async fn proposer_status(proposer: Option<&ProposerHandle>) -> Option<ProposerStatus> {
+pub async fn proposer_status(proposer: Option<&ProposerHandle>) -> Option<ProposerStatus> {
     timeout(ASK_TIMEOUT, proposer?.status()).await.ok()?
 }
 

@@ -1,13 +1,13 @@
 //! The [`Roster`] that the nodes of a machine share. Their configuration has its machines in place
 //! of those of the file, so dialling, certificates and admission all follow it.
 
+use paxosd_config::{Config, MachineConfig};
+use paxosd_core::paxos::machines::Roster;
+use paxosd_core::types::{Ballot, Epoch, Role};
+use paxosd_storage::roster;
 use tokio::sync::watch;
 
 use super::Shared;
-use crate::config::{Config, MachineConfig};
-use crate::paxos::machines::Roster;
-use crate::storage::roster;
-use crate::types::{Ballot, Epoch, Role};
 
 /// Empty until a call has made the cluster's table of machines.
 pub(crate) type SharedRoster = watch::Sender<Option<Roster>>;
@@ -24,7 +24,7 @@ pub(super) fn load(config: &Config, machine: &MachineConfig) -> SharedRoster {
 }
 
 /// `file` with the machines of `roster`, unless it lacks this machine.
-pub(crate) fn applied(file: &Config, roster: Option<&Roster>) -> Config {
+pub fn applied(file: &Config, roster: Option<&Roster>) -> Config {
     let is_listed = |it: &&Roster| {
         file.lines().into_iter().flatten().any(|line| line.number == it.own().number)
     };
@@ -41,7 +41,8 @@ fn note_file(roster: &mut Roster, file: &Config) {
 
 impl Shared {
     /// A copy of the roster, if the cluster has a table.
-    pub(crate) fn roster(&self) -> Option<Roster> {
+    #[doc(hidden)]
+    pub fn roster(&self) -> Option<Roster> {
         self.roster.borrow().clone()
     }
 
@@ -55,7 +56,8 @@ impl Shared {
     }
 
     /// Takes the table of `epoch`, if it is news. The epoch must have begun in this cluster.
-    pub(crate) fn take_table(&self, epoch: &Epoch) {
+    #[doc(hidden)]
+    pub fn take_table(&self, epoch: &Epoch) {
         let config = self.config();
         let first = || {
             Roster::new(epoch.clone(), config.machine_of(&self.me.name)?.line()?, &config.lines()?)

@@ -6,6 +6,11 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
+use paxosd_config::{Config, NodeConfig};
+use paxosd_core::paxos::message::{Outbound, ToGateway, ToProposer};
+use paxosd_core::types::{Ballot, Epoch, EpochId, Instant, LearnerId, NodeId};
+use paxosd_http::link::Links;
+use paxosd_http::{Address, ClusterId, HttpClient};
 use rand_chacha::ChaCha20Rng;
 use rand_chacha::rand_core::Rng as _;
 use tokio::sync::{mpsc, watch};
@@ -25,11 +30,6 @@ use super::ring::Ring;
 use super::roster::SharedRoster;
 use super::tasks::Tasks;
 use super::{Failure, gateway, proposer};
-use crate::config::{Config, NodeConfig};
-use crate::http::link::Links;
-use crate::http::{Address, ClusterId, HttpClient};
-use crate::paxos::message::{Outbound, ToGateway, ToProposer};
-use crate::types::{Ballot, Epoch, EpochId, Instant, LearnerId, NodeId};
 
 /// A leader is no longer shown after this many election timeouts without a sign of it.
 const LEADER_TIMEOUTS: u32 = 4;
@@ -72,13 +72,16 @@ pub struct Shared {
     /// Reports a failure that ends the process.
     pub failed: Failure,
     /// What is known about the files of an acceptor or a learner.
-    pub(crate) disk: Disk,
+    #[doc(hidden)]
+    pub disk: Disk,
     /// The connections of its callers.
-    pub(crate) ports: Ports,
+    #[doc(hidden)]
+    pub ports: Ports,
     /// The file that has told a learner to join a cluster, and to form no empty one.
-    pub(crate) join_marker: OnceLock<PathBuf>,
+    #[doc(hidden)]
+    pub join_marker: OnceLock<PathBuf>,
     /// What the file on disk lists, if this node has refused it because it removes the node.
-    pub(super) removing_file: watch::Sender<Option<crate::types::Listing>>,
+    pub(super) removing_file: watch::Sender<Option<paxosd_core::types::Listing>>,
     /// Its machine's copy of the table of machines.
     pub(super) roster: SharedRoster,
     /// The names of nodes that the configuration may not list.
@@ -89,18 +92,20 @@ pub struct Shared {
     /// Whether the gateway is cut off.
     pub(super) cut_off: watch::Sender<bool>,
     /// The newest epoch that this node has been in. Surveys read its members.
-    pub(crate) epoch: watch::Sender<Option<Epoch>>,
+    #[doc(hidden)]
+    pub epoch: watch::Sender<Option<Epoch>>,
     /// A random generator with a seed from the operating system. Locked only to draw a number.
     pub(super) rng: Mutex<ChaCha20Rng>,
 }
 
 /// A ballot that was seen leading, and when.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct SeenLeader {
+#[doc(hidden)]
+pub struct SeenLeader {
     pub(super) ballot: Ballot,
     at: Instant,
     /// Whether the leader has only gone on after its own change of the table of machines.
-    pub(crate) is_continued: bool,
+    pub is_continued: bool,
 }
 
 /// The inboxes of the proposer and the gateway of this node.
@@ -131,7 +136,8 @@ impl Shared {
 
     /// The ids of those `nodes` that the configuration does not list, by their names. Other nodes
     /// may not know these names.
-    pub(crate) fn unlisted(&self, nodes: impl Iterator<Item = NodeId>) -> BTreeMap<String, u8> {
+    #[doc(hidden)]
+    pub fn unlisted(&self, nodes: impl Iterator<Item = NodeId>) -> BTreeMap<String, u8> {
         let config = self.config();
         let unlisted = nodes.filter(|node| config.node(*node).is_none());
         unlisted.map(|node| (self.name_of(node), node.get())).collect()
@@ -139,7 +145,8 @@ impl Shared {
 
     /// Where this node calls the node that gossip and links know at `host` and `port`. Nothing
     /// listens at that port if its machine shares one.
-    pub(crate) fn called_at(&self, host: &str, port: u16) -> Address {
+    #[doc(hidden)]
+    pub fn called_at(&self, host: &str, port: u16) -> Address {
         let shared = self.config().peer_entrance(&self.me.host, host, port);
         Address::new(host, shared.map_or(port, |entrance| entrance.port))
     }
@@ -256,7 +263,8 @@ impl Shared {
 
     /// Signals when a higher ballot than the last one is seen leading.
     #[must_use]
-    pub(crate) fn leader_changes(&self) -> watch::Receiver<Option<SeenLeader>> {
+    #[doc(hidden)]
+    pub fn leader_changes(&self) -> watch::Receiver<Option<SeenLeader>> {
         self.leader.subscribe()
     }
 

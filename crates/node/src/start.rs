@@ -4,6 +4,13 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use paxosd_config::{Config, MachineConfig, NodeConfig};
+use paxosd_core::paxos::codec::frame;
+use paxosd_core::types::{FormatVersion, Incarnation};
+use paxosd_http::link::{
+    Identity, InboundConfig, InboundLinks, LinkEvent, Links, LinksConfig, Listed, NodeNames,
+};
+use paxosd_http::{ClientLimits, ClusterId, HttpClient, SharedPorts};
 use rand_chacha::ChaCha20Rng;
 use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
 use tokio::sync::{Barrier, mpsc, watch};
@@ -29,42 +36,35 @@ use super::ring::Ring;
 use super::roles::start_roles;
 use super::tasks::Tasks;
 use super::{Failure, Roles, Shared, gossip, machines, roster};
-use crate::config::{Config, MachineConfig, NodeConfig};
-use crate::http::link::{
-    Identity, InboundConfig, InboundLinks, LinkEvent, Links, LinksConfig, Listed, NodeNames,
-};
-use crate::http::{ClientLimits, ClusterId, HttpClient, SharedPorts};
-use crate::paxos::codec::frame;
-use crate::types::{FormatVersion, Incarnation};
 
 /// How long each step of stopping a node may take.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A node that has read its credentials, and has not opened its directory yet.
-pub(crate) struct PreparedNode {
-    pub(crate) shared: Arc<Shared>,
+pub struct PreparedNode {
+    pub shared: Arc<Shared>,
     gossip: (Prepared, GossipHandle),
     inbound: InboundConfig,
     link_events: (mpsc::Sender<LinkEvent>, mpsc::Receiver<LinkEvent>),
 }
 
 /// A node whose tasks run.
-pub(crate) struct RunningNode {
-    pub(crate) shared: Arc<Shared>,
-    pub(crate) roles: Roles,
-    pub(crate) gossip: GossipHandle,
+pub struct RunningNode {
+    pub shared: Arc<Shared>,
+    pub roles: Roles,
+    pub gossip: GossipHandle,
     /// Accepts the links of other nodes.
-    pub(crate) inbound: Arc<InboundLinks<Arc<Inboxes>>>,
+    pub inbound: Arc<InboundLinks<Arc<Inboxes>>>,
     /// The tasks that serve its ports.
-    pub(crate) serving: TaskTracker,
+    pub serving: TaskTracker,
     /// What its log lines carry.
-    pub(crate) span: Span,
+    pub span: Span,
     watcher: JoinHandle<()>,
 }
 
 impl PreparedNode {
     /// Prepares the node `me`. The nodes of a process have the same `incarnation`.
-    pub(crate) fn new(
+    pub fn new(
         config: &Config,
         me: NodeConfig,
         incarnation: Incarnation,
@@ -155,7 +155,7 @@ impl PreparedNode {
     }
 
     /// Reads the node's directory, and starts its tasks.
-    pub(crate) async fn start(self) -> anyhow::Result<RunningNode> {
+    pub async fn start(self) -> anyhow::Result<RunningNode> {
         let Self {
             shared,
             gossip: (prepared, gossip),
@@ -196,7 +196,7 @@ impl RunningNode {
     /// Hands over leadership, lets running requests finish, and then ends all tasks. The nodes of a
     /// process take these steps `together`: a leader that hands over still needs the acceptor
     /// beside it, and the last requests need the learner.
-    pub(crate) async fn stop(self, together: Arc<Barrier>) {
+    pub async fn stop(self, together: Arc<Barrier>) {
         if let Some(proposer) = &self.roles.proposer {
             let drain = Duration::from_millis(self.shared.config().proposer.drain_ms);
             if timeout(drain + STOP_TIMEOUT, proposer.leave()).await.is_err() {
@@ -263,7 +263,7 @@ fn shared_ports(current: watch::Receiver<Arc<Config>>, own_host: String) -> Shar
 }
 
 /// A random generator with a seed from the operating system.
-pub(crate) fn rng() -> ChaCha20Rng {
+pub fn rng() -> ChaCha20Rng {
     let mut seed = [0; 32];
     for half in seed.chunks_mut(16) {
         half.copy_from_slice(uuid::Uuid::new_v4().as_bytes());

@@ -5,13 +5,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use paxosd_core::gossip::{GossipMessage, Refusal};
+use paxosd_core::types::{Incarnation, NodeId};
+use paxosd_http::Address;
+use paxosd_http::link::Claimant;
 use tracing::warn;
 
 use super::Shared;
-use crate::gossip::{GossipMessage, Refusal};
-use crate::http::Address;
-use crate::http::link::Claimant;
-use crate::types::{Incarnation, NodeId};
 
 /// What the gossip task knows about twins.
 pub(super) struct TwinWatch {

@@ -3,13 +3,13 @@
 use std::pin::Pin;
 use std::sync::Arc;
 
+use paxosd_config::Config;
+use paxosd_core::types::Instant;
 use tokio::sync::mpsc;
 use tokio::time::{Sleep, sleep_until};
 
 use super::Shared;
 use super::clock::Clock;
-use crate::config::Config;
-use crate::types::Instant;
 
 const NEVER: Instant = Instant::from_nanos(u64::MAX);
 

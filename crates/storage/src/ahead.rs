@@ -7,8 +7,9 @@ use std::sync::mpsc::{self, Receiver, SyncSender};
 use std::sync::{Mutex, PoisonError};
 use std::thread;
 
+use paxosd_core::paxos::log_file::{Field, Unreadable};
+
 use super::checkpoint::READ_BYTES;
-use crate::paxos::log_file::{Field, Unreadable};
 
 /// More threads would only wait for the one that takes the fields.
 const THREADS_MAX: usize = 4;
@@ -99,8 +100,9 @@ mod tests {
     use std::fs::File;
     use std::panic::catch_unwind;
 
+    use paxosd_core::paxos::log_file::Decoder;
+
     use super::*;
-    use crate::paxos::log_file::Decoder;
 
     /// A field with the number 1 and no contents.
     const SHORT: [u8; 2] = [1 << 3 | 2, 0];

@@ -8,29 +8,32 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use paxosd_core::paxos::journal::{Generation, StorageError};
+use paxosd_core::paxos::log_file::{Checkpoint, Inventory, LogDirectory, SetAside, Volume};
+use paxosd_core::paxos::scrub::FileId;
+use paxosd_core::types::Slot;
+
 use super::checkpoint::{self, duplicate, make_directory, sync_directory};
 use super::identity::IDENTITY;
 use super::newest::Newest;
 use super::segments::{self, list, names};
 use super::whole::{is_complete, path_of};
 use super::{Directory, DiskError, Snapshots, snapshots, volumes};
-use crate::paxos::journal::{Generation, StorageError};
-use crate::paxos::log_file::{Checkpoint, Inventory, LogDirectory, SetAside, Volume};
-use crate::paxos::scrub::FileId;
-use crate::types::Slot;
 
 pub(super) const DAMAGED: &str = "damaged";
 const OUTVOTED: &str = "outvoted";
 
 impl Directory {
     /// Whether files are set aside because of damage.
-    pub(crate) fn has_damaged(&self) -> Result<bool, DiskError> {
+    #[doc(hidden)]
+    pub fn has_damaged(&self) -> Result<bool, DiskError> {
         Ok(!damaged_folders(self.path())?.is_empty())
     }
 
     /// Deletes the saved state of a learner, so that it takes back a newer one that is set aside.
     /// Its segments and volumes stay.
-    pub(crate) fn drop_state(&self) -> Result<(), DiskError> {
+    #[doc(hidden)]
+    pub fn drop_state(&self) -> Result<(), DiskError> {
         let snapshots = self.snapshots().all()?.into_iter().map(FileId::Snapshot);
         for file in [FileId::Start, FileId::Checkpoint].into_iter().chain(snapshots) {
             let path = path_of(self.path(), file);
@@ -40,7 +43,8 @@ impl Directory {
     }
 
     /// Keeps all that a learner has for the operator, and leaves it empty. Returns where it is.
-    pub(crate) fn set_outvoted_aside(&self) -> Result<PathBuf, DiskError> {
+    #[doc(hidden)]
+    pub fn set_outvoted_aside(&self) -> Result<PathBuf, DiskError> {
         let (dir, to) = (self.path(), unused_folder(self.path(), OUTVOTED));
         // The values go first: after a crash in between, a repair must not use them.
         move_into(dir, &[DAMAGED, volumes::DIRECTORY, segments::DIRECTORY], &to)?;
@@ -113,14 +117,14 @@ impl LogDirectory for Directory {
 
 /// The newest snapshot that the learner in `dir` has set aside, if it is after `slot`, and sound.
 /// It comes without its keys.
-pub(crate) fn snapshot_aside(dir: &Path, slot: Slot) -> Option<Checkpoint> {
+pub fn snapshot_aside(dir: &Path, slot: Slot) -> Option<Checkpoint> {
     let aside = Snapshots::of(&dir.join(DAMAGED));
     let newest = aside.all().ok()?.pop().filter(|cut| cut.slot > slot)?;
     aside.open(newest).ok()?.without_keys().ok()
 }
 
 /// Whether the learner in `dir` has no saved state, but can now read one that it has set aside.
-pub(crate) fn has_state_aside(dir: &Path) -> bool {
+pub fn has_state_aside(dir: &Path) -> bool {
     let aside = dir.join(DAMAGED);
     let snapshots = |dir| Snapshots::of(dir).all().unwrap_or_default();
     let mut states =
@@ -165,7 +169,7 @@ pub(super) fn damaged_folders(dir: &Path) -> Result<Vec<PathBuf>, DiskError> {
 }
 
 /// The folders in `dir` with outvoted states.
-pub(crate) fn outvoted_folders(dir: &Path) -> Result<Vec<PathBuf>, DiskError> {
+pub fn outvoted_folders(dir: &Path) -> Result<Vec<PathBuf>, DiskError> {
     folders(dir, OUTVOTED)
 }
 

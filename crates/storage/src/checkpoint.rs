@@ -9,9 +9,10 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
+use paxosd_core::paxos::log_file::{Checkpoint, Decoder};
+
 use super::ahead::read_ahead;
 use super::{DiskError, free_bytes};
-use crate::paxos::log_file::{Checkpoint, Decoder};
 
 pub(super) const NAME: &str = "checkpoint";
 const MAGIC: [u8; 8] = *b"PXCHECK1";
@@ -193,7 +194,7 @@ pub(super) fn replace(dir: &Path, name: &str, parts: &[&[u8]]) -> Result<(), Dis
 }
 
 /// The same for a file outside the directories of the nodes.
-pub(crate) fn replace_file(path: &Path, bytes: &[u8]) -> Result<(), DiskError> {
+pub fn replace_file(path: &Path, bytes: &[u8]) -> Result<(), DiskError> {
     let path = std::path::absolute(path).map_err(DiskError::io("find", path))?;
     let dir = path.parent().unwrap_or(&path);
     make_directory(dir)?;
@@ -215,15 +216,16 @@ pub(super) fn sync_directory(dir: &Path) -> Result<(), DiskError> {
 
 #[cfg(test)]
 pub(super) mod tests {
+    use paxosd_core::paxos::log_file::{Cut, Files, LogFile, Retention};
+    use paxosd_core::paxos::state_machine::StateMachine;
+    use paxosd_core::types::{Epoch, Role};
+
     use super::*;
-    use crate::paxos::log_file::{Cut, Files, LogFile, Retention};
-    use crate::paxos::state_machine::StateMachine;
-    use crate::storage::fixture::{LIMITS, deliver, node};
-    use crate::storage::{Directory, Identity};
-    use crate::types::{Epoch, Role};
+    use crate::fixture::{LIMITS, deliver, node};
+    use crate::{Directory, Identity};
 
     /// Replaces the checkpoint with these bytes.
-    pub(in crate::storage) fn write(directory: &mut Directory, bytes: &[u8], cut: Option<Cut>) {
+    pub(crate) fn write(directory: &mut Directory, bytes: &[u8], cut: Option<Cut>) {
         directory.begin_checkpoint().unwrap();
         for byte in bytes.chunks(1) {
             directory.add_to_checkpoint(byte).unwrap();

@@ -8,6 +8,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use paxosd_core::paxos::log_file::{Checkpoint, LogFile};
+use paxosd_core::types::{Role, StorageId};
 use rustix::fs::{FlockOperation, flock};
 use rustix::system::uname;
 
@@ -16,8 +18,6 @@ use super::direct::Route;
 use super::identity::{lost_storage_id, new_storage_id, read_identity, write_identity};
 use super::restore::check_finished;
 use super::{DiskError, Identity, Reader, Segments, Snapshots, is_full, read_checkpoint};
-use crate::paxos::log_file::{Checkpoint, LogFile};
-use crate::types::{Role, StorageId};
 
 const LOCK: &str = "lock";
 
@@ -51,10 +51,8 @@ impl Directory {
 
     /// The same for a node that starts. It writes a lost or damaged identity file again, and
     /// refuses the remains of a restore. Also returns whether the file was damaged.
-    pub(crate) fn open_repairing(
-        path: &Path,
-        identity: &Identity,
-    ) -> Result<(Self, bool), DiskError> {
+    #[doc(hidden)]
+    pub fn open_repairing(path: &Path, identity: &Identity) -> Result<(Self, bool), DiskError> {
         check_finished(path)?;
         let mut was_damaged = false;
         let directory = Self::open_with(path, identity, |error| {
@@ -109,7 +107,8 @@ impl Directory {
 
     /// What checks the identity file on another thread, and writes it again if it is not sound. It
     /// returns whether it did.
-    pub(crate) fn identity_repair(&self) -> impl Fn() -> Result<bool, DiskError> + Clone + use<> {
+    #[doc(hidden)]
+    pub fn identity_repair(&self) -> impl Fn() -> Result<bool, DiskError> + Clone + use<> {
         let (path, identity, storage) =
             (self.path.clone(), self.identity.clone(), self.repaired_as.clone());
         move || {
@@ -126,12 +125,14 @@ impl Directory {
     }
 
     /// Reads its files, also after its segments were opened again.
-    pub(crate) fn reader(&self) -> Reader {
+    #[doc(hidden)]
+    pub fn reader(&self) -> Reader {
         self.reader.clone()
     }
 
     /// Deletes the checkpoint that was begun, if there is one.
-    pub(crate) fn drop_draft(&mut self) {
+    #[doc(hidden)]
+    pub fn drop_draft(&mut self) {
         self.draft = None;
     }
 
@@ -283,10 +284,11 @@ fn holder_of(text: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use paxosd_core::paxos::journal::{Generation, Storage};
+    use paxosd_core::types::NodeId;
+
     use super::*;
-    use crate::paxos::journal::{Generation, Storage};
-    use crate::storage::identity::*;
-    use crate::types::NodeId;
+    use crate::identity::*;
 
     #[test]
     fn a_directory_keeps_its_identity() {

@@ -3,8 +3,9 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use paxosd_core::paxos::journal::StorageError;
+
 use super::whole::is_bad_sector;
-use crate::paxos::journal::StorageError;
 
 /// The reason why a disk operation failed.
 #[derive(Debug, thiserror::Error)]
@@ -119,7 +120,7 @@ impl DiskError {
 }
 
 /// Whether a full disk has caused `error`.
-pub(crate) fn is_full(error: &(dyn std::error::Error + 'static)) -> bool {
+pub fn is_full(error: &(dyn std::error::Error + 'static)) -> bool {
     let full = [io::ErrorKind::StorageFull, io::ErrorKind::QuotaExceeded];
     let causes = std::iter::successors(Some(error), |&error| error.source());
     causes.filter_map(|cause| cause.downcast_ref::<io::Error>()).any(|it| full.contains(&it.kind()))

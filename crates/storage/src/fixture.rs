@@ -1,15 +1,15 @@
 //! What the tests of this folder share: slots that a learner has delivered, and a backup of them.
 
 use bytes::Bytes;
-use uuid::Uuid;
-
-use super::{Contents, end_part, slots_part};
-use crate::paxos::log_file::{Entry, StoredEntry};
-use crate::paxos::state_machine::{Delivered, Outcome, StateMachine};
-use crate::types::{
+use paxosd_core::paxos::log_file::{Entry, StoredEntry};
+use paxosd_core::paxos::state_machine::{Delivered, Outcome, StateMachine};
+use paxosd_core::types::{
     AcceptorId, Ballot, Batch, Command, CommandId, Epoch, IdempotencyKey, Incarnation, LogLimits,
     NodeId, Operation, ProposerId, Sequence, SessionId, StorageId,
 };
+use uuid::Uuid;
+
+use super::{Contents, end_part, slots_part};
 
 pub(super) const LIMITS: LogLimits =
     LogLimits { idempotency_window: 100, session_window: 100, sessions_max: 10 };

@@ -6,15 +6,15 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use paxosd_core::paxos::codec::record::Summary;
+use paxosd_core::paxos::scrub::newest_summary;
+use paxosd_core::types::{NodeId, Role, StorageId};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::checkpoint::{has_checkpoint, replace, sync_directory};
 use super::segments::holds_segments;
 use super::{DiskError, Reader};
-use crate::paxos::codec::record::Summary;
-use crate::paxos::scrub::newest_summary;
-use crate::types::{NodeId, Role, StorageId};
 
 pub(super) const IDENTITY: &str = "identity.json";
 const FORMAT: u32 = 2;
@@ -124,7 +124,10 @@ pub(super) fn stored_identity(dir: &Path) -> Result<Option<(Identity, StorageId)
     let found = Identity {
         cluster: stored.cluster,
         node: NodeId::new(stored.node).map_err(|e| damaged(e.to_string()))?,
-        role: stored.role.parse().map_err(|e: crate::types::RoleError| damaged(e.to_string()))?,
+        role: stored
+            .role
+            .parse()
+            .map_err(|e: paxosd_core::types::RoleError| damaged(e.to_string()))?,
     };
     let storage = Uuid::try_parse(&stored.storage).map_err(|e| damaged(e.to_string()))?;
     Ok(Some((found, StorageId(storage))))

@@ -20,20 +20,20 @@ const FREED_BYTES: u64 = 256 << 10;
 /// The parts that have arrived. The file has no name, so it disappears with this value or with
 /// the process.
 #[derive(Debug)]
-pub(crate) struct Incoming {
+pub struct Incoming {
     file: File,
     path: PathBuf,
     bytes: u64,
     unsynced: u64,
     /// The bytes that need not be kept.
-    pub(crate) needless: Range<u64>,
+    pub needless: Range<u64>,
     /// The bytes before this offset are freed.
     freed: Cell<u64>,
 }
 
 impl Incoming {
     /// An empty file in the node's directory `dir`.
-    pub(crate) fn begin(dir: &Path) -> Result<Self, DiskError> {
+    pub fn begin(dir: &Path) -> Result<Self, DiskError> {
         let path = dir.join(NAME);
         let file = File::options().read(true).write(true).create(true).truncate(true).open(&path);
         let file = file.map_err(DiskError::writing("create", &path, 0))?;
@@ -42,12 +42,12 @@ impl Incoming {
     }
 
     /// How many bytes have arrived.
-    pub(crate) const fn bytes(&self) -> u64 {
+    pub const fn bytes(&self) -> u64 {
         self.bytes
     }
 
     /// Appends the next part.
-    pub(crate) fn add(&mut self, part: &[u8]) -> Result<(), DiskError> {
+    pub fn add(&mut self, part: &[u8]) -> Result<(), DiskError> {
         let length = u64::try_from(part.len()).unwrap_or(u64::MAX);
         let writing = |act| DiskError::writing(act, &self.path, length);
         if self.bytes < self.needless.start || self.bytes + length > self.needless.end {
@@ -64,12 +64,12 @@ impl Incoming {
     }
 
     /// Whether the file system can free a part of the file.
-    pub(crate) fn can_shrink(&self) -> bool {
+    pub fn can_shrink(&self) -> bool {
         self.free(self.bytes..self.bytes + 1)
     }
 
     /// Frees the disk space of the bytes before `offset`, which nobody reads again.
-    pub(crate) fn free_before(&self, offset: u64) {
+    pub fn free_before(&self, offset: u64) {
         let end = offset - offset % FREED_BYTES;
         if end > self.freed.get() {
             self.free(self.freed.replace(end)..end);
@@ -82,7 +82,7 @@ impl Incoming {
     }
 
     /// Reads up to `length` bytes from `offset`, and fewer only at the end.
-    pub(crate) fn read(&self, offset: u64, length: usize) -> Result<Bytes, DiskError> {
+    pub fn read(&self, offset: u64, length: usize) -> Result<Bytes, DiskError> {
         let left = usize::try_from(self.bytes.saturating_sub(offset)).unwrap_or(usize::MAX);
         let mut bytes = vec![0; left.min(length)];
         self.file.read_exact_at(&mut bytes, offset).map_err(DiskError::io("read", &self.path))?;

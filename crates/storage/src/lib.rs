@@ -15,7 +15,8 @@ mod newest;
 mod old;
 mod reader;
 mod restore;
-pub(crate) mod roster;
+#[doc(hidden)]
+pub mod roster;
 mod scan;
 mod segments;
 mod snapshots;
@@ -26,26 +27,33 @@ mod tests;
 mod volumes;
 mod whole;
 
-pub use crate::backup::{
+#[doc(hidden)]
+pub use aside::{has_state_aside, outvoted_folders, snapshot_aside};
+pub use checkpoint::read_checkpoint;
+#[doc(hidden)]
+pub use checkpoint::replace_file;
+pub use directory::Directory;
+pub use error::DiskError;
+#[doc(hidden)]
+pub use error::is_full;
+pub use identity::Identity;
+#[doc(hidden)]
+pub use incoming::Incoming;
+pub use paxosd_core::backup::{
     Backup, BackupError, Contents, Continuation, end_part, skip, slots_part, snapshot_part,
     values_part,
 };
-pub(crate) use aside::{has_state_aside, outvoted_folders, snapshot_aside};
-pub use checkpoint::read_checkpoint;
-pub(crate) use checkpoint::replace_file;
-pub use directory::Directory;
-pub use error::DiskError;
-pub(crate) use error::is_full;
-pub use identity::Identity;
-pub(crate) use incoming::Incoming;
 pub use reader::Reader;
-pub(crate) use restore::begin as begin_restore;
+#[doc(hidden)]
+pub use restore::begin as begin_restore;
 pub use restore::{RestoreError, check_target, restore_directory};
 #[expect(deprecated, reason = "the former names stay")]
 pub use restore::{fill, restore};
 pub use scan::{PartsLeft, scan};
 pub use segments::Segments;
-pub(crate) use segments::free_bytes;
+#[doc(hidden)]
+pub use segments::free_bytes;
 pub use snapshots::{Snapshot, Snapshots};
 pub use survivors::{Survivors, SurvivorsError};
-pub(crate) use whole::is_bad_sector;
+#[doc(hidden)]
+pub use whole::is_bad_sector;

@@ -7,9 +7,10 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
+use paxosd_core::paxos::journal::{Generation, Position};
+
 use super::DiskError;
 use super::segments::names;
-use crate::paxos::journal::{Generation, Position};
 
 const PREFIX: &str = "newest-segment-";
 

@@ -5,21 +5,21 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use paxosd_core::paxos::acceptor::{Acceptor, AcceptorConfig};
+use paxosd_core::paxos::codec::record::Record;
+use paxosd_core::paxos::durable::Durable;
+use paxosd_core::paxos::journal::{
+    Extent, Generation, JournalError, Recovery, Storage, StorageError, Torn,
+};
+use paxosd_core::paxos::log_file::{Cut, LogFile, Mark, Volume};
+use paxosd_core::paxos::scrub::sound_records;
+use paxosd_core::paxos::state_machine::StateMachine;
+use paxosd_core::types::{AcceptorId, Epoch, Index, Slot, StorageId};
 
 use super::aside::damaged_folders;
 use super::directory::{lock_to_read, newest_checkpoint};
 use super::identity::{data_in, stored_identity};
 use super::{DiskError, Identity, Reader, Snapshots, SurvivorsError, standby, volumes};
-use crate::paxos::acceptor::{Acceptor, AcceptorConfig};
-use crate::paxos::codec::record::Record;
-use crate::paxos::durable::Durable;
-use crate::paxos::journal::{
-    Extent, Generation, JournalError, Recovery, Storage, StorageError, Torn,
-};
-use crate::paxos::log_file::{Cut, LogFile, Mark, Volume};
-use crate::paxos::scrub::sound_records;
-use crate::paxos::state_machine::StateMachine;
-use crate::types::{AcceptorId, Epoch, Index, Slot, StorageId};
 
 /// The directory of a node. No node can use it as long as this lives.
 #[derive(Debug)]

@@ -8,6 +8,11 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use paxosd_core::paxos::journal::{
+    Extent, Frame, Generation, JournalError, Position, StorageError, find_batch, read_batch,
+};
+use paxosd_core::paxos::log_file::{LogReader, Volume};
+use paxosd_core::paxos::scrub::FileId;
 use rustix::buffer::spare_capacity;
 use rustix::fs::{Advice, fadvise};
 use rustix::io::{pread, retry_on_intr};
@@ -15,11 +20,6 @@ use tokio::sync::watch;
 
 use super::segments::{DIRECTORY, extent, forget_cached, list};
 use super::{DiskError, whole};
-use crate::paxos::journal::{
-    Extent, Frame, Generation, JournalError, Position, StorageError, find_batch, read_batch,
-};
-use crate::paxos::log_file::{LogReader, Volume};
-use crate::paxos::scrub::FileId;
 
 /// Maximum number of files that a reader keeps open.
 const OPEN_FILES_MAX: usize = 16;
@@ -85,12 +85,14 @@ impl Reader {
     }
 
     /// The log has these volumes now.
-    pub(crate) fn expect_volumes(&self, volumes: Arc<[Volume]>) {
+    #[doc(hidden)]
+    pub fn expect_volumes(&self, volumes: Arc<[Volume]>) {
         *self.volumes.lock().unwrap_or_else(PoisonError::into_inner) = volumes;
     }
 
     /// Waits until reads have failed, and returns in which files. Cancel-safe.
-    pub(crate) async fn suspects(&self) -> BTreeSet<FileId> {
+    #[doc(hidden)]
+    pub async fn suspects(&self) -> BTreeSet<FileId> {
         drop(self.suspects.subscribe().wait_for(|suspects| !suspects.is_empty()).await);
         self.suspects.send_replace(BTreeSet::new())
     }
@@ -108,7 +110,8 @@ impl Reader {
         }
     }
 
-    pub(crate) fn bytes(
+    #[doc(hidden)]
+    pub fn bytes(
         &self,
         generation: Generation,
         offset: u64,

@@ -8,16 +8,17 @@ use std::io::Read;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
+use paxosd_core::backup::{Backup, BackupError, Continuation, LoadError, load};
+use paxosd_core::kv::Store;
+use paxosd_core::paxos::journal::{JournalError, Storage, StorageError};
+use paxosd_core::paxos::log_file::{Files, LogFile};
+use paxosd_core::types::Index;
+
 use super::aside::{move_into, remove_folder};
 use super::checkpoint::sync_directory;
 use super::identity::IDENTITY;
 use super::segments::names;
 use super::{Directory, DiskError, Identity};
-use crate::backup::{Backup, BackupError, Continuation, LoadError, load};
-use crate::kv::Store;
-use crate::paxos::journal::{JournalError, Storage, StorageError};
-use crate::paxos::log_file::{Files, LogFile};
-use crate::types::Index;
 
 const RESTORING: &str = "restoring";
 
@@ -131,7 +132,7 @@ pub(super) fn check_finished(path: &Path) -> Result<(), DiskError> {
 }
 
 /// Leaves nothing in `path` but the empty folder of a restore.
-pub(crate) fn begin(path: &Path) -> Result<(), DiskError> {
+pub fn begin(path: &Path) -> Result<(), DiskError> {
     let inside = path.join(RESTORING);
     fs::create_dir_all(&inside).map_err(DiskError::io("create the directory", &inside))?;
     // A mount point may belong to another user, who has chosen its rights then.
@@ -215,18 +216,19 @@ fn clear(dir: &Path) -> Result<(), DiskError> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::fixture::{again, backup_of, ballot, deliver};
-    use super::*;
-    use crate::backup::skip;
-    use crate::kv::{Op, Put, Request, Txn};
-    use crate::paxos::state_machine::Outcome;
-    use crate::paxos::state_machine::{Jump, StateMachine};
-    use crate::types::{
+    use paxosd_core::backup::skip;
+    use paxosd_core::kv::{Op, Put, Request, Txn};
+    use paxosd_core::paxos::state_machine::Outcome;
+    use paxosd_core::paxos::state_machine::{Jump, StateMachine};
+    use paxosd_core::types::{
         Batch, Command, CommandId, Epoch, FormatVersion, NodeId, Operation, Revision, Role,
         Sequence, SessionId,
     };
     use tempfile::TempDir;
     use uuid::Uuid;
+
+    use super::super::fixture::{again, backup_of, ballot, deliver};
+    use super::*;
 
     const SETTINGS: (u64, u64) = (1 << 20, 7);
 

@@ -5,17 +5,17 @@ use std::path::Path;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use paxosd_core::paxos::machines::{Notes, Roster};
+use paxosd_core::types::machines::Table;
+use paxosd_core::types::{Batch, Epoch};
 use serde::{Deserialize, Serialize};
 
 use super::{DiskError, checkpoint, replace_file};
-use crate::paxos::machines::{Notes, Roster};
-use crate::types::machines::Table;
-use crate::types::{Batch, Epoch};
 
 /// An epoch with a table. In JSON it is its seal in base64, so that it keeps its digest.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub(crate) struct TableEpoch(Epoch);
+pub struct TableEpoch(Epoch);
 
 #[derive(Serialize, Deserialize)]
 struct Stored {
@@ -24,19 +24,19 @@ struct Stored {
 }
 
 impl TableEpoch {
-    pub(crate) fn new(epoch: Epoch) -> Option<Self> {
+    pub fn new(epoch: Epoch) -> Option<Self> {
         (epoch.machines.is_some() && epoch.has_members()).then_some(Self(epoch))
     }
 
-    pub(crate) fn of(roster: &Roster) -> Self {
+    pub fn of(roster: &Roster) -> Self {
         Self(roster.epoch().clone())
     }
 
-    pub(crate) const fn epoch(&self) -> &Epoch {
+    pub const fn epoch(&self) -> &Epoch {
         &self.0
     }
 
-    pub(crate) fn table(&self) -> &Table {
+    pub fn table(&self) -> &Table {
         self.0.machines.as_ref().expect("it was made with a table")
     }
 }
@@ -57,7 +57,7 @@ impl TryFrom<String> for TableEpoch {
 }
 
 /// `None` if the file is missing or damaged. The acceptor and the learner have the epoch too.
-pub(crate) fn load(file: &Path) -> Option<Roster> {
+pub fn load(file: &Path) -> Option<Roster> {
     let text = fs::read_to_string(file).ok()?;
     let (_, json) = text.split_once('\n').filter(|(sum, json)| *sum == checksum(json))?;
     let Stored { notes, epoch } = serde_json::from_str(json).ok()?;
@@ -65,7 +65,7 @@ pub(crate) fn load(file: &Path) -> Option<Roster> {
 }
 
 /// Replaces the file, unless it has this roster already. Without a roster, deletes it.
-pub(crate) fn store(file: &Path, roster: Option<&Roster>) -> Result<(), DiskError> {
+pub fn store(file: &Path, roster: Option<&Roster>) -> Result<(), DiskError> {
     if load(file).as_ref() == roster {
         return Ok(());
     }
@@ -79,7 +79,7 @@ pub(crate) fn store(file: &Path, roster: Option<&Roster>) -> Result<(), DiskErro
 
 /// Whether the acceptor or the learner of the machine `number` has files in `data_dir`. Without
 /// them its roster is void, because a restored cluster may be about to form.
-pub(crate) fn has_data(data_dir: &Path, number: u64) -> bool {
+pub fn has_data(data_dir: &Path, number: u64) -> bool {
     ["acceptor", "learner"].into_iter().any(|role| {
         // A folder that cannot be listed may have data.
         let folder = data_dir.join(format!("{role}{number}"));

@@ -2,10 +2,11 @@
 
 use std::collections::VecDeque;
 
+use paxosd_core::paxos::journal::{JournalError, StorageError};
+use paxosd_core::paxos::log_file::{LogReader, Mark, StoredEntry};
+use paxosd_core::types::Slot;
+
 use super::{Reader, Snapshot, slots_part, snapshot_part, values_part};
-use crate::paxos::journal::{JournalError, StorageError};
-use crate::paxos::log_file::{LogReader, Mark, StoredEntry};
-use crate::types::Slot;
 
 /// Bytes that are read at once for a backup.
 const PIECE_BYTES: usize = 4 << 20;

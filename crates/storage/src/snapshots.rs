@@ -7,12 +7,12 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use paxosd_core::paxos::journal::{Generation, StorageError};
+use paxosd_core::paxos::log_file::{Checkpoint, Cut, Decoder, Files, LogStart, TransferSource};
+use paxosd_core::types::{Index, Slot};
 
 use super::checkpoint::{Draft, READ_BYTES, make_directory, separate, state_offset};
 use super::{Directory, DiskError, Reader, aside, volumes};
-use crate::paxos::journal::{Generation, StorageError};
-use crate::paxos::log_file::{Checkpoint, Cut, Decoder, Files, LogStart, TransferSource};
-use crate::types::{Index, Slot};
 
 pub(super) const DIRECTORY: &str = "snapshots";
 
@@ -141,7 +141,8 @@ impl Snapshot {
     }
 
     /// Its state hash. This reads the whole file, but keeps no keys.
-    pub(crate) fn hash(&self) -> Result<u128, DiskError> {
+    #[doc(hidden)]
+    pub fn hash(&self) -> Result<u128, DiskError> {
         Ok(self.without_keys()?.into_log().hash())
     }
 
@@ -167,7 +168,8 @@ impl Snapshot {
 
 impl Directory {
     /// Lets `save` write a state only once. The next checkpoint or start makes a second copy.
-    pub(crate) fn with_one_copy<T>(&mut self, save: impl FnOnce(&mut Self) -> T) -> T {
+    #[doc(hidden)]
+    pub fn with_one_copy<T>(&mut self, save: impl FnOnce(&mut Self) -> T) -> T {
         self.keeps_one_copy = true;
         let saved = save(self);
         self.keeps_one_copy = false;
@@ -254,10 +256,11 @@ fn cut_of(name: &str) -> Option<Cut> {
 
 #[cfg(test)]
 mod tests {
+    use paxosd_core::types::{NodeId, Role};
+
     use super::*;
-    use crate::storage::Identity;
-    use crate::storage::checkpoint::tests::write;
-    use crate::types::{NodeId, Role};
+    use crate::Identity;
+    use crate::checkpoint::tests::write;
 
     fn cut(number: u64) -> Cut {
         let (slot, index) = (Slot::new(number), Index::new(number * 2));

@@ -6,18 +6,20 @@
 
 use std::path::{Path, PathBuf};
 
+use paxosd_core::paxos::standby::Standby;
+
 use super::aside::{DAMAGED, move_into, remove_folder, rename, unused_folder};
 use super::identity::{IDENTITY, stored_identity};
 use super::newest::Newest;
 use super::segments::{self, names};
 use super::{Directory, DiskError};
-use crate::paxos::standby::Standby;
 
 const PREFIX: &str = "standby-";
 
 impl Directory {
     /// The standby identity, if there is one that can be read.
-    pub(crate) fn standby(&self) -> Result<Option<Standby>, DiskError> {
+    #[doc(hidden)]
+    pub fn standby(&self) -> Result<Option<Standby>, DiskError> {
         let Some(own_epoch) = find(self.path())? else { return Ok(None) };
         match stored_identity(&folder(self.path(), own_epoch)) {
             Err(error) if error.is_damage() => Ok(None),
@@ -26,23 +28,27 @@ impl Directory {
     }
 
     /// Opens the folder of the standby, and makes it if necessary.
-    pub(crate) fn open_standby(&self) -> Result<Self, DiskError> {
+    #[doc(hidden)]
+    pub fn open_standby(&self) -> Result<Self, DiskError> {
         let path = folder(self.path(), find(self.path())?.unwrap_or(0));
         Self::open_repairing(&path, self.identity()).map(|(standby, _)| standby)
     }
 
     /// Frees the space of the standby's empty journal, which is not open.
-    pub(crate) fn close_standby(&self, standby: Standby) -> Result<(), DiskError> {
+    #[doc(hidden)]
+    pub fn close_standby(&self, standby: Standby) -> Result<(), DiskError> {
         remove_folder(&folder(self.path(), standby.own_epoch).join(segments::DIRECTORY))
     }
 
     /// Stores that `epoch` names the own identity. The standby's journal is not open.
-    pub(crate) fn stay(&self, standby: Standby, epoch: u64) -> Result<(), DiskError> {
+    #[doc(hidden)]
+    pub fn stay(&self, standby: Standby, epoch: u64) -> Result<(), DiskError> {
         rename(&folder(self.path(), standby.own_epoch), &folder(self.path(), epoch))
     }
 
     /// Sets the journal aside, and continues as the standby. No journal is open.
-    pub(crate) fn adopt(&mut self, standby: Standby) -> Result<(), DiskError> {
+    #[doc(hidden)]
+    pub fn adopt(&mut self, standby: Standby) -> Result<(), DiskError> {
         let (dir, mut storage) = (self.path(), self.lock_storage_id());
         if stored_identity(dir).ok().flatten().is_none_or(|(_, its)| its != standby.storage) {
             if dir.join(IDENTITY).exists() {
@@ -90,9 +96,10 @@ fn folder(dir: &Path, own_epoch: u64) -> PathBuf {
 mod tests {
     use std::fs;
 
+    use paxosd_core::types::{NodeId, Role};
+
     use super::*;
-    use crate::storage::Identity;
-    use crate::types::{NodeId, Role};
+    use crate::Identity;
 
     #[test]
     fn an_adoption_that_has_begun_is_finished_by_the_next_start() {

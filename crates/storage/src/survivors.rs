@@ -12,17 +12,17 @@ use std::path::{Path, PathBuf};
 use std::vec;
 
 use bytes::{Buf, Bytes};
+use paxosd_core::backup::votes::{OldVotes, Recovered};
+use paxosd_core::kv::Store;
+use paxosd_core::paxos::acceptor::Acceptor;
+use paxosd_core::paxos::journal::{JournalError, Torn};
+use paxosd_core::paxos::log_file::{Entry, StoredEntry};
+use paxosd_core::paxos::state_machine::{StateMachine, UnreadableSlot};
+use paxosd_core::types::{AcceptorId, Epoch, Index, Role, Slot};
 
 use super::aside::DAMAGED;
 use super::old::{OldAcceptor, OldDirectory, OldLearner};
 use super::{Backup, BackupError, Contents, DiskError, PartsLeft, end_part, slots_part};
-use crate::backup::votes::{OldVotes, Recovered};
-use crate::kv::Store;
-use crate::paxos::acceptor::Acceptor;
-use crate::paxos::journal::{JournalError, Torn};
-use crate::paxos::log_file::{Entry, StoredEntry};
-use crate::paxos::state_machine::{StateMachine, UnreadableSlot};
-use crate::types::{AcceptorId, Epoch, Index, Role, Slot};
 
 /// Slots of acceptors in one part of the backup.
 const SLOTS_A_PART: usize = 16;
@@ -112,9 +112,11 @@ pub struct Survivors {
     /// How many slots were left out, because earlier ones are lost.
     pub left_out: u64,
     /// How many slots are taken from fewer acceptors than a quorum.
-    pub(crate) without_quorum: u64,
+    #[doc(hidden)]
+    pub without_quorum: u64,
     /// The nodes with damaged files.
-    pub(crate) damaged: Vec<String>,
+    #[doc(hidden)]
+    pub damaged: Vec<String>,
     contents: Contents,
     /// The logs to read, one after the other, each with the last slot that is taken from it.
     logs: Vec<(OldLearner, Slot)>,
@@ -364,17 +366,19 @@ impl Read for Parts {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+    use std::time::SystemTime;
+
+    use paxosd_core::paxos::acceptor::Request;
+    use paxosd_core::paxos::log_file::{Cut, Files as _, LogFile, snapshot_parts};
+    use paxosd_core::paxos::message::ToAcceptor;
+    use paxosd_core::types::{Ballot, Batch, StorageId};
+    use tempfile::TempDir;
+
     use super::super::fixture::{LIMITS, ballot, deliver, node};
     use super::super::old::open_votes;
     use super::super::{Directory, Identity, restore_directory};
     use super::*;
-    use crate::paxos::acceptor::Request;
-    use crate::paxos::log_file::{Cut, Files as _, LogFile, snapshot_parts};
-    use crate::paxos::message::ToAcceptor;
-    use crate::types::{Ballot, Batch, StorageId};
-    use std::collections::BTreeMap;
-    use std::time::SystemTime;
-    use tempfile::TempDir;
 
     const SETTINGS: (u64, u64) = (1 << 20, 7);
 

@@ -7,11 +7,12 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use paxosd_core::paxos::journal::Storage;
+use paxosd_core::paxos::log_file::{LogFile, LogStart};
+
 use super::DiskError;
 use super::checkpoint::{make_directory, replace};
 use super::segments::{check_space, names};
-use crate::paxos::journal::Storage;
-use crate::paxos::log_file::{LogFile, LogStart};
 
 pub(super) const DIRECTORY: &str = "values";
 pub(super) const START: &str = "start";

@@ -5,14 +5,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use paxosd_core::paxos::journal::{Extent, StorageError};
+use paxosd_core::paxos::log_file::{Decoder, Volume};
+use paxosd_core::paxos::scrub::FileId;
 use rustix::fs::{Advice, OFlags, fadvise, fcntl_setfl};
 use rustix::io::{Errno, pread, retry_on_intr};
 
 use super::checkpoint::{self, READ_BYTES, split_header};
 use super::{DiskError, aside, segments, snapshots, volumes};
-use crate::paxos::journal::{Extent, StorageError};
-use crate::paxos::log_file::{Decoder, Volume};
-use crate::paxos::scrub::FileId;
 
 /// The unit of a direct read, and of what a bad sector takes away.
 const BLOCK: usize = 4096;
@@ -55,7 +55,7 @@ pub(super) fn is_complete(dir: &Path, file: FileId) -> Result<bool, DiskError> {
 }
 
 /// Whether the disk says with `error` that it has lost the bytes.
-pub(crate) fn is_bad_sector(error: &io::Error) -> bool {
+pub fn is_bad_sector(error: &io::Error) -> bool {
     let copy = error.raw_os_error().map(io::Error::from_raw_os_error);
     copy.is_some_and(|error| StorageError::new(error).is_bad_sector())
 }

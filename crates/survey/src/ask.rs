@@ -4,6 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use hyper::{Request, StatusCode};
+use paxosd_core::types::Role;
+use paxosd_http::client::Fault;
+use paxosd_http::link::Twin;
+use paxosd_http::{Address, ClientError, HttpClient, OtherCluster, Reply, epoch_of};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use tokio::time::Instant;
@@ -15,10 +19,6 @@ use super::findings::Credentials;
 use super::limits::Used;
 use super::measured::Measured;
 use super::{LONG_TIMEOUT, PendingEdit, TIMEOUT, Target};
-use crate::http::client::Fault;
-use crate::http::link::Twin;
-use crate::http::{Address, ClientError, HttpClient, OtherCluster, Reply, epoch_of};
-use crate::types::Role;
 
 /// The health check that fails until a node knows the epoch.
 pub(super) const EPOCH: &str = "epoch";
@@ -27,7 +27,7 @@ pub(super) const EPOCH: &str = "epoch";
 pub(super) const CAUGHT_UP: &str = "caught-up";
 
 /// The health check that fails at a machine that has formed a second cluster.
-pub(crate) const ONLY_CLUSTER: &str = "only-cluster";
+pub const ONLY_CLUSTER: &str = "only-cluster";
 
 /// The check that a survey adds for a node that refuses it, or whose certificate it refuses.
 pub(super) const ACCESS: &str = "access";
@@ -467,8 +467,9 @@ impl AskedNode {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use bytes::Bytes;
+
+    use super::*;
 
     #[test]
     fn an_unhealthy_node_says_which_check_failed() {

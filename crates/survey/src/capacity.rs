@@ -1,10 +1,10 @@
 //! How full the store and the disk of a node are, and what to warn of. A node logs these warnings
 //! itself, and a survey makes findings of them.
 
+use paxosd_core::kv::LEASE_BYTES;
 use serde::{Deserialize, Serialize};
 
 use super::Kind;
-use crate::kv::LEASE_BYTES;
 
 /// From so many percent on, the store or a disk counts as nearly full.
 const WARNING_PERCENT: u64 = 80;

@@ -1,9 +1,9 @@
 //! The state of the whole cluster: the document of `GET /cluster` and of `paxosd status`.
 
+use paxosd_core::types::{NodeId, Role};
 use serde::{Deserialize, Serialize};
 
 use super::capacity::{Disk, KeyStore};
-use crate::types::{NodeId, Role};
 
 /// The state of a cluster. Fields that an older version does not send get their defaults.
 ///
@@ -68,7 +68,22 @@ pub struct Archived {
 }
 
 impl Archived {
-    pub(crate) fn sentence(self) -> String {
+    /// A report that is `age_s` old, of an archive that ends at `slot`.
+    #[must_use]
+    #[doc(hidden)]
+    pub const fn new(age_s: u64, slot: u64) -> Self {
+        Self { age_s, slot }
+    }
+
+    /// This report as that of the archive at `url`.
+    #[must_use]
+    #[doc(hidden)]
+    pub const fn at(self, url: String) -> Destination {
+        Destination { url, archived: self }
+    }
+
+    #[doc(hidden)]
+    pub fn sentence(self) -> String {
         let age = humantime::format_duration(std::time::Duration::from_secs(self.age_s));
         format!("The archive was last known to be complete {age} ago.")
     }
@@ -285,10 +300,9 @@ impl Cluster {
 
 /// Writes a role as its name.
 mod role {
+    use paxosd_core::types::Role;
     use serde::de::Error;
     use serde::{Deserialize, Deserializer, Serializer};
-
-    use crate::types::Role;
 
     #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde hands a reference")]
     pub(super) fn serialize<S: Serializer>(role: &Role, out: S) -> Result<S::Ok, S::Error> {

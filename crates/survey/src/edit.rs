@@ -4,22 +4,22 @@ use serde::{Deserialize, Serialize};
 
 /// What the file of a proposer asks for. The fields have the names of nodes, except `moves`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(crate) struct PendingEdit {
-    pub(crate) adds: Vec<String>,
-    pub(crate) removes: Vec<String>,
+pub struct PendingEdit {
+    pub adds: Vec<String>,
+    pub removes: Vec<String>,
     /// The machines that get another address.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) moves: Vec<String>,
+    pub moves: Vec<String>,
     /// The proposers with another file, the new members that are down, and an unlisted leader.
-    pub(crate) waits_for: Vec<String>,
+    pub waits_for: Vec<String>,
     /// The proposers of the recorded file that lack this one, if they are no minority.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) unconfirmed_by: Vec<String>,
+    pub unconfirmed_by: Vec<String>,
 }
 
 impl PendingEdit {
     /// For example `adds acceptor4 and removes acceptor1`.
-    pub(crate) fn described(&self) -> String {
+    pub fn described(&self) -> String {
         if self.adds.is_empty() && self.removes.is_empty() && self.moves.is_empty() {
             return "lists other nodes than before".to_owned();
         }

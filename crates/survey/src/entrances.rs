@@ -1,15 +1,15 @@
 //! Tries the callers' port of each machine. The machines call each other at another port, so only a
 //! command can see that this one is closed.
 
+use paxosd_core::types::Role;
+use paxosd_http::{ClientError, HttpClient};
 use tokio::task::JoinSet;
 
 use super::cluster::{Finding, Severity};
 use super::{Kind, LONG_TIMEOUT, Plan, TIMEOUT};
-use crate::http::{ClientError, HttpClient};
-use crate::types::Role;
 
 /// A note about the first machine whose port does not answer here.
-pub(crate) async fn closed_entrance(client: &HttpClient, plan: &Plan) -> Option<Finding> {
+pub async fn closed_entrance(client: &HttpClient, plan: &Plan) -> Option<Finding> {
     let mut trying = JoinSet::new();
     for machine in &plan.machines {
         let mut targets = plan.nodes.iter().filter(|it| machine.nodes.contains(&it.name));
@@ -45,8 +45,8 @@ pub(crate) async fn closed_entrance(client: &HttpClient, plan: &Plan) -> Option<
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::survey::cluster::Machine;
-    use crate::survey::fixture::{client, nodes_with_handshakes_of};
+    use crate::cluster::Machine;
+    use crate::fixture::{client, nodes_with_handshakes_of};
 
     #[tokio::test]
     async fn a_port_with_a_slow_handshake_is_not_called_closed() {

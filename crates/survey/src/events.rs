@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use paxosd_core::types::NodeId;
+use paxosd_http::HttpClient;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -13,8 +15,6 @@ use super::feed::{Feed, Written};
 use super::live::Snapshot;
 use super::sample::{Rule, Sampler};
 use super::{TIMEOUT, Target};
-use crate::http::HttpClient;
-use crate::types::NodeId;
 
 /// How often new events are passed on.
 const PART_INTERVAL: Duration = Duration::from_millis(250);
@@ -303,7 +303,7 @@ fn unix_us(at: &str) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::survey::fixture::plan;
+    use crate::fixture::plan;
 
     /// The way of `slots` as the node `name` sees it, an event of each of `kinds` for each.
     fn answer(name: &str, slots: std::ops::RangeInclusive<u64>, kinds: &[&str]) -> NodeEvents {

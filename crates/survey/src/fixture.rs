@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
+use paxosd_config::{Config, Env};
+use paxosd_http::{ClientLimits, HttpClient};
 use tokio::time::Instant;
 
 use super::Plan;
 use super::ask::{AskedNode, Check, Report, Silence, State};
 use super::measured::Measured;
-use crate::config::{Config, Env};
-use crate::http::{ClientLimits, HttpClient};
 
 /// The ten nodes of the shipped configuration, on one machine.
 pub(super) fn plan() -> Plan {
-    let text = include_str!("../../config/cluster.yaml").to_owned();
+    let text = include_str!("../../../config/cluster.yaml").to_owned();
     let config = Config::parse("cluster.yaml".to_owned(), text, &Env::new()).unwrap();
     Plan::of(&config.for_dev().unwrap(), "2026-12-18T16:47:51.592Z".to_owned())
 }

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use paxosd_http::Address;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::ask::AskedNode;
 use super::cluster::Finding;
 use super::{Kind, TIMEOUT};
-use crate::http::Address;
 
 /// A finding about all such `nodes`, if there are any.
 pub(super) async fn unresolved(nodes: &[AskedNode]) -> Option<Finding> {

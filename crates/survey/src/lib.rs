@@ -22,12 +22,14 @@ mod edit;
 mod entrances;
 mod events;
 mod feed;
-pub(crate) mod files;
+#[doc(hidden)]
+pub mod files;
 mod findings;
 #[cfg(test)]
 mod fixture;
 mod hosts;
-pub(crate) mod limits;
+#[doc(hidden)]
+pub mod limits;
 mod live;
 mod logins;
 mod measured;
@@ -40,23 +42,29 @@ mod table;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use self::cluster::Machine;
-use crate::config::{Config, Entrance, MachineConfig, NodeConfig};
-use crate::http::Address;
-use crate::types::{NodeId, Role};
-
-pub(crate) use ask::ONLY_CLUSTER;
+#[doc(hidden)]
+pub use ask::ONLY_CLUSTER;
 pub use ask::health_problem;
 pub use cluster::Cluster;
-pub(crate) use edit::PendingEdit;
-pub(crate) use entrances::closed_entrance;
+#[doc(hidden)]
+pub use edit::PendingEdit;
+#[doc(hidden)]
+pub use entrances::closed_entrance;
 pub use findings::Kind;
 pub use live::{Live, Source};
-pub(crate) use logins::{FailingLogins, Opening};
-pub(crate) use measured::Measured;
+#[doc(hidden)]
+pub use logins::{FailingLogins, Opening};
+#[doc(hidden)]
+pub use measured::Measured;
 pub use members::id_in;
+use paxosd_config::{Config, Entrance, MachineConfig, NodeConfig};
+use paxosd_core::types::{NodeId, Role};
+use paxosd_http::Address;
 pub use surveyor::Surveyor;
-pub(crate) use table::{MachineStage, TableMachine, TableReport};
+#[doc(hidden)]
+pub use table::{MachineStage, TableMachine, TableReport};
+
+use self::cluster::Machine;
 
 /// How long a node may take to answer.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -146,12 +154,14 @@ impl Target {
     }
 
     /// Its URL at `address`, which is one of its own.
-    pub(crate) fn url(&self, address: &Address) -> String {
+    #[doc(hidden)]
+    pub fn url(&self, address: &Address) -> String {
         format!("{}://{address}{}", self.scheme, self.prefix)
     }
 
     /// A node of `config`, as callers reach it.
-    pub(crate) fn listed(config: &Config, node: &NodeConfig) -> Self {
+    #[doc(hidden)]
+    pub fn listed(config: &Config, node: &NodeConfig) -> Self {
         let (api, at) = (config.api_entrance(node), |entrance: Entrance| {
             Address::new(&node.host, entrance.port)
         });
@@ -186,6 +196,6 @@ impl Target {
 /// The former name of [`health_problem`].
 #[deprecated = "use `health_problem`"]
 #[must_use]
-pub fn ailment(reply: &crate::http::Reply) -> Option<String> {
+pub fn ailment(reply: &paxosd_http::Reply) -> Option<String> {
     health_problem(reply)
 }

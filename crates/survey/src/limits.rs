@@ -4,19 +4,19 @@ use serde::{Deserialize, Serialize};
 
 /// How much of a limit is in use.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Used {
+pub struct Used {
     #[serde(flatten)]
-    pub(crate) what: Limited,
-    pub(crate) taken: usize,
-    pub(crate) max: usize,
+    pub what: Limited,
+    pub taken: usize,
+    pub max: usize,
     /// The caller that has the most, and how much, if that is known.
-    pub(crate) largest: Option<(String, usize)>,
+    pub largest: Option<(String, usize)>,
 }
 
 /// What is limited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "what", rename_all = "snake_case")]
-pub(crate) enum Limited {
+pub enum Limited {
     /// The busy connections of a port.
     Connections { port: u16 },
     /// The bytes of watches.
@@ -28,7 +28,7 @@ pub(crate) enum Limited {
 
 impl Used {
     /// The share that is in use, from 0 to 100.
-    pub(crate) fn percent(&self) -> u64 {
+    pub fn percent(&self) -> u64 {
         let percent = (100 * self.taken.min(self.max)).checked_div(self.max);
         percent.and_then(|it| it.try_into().ok()).unwrap_or(0)
     }

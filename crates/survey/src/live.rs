@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::{Response, StatusCode};
+use paxosd_http::body::{BodySender, json_bytes, with_ok};
+use paxosd_http::{Body, HttpClient, sse};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -13,8 +15,6 @@ use tokio_util::task::TaskTracker;
 use super::events::Collector;
 use super::feed::Feed;
 use super::{Cluster, Plan, Surveyor, Target};
-use crate::http::body::{BodySender, json_bytes, with_ok};
-use crate::http::{Body, HttpClient, sse};
 
 /// The shortest time between two surveys.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -231,7 +231,7 @@ fn written(survey: &Snapshot, send: Option<&str>) -> Bytes {
 }
 
 fn closing() -> Response<Body> {
-    crate::http::Problem::unavailable("The node is stopping", PERIOD).into_response()
+    paxosd_http::Problem::unavailable("The node is stopping", PERIOD).into_response()
 }
 
 #[cfg(test)]
@@ -241,10 +241,10 @@ mod tests {
     use http_body_util::BodyExt;
     use hyper::Request;
     use hyper::body::Incoming;
+    use paxosd_http::{Address, ServerLimits, Service, bind, serve};
 
     use super::*;
-    use crate::http::{Address, ServerLimits, Service, bind, serve};
-    use crate::survey::fixture::{client, plan};
+    use crate::fixture::{client, plan};
 
     const LIMITS: ServerLimits = ServerLimits {
         connections_max: 100,

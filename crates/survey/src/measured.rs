@@ -7,23 +7,23 @@ use super::cluster::Latency;
 /// The metrics that a survey uses.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Measured {
+pub struct Measured {
     /// The version of paxosd.
-    pub(crate) version: Option<String>,
+    pub version: Option<String>,
     /// The digest of the configuration file.
-    pub(crate) config: Option<String>,
+    pub config: Option<String>,
     /// How many changed settings wait for a restart.
-    pub(crate) config_waits: u64,
+    pub config_waits: u64,
     /// Whether the node has refused the changed file.
-    pub(crate) config_refused: bool,
+    pub config_refused: bool,
     /// When its certificate ends, in seconds since 1970; 0 without TLS.
-    pub(crate) certificate_ends_s: u64,
+    pub certificate_ends_s: u64,
     /// How long writes took.
-    pub(crate) writes: Histogram,
+    pub writes: Histogram,
     /// How long reads waited.
-    pub(crate) reads: Histogram,
+    pub reads: Histogram,
     /// How long the disk took to sync.
-    pub(crate) syncs: Histogram,
+    pub syncs: Histogram,
 }
 
 impl Measured {
@@ -64,7 +64,7 @@ fn label(labels: &str, name: &str) -> Option<String> {
 /// A histogram, as Prometheus writes it: each bucket also counts everything in the lower buckets.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub(crate) struct Histogram {
+pub struct Histogram {
     /// The upper bound of each bucket in seconds, and its count. The last one has no bound.
     buckets: Vec<(Option<f64>, u64)>,
 }

@@ -1,11 +1,12 @@
 //! Finds the members: the acceptors that vote and the learners that count. The epoch decides that,
 //! not the configuration, which may list more nodes or fewer.
 
+use paxosd_core::types::{NodeId, Role};
+use paxosd_http::Address;
+
 use super::Target;
 use super::ask::{AskedNode, Silence, State};
 use super::cluster::Votes;
-use crate::http::Address;
-use crate::types::{NodeId, Role};
 
 /// Marks the members of the newest epoch that a node knows. Adds those that the plan does not have,
 /// as nodes that are down. If no node knows the members, those of the configuration count.
@@ -92,7 +93,7 @@ pub(super) fn count(nodes: &[AskedNode], role: Role) -> Votes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::survey::fixture::{healthy, report, with};
+    use crate::fixture::{healthy, report, with};
 
     fn marked(states: &[(&str, &str)]) -> Vec<AskedNode> {
         let tell = |nodes, (name, state): &(&str, &str)| {

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use paxosd_core::types::{NodeId, Role};
+
 use super::ask::{AskedNode, Report};
 use super::cluster::Rates;
 use super::measured::{Histogram, precise};
-use crate::types::{NodeId, Role};
 
 /// If more time has passed, the average says nothing about the present.
 const PERIOD_MAX: Duration = Duration::from_secs(10);

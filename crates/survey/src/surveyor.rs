@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use paxosd_core::types::{NodeId, Role};
+use paxosd_http::{HttpClient, OtherCluster};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -12,8 +14,6 @@ use super::findings::{Findings, Kind, Picture};
 use super::members::{count, mark_members};
 use super::progress::{Progress, rates};
 use super::{LONG_TIMEOUT, Plan, hosts};
-use crate::http::{HttpClient, OtherCluster};
-use crate::types::{NodeId, Role};
 
 /// If a finding must be confirmed, how long to wait before the nodes are asked again.
 const SECOND_LOOK: Duration = Duration::from_millis(300);
@@ -197,7 +197,7 @@ fn shown(seen: &AskedNode, progress: &BTreeMap<NodeId, Progress>) -> Node {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::survey::fixture::{nodes_with_handshakes_of, plan, seen};
+    use crate::fixture::{nodes_with_handshakes_of, plan, seen};
 
     #[test]
     fn of_two_leaders_the_one_that_is_followed_counts() {
@@ -268,6 +268,6 @@ mod tests {
     }
 
     fn surveyor() -> Surveyor {
-        Surveyor::new(crate::survey::fixture::client())
+        Surveyor::new(crate::fixture::client())
     }
 }

@@ -3,29 +3,29 @@
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct TableReport {
-    pub(crate) epoch: u64,
-    pub(crate) machines: Vec<TableMachine>,
+pub struct TableReport {
+    pub epoch: u64,
+    pub machines: Vec<TableMachine>,
     /// A digest of the node's file without its machines, which may lag.
-    pub(crate) settings: String,
+    pub settings: String,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct TableMachine {
+pub struct TableMachine {
     /// As `etcdctl` shows it.
-    pub(crate) id: String,
-    pub(crate) name: String,
-    pub(crate) member_name: Option<String>,
-    pub(crate) peer_url: String,
-    pub(crate) stage: MachineStage,
+    pub id: String,
+    pub name: String,
+    pub member_name: Option<String>,
+    pub peer_url: String,
+    pub stage: MachineStage,
     /// Whether `paxosd init` has added a machine that will replace it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) has_successor: bool,
+    pub has_successor: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum MachineStage {
+pub enum MachineStage {
     Unstarted,
     CatchingUp,
     NotVoting,
@@ -35,12 +35,12 @@ pub(crate) enum MachineStage {
 }
 
 impl TableMachine {
-    pub(crate) fn sentence(&self) -> String {
+    pub fn sentence(&self) -> String {
         format!("{} at {} {}", self.label(), self.peer_url, self.stage.words())
     }
 
     /// Its name, with that in etcd's API if it differs.
-    pub(crate) fn label(&self) -> String {
+    pub fn label(&self) -> String {
         match self.member_name.as_ref().filter(|it| **it != self.name) {
             Some(member) => format!("{} ({})", self.name, member.escape_debug()),
             None => self.name.clone(),
@@ -49,7 +49,7 @@ impl TableMachine {
 }
 
 impl MachineStage {
-    pub(crate) const fn words(self) -> &'static str {
+    pub const fn words(self) -> &'static str {
         match self {
             Self::Unstarted => "has not started yet",
             Self::CatchingUp => "votes when it has caught up",

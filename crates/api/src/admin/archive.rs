@@ -9,29 +9,29 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hyper::Request;
 use hyper::body::Incoming;
+use paxosd_core::backup::archive::{StoredLog, Tip};
+use paxosd_core::paxos::log_file::{LogReader as _, StoredEntry};
+use paxosd_core::types::{FormatVersion, Slot};
+use paxosd_http::access::Admission;
+use paxosd_http::{Problem, Query};
+use paxosd_node::client::LocalLearner;
+use paxosd_node::client::problem::stopping;
+use paxosd_node::clock::Clock;
+use paxosd_node::learner::{LearnerHandle, Start};
+use paxosd_node::metrics::Metrics;
+use paxosd_node::{Settings, Streams};
+use paxosd_storage::{PartsLeft, Reader};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 
 use super::backup::{self, Source, not_now};
-use crate::api::problem::stopping;
-use crate::api::response::HttpResult;
-use crate::backup::archive::{StoredLog, Tip};
-use crate::http::access::Admission;
-use crate::http::{Problem, Query};
-use crate::node::client::LocalLearner;
-use crate::node::clock::Clock;
-use crate::node::learner::{LearnerHandle, Start};
-use crate::node::metrics::Metrics;
-use crate::node::{Settings, Streams};
-use crate::paxos::log_file::{LogReader as _, StoredEntry};
-use crate::storage::{PartsLeft, Reader};
-use crate::types::{FormatVersion, Slot};
+use crate::response::HttpResult;
 
 /// The most increments that a learner sends at the same time.
 const INCREMENTS_MAX: usize = 4;
 
 #[derive(Debug)]
-pub(in crate::api) struct ArchiveService {
+pub(crate) struct ArchiveService {
     settings: Settings,
     streams: Streams,
     clock: Clock,
@@ -41,7 +41,7 @@ pub(in crate::api) struct ArchiveService {
 }
 
 impl ArchiveService {
-    pub(in crate::api) fn new(
+    pub(crate) fn new(
         settings: Settings,
         streams: Streams,
         (clock, metrics): (Clock, Metrics),
@@ -52,7 +52,7 @@ impl ArchiveService {
     }
 
     /// `GET /backup`.
-    pub(in crate::api) async fn backup(
+    pub(crate) async fn backup(
         &self,
         caller: &Admission,
         request: &Request<Incoming>,
@@ -61,7 +61,7 @@ impl ArchiveService {
     }
 
     /// `GET /backup/base`: a head, and an ordinary backup.
-    pub(in crate::api) async fn base(&self) -> HttpResult {
+    pub(crate) async fn base(&self) -> HttpResult {
         let learner = self.up_to_date().await?;
         let permit = backup::permit(&self.local, learner)?;
         let (head, contents, state) = backup::head(learner, true).await?;
@@ -75,7 +75,7 @@ impl ArchiveService {
     }
 
     /// `GET /backup/increment`: a head, and the slots `after` the end of a chain.
-    pub(in crate::api) async fn increment(&self, request: &Request<Incoming>) -> HttpResult {
+    pub(crate) async fn increment(&self, request: &Request<Incoming>) -> HttpResult {
         let (query, asked_ms) = (Query::of(request.uri()), self.clock.unix_ms());
         let tip: Tip = query.get("after").and_then(|it| it.parse().ok()).ok_or_else(|| {
             Problem::bad_request("Bad query").hint("only the archiver makes this call")

@@ -9,25 +9,25 @@ use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::{Request, Response};
+use paxosd_core::backup::archive::Head;
+use paxosd_core::paxos::codec::snapshot::Snapshot;
+use paxosd_core::paxos::log_file::{LogReader as _, snapshot_parts};
+use paxosd_core::paxos::scrub::FileId;
+use paxosd_core::types::{Index, Slot};
+use paxosd_http::access::{Admission, hashes_refused};
+use paxosd_http::body::BodySender;
+use paxosd_http::{Body, Problem, Query};
+use paxosd_node::client::LocalLearner;
+use paxosd_node::client::problem::{FAULT_RETRY, stopping};
+use paxosd_node::learner::{Call, LearnerHandle, Missing, Start};
+use paxosd_node::{Settings, Streams};
+use paxosd_storage::{Contents, PartsLeft, end_part, snapshot_part, values_part};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
-use crate::api::list::read_query;
-use crate::api::problem::{FAULT_RETRY, stopping};
-use crate::api::response::{HttpResult, abort_unless};
-use crate::backup::archive::Head;
-use crate::http::access::{Admission, hashes_refused};
-use crate::http::body::BodySender;
-use crate::http::{Body, Problem, Query};
-use crate::node::client::LocalLearner;
-use crate::node::learner::{Call, LearnerHandle, Missing, Start};
-use crate::node::{Settings, Streams};
-use crate::paxos::codec::snapshot::Snapshot;
-use crate::paxos::log_file::{LogReader as _, snapshot_parts};
-use crate::paxos::scrub::FileId;
-use crate::storage::{Contents, PartsLeft, end_part, snapshot_part, values_part};
-use crate::types::{Index, Slot};
+use crate::list::read_query;
+use crate::response::{HttpResult, abort_unless};
 
 /// While clients write, the learner pauses after each piece for this many times as long as the
 /// piece took.

@@ -5,28 +5,28 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use hyper::{Response, StatusCode};
+use paxosd_core::paxos::log_file::ValueAt;
+use paxosd_core::types::{AcceptorId, Ballot, FormatVersion, Index, NodeId, Role};
+use paxosd_http::body::json as json_answer;
+use paxosd_http::{Body, Problem, Query};
+use paxosd_node::acceptor::AcceptorState;
+use paxosd_node::capacity::capacity;
+use paxosd_node::client::log_demands_users;
+use paxosd_node::client::problem::stopping;
+use paxosd_node::learner::{Origin, Wanted};
+use paxosd_node::limits::watches_used;
+use paxosd_node::machines::report;
+use paxosd_node::proposer::file;
+use paxosd_node::ring::{Entry, Sample};
+use paxosd_survey::cluster::Value;
+use paxosd_survey::limits::Used;
 use serde::Serialize;
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 
 use super::AdminService;
-use crate::api::problem::stopping;
-use crate::api::request::millis;
-use crate::api::response::Fields;
-use crate::http::body::json as json_answer;
-use crate::http::{Body, Problem, Query};
-use crate::node::acceptor::AcceptorState;
-use crate::node::capacity::capacity;
-use crate::node::client::log_demands_users;
-use crate::node::learner::{Origin, Wanted};
-use crate::node::limits::watches_used;
-use crate::node::machines::report;
-use crate::node::proposer::file;
-use crate::node::ring::{Entry, Sample};
-use crate::paxos::log_file::ValueAt;
-use crate::survey::cluster::Value;
-use crate::survey::limits::Used;
-use crate::types::{AcceptorId, Ballot, FormatVersion, Index, NodeId, Role};
+use crate::request::millis;
+use crate::response::Fields;
 
 /// How many values a learner shows.
 const VALUES: usize = 10;

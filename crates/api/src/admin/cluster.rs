@@ -6,18 +6,18 @@ use std::time::Duration;
 
 use hyper::body::Incoming;
 use hyper::{Request, Response};
+use paxosd_config::{Config, MachineConfig, NodeConfig};
+use paxosd_core::gossip::{NodeStatus, State, View};
+use paxosd_core::types::{Instant, NodeId};
+use paxosd_http::{Address, Body, Query, sse};
+use paxosd_node::advertised::client_urls;
+use paxosd_node::clock::rfc3339;
+use paxosd_node::gossip::{Call, GossipHandle};
+use paxosd_node::{Shared, own_host};
+use paxosd_survey::{Live, Plan, Source, Target};
 use tokio::time::sleep;
 
-use crate::api::response::HttpResult;
-use crate::config::{Config, MachineConfig, NodeConfig};
-use crate::gossip::{NodeStatus, State, View};
-use crate::http::{Address, Body, Query, sse};
-use crate::node::advertised::client_urls;
-use crate::node::clock::rfc3339;
-use crate::node::gossip::{Call, GossipHandle};
-use crate::node::{Shared, own_host};
-use crate::survey::{Live, Plan, Source, Target};
-use crate::types::{Instant, NodeId};
+use crate::response::HttpResult;
 
 /// Restarts and changes of the leader are counted for this time.
 const LATELY: Duration = Duration::from_secs(600);
@@ -184,7 +184,7 @@ fn on_its_machine(target: Target, config: &Config, me: &NodeConfig) -> Target {
 }
 
 /// The newest survey. `send` is the path that takes values on the port of the request.
-pub(in crate::api) async fn cluster(
+pub(crate) async fn cluster(
     live: &LiveCluster,
     send: Option<&'static str>,
     request: &Request<Incoming>,
@@ -194,7 +194,7 @@ pub(in crate::api) async fn cluster(
 }
 
 /// The surveys and the events of all nodes, as a stream.
-pub(in crate::api) fn cluster_events(
+pub(crate) fn cluster_events(
     live: &LiveCluster,
     send: Option<&'static str>,
     request: &Request<Incoming>,
@@ -204,8 +204,9 @@ pub(in crate::api) fn cluster_events(
 
 #[cfg(test)]
 mod tests {
+    use paxosd_config::Env;
+
     use super::*;
-    use crate::config::Env;
 
     #[test]
     fn a_node_that_the_file_lacks_is_shown_at_the_ports_of_its_machine() {

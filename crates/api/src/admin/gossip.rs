@@ -2,20 +2,20 @@
 
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
+use paxosd_core::gossip::GossipMessage;
+use paxosd_http::body::{check_json, json as json_answer};
+use paxosd_node::client::problem::stopping;
+use paxosd_node::gossip;
 
 use super::AdminService;
-use crate::api::problem::stopping;
-use crate::api::request::node_body;
-use crate::api::response::HttpResult;
-use crate::gossip::GossipMessage;
-use crate::http::body::{check_json, json as json_answer};
-use crate::node::gossip;
+use crate::request::node_body;
+use crate::response::HttpResult;
 
 impl AdminService {
-    pub(in crate::api) async fn gossip(&self, request: &mut Request<Incoming>) -> HttpResult {
+    pub(crate) async fn gossip(&self, request: &mut Request<Incoming>) -> HttpResult {
         check_json(request.headers())?;
         let body = node_body(&self.shared.config(), request).await?;
-        let refuse = |refusal: crate::gossip::Refusal| {
+        let refuse = |refusal: paxosd_core::gossip::Refusal| {
             let status = StatusCode::from_u16(refusal.status()).unwrap_or(StatusCode::BAD_REQUEST);
             json_answer(status, &refusal.body())
         };
@@ -30,7 +30,7 @@ impl AdminService {
         }
     }
 
-    pub(in crate::api) async fn gossip_nodes(&self) -> HttpResult {
+    pub(crate) async fn gossip_nodes(&self) -> HttpResult {
         let mut view = self.gossip.ask(gossip::Call::View).await.ok_or_else(stopping)?;
         // What this node has seen itself counts more than gossip.
         view.leader = self.shared.leader_node().or(view.leader);

@@ -4,18 +4,18 @@ use std::sync::atomic::Ordering;
 
 use hyper::body::Incoming;
 use hyper::{Request, Response, StatusCode};
+use paxosd_core::types::{FormatVersion, Role};
+use paxosd_http::body::json as json_answer;
+use paxosd_http::{Body, Query};
+use paxosd_node::acceptor::{AcceptorHandle, AcceptorState};
+use paxosd_node::client::{LOADING, LearnerClient, NOT_CAUGHT_UP};
+use paxosd_node::readiness::{QuorumProbe, SECOND_CLUSTER, is_second_cluster};
+use paxosd_survey::ONLY_CLUSTER;
 use serde::Serialize;
 use serde_json::json;
 
 use super::AdminService;
-use crate::api::response::HttpResult;
-use crate::http::body::json as json_answer;
-use crate::http::{Body, Query};
-use crate::node::acceptor::{AcceptorHandle, AcceptorState};
-use crate::node::client::{LOADING, LearnerClient, NOT_CAUGHT_UP};
-use crate::node::readiness::{QuorumProbe, SECOND_CLUSTER, is_second_cluster};
-use crate::survey::ONLY_CLUSTER;
-use crate::types::{FormatVersion, Role};
+use crate::response::HttpResult;
 
 /// Why an acceptor with an empty directory is not healthy.
 const NOT_YET_A_MEMBER: &str = "its directory is empty, and no proposer has made it a voting \
@@ -44,7 +44,7 @@ impl Check {
 }
 
 impl AdminService {
-    pub(in crate::api) async fn health(&self, request: &Request<Incoming>) -> Response<Body> {
+    pub(crate) async fn health(&self, request: &Request<Incoming>) -> Response<Body> {
         let mut checks = self.checks().await;
         checks.extend(self.quorum_check(Query::of(request.uri())).await);
         checks.extend(self.disk_check());
@@ -100,7 +100,7 @@ impl AdminService {
 
     /// Alive as long as the role's event loop responds. Other faults do not count here, because a
     /// restart would not fix them.
-    pub(in crate::api) async fn livez(&self, request: &Request<Incoming>) -> HttpResult {
+    pub(crate) async fn livez(&self, request: &Request<Incoming>) -> HttpResult {
         let turns = match self.shared.me.role {
             Role::Proposer => self.roles.proposer_status().await.is_some(),
             // Its thread waits for the disk, and a slow disk does not mean a dead process.
@@ -118,7 +118,7 @@ impl AdminService {
 
     /// With `?connected`, a node that is cut off is not ready either. That is for load balancers.
     /// An older node ignores the option, so the same check works during an upgrade.
-    pub(in crate::api) async fn readyz(&self, request: &Request<Incoming>) -> HttpResult {
+    pub(crate) async fn readyz(&self, request: &Request<Incoming>) -> HttpResult {
         let mut checks = self.checks().await;
         checks.extend(self.quorum_check(Query::of(request.uri())).await);
         if Query::of(request.uri()).flag("connected", false)? {

@@ -2,14 +2,14 @@
 
 use hyper::body::Incoming;
 use hyper::{Request, Response, StatusCode};
+use paxosd_http::body::json as json_answer;
+use paxosd_http::{Body, Query, sse};
+use paxosd_node::client::problem::stopping;
+use paxosd_node::ring::Entry;
 use tokio::sync::mpsc;
 
 use super::AdminService;
-use crate::api::problem::stopping;
-use crate::api::response::HttpResult;
-use crate::http::body::json as json_answer;
-use crate::http::{Body, Query, sse};
-use crate::node::ring::Entry;
+use crate::response::HttpResult;
 
 /// Events on one page of `/view-logs`, unless the caller sets a limit.
 const EVENTS_DEFAULT: usize = 100;
@@ -19,7 +19,7 @@ const EVENTS_DEFAULT: usize = 100;
 const EVENTS_PAGE: usize = 64;
 
 impl AdminService {
-    pub(in crate::api) async fn view_logs(&self, request: &Request<Incoming>) -> HttpResult {
+    pub(crate) async fn view_logs(&self, request: &Request<Incoming>) -> HttpResult {
         let query = Query::of(request.uri());
         let ring = &self.shared.ring;
         let since = query.parse("since")?.map(|since| ring.seen(since));

@@ -4,25 +4,25 @@ use std::time::Duration;
 
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
+use paxosd_core::paxos::machines::{CallRefusal, FileEdit, MACHINES_KEY, MemberCall, Roster};
+use paxosd_core::types::Epoch;
+use paxosd_http::body::{BodyLimit, json as json_answer, read_json};
+use paxosd_http::{Problem, Query};
+use paxosd_node::audit::Origin;
+use paxosd_node::client::problem::stopping;
+use paxosd_node::gossip::Call;
+use paxosd_node::machines::calls::{
+    CallRequest, CallResponse, address_fault, ask_leader, run_here,
+};
+use paxosd_node::machines::joins::{self, JoinRequest, NAME_BYTES_MAX};
+use paxosd_storage::roster::TableEpoch;
 use serde::Deserialize;
 use serde_json::json;
 
 use super::members::{TIMEOUT_MS, in_doubt};
 use super::{AdminService, MembersService};
-use crate::api::problem::stopping;
-use crate::api::request::{json_body, millis, node_body, parse_object, timeout_or};
-use crate::api::response::HttpResult;
-use crate::http::body::{BodyLimit, json as json_answer, read_json};
-use crate::http::{Problem, Query};
-use crate::node::audit::Origin;
-use crate::node::gossip::Call;
-use crate::node::machines::calls::{
-    CallRequest, CallResponse, address_fault, ask_leader, run_here,
-};
-use crate::node::machines::joins::{self, JoinRequest, NAME_BYTES_MAX};
-use crate::paxos::machines::{CallRefusal, FileEdit, MACHINES_KEY, MemberCall, Roster};
-use crate::storage::roster::TableEpoch;
-use crate::types::Epoch;
+use crate::request::{json_body, millis, node_body, parse_object, timeout_or};
+use crate::response::HttpResult;
 
 /// Anybody may ask to join, so the request gets little memory.
 const JOIN_LIMIT: BodyLimit = BodyLimit {
@@ -38,10 +38,7 @@ struct EpochBody {
 
 impl MembersService {
     /// Changes the table. Any proposer passes the call on to the leader.
-    pub(in crate::api) async fn change_machines(
-        &self,
-        mut request: Request<Incoming>,
-    ) -> HttpResult {
+    pub(crate) async fn change_machines(&self, mut request: Request<Incoming>) -> HttpResult {
         let timeout = timeout_or(millis(Query::of(request.uri()), "timeout_ms")?, TIMEOUT_MS);
         let wanted: CallRequest =
             parse_object(&json_body(&self.shared.config(), &mut request).await?)?;
@@ -92,7 +89,7 @@ impl MembersService {
         }
     }
 
-    pub(in crate::api) async fn join(&self, mut request: Request<Incoming>) -> HttpResult {
+    pub(crate) async fn join(&self, mut request: Request<Incoming>) -> HttpResult {
         let wanted: JoinRequest = parse_object(&read_json(&mut request, &JOIN_LIMIT).await?)?;
         check_name(wanted.name.as_deref())?;
         Ok(json_answer(StatusCode::OK, &joins::answer(&self.shared, &wanted).await))
@@ -117,7 +114,7 @@ impl MembersService {
 
 impl AdminService {
     /// Another machine tells this learner its epoch. The learner knows its cluster from its disk.
-    pub(in crate::api) async fn take_epoch(&self, mut request: Request<Incoming>) -> HttpResult {
+    pub(crate) async fn take_epoch(&self, mut request: Request<Incoming>) -> HttpResult {
         let EpochBody { epoch } =
             parse_object(&node_body(&self.shared.config(), &mut request).await?)?;
         let own = self.shared.epoch.borrow().as_ref().map(Epoch::id);

@@ -6,26 +6,26 @@ use std::time::Duration;
 
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
+use paxosd_core::paxos::edits::{Edit, Edits};
+use paxosd_core::paxos::proposer::{
+    ChangeMembers, ChangeRefusal, ChangeStatus, HandOverRefusal, Members, ProposerStatus,
+};
+use paxosd_core::types::{AcceptorId, Epoch, LearnerId, NodeId, ProposerId, Role};
+use paxosd_http::body::{check_json, json as json_answer};
+use paxosd_http::{Caller, Problem, Query};
+use paxosd_node::Shared;
+use paxosd_node::audit::Origin;
+use paxosd_node::client::problem::stopping;
+use paxosd_node::gossip::{Call, GossipHandle};
+use paxosd_node::machines::report;
+use paxosd_node::proposer::{ProposerHandle, file};
+use paxosd_survey::id_in;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use crate::api::problem::stopping;
-use crate::api::request::{json_body, millis, parse_object, timeout_or};
-use crate::api::response::HttpResult;
-use crate::http::body::{check_json, json as json_answer};
-use crate::http::{Caller, Problem, Query};
-use crate::node::Shared;
-use crate::node::audit::Origin;
-use crate::node::gossip::{Call, GossipHandle};
-use crate::node::machines::report;
-use crate::node::proposer::{ProposerHandle, file};
-use crate::paxos::edits::{Edit, Edits};
-use crate::paxos::proposer::{
-    ChangeMembers, ChangeRefusal, ChangeStatus, HandOverRefusal, Members, ProposerStatus,
-};
-use crate::survey::id_in;
-use crate::types::{AcceptorId, Epoch, LearnerId, NodeId, ProposerId, Role};
+use crate::request::{json_body, millis, parse_object, timeout_or};
+use crate::response::HttpResult;
 
 /// How often a change is polled until it is over.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -64,14 +64,14 @@ struct LeaderBody {
 
 /// Serves `/members` on a proposer.
 #[derive(Debug)]
-pub(in crate::api) struct MembersService {
+pub(crate) struct MembersService {
     pub(super) shared: Arc<Shared>,
     pub(super) proposer: ProposerHandle,
     pub(super) gossip: GossipHandle,
 }
 
 impl MembersService {
-    pub(in crate::api) const fn new(
+    pub(crate) const fn new(
         shared: Arc<Shared>,
         proposer: ProposerHandle,
         gossip: GossipHandle,
@@ -80,16 +80,13 @@ impl MembersService {
     }
 
     /// Who votes, and how far a change is.
-    pub(in crate::api) async fn members(&self) -> HttpResult {
+    pub(crate) async fn members(&self) -> HttpResult {
         let (epoch, status) = self.membership().await?;
         Ok(json_answer(StatusCode::OK, &self.members_body(&epoch, &status).await))
     }
 
     /// Changes who votes. Answers when the change is over.
-    pub(in crate::api) async fn change_members(
-        &self,
-        mut request: Request<Incoming>,
-    ) -> HttpResult {
+    pub(crate) async fn change_members(&self, mut request: Request<Incoming>) -> HttpResult {
         self.check_admin_calls(&request)?;
         let timeout_ms = millis(Query::of(request.uri()), "timeout_ms")?;
         let deadline = Instant::now() + timeout_or(timeout_ms, TIMEOUT_MS);
@@ -142,7 +139,7 @@ impl MembersService {
     /// Applies the file of this leader, although too few proposers of the recorded file have it.
     /// Answers when the change is over. The caller chooses no members, so this needs no
     /// `api.admin_calls`.
-    pub(in crate::api) async fn apply_file(&self, request: Request<Incoming>) -> HttpResult {
+    pub(crate) async fn apply_file(&self, request: Request<Incoming>) -> HttpResult {
         check_json(request.headers())?;
         let timeout_ms = millis(Query::of(request.uri()), "timeout_ms")?;
         let deadline = Instant::now() + timeout_or(timeout_ms, TIMEOUT_MS);
@@ -194,7 +191,7 @@ impl MembersService {
     }
 
     /// Lets another proposer lead. Answers when it does.
-    pub(in crate::api) async fn move_leader(&self, mut request: Request<Incoming>) -> HttpResult {
+    pub(crate) async fn move_leader(&self, mut request: Request<Incoming>) -> HttpResult {
         self.check_admin_calls(&request)?;
         let timeout_ms = millis(Query::of(request.uri()), "timeout_ms")?;
         let deadline = Instant::now() + timeout_or(timeout_ms, TIMEOUT_MS);

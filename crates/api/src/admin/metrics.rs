@@ -2,17 +2,17 @@
 
 use hyper::Response;
 use hyper::header::HeaderMap;
+use paxosd_core::types::Role;
+use paxosd_http::Body;
+use paxosd_node::acceptor::{AcceptorHandle, AcceptorState};
+use paxosd_node::capacity::key_store;
+use paxosd_node::metrics::etcd_text;
+use paxosd_survey::limits::Used;
 
 use super::{AdminService, exposition};
-use crate::http::Body;
-use crate::node::acceptor::{AcceptorHandle, AcceptorState};
-use crate::node::capacity::key_store;
-use crate::node::metrics::etcd_text;
-use crate::survey::limits::Used;
-use crate::types::Role;
 
 impl AdminService {
-    pub(in crate::api) async fn metrics(&self, request: &HeaderMap) -> Response<Body> {
+    pub(crate) async fn metrics(&self, request: &HeaderMap) -> Response<Body> {
         let metrics = &self.shared.metrics;
         let gauges = metrics.gauges();
         metrics.files().set(&self.shared.disk.report());

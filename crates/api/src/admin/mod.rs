@@ -17,13 +17,14 @@ mod state;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 
+use paxosd_node::gossip::GossipHandle;
+use paxosd_node::{Roles, Shared};
+
 pub(super) use self::archive::ArchiveService;
 pub(crate) use self::cluster::start_surveys;
 pub use self::cluster::{LiveCluster, Nodes};
 pub(super) use self::cluster::{cluster, cluster_events};
 pub(super) use self::members::MembersService;
-use crate::node::gossip::GossipHandle;
-use crate::node::{Roles, Shared};
 
 /// Serves what every role reports about itself.
 #[derive(Debug)]

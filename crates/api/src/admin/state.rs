@@ -2,19 +2,19 @@
 
 use std::time::Duration;
 
+use paxosd_core::paxos::log_file::ValueAt;
+use paxosd_core::types::{AcceptorId, Ballot, Index, NodeId, Role};
+use paxosd_node::acceptor::AcceptorState;
+use paxosd_node::gateway;
+use paxosd_node::learner::Wanted;
 use serde::Serialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 use tokio::time::timeout;
 
 use super::AdminService;
-use crate::api::list::{ResponseBody, ValueBody, raw, render_values};
-use crate::api::response::Fields;
-use crate::node::acceptor::AcceptorState;
-use crate::node::gateway;
-use crate::node::learner::Wanted;
-use crate::paxos::log_file::ValueAt;
-use crate::types::{AcceptorId, Ballot, Index, NodeId, Role};
+use crate::list::{ResponseBody, ValueBody, raw, render_values};
+use crate::response::Fields;
 
 /// How many of the newest values or responses are shown with all their details.
 const RECENT: usize = 10;

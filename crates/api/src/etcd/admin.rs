@@ -1,13 +1,14 @@
 //! Serves etcd's calls for the status, alarms and hashes.
 
-use super::{Etcd, storage_version, unexpected};
-use crate::etcd::Error;
-use crate::etcd::messages::{
+use paxosd_core::kv::{Lookup, LookupContent};
+use paxosd_core::types::Revision;
+use paxosd_etcd::Error;
+use paxosd_etcd::messages::{
     AlarmAction, AlarmRequest, AlarmResponse, HashKVRequest, HashKVResponse, HashResponse,
     StatusResponse,
 };
-use crate::kv::{Lookup, LookupContent};
-use crate::types::Revision;
+
+use super::{Etcd, storage_version, unexpected};
 
 /// An empty database is not empty either. Programs divide by its size.
 const EMPTY_BYTES: u64 = 4096;

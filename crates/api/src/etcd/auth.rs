@@ -6,20 +6,20 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use hyper::Response;
-
-use super::object::named;
-use super::{Etcd, Format, unexpected};
-use crate::etcd::auth::{
+use paxosd_core::kv::users::{self, Credential, Edit, ROOT, Table};
+use paxosd_core::kv::{KeyRange, Refusal};
+use paxosd_etcd::auth::{
     EditResponse, GrantPermissionRequest, GrantRoleRequest, NameRequest, PasswordRequest,
     Permission, RevokePermissionRequest, RevokeRoleRequest, RoleRequest, RoleResponse,
     RolesResponse, UserAddRequest, UsersResponse,
 };
-use crate::etcd::{Error, Rpc};
-use crate::http::{Body, Caller};
-use crate::kv::users::{self, Credential, Edit, ROOT, Table};
-use crate::kv::{KeyRange, Refusal};
-use crate::node::access::PASSWORD_BYTES_MAX;
-use crate::node::audit::Origin;
+use paxosd_etcd::{Error, Rpc};
+use paxosd_http::{Body, Caller};
+use paxosd_node::access::PASSWORD_BYTES_MAX;
+use paxosd_node::audit::Origin;
+
+use super::object::named;
+use super::{Etcd, Format, unexpected};
 
 impl Etcd {
     pub(super) async fn manage_users(

@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use paxosd_http::budget::{Budgets, Permit, hold};
 use tokio::time::timeout;
 
 use super::format::Answers;
-use crate::budget::{Budgets, Permit, hold};
 
 /// The longest message that is collected. A longer one goes out in several chunks, which only
 /// clients that look for the ends of lines can read.
@@ -73,10 +73,10 @@ impl Chunks {
 #[cfg(test)]
 mod tests {
     use http_body_util::BodyExt as _;
+    use paxosd_node::metrics::CountedCall;
 
     use super::*;
-    use crate::api::etcd::Format;
-    use crate::node::metrics::CountedCall;
+    use crate::etcd::Format;
 
     /// The chunks that `texts` become after a revision of `encoded_len` was announced.
     async fn chunks_of(encoded_len: u64, texts: &[&'static str]) -> Vec<Bytes> {

@@ -8,6 +8,14 @@ use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, HeaderMap};
 use hyper::{Response, StatusCode};
+use paxosd_etcd::messages::TxnRequest;
+use paxosd_etcd::{Error, Frames, frame, weigh_json, weigh_txn};
+use paxosd_http::body::{BodyError, BodySender, JSON, json_bytes};
+use paxosd_http::budget::hold;
+use paxosd_http::grpc::GRPC;
+use paxosd_http::sse::unbuffered;
+use paxosd_http::{Body, grpc};
+use paxosd_node::metrics::CountedCall;
 use prost::Message;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -15,22 +23,14 @@ use serde_json::json;
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use crate::api::response::CountedAs;
-use crate::budget::hold;
-use crate::etcd::messages::TxnRequest;
-use crate::etcd::{Error, Frames, frame, weigh_json, weigh_txn};
-use crate::http::body::{BodyError, BodySender, JSON, json_bytes};
-use crate::http::grpc::GRPC;
-use crate::http::sse::unbuffered;
-use crate::http::{Body, grpc};
-use crate::node::metrics::CountedCall;
+use crate::response::CountedAs;
 
 /// Most messages are shorter in JSON, so their buffer need not grow.
 const USUAL_BYTES: usize = 512;
 
 /// How a caller writes messages. The answer is written in the same way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::api) enum Format {
+pub(crate) enum Format {
     /// One JSON object for each message.
     Json,
     /// Protobuf, as gRPC frames it.
@@ -39,7 +39,7 @@ pub(in crate::api) enum Format {
 
 impl Format {
     /// The format that the headers of a request declare.
-    pub(in crate::api) fn of(headers: &HeaderMap) -> Self {
+    pub(crate) fn of(headers: &HeaderMap) -> Self {
         if grpc::is_declared(headers) { Self::Grpc } else { Self::Json }
     }
 
@@ -280,9 +280,10 @@ fn line(value: &impl Serialize) -> Bytes {
 
 #[cfg(test)]
 mod tests {
+    use paxosd_core::kv::Refusal;
+    use paxosd_etcd::messages::RequestOp;
+
     use super::*;
-    use crate::etcd::messages::RequestOp;
-    use crate::kv::Refusal;
 
     #[tokio::test]
     async fn an_error_never_continues_a_line_of_json() {

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use paxosd_etcd::messages::{HealthCheckRequest, HealthCheckResponse, ServingStatus};
+use paxosd_etcd::{Code, Error};
 use tokio::time::sleep;
 
 use super::Etcd;
 use super::format::Answers;
 use super::lease::stopped;
-use crate::etcd::messages::{HealthCheckRequest, HealthCheckResponse, ServingStatus};
-use crate::etcd::{Code, Error};
 
 /// The names that a caller can ask for. The empty one means the whole server.
 const SERVICES: [&str; 9] = [

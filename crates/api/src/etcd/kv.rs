@@ -1,16 +1,18 @@
 //! Writes of keys, transactions and compaction.
 
-use prost::Message as _;
-
-use super::{Etcd, unexpected};
-use crate::etcd::Error;
-use crate::etcd::messages::{
+use paxosd_core::kv::{
+    Answer, Lookup, LookupContent, Op, OpAnswer, Request as Change, Txn, TxnAnswer,
+};
+use paxosd_core::types::Revision;
+use paxosd_etcd::Error;
+use paxosd_etcd::messages::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest,
     PutResponse, RequestOp, TxnRequest, TxnResponse,
 };
-use crate::kv::{Answer, Lookup, LookupContent, Op, OpAnswer, Request as Change, Txn, TxnAnswer};
-use crate::node::client::Changed;
-use crate::types::Revision;
+use paxosd_node::client::Changed;
+use prost::Message as _;
+
+use super::{Etcd, unexpected};
 
 impl Etcd {
     pub(super) async fn put(&self, request: PutRequest) -> Result<PutResponse, Error> {

@@ -4,19 +4,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::Response;
-
-use super::format::Format;
-use super::{Etcd, unexpected};
-use crate::api::response::{answer_with, is_short};
-use crate::etcd::Error;
-use crate::etcd::messages::{
+use paxosd_core::kv::{
+    Answer, Grant, LeaseId, Lookup, LookupContent, Refusal, Request as Change, told_ttl,
+};
+use paxosd_etcd::Error;
+use paxosd_etcd::messages::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseLeasesResponse, LeaseRevokeRequest,
     LeaseRevokeResponse, LeaseStatus, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
-use crate::http::Body;
-use crate::kv::{
-    Answer, Grant, LeaseId, Lookup, LookupContent, Refusal, Request as Change, told_ttl,
-};
+use paxosd_http::Body;
+
+use super::format::Format;
+use super::{Etcd, unexpected};
+use crate::response::{answer_with, is_short};
 
 /// The shortest time that a lease can last, in seconds. Its holder must have time to renew it.
 const TTL_MIN: i64 = 2;

@@ -18,26 +18,26 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use paxosd_core::kv::{
+    Answer, Attach, Compare, Content, Delete, Entry, KeyRange, LeaseId, Lookup, LookupContent, Op,
+    OpAnswer, Put, Range, Refusal, Relation, Request as Change, Sort, SortBy, Target, Txn,
+    TxnAnswer, Watch, Window,
+};
+use paxosd_core::types::Revision;
+use paxosd_core::types::xxh3::xxh3_128;
+use paxosd_etcd::messages::{
+    CampaignRequest, CampaignResponse, KeyValue, LeaderKey, LeaderRequest, LeaderResponse,
+    LeaseGrantRequest, LockRequest, LockResponse, ProclaimRequest, ProclaimResponse, ResignRequest,
+    ResignResponse, UnlockRequest, UnlockResponse,
+};
+use paxosd_etcd::{Code, Error};
+use paxosd_node::audit::Origin;
+use paxosd_node::client::CallError;
 use tokio::time::sleep;
 
 use super::format::Answers;
 use super::lease::stopped;
 use super::{Etcd, unexpected};
-use crate::etcd::messages::{
-    CampaignRequest, CampaignResponse, KeyValue, LeaderKey, LeaderRequest, LeaderResponse,
-    LeaseGrantRequest, LockRequest, LockResponse, ProclaimRequest, ProclaimResponse, ResignRequest,
-    ResignResponse, UnlockRequest, UnlockResponse,
-};
-use crate::etcd::{Code, Error};
-use crate::kv::{
-    Answer, Attach, Compare, Content, Delete, Entry, KeyRange, LeaseId, Lookup, LookupContent, Op,
-    OpAnswer, Put, Range, Refusal, Relation, Request as Change, Sort, SortBy, Target, Txn,
-    TxnAnswer, Watch, Window,
-};
-use crate::node::audit::Origin;
-use crate::node::client::CallError;
-use crate::types::Revision;
-use crate::types::xxh3::xxh3_128;
 
 /// How long the lease of a caller lasts if the caller has none, in seconds.
 const TTL: i64 = 60;

@@ -3,19 +3,19 @@
 use std::time::Instant;
 
 use bytes::Bytes;
+use paxosd_core::kv::Refusal;
+use paxosd_core::kv::users::Credential;
+use paxosd_core::types::Revision;
+use paxosd_etcd::messages::{AuthStatusResponse, AuthenticateRequest, AuthenticateResponse};
+use paxosd_etcd::{Code, Error};
+use paxosd_http::access::{LOGIN_PREFIX, Users, hash};
+use paxosd_node::audit::Origin;
+use paxosd_node::client::confirm_users;
 use uuid::Uuid;
 
 use super::Etcd;
 use super::object::named;
-use crate::api::admission::PATIENCE;
-use crate::etcd::messages::{AuthStatusResponse, AuthenticateRequest, AuthenticateResponse};
-use crate::etcd::{Code, Error};
-use crate::http::access::{LOGIN_PREFIX, Users, hash};
-use crate::kv::Refusal;
-use crate::kv::users::Credential;
-use crate::node::audit::Origin;
-use crate::node::client::confirm_users;
-use crate::types::Revision;
+use crate::admission::PATIENCE;
 
 impl Etcd {
     /// A password may be a token itself. Then the name does not matter, and nothing is written.

@@ -4,19 +4,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::Response;
+use paxosd_config::Url;
+use paxosd_core::paxos::machines::{CallRefusal, MemberCall, NewMachine};
+use paxosd_core::types::machines::{MemberId, PeerAddress};
+use paxosd_etcd::messages::{
+    MemberAddRequest, MemberAddResponse, MemberIdRequest, MemberUpdateRequest,
+};
+use paxosd_etcd::{Code, Error, Rpc};
+use paxosd_http::Body;
+use paxosd_node::audit::Origin;
+use paxosd_node::machines::calls::{address_fault, ask_leader};
 
 use super::admin::NO_LEADER;
 use super::{Etcd, Format, Terms};
-use crate::config::Url;
-use crate::etcd::messages::{
-    MemberAddRequest, MemberAddResponse, MemberIdRequest, MemberListResponse, MemberUpdateRequest,
-};
-use crate::etcd::{Code, Error, Rpc};
-use crate::http::Body;
-use crate::node::audit::Origin;
-use crate::node::machines::calls::{address_fault, ask_leader};
-use crate::paxos::machines::{CallRefusal, MemberCall, NewMachine};
-use crate::types::machines::{MemberId, PeerAddress};
 
 /// How long a call may take, if its caller allows that.
 const TIMEOUT_MAX: Duration = Duration::from_secs(20);
@@ -55,9 +55,7 @@ impl Etcd {
         if rpc != Rpc::MemberAdd {
             return Ok(format.answer(&listed));
         }
-        let MemberListResponse { header, members } = listed;
-        let member = members.iter().find(|it| it.ID == id.0).cloned();
-        Ok(format.answer(&MemberAddResponse { header, member, members }))
+        Ok(format.answer(&MemberAddResponse::new(listed, id.0)))
     }
 }
 

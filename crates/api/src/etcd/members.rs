@@ -2,25 +2,25 @@
 
 use std::time::Duration;
 
+use paxosd_core::types::machines::{Entry, MemberId};
+use paxosd_core::types::{NodeId, Role};
+use paxosd_etcd::messages::{
+    MemberInfo, MemberListResponse, MoveLeaderRequest, MoveLeaderResponse,
+};
+use paxosd_etcd::{Code, Error};
+use paxosd_http::{Address, Caller};
+use paxosd_node::Shared;
+use paxosd_node::advertised::listed_urls;
+use paxosd_node::audit::Origin;
+use paxosd_node::client::reason;
+use paxosd_node::gossip::Call;
+use paxosd_storage::roster::TableEpoch;
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 
 use super::Etcd;
 use super::admin::NO_LEADER;
 use super::lease::stopped;
-use crate::etcd::messages::{
-    MemberInfo, MemberListResponse, MoveLeaderRequest, MoveLeaderResponse,
-};
-use crate::etcd::{Code, Error};
-use crate::http::{Address, Caller};
-use crate::node::Shared;
-use crate::node::advertised::listed_urls;
-use crate::node::audit::Origin;
-use crate::node::client::reason;
-use crate::node::gossip::Call;
-use crate::storage::roster::TableEpoch;
-use crate::types::machines::{Entry, MemberId};
-use crate::types::{NodeId, Role};
 
 /// How long a call waits for the cluster id. After that, its answer has none.
 const ID_TIMEOUT: Duration = Duration::from_secs(1);

@@ -5,15 +5,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use hyper::Request;
 use hyper::body::Incoming;
+use paxosd_core::kv::KeyRange;
+use paxosd_etcd::auth::{GrantRoleRequest, NameRequest, RoleRequest};
+use paxosd_etcd::messages::{DeleteRangeRequest, PutRequest, RangeRequest};
+use paxosd_etcd::{Error, Packed, Rpc};
+use paxosd_http::body::read;
+use paxosd_http::{BodyLimit, grpc};
+use paxosd_node::audit::{quoted, range_of};
 
 use super::Format;
-use crate::etcd::auth::{GrantRoleRequest, NameRequest, RoleRequest};
-use crate::etcd::messages::{DeleteRangeRequest, PutRequest, RangeRequest};
-use crate::etcd::{Error, Packed, Rpc};
-use crate::http::body::read;
-use crate::http::{BodyLimit, grpc};
-use crate::kv::KeyRange;
-use crate::node::audit::{quoted, range_of};
 
 /// A longer or slower request gets a line without an object.
 const LIMIT: BodyLimit = BodyLimit {
@@ -24,7 +24,7 @@ const LIMIT: BodyLimit = BodyLimit {
 
 /// The user, role or keys that `request` is about.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the other calls name no single object")]
-pub(in crate::api) async fn object_in(rpc: Rpc, request: &mut Request<Incoming>) -> Option<String> {
+pub(crate) async fn object_in(rpc: Rpc, request: &mut Request<Incoming>) -> Option<String> {
     let object: fn(Format, &Bytes) -> Result<String, Error> = match rpc {
         Rpc::Put => |it, body| it.read(body).map(|it: PutRequest| quoted(&it.key)),
         Rpc::Range => |it, body| it.read(body).map(|it: RangeRequest| keys(it.key, it.range_end)),

@@ -5,11 +5,10 @@
 
 use std::time::Duration;
 
+use paxosd_etcd::Error;
+use paxosd_http::budget::{Budgets, Permit};
+use paxosd_node::client::etcd_error::too_many_requests;
 use tokio::time::timeout;
-
-use super::error::too_many_requests;
-use crate::budget::{Budgets, Permit};
-use crate::etcd::Error;
 
 /// A write of up to this size never waits.
 const SHORT_BYTES_MAX: usize = 32 << 10;

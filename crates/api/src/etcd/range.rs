@@ -5,23 +5,23 @@ use std::mem::take;
 use bytes::Bytes;
 use hyper::header::{CONTENT_TYPE, HeaderMap};
 use hyper::{Response, StatusCode};
+use paxosd_core::kv::{Entry, Range, RangeAnswer};
+use paxosd_etcd::Error;
+use paxosd_etcd::messages::{RangeRequest, RangeResponse, RangeStreamResponse};
+use paxosd_etcd::ranges::{
+    around_grpc, around_json, before_streamed_part, decode_part, part_in_json, totals,
+};
+use paxosd_http::access::Denial;
+use paxosd_http::body::{BodyError, BodySender, JSON};
+use paxosd_http::budget::{Budgets, hold};
+use paxosd_http::{Body, PollOnWake, grpc};
+use paxosd_node::client::{CallError, Parts, RangeRead, permit_for};
+use paxosd_node::readiness::machine_fault;
 use prost::Message as _;
 
 use super::format::{Answers, Format};
 use super::terms::Terms;
 use super::{Etcd, EtcdService, refused};
-use crate::budget::{Budgets, hold};
-use crate::etcd::Error;
-use crate::etcd::messages::{RangeRequest, RangeResponse, RangeStreamResponse};
-use crate::etcd::ranges::{
-    around_grpc, around_json, before_streamed_part, decode_part, part_in_json, totals,
-};
-use crate::http::access::Denial;
-use crate::http::body::{BodyError, BodySender, JSON};
-use crate::http::{Body, PollOnWake, grpc};
-use crate::kv::{Entry, Range, RangeAnswer};
-use crate::node::client::{CallError, Parts, RangeRead, permit_for};
-use crate::node::readiness::machine_fault;
 
 /// A JSON answer of up to this size in protobuf is sent in one piece, which `?pretty` needs.
 const WHOLE_JSON_BYTES_MAX: u64 = 256 << 10;
@@ -37,7 +37,7 @@ const HEALTH_KEY: &str = "health";
 
 impl EtcdService {
     /// The answer to a `Range` whose caller may read nothing.
-    pub(in crate::api) async fn refuse_range(
+    pub(crate) async fn refuse_range(
         &self,
         headers: &HeaderMap,
         denial: &Denial,

@@ -12,16 +12,16 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use hyper::Response;
+use paxosd_core::kv::{Answer, LeaseId, Request as Change};
+use paxosd_etcd::messages::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
+use paxosd_etcd::{Code, Error};
+use paxosd_http::Body;
 use tokio::time::timeout;
 
 use super::Etcd;
 use super::error::repeatable;
 use super::format::{Answers, Requests, json_stream};
 use super::lease::stopped;
-use crate::etcd::messages::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
-use crate::etcd::{Code, Error};
-use crate::http::Body;
-use crate::kv::{Answer, LeaseId, Request as Change};
 
 /// Leases of one stream that are renewed at the same time.
 const RENEWALS_MAX: usize = 64;

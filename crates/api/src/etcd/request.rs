@@ -6,15 +6,15 @@ use bytes::Bytes;
 use hyper::Request;
 use hyper::body::Incoming;
 use hyper::header::ORIGIN;
+use paxosd_etcd::{Error, Packed};
+use paxosd_http::body::{check_json, read};
+use paxosd_http::budget::Permit;
+use paxosd_http::{BodyLimit, grpc};
+use paxosd_node::client::etcd_error::error_of;
 use tokio::task::spawn_blocking;
 
-use super::error::error_of;
 use super::lease::stopped;
 use super::{Etcd, Format, pace};
-use crate::budget::Permit;
-use crate::etcd::{Error, Packed};
-use crate::http::body::{check_json, read};
-use crate::http::{BodyLimit, grpc};
 
 /// How much longer than a write a message may be, as in etcd.
 const OVERHEAD_BYTES: usize = 512 << 10;

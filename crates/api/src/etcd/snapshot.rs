@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use http_body_util::BodyExt as _;
 use hyper::header::CONTENT_LENGTH;
+use paxosd_etcd::Error;
+use paxosd_etcd::messages::SnapshotResponse;
 use tokio::time::timeout;
 use tracing::warn;
 
 use super::format::Answers;
 use super::lease::stopped;
 use super::{Etcd, storage_version};
-use crate::etcd::Error;
-use crate::etcd::messages::SnapshotResponse;
 
 /// How long the learner may say nothing.
 const SILENCE: Duration = Duration::from_secs(30);

@@ -4,14 +4,14 @@ use std::future::pending;
 use std::time::Duration;
 
 use hyper::header::{HeaderMap, HeaderName};
+use paxosd_etcd::{Code, Error, Rpc};
+use paxosd_http::grpc;
+use paxosd_node::client::KvClient;
 use tokio::time::{Instant, sleep_until};
 
 use super::admin::NO_LEADER;
 use super::error::{repeatable, repeatable_login};
 use super::format::Format;
-use crate::etcd::{Code, Error, Rpc};
-use crate::http::grpc;
-use crate::node::client::KvClient;
 
 /// The header of a call that must not wait at a node without a leader.
 const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");

@@ -6,6 +6,16 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use paxosd_core::kv::{Scope, Watch};
+use paxosd_core::types::Revision;
+use paxosd_core::watch::client::{Notice, Reason};
+use paxosd_core::watch::{Piece, WatchId};
+use paxosd_etcd::events::WatchWriter;
+use paxosd_etcd::messages::{WatchCreateRequest, WatchRequest, WatchResponse};
+use paxosd_etcd::{Error, Member};
+use paxosd_http::PollOnWake;
+use paxosd_http::budget::hold;
+use paxosd_node::client::{Batch, WatchStream};
 use tokio::time::{Instant, sleep_until};
 
 use super::Etcd;
@@ -14,16 +24,6 @@ use super::chunks::Chunks;
 use super::error::repeatable;
 use super::format::{Answers, Format, Requests};
 use super::lease::stopped;
-use crate::budget::hold;
-use crate::etcd::events::WatchWriter;
-use crate::etcd::messages::{WatchCreateRequest, WatchRequest, WatchResponse};
-use crate::etcd::{self, Error, Member};
-use crate::http::PollOnWake;
-use crate::kv::{Scope, Watch};
-use crate::node::client::{Batch, WatchStream};
-use crate::types::Revision;
-use crate::watch::client::{Notice, Reason};
-use crate::watch::{Piece, WatchId};
 
 /// After so long without an event, a watch that wants to know says how far it is.
 const PROGRESS: Duration = Duration::from_secs(5);
@@ -188,9 +188,11 @@ impl Stream {
             self.overdue_at = Instant::now() + self.etcd.timeout();
         }
         self.etcd.service.shared.access.use_login_of(&self.etcd.caller);
-        let allowed = match etcd::watch(request) {
+        let allowed = match paxosd_etcd::watch(request) {
             Ok(watch) => match self.etcd.check_scope(&watch.keys, Scope::check_read).await {
-                Err(error) if error.code != etcd::Code::PermissionDenied => return Err(error),
+                Err(error) if error.code != paxosd_etcd::Code::PermissionDenied => {
+                    return Err(error);
+                }
                 checked => {
                     self.etcd.audited(checked).map(|()| watch).map_err(|_| DENIED.to_owned())
                 }

@@ -1,20 +1,20 @@
 //! Applies the transaction behind each write of keys over HTTP, with its `Idempotency-Key`.
 
 use hyper::{Request, Uri};
+use paxosd_core::kv::{self, Answer, Extras, OpAnswer, Receipt, Txn};
+use paxosd_core::paxos::state_machine::Outcome;
+use paxosd_core::types::{IdempotencyKey, Revision};
+use paxosd_http::access::{Admission, hash};
+use paxosd_http::{Caller, Problem, Query};
+use paxosd_node::client::{CallError, Changed, WantedExtras};
 use serde_json::Value;
 
 use super::KvService;
-use crate::api::list::{KEY_HEADER, key_of};
-use crate::api::request::timeout_of;
-use crate::http::access::{Admission, hash};
-use crate::http::{Caller, Problem, Query};
-use crate::kv::{self, Answer, Extras, OpAnswer, Receipt, Txn};
-use crate::node::client::{CallError, Changed, WantedExtras};
-use crate::paxos::state_machine::Outcome;
-use crate::types::{IdempotencyKey, Revision};
+use crate::list::{KEY_HEADER, key_of};
+use crate::request::timeout_of;
 
 /// Below this path, a write is refused unless its idempotency key is obeyed.
-pub(in crate::api) const ONCE: &str = "/once";
+pub(crate) const ONCE: &str = "/once";
 
 /// What a transaction has done.
 pub(super) struct Applied {

@@ -2,15 +2,14 @@
 
 use bytes::Bytes;
 use hyper::{Response, StatusCode};
+use paxosd_core::kv::Scope;
+use paxosd_http::access::Admission;
+use paxosd_http::body::json as json_answer;
+use paxosd_http::{Body, Caller};
 use serde_json::json;
 
-use crate::http::access::Admission;
-use crate::http::body::json as json_answer;
-use crate::http::{Body, Caller};
-use crate::kv::Scope;
-
 /// The name and the rights of the caller. Without a limit to prefixes, both lists are empty.
-pub(in crate::api) fn caller(admission: &Admission) -> Response<Body> {
+pub(crate) fn caller(admission: &Admission) -> Response<Body> {
     let Admission { caller, scope, may_read, may_write, .. } = admission;
     let name = if let Caller::Named(name) = caller { Some(&**name) } else { None };
     let (prefixes, read_prefixes) = prefixes_of(scope);
@@ -26,7 +25,7 @@ pub(in crate::api) fn caller(admission: &Admission) -> Response<Body> {
 }
 
 /// The prefixes that can be written, and those that can only be read.
-pub(in crate::api) fn prefixes_of(scope: &Scope) -> (Vec<String>, Vec<String>) {
+pub(crate) fn prefixes_of(scope: &Scope) -> (Vec<String>, Vec<String>) {
     if scope.reaches_any() == scope.reaches_all() {
         return (Vec::new(), Vec::new());
     }

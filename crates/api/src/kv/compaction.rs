@@ -2,17 +2,17 @@
 
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
+use paxosd_core::kv::Request as Change;
+use paxosd_core::types::Revision;
+use paxosd_http::Query;
+use paxosd_http::access::Admission;
+use paxosd_http::body::{json as json_answer, parse_json};
 use serde::Deserialize;
 use serde_json::json;
 
 use super::KvService;
-use crate::api::request::{json_body, timeout_of};
-use crate::api::response::HttpResult;
-use crate::http::Query;
-use crate::http::access::Admission;
-use crate::http::body::{json as json_answer, parse_json};
-use crate::kv::Request as Change;
-use crate::types::Revision;
+use crate::request::{json_body, timeout_of};
+use crate::response::HttpResult;
 
 /// The body of the request.
 #[derive(Deserialize)]
@@ -24,7 +24,7 @@ struct CompactBody {
 
 impl KvService {
     /// Compacts the history.
-    pub(in crate::api) async fn compact(
+    pub(crate) async fn compact(
         &self,
         caller: &Admission,
         mut request: Request<Incoming>,

@@ -3,14 +3,14 @@
 use std::mem;
 
 use bytes::Bytes;
+use paxosd_core::kv::Event;
+use paxosd_core::types::Revision;
+use paxosd_core::watch::{Outline, Piece};
+use paxosd_etcd::events::Base64Writer;
+use paxosd_http::sse;
 use serde_json::json;
 
 use super::json::change;
-use crate::etcd::events::Base64Writer;
-use crate::http::sse;
-use crate::kv::Event;
-use crate::types::Revision;
-use crate::watch::{Outline, Piece};
 
 /// Writes the text of one stream.
 #[derive(Debug, Default)]
@@ -119,10 +119,10 @@ fn escape(bytes: &[u8], out: &mut Vec<u8>) {
 
 #[cfg(test)]
 mod tests {
+    use paxosd_core::kv::{Entry, Head, Key};
     use serde_json::Value;
 
     use super::*;
-    use crate::kv::{Entry, Head, Key};
 
     const REVISION: Revision = Revision::new(7);
 

@@ -4,20 +4,20 @@ use std::time::Duration;
 
 use hyper::Request;
 use hyper::body::Incoming;
+use paxosd_core::kv::{KeyRange, Scope, Watch};
+use paxosd_core::types::Revision;
+use paxosd_core::watch::client::Notice;
+use paxosd_http::body::BodySender;
+use paxosd_http::budget::hold;
+use paxosd_http::{Body, MayWait, Problem, Query, sse};
+use paxosd_node::client::problem::RETRY;
+use paxosd_node::client::{Batch, WatchStream};
 use tokio::time::{Instant, sleep};
 
 use super::event_text::EventText;
 use super::{KvService, allowed};
-use crate::api::problem::RETRY;
-use crate::api::request::{first_event, millis, timeout_of};
-use crate::api::response::{HttpResult, abort_unless};
-use crate::budget::hold;
-use crate::http::body::BodySender;
-use crate::http::{Body, MayWait, Problem, Query, sse};
-use crate::kv::{KeyRange, Scope, Watch};
-use crate::node::client::{Batch, WatchStream};
-use crate::types::Revision;
-use crate::watch::client::Notice;
+use crate::request::{first_event, millis, timeout_of};
+use crate::response::{HttpResult, abort_unless};
 
 /// Chunks of text that wait for their reader.
 const CHUNKS_MAX: usize = 1;
@@ -31,7 +31,7 @@ const PROGRESS_MS: (u64, u64) = (250, 15_000);
 
 impl KvService {
     /// Streams the changes of one key, of all keys with a prefix, or of all keys.
-    pub(in crate::api) async fn key_events(
+    pub(crate) async fn key_events(
         &self,
         scope: &Scope,
         request: &Request<Incoming>,

@@ -9,18 +9,18 @@ use hyper::header::{
 };
 use hyper::{Response, StatusCode, Uri};
 use paxosd_client::internal::KeyFields;
+use paxosd_core::kv::{Entry, Head, KeyRange, LeaseId, OutOfScope, Range, RangeAnswer, Scope};
+use paxosd_core::types::Revision;
+use paxosd_http::body::json as json_answer;
+use paxosd_http::{Body, Problem, Query};
 use percent_encoding::percent_decode_str;
 use serde_json::{Map, Value, json};
 
 use super::{ONCE, allowed};
-use crate::api::response::HttpResult;
-use crate::http::body::json as json_answer;
-use crate::http::{Body, Problem, Query};
-use crate::kv::{Entry, Head, KeyRange, LeaseId, OutOfScope, Range, RangeAnswer, Scope};
-use crate::types::Revision;
+use crate::response::HttpResult;
 
 /// The key in a path, behind `/keys/`. It may contain slashes, also at its end.
-pub(in crate::api) fn key_in(uri: &Uri) -> Bytes {
+pub(crate) fn key_in(uri: &Uri) -> Bytes {
     let path = uri.path().strip_prefix(ONCE).unwrap_or(uri.path());
     percent_decode_str(path.strip_prefix("/keys/").unwrap_or_default()).collect()
 }
@@ -42,13 +42,13 @@ pub(super) fn check_uri(scope: &Scope, uri: &Uri) -> Result<(), OutOfScope> {
 }
 
 /// The read of one key: of its newest version, unless the query names a revision.
-pub(in crate::api) fn range_of(key: Bytes, query: Query<'_>) -> Result<Range, Problem> {
+pub(crate) fn range_of(key: Bytes, query: Query<'_>) -> Result<Range, Problem> {
     let at = query.parse("revision")?.map(Revision::new);
     Ok(Range { at, ..Range::of(KeyRange::One(key)) })
 }
 
 /// The answer to the read of one key.
-pub(in crate::api) fn one(key: &[u8], found: &RangeAnswer) -> HttpResult {
+pub(crate) fn one(key: &[u8], found: &RangeAnswer) -> HttpResult {
     let entry = found.entries.first().ok_or_else(|| no_key(key))?;
     Ok(with_etag(json_answer(StatusCode::OK, &describe(entry, true)), entry.modified()))
 }
@@ -70,7 +70,7 @@ pub(super) fn raw_value(key: &[u8], found: &RangeAnswer) -> HttpResult {
 }
 
 /// A key as an object: with `value` if it is text, else with `value_base64`.
-pub(in crate::api) fn describe(entry: &Entry, with_value: bool) -> Value {
+pub(crate) fn describe(entry: &Entry, with_value: bool) -> Value {
     let Head { created, modified, version, lease } = *entry.head();
     let (revision, created_revision, lease) =
         (modified.get(), created.get(), lease.map(LeaseId::get));
@@ -93,7 +93,7 @@ pub(super) fn change(entry: &Entry, with_value: bool) -> Value {
 }
 
 /// The name of a key as an object: `key` if it is text, else `key_base64`.
-pub(in crate::api) fn name(key: &[u8]) -> Value {
+pub(crate) fn name(key: &[u8]) -> Value {
     let mut body = Map::new();
     put_bytes(&mut body, "key", key);
     body.into()
@@ -115,10 +115,7 @@ fn put_bytes(body: &mut Map<String, Value>, name: &str, bytes: &[u8]) {
 }
 
 /// Adds the revision of a key as its `ETag`.
-pub(in crate::api) fn with_etag(
-    mut response: Response<Body>,
-    revision: Revision,
-) -> Response<Body> {
+pub(crate) fn with_etag(mut response: Response<Body>, revision: Revision) -> Response<Body> {
     if let Ok(tag) = HeaderValue::try_from(format!("\"{revision}\"")) {
         response.headers_mut().insert(ETAG, tag);
     }
@@ -126,12 +123,12 @@ pub(in crate::api) fn with_etag(
 }
 
 /// The error for a key that does not exist.
-pub(in crate::api) fn no_key(key: &[u8]) -> Problem {
+pub(crate) fn no_key(key: &[u8]) -> Problem {
     Problem::not_found(&format!("key {}", key.escape_ascii()))
 }
 
 /// An answer with several keys.
-pub(in crate::api) fn list(
+pub(crate) fn list(
     entries: &[&Entry],
     with_values: bool,
     (has_more, revision): (bool, Revision),
@@ -142,8 +139,9 @@ pub(in crate::api) fn list(
 
 #[cfg(test)]
 mod tests {
+    use paxosd_core::kv::Key;
+
     use super::*;
-    use crate::kv::Key;
 
     #[test]
     fn a_key_in_a_path_keeps_its_slashes_and_bytes() {

@@ -5,26 +5,26 @@ use std::time::Duration;
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
 use paxosd_client::{Granted, Written};
+use paxosd_config::Unit;
+use paxosd_core::kv;
+use paxosd_core::kv::{
+    Grant, LeaseId, LeaseStatus, Lookup, LookupContent, Refusal, Request as Change, told_ttl,
+};
+use paxosd_core::paxos::state_machine::Outcome;
+use paxosd_http::access::Admission;
+use paxosd_http::body::{json as json_answer, parse_json};
+use paxosd_http::{Problem, Query};
+use paxosd_node::client::CallError;
+use paxosd_node::client::problem::{RETRY, stopping};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 use serde_json::{Value, json};
 
 use super::KvService;
 use super::json::name;
-use crate::api::conditions;
-use crate::api::problem::{RETRY, stopping};
-use crate::api::request::{is_linearizable, json_body, timeout_of};
-use crate::api::response::{HttpResult, answer_with, is_short};
-use crate::config::Unit;
-use crate::http::access::Admission;
-use crate::http::body::{json as json_answer, parse_json};
-use crate::http::{Problem, Query};
-use crate::kv;
-use crate::kv::{
-    Grant, LeaseId, LeaseStatus, Lookup, LookupContent, Refusal, Request as Change, told_ttl,
-};
-use crate::node::client::CallError;
-use crate::paxos::state_machine::Outcome;
+use crate::conditions;
+use crate::request::{is_linearizable, json_body, timeout_of};
+use crate::response::{HttpResult, answer_with, is_short};
 
 /// New ids are below this, because Lua writes only 14 digits of a number.
 const ID_END: u64 = 100_000_000_000_000;
@@ -53,7 +53,7 @@ fn seconds<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
 
 impl KvService {
     /// Creates a lease.
-    pub(in crate::api) async fn grant_lease(
+    pub(crate) async fn grant_lease(
         &self,
         caller: &Admission,
         mut request: Request<Incoming>,
@@ -74,7 +74,7 @@ impl KvService {
     }
 
     /// Renews a lease.
-    pub(in crate::api) async fn renew_lease(
+    pub(crate) async fn renew_lease(
         &self,
         caller: &Admission,
         id: &str,
@@ -87,7 +87,7 @@ impl KvService {
     }
 
     /// Shows a lease with its keys.
-    pub(in crate::api) async fn lease(
+    pub(crate) async fn lease(
         &self,
         caller: &Admission,
         id: &str,
@@ -104,7 +104,7 @@ impl KvService {
     }
 
     /// Lists the ids of all leases.
-    pub(in crate::api) async fn leases(
+    pub(crate) async fn leases(
         &self,
         caller: &Admission,
         request: &Request<Incoming>,
@@ -120,7 +120,7 @@ impl KvService {
     }
 
     /// Ends a lease, and deletes its keys.
-    pub(in crate::api) async fn revoke_lease(
+    pub(crate) async fn revoke_lease(
         &self,
         caller: &Admission,
         id: &str,
@@ -196,8 +196,9 @@ fn described(lease: LeaseId, LeaseStatus { ttl, left, keys }: &LeaseStatus) -> V
 
 #[cfg(test)]
 mod tests {
+    use paxosd_core::kv::Key;
+
     use super::*;
-    use crate::kv::Key;
 
     #[test]
     fn a_lease_is_shown_with_its_keys() {

@@ -4,28 +4,28 @@ use anyhow::Context as _;
 use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::{Request, Response, StatusCode};
+use paxosd_core::kv::{Lookup, LookupResult, Request as Change};
+use paxosd_core::types::Revision;
+use paxosd_core::watch::{FromHub, ToHub};
+use paxosd_http::access::Admission;
+use paxosd_http::body::json;
+use paxosd_http::duplex::Duplex;
+use paxosd_http::{Body, Problem, Query};
+use paxosd_node::client::problem::{RETRY, refused};
+use paxosd_node::client::{CallError, range_of};
+use paxosd_node::learner::{Call, HubChannel, LearnerHandle};
 use tracing::debug;
 
 use super::StoreService;
-use crate::api::problem::{RETRY, refused};
-use crate::api::request::{is_linearizable, node_body, timeout_of};
-use crate::api::response::HttpResult;
-use crate::http::access::Admission;
-use crate::http::body::json;
-use crate::http::duplex::Duplex;
-use crate::http::{Body, Problem, Query};
-use crate::kv::{Lookup, LookupResult, Request as Change};
-use crate::node::client::{CallError, range_of};
-use crate::node::learner::{Call, HubChannel, LearnerHandle};
-use crate::types::Revision;
-use crate::watch::{FromHub, ToHub};
+use crate::request::{is_linearizable, node_body, timeout_of};
+use crate::response::HttpResult;
 
 /// The longest message of a client node to the hub. The keys of any watch fit.
 const TO_HUB_BYTES_MAX: usize = 8 << 20;
 
 impl StoreService {
     /// Answers a [`Lookup`] of a gateway.
-    pub(in crate::api) async fn look_up_keys(&self, mut request: Request<Incoming>) -> HttpResult {
+    pub(crate) async fn look_up_keys(&self, mut request: Request<Incoming>) -> HttpResult {
         let lookup = Lookup::decode(node_body(&self.settings.config(), &mut request).await?)
             .map_err(unreadable)?;
         let query = Query::of(request.uri());
@@ -37,13 +37,13 @@ impl StoreService {
     }
 
     /// Tells a gateway the cluster id, the quota and the slots.
-    pub(in crate::api) async fn summary(&self) -> HttpResult {
+    pub(crate) async fn summary(&self) -> HttpResult {
         let summary = self.learner.summary().await.ok_or(CallError::NotCaughtUp)?;
         Ok(json(StatusCode::OK, &summary))
     }
 
     /// Streams a range of any size to a gateway.
-    pub(in crate::api) async fn scan_range(&self, mut request: Request<Incoming>) -> HttpResult {
+    pub(crate) async fn scan_range(&self, mut request: Request<Incoming>) -> HttpResult {
         // A copy, because the scan must not keep memory that is reserved for requests.
         let range = range_of(Bytes::copy_from_slice(
             &node_body(&self.settings.config(), &mut request).await?,
@@ -55,7 +55,7 @@ impl StoreService {
     }
 
     /// Builds the answer to a change again, which was applied after the revision `?before=`.
-    pub(in crate::api) async fn recall_answer(&self, mut request: Request<Incoming>) -> HttpResult {
+    pub(crate) async fn recall_answer(&self, mut request: Request<Incoming>) -> HttpResult {
         let change = Change::decode(node_body(&self.settings.config(), &mut request).await?)
             .map_err(unreadable)?;
         change.check().map_err(refused)?;
@@ -70,7 +70,7 @@ impl StoreService {
     }
 
     /// Turns the connection into a channel between a client node and the hub.
-    pub(in crate::api) async fn open_channel(
+    pub(crate) async fn open_channel(
         &self,
         caller: &Admission,
         mut request: Request<Incoming>,

@@ -19,16 +19,17 @@ mod stored;
 mod txn;
 mod writes;
 
+use paxosd_core::kv::{OutOfScope, Scope};
+use paxosd_http::access::out_of_scope;
+use paxosd_http::{Problem, Tls};
+use paxosd_node::client::{KvClient, LearnerClient, LocalLearner};
+use paxosd_node::clock::Clock;
+use paxosd_node::{Settings, Streams};
+
 pub(super) use self::applied::ONCE;
 pub(super) use self::caller::{caller, prefixes_of};
 pub(super) use self::json::key_in;
 pub(super) use self::overview::Overview;
-use crate::http::access::out_of_scope;
-use crate::http::{Problem, Tls};
-use crate::kv::{OutOfScope, Scope};
-use crate::node::client::{KvClient, LearnerClient, LocalLearner};
-use crate::node::clock::Clock;
-use crate::node::{Settings, Streams};
 
 /// Serves the keys on a client node.
 #[derive(Debug)]

@@ -4,26 +4,26 @@
 use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode, Uri};
+use paxosd_core::kv::{
+    Entry, KeyRange, LEASE_BYTES, LeaseId, LeaseSummary, LockSummary, OutOfScope, Scope, Share,
+};
+use paxosd_core::types::Revision;
+use paxosd_http::body::json as json_answer;
+use paxosd_http::{Problem, Query};
+use paxosd_node::client::UseHttp;
 use serde_json::{Value, json};
 
 use super::json::{change, check_read, describe, name, with_bytes};
 use super::stored::{bytes_of, limit_of, page};
 use super::{KvService, StoreService, allowed};
-use crate::api::response::HttpResult;
-use crate::http::body::json as json_answer;
-use crate::http::{Problem, Query};
-use crate::kv::{
-    Entry, KeyRange, LEASE_BYTES, LeaseId, LeaseSummary, LockSummary, OutOfScope, Scope, Share,
-};
-use crate::node::client::UseHttp;
-use crate::types::Revision;
+use crate::response::HttpResult;
 
 /// The longest value of a holder or a waiter that is shown, in bytes.
 const VALUE_BYTES_MAX: usize = 256;
 
 /// What a caller asks about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::api) enum Overview {
+pub(crate) enum Overview {
     Size,
     Leases,
     Locks,
@@ -52,7 +52,7 @@ impl Overview {
 
 impl KvService {
     /// Asks a learner.
-    pub(in crate::api) async fn overview(
+    pub(crate) async fn overview(
         &self,
         overview: Overview,
         scope: &Scope,
@@ -65,7 +65,7 @@ impl KvService {
 
 impl StoreService {
     /// Answers from a copy of the store.
-    pub(in crate::api) async fn overview(
+    pub(crate) async fn overview(
         &self,
         overview: Overview,
         scope: &Scope,

@@ -3,17 +3,17 @@
 use futures_util::{StreamExt as _, stream};
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
+use paxosd_core::kv::{LeaseId, Refusal, Request as Change, Scope};
+use paxosd_http::access::Admission;
+use paxosd_http::body::{json as json_answer, parse_json};
+use paxosd_http::{Problem, Query};
+use paxosd_node::client::CallError;
 use serde::Deserialize;
 use serde_json::json;
 
 use super::KvService;
-use crate::api::request::{json_body, timeout_of};
-use crate::api::response::HttpResult;
-use crate::http::access::Admission;
-use crate::http::body::{json as json_answer, parse_json};
-use crate::http::{Problem, Query};
-use crate::kv::{LeaseId, Refusal, Request as Change, Scope};
-use crate::node::client::CallError;
+use crate::request::{json_body, timeout_of};
+use crate::response::HttpResult;
 
 /// The most leases in one request.
 const LEASES_MAX: usize = 1000;
@@ -29,7 +29,7 @@ struct PruneBody {
 
 impl KvService {
     /// The route has checked that the caller may write all keys.
-    pub(in crate::api) async fn prune(&self, mut request: Request<Incoming>) -> HttpResult {
+    pub(crate) async fn prune(&self, mut request: Request<Incoming>) -> HttpResult {
         let config = self.settings.config();
         let PruneBody { leases } = parse_json(&json_body(&config, &mut request).await?)?;
         if leases.len() > LEASES_MAX {

@@ -5,20 +5,20 @@ use std::time::Duration;
 use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::{Request, Response, Uri};
+use paxosd_core::kv::{Lookup, LookupContent, LookupResult};
+use paxosd_core::types::Pass;
+use paxosd_http::access::Admission;
+use paxosd_http::{Body, Problem, Query};
+use paxosd_node::client::{CallError, UseHttp};
 
 use super::KvService;
 use super::json::{check_uri, key_in, one, range_of, raw_value};
-use crate::api::request::{is_linearizable, timeout_of};
-use crate::api::response::{HttpResult, served_by};
-use crate::http::access::Admission;
-use crate::http::{Body, Problem, Query};
-use crate::kv::{Lookup, LookupContent, LookupResult};
-use crate::node::client::{CallError, UseHttp};
-use crate::types::Pass;
+use crate::request::{is_linearizable, timeout_of};
+use crate::response::{HttpResult, served_by};
 
 impl KvService {
     /// One key goes over a link if it can. All else goes over HTTP: learners have the same paths.
-    pub(in crate::api) async fn read_keys(
+    pub(crate) async fn read_keys(
         &self,
         caller: &Admission,
         request: &Request<Incoming>,

@@ -2,19 +2,19 @@
 
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
+use paxosd_core::kv::{RAISE_MAX, Refusal, Request as Change};
+use paxosd_core::types::{FormatVersion, Revision};
+use paxosd_http::access::Admission;
+use paxosd_http::body::{json as json_answer, parse_json};
+use paxosd_http::{Problem, Query};
+use paxosd_node::client::CallError;
 use serde::Deserialize;
 use serde_json::json;
 
 use super::KvService;
-use crate::api::conditions;
-use crate::api::request::{json_body, timeout_of};
-use crate::api::response::HttpResult;
-use crate::http::access::Admission;
-use crate::http::body::{json as json_answer, parse_json};
-use crate::http::{Problem, Query};
-use crate::kv::{RAISE_MAX, Refusal, Request as Change};
-use crate::node::client::CallError;
-use crate::types::{FormatVersion, Revision};
+use crate::conditions;
+use crate::request::{json_body, timeout_of};
+use crate::response::HttpResult;
 
 /// The body of the request.
 #[derive(Deserialize)]
@@ -25,7 +25,7 @@ struct RaiseBody {
 
 impl KvService {
     /// Raises the revision, unless it is higher already.
-    pub(in crate::api) async fn raise_revision(
+    pub(crate) async fn raise_revision(
         &self,
         caller: &Admission,
         mut request: Request<Incoming>,

@@ -4,22 +4,22 @@ use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::header::CONTENT_LENGTH;
 use hyper::{Request, Response};
+use paxosd_etcd::Snapshot;
+use paxosd_http::access::hashes_refused;
+use paxosd_http::body::BodySender;
+use paxosd_http::{Body, Problem, Query};
+use paxosd_node::client::problem::{RETRY, stopping};
 use tokio::task::spawn_blocking;
 
 use super::StoreService;
-use crate::api::problem::{RETRY, stopping};
-use crate::api::response::{HttpResult, abort_unless};
-use crate::etcd::Snapshot;
-use crate::http::access::hashes_refused;
-use crate::http::body::BodySender;
-use crate::http::{Body, Problem, Query};
+use crate::response::{HttpResult, abort_unless};
 
 /// About how many bytes are made and sent at a time.
 const PART_BYTES: usize = 256 << 10;
 
 impl StoreService {
     /// Streams the keys with every write that was answered before.
-    pub(in crate::api) async fn save_keys(&self, request: &Request<Incoming>) -> HttpResult {
+    pub(crate) async fn save_keys(&self, request: &Request<Incoming>) -> HttpResult {
         // It keeps old values in memory until it is sent, so there is one at a time.
         let permit = self.learner.serving()?.backups.clone().try_acquire_owned();
         let permit = permit.map_err(|_| {

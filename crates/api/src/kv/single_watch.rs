@@ -5,21 +5,21 @@ use std::time::Duration;
 
 use hyper::body::Incoming;
 use hyper::{Request, Response};
+use paxosd_core::kv::{LookupContent, LookupResult, Store, Watch};
+use paxosd_core::types::Revision;
+use paxosd_http::body::BodySender;
+use paxosd_http::budget::Budgets;
+use paxosd_http::{Body, Problem, Query};
+use paxosd_node::client::problem::RETRY;
+use paxosd_node::client::{permit_for, send_message};
+use paxosd_node::learner::{Call, WATCHES_MAX};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::StoreService;
 use super::lookups::unreadable;
-use crate::api::problem::RETRY;
-use crate::api::request::node_body;
-use crate::api::response::{HttpResult, abort_unless};
-use crate::budget::Budgets;
-use crate::http::body::BodySender;
-use crate::http::{Body, Problem, Query};
-use crate::kv::{LookupContent, LookupResult, Store, Watch};
-use crate::node::client::{permit_for, send_message};
-use crate::node::learner::{Call, WATCHES_MAX};
-use crate::types::Revision;
+use crate::request::node_body;
+use crate::response::{HttpResult, abort_unless};
 
 /// How often a watch says how far it is, even if nothing changes.
 const PROGRESS: Duration = Duration::from_secs(1);
@@ -44,7 +44,7 @@ const MESSAGES_WAITING_MAX: usize = 1;
 impl StoreService {
     /// Streams the events of a [`Watch`] to a gateway, each message with its length before it. The
     /// first one comes at once, and then at least one every [`PROGRESS`].
-    pub(in crate::api) async fn watch_keys(&self, mut request: Request<Incoming>) -> HttpResult {
+    pub(crate) async fn watch_keys(&self, mut request: Request<Incoming>) -> HttpResult {
         let watch = Watch::decode(node_body(&self.settings.config(), &mut request).await?)
             .map_err(unreadable)?;
         let from = Query::of(request.uri()).parse("from")?.map(Revision::new);

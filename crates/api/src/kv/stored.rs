@@ -4,17 +4,17 @@
 use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
+use paxosd_core::kv::{Child, Entry, KeyRange, Refusal, Scope, Store};
+use paxosd_core::types::Revision;
+use paxosd_http::body::json as json_answer;
+use paxosd_http::{Problem, Query};
+use paxosd_node::client::problem::refused;
 use serde_json::{Value, json};
 
 use super::json::{check_read, describe, key_in, list, one, range_of, raw_value, with_bytes};
 use super::{StoreService, allowed};
-use crate::api::problem::refused;
-use crate::api::request::{is_linearizable, timeout_of};
-use crate::api::response::HttpResult;
-use crate::http::body::json as json_answer;
-use crate::http::{Problem, Query};
-use crate::kv::{Child, Entry, KeyRange, Refusal, Scope, Store};
-use crate::types::Revision;
+use crate::request::{is_linearizable, timeout_of};
+use crate::response::HttpResult;
 
 /// Keys of one answer, unless asked for fewer or more.
 const KEYS_DEFAULT: usize = 1000;
@@ -27,11 +27,7 @@ const PAGE_BYTES: usize = 4 << 20;
 
 impl StoreService {
     /// One key.
-    pub(in crate::api) async fn key(
-        &self,
-        scope: &Scope,
-        request: &Request<Incoming>,
-    ) -> HttpResult {
+    pub(crate) async fn key(&self, scope: &Scope, request: &Request<Incoming>) -> HttpResult {
         check_read(scope, request.uri())?;
         let (key, query) = (key_in(request.uri()), Query::of(request.uri()));
         let answer = if query.flag("raw", false)? { raw_value } else { one };
@@ -40,11 +36,7 @@ impl StoreService {
     }
 
     /// The keys with a prefix, a page of them.
-    pub(in crate::api) async fn keys(
-        &self,
-        scope: &Scope,
-        request: &Request<Incoming>,
-    ) -> HttpResult {
+    pub(crate) async fn keys(&self, scope: &Scope, request: &Request<Incoming>) -> HttpResult {
         let query = Query::of(request.uri());
         let with_values = query.flag("values", true)?;
         let with_folders = query.flag("folders", false)?;
@@ -144,8 +136,9 @@ pub(super) fn bytes_of(entry: &Entry, with_value: bool) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use paxosd_core::kv::{Op, Put, Request, Txn};
+
     use super::*;
-    use crate::kv::{Op, Put, Request, Txn};
 
     /// A store with these keys, each with a value of so many bytes.
     fn store(keys: &[&'static str], length: usize) -> Store {

@@ -12,27 +12,27 @@ use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
 use paxosd_client::internal::{Action, ConditionBody, PutBody, Selection, TxnBody};
+use paxosd_config::Limits;
+use paxosd_core::kv::{
+    Attach, Compare, Delete, DeleteAnswer, Extras, KeyRange, LeaseId, Lookup, LookupContent, Op,
+    OpAnswer, Put, Range, RangeAnswer, Relation, Target, Txn, TxnAnswer,
+};
+use paxosd_core::types::{Index, Revision};
+use paxosd_http::access::Admission;
+use paxosd_http::body::{json as json_answer, parse_json};
+use paxosd_http::{Problem, Query};
 use serde_json::{Value, json};
 
 use super::KvService;
 use super::applied::lost;
 use super::json::list;
-use crate::api::list::check_values;
-use crate::api::request::{json_body, timeout_of};
-use crate::api::response::HttpResult;
-use crate::config::Limits;
-use crate::http::access::Admission;
-use crate::http::body::{json as json_answer, parse_json};
-use crate::http::{Problem, Query};
-use crate::kv::{
-    Attach, Compare, Delete, DeleteAnswer, Extras, KeyRange, LeaseId, Lookup, LookupContent, Op,
-    OpAnswer, Put, Range, RangeAnswer, Relation, Target, Txn, TxnAnswer,
-};
-use crate::types::{Index, Revision};
+use crate::list::check_values;
+use crate::request::{json_body, timeout_of};
+use crate::response::HttpResult;
 
 impl KvService {
     /// Applies a transaction. If it only reads, it does not go through the log.
-    pub(in crate::api) async fn txn(
+    pub(crate) async fn txn(
         &self,
         caller: &Admission,
         mut request: Request<Incoming>,

@@ -5,26 +5,26 @@ use hyper::body::Incoming;
 use hyper::header::{HeaderMap, IF_MATCH, IF_NONE_MATCH};
 use hyper::{Request, Response, StatusCode};
 use paxosd_client::Written;
+use paxosd_core::kv::{
+    Attach, Compare, Content, Delete, DeleteAnswer, Extras, KeyRange, LeaseId, Op, OpAnswer, Put,
+    Range, Relation, Target, Txn,
+};
+use paxosd_core::paxos::state_machine::Outcome;
+use paxosd_http::access::Admission;
+use paxosd_http::body::json as json_answer;
+use paxosd_http::{Body, Problem, Query};
 use serde_json::json;
 
 use super::KvService;
 use super::applied::Applied;
 use super::json::{key_in, no_key, with_etag};
-use crate::api::conditions;
-use crate::api::request::any_body;
-use crate::api::response::HttpResult;
-use crate::http::access::Admission;
-use crate::http::body::json as json_answer;
-use crate::http::{Body, Problem, Query};
-use crate::kv::{
-    Attach, Compare, Content, Delete, DeleteAnswer, Extras, KeyRange, LeaseId, Op, OpAnswer, Put,
-    Range, Relation, Target, Txn,
-};
-use crate::paxos::state_machine::Outcome;
+use crate::conditions;
+use crate::request::any_body;
+use crate::response::HttpResult;
 
 impl KvService {
     /// Writes a key. The body is its value, as it is. With `lease`, the key belongs to a lease.
-    pub(in crate::api) async fn put_key(
+    pub(crate) async fn put_key(
         &self,
         caller: &Admission,
         mut request: Request<Incoming>,
@@ -39,7 +39,7 @@ impl KvService {
     }
 
     /// Deletes a key.
-    pub(in crate::api) async fn delete_key(
+    pub(crate) async fn delete_key(
         &self,
         caller: &Admission,
         mut request: Request<Incoming>,
@@ -56,7 +56,7 @@ impl KvService {
     }
 
     /// Deletes all keys with a prefix, in one revision.
-    pub(in crate::api) async fn delete_keys(
+    pub(crate) async fn delete_keys(
         &self,
         caller: &Admission,
         mut request: Request<Incoming>,

@@ -3,14 +3,14 @@
 use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
+use paxosd_http::body::json as json_answer;
 use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 
 use super::ListService;
-use crate::api::request::{json_body, missing_information, parse_object};
-use crate::api::response::HttpResult;
-use crate::http::body::json as json_answer;
+use crate::request::{json_body, missing_information, parse_object};
+use crate::response::HttpResult;
 
 #[derive(Deserialize)]
 struct NotifyBody<'a> {
@@ -32,7 +32,7 @@ struct HeartbeatBody {
 impl ListService {
     /// For old callers: it checks the fields and does nothing else. Learners notify gateways over
     /// links.
-    pub(in crate::api) async fn notify(&self, request: &mut Request<Incoming>) -> HttpResult {
+    pub(crate) async fn notify(&self, request: &mut Request<Incoming>) -> HttpResult {
         let body = json_body(&self.settings.config(), request).await?;
         let fields: NotifyBody<'_> = parse_object(&body)?;
         fields.learner_id.ok_or_else(|| missing_information("learner_id"))?;
@@ -44,7 +44,7 @@ impl ListService {
 
     /// For old callers: it checks the fields and does nothing else. A leader sends its heartbeats
     /// to the acceptors, over links.
-    pub(in crate::api) async fn heartbeat(&self, request: &mut Request<Incoming>) -> HttpResult {
+    pub(crate) async fn heartbeat(&self, request: &mut Request<Incoming>) -> HttpResult {
         let body: Bytes = json_body(&self.settings.config(), request).await?;
         let _checked: HeartbeatBody = parse_object(&body)?;
         Ok(json_answer(StatusCode::OK, &json!({ "status": "acknowledged" })))

@@ -23,6 +23,14 @@ use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, EXPECT};
 use hyper::{Request, Response};
+use paxosd_core::types::{IdempotencyKey, Pass};
+use paxosd_http::access::Admission;
+use paxosd_http::body::{BodySender, DISCARD_BYTES_MAX, NDJSON, discard, incomplete, with_ok};
+use paxosd_http::budget::{Budgets, MemoryBudget, OwnedPermit, Permit};
+use paxosd_http::lines::{Line, Splitter, Text};
+use paxosd_http::{Body, Problem, Query, sse};
+use paxosd_node::client::problem::{RETRY, not_applied, stopping};
+use paxosd_node::client::{CallError, Settled, Submitted};
 use serde::Serialize;
 use serde_json::value::RawValue;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -32,16 +40,8 @@ use tokio_util::sync::CancellationToken;
 use super::send::Written;
 use super::write::key_of;
 use super::{ListService, Write};
-use crate::api::problem::{RETRY, not_applied, stopping};
-use crate::api::request::{check_coding, millis};
-use crate::api::response::HttpResult;
-use crate::budget::{Budgets, MemoryBudget, OwnedPermit, Permit};
-use crate::http::access::Admission;
-use crate::http::body::{BodySender, DISCARD_BYTES_MAX, NDJSON, discard, incomplete, with_ok};
-use crate::http::lines::{Line, Splitter, Text};
-use crate::http::{Body, Problem, Query, sse};
-use crate::node::client::{CallError, Settled, Submitted};
-use crate::types::{IdempotencyKey, Pass};
+use crate::request::{check_coding, millis};
+use crate::response::HttpResult;
 
 /// Lines of one request whose answers are not sent yet.
 const LINES_IN_FLIGHT_MAX: usize = 256;
@@ -145,7 +145,7 @@ enum Awaited {
 }
 
 impl ListService {
-    pub(in crate::api) async fn send_lines(
+    pub(crate) async fn send_lines(
         &self,
         caller: &Admission,
         request: Request<Incoming>,

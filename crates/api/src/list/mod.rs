@@ -11,13 +11,14 @@ mod values;
 mod watch;
 mod write;
 
+use paxosd_node::client::{LearnerClient, ListClient, LocalLearner};
+use paxosd_node::proposer::ProposerHandle;
+use paxosd_node::{Settings, Streams};
+
 pub(super) use self::responses::ResponseBody;
 pub(super) use self::values::{ValueBody, raw, read_query};
 pub use self::write::Write;
 pub(super) use self::write::{KEY_HEADER, check_value, check_values, key_of, render_values};
-use crate::node::client::{LearnerClient, ListClient, LocalLearner};
-use crate::node::proposer::ProposerHandle;
-use crate::node::{Settings, Streams};
 
 /// Serves the list on a node with a gateway: writes, their outcomes, and forwarded reads.
 #[derive(Debug, Clone)]

@@ -1,20 +1,20 @@
 //! `GET /requests/{id}`: what became of a write.
 
 use hyper::StatusCode;
+use paxosd_core::paxos::state_machine::Outcome;
+use paxosd_core::types::{Ballot, Slot};
+use paxosd_http::Problem;
+use paxosd_http::body::json as json_answer;
 use serde_json::json;
 
 use super::{ListService, ValuesService};
-use crate::api::request::parse_request_id;
-use crate::api::response::{Fields, HttpResult};
-use crate::http::Problem;
-use crate::http::body::json as json_answer;
-use crate::paxos::state_machine::Outcome;
-use crate::types::{Ballot, Slot};
+use crate::request::parse_request_id;
+use crate::response::{Fields, HttpResult};
 
 impl ListService {
     /// What the gateway can find out. It cancels a write that nobody retries any more, so that its
     /// outcome is final.
-    pub(in crate::api) async fn request(&self, id: &str) -> HttpResult {
+    pub(crate) async fn request(&self, id: &str) -> HttpResult {
         let id = parse_request_id(id)?;
         let (outcome, chosen) = self.list.outcome(id).await?;
         let fields = describe(outcome, chosen).with("request_id", &id.to_string());
@@ -24,7 +24,7 @@ impl ListService {
 
 impl ValuesService {
     /// What the log knows of a request: the gateways ask this.
-    pub(in crate::api) async fn outcome(&self, id: &str) -> HttpResult {
+    pub(crate) async fn outcome(&self, id: &str) -> HttpResult {
         let name = parse_request_id(id)?;
         let verdict = self.learner.verdict(name).await?;
         let verdict = verdict.ok_or_else(|| Problem::not_found(&format!("request {id}")))?;
@@ -54,9 +54,10 @@ fn describe(outcome: Outcome, chosen: Option<(Slot, Ballot)>) -> Fields {
 
 #[cfg(test)]
 mod tests {
+    use paxosd_core::types::{Index, Revision};
+    use paxosd_node::client::Described;
+
     use super::*;
-    use crate::node::client::Described;
-    use crate::types::{Index, Revision};
 
     #[test]
     fn a_gateway_passes_on_what_a_learner_says() {

@@ -2,22 +2,22 @@
 
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
+use paxosd_core::paxos::message::Reading;
+use paxosd_core::types::Index;
+use paxosd_http::Query;
+use paxosd_http::body::json_bytes;
+use paxosd_node::client::UseHttp;
 
 use super::ListService;
-use crate::api::request::{is_linearizable, timeout_of};
-use crate::api::response::{HttpResult, served_by};
-use crate::http::Query;
-use crate::http::body::json_bytes;
-use crate::node::client::UseHttp;
-use crate::paxos::message::Reading;
-use crate::types::Index;
+use crate::request::{is_linearizable, timeout_of};
+use crate::response::{HttpResult, served_by};
 
 /// The most values that a read over a link may ask for. Longer reads use HTTP.
 const SHORT_VALUES_MAX: u32 = 16;
 
 impl ListService {
     /// Short reads go over a link if they can, and all others over HTTP.
-    pub(in crate::api) async fn read(&self, request: Request<Incoming>) -> HttpResult {
+    pub(crate) async fn read(&self, request: Request<Incoming>) -> HttpResult {
         let query = Query::of(request.uri());
         let timeout = timeout_of(&self.settings.config(), query)?;
         let mut use_http = UseHttp::default();

@@ -1,14 +1,14 @@
 //! `GET /get-responses`: lists the newest values that were written through this node.
 
 use hyper::StatusCode;
+use paxosd_http::body::json as json_answer;
+use paxosd_node::clock::date_time;
+use paxosd_node::gateway;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
 use super::ListService;
-use crate::api::response::HttpResult;
-use crate::http::body::json as json_answer;
-use crate::node::clock::date_time;
-use crate::node::gateway;
+use crate::response::HttpResult;
 
 #[derive(Serialize)]
 struct ResponsesBody<'a> {
@@ -17,7 +17,7 @@ struct ResponsesBody<'a> {
 
 /// A delivered value in the answer of `/get-responses`.
 #[derive(Serialize)]
-pub(in crate::api) struct ResponseBody<'a> {
+pub(crate) struct ResponseBody<'a> {
     learner_id: u8,
     proposal_number: u64,
     value: Option<&'a RawValue>,
@@ -28,7 +28,7 @@ pub(in crate::api) struct ResponseBody<'a> {
 }
 
 impl<'a> ResponseBody<'a> {
-    pub(in crate::api) fn of(response: &'a gateway::Response) -> Self {
+    pub(crate) fn of(response: &'a gateway::Response) -> Self {
         Self {
             learner_id: response.learner.node().get(),
             proposal_number: response.proposal_number,
@@ -42,7 +42,7 @@ impl<'a> ResponseBody<'a> {
 }
 
 impl ListService {
-    pub(in crate::api) async fn get_responses(&self) -> HttpResult {
+    pub(crate) async fn get_responses(&self) -> HttpResult {
         let responses = self.list.responses().await?;
         let responses = responses.iter().map(ResponseBody::of).collect();
         Ok(json_answer(StatusCode::OK, &ResponsesBody { responses }))

@@ -5,24 +5,24 @@ use std::time::Duration;
 
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
+use paxosd_core::paxos::state_machine::Outcome;
+use paxosd_core::types::{IdempotencyKey, Pass};
+use paxosd_http::access::Admission;
+use paxosd_http::body::{is_ndjson, json as json_answer};
+use paxosd_http::{Problem, Query};
+use paxosd_node::client::problem::{not_applied, stopping};
+use paxosd_node::client::{CallError, Delivery, Settled, Submitted};
+use paxosd_node::proposer_status;
 use serde::{Deserialize, Serialize};
 
 use super::{ListService, Write};
-use crate::api::problem::{not_applied, stopping};
-use crate::api::request::{json_body, parse_object, timeout_or};
-use crate::api::response::HttpResult;
-use crate::http::access::Admission;
-use crate::http::body::{is_ndjson, json as json_answer};
-use crate::http::{Problem, Query};
-use crate::node::client::{CallError, Delivery, Settled, Submitted};
-use crate::node::proposer_status;
-use crate::paxos::state_machine::Outcome;
-use crate::types::{IdempotencyKey, Pass};
+use crate::request::{json_body, parse_object, timeout_or};
+use crate::response::HttpResult;
 
 /// The answer to a write that did not fail.
 #[derive(Serialize)]
 #[serde(untagged)]
-pub(in crate::api) enum Written {
+pub(crate) enum Written {
     /// The write is under way, and its caller does not wait for it.
     Accepted(AcceptedBody),
     /// It is delivered.
@@ -31,14 +31,14 @@ pub(in crate::api) enum Written {
 
 /// The answer to a caller that does not wait.
 #[derive(Serialize)]
-pub(in crate::api) struct AcceptedBody {
+pub(crate) struct AcceptedBody {
     request_id: String,
     status: &'static str,
 }
 
 /// The answer to a delivered write.
 #[derive(Serialize)]
-pub(in crate::api) struct WrittenBody {
+pub(crate) struct WrittenBody {
     status: &'static str,
     /// The proposer, the proposal number and the slot are unknown for a repeated request whose
     /// value is deleted.
@@ -89,7 +89,7 @@ impl Written {
 }
 
 impl ListService {
-    pub(in crate::api) async fn send(
+    pub(crate) async fn send(
         &self,
         caller: &Admission,
         mut request: Request<Incoming>,
@@ -106,7 +106,7 @@ impl ListService {
         self.write(caller, write, "value sent").await
     }
 
-    pub(in crate::api) async fn propose(
+    pub(crate) async fn propose(
         &self,
         caller: &Admission,
         mut request: Request<Incoming>,

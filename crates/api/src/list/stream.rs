@@ -6,17 +6,17 @@ use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::header::CONTENT_TYPE;
 use hyper::{Request, Response, StatusCode};
+use paxosd_core::paxos::message::Reading;
+use paxosd_core::types::Index;
+use paxosd_http::body::{BodySender, JSON, json_bytes};
+use paxosd_http::{Body, Problem, sse};
+use paxosd_node::client::problem::RETRY;
+use paxosd_node::learner::{Caller, Plan, Text};
 use tokio::time::sleep;
 
 use super::ValuesService;
-use crate::api::problem::RETRY;
-use crate::api::request::first_event;
-use crate::api::response::{HttpResult, abort_unless};
-use crate::http::body::{BodySender, JSON, json_bytes};
-use crate::http::{Body, Problem, sse};
-use crate::node::learner::{Caller, Plan, Text};
-use crate::paxos::message::Reading;
-use crate::types::Index;
+use crate::request::first_event;
+use crate::response::{HttpResult, abort_unless};
 
 /// Chunks between the task that writes an answer and its connection. One piece is made at a time,
 /// so it holds no more.
@@ -33,7 +33,7 @@ const CONFIRMED_WITHIN: Duration = Duration::from_secs(5);
 impl ValuesService {
     /// Answers with `text`, which begins where `plan` says. A long answer that gets no memory
     /// within `timeout` is refused.
-    pub(in crate::api) async fn respond_with(
+    pub(crate) async fn respond_with(
         &self,
         mut text: Text,
         plan: Plan,
@@ -65,7 +65,7 @@ impl ValuesService {
     }
 
     /// Streams values as they are delivered.
-    pub(in crate::api) async fn watch(&self, request: &Request<Incoming>) -> HttpResult {
+    pub(crate) async fn watch(&self, request: &Request<Incoming>) -> HttpResult {
         let learner = self.learner.serving_for(false)?;
         let (wanted, next) =
             (first_event(request)?.map(Index::new), learner.delivered.borrow().next());
@@ -164,8 +164,9 @@ fn no_memory() -> Problem {
 
 #[cfg(test)]
 mod tests {
+    use paxosd_http::body::within_budget;
+
     use super::*;
-    use crate::http::body::within_budget;
 
     #[test]
     fn an_answer_of_one_piece_is_not_counted_twice() {

@@ -4,20 +4,20 @@ use std::time::Duration;
 
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
+use paxosd_config::Config;
+use paxosd_core::paxos::log_file::ValueAt;
+use paxosd_core::paxos::message::Reading;
+use paxosd_core::types::{Index, NodeId};
+use paxosd_http::body::json as json_answer;
+use paxosd_http::{Problem, Query};
+use paxosd_node::client::CallError;
+use paxosd_node::learner::{Origin, Text, Wanted};
 use serde::Serialize;
 use serde_json::value::RawValue;
 
 use super::ValuesService;
-use crate::api::request::{is_linearizable, timeout_of};
-use crate::api::response::HttpResult;
-use crate::config::Config;
-use crate::http::body::json as json_answer;
-use crate::http::{Problem, Query};
-use crate::node::client::CallError;
-use crate::node::learner::{Origin, Text, Wanted};
-use crate::paxos::log_file::ValueAt;
-use crate::paxos::message::Reading;
-use crate::types::{Index, NodeId};
+use crate::request::{is_linearizable, timeout_of};
+use crate::response::HttpResult;
 
 /// The default number of values on a page.
 const PAGE_DEFAULT: usize = 1000;
@@ -30,7 +30,7 @@ const DELIVERIES_BYTES_MAX: usize = 4 << 20;
 
 impl ValuesService {
     /// A page of values.
-    pub(in crate::api) async fn get_values(&self, request: &Request<Incoming>) -> HttpResult {
+    pub(crate) async fn get_values(&self, request: &Request<Incoming>) -> HttpResult {
         let (reading, timeout) = read_query(&self.settings.config(), Query::of(request.uri()))?;
         let plan = self.learner.plan(reading, timeout).await?;
         // Once the answer has begun, the caller cannot turn to another learner.
@@ -45,7 +45,7 @@ impl ValuesService {
     }
 
     /// One value.
-    pub(in crate::api) async fn value(&self, index: &str) -> HttpResult {
+    pub(crate) async fn value(&self, index: &str) -> HttpResult {
         let wanted: u64 = index.parse().ok().filter(|&index| index > 0).ok_or_else(|| {
             Problem::bad_request("Bad index").detail(format!("`{index}` is not an index from 1 on"))
         })?;
@@ -61,11 +61,7 @@ impl ValuesService {
     }
 
     /// The newest values that one gateway sent, for a gateway that has restarted.
-    pub(in crate::api) async fn deliveries(
-        &self,
-        client: &str,
-        request: &Request<Incoming>,
-    ) -> HttpResult {
+    pub(crate) async fn deliveries(&self, client: &str, request: &Request<Incoming>) -> HttpResult {
         let client = client.parse().ok().and_then(|id| NodeId::new(id).ok()).ok_or_else(|| {
             Problem::bad_request("Bad client id").detail(format!("`{client}` is no node id"))
         })?;
@@ -88,7 +84,7 @@ impl ValuesService {
 }
 
 /// The read that the query of `/get-values` asks for, and its timeout.
-pub(in crate::api) fn read_query(
+pub(crate) fn read_query(
     config: &Config,
     query: Query<'_>,
 ) -> Result<(Reading, Duration), Problem> {
@@ -109,13 +105,13 @@ pub(in crate::api) fn read_query(
 }
 
 /// The JSON text of a value.
-pub(in crate::api) fn raw(value: &ValueAt) -> Option<&RawValue> {
+pub(crate) fn raw(value: &ValueAt) -> Option<&RawValue> {
     serde_json::from_slice(&value.value).ok()
 }
 
 /// A value with all that is known of it.
 #[derive(Serialize)]
-pub(in crate::api) struct ValueBody<'a> {
+pub(crate) struct ValueBody<'a> {
     index: u64,
     value: Option<&'a RawValue>,
     #[serde(flatten)]
@@ -123,7 +119,7 @@ pub(in crate::api) struct ValueBody<'a> {
 }
 
 impl<'a> ValueBody<'a> {
-    pub(in crate::api) fn of(value: &'a ValueAt) -> Self {
+    pub(crate) fn of(value: &'a ValueAt) -> Self {
         Self { index: value.index.get(), value: raw(value), origin: Origin::of(value) }
     }
 }

@@ -5,13 +5,13 @@ use std::time::Duration;
 use http_body_util::BodyExt as _;
 use hyper::Request;
 use hyper::body::Incoming;
+use paxosd_http::body::BodySender;
+use paxosd_http::{Body, Query, sse};
 use tokio::time::timeout;
 
 use super::{ListService, ValuesService};
-use crate::api::request::{first_event, timeout_of};
-use crate::api::response::{HttpResult, abort_unless, served_by};
-use crate::http::body::BodySender;
-use crate::http::{Body, Query, sse};
+use crate::request::{first_event, timeout_of};
+use crate::response::{HttpResult, abort_unless, served_by};
 
 /// A learner that sends not even its heartbeat for this long is gone.
 const SILENCE: Duration = sse::HEARTBEAT.saturating_add(Duration::from_secs(5));
@@ -19,7 +19,7 @@ const SILENCE: Duration = sse::HEARTBEAT.saturating_add(Duration::from_secs(5));
 impl ListService {
     /// The learner of this process serves the stream if it can. The stream ends with its learner,
     /// and the caller continues with `Last-Event-ID`.
-    pub(in crate::api) async fn watch(&self, request: &Request<Incoming>) -> HttpResult {
+    pub(crate) async fn watch(&self, request: &Request<Incoming>) -> HttpResult {
         let from = first_event(request)?;
         let timeout = timeout_of(&self.settings.config(), Query::of(request.uri()))?;
         if let Some((id, learner)) = self.learners.local()

@@ -4,18 +4,18 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use hyper::header::{HeaderMap, HeaderName};
+use paxosd_config::Limits;
+use paxosd_core::types::{Batch, IdempotencyKey, Operation};
+use paxosd_http::{Problem, Query};
+use paxosd_node::client::problem::too_large;
 use serde::Deserialize;
 use serde_json::value::{RawValue, to_raw_value};
 
-use crate::api::conditions;
-use crate::api::problem::too_large;
-use crate::api::request::{millis, parse_object};
-use crate::config::Limits;
-use crate::http::{Problem, Query};
-use crate::types::{Batch, IdempotencyKey, Operation};
+use crate::conditions;
+use crate::request::{millis, parse_object};
 
 /// The header with the idempotency key.
-pub(in crate::api) const KEY_HEADER: HeaderName = HeaderName::from_static("idempotency-key");
+pub(crate) const KEY_HEADER: HeaderName = HeaderName::from_static("idempotency-key");
 
 /// The longest `Idempotency-Key`, in bytes.
 const KEY_BYTES_MAX: usize = 255;
@@ -29,9 +29,9 @@ pub struct Write {
     pub key: Option<IdempotencyKey>,
     /// Whether the caller waits for the outcome.
     pub wait: bool,
-    pub(in crate::api) timeout_ms: Option<u64>,
+    pub(crate) timeout_ms: Option<u64>,
     /// Whether the caller sent a list, `values`. Then the answer has a first and a last index.
-    pub(in crate::api) is_list: bool,
+    pub(crate) is_list: bool,
 }
 
 #[derive(Deserialize)]
@@ -87,7 +87,7 @@ impl Write {
 
 /// The text of the caller's `Idempotency-Key`. It may be a quoted string as in RFC 8941:
 /// `"order-1"` is the same key as `order-1`.
-pub(in crate::api) fn key_of(headers: &HeaderMap) -> Result<Option<Cow<'_, [u8]>>, Problem> {
+pub(crate) fn key_of(headers: &HeaderMap) -> Result<Option<Cow<'_, [u8]>>, Problem> {
     let Some(header) = headers.get(KEY_HEADER) else { return Ok(None) };
     let wrong = |why: String| Problem::bad_request("Bad Idempotency-Key").detail(why);
     let key = match header.as_bytes() {
@@ -118,7 +118,7 @@ fn unquoted(quoted: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// Checks values that are appended together.
-pub(in crate::api) fn check_values(limits: &Limits, values: &[&RawValue]) -> Result<(), Problem> {
+pub(crate) fn check_values(limits: &Limits, values: &[&RawValue]) -> Result<(), Problem> {
     if values.iter().any(|value| value.get() == "null") {
         return Err(value_required());
     }
@@ -133,7 +133,7 @@ fn value_required() -> Problem {
 }
 
 /// Checks the length of one value.
-pub(in crate::api) fn check_value(limits: &Limits, value: &RawValue) -> Result<(), Problem> {
+pub(crate) fn check_value(limits: &Limits, value: &RawValue) -> Result<(), Problem> {
     let bytes = value.get().len();
     if bytes <= limits.value_bytes {
         return Ok(());
@@ -142,7 +142,7 @@ pub(in crate::api) fn check_value(limits: &Limits, value: &RawValue) -> Result<(
 }
 
 /// The values of a batch: one as it is, several as a list, `None` for a no-op.
-pub(in crate::api) fn render_values(batch: &Batch) -> Option<Box<RawValue>> {
+pub(crate) fn render_values(batch: &Batch) -> Option<Box<RawValue>> {
     let mut values: Vec<Box<RawValue>> = Vec::new();
     for command in batch.commands() {
         let Ok(command) = command else { break };

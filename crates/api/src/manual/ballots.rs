@@ -5,25 +5,25 @@ use std::time::Duration;
 use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
+use paxosd_core::paxos::acceptor::{Reply, Request as Ask};
+use paxosd_core::paxos::message::{Accepted, Refusal, ToAcceptor};
+use paxosd_core::types::{
+    Ballot, Batch, Command, CommandId, NodeId, Operation, Sequence, SessionId, Slot,
+};
+use paxosd_http::Problem;
+use paxosd_http::body::json as json_answer;
+use paxosd_node::Settings;
+use paxosd_node::acceptor::{AcceptorHandle, AcceptorState};
+use paxosd_node::client::problem::stopping;
+use paxosd_node::clock::Clock;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use serde_json::value::RawValue;
 
 use super::check_protocol_calls;
-use crate::api::list::{check_value, render_values};
-use crate::api::problem::stopping;
-use crate::api::request::{json_body, missing_information, parse_object};
-use crate::api::response::HttpResult;
-use crate::http::Problem;
-use crate::http::body::json as json_answer;
-use crate::node::Settings;
-use crate::node::acceptor::{AcceptorHandle, AcceptorState};
-use crate::node::clock::Clock;
-use crate::paxos::acceptor::{Reply, Request as Ask};
-use crate::paxos::message::{Accepted, Refusal, ToAcceptor};
-use crate::types::{
-    Ballot, Batch, Command, CommandId, NodeId, Operation, Sequence, SessionId, Slot,
-};
+use crate::list::{check_value, render_values};
+use crate::request::{json_body, missing_information, parse_object};
+use crate::response::HttpResult;
 
 /// How far a round written by hand may be ahead of the clock. Without a limit, one call could use
 /// up all ballots.
@@ -76,22 +76,18 @@ impl AcceptedBody {
 
 /// Serves `/prepare` and `/accept` on an acceptor.
 #[derive(Debug)]
-pub(in crate::api) struct BallotService {
+pub(crate) struct BallotService {
     settings: Settings,
     clock: Clock,
     acceptor: AcceptorHandle,
 }
 
 impl BallotService {
-    pub(in crate::api) const fn new(
-        settings: Settings,
-        clock: Clock,
-        acceptor: AcceptorHandle,
-    ) -> Self {
+    pub(crate) const fn new(settings: Settings, clock: Clock, acceptor: AcceptorHandle) -> Self {
         Self { settings, clock, acceptor }
     }
 
-    pub(in crate::api) async fn prepare(&self, request: &mut Request<Incoming>) -> HttpResult {
+    pub(crate) async fn prepare(&self, request: &mut Request<Incoming>) -> HttpResult {
         check_protocol_calls(&self.settings.config())?;
         let body = json_body(&self.settings.config(), request).await?;
         let fields: PrepareBody = parse_object(&body)?;
@@ -117,7 +113,7 @@ impl BallotService {
         Ok(json_answer(StatusCode::OK, &body))
     }
 
-    pub(in crate::api) async fn accept(&self, request: &mut Request<Incoming>) -> HttpResult {
+    pub(crate) async fn accept(&self, request: &mut Request<Incoming>) -> HttpResult {
         check_protocol_calls(&self.settings.config())?;
         let body: Bytes = json_body(&self.settings.config(), request).await?;
         let fields: AcceptBody<'_> = parse_object(&body)?;
@@ -211,7 +207,7 @@ fn refused(reply: &Reply) -> HttpResult {
 /// three acceptors makes the same batch.
 fn manual_batch(ballot: Ballot, slot: Slot, value: &str, origin: NodeId) -> Batch {
     let text = format!("{}/{slot}/{origin}/{value}", ballot.proposal_number());
-    let digest = crate::types::xxh3::xxh3_128(text.as_bytes());
+    let digest = paxosd_core::types::xxh3::xxh3_128(text.as_bytes());
     let session = SessionId::by_hand(digest);
     let command = |sequence, operation| Command {
         id: CommandId { session, sequence: Sequence(sequence) },

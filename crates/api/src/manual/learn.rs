@@ -2,21 +2,21 @@
 
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
+use paxosd_config::Config;
+use paxosd_core::types::{AcceptorId, NodeId};
+use paxosd_http::Problem;
+use paxosd_http::body::json as json_answer;
+use paxosd_node::client::LocalLearner;
+use paxosd_node::client::problem::stopping;
+use paxosd_node::inbox::Input;
+use paxosd_node::learner::Call;
 use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 
 use super::check_protocol_calls;
-use crate::api::problem::stopping;
-use crate::api::request::{json_body, missing_information, parse_object};
-use crate::api::response::HttpResult;
-use crate::config::Config;
-use crate::http::Problem;
-use crate::http::body::json as json_answer;
-use crate::node::client::LocalLearner;
-use crate::node::inbox::Input;
-use crate::node::learner::Call;
-use crate::types::{AcceptorId, NodeId};
+use crate::request::{json_body, missing_information, parse_object};
+use crate::response::HttpResult;
 
 #[derive(Deserialize)]
 struct LearnBody<'a> {
@@ -27,7 +27,7 @@ struct LearnBody<'a> {
 }
 
 /// The learner does not trust the request. It asks the named acceptor for its votes.
-pub(in crate::api) async fn learn(
+pub(crate) async fn learn(
     config: &Config,
     learner: &LocalLearner,
     request: &mut Request<Incoming>,

@@ -3,10 +3,11 @@
 mod ballots;
 mod learn;
 
+use paxosd_config::Config;
+use paxosd_http::Problem;
+
 pub(super) use self::ballots::BallotService;
 pub(super) use self::learn::learn;
-use crate::config::Config;
-use crate::http::Problem;
 
 /// These calls can break agreement, so the configuration must allow them.
 fn check_protocol_calls(config: &Config) -> Result<(), Problem> {

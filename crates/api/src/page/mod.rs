@@ -3,9 +3,8 @@
 use bytes::Bytes;
 use hyper::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderValue, LOCATION};
 use hyper::{Response, StatusCode};
-
-use crate::http::{Body, Problem};
-use crate::kv::Scope;
+use paxosd_core::kv::Scope;
+use paxosd_http::{Body, Problem};
 
 /// Nothing is loaded from anywhere else, and no other page can show this one.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
@@ -97,7 +96,7 @@ mod tests {
 
     #[test]
     fn every_file_in_the_folder_is_served() {
-        let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("src/api/page");
+        let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("src/page");
         for entry in std::fs::read_dir(folder).unwrap() {
             let name = entry.unwrap().file_name().into_string().unwrap();
             let is_other = name == "index.html" || name == "mod.rs";

@@ -4,13 +4,13 @@
 mod tests;
 
 use hyper::Method;
+use paxosd_core::types::Role;
+use paxosd_etcd::Rpc;
+use paxosd_http::routes::RouteError;
+use paxosd_http::{Needs, Right, Router, duplex, link};
+use paxosd_node::machines::{EPOCH_PATH, calls, joins};
 
 use super::kv::Overview;
-use crate::etcd::Rpc;
-use crate::http::routes::RouteError;
-use crate::http::{Needs, Right, Router, duplex, link};
-use crate::node::machines::{EPOCH_PATH, calls, joins};
-use crate::types::Role;
 
 /// What can be called.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -312,7 +312,7 @@ impl Endpoint {
 }
 
 /// What client nodes serve for clients of etcd. The paths of gRPC lead to the same routes, see
-/// [`crate::etcd::route_of`].
+/// [`paxosd_etcd::route_of`].
 const ETCD: &[Route] = &[
     (Method::GET, "/version", Needs::Encryption, Endpoint::EtcdVersion),
     route(Rpc::Range, READ_KEYS),

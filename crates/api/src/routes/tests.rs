@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 
 use hyper::Request;
+use paxosd_core::kv::users::{Credential, Edit, Login};
+use paxosd_core::kv::{self, LookupContent, Store};
+use paxosd_http::access::{Entry, NodeKeys, Tokens, Users, hash};
+use paxosd_http::tls::{Certificates, Pem, Secured, TlsMode};
+use paxosd_http::{Bearer, Guard};
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use testkit::documents::{assert_same, codes, read, rows};
 
 use super::*;
-use crate::http::access::{Entry, NodeKeys, Tokens, Users, hash};
-use crate::http::fixture::Authority;
-use crate::http::tls::Secured;
-use crate::http::{Bearer, Guard};
-use crate::kv::users::{Credential, Edit, Login};
-use crate::kv::{self, LookupContent, Store};
 
 const ROLES: [Role; 4] = [Role::Proposer, Role::Acceptor, Role::Learner, Role::Client];
 
@@ -176,11 +176,8 @@ fn every_route_of_every_role_refuses_callers_without_the_right_token_or_certific
     let tokens = Some(Tokens::parse(&tokens).unwrap());
     let key = "0123456789abcdef0123456789abcdef";
     let keys = Some(NodeKeys::parse(key).unwrap());
-    let (nodes, callers) = (Authority::new(), Authority::new());
-    let certificates = nodes.certify_beside(&callers);
+    let (certificates, [app, stranger]) = node_and_callers(["app", "stranger"]);
     let issuers = certificates.issuers().cloned();
-    let [app, stranger] =
-        ["app", "stranger"].map(|name| certificates.secured_by(&callers.issue_to(name, &[], &[])));
     let short = Guard { needs_certificate: true, issuers, ..Guard::default() };
     let guard = Guard { tokens, keys, ..short.clone() };
     let encrypted = Guard { needs_tls: true, ..Guard::default() };
@@ -229,10 +226,7 @@ fn every_route_gives_the_users_of_the_table_exactly_their_rights() {
         add("team", "may: [read, write], prefixes: [a/]"),
     ];
     edits.extend(RIGHTS.map(Right::as_str).map(|it| add(it, &format!("may: [{it}]"))));
-    let (nodes, callers) = (Authority::new(), Authority::new());
-    let certificates = nodes.certify_beside(&callers);
-    let [root, team] =
-        ["root", "team"].map(|name| certificates.secured_by(&callers.issue_to(name, &[], &[])));
+    let (certificates, [root, team]) = node_and_callers(["root", "team"]);
     let key = "0123456789abcdef0123456789abcdef";
     let (keys, issuers) = (NodeKeys::parse(key).ok(), certificates.issuers().cloned());
     let starting = Guard { keys, issuers, users: Some(Users::default()), ..Guard::default() };
@@ -324,4 +318,29 @@ fn in_words(needs: Needs) -> String {
 #[test]
 fn the_monitor_takes_no_write() {
     assert!(MONITOR.iter().all(|(method, ..)| *method == Method::GET));
+}
+
+/// The certificates of a node, and what callers with these common names show. The callers have a CA
+/// of their own.
+fn node_and_callers(names: [&str; 2]) -> (Certificates, [Secured; 2]) {
+    let [nodes, callers] = [(); 2].map(|()| {
+        let mut params = CertificateParams::default();
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
+    });
+    let key = KeyPair::generate().unwrap();
+    let own = CertificateParams::new(["node".to_owned()]).unwrap().signed_by(&key, &nodes).unwrap();
+    let pem = Pem {
+        mode: TlsMode::Required,
+        authorities: nodes.pem(),
+        client_authorities: Some(callers.pem()),
+        own: Some((own.pem(), key.serialize_pem())),
+    };
+    let certificates = Certificates::read(pem).unwrap();
+    let shown = names.map(|name| {
+        let mut params = CertificateParams::default();
+        params.distinguished_name.push(DnType::CommonName, name);
+        certificates.secured_by(&params.signed_by(&key, &callers).unwrap().pem()).unwrap()
+    });
+    (certificates, shown)
 }

@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, value_parser};
+use paxosd_config::Unit;
+use paxosd_core::backup::archive::Target;
+use paxosd_core::types::Revision;
 
-use crate::backup::archive::Target;
-use crate::cli::args::{InUnit, UrlArgs};
-use crate::config::Unit;
-use crate::types::Revision;
+use crate::args::{InUnit, UrlArgs};
 
 /// What to do with an archive.
 #[derive(Debug, Args)]

@@ -8,6 +8,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use paxosd_config::Env;
+use paxosd_core::backup::archive::Bucket;
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 
@@ -15,10 +17,8 @@ use super::args::AccessArgs;
 use super::folder::{Folder, looks_remote};
 use super::s3::{self, S3};
 use super::seal::Keys;
-use crate::backup::archive::Bucket;
-use crate::cli::exit::{Exit, Failure};
-use crate::cli::output::complain;
-use crate::config::Env;
+use crate::exit::{Exit, Failure};
+use crate::output::complain;
 
 /// How long a failed request is repeated. An archiver tries again in its next round anyway.
 const READER_RETRIES: Duration = Duration::from_secs(120);

@@ -3,14 +3,15 @@
 use std::io;
 use std::path::Path;
 
+use paxosd_config::Env;
+use paxosd_core::backup::archive::Target;
+use paxosd_survey::Cluster;
+
 use super::bucket::Archive;
 use super::{MomentArgs, replay};
-use crate::backup::archive::Target;
-use crate::cli::endpoint::{Answers, Endpoint, Nodes, Source};
-use crate::cli::exit::{Exit, Failure};
-use crate::cli::output::{self, printable};
-use crate::config::Env;
-use crate::survey::Cluster;
+use crate::endpoint::{Answers, Endpoint, Nodes, Source};
+use crate::exit::{Exit, Failure};
+use crate::output::{self, printable};
 
 /// An archiver that is so far behind another one has stopped.
 const STOPPED_S: u64 = 60;

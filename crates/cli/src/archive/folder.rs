@@ -8,10 +8,10 @@ use std::sync::Once;
 use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
+use paxosd_core::backup::archive::Chain;
 
 use super::bucket::Listing;
-use crate::backup::archive::Chain;
-use crate::cli::output::complain;
+use crate::output::complain;
 
 /// What is mounted, and what should be.
 const MOUNTS: &str = "/proc/self/mounts";

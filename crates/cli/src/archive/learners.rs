@@ -8,15 +8,15 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::{Buf as _, Bytes};
 use paxosd_client::Error;
 use paxosd_client::internal::{Answer, Call};
+use paxosd_config::Env;
+use paxosd_core::backup::archive::{Learners, Tip};
+use paxosd_core::types::Role;
 use tokio::runtime::Handle;
 
 use super::args::RunArgs;
-use crate::backup::archive::{Learners, Tip};
-use crate::cli::ask::client_of;
-use crate::cli::endpoint::Nodes;
-use crate::cli::exit::Failure;
-use crate::config::Env;
-use crate::types::Role;
+use crate::ask::client_of;
+use crate::endpoint::Nodes;
+use crate::exit::Failure;
 
 /// How long a learner may take to begin, and how long it may be silent within an increment.
 const TIMEOUT: Duration = Duration::from_secs(15);

@@ -1,6 +1,6 @@
 //! `paxosd archive`: continuous backup, and the state of the cluster at any moment in it.
 //!
-//! The decisions are in [`crate::backup::archive`]. `run` hosts the archiver, between `learners`
+//! The decisions are in [`paxosd_core::backup::archive`]. `run` hosts the archiver, between `learners`
 //! and `bucket`, which is a `folder` or `s3`. `seal` encrypts, `moment` reads and prints times,
 //! `progress` shows long steps.
 
@@ -22,6 +22,8 @@ use std::io::{self, Seek as _, Write};
 use std::path::Path;
 
 use bytesize::ByteSize;
+use paxosd_config::Env;
+use paxosd_core::backup::archive::{ArchiveError, Catalog, Extract, Head, Span, Target};
 
 use self::args::{AccessArgs, Order};
 pub use self::args::{ArchiveArgs, MomentArgs};
@@ -30,8 +32,6 @@ pub(super) use self::progress::showing;
 use super::backup::{Replacement, has_backup, keys_in};
 use super::exit::{Exit, Failure};
 use super::output::{self, Table, printable};
-use crate::backup::archive::{ArchiveError, Catalog, Extract, Head, Span, Target};
-use crate::config::Env;
 
 /// Does what `args` say.
 pub(super) fn archive(args: &ArchiveArgs, env: &Env) -> Result<(), Failure> {

@@ -8,14 +8,10 @@ use std::time::Duration;
 use bytesize::ByteSize;
 use indicatif::ProgressBar;
 
-use crate::cli::output;
+use crate::output;
 
 /// Runs `work`, and shows `what` it does meanwhile. `moved` counts its bytes, if it moves any.
-pub(in crate::cli) fn showing<T>(
-    what: &str,
-    moved: Option<&AtomicU64>,
-    work: impl FnOnce() -> T,
-) -> T {
+pub(crate) fn showing<T>(what: &str, moved: Option<&AtomicU64>, work: impl FnOnce() -> T) -> T {
     let bytes = || moved.map(|moved| moved.load(Ordering::Relaxed));
     let (bar, before) = (ProgressBar::new_spinner(), bytes().unwrap_or(0));
     let pause = Duration::from_millis(if bar.is_hidden() { 10_000 } else { 500 });

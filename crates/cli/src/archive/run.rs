@@ -7,6 +7,12 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 use std::thread;
 use std::time::Duration;
 
+use paxosd_config::Env;
+use paxosd_core::backup::archive::{
+    Archiver, Bucket as _, Chain, OBJECT_BYTES, discard, expire, expire_broken,
+};
+use paxosd_core::types::Instant;
+use paxosd_node::clock::Clock;
 use rand_chacha::rand_core::Rng as _;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -14,14 +20,8 @@ use super::args::RunArgs;
 use super::bucket::Archive;
 use super::learners::Cluster;
 use super::showing;
-use crate::backup::archive::{
-    Archiver, Bucket as _, Chain, OBJECT_BYTES, discard, expire, expire_broken,
-};
-use crate::cli::exit::{Exit, Failure};
-use crate::cli::output::complain;
-use crate::config::Env;
-use crate::node::clock::Clock;
-use crate::types::Instant;
+use crate::exit::{Exit, Failure};
+use crate::output::complain;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
@@ -128,7 +128,7 @@ impl Host<'_> {
         if !self.archiver.wants_base(now) {
             return Ok(());
         }
-        let random = crate::node::start::rng().next_u64();
+        let random = paxosd_node::start::rng().next_u64();
         let base = match self.cluster.base().and_then(|it| self.archiver.begin(now, it, random)) {
             Ok(base) => base,
             Err(error) if self.is_fatal(&error) => {

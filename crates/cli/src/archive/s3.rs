@@ -12,13 +12,13 @@ use object_store::{
     BackoffConfig, Certificate, ClientConfigKey, ClientOptions, Error, ObjectMeta,
     ObjectStore as _, ObjectStoreExt as _, RetryConfig,
 };
+use paxosd_config::{Env, variable};
+use paxosd_core::backup::archive::Chain;
 
 use super::args::AccessArgs;
 use super::bucket::Listing;
 use super::transport::Connector;
-use crate::backup::archive::Chain;
-use crate::cli::exit::{Exit, Failure};
-use crate::config::{Env, variable};
+use crate::exit::{Exit, Failure};
 
 /// The longest pause before a request is repeated.
 const PAUSE_MAX: Duration = Duration::from_secs(5);

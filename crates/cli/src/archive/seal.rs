@@ -8,10 +8,10 @@ use std::path::Path;
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, NONCE_LEN, Nonce, RandomizedNonceKey};
 use bytes::Bytes;
+use paxosd_http::access::hash;
+use paxosd_node::access::NamedFile;
 
-use crate::cli::exit::{Exit, Failure};
-use crate::http::access::hash;
-use crate::node::access::NamedFile;
+use crate::exit::{Exit, Failure};
 
 const PLAIN: &[u8] = b"PXA0";
 const SEALED: &[u8] = b"PXA1";

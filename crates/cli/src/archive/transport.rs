@@ -18,7 +18,7 @@ use object_store::client::{
 use object_store::path::Path;
 use tokio::time::timeout;
 
-use crate::cli::output::complain;
+use crate::output::complain;
 
 /// How long the server may be silent.
 const SILENCE_MAX: Duration = Duration::from_secs(10);

@@ -4,9 +4,9 @@ use std::path::PathBuf;
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
+use paxosd_core::kv::RAISE_MAX;
 
 use super::{GatewayArgs, MomentArgs, UrlArgs};
-use crate::kv::RAISE_MAX;
 
 /// What to import.
 #[derive(Debug, Args)]

@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
+use paxosd_config::Unit;
 
 use super::Format;
 use super::InUnit;
-use crate::cli::endpoint::Endpoint;
-use crate::config::Unit;
+use crate::endpoint::Endpoint;
 
 /// The URLs of a cluster, for the verbs that need more of its nodes than the clients.
 #[derive(Debug, Args)]

@@ -3,20 +3,20 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
+use paxosd_config::Unit;
+use paxosd_http::Right;
 
 use super::{GatewayArgs, InUnit};
-use crate::config::Unit;
-use crate::http::Right;
 
 /// What to do with the users.
 #[derive(Debug, Args)]
 pub struct UsersArgs {
     #[command(subcommand)]
-    pub(in crate::cli) order: UsersCommand,
+    pub(crate) order: UsersCommand,
 }
 
 #[derive(Debug, Subcommand)]
-pub(in crate::cli) enum UsersCommand {
+pub(crate) enum UsersCommand {
     /// Add a user, and print its token. It works at once on all nodes.
     #[command(after_help = example!(
         "paxosd users add orders --may read,write > orders.token"
@@ -38,23 +38,23 @@ pub(in crate::cli) enum UsersCommand {
 }
 
 #[derive(Debug, Args)]
-pub(in crate::cli) struct NewUser {
+pub(crate) struct NewUser {
     /// The name of the user, for the list and the audit trail.
-    pub(in crate::cli) name: String,
+    pub(crate) name: String,
     /// What the user may do.
     #[arg(long, value_name = "PERMISSIONS", value_enum, value_delimiter = ',', required = true)]
-    pub(in crate::cli) may: Vec<May>,
+    pub(crate) may: Vec<May>,
     /// Limit the user to the keys that begin with PREFIX. May be given more than once.
     #[arg(long = "prefix", value_name = "PREFIX")]
-    pub(in crate::cli) prefixes: Vec<String>,
+    pub(crate) prefixes: Vec<String>,
     /// Like --prefix, but the user may only read these keys.
     #[arg(long = "read-prefix", value_name = "PREFIX")]
-    pub(in crate::cli) read_prefixes: Vec<String>,
+    pub(crate) read_prefixes: Vec<String>,
     /// Make no token. The user shows a certificate with this common name instead.
     #[arg(long, value_name = "NAME")]
-    pub(in crate::cli) common_name: Option<String>,
+    pub(crate) common_name: Option<String>,
     #[command(flatten)]
-    pub(in crate::cli) gateways: GatewayArgs,
+    pub(crate) gateways: GatewayArgs,
 }
 
 /// Whom the token is for.

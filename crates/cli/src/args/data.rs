@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
+use paxosd_config::Unit;
 
 use super::InUnit;
-use crate::cli::endpoint::Endpoint;
-use crate::config::Unit;
+use crate::endpoint::Endpoint;
 
 /// The nodes to ask: options that `send`, `read`, `keys` and `bench` share.
 #[derive(Debug, Args)]

@@ -1,10 +1,10 @@
 //! The options of the verbs for the key-value store: `keys`, `leases` and `locks`.
 
 use clap::{Args, Subcommand};
+use paxosd_config::Unit;
 
 use super::InUnit;
 use super::{GatewayArgs, HistoryArgs, ImportArgs};
-use crate::config::Unit;
 
 /// What to do with keys.
 #[derive(Debug, Args)]

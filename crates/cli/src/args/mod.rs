@@ -20,6 +20,7 @@ mod units;
 use std::ffi::OsString;
 
 use clap::{Command, CommandFactory, FromArgMatches, Parser, Subcommand};
+use paxosd_config::Unit;
 
 pub use self::backup::*;
 pub use self::cluster::*;
@@ -28,6 +29,11 @@ pub use self::daemon::*;
 pub use self::data::*;
 pub use self::keys::*;
 pub(super) use self::units::InUnit;
+// The names of earlier versions.
+pub use self::{
+    KeysCommand as KeysOrder, LeasesCommand as LeasesOrder, LockChildArgs as UnderArgs,
+    MembersCommand as MembersOrder,
+};
 pub use super::archive::{ArchiveArgs, MomentArgs};
 pub use super::bench::args::{Api, BenchArgs, Work};
 pub use super::diff::DiffArgs;
@@ -35,14 +41,8 @@ pub use super::init::InitArgs;
 pub use super::keys::HistoryArgs;
 pub use super::lock::{LockArgs, LockChildArgs};
 pub use super::manifests::ManifestsArgs;
-pub use super::txn::TxnArgs;
-// The names of earlier versions.
-pub use self::{
-    KeysCommand as KeysOrder, LeasesCommand as LeasesOrder, LockChildArgs as UnderArgs,
-    MembersCommand as MembersOrder,
-};
 use super::manual::{CompletionsArgs, ManArgs};
-use crate::config::Unit;
+pub use super::txn::TxnArgs;
 
 /// The end of every `--help`.
 const EXIT_CODES: &str = "\

@@ -41,7 +41,7 @@ pub(super) fn advice(line: &str) -> Option<&'static str> {
 
 #[cfg(test)]
 mod tests {
-    use crate::cli::args::Cli;
+    use crate::args::Cli;
 
     #[test]
     fn each_command_says_whether_it_may_be_repeated_and_names_only_its_own_options() {

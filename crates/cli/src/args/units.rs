@@ -4,12 +4,11 @@ use std::ffi::OsStr;
 
 use clap::builder::TypedValueParser;
 use clap::{Arg, Command, Error};
-
-use crate::config::Unit;
+use paxosd_config::Unit;
 
 /// Turns a value such as `15m` into a plain number of its unit. The parser then checks its range.
 #[derive(Clone)]
-pub(in crate::cli) struct InUnit<P>(pub(in crate::cli) Unit, pub(in crate::cli) P);
+pub(crate) struct InUnit<P>(pub(crate) Unit, pub(crate) P);
 
 impl<P: TypedValueParser> TypedValueParser for InUnit<P> {
     type Value = P::Value;
@@ -32,7 +31,7 @@ impl<P: TypedValueParser> TypedValueParser for InUnit<P> {
 
 #[cfg(test)]
 mod tests {
-    use crate::cli::args::Cli;
+    use crate::args::Cli;
 
     fn parsed(line: &str) -> Result<String, String> {
         let cli = Cli::parse_line(format!("paxosd {line}").split(' '));

@@ -3,7 +3,7 @@
 use paxosd_client::{Error, ErrorKind, Outcome};
 
 use super::hints;
-use crate::cli::exit::{Exit, Failure, IS_IT_RUNNING, WRONG_CERTIFICATE};
+use crate::exit::{Exit, Failure, IS_IT_RUNNING, WRONG_CERTIFICATE};
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {

@@ -3,12 +3,12 @@
 
 use paxosd_client::Error;
 
-use crate::cli::exit::Failure;
+use crate::exit::Failure;
 
 /// The options that stand for an HTTP option.
-pub(in crate::cli) const STALE: &str = "--stale";
-pub(in crate::cli) const TIMEOUT: &str = "--timeout-ms";
-pub(in crate::cli) const KEY: &str = "--key";
+pub(crate) const STALE: &str = "--stale";
+pub(crate) const TIMEOUT: &str = "--timeout-ms";
+pub(crate) const KEY: &str = "--key";
 
 /// How nodes name them. Of two names that overlap, the longer one comes first.
 const NAMES: [(&str, &str); 4] = [
@@ -24,7 +24,7 @@ const HTTP_ONLY: &str = ", or leave out `after`";
 impl Failure {
     /// Shows the hint of the node if it names an option, and `options` has that option. Call it
     /// before other hints are added.
-    pub(in crate::cli) fn offering(self, options: &[&str]) -> Self {
+    pub(crate) fn offering(self, options: &[&str]) -> Self {
         match self.cause.as_ref().and_then(|it| with_options(it.hint()?, options)) {
             Some(hint) => self.hint(hint),
             None => self,
@@ -33,7 +33,7 @@ impl Failure {
 }
 
 /// The failure of a command that has `--stale`.
-pub(in crate::cli) fn of_read(error: Error) -> Failure {
+pub(crate) fn of_read(error: Error) -> Failure {
     Failure::from(error).offering(&[STALE, TIMEOUT])
 }
 

@@ -12,6 +12,9 @@ use std::time::Duration;
 
 use paxosd_client::Client;
 use paxosd_client::internal::Overview;
+use paxosd_config::{Config, Env};
+use paxosd_core::types::Role;
+use paxosd_http::{ClientLimits, HttpClient, Tls, sse};
 
 use self::transport::Node;
 pub(super) use self::transport::why;
@@ -19,9 +22,6 @@ use super::args::{GatewayArgs, OverviewArgs};
 use super::endpoint::{Endpoint, Gateways, find_gateways, told_cluster};
 use super::exit::Failure;
 use super::token::{bearer, trusted};
-use crate::config::{Config, Env};
-use crate::http::{ClientLimits, HttpClient, Tls, sse};
-use crate::types::Role;
 
 /// The longest answer in bytes: ten thousand values of 25 KiB.
 const ANSWER_BYTES_MAX: usize = 256 << 20;

@@ -6,10 +6,10 @@ use http_body_util::{BodyExt as _, Full};
 use hyper::header::EXPECT;
 use paxosd_client::transport::{Body, BoxFuture, Request, Response, Transport};
 use paxosd_client::{Error, ErrorKind};
+use paxosd_http::client::{CONTINUE, Fault, with_causes};
+use paxosd_http::{Address, ClientError, HttpClient};
 
-use crate::cli::endpoint::Endpoint;
-use crate::http::client::{CONTINUE, Fault, with_causes};
-use crate::http::{Address, ClientError, HttpClient};
+use crate::endpoint::Endpoint;
 
 /// A longer body is sent only when the node agrees to read it. A node that refuses a long body
 /// closes the connection, and a caller that is still sending would never see the answer.
@@ -72,7 +72,7 @@ fn error_of(name: Option<&str>, Fault { error, is_certificate }: &Fault) -> Erro
 }
 
 /// Why the node called `name` gave no answer.
-pub(in crate::cli) fn why(name: Option<&str>, error: &ClientError) -> String {
+pub(crate) fn why(name: Option<&str>, error: &ClientError) -> String {
     let who = |to: &Address| match name {
         Some(name) => format!("{name} ({to})"),
         None => to.to_string(),
@@ -108,7 +108,7 @@ fn last_cause(causes: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::exit::{Failure, IS_IT_RUNNING, WRONG_CERTIFICATE};
+    use crate::exit::{Failure, IS_IT_RUNNING, WRONG_CERTIFICATE};
 
     #[test]
     fn only_a_refused_certificate_gets_the_hint_about_the_ca() {

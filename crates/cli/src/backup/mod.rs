@@ -9,6 +9,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use paxosd_client::internal::{Answer, Call};
+use paxosd_config::Env;
+use paxosd_core::kv::Store;
+use paxosd_core::types::Role;
+use paxosd_storage::{Backup, Contents};
 
 pub(super) use self::replacement::Replacement;
 use super::args::BackupArgs;
@@ -16,10 +20,6 @@ use super::ask::{client_of, hints};
 use super::endpoint::{Node, Nodes};
 use super::exit::{Exit, Failure};
 use super::output;
-use crate::config::Env;
-use crate::kv::Store;
-use crate::storage::{Backup, Contents};
-use crate::types::Role;
 
 /// How long a learner may take to begin.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -114,7 +114,7 @@ pub(super) fn has_backup(file: &Path) -> bool {
     let mut head = [0; 8];
     file.is_file()
         && File::open(file).and_then(|mut it| it.read_exact(&mut head)).is_ok()
-        && crate::backup::is_backup(&head)
+        && paxosd_core::backup::is_backup(&head)
 }
 
 /// The file, or standard input.

@@ -10,15 +10,15 @@ use std::path::{Path, PathBuf};
 /// The new contents of a file, under another name until they are complete. If it is dropped before,
 /// it is deleted.
 #[derive(Debug)]
-pub(in crate::cli) struct Replacement {
-    pub(in crate::cli) file: File,
+pub(crate) struct Replacement {
+    pub(crate) file: File,
     path: PathBuf,
     target: PathBuf,
 }
 
 impl Replacement {
     /// Begins the file that will be `target`.
-    pub(in crate::cli) fn of(target: &Path) -> io::Result<Self> {
+    pub(crate) fn of(target: &Path) -> io::Result<Self> {
         let mut path = target.as_os_str().to_owned();
         path.push(".part");
         // What an earlier attempt left may have another mode, or be a link.
@@ -36,7 +36,7 @@ impl Replacement {
     }
 
     /// Gives it its name. When this returns, the contents and the name are on disk.
-    pub(in crate::cli) fn finish(mut self) -> io::Result<()> {
+    pub(crate) fn finish(mut self) -> io::Result<()> {
         self.file.sync_all()?;
         fs::rename(&self.path, &self.target)?;
         self.path.clear();

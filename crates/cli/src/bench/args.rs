@@ -1,10 +1,10 @@
 //! The options of `paxosd bench`.
 
 use clap::{Args, ValueEnum};
+use paxosd_config::Unit;
 
-use crate::cli::args::GatewayArgs;
-use crate::cli::args::InUnit;
-use crate::config::Unit;
+use crate::args::GatewayArgs;
+use crate::args::InUnit;
 
 /// The load, and the cluster to test.
 #[derive(Debug, Args)]

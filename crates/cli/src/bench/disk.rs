@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
+use paxosd_config::{Config, Env};
+use paxosd_core::types::Role;
+use paxosd_http::HttpClient;
 use serde::Serialize;
 
-use crate::cli::endpoint::{Endpoint, endpoint_of};
-use crate::config::{Config, Env};
-use crate::http::HttpClient;
-use crate::types::Role;
+use crate::endpoint::{Endpoint, endpoint_of};
 
 const TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -94,12 +94,13 @@ fn turns_of(metrics: &str) -> Option<Turns> {
 
 #[cfg(test)]
 mod tests {
+    use paxosd_node::metrics::Metrics;
+
     use super::*;
-    use crate::node::metrics::Metrics;
 
     #[test]
     fn the_turns_are_found_among_a_nodes_metrics() {
-        let text = include_str!("../../../config/cluster.yaml").to_owned();
+        let text = include_str!("../../../../config/cluster.yaml").to_owned();
         let config = Config::parse("cluster.yaml".to_owned(), text, &Env::new()).unwrap();
         let acceptor = config.with_role(Role::Acceptor).next().unwrap();
         let metrics = Metrics::new(acceptor);

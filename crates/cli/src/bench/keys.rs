@@ -1,12 +1,12 @@
 //! Makes the requests of a load on the keys, through the API of etcd.
 
 use bytes::Bytes;
+use paxosd_etcd::frame;
+use paxosd_etcd::messages::{PutRequest, RangeRequest};
 use prost::Message;
 use serde::Serialize;
 
-use crate::cli::args::Api;
-use crate::etcd::frame;
-use crate::etcd::messages::{PutRequest, RangeRequest};
+use crate::args::Api;
 
 /// The path and the body of a write to the key with this `number`.
 pub(super) fn put(api: Api, number: u64, value: Bytes) -> (&'static str, Bytes) {

@@ -12,15 +12,15 @@ use hyper::Request;
 use hyper::client::conn::{http1, http2};
 use hyper::header::HeaderValue;
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use paxosd_http::Tls;
 use tokio::net::TcpStream;
 use tokio::task::{AbortHandle, JoinSet, spawn_local};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::tally::{Outcome, Tally};
 use super::work::Requests;
-use crate::cli::args::Api;
-use crate::cli::endpoint::Endpoint;
-use crate::http::Tls;
+use crate::args::Api;
+use crate::endpoint::Endpoint;
 
 /// How long a caller waits after a failed request, so that it does not flood a cluster that is
 /// down.

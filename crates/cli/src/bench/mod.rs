@@ -16,6 +16,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
+use paxosd_config::Env;
+use paxosd_core::types::Role;
 use tokio::task::LocalSet;
 use tokio::time::{Instant, interval};
 
@@ -30,8 +32,6 @@ use super::endpoint::{Gateways, find_gateways};
 use super::exit::{Exit, Failure};
 use super::output;
 use super::token::{bearer, trusted};
-use crate::config::Env;
-use crate::types::Role;
 
 /// How often the progress bar is updated.
 const PROGRESS: Duration = Duration::from_millis(200);

@@ -7,8 +7,8 @@ use serde::Serialize;
 
 use super::disk::{Synced, is_too_fast};
 use super::tally::{Kind, Results};
-use crate::cli::args::{BenchArgs, Work};
-use crate::cli::output::{Cell, Table, wrapped};
+use crate::args::{BenchArgs, Work};
+use crate::output::{Cell, Table, wrapped};
 
 /// The result of a load test. Its fields are what `--output json` prints.
 #[derive(Debug, Serialize)]
@@ -248,11 +248,11 @@ fn grouped(number: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tally::Tally;
-    use super::*;
     use tokio::time::Instant;
 
-    use crate::cli::args::{Cli, Verb};
+    use super::super::tally::Tally;
+    use super::*;
+    use crate::args::{Cli, Verb};
 
     fn args(options: &[&str]) -> BenchArgs {
         let cli = Cli::parse_line(["paxosd", "bench"].iter().chain(options)).unwrap();

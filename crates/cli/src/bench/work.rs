@@ -6,14 +6,14 @@ use bytes::Bytes;
 use http_body_util::Full;
 use hyper::header::{CONTENT_TYPE, HOST, HeaderValue};
 use hyper::{Method, Request};
+use paxosd_http::Bearer;
+use paxosd_http::body::JSON;
 use uuid::Uuid;
 
 use super::keys;
 use super::tally::Kind;
-use crate::cli::args::{Api, BenchArgs, Work};
-use crate::cli::endpoint::Endpoint;
-use crate::http::Bearer;
-use crate::http::body::JSON;
+use crate::args::{Api, BenchArgs, Work};
+use crate::endpoint::Endpoint;
 
 const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
 

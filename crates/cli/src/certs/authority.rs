@@ -5,6 +5,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 use std::time::SystemTime;
 
+use paxosd_http::tls::pem::Content;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,
@@ -14,8 +15,7 @@ use rustls::pki_types::pem::PemObject as _;
 use x509_parser::parse_x509_certificate;
 
 use super::{CA_DAYS, CA_FILE, CA_KEY_FILE, DAY, text_of, write};
-use crate::cli::exit::{Exit, Failure};
-use crate::http::tls::pem::Content;
+use crate::exit::{Exit, Failure};
 
 /// Writes a new key and a certificate with the common name `name`.
 pub(super) fn issue(

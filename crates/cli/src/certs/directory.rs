@@ -4,12 +4,13 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use paxosd_config::{Env, MachineConfig};
+
 use super::authority::has_authority;
 use super::{CA_FILE, write};
-use crate::cli::exit::{Exit, Failure};
-use crate::cli::init::{ETC, create_dir, for_shell};
-use crate::cli::token::{PAXOSD_CA_FILE, PAXOSD_TOKEN_FILE};
-use crate::config::{Env, MachineConfig};
+use crate::exit::{Exit, Failure};
+use crate::init::{ETC, create_dir, for_shell};
+use crate::token::{PAXOSD_CA_FILE, PAXOSD_TOKEN_FILE};
 
 /// Where the directory of `init` has the configuration, the token and the certificates.
 const CONFIG: &str = "admin/cluster.yaml";

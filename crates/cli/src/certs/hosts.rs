@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use paxosd_config::Config;
+
 use super::{chosen, names_in, owners_in};
-use crate::config::Config;
 
 /// Each certificate is valid for these.
 pub(super) const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];

@@ -15,6 +15,11 @@ use std::io::Write as _;
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use paxosd_config::{Config, Env, TlsMode, variable};
+use paxosd_http::access::is_name;
+use paxosd_http::tls::pem::{Content, alternative_names};
+use paxosd_http::tls::{Expiry, Position};
+use paxosd_node::access::NamedFile;
 use rcgen::{CertificateParams, ExtendedKeyUsagePurpose};
 
 use self::authority::{authority, failed, has_authority, issue};
@@ -28,11 +33,6 @@ use super::exit::{Exit, Failure};
 use super::init::for_shell;
 use super::output;
 use super::token::PAXOSD_CA_FILE;
-use crate::config::{self, Config, Env, TlsMode, variable};
-use crate::http::access::is_name;
-use crate::http::tls::pem::{Content, alternative_names};
-use crate::http::tls::{Expiry, Position};
-use crate::node::access::NamedFile;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -224,10 +224,10 @@ fn text_of(dir: &Path, name: &str, content: Content) -> Result<String, Failure> 
 }
 
 /// The certificates for a cluster on this machine, and the settings that name them.
-pub(super) fn for_dev(dir: &Path, config: &Config) -> Result<config::Tls, Failure> {
+pub(super) fn for_dev(dir: &Path, config: &Config) -> Result<paxosd_config::Tls, Failure> {
     make(dir, config, &chosen(config, &[]), 365, &[])?;
     let file = |name: &str| dir.join(name).display().to_string();
-    Ok(config::Tls {
+    Ok(paxosd_config::Tls {
         // Commands that know no CA still work.
         mode: TlsMode::Optional,
         ca_file: file(CA_FILE),
@@ -344,10 +344,11 @@ pub(super) fn write(dir: &Path, name: &str, text: &str) -> Result<(), Failure> {
 
 #[cfg(test)]
 mod tests {
+    use paxosd_core::types::NodeId;
+    use paxosd_node::access::read;
+
     use super::*;
-    use crate::cli::endpoint::shipped_dev;
-    use crate::node::access::read;
-    use crate::types::NodeId;
+    use crate::endpoint::shipped_dev;
 
     #[test]
     fn each_node_gets_a_certificate_and_the_authority_stays() {

@@ -10,6 +10,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use paxosd_config::{Config, Env};
+use paxosd_core::types::Role;
+use paxosd_http::tls::Pem;
+use paxosd_http::tls::pem::Content;
+use paxosd_http::{Certificates, ClientError, Tls, TlsMode};
+use paxosd_survey::Cluster;
 
 use super::authority::{authority, has_authority};
 use super::directory::{Changed, Directory, copy};
@@ -17,18 +23,12 @@ use super::{
     CA_FILE, CA_KEY_FILE, callers_in, chosen, for_nodes, make_for_callers, names_in, owners_in,
     text_of, write,
 };
-use crate::cli::args::CertsArgs;
-use crate::cli::ask::{anonymous_client, why};
-use crate::cli::endpoint::{Endpoint, Nodes, endpoint_of};
-use crate::cli::exit::{Exit, Failure};
-use crate::cli::output;
-use crate::cli::survey::state_of;
-use crate::config::{Config, Env};
-use crate::http::tls::Pem;
-use crate::http::tls::pem::Content;
-use crate::http::{Certificates, ClientError, Tls, TlsMode};
-use crate::survey::Cluster;
-use crate::types::Role;
+use crate::args::CertsArgs;
+use crate::ask::{anonymous_client, why};
+use crate::endpoint::{Endpoint, Nodes, endpoint_of};
+use crate::exit::{Exit, Failure};
+use crate::output;
+use crate::survey::state_of;
 
 /// The directory with the new CA, and its file with the number of the last step.
 const STATE: &str = "new-ca";

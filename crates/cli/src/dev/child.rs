@@ -129,7 +129,7 @@ fn send(signal: Signal, pid: Option<u32>) {
 }
 
 /// The path of this program, even if its file was replaced, as by a new build.
-pub(in crate::cli) fn program() -> io::Result<PathBuf> {
+pub(crate) fn program() -> io::Result<PathBuf> {
     let path = std::env::current_exe()?;
     Ok(if path.exists() { path } else { PathBuf::from("/proc/self/exe") })
 }

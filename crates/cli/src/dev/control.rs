@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
 
 use super::folder::Folder;
-use crate::cli::exit::{Exit, Failure};
+use crate::exit::{Exit, Failure};
 
 /// How many commands may wait for the supervisor.
 pub(super) const ORDERS_MAX: usize = 16;

@@ -5,11 +5,11 @@ use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use paxosd_config::Config;
 use serde_yaml::Value;
 
-use crate::cli::args::DATA_DEFAULT;
-use crate::cli::exit::{Exit, Failure};
-use crate::config::Config;
+use crate::args::DATA_DEFAULT;
+use crate::exit::{Exit, Failure};
 
 /// The directories that do not belong to a node.
 const OWN: [&str; 3] = [LOGS, RUN, TLS];

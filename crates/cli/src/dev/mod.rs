@@ -31,19 +31,20 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+pub(super) use child::program;
+use control::{Reply, Request};
+use folder::Folder;
+use paxosd_config::{Config, Env};
+use paxosd_http::HttpClient;
+use paxosd_node::access::{self, Access};
+use process::Process;
+
 use super::args::{DATA_DEFAULT, DevArgs, Order};
 use super::ask::anonymous_client;
 use super::certs;
 use super::endpoint::{dev_base, no_such_node};
 use super::exit::{Exit, Failure};
 use super::output;
-use crate::config::{Config, Env};
-use crate::http::HttpClient;
-use crate::node::access::{self, Access};
-pub(super) use child::program;
-use control::{Reply, Request};
-use folder::Folder;
-use process::Process;
 
 /// How long it may take until the ports of a killed cluster are free.
 const PORTS_TIMEOUT: Duration = Duration::from_millis(500);
@@ -193,7 +194,7 @@ fn chosen(config: &Config, processes: &[Process], only: &[String]) -> Result<Vec
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::endpoint::shipped_dev;
+    use crate::endpoint::shipped_dev;
 
     #[test]
     fn the_derived_file_reads_back_as_what_it_was_derived_from() {

@@ -9,6 +9,18 @@ use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, HOST, HeaderMap, HeaderName, ORIGIN};
 use hyper::{Method, Request, Response, StatusCode};
+use paxosd_api::page;
+use paxosd_config::{Config, NodeConfig};
+use paxosd_core::paxos::state_machine::Outcome;
+use paxosd_core::types::Role;
+use paxosd_http::body::{JSON, check_json, json as json_answer, read_json};
+use paxosd_http::{
+    Address, Body, BodyLimit, HttpClient, Needs, Problem, Query, Right, Router, ServerLimits,
+    Service, bind, serve, sse,
+};
+use paxosd_node::access;
+use paxosd_node::clock::rfc3339;
+use paxosd_survey::{Live, Plan, Source};
 use serde_json::json;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -16,18 +28,6 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::control::{Asked, Reply, Request as Order};
-use crate::api::page;
-use crate::config::{Config, NodeConfig};
-use crate::http::body::{JSON, check_json, json as json_answer, read_json};
-use crate::http::{
-    Address, Body, BodyLimit, HttpClient, Needs, Problem, Query, Right, Router, ServerLimits,
-    Service, bind, serve, sse,
-};
-use crate::node::access;
-use crate::node::clock::rfc3339;
-use crate::paxos::state_machine::Outcome;
-use crate::survey::{Live, Plan, Source};
-use crate::types::Role;
 
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
@@ -274,10 +274,11 @@ fn check_origin(headers: &HeaderMap) -> Result<(), Problem> {
 
 #[cfg(test)]
 mod tests {
+    use paxosd_http::{Reply as HttpReply, Tls};
+
     use super::*;
-    use crate::cli::ask::anonymous_client;
-    use crate::cli::endpoint::shipped_dev;
-    use crate::http::{Reply as HttpReply, Tls};
+    use crate::ask::anonymous_client;
+    use crate::endpoint::shipped_dev;
 
     /// A client node that repeats the key of a write.
     struct Echo;

@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 use std::net::TcpListener;
 
-use crate::config::NodeConfig;
+use paxosd_config::NodeConfig;
 
 /// The ports of `nodes` that another process uses, each with its purpose.
 ///
@@ -27,7 +27,7 @@ pub(super) fn taken<'n>(nodes: impl IntoIterator<Item = &'n NodeConfig>) -> Vec<
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::endpoint::shipped_dev;
+    use crate::endpoint::shipped_dev;
 
     #[test]
     fn a_taken_port_is_named_with_its_node() {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::config::{Config, NodeConfig};
+use paxosd_config::{Config, NodeConfig};
 
 /// A process, running or not.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -81,7 +81,7 @@ pub(super) fn find<'p>(processes: &'p [Process], name: &str) -> Option<&'p Proce
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::endpoint::shipped_dev;
+    use crate::endpoint::shipped_dev;
 
     fn names(written: &Config) -> Vec<(String, String)> {
         let config = shipped_dev().unwrap();

@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
+use paxosd_config::{Config, Env};
+use paxosd_http::{Address, HttpClient};
+use paxosd_survey::{Cluster, Kind, health_problem};
 use tokio::time::{Instant, sleep};
 
 use super::child::Child;
 use super::control::Reply;
 use super::folder::Folder;
 use super::process::Process;
-use crate::cli::survey::survey;
-use crate::config::{Config, Env};
-use crate::http::{Address, HttpClient};
-use crate::survey::{Cluster, Kind, health_problem};
+use crate::survey::survey;
 
 /// How often a starting cluster is checked.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use paxosd_core::types::Role;
 use rustix::process::Signal;
 use tokio::signal::unix::{self, SignalKind};
 use tokio::time::{Instant, timeout_at};
 
 use super::child::Child;
 use super::process::{self, Process};
-use crate::cli::exit::Failure;
-use crate::types::Role;
+use crate::exit::Failure;
 
 /// How long all nodes may take to stop cleanly.
 pub(super) const STOP_TIMEOUT: Duration = Duration::from_secs(5);

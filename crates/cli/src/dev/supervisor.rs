@@ -6,6 +6,10 @@ use std::sync::PoisonError;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use paxosd_config::{Config, Env};
+use paxosd_core::types::Role;
+use paxosd_http::{Address, HttpClient};
+use paxosd_survey::Cluster;
 use rustix::process::Signal;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -20,15 +24,11 @@ use super::ports;
 use super::process::{self, Process};
 use super::readiness::{first_health, first_service, rejoined};
 use super::stopping::{STOP_TIMEOUT, Signals, ask_to_stop, stop_in_order};
-use crate::cli::certs;
-use crate::cli::endpoint::{no_such_node, shipped_dev};
-use crate::cli::exit::{Exit, Failure};
-use crate::cli::output;
-use crate::cli::survey::{headline, table};
-use crate::config::{Config, Env};
-use crate::http::{Address, HttpClient};
-use crate::survey::Cluster;
-use crate::types::Role;
+use crate::certs;
+use crate::endpoint::{no_such_node, shipped_dev};
+use crate::exit::{Exit, Failure};
+use crate::output;
+use crate::survey::{headline, table};
 
 /// How long the other nodes may take to work with one that has become healthy.
 const REJOIN_TIMEOUT: Duration = Duration::from_secs(5);

@@ -5,13 +5,13 @@ use std::time::Duration;
 use hyper::StatusCode;
 use paxosd_client::internal::{Call, Problem};
 use paxosd_client::{Error, ErrorKind};
+use paxosd_http::HttpClient;
+use paxosd_survey::Cluster;
 
 use super::Endpoint;
-use crate::cli::ask::client_of;
-use crate::cli::exit::{Exit, Failure};
-use crate::cli::output::printable;
-use crate::http::HttpClient;
-use crate::survey::Cluster;
+use crate::ask::client_of;
+use crate::exit::{Exit, Failure};
+use crate::output::printable;
 
 /// How long a node may take to answer for the whole cluster. If another node hangs, it needs more
 /// than a second. The client adds one.
@@ -22,7 +22,7 @@ const NEXT_NODE: Duration = Duration::from_millis(400);
 
 /// What the nodes have answered.
 #[derive(Debug, Default)]
-pub(in crate::cli) struct Answers {
+pub(crate) struct Answers {
     /// The reports, each with the endpoint that sent it. Only the last one can be sufficient.
     pub reports: Vec<(Endpoint, Cluster)>,
     /// Why a node has refused the caller, or why the caller does not trust the node.
@@ -35,7 +35,7 @@ pub(in crate::cli) struct Answers {
 
 impl Answers {
     /// Asks `endpoints` until one sends a report that `is_sufficient`, or all have answered.
-    pub(in crate::cli) async fn collect(
+    pub(crate) async fn collect(
         client: &HttpClient,
         endpoints: Vec<Endpoint>,
         is_sufficient: impl Fn(&Cluster) -> bool,
@@ -89,7 +89,7 @@ impl Answers {
 }
 
 /// The failure for a `problem` with which `node` refuses the caller. `None` for any other.
-pub(in crate::cli) fn refusal(node: &str, problem: &Problem) -> Option<Failure> {
+pub(crate) fn refusal(node: &str, problem: &Problem) -> Option<Failure> {
     const TOKEN: &str = "set PAXOSD_TOKEN or PAXOSD_TOKEN_FILE to a token that may read; \
                          `paxosd token NAME --may read --file FILE` makes one, and so does \
                          a login of etcd";

@@ -10,6 +10,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::header::HeaderValue;
+use paxosd_config::Env;
+use paxosd_core::types::{EpochDigest, NodeId, Role};
+use paxosd_http::{Address, ClientError, ClusterId, HttpClient, Reply};
+use paxosd_survey::Cluster;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio::task::JoinSet;
@@ -17,12 +21,8 @@ use tokio::time::timeout;
 
 use super::nodes::{Node, Nodes, Source};
 use super::{Answers, Endpoint, check_ca};
-use crate::cli::ask::http_client;
-use crate::cli::exit::{Exit, Failure};
-use crate::config::Env;
-use crate::http::{Address, ClientError, ClusterId, HttpClient, Reply};
-use crate::survey::Cluster;
-use crate::types::{EpochDigest, NodeId, Role};
+use crate::ask::http_client;
+use crate::exit::{Exit, Failure};
 
 /// How long a name may take to resolve, and a node to answer a simple question.
 const TIMEOUT: Duration = Duration::from_secs(1);

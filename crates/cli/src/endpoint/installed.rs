@@ -2,9 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
+use paxosd_config::{Config, Env};
+
 use super::USUAL_FILE;
-use crate::cli::dev::running_config;
-use crate::config::{Config, Env};
+use crate::dev::running_config;
 
 /// Where the package and the manual put the configuration.
 pub(super) const FILE: &str = "/etc/paxosd/cluster.yaml";
@@ -42,7 +43,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("cluster.yaml");
         assert!(!is_in_use(&file));
-        let example = fs::read_to_string("packaging/cluster.yaml").unwrap();
+        let example = testkit::documents::read("packaging/cluster.yaml");
         let example = example.replace("/var/lib/paxosd", dir.path().to_str().unwrap());
         let edited = example.replace("machine1", "10.0.0.1");
         for (text, expected) in [(&*edited, true), ("nodes: wrong", true), (&example, false)] {

@@ -16,6 +16,10 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
+use paxosd_config::{Config, Entrance, Env, MachineConfig, NodeConfig, variable};
+use paxosd_core::types::Role;
+use paxosd_http::{Address, ClusterId};
+
 pub(super) use self::ask::{Answers, refusal};
 pub(super) use self::nodes::{Node, Nodes, Source};
 pub(super) use self::running::load_running;
@@ -23,9 +27,6 @@ use super::args::GatewayArgs;
 use super::dev::running_config;
 use super::exit::{Exit, Failure};
 use super::token::PAXOSD_CA_FILE;
-use crate::config::{Config, Entrance, Env, MachineConfig, NodeConfig, variable};
-use crate::http::{Address, ClusterId};
-use crate::types::Role;
 
 /// The configuration that is built into this program.
 const SHIPPED: &str = include_str!("default.yaml");
@@ -345,9 +346,9 @@ mod tests {
             let config = Config::parse(String::new(), text.to_owned(), &Env::new());
             serde_json::to_value(config.unwrap()).unwrap()
         };
-        assert_eq!(values(SHIPPED), values(include_str!("../../../config/cluster.yaml")));
+        assert_eq!(values(SHIPPED), values(include_str!("../../../../config/cluster.yaml")));
     }
-    use crate::cli::args::Format;
+    use crate::args::Format;
 
     #[test]
     fn an_endpoint_is_a_url_or_an_address() {

@@ -2,18 +2,19 @@
 
 use std::path::Path;
 
+use paxosd_config::{Config, Env, NodeConfig};
+use paxosd_core::types::{NodeId, Role};
+use paxosd_http::{Address, HttpClient};
+use paxosd_survey::Cluster;
+use paxosd_survey::cluster::Machine;
+
 use super::{Endpoint, cluster, discover, endpoint_of, told_cluster, told_urls};
-use crate::cli::ask::http_client_of;
-use crate::cli::exit::{Exit, Failure};
-use crate::config::{Config, Env, NodeConfig};
-use crate::http::{Address, HttpClient};
-use crate::survey::Cluster;
-use crate::survey::cluster::Machine;
-use crate::types::{NodeId, Role};
+use crate::ask::http_client_of;
+use crate::exit::{Exit, Failure};
 
 /// The nodes of one cluster.
 #[derive(Debug)]
-pub(in crate::cli) struct Nodes {
+pub(crate) struct Nodes {
     /// Calls them with the user's token. It accepts no node of another cluster.
     pub client: HttpClient,
     /// All nodes whose address is known.
@@ -24,7 +25,7 @@ pub(in crate::cli) struct Nodes {
 
 /// How the nodes were found.
 #[derive(Debug)]
-pub(in crate::cli) enum Source {
+pub(crate) enum Source {
     /// This configuration lists them.
     File(Box<Config>),
     /// The node at a URL has listed them in this report.
@@ -36,7 +37,7 @@ pub(in crate::cli) enum Source {
 
 /// A node, and how this machine reaches it.
 #[derive(Debug, Clone)]
-pub(in crate::cli) struct Node {
+pub(crate) struct Node {
     pub name: String,
     pub id: NodeId,
     pub role: Role,
@@ -50,7 +51,7 @@ impl Nodes {
     /// The cluster at `urls`, or else that of the file `flag`, of `PAXOSD_ENDPOINTS`, of
     /// `PAXOSD_CONFIG`, the installed one, or else the local one.
     /// If the URLs lead to no cluster, this fails: it never takes another cluster instead.
-    pub(in crate::cli) async fn find(
+    pub(crate) async fn find(
         urls: &[Endpoint],
         flag: Option<&Path>,
         env: &Env,
@@ -84,12 +85,12 @@ impl Nodes {
     }
 
     /// The nodes of `role`.
-    pub(in crate::cli) fn with_role(&self, role: Role) -> impl Iterator<Item = &Node> {
+    pub(crate) fn with_role(&self, role: Role) -> impl Iterator<Item = &Node> {
         self.all.iter().filter(move |node| node.role == role)
     }
 
     /// The machines, if the configuration has them.
-    pub(in crate::cli) fn machines(&self) -> Vec<Machine> {
+    pub(crate) fn machines(&self) -> Vec<Machine> {
         match &self.source {
             Source::File(config) => config.machines.iter().map(Machine::from).collect(),
             Source::Report(report) => report.machines.clone(),
@@ -98,20 +99,20 @@ impl Nodes {
     }
 
     /// The node with this name or id, or the nodes of the machine with this name.
-    pub(in crate::cli) fn called(&self, name: &str) -> Result<Vec<&Node>, Failure> {
+    pub(crate) fn called(&self, name: &str) -> Result<Vec<&Node>, Failure> {
         let machine = self.machines().into_iter().find(|machine| machine.name == name);
         let Some(machine) = machine else { return Ok(vec![self.named(name)?]) };
         Ok(self.all.iter().filter(|node| machine.nodes.contains(&node.name)).collect())
     }
 
     /// The node with this name or id. Of a machine, it is the node with `role`.
-    pub(in crate::cli) fn one(&self, name: &str, role: Role) -> Result<&Node, Failure> {
+    pub(crate) fn one(&self, name: &str, role: Role) -> Result<&Node, Failure> {
         let found = self.called(name)?.into_iter().find(|node| node.role == role);
         found.map_or_else(|| self.named(name), Ok)
     }
 
     /// The node with this name or id.
-    pub(in crate::cli) fn named(&self, name: &str) -> Result<&Node, Failure> {
+    pub(crate) fn named(&self, name: &str) -> Result<&Node, Failure> {
         let by_id = || self.all.iter().find(|node| node.id.to_string() == name);
         self.all.iter().find(|node| node.name == name).or_else(by_id).ok_or_else(|| {
             let names: Vec<&str> = self.all.iter().map(|node| node.name.as_str()).collect();

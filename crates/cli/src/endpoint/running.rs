@@ -3,14 +3,15 @@
 use std::path::Path;
 use std::sync::Once;
 
-use crate::cli::output;
-use crate::config::{Config, ConfigErrors, Env, variable};
-use crate::node::last_good::{self, LastGood};
-use crate::node::roster::applied;
-use crate::storage::roster;
+use paxosd_config::{Config, ConfigErrors, Env, variable};
+use paxosd_node::last_good::{self, LastGood};
+use paxosd_node::roster::applied;
+use paxosd_storage::roster;
+
+use crate::output;
 
 /// Loads `file`. If running nodes refuse it, warns, and returns what they run with.
-pub(in crate::cli) fn load_running(file: &Path, env: &Env) -> Result<Config, ConfigErrors> {
+pub(crate) fn load_running(file: &Path, env: &Env) -> Result<Config, ConfigErrors> {
     static WARNING: Once = Once::new();
     let loaded = Config::load(file, env);
     // A valid file may still lack this node, or name another cluster.

@@ -3,13 +3,13 @@
 use std::path::PathBuf;
 use std::{fs, io};
 
+use paxosd_config::MachineConfig;
+use paxosd_http::access::hash;
+use paxosd_node::access::guessable_key_file;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 
 use super::directory::write;
 use super::{DataDir, Flags};
-use crate::config::MachineConfig;
-use crate::http::access::hash;
-use crate::node::access::guessable_key_file;
 
 /// Begins an Ed25519 key in PKCS #8 (RFC 8410). Its 32 bytes follow.
 const ED25519: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";

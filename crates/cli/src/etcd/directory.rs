@@ -5,14 +5,14 @@ use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf, absolute};
 
+use paxosd_config::{Config, Env, MachineConfig, variable};
+use paxosd_storage::roster;
 use serde_yaml::Value;
 
 use super::restored::Restored;
 use super::{Flags, Members};
-use crate::cli::backup::Replacement;
-use crate::cli::exit::{Exit, Failure};
-use crate::config::{Config, Env, MachineConfig, variable};
-use crate::storage::roster;
+use crate::backup::Replacement;
+use crate::exit::{Exit, Failure};
 
 const MEMBERS: &str = "members.yaml";
 

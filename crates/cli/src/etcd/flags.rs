@@ -5,13 +5,13 @@ use std::mem;
 use std::path::{PathBuf, absolute};
 use std::str::FromStr;
 
+use paxosd_config::{Env, Url, variable};
+use paxosd_node::access::NamedFile;
 use serde_yaml::Value;
 
 use super::table::{Fate, Flag};
 use super::wrong;
-use crate::cli::exit::Failure;
-use crate::config::{Env, Url, variable};
-use crate::node::access::NamedFile;
+use crate::exit::Failure;
 
 /// The flags that say what to do. They count beside a file too.
 const ORDERS: [&str; 2] = ["version", "print-config"];

@@ -4,11 +4,11 @@ use std::{fs, io};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use paxosd_http::access::hash;
+use paxosd_node::access::guessable_key_file;
 
 use super::directory::write;
 use super::{DataDir, Flags, Members};
-use crate::http::access::hash;
-use crate::node::access::guessable_key_file;
 
 /// etcd's default of `--initial-cluster-token`.
 const TOKEN: &str = "etcd-cluster";

@@ -2,18 +2,18 @@
 
 use std::collections::BTreeMap;
 
+use paxosd_config::{MachineConfig, Url, not_a_label};
+use paxosd_core::paxos::machines::Roster;
+use paxosd_core::types::Role;
+use paxosd_core::types::machines::{self, PeerAddress};
+use paxosd_core::types::xxh3::xxh3_64;
+use paxosd_etcd::wal::RestoredMember;
+use paxosd_storage::roster;
 use serde::{Deserialize, Serialize};
 
 use super::restored::Restored;
 use super::{DataDir, Flags, wrong};
-use crate::cli::exit::Failure;
-use crate::config::{MachineConfig, Url, not_a_label};
-use crate::etcd::wal::RestoredMember;
-use crate::paxos::machines::Roster;
-use crate::storage::roster;
-use crate::types::Role;
-use crate::types::machines::{self, PeerAddress};
-use crate::types::xxh3::xxh3_64;
+use crate::exit::Failure;
 
 /// Where etcd listens for its peers, unless a flag says otherwise.
 pub(super) const PEER_URL: &str = "http://localhost:2380";

@@ -18,16 +18,17 @@ mod table;
 mod tests;
 mod urls;
 
-use super::join::Joining;
 use std::fs::{self, File};
+
+use paxosd_config::{Client, Config, Env, MachineConfig};
 
 use self::directory::DataDir;
 use self::flags::Flags;
 use self::members::Members;
 use super::args::{EtcdArgs, RunArgs};
 use super::exit::{Exit, Failure};
+use super::join::Joining;
 use super::{daemon, output};
-use crate::config::{Client, Config, Env, MachineConfig};
 
 /// The first lines of the file.
 const HEAD: &str = "# Made from etcd's flags. Each machine has its own file, with its own URLs.";

@@ -2,12 +2,13 @@
 
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs as _, UdpSocket};
 
+use paxosd_config::{Config, Url};
+
 use super::members::{Machine, PEER_URL};
 use super::settings::Document;
 use super::urls::take_sockets;
 use super::{DataDir, Flags, Members, key, wrong};
-use crate::cli::exit::Failure;
-use crate::config::{Config, Url};
+use crate::exit::Failure;
 
 const CLIENT_URL: &str = "http://localhost:2379";
 

@@ -7,14 +7,15 @@ use std::io::{ErrorKind, Read as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use paxosd_config::Env;
+use paxosd_core::types::Index;
+use paxosd_etcd::wal::{RestoredMember, restored_members};
+
 use super::directory::write;
 use super::{DataDir, Flags};
-use crate::cli::args::FounderArgs;
-use crate::cli::exit::{Exit, Failure};
-use crate::cli::restore::{Founder, import};
-use crate::config::Env;
-use crate::etcd::wal::{RestoredMember, restored_members};
-use crate::types::Index;
+use crate::args::FounderArgs;
+use crate::exit::{Exit, Failure};
+use crate::restore::{Founder, import};
 
 /// Says which restore the nodes of this directory began with.
 const RECORD: &str = "imported";

@@ -2,12 +2,12 @@
 
 use std::ops::RangeInclusive;
 
+use paxosd_config::Unit;
 use serde::Serialize;
 use serde_yaml::{Mapping, Value};
 
 use super::{DataDir, Flags};
-use crate::cli::exit::Failure;
-use crate::config::Unit;
+use crate::exit::Failure;
 
 const MIB: u64 = 1 << 20;
 

@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, TcpListener};
 
 use super::Flags;
-use crate::cli::exit::Failure;
+use crate::exit::Failure;
 
 /// The flags of one group mean the same port. The first one listens there.
 const GROUPS: [&[&str]; 4] = [

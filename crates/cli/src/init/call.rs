@@ -4,17 +4,18 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
+use paxosd_config::{Config, Env, MachineConfig, NodeConfig};
+use paxosd_core::paxos::machines::{MemberCall, NewMachine};
+use paxosd_core::types::Role;
+use paxosd_core::types::machines::{Machine, MemberId};
+use paxosd_core::types::xxh3::xxh3_64;
+
 use super::VARIABLES;
-use crate::cli::ask::http_client_of;
-use crate::cli::endpoint::endpoint_of;
-use crate::cli::exit::Failure;
-use crate::cli::member_calls::{CallFailure, call};
-use crate::cli::{certs, output, wait_for};
-use crate::config::{Config, Env, MachineConfig, NodeConfig};
-use crate::paxos::machines::{MemberCall, NewMachine};
-use crate::types::Role;
-use crate::types::machines::{Machine, MemberId};
-use crate::types::xxh3::xxh3_64;
+use crate::ask::http_client_of;
+use crate::endpoint::endpoint_of;
+use crate::exit::Failure;
+use crate::member_calls::{CallFailure, call};
+use crate::{certs, output, wait_for};
 
 /// Lies in `admin` while the cluster may have a machine that the administrator's file lacks.
 pub(super) const UNFINISHED: &str = "adding";

@@ -1,12 +1,13 @@
 //! The text of the configuration that `paxosd init` writes, and its later edits.
 
+use paxosd_config::{Config, Env, MachineConfig};
+use paxosd_core::types::machines::Machine;
+
 use super::numbers::Ids;
-use crate::cli::exit::{Exit, Failure};
-use crate::config::{Config, Env, MachineConfig};
-use crate::types::machines::Machine;
+use crate::exit::{Exit, Failure};
 
 /// Where the machines have their files.
-pub(in crate::cli) const ETC: &str = "/etc/paxosd";
+pub(crate) const ETC: &str = "/etc/paxosd";
 
 /// The configuration of a new cluster, with TLS and tokens.
 pub(super) fn create(file: &str, cluster: &str, hosts: &[String]) -> Result<Config, Failure> {

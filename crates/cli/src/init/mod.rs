@@ -19,15 +19,16 @@ use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{self, Path};
 
+use paxosd_config::{Config, Env, MachineConfig};
+use paxosd_http::Right;
+use paxosd_http::access::Tokens;
+
 pub use self::args::InitArgs;
 pub(super) use self::file::ETC;
 use super::certs::{self, CA_FILE};
 use super::exit::{Exit, Failure};
 use super::join::PEER_LINE;
 use super::{output, token};
-use crate::config::{Config, Env, MachineConfig};
-use crate::http::Right;
-use crate::http::access::Tokens;
 
 const CONFIG: &str = "cluster.yaml";
 const TOKENS: &str = "tokens.yaml";

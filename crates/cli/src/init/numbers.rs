@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-use crate::cli::certs;
-use crate::cli::exit::{Exit, Failure};
-use crate::config::{Config, MachineConfig};
+use paxosd_config::{Config, MachineConfig};
+
+use crate::certs;
+use crate::exit::{Exit, Failure};
 
 /// The file in `admin` with the highest number that a machine has had.
 const LAST_NUMBER: &str = "last-number";
@@ -69,7 +70,7 @@ impl Ids {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::init::file;
+    use crate::init::file;
 
     #[test]
     fn machines_are_replaced_without_end_and_ids_rest_before_they_are_used_again() {

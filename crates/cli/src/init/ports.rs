@@ -1,6 +1,6 @@
 //! Gives new machines the ports of the others.
 
-use crate::config::{Config, MachineConfig};
+use paxosd_config::{Config, MachineConfig};
 
 /// The fields with the ports of the machine that is `replaced` in `old`, or else of its last one.
 /// Each begins with a comma.

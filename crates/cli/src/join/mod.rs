@@ -10,6 +10,16 @@ use std::time::Duration;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use hyper::header::CONTENT_TYPE;
 use hyper::{Method, Request, StatusCode};
+use paxosd_config::{Config, MachineConfig, Url};
+use paxosd_core::paxos::machines::Roster;
+use paxosd_core::types::Role;
+use paxosd_core::types::machines::PeerAddress;
+use paxosd_http::{Address, Tls};
+use paxosd_node::access::{self, Access};
+use paxosd_node::client::reason;
+use paxosd_node::machines::dialled;
+use paxosd_node::machines::joins::{CALL_TIMEOUT, JoinRequest, JoinResponse, PATH};
+use paxosd_storage::roster::{self, TableEpoch};
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -19,16 +29,6 @@ use self::ports::Callback;
 use super::ask::anonymous_client;
 use super::exit::{Exit, Failure};
 use super::{output, token, wait_for};
-use crate::config::{Config, MachineConfig, Url};
-use crate::http::{self, Address, Tls};
-use crate::node::access::{self, Access};
-use crate::node::client::reason;
-use crate::node::machines::dialled;
-use crate::node::machines::joins::{CALL_TIMEOUT, JoinRequest, JoinResponse, PATH};
-use crate::paxos::machines::Roster;
-use crate::storage::roster::{self, TableEpoch};
-use crate::types::Role;
-use crate::types::machines::PeerAddress;
 
 /// Begins the lines of a join marker that have the URLs of peers.
 pub(super) const PEER_LINE: &str = "peer: ";
@@ -194,7 +194,7 @@ impl Joining<'_> {
         let (path, body) = (format!("/proposer{PATH}"), json!(request).to_string());
         let mut post = Request::new(body.into());
         *post.method_mut() = Method::POST;
-        post.headers_mut().insert(CONTENT_TYPE, http::body::JSON);
+        post.headers_mut().insert(CONTENT_TYPE, paxosd_http::body::JSON);
         let reply = match anonymous_client(tls).exchange(&peer, &path, post, 3 * CALL_TIMEOUT).await
         {
             // It runs an older version.

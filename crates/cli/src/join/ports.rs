@@ -9,21 +9,21 @@ use std::time::Duration;
 use anyhow::Context as _;
 use hyper::body::Incoming;
 use hyper::{Method, Request, Response, StatusCode};
+use paxosd_config::{Config, MachineConfig, Url};
+use paxosd_core::types::Role;
+use paxosd_http::body::{json as json_answer, parse_json, read_json};
+use paxosd_http::{
+    self, Address, Body, BodyLimit, Listener, Problem, Query, ServerLimits, Service, Tls,
+};
+use paxosd_node::access::Access;
+use paxosd_node::machines::joins::{CALL_TIMEOUT, CHECK_PATH, KeyDelivery, proof};
 use serde_json::json;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::PAUSE;
-use crate::cli::backup::Replacement;
-use crate::config::{Config, MachineConfig, Url};
-use crate::http::body::{json as json_answer, parse_json, read_json};
-use crate::http::{
-    self, Address, Body, BodyLimit, Listener, Problem, Query, ServerLimits, Service, Tls,
-};
-use crate::node::access::Access;
-use crate::node::machines::joins::{CALL_TIMEOUT, CHECK_PATH, KeyDelivery, proof};
-use crate::types::Role;
+use crate::backup::Replacement;
 
 const WAITS: &str = "This machine waits to join its cluster";
 
@@ -82,18 +82,18 @@ pub(super) async fn serve(
     Ok(())
 }
 
-async fn bind(url: Url) -> Result<Listener, http::BindError> {
+async fn bind(url: Url) -> Result<Listener, paxosd_http::BindError> {
     Ok(Listener::Tcp(if url.is_everywhere() {
-        http::bind_all(url.port).await?
+        paxosd_http::bind_all(url.port).await?
     } else {
-        http::bind(&Address::new(url.host, url.port)).await?
+        paxosd_http::bind(&Address::new(url.host, url.port)).await?
     }))
 }
 
 impl Port {
     fn serve(self, listener: Listener) {
         let ends = (CancellationToken::new(), TaskTracker::new());
-        tokio::spawn(http::serve_fairly(listener, || LIMITS, Arc::new(self), None, ends));
+        tokio::spawn(paxosd_http::serve_fairly(listener, || LIMITS, Arc::new(self), None, ends));
     }
 
     /// As a running node without a quorum answers. etcd's options leave the quorum out.

@@ -6,15 +6,15 @@ use paxosd_client::internal::Effect;
 use paxosd_client::{
     Client, Error, ErrorKind, Op, Outcome, Put, Response, Txn, TxnResult, Written,
 };
+use paxosd_config::Env;
 
-use crate::cli::args::{Format, GatewayArgs};
-use crate::cli::ask::connect;
-use crate::cli::exit::{Exit, Failure};
-use crate::cli::output;
-use crate::config::Env;
+use crate::args::{Format, GatewayArgs};
+use crate::ask::connect;
+use crate::exit::{Exit, Failure};
+use crate::output;
 
 /// Explains a failed change. If no node knows its outcome, says `what` is in doubt.
-pub(in crate::cli) fn doubting(what: &str, hint: &str) -> impl FnOnce(Error) -> Failure {
+pub(crate) fn doubting(what: &str, hint: &str) -> impl FnOnce(Error) -> Failure {
     move |error| {
         let failure = Failure::from(error);
         if failure.exit == Exit::Unknown {
@@ -27,7 +27,7 @@ pub(in crate::cli) fn doubting(what: &str, hint: &str) -> impl FnOnce(Error) -> 
     }
 }
 
-pub(in crate::cli) fn confirmation(written: Written) -> String {
+pub(crate) fn confirmation(written: Written) -> String {
     format!("ok: revision {}", written.revision)
 }
 

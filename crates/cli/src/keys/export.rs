@@ -6,9 +6,9 @@ use paxosd_client::internal::KeyFields;
 use paxosd_client::{Client, Entry, Error, LeaseStatus};
 use serde::{Deserialize, Serialize};
 
-use crate::cli::ask::hints::of_read;
-use crate::cli::exit::Failure;
-use crate::cli::output;
+use crate::ask::hints::of_read;
+use crate::exit::Failure;
+use crate::output;
 
 /// One key, with the fields of `GET /keys`, and `ttl`. The import ignores the revisions and the
 /// version.

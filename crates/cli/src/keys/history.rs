@@ -2,14 +2,14 @@
 
 use clap::Args;
 use paxosd_client::{Change, ChangeKind, ErrorKind};
+use paxosd_config::Env;
 
 use super::shown;
-use crate::cli::args::{Format, GatewayArgs};
-use crate::cli::ask::connect;
-use crate::cli::ask::hints::of_read;
-use crate::cli::exit::{Exit, Failure};
-use crate::cli::output;
-use crate::config::Env;
+use crate::args::{Format, GatewayArgs};
+use crate::ask::connect;
+use crate::ask::hints::of_read;
+use crate::exit::{Exit, Failure};
+use crate::output;
 
 /// Whose versions to print.
 #[derive(Debug, Args)]

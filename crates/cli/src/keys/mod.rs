@@ -13,15 +13,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use paxosd_client::Keys;
+use paxosd_config::Env;
 
 pub use self::history::HistoryArgs;
-use crate::cli::args::{Format, KeysArgs, KeysCommand};
-use crate::cli::ask::connect;
-use crate::cli::ask::hints::of_read;
-use crate::cli::exit::{Exit, Failure};
-use crate::cli::input::INPUT_BYTES_MAX;
-use crate::cli::output;
-use crate::config::Env;
+use crate::args::{Format, KeysArgs, KeysCommand};
+use crate::ask::connect;
+use crate::ask::hints::of_read;
+use crate::exit::{Exit, Failure};
+use crate::input::INPUT_BYTES_MAX;
+use crate::output;
 
 /// Does what `args` say.
 pub(super) async fn keys(args: KeysArgs, env: &Env) -> Result<(), Failure> {

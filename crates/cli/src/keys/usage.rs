@@ -2,13 +2,13 @@
 
 use bytesize::ByteSize;
 use paxosd_client::internal::Share;
+use paxosd_config::Env;
 
 use super::shown;
-use crate::cli::args::{Format, OverviewArgs};
-use crate::cli::ask::{hints, overview};
-use crate::cli::exit::Failure;
-use crate::cli::output::{self, Cell, Table};
-use crate::config::Env;
+use crate::args::{Format, OverviewArgs};
+use crate::ask::{hints, overview};
+use crate::exit::Failure;
+use crate::output::{self, Cell, Table};
 
 /// Prints one row for each folder or key, and the total.
 pub(super) async fn usage(args: &OverviewArgs, env: &Env) -> Result<(), Failure> {

@@ -2,13 +2,13 @@
 //! cut off, the next one continues, and no change is missing.
 
 use paxosd_client::{Change, ChangeKind, ErrorKind, Notice};
+use paxosd_config::Env;
 
 use super::shown;
-use crate::cli::args::{Format, GatewayArgs};
-use crate::cli::ask::connect;
-use crate::cli::exit::Failure;
-use crate::cli::output;
-use crate::config::Env;
+use crate::args::{Format, GatewayArgs};
+use crate::ask::connect;
+use crate::exit::Failure;
+use crate::output;
 
 /// Prints changes of the keys that begin with `prefix`, until nobody reads them any more.
 pub(super) async fn watch(

@@ -4,10 +4,10 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::Args;
+use paxosd_config::Unit;
 
-use crate::cli::args::GatewayArgs;
-use crate::cli::args::InUnit;
-use crate::config::Unit;
+use crate::args::GatewayArgs;
+use crate::args::InUnit;
 
 /// Which lock to hold, and what to do meanwhile.
 #[derive(Debug, Args)]

@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 use super::guard::{EMPTY_SEARCHES, LOOK_SOON, Order, start_under};
 use super::processes::{Descendants, code_of};
 use super::uptime;
-use crate::cli::exit::Failure;
+use crate::exit::Failure;
 
 /// How long the guard may take to kill everything. Then this process does it.
 const GUARD_TIMEOUT: Duration = Duration::from_millis(500);

@@ -22,10 +22,10 @@ use tokio::time::{sleep, timeout};
 use super::processes::{Descendants, Process, code_of, may_signal};
 use super::signals::{PASSED_ON, Signals};
 use super::{LockChildArgs, ended_with, uptime};
-use crate::cli::daemon::die_with;
-use crate::cli::dev::program;
-use crate::cli::exit::{Exit, Failure};
-use crate::cli::wait_for;
+use crate::daemon::die_with;
+use crate::dev::program;
+use crate::exit::{Exit, Failure};
+use crate::wait_for;
 
 /// The name of the guard in lists of processes. `killall paxosd` must not end it.
 const NAME: &str = "lock-guard";
@@ -79,7 +79,7 @@ struct Guard {
 
 /// Runs the command that `args` name: as its guard if there are orders, else instead of this
 /// process.
-pub(in crate::cli) fn under(args: &LockChildArgs) -> Result<(), Failure> {
+pub(crate) fn under(args: &LockChildArgs) -> Result<(), Failure> {
     if let Some(orders) = &args.orders {
         return wait_for(guard(orders, &args.command));
     }

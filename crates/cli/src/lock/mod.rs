@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use paxosd_client::internal::uptime;
 use paxosd_client::{ErrorKind, Lease, Lock, Notice};
+use paxosd_config::Env;
 use rustix::process::Signal;
 use rustix::system::uname;
 
@@ -24,7 +25,6 @@ use self::signals::{PASSED_ON, Signals};
 use super::ask::connect;
 use super::exit::{Exit, Failure};
 use super::output;
-use crate::config::Env;
 
 /// Names the key of the lock to the command.
 const PAXOSD_LOCK_KEY: &str = "PAXOSD_LOCK_KEY";

@@ -13,7 +13,7 @@ use rustix::process::{
 };
 use tokio::signal::unix::{self, SignalKind};
 
-use crate::cli::exit::Failure;
+use crate::exit::Failure;
 
 /// The processes below this one.
 #[derive(Debug)]

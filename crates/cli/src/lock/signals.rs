@@ -4,7 +4,7 @@ use rustix::process::Signal;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
-use crate::cli::exit::Failure;
+use crate::exit::Failure;
 
 /// The signals that are passed on to the command.
 pub(super) const PASSED_ON: [Signal; 6] =

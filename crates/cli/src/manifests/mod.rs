@@ -9,11 +9,11 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use paxosd_config::{Config, Env, NodeConfig};
 
 use super::endpoint::{USUAL_FILE, no_such_node};
 use super::exit::{Exit, Failure};
 use super::output;
-use crate::config::{Config, Env, NodeConfig};
 
 /// How a generated file begins. The checksum of the other lines follows.
 const HEADER: &str = "# Written by `paxosd manifests`. Put your changes into an overlay. Checksum:";

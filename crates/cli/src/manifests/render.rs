@@ -5,9 +5,10 @@
 
 use std::fmt::Display;
 
-use crate::cli::exit::{Exit, Failure};
-use crate::config::{Config, NodeConfig};
-use crate::types::Role;
+use paxosd_config::{Config, NodeConfig};
+use paxosd_core::types::Role;
+
+use crate::exit::{Exit, Failure};
 
 const ROLES: [Role; 4] = [Role::Proposer, Role::Acceptor, Role::Learner, Role::Client];
 

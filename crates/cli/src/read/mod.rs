@@ -5,14 +5,14 @@
 mod pages;
 
 use paxosd_client::ValuesPage;
+use paxosd_config::Env;
+use paxosd_core::types::Role;
 
 use super::args::{Format, ReadArgs};
 use super::ask::hints::of_read;
 use super::endpoint::find_gateways;
 use super::exit::{Exit, Failure};
 use super::output;
-use crate::config::Env;
-use crate::types::Role;
 
 /// How many values are printed by default. One request asks for no more than this.
 const VALUES_DEFAULT: u64 = 1000;

@@ -3,10 +3,10 @@
 use paxosd_client::{Client, Notice};
 
 use super::{VALUES_DEFAULT, lines, older_left_out};
-use crate::cli::args::{Format, ReadArgs};
-use crate::cli::ask::hints::of_read;
-use crate::cli::exit::Failure;
-use crate::cli::output;
+use crate::args::{Format, ReadArgs};
+use crate::ask::hints::of_read;
+use crate::exit::Failure;
+use crate::output;
 
 /// Prints what the command line asks for.
 pub(super) async fn print(client: &Client, args: &ReadArgs) -> Result<(), Failure> {

@@ -4,24 +4,25 @@ use std::fs::File;
 use std::io::Read as _;
 use std::path::Path;
 
+use paxosd_config::Config;
+use paxosd_core::backup::Backup;
+use paxosd_core::kv::users::Table;
+use paxosd_core::kv::{Adoption, AdoptionError, Grant, LeaseId, NamedQuota, Quota, Store};
+use paxosd_core::types::{FormatVersion, Index, Revision};
+use paxosd_etcd::messages::KeyValue;
+use paxosd_etcd::{Saved, SavedError};
+
 use super::Founder;
-use crate::backup::Backup;
-use crate::cli::backup::unusable;
-use crate::cli::exit::{Exit, Failure};
-use crate::cli::output;
-use crate::config::Config;
-use crate::etcd::messages::KeyValue;
-use crate::etcd::{Saved, SavedError};
-use crate::kv::users::Table;
-use crate::kv::{Adoption, AdoptionError, Grant, LeaseId, NamedQuota, Quota, Store};
-use crate::types::{FormatVersion, Index, Revision};
+use crate::backup::unusable;
+use crate::exit::{Exit, Failure};
+use crate::output;
 
 /// Whether `file` begins like a database of etcd. A pipe is not read, because that would use it up.
 pub(super) fn is_snapshot(file: &Path) -> bool {
     let mut head = Vec::new();
     file.is_file()
         && File::open(file).and_then(|file| file.take(64).read_to_end(&mut head)).is_ok()
-        && crate::etcd::is_database(&head)
+        && paxosd_etcd::is_database(&head)
 }
 
 /// Gives the `founder` the keys and leases in `file`.
@@ -50,7 +51,7 @@ pub(super) fn restore(file: &Path, founder: &Founder) -> Result<(), Failure> {
 }
 
 /// The same for the start of a member, which prints nothing. `warn` gets what belongs in the log.
-pub(in crate::cli) fn import(
+pub(crate) fn import(
     file: &Path,
     founder: &Founder,
     warn: &mut dyn FnMut(String),

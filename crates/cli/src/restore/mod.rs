@@ -7,6 +7,16 @@ use std::io::Read;
 use std::path::PathBuf;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use paxosd_config::{Config, Env};
+use paxosd_core::kv::Store;
+use paxosd_core::kv::users::Table;
+use paxosd_core::paxos::state_machine::Jump;
+use paxosd_core::types::{Index, Revision, Role};
+use paxosd_storage::{
+    Backup, BackupError, Continuation, Identity, RestoreError, begin_restore, check_target,
+    restore_directory, roster,
+};
+
 pub(super) use self::etcd::import;
 use super::archive::{extract, is_archive, showing};
 use super::args::{FounderArgs, MomentArgs, RestoreArgs};
@@ -14,15 +24,6 @@ use super::backup::{input, keys_in, unusable};
 use super::endpoint::{config_file, own_machine};
 use super::exit::{Exit, Failure};
 use super::output;
-use crate::config::{Config, Env};
-use crate::kv::Store;
-use crate::kv::users::Table;
-use crate::paxos::state_machine::Jump;
-use crate::storage::{
-    Backup, BackupError, Continuation, Identity, RestoreError, begin_restore, check_target,
-    restore_directory, roster,
-};
-use crate::types::{Index, Revision, Role};
 
 /// Restores the backup.
 pub(super) fn restore(args: &RestoreArgs, env: &Env) -> Result<(), Failure> {

@@ -7,10 +7,10 @@ use paxosd_client::{AppendedAll, Client};
 use serde_json::value::RawValue;
 
 use super::{as_json, explain, fate, is_in_doubt};
-use crate::cli::args::Format;
-use crate::cli::exit::{Exit, Failure};
-use crate::cli::input::Lines;
-use crate::cli::output;
+use crate::args::Format;
+use crate::exit::{Exit, Failure};
+use crate::input::Lines;
+use crate::output;
 
 /// The most values in one request. How a file is split depends only on its lines: if they are sent
 /// again under the same key, the requests are the same.

@@ -5,6 +5,8 @@ mod lines;
 use std::io::{self, Read};
 
 use paxosd_client::{Appended, Error, ErrorKind};
+use paxosd_config::Env;
+use paxosd_core::types::Role;
 use serde_json::value::RawValue;
 use uuid::Uuid;
 
@@ -14,8 +16,6 @@ use super::endpoint::find_gateways;
 use super::exit::{Exit, Failure};
 use super::input::{INPUT_BYTES_MAX, as_text};
 use super::output;
-use crate::config::Env;
-use crate::types::Role;
 
 /// Writes the value, or each line of a file, and prints its index.
 pub(super) async fn send(args: SendArgs, env: &Env) -> Result<(), Failure> {

@@ -1,9 +1,9 @@
 //! Tests of a running node that reads a changed file.
 
 use super::*;
-use crate::config::environment::Env;
-use crate::config::schema::SECTIONS;
-use crate::config::tests::with_new_settings;
+use crate::environment::Env;
+use crate::schema::SECTIONS;
+use crate::tests::with_new_settings;
 
 /// From line 3 on, each line has one node.
 const FILE: &str = "\
@@ -219,7 +219,7 @@ fn the_manual_lists_every_setting_and_when_it_takes_effect() {
 /// shipped file says the same.
 #[test]
 fn the_shipped_file_marks_the_settings_that_do_not_change_now() {
-    let shipped = with_new_settings(include_str!("../../../config/cluster.yaml"));
+    let shipped = with_new_settings(include_str!("../../../../config/cluster.yaml"));
     // The ten nodes cannot have the last section. The next test covers it.
     let (shipped, callers) = shipped.split_once("\ncallers:\n").unwrap();
     assert!(callers.lines().all(|line| line.contains("# (restart) ")), "{callers}");

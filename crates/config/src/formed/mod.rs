@@ -4,11 +4,12 @@
 #[cfg(test)]
 mod tests;
 
+use paxosd_core::types::{AcceptorId, Epoch, LearnerId, LogLimits, Role};
+
 use super::change::describe;
 use super::error::{ConfigError, ConfigErrors};
 use super::locate::KeyPath;
 use super::schema::Config;
-use crate::types::{AcceptorId, Epoch, LearnerId, LogLimits, Role};
 
 impl Config {
     /// The limits of the learners' memory, for a cluster that is formed with this file.

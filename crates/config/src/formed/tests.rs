@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use paxosd_core::types::{LearnerId, NodeId, StorageId};
+
 use super::*;
-use crate::config::Env;
-use crate::types::{LearnerId, NodeId, StorageId};
+use crate::Env;
 
 const FILE: &str = "\
 cluster: {name: paxos}

@@ -36,7 +36,8 @@ const BUCKET: u32 = 1;
 const MAGIC: u32 = 0xED0C_DAED;
 
 /// Whether a file that begins with `head` claims to be a database.
-pub(crate) fn is_database(head: &[u8]) -> bool {
+#[doc(hidden)]
+pub fn is_database(head: &[u8]) -> bool {
     head.get(PAGE_HEAD..).is_some_and(|meta| meta.starts_with(&MAGIC.to_le_bytes()))
 }
 

@@ -9,10 +9,10 @@ mod users;
 mod write;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
+use paxosd_core::types::Revision;
 
 pub use self::read::{Saved, SavedError};
 pub use self::write::Snapshot;
-use crate::types::Revision;
 
 /// The buckets that matter here.
 const KEYS: &str = "key";
@@ -41,12 +41,13 @@ fn place(revision: Revision, number: u64) -> Bytes {
 mod tests {
     use std::io::Cursor;
 
-    use super::*;
-    use crate::etcd::bolt::Database;
-    use crate::etcd::messages::KeyValue;
-    use crate::kv::{
+    use paxosd_core::kv::{
         Attach, Delete, Entry, Grant, KeyRange, LeaseId, Op, Put, Range, Request, Store, Txn,
     };
+
+    use super::*;
+    use crate::bolt::Database;
+    use crate::messages::KeyValue;
 
     fn apply(store: &mut Store, ops: Vec<Op>) {
         store.apply(&Request::Txn(Txn::of(ops))).unwrap();

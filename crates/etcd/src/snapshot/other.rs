@@ -1,7 +1,7 @@
 //! Tells what a file is that somebody took for a snapshot of etcd.
 
 use super::SavedError;
-use crate::etcd::bolt::BoltError;
+use crate::bolt::BoltError;
 
 /// So many bytes from the beginning of a file tell its kind.
 pub(super) const HEAD_BYTES: u64 = 512;
@@ -25,7 +25,7 @@ pub(super) fn error_for(head: &[u8]) -> SavedError {
         SavedError::Empty
     } else if let Some((name, ..)) = PACKED.iter().find(|(_, at, magic)| has(*at, *magic)) {
         SavedError::Packed(name)
-    } else if crate::backup::is_backup(head) {
+    } else if paxosd_core::backup::is_backup(head) {
         SavedError::Backup
     } else if head.iter().all(is_text) {
         SavedError::Text

@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::io::{self, Read, Seek, SeekFrom};
 
 use bytes::{Buf as _, Bytes};
+use paxosd_core::kv::users::Table;
+use paxosd_core::types::Revision;
 use prost::{DecodeError, Message as _};
 use sha2::{Digest as _, Sha256};
 
 use super::other::{HEAD_BYTES, error_for};
 use super::{COMPACTED, DELETED, HASH_BYTES, KEYS, LEASES, META, place};
-use crate::etcd::bolt::{BoltError, Reader};
-use crate::etcd::messages::{KeyValue, StoredLease};
-use crate::kv::users::Table;
-use crate::types::Revision;
+use crate::bolt::{BoltError, Reader};
+use crate::messages::{KeyValue, StoredLease};
 
 /// The length of a file with a checksum is this much more than a multiple of a sector.
 const SECTOR_BYTES: u64 = 512;
@@ -152,13 +152,15 @@ impl<R: Read + Seek> Saved<R> {
     }
 
     /// The first revision that can be read.
-    pub(crate) const fn compacted(&self) -> u64 {
+    #[doc(hidden)]
+    pub const fn compacted(&self) -> u64 {
         self.compacted
     }
 
     /// The last version of each key before the compacted revision, and then all changes. Each comes
     /// with whether it is the current version of its key.
-    pub(crate) fn history(
+    #[doc(hidden)]
+    pub fn history(
         &mut self,
     ) -> Result<impl Iterator<Item = Result<(KeyValue, bool), SavedError>>, SavedError> {
         // etcd compacts in the background, so the file may still have earlier versions.
@@ -188,7 +190,8 @@ impl<R: Read + Seek> Saved<R> {
     }
 
     /// The users and roles.
-    pub(crate) fn users(&mut self) -> Result<Table, SavedError> {
+    #[doc(hidden)]
+    pub fn users(&mut self) -> Result<Table, SavedError> {
         super::users::read(&mut self.database)
     }
 

@@ -3,12 +3,12 @@
 use std::io::{Read, Seek};
 
 use bytes::Bytes;
+use paxosd_core::kv::users::{Credential, Role, Table, User};
 use prost::Message;
 
 use super::SavedError;
-use crate::etcd::auth::{Permission, StoredRole, StoredUser, UserOptions};
-use crate::etcd::bolt::{Pair, Reader};
-use crate::kv::users::{Credential, Role, Table, User};
+use crate::auth::{Permission, StoredRole, StoredUser, UserOptions};
+use crate::bolt::{Pair, Reader};
 
 const AUTH: &str = "auth";
 const USERS: &str = "authUsers";

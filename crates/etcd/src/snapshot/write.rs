@@ -6,13 +6,13 @@ use std::iter;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use paxosd_core::kv::{Entry, LeaseId, Store};
+use paxosd_core::types::Revision;
 use sha2::{Digest as _, Sha256};
 
 use super::{COMPACTED, DELETED, HASH_BYTES, KEYS, LEASES, META, place};
-use crate::etcd::bolt::{Database, Pair};
-use crate::etcd::messages::{KeyValue, StoredLease};
-use crate::kv::{Entry, LeaseId, Store};
-use crate::types::Revision;
+use crate::bolt::{Database, Pair};
+use crate::messages::{KeyValue, StoredLease};
 
 /// The buckets that etcd has besides those with keys, leases, revisions and users.
 const EMPTY: [&str; 4] = ["alarm", "cluster", "members", "members_removed"];

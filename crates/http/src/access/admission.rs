@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use paxosd_core::kv::{Extras, OutOfScope, Scope};
+use paxosd_core::types::Pass;
+
 use super::proof::Proof;
 use super::tokens::{Account, UserRights};
 use super::{Caller, Hash, Needs, Right};
-use crate::http::problem::Problem;
-use crate::kv::{Extras, OutOfScope, Scope};
-use crate::types::Pass;
+use crate::problem::Problem;
 
 const EVERYTHING: &[Right] = &[Right::Read, Right::Write, Right::Administer];
 
@@ -27,18 +28,23 @@ pub struct Admission {
     pub may_read: bool,
     /// Whether the caller may write.
     pub may_write: bool,
-    pub(crate) may_administer: bool,
+    #[doc(hidden)]
+    pub may_administer: bool,
     /// The list has no prefixes, so it needs these rights on all keys.
     may_read_list: bool,
     may_append: bool,
     /// Whether it may have a backup with the hashes of the users.
-    pub(crate) may_have_hashes: bool,
+    #[doc(hidden)]
+    pub may_have_hashes: bool,
     /// Whether it is a node, or a caller of the file. The table of users does not matter then.
-    pub(crate) is_of_files: bool,
+    #[doc(hidden)]
+    pub is_of_files: bool,
     /// Present for a user of the table.
-    pub(crate) user_pass: Option<Pass>,
+    #[doc(hidden)]
+    pub user_pass: Option<Pass>,
     /// Whether it is a node that passes values on without checking users.
-    pub(crate) is_unchecked: bool,
+    #[doc(hidden)]
+    pub is_unchecked: bool,
     pub(super) needs: Needs,
     pub(super) proof: Proof,
 }
@@ -59,7 +65,8 @@ pub(super) enum Identity<'a> {
 
 impl Admission {
     /// For what a node does by itself.
-    pub(crate) fn of_node() -> Self {
+    #[doc(hidden)]
+    pub fn of_node() -> Self {
         Identity::Node.admission(Needs::Node, Proof::default())
     }
 
@@ -70,7 +77,8 @@ impl Admission {
     }
 
     /// Checks what a transaction does with the list.
-    pub(crate) fn check_list(&self, extras: &Extras) -> Result<(), Problem> {
+    #[doc(hidden)]
+    pub fn check_list(&self, extras: &Extras) -> Result<(), Problem> {
         let verb = if extras.appends() && !self.may_append {
             "append to"
         } else if extras.last_index.is_some() && !self.may_read_list {
@@ -83,17 +91,20 @@ impl Admission {
             .hint("use a caller without prefixes, or keep the events in keys"))
     }
 
-    pub(crate) const fn has_token(&self) -> bool {
+    #[doc(hidden)]
+    pub const fn has_token(&self) -> bool {
         self.proof.token.is_some()
     }
 
     /// The hash of its token, if that is a login.
-    pub(crate) fn login(&self) -> Option<Hash> {
+    #[doc(hidden)]
+    pub fn login(&self) -> Option<Hash> {
         self.proof.generation.and(self.proof.token)
     }
 
     /// The hash of its token, if that looks like a login that this node does not know.
-    pub(crate) fn unknown_login(&self) -> Option<Hash> {
+    #[doc(hidden)]
+    pub fn unknown_login(&self) -> Option<Hash> {
         self.proof.unknown_login()
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::http::problem::Problem;
+use crate::problem::Problem;
 
 /// Why a call is refused. etcd's API has errors of its own for the first two cases.
 #[derive(Debug, Clone)]
@@ -45,7 +45,7 @@ fn problem_of(denial: Denial) -> Problem {
 }
 
 /// The error for a caller that may read, but not have the hashes of the users.
-pub(crate) fn hashes_refused() -> Problem {
+pub fn hashes_refused() -> Problem {
     Problem::forbidden("Not allowed")
         .detail("backups of a cluster with users need the right `backup` or `administer`")
         .hint("`paxosd users add NAME --may backup` makes such a token")

@@ -1,14 +1,14 @@
 //! Decides who makes a call, and whether that caller may make it.
 
 use hyper::Request;
+use paxosd_core::kv::users::{ROOT, Table};
 
 use super::admission::Identity;
 use super::proof::{Proof, SeparatePort, token_for};
 use super::website::{needs_no_consent, writes_from_elsewhere};
 use super::{Admission, Caller, Denial, Hash, Needs, NodeKeys, Tokens, Users, hash};
-use crate::http::problem::Problem;
-use crate::http::tls::{AllowedPeers, Certificate, Issuers, ListedNode, OpenedPlain, Secured};
-use crate::kv::users::{ROOT, Table};
+use crate::problem::Problem;
+use crate::tls::{AllowedPeers, Certificate, Issuers, ListedNode, OpenedPlain, Secured};
 
 /// Decides about each call. Without tokens, users and a CA for callers, it allows everything.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -111,7 +111,8 @@ impl Guard {
     }
 
     /// Decides again about a call that an earlier guard has let in.
-    pub(crate) fn readmit(&self, admission: &Admission) -> Result<Admission, Denial> {
+    #[doc(hidden)]
+    pub fn readmit(&self, admission: &Admission) -> Result<Admission, Denial> {
         let proof = admission.proof.clone().with_login(self.users.as_ref());
         let identity = self.identify(&proof, admission.needs)?;
         identity.check(admission.needs)?;
@@ -132,22 +133,26 @@ impl Guard {
     }
 
     /// This node's copy of the table of users.
-    pub(crate) fn table(&self) -> Option<&Table> {
+    #[doc(hidden)]
+    pub fn table(&self) -> Option<&Table> {
         self.users.as_ref()?.replica().table()
     }
 
     /// Whether `auth enable` is in force, by that copy.
-    pub(crate) fn are_users_enabled(&self) -> bool {
+    #[doc(hidden)]
+    pub fn are_users_enabled(&self) -> bool {
         self.table().is_some_and(|table| table.is_enabled)
     }
 
     /// The users, unless callers need not be one.
-    pub(crate) fn users_in_force(&self) -> Option<&Users> {
+    #[doc(hidden)]
+    pub fn users_in_force(&self) -> Option<&Users> {
         self.users.as_ref().filter(|users| self.tokens.is_some() || !users.replica().is_open())
     }
 
     /// Whether a newer table of users could admit a request that was refused.
-    pub(crate) fn could_admit<B>(&self, needs: Needs, request: &Request<B>) -> bool {
+    #[doc(hidden)]
+    pub fn could_admit<B>(&self, needs: Needs, request: &Request<B>) -> bool {
         let proof = self.proof_in(request);
         let shows_nothing = proof.token.is_none() && proof.certificate.is_none();
         let is_up_to_file = shows_nothing && self.is_on()
@@ -157,7 +162,8 @@ impl Guard {
     }
 
     /// The hash of the token in `request`, if it looks like a login that this node does not know.
-    pub(crate) fn unknown_login<B>(&self, request: &Request<B>) -> Option<Hash> {
+    #[doc(hidden)]
+    pub fn unknown_login<B>(&self, request: &Request<B>) -> Option<Hash> {
         self.proof_in(request).unknown_login()
     }
 
@@ -168,7 +174,8 @@ impl Guard {
     }
 
     /// The token for a caller that logs in with `password`, if that is a token or a key already.
-    pub(crate) fn log_in(&self, password: &str) -> Option<String> {
+    #[doc(hidden)]
+    pub fn log_in(&self, password: &str) -> Option<String> {
         let users = self.users_in_force();
         let is_known = |secret: &&str| {
             let hash = hash(secret.as_bytes());
@@ -179,7 +186,8 @@ impl Guard {
     }
 
     /// Who has made a request that was refused, as far as it proves that.
-    pub(crate) fn caller_of<B>(&self, needs: Needs, request: &Request<B>) -> Caller {
+    #[doc(hidden)]
+    pub fn caller_of<B>(&self, needs: Needs, request: &Request<B>) -> Caller {
         let proof = self.proof_in(request);
         let identity = self.identify(&proof, needs).unwrap_or(Identity::Anybody);
         identity.admission(needs, Proof::default()).caller

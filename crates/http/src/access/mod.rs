@@ -25,16 +25,21 @@ use subtle::{Choice, ConstantTimeEq as _};
 
 pub use self::admission::{Admission, out_of_scope};
 pub use self::denial::Denial;
-pub(crate) use self::denial::hashes_refused;
+#[doc(hidden)]
+pub use self::denial::hashes_refused;
 pub use self::guard::{Guard, UnlistedRights};
-pub(crate) use self::proof::SeparatePort;
+#[doc(hidden)]
+pub use self::proof::SeparatePort;
 pub use self::tokens::{Entry, Tokens, is_name};
 pub use self::users::Users;
-pub(crate) use self::users::{LOGIN_PREFIX, rights_of};
-pub(crate) use self::website::ListedWebsite;
+#[doc(hidden)]
+pub use self::users::{LOGIN_PREFIX, rights_of};
+#[doc(hidden)]
+pub use self::website::ListedWebsite;
 
 /// The header of a node that checks its callers against the table of users, and of the commands.
-pub(crate) const CHECKS_USERS: HeaderName = HeaderName::from_static("paxos-checks-users");
+#[doc(hidden)]
+pub const CHECKS_USERS: HeaderName = HeaderName::from_static("paxos-checks-users");
 
 /// A shorter secret could be guessed.
 const SECRET_CHARS_MIN: usize = 32;
@@ -92,7 +97,8 @@ pub enum Needs {
 
 impl Needs {
     /// Whether the caller need not say who it is.
-    pub(crate) const fn is_open(self) -> bool {
+    #[doc(hidden)]
+    pub const fn is_open(self) -> bool {
         matches!(self, Self::Nothing | Self::Encryption)
     }
 }
@@ -111,7 +117,8 @@ pub enum Caller {
 type Hash = [u8; 32];
 
 /// What is kept in place of a token.
-pub(crate) fn hash(secret: &[u8]) -> Hash {
+#[doc(hidden)]
+pub fn hash(secret: &[u8]) -> Hash {
     Sha256::digest(secret).into()
 }
 
@@ -199,7 +206,8 @@ impl NodeKeys {
     }
 
     /// A few bits of each key's hash, first those of the key that the node shows.
-    pub(crate) fn fingerprints(&self) -> impl Iterator<Item = u32> {
+    #[doc(hidden)]
+    pub fn fingerprints(&self) -> impl Iterator<Item = u32> {
         self.accepted.iter().map(|hash| crc32c::crc32c(hash))
     }
 
@@ -232,7 +240,8 @@ impl Bearer {
     }
 
     /// Sets whether it also shows [`CHECKS_USERS`].
-    pub(crate) fn checking_users(self, checks_users: bool) -> Self {
+    #[doc(hidden)]
+    pub fn checking_users(self, checks_users: bool) -> Self {
         Self { checks_users, ..self }
     }
 

@@ -8,14 +8,14 @@ use hyper::header::{AUTHORIZATION, HeaderMap};
 use hyper::http::Extensions;
 
 use super::{Hash, LOGIN_PREFIX, Users, hash};
-use crate::http::tls::{Certificate, Secured};
+use crate::tls::{Certificate, Secured};
 
 /// Begins the token of a password that no header can carry. The password follows in base64.
 const ENCODED: &str = "paxosd-base64.";
 
 /// Marks a request that has come through a port with rules of its own (`callers.separate`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum SeparatePort {
+pub enum SeparatePort {
     /// Only nodes may call here.
     Peers,
     /// Nobody is a node here. The port has checked the encryption, and the CA of a certificate.

@@ -7,8 +7,8 @@ use hyper::header::{HOST, ORIGIN};
 use rcgen::ExtendedKeyUsagePurpose::{self, ClientAuth, ServerAuth};
 
 use super::*;
-use crate::http::fixture::Authority;
-use crate::http::tls::{Certificates, ListedNode};
+use crate::fixture::Authority;
+use crate::tls::{Certificates, ListedNode};
 
 const READ: Needs = Needs::OneOf(&[Right::Read]);
 const WRITE: Needs = Needs::OneOf(&[Right::Write]);
@@ -289,7 +289,7 @@ fn a_common_name_counts_only_from_the_ca_of_the_callers() {
 /// A request over a connection whose caller has shown `certificate`.
 fn showing(certificates: &Certificates, certificate: &str) -> Request<()> {
     let mut request = request("");
-    request.extensions_mut().insert(certificates.secured_by(certificate));
+    request.extensions_mut().insert(certificates.secured_by(certificate).unwrap());
     request
 }
 

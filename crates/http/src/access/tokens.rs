@@ -14,14 +14,14 @@ use std::fmt::{self, Write as _};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use paxosd_core::kv::users::{Credential, Edit, Permission, Role};
+use paxosd_core::kv::{KeyRange, Scope};
+use paxosd_core::types::Pass;
 use serde::{Deserialize, Deserializer};
 use serde_yaml::Value;
 use subtle::ConstantTimeEq as _;
 
 use super::{Hash, Right, SecretsError, hash};
-use crate::kv::users::{Credential, Edit, Permission, Role};
-use crate::kv::{KeyRange, Scope};
-use crate::types::Pass;
 
 /// The longest name of a token.
 const NAME_CHARS_MAX: usize = 63;
@@ -115,13 +115,15 @@ impl Tokens {
     }
 
     /// The same for all files that mean the same. It is short, because every reader may see it.
-    pub(crate) fn digest(&self) -> String {
+    #[doc(hidden)]
+    pub fn digest(&self) -> String {
         let [a, b, c, ..] = hash(&self.meanings.values().flatten().copied().collect::<Vec<_>>());
         format!("{a:02x}{b:02x}{c:02x}")
     }
 
     /// The callers whose entries differ from those in `old`, each with the kind of change.
-    pub(crate) fn changes_since<'a>(
+    #[doc(hidden)]
+    pub fn changes_since<'a>(
         &'a self,
         old: &'a Self,
     ) -> impl Iterator<Item = (&'a str, &'static str)> {
@@ -134,7 +136,8 @@ impl Tokens {
     }
 
     /// The names of the callers.
-    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+    #[doc(hidden)]
+    pub fn names(&self) -> impl Iterator<Item = &str> {
         self.meanings.keys().map(String::as_str)
     }
 
@@ -215,7 +218,8 @@ impl Entry {
     ///
     /// # Errors
     /// When a file could not have the entry either.
-    pub(crate) fn into_edit(self) -> Result<Edit, SecretsError> {
+    #[doc(hidden)]
+    pub fn into_edit(self) -> Result<Edit, SecretsError> {
         if !is_name(&self.name) {
             return Err(SecretsError::Name(self.name));
         }

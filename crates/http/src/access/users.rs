@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use paxosd_core::kv::users::{Credential, Fetched, KnownLogins, Replica, Table, User};
 use tokio::sync::Notify;
 
 use super::tokens::{Account, UserRights};
 use super::{Hash, Right};
-use crate::kv::users::{Credential, Fetched, KnownLogins, Replica, Table, User};
 
 /// Begins the token of a login. Only such tokens are looked up at a learner.
-pub(crate) const LOGIN_PREFIX: &str = "paxosd-login.";
+pub const LOGIN_PREFIX: &str = "paxosd-login.";
 
 /// The users that a node knows. It starts without a table, and admits none then.
 #[derive(Debug, Clone, Default)]
@@ -21,7 +21,8 @@ pub struct Users {
     /// The logins that the node has looked up. Later tables share them.
     logins: Arc<Mutex<KnownLogins>>,
     /// Wakes the task that prolongs logins.
-    pub(crate) used: Arc<Notify>,
+    #[doc(hidden)]
+    pub used: Arc<Notify>,
 }
 
 /// Finds users, each by its generation.
@@ -42,12 +43,14 @@ impl PartialEq for Users {
 impl Eq for Users {}
 
 impl Users {
-    pub(crate) const fn replica(&self) -> &Replica {
+    #[doc(hidden)]
+    pub const fn replica(&self) -> &Replica {
         &self.replica
     }
 
     /// Keeps the logins in a learner's answer. Returns the next users if it has a newer table.
-    pub(crate) fn take(&self, fetched: &Fetched, is_linearizable: bool) -> Option<Self> {
+    #[doc(hidden)]
+    pub fn take(&self, fetched: &Fetched, is_linearizable: bool) -> Option<Self> {
         self.logins().remember(&fetched.logins);
         let replica = self.replica.after(fetched, is_linearizable)?;
         let mut index = Index::default();
@@ -70,12 +73,14 @@ impl Users {
         Some(next)
     }
 
-    pub(crate) fn logins(&self) -> MutexGuard<'_, KnownLogins> {
+    #[doc(hidden)]
+    pub fn logins(&self) -> MutexGuard<'_, KnownLogins> {
         self.logins.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The generation of the user that has got `token` for its password, unless it has expired.
-    pub(crate) fn use_login(&self, token: &Hash) -> Option<u64> {
+    #[doc(hidden)]
+    pub fn use_login(&self, token: &Hash) -> Option<u64> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let mut logins = self.logins();
         let had_uses = logins.has_uses();
@@ -105,7 +110,7 @@ impl Users {
 }
 
 /// The rights of `user`, if it `reaches` keys for reading and for writing.
-pub(crate) fn rights_of(table: &Table, user: &User, reaches: [bool; 2]) -> Vec<Right> {
+pub fn rights_of(table: &Table, user: &User, reaches: [bool; 2]) -> Vec<Right> {
     let ([reads, writes], powers) = (reaches, table.powers_of(user));
     let rights = [
         (Right::Read, reads),

@@ -9,7 +9,7 @@ const UNASKED_TYPES: [&str; 3] =
 
 /// Marks a request from a website in `api.cors_origins`.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct ListedWebsite;
+pub struct ListedWebsite;
 
 /// Whether `request` changes something, and comes from a page that this node has not served.
 pub(super) fn writes_from_elsewhere<B>(request: &Request<B>) -> bool {

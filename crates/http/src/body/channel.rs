@@ -110,7 +110,7 @@ mod tests {
     use hyper::body::Body as _;
 
     use super::*;
-    use crate::http::Body;
+    use crate::Body;
 
     #[test]
     fn the_end_never_overtakes_the_last_frame_of_another_thread() {

@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use super::UNCOUNTED_BYTES_MAX;
 use crate::budget::{Budgets, MemoryBudget, Permit};
-use crate::http::http2::unread_bytes_max;
+use crate::http2::unread_bytes_max;
 
 /// How a body waits for memory.
 #[derive(Debug, Clone, Copy)]
@@ -25,7 +25,7 @@ impl Wait {
 
 /// Why a body was not read completely.
 #[derive(Debug)]
-pub(in crate::http) enum CollectError<E> {
+pub(crate) enum CollectError<E> {
     /// It is longer than allowed.
     TooLong {
         /// Bytes that were read, more than allowed.
@@ -37,7 +37,7 @@ pub(in crate::http) enum CollectError<E> {
 
 /// Reads the response of another node, at most `bytes_max` bytes. It waits while other responses
 /// use the whole budget.
-pub(in crate::http) async fn collect<B>(
+pub(crate) async fn collect<B>(
     body: &mut B,
     bytes_max: usize,
 ) -> Result<Bytes, CollectError<B::Error>>

@@ -6,8 +6,8 @@ use hyper::{Response, StatusCode};
 use serde::{Deserialize, Serialize};
 
 use super::{Body, take_whole};
-use crate::http::pretty::indented;
-use crate::http::problem::{PROBLEM_JSON, Problem};
+use crate::pretty::indented;
+use crate::problem::{PROBLEM_JSON, Problem};
 
 /// The media type of an answer.
 pub const JSON: HeaderValue = HeaderValue::from_static("application/json");

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use super::collect::{CollectError, NoMemory, Wait, gather, reserve, take};
 use super::{RETRY_AFTER, UNCOUNTED_BYTES_MAX, check_json};
 use crate::budget::{Budgets, MemoryBudget, Permit, hold};
-use crate::http::problem::Problem;
+use crate::problem::Problem;
 
 /// Bytes of a refused body that are read and dropped. A caller that is still sending can then read
 /// the answer and continue on the same connection.
@@ -71,7 +71,7 @@ where
 }
 
 /// Reserves memory for a gRPC message of `bytes`, unless it is short.
-pub(in crate::http) async fn reserve_message(
+pub(crate) async fn reserve_message(
     bytes: usize,
     timeout: Duration,
 ) -> Result<Option<Permit>, Problem> {

@@ -5,7 +5,7 @@ use hyper::body::Body as _;
 
 use super::{Body, Kind, RETRY_AFTER, UNCOUNTED_BYTES_MAX, at_once, take_whole};
 use crate::budget::{Budgets, MemoryBudget, hold};
-use crate::http::problem::Problem;
+use crate::problem::Problem;
 
 /// Counts the memory of a complete answer until its caller has read it. If slow callers leave too
 /// many long answers in memory, the answer becomes a 503.

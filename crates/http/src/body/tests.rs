@@ -1,17 +1,17 @@
 //! Tests how bodies are read, limited and written.
 
+use http_body_util::BodyExt as _;
+use hyper::Method;
 use hyper::{Request, StatusCode};
+use serde::Deserialize;
+use serde_json::{Value, json, value::RawValue};
 
 use super::collect::{Wait, gather, take};
 use super::request::read_within;
 use super::response::within;
 use super::*;
 use crate::budget::{Budgets, MemoryBudget};
-use crate::http::fixture::{Raw, Responder, Server, in_time};
-use http_body_util::BodyExt as _;
-use hyper::Method;
-use serde::Deserialize;
-use serde_json::{Value, json, value::RawValue};
+use crate::fixture::{Raw, Responder, Server, in_time};
 
 const LIMIT: BodyLimit =
     BodyLimit { name: "limits.body_bytes", bytes_max: 16, read_timeout: Duration::from_secs(5) };

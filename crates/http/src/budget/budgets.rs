@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use paxosd_core::types::Role;
+
 use super::MemoryBudget;
-use crate::types::Role;
 
 const MIB: usize = 1 << 20;
 

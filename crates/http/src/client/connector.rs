@@ -10,8 +10,8 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
 use tower_service::Service;
 
-use crate::http::stream::Stream;
-use crate::http::tls::Tls;
+use crate::stream::Stream;
+use crate::tls::Tls;
 
 /// Opens connections, with TLS if there are certificates.
 #[derive(Debug, Clone)]

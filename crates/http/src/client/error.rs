@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::http::address::Address;
-use crate::http::identity::OtherCluster;
+use crate::address::Address;
+use crate::identity::OtherCluster;
 
 /// Why a call got no response.
 #[derive(Debug, thiserror::Error)]
@@ -74,10 +74,10 @@ impl ClientError {
 
 /// A [`ClientError`], with what only its text would tell.
 #[derive(Debug)]
-pub(crate) struct Fault {
-    pub(crate) error: ClientError,
+pub struct Fault {
+    pub error: ClientError,
     /// Whether one side has refused the certificate of the other.
-    pub(crate) is_certificate: bool,
+    pub is_certificate: bool,
 }
 
 impl From<ClientError> for Fault {
@@ -87,7 +87,7 @@ impl From<ClientError> for Fault {
 }
 
 /// The text of `error` with all its causes. The errors of hyper say little without them.
-pub(crate) fn with_causes(error: &impl std::error::Error) -> String {
+pub fn with_causes(error: &impl std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(error) = cause {

@@ -28,10 +28,12 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use self::checked::{Checked, Connection};
 use self::connector::Connector;
 pub use self::error::ClientError;
-pub(crate) use self::error::{Fault, with_causes};
+#[doc(hidden)]
+pub use self::error::{Fault, with_causes};
 pub use self::outgoing::CONTINUE;
 use self::outgoing::Outgoing;
-pub(crate) use self::shared::SharedPool;
+#[doc(hidden)]
+pub use self::shared::SharedPool;
 use super::access::Bearer;
 use super::address::Address;
 use super::body::{self, Body, CollectError};
@@ -201,7 +203,8 @@ impl HttpClient {
     }
 
     /// As [`HttpClient::call`], with more about an error.
-    pub(crate) async fn exchange(
+    #[doc(hidden)]
+    pub async fn exchange(
         &self,
         to: &Address,
         path: &str,
@@ -278,7 +281,8 @@ impl HttpClient {
     }
 
     /// Sends `request` to exactly this address, without a timeout.
-    pub(crate) async fn open(
+    #[doc(hidden)]
+    pub async fn open(
         &self,
         to: &Address,
         path: &str,

@@ -15,7 +15,7 @@ use super::{Address, ClientError, HttpClient, Reply};
 const CALLS_MAX: usize = 2;
 
 #[derive(Debug, Default)]
-pub(crate) struct SharedPool(Mutex<BTreeMap<Address, Line>>);
+pub struct SharedPool(Mutex<BTreeMap<Address, Line>>);
 
 /// The calls to one address.
 #[derive(Debug)]
@@ -27,7 +27,7 @@ struct Line {
 
 impl SharedPool {
     /// As [`HttpClient::post_json`]. The call may first wait as long again for its turn.
-    pub(crate) async fn post_json(
+    pub async fn post_json(
         &self,
         client: &HttpClient,
         (to, path): (&Address, &str),

@@ -2,13 +2,13 @@
 
 use std::sync::Mutex;
 
+use http_body_util::BodyExt;
 use hyper::header::EXPECT;
 use tower_service::Service as _;
 
 use super::*;
-use crate::http::TlsMode;
-use crate::http::fixture::{Authority, Responder, Server, TIMEOUT, in_time};
-use http_body_util::BodyExt;
+use crate::TlsMode;
+use crate::fixture::{Authority, Responder, Server, TIMEOUT, in_time};
 
 const LIMITS: ClientLimits = ClientLimits {
     connect_timeout: Duration::from_secs(1),

@@ -11,10 +11,10 @@ use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
 
 use super::*;
+use crate::body::{Body, json_bytes};
 use crate::budget::{MemoryBudget, hold};
-use crate::http::body::{Body, json_bytes};
-use crate::http::fixture::{Authority, LIMITS, Raw, Responder, Server, in_time};
-use crate::http::{Address, TlsMode};
+use crate::fixture::{Authority, LIMITS, Raw, Responder, Server, in_time};
+use crate::{Address, TlsMode};
 
 type Caller = SendRequest<Empty<Bytes>>;
 

@@ -10,8 +10,8 @@ use hyper::body::{Body as HttpBody, Frame, SizeHint};
 use slab::Slab;
 use tokio::task;
 
-use crate::http::body::BodyError;
-use crate::http::server::Answering;
+use crate::body::BodyError;
+use crate::server::Answering;
 
 /// An answer is handed to the connection in parts of this size, so that it shows when its caller
 /// stops reading.

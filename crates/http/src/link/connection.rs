@@ -6,6 +6,7 @@ use std::net::Shutdown;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use paxosd_core::types::{FormatVersion, NodeId};
 use socket2::SockRef;
 use tokio::sync::Notify;
 use tracing::debug;
@@ -14,8 +15,7 @@ use super::LENGTH_BYTES;
 use super::outbound::SendError;
 use super::socket::LinkSocket;
 use crate::budget::{MemoryBudget, OwnedPermit};
-use crate::http::tls::Outdated;
-use crate::types::{FormatVersion, NodeId};
+use crate::tls::Outdated;
 
 /// The most frames in one write.
 const FRAMES_PER_TURN_MAX: usize = 1024;

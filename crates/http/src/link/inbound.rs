@@ -11,6 +11,8 @@ use hyper::body::Incoming;
 use hyper::header::{CONNECTION, HeaderMap, HeaderValue, UPGRADE};
 use hyper::upgrade::OnUpgrade;
 use hyper::{Request, Response, StatusCode, Version};
+use paxosd_core::paxos::codec::frame::Parts;
+use paxosd_core::types::NodeId;
 use tokio::io::AsyncReadExt;
 use tokio::sync::mpsc;
 use tokio_util::codec::Decoder;
@@ -24,15 +26,13 @@ use super::{
     CALLED, Identity, LinkEvent, LinkId, Listed, NodeNames, PROTOCOL, VERSION, bare, codec, field,
     notice_silence,
 };
-use crate::http::Needs;
-use crate::http::body::Body;
-use crate::http::poll_on_wake::PollOnWake;
-use crate::http::problem::Problem;
-use crate::http::server::Wire;
-use crate::http::stream::Stream;
-use crate::http::tls::{Outdated, Secured, Tls};
-use crate::paxos::codec::frame::Parts;
-use crate::types::NodeId;
+use crate::Needs;
+use crate::body::Body;
+use crate::poll_on_wake::PollOnWake;
+use crate::problem::Problem;
+use crate::server::Wire;
+use crate::stream::Stream;
+use crate::tls::{Outdated, Secured, Tls};
 
 /// Bytes that one read may fill: many small frames, or a part of a large one.
 const READ_BYTES: usize = 64 * 1024;
@@ -64,6 +64,26 @@ pub trait Deliver: Send + Sync + 'static {
         frames: Vec<Parts>,
     ) -> impl Future<Output = Result<(), BadFrame>> + Send {
         self.deliver(from, link, frames.into_iter().map(Parts::joined).collect())
+    }
+}
+
+impl<D: Deliver> Deliver for Arc<D> {
+    fn deliver(
+        &self,
+        from: NodeId,
+        link: LinkId,
+        frames: Vec<Bytes>,
+    ) -> impl Future<Output = Result<(), BadFrame>> + Send {
+        D::deliver(self, from, link, frames)
+    }
+
+    fn deliver_parts(
+        &self,
+        from: NodeId,
+        link: LinkId,
+        frames: Vec<Parts>,
+    ) -> impl Future<Output = Result<(), BadFrame>> + Send {
+        D::deliver_parts(self, from, link, frames)
     }
 }
 

@@ -31,15 +31,18 @@ use std::time::Duration;
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use hyper::rt::{Read, Write};
 use hyper::upgrade::Upgraded;
+pub use inbound::{BadFrame, Deliver, InboundConfig, InboundLinks};
+pub use outbound::{Links, LinksConfig, SendError};
+use paxosd_core::gossip::Admitted;
+use paxosd_core::paxos::machines::Roster;
+use paxosd_core::types::{FormatVersion, Incarnation, NodeId, Role};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio_util::bytes::Bytes;
 use tokio_util::codec::LengthDelimitedCodec;
-
-pub use inbound::{BadFrame, Deliver, InboundConfig, InboundLinks};
-pub use outbound::{Links, LinksConfig, SendError};
-pub(crate) use trunk::Trunks;
+#[doc(hidden)]
+pub use trunk::Trunks;
 pub use twins::{CalledFrom, Claimant, Twin, Twins, Unwelcome};
 
 use super::address::Address;
@@ -47,10 +50,7 @@ use super::identity::CLUSTER;
 use super::problem::Problem;
 use super::shared_ports::SharedPorts;
 use super::stream::Stream;
-use crate::gossip::Admitted;
-use crate::http::Guard;
-use crate::paxos::machines::Roster;
-use crate::types::{FormatVersion, Incarnation, NodeId, Role};
+use crate::Guard;
 
 /// The path that opens a link.
 pub const PATH: &str = "/peer";
@@ -146,21 +146,20 @@ impl Listed {
     }
 
     /// The same nodes, in a cluster that lets only the `admitted` ones take part.
-    pub(crate) fn admitting(self, admitted: watch::Receiver<Admitted>) -> Self {
+    #[doc(hidden)]
+    pub fn admitting(self, admitted: watch::Receiver<Admitted>) -> Self {
         Self { admitted, ..self }
     }
 
     /// The same nodes, whose links go through `trunks` where the peer knows them.
-    pub(crate) fn sharing(self, trunks: Arc<Trunks>, guards: watch::Receiver<Arc<Guard>>) -> Self {
+    #[doc(hidden)]
+    pub fn sharing(self, trunks: Arc<Trunks>, guards: watch::Receiver<Arc<Guard>>) -> Self {
         Self { trunks: Some(trunks), guards: Some(guards), ..self }
     }
 
     /// The same nodes, for one on the machine with this `number`.
-    pub(crate) fn on_machine(
-        self,
-        number: Option<u64>,
-        roster: watch::Receiver<Option<Roster>>,
-    ) -> Self {
+    #[doc(hidden)]
+    pub fn on_machine(self, number: Option<u64>, roster: watch::Receiver<Option<Roster>>) -> Self {
         Self { machine: number.map(|it| (it.into(), roster)), ..self }
     }
 

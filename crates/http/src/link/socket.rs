@@ -8,7 +8,7 @@ use rustls::ClientConnection;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsStream;
 
-use crate::http::stream::Stream;
+use crate::stream::Stream;
 
 /// A TCP connection, and what encrypts it.
 pub(super) struct LinkSocket {

@@ -15,9 +15,9 @@ use tokio_util::task::TaskTracker;
 
 use super::outbound::dial;
 use super::*;
-use crate::http::fixture::{Authority, LIMITS, Raw, Server, Shown, TIMEOUT, in_time};
-use crate::http::tls::Pem;
-use crate::http::{Address, Bearer, Body, Certificates, Service, Tls, TlsMode, bind};
+use crate::fixture::{Authority, LIMITS, Raw, Server, Shown, TIMEOUT, in_time};
+use crate::tls::Pem;
+use crate::{Address, Bearer, Body, Certificates, Service, Tls, TlsMode, bind};
 
 /// Whatever is noticed at once takes less than this, even on a busy machine.
 const AT_ONCE: Duration = Duration::from_secs(1);

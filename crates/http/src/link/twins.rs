@@ -21,15 +21,15 @@ use std::time::Duration;
 
 use hyper::StatusCode;
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
+use paxosd_core::paxos::state_machine::Outcome;
+use paxosd_core::types::{FormatVersion, Incarnation, NodeId};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use super::{INCARNATION, Identity, Listed, NODE, field};
-use crate::http::address::Address;
-use crate::http::problem::Problem;
-use crate::paxos::state_machine::Outcome;
-use crate::types::{FormatVersion, Incarnation, NodeId};
+use crate::address::Address;
+use crate::problem::Problem;
 
 /// The address of the caller in its own configuration. Older programs do not send it.
 const ADDRESS: HeaderName = HeaderName::from_static("paxos-address");
@@ -134,7 +134,7 @@ struct Other {
 }
 
 impl Twins {
-    pub(in crate::http) fn new(me: &Identity, listed: Listed) -> Self {
+    pub(crate) fn new(me: &Identity, listed: Listed) -> Self {
         let table = watch::Sender::default();
         Self(Arc::new(Shared { me: me.node, incarnation: me.incarnation, listed, table }))
     }
@@ -202,7 +202,7 @@ impl Twins {
     }
 
     /// Names this process in the headers of a call.
-    pub(in crate::http) fn write(&self, headers: &mut HeaderMap) {
+    pub(crate) fn write(&self, headers: &mut HeaderMap) {
         headers.insert(NODE, HeaderValue::from(u16::from(self.0.me.get())));
         headers.insert(INCARNATION, HeaderValue::from(self.0.incarnation.0));
         self.0.listed.write_machine(headers);
@@ -210,7 +210,7 @@ impl Twins {
 
     /// The refusal of a call, if its headers name a known twin, or a node that is out. It remembers
     /// nothing, because the caller has not proved anything yet.
-    pub(in crate::http) fn refusal(&self, headers: &HeaderMap) -> Option<Problem> {
+    pub(crate) fn refusal(&self, headers: &HeaderMap) -> Option<Problem> {
         let node = NodeId::new(field(headers, NODE, str::parse).ok()?).ok()?;
         if let Some(refusal) = self.0.listed.refusal(node, headers) {
             return Some(refusal);

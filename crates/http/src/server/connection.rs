@@ -26,13 +26,13 @@ use super::seat::Seat;
 use super::slots::{Activity, Answering};
 use super::wire::Wire;
 use super::{ServerLimits, Service};
-use crate::http::body::Body;
-use crate::http::http2::Http2;
-use crate::http::listen::set_options;
-use crate::http::poll_on_wake::PollOnWake;
-use crate::http::problem::Problem;
-use crate::http::tls::{OpenedPlain, Secured, Tls, TlsMode};
-use crate::http::{duplex, link};
+use crate::body::Body;
+use crate::http2::Http2;
+use crate::listen::set_options;
+use crate::poll_on_wake::PollOnWake;
+use crate::problem::Problem;
+use crate::tls::{OpenedPlain, Secured, Tls, TlsMode};
+use crate::{duplex, link};
 
 /// How long a connection above the limit may take to send its request. Nodes send theirs at once.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -177,7 +177,7 @@ async fn too_late(shutdown: &CancellationToken, activity: &Activity) {
 }
 
 /// Lets a connection that takes no more requests finish its responses, up to a timeout.
-pub(in crate::http) async fn drain(
+pub(crate) async fn drain(
     connection: impl Future<Output = hyper::Result<()>>,
     shutdown: &CancellationToken,
     limits: ServerLimits,
@@ -193,7 +193,7 @@ pub(in crate::http) async fn drain(
 }
 
 /// Records in the extensions of `request` how its connection uses TLS.
-pub(in crate::http) fn record_tls(
+pub(crate) fn record_tls(
     request: &mut Request<Incoming>,
     secured: Option<&Secured>,
     is_plain_allowed: bool,
@@ -240,7 +240,7 @@ fn check_host<B>(request: &Request<B>) -> Result<(), Problem> {
 }
 
 /// The response on a connection above the limit.
-pub(in crate::http) fn too_many_connections(connections_max: usize) -> Response<Body> {
+pub(crate) fn too_many_connections(connections_max: usize) -> Response<Body> {
     let mut response = Problem::unavailable("Too many connections", Duration::from_secs(1))
         .detail(format!("all {connections_max} connections of this node are in use"))
         .hint("reuse connections, and open fewer of them")

@@ -7,9 +7,9 @@ use tokio::net::TcpStream;
 use tokio::time::sleep;
 
 use super::slots::Activity;
-use crate::http::http2::PREFACE;
-use crate::http::stream::Stream;
-use crate::http::tls::Certificates;
+use crate::http2::PREFACE;
+use crate::stream::Stream;
+use crate::tls::Certificates;
 
 /// How long the TLS handshake may take.
 pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);

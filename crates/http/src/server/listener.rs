@@ -10,14 +10,14 @@ use tokio::net::{TcpListener, TcpStream, UnixListener};
 use tokio::time::{sleep, timeout};
 
 #[derive(Debug)]
-pub(crate) enum Listener {
+pub enum Listener {
     Tcp(TcpListener),
     Unix(UnixListener),
 }
 
 impl Listener {
     /// Listens at `path`. It replaces a socket that an ended process has left, but no other file.
-    pub(crate) fn unix(path: &str) -> io::Result<Self> {
+    pub fn unix(path: &str) -> io::Result<Self> {
         if fs::metadata(path).is_ok_and(|it| it.file_type().is_socket())
             && UnixStream::connect(path)
                 .is_err_and(|it| it.kind() == io::ErrorKind::ConnectionRefused)
@@ -28,7 +28,7 @@ impl Listener {
     }
 
     /// 0 for a Unix socket.
-    pub(crate) fn port(&self) -> u16 {
+    pub fn port(&self) -> u16 {
         let Self::Tcp(listener) = self else { return 0 };
         listener.local_addr().map_or(0, |address| address.port())
     }

@@ -30,13 +30,16 @@ use tracing::{Instrument as _, debug, warn};
 
 use self::connection::Connection;
 pub(super) use self::connection::{drain, record_tls, too_many_connections};
-pub(crate) use self::listener::Listener;
+#[doc(hidden)]
+pub use self::listener::Listener;
 use self::listener::stalled;
 pub(super) use self::seat::Seat;
-pub(crate) use self::seat::{Claim, Holder, called_from};
+#[doc(hidden)]
+pub use self::seat::{Claim, Holder, called_from};
 pub(super) use self::slots::Answering;
 use self::slots::ConnectionSlot;
-pub(crate) use self::slots::{ConnectionSlots, RESERVE};
+#[doc(hidden)]
+pub use self::slots::{ConnectionSlots, RESERVE};
 pub(super) use self::wire::Wire;
 use super::body::Body;
 use super::tls::Tls;
@@ -102,7 +105,8 @@ pub async fn serve<S: Service>(
 
 /// The same. With `shared` slots, the service also gets the requests above the limit, and must make
 /// the [`Claim`] of each request that has one.
-pub(crate) async fn serve_fairly<S: Service>(
+#[doc(hidden)]
+pub async fn serve_fairly<S: Service>(
     listener: Listener,
     limits: impl Fn() -> ServerLimits + Send + 'static,
     service: Arc<S>,

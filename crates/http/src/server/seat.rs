@@ -14,7 +14,7 @@ use hyper::{Request, Response};
 use super::Service;
 use super::connection::too_many_connections;
 use super::slots::{Activity, ConnectionSlot, ConnectionSlots, lock};
-use crate::http::{Body, Caller, boxed};
+use crate::{Body, Caller, boxed};
 
 tokio::task_local! {
     /// As an extension of the request, it would cost each call three allocations.
@@ -22,13 +22,13 @@ tokio::task_local! {
 }
 
 /// The address of the caller whom a service is answering.
-pub(crate) fn called_from() -> Option<IpAddr> {
+pub fn called_from() -> Option<IpAddr> {
     CALLED_FROM.try_with(|from| *from).ok()?
 }
 
 /// Whom a connection or a watch counts for.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Holder {
+pub enum Holder {
     Nodes,
     Named(Arc<str>),
     /// Without tokens, callers differ only in their addresses.
@@ -36,7 +36,7 @@ pub(crate) enum Holder {
 }
 
 impl Holder {
-    pub(crate) fn of(caller: &Caller, from: Option<IpAddr>) -> Self {
+    pub fn of(caller: &Caller, from: Option<IpAddr>) -> Self {
         match caller {
             Caller::Node => Self::Nodes,
             Caller::Named(name) => Self::Named(name.clone()),
@@ -58,9 +58,9 @@ impl fmt::Display for Holder {
 
 /// The place of one connection at its port: a slot, or none yet.
 #[derive(Debug)]
-pub(in crate::http) struct Seat {
+pub(crate) struct Seat {
     slot: Mutex<Option<ConnectionSlot>>,
-    pub(in crate::http) activity: Arc<Activity>,
+    pub(crate) activity: Arc<Activity>,
     /// Present if the service makes claims.
     shared: Option<ConnectionSlots>,
     is_above_limit: bool,
@@ -70,7 +70,7 @@ pub(in crate::http) struct Seat {
 
 /// Among the extensions of a request whose connection has no slot, or counts for nobody yet.
 #[derive(Debug, Clone)]
-pub(crate) struct Claim(Weak<Seat>);
+pub struct Claim(Weak<Seat>);
 
 impl Seat {
     pub(super) fn new(
@@ -85,12 +85,12 @@ impl Seat {
         Arc::new(Self { slot, activity, shared, is_above_limit, connections_max, from })
     }
 
-    pub(in crate::http) fn has_slot(&self) -> bool {
+    pub(crate) fn has_slot(&self) -> bool {
         lock(&self.slot).is_some()
     }
 
     /// Lets `service` answer a request of this connection.
-    pub(in crate::http) fn call<S: Service>(
+    pub(crate) fn call<S: Service>(
         &self,
         service: Arc<S>,
         request: Request<Incoming>,
@@ -100,7 +100,7 @@ impl Seat {
     }
 
     /// Whether the service gets `request`. Adds a claim if one must be made.
-    pub(in crate::http) fn passes<B>(self: &Arc<Self>, request: &mut Request<B>) -> bool {
+    pub(crate) fn passes<B>(self: &Arc<Self>, request: &mut Request<B>) -> bool {
         if self.shared.is_none() {
             return self.has_slot();
         }
@@ -114,7 +114,7 @@ impl Seat {
 impl Claim {
     /// Counts the connection for `caller`. Returns the refusal if the port has no slot for it.
     /// `None` stands for a call that needs no name, such as a login: a later one shows the caller.
-    pub(crate) fn refusal_of(&self, caller: Option<&Caller>) -> Option<Response<Body>> {
+    pub fn refusal_of(&self, caller: Option<&Caller>) -> Option<Response<Body>> {
         let seat = self.0.upgrade()?;
         let holder = Holder::of(caller.unwrap_or(&Caller::Anybody), seat.from);
         let (mut slot, most) = (lock(&seat.slot), seat.connections_max);
@@ -133,7 +133,7 @@ impl Claim {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::http::server::RESERVE;
+    use crate::server::RESERVE;
 
     #[test]
     fn the_reserve_is_for_all_callers_but_the_one_that_has_filled_the_port() {

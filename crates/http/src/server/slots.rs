@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use super::seat::Holder;
-use crate::http::body::{Body, BodyError};
+use crate::body::{Body, BodyError};
 
 /// One slot in this many is kept free for new callers, as long as there are idle connections to
 /// evict.
@@ -31,11 +31,11 @@ const GRACE_PERIOD: Duration = Duration::from_millis(200);
 
 /// How many connections above the limit are served, if their callers have few others. A small
 /// port gets at most as many as its limit.
-pub(crate) const RESERVE: usize = 64;
+pub const RESERVE: usize = 64;
 
 /// The connections of one port.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct ConnectionSlots(Arc<Mutex<Taken>>);
+pub struct ConnectionSlots(Arc<Mutex<Taken>>);
 
 #[derive(Debug, Default)]
 struct Taken {
@@ -56,7 +56,7 @@ pub(super) struct ConnectionSlot {
 
 /// Whether a connection is busy, idle or evicted.
 #[derive(Debug)]
-pub(in crate::http) struct Activity {
+pub(crate) struct Activity {
     state: Mutex<State>,
     eviction: Notify,
 }
@@ -76,7 +76,7 @@ struct State {
 
 /// Protects a connection from eviction until this is dropped.
 #[derive(Debug)]
-pub(in crate::http) struct Busy(Arc<Activity>);
+pub(crate) struct Busy(Arc<Activity>);
 
 impl ConnectionSlots {
     /// A slot, if fewer than `most` are taken.
@@ -114,12 +114,12 @@ impl ConnectionSlots {
     }
 
     /// How many connections have an open request. The others give way to new callers.
-    pub(crate) fn busy(&self) -> usize {
+    pub fn busy(&self) -> usize {
         lock(&self.0).activities.values().filter(|activity| activity.is_busy()).count()
     }
 
     /// The caller with the most connections, and their number.
-    pub(crate) fn largest_holder(&self) -> Option<(String, usize)> {
+    pub fn largest_holder(&self) -> Option<(String, usize)> {
         let taken = lock(&self.0);
         let (holder, count) = taken.holders.iter().max_by_key(|(_, count)| **count)?;
         Some((holder.to_string(), *count))
@@ -194,7 +194,7 @@ impl Activity {
         Self { state: Mutex::new(state), eviction: Notify::new() }
     }
 
-    pub(in crate::http) fn busy(self: &Arc<Self>) -> Busy {
+    pub(crate) fn busy(self: &Arc<Self>) -> Busy {
         let mut state = lock(&self.state);
         state.busy += 1;
         state.has_requested = true;
@@ -223,12 +223,12 @@ impl Activity {
     }
 
     /// Whether there is a request without a complete answer.
-    pub(in crate::http) fn is_busy(&self) -> bool {
+    pub(crate) fn is_busy(&self) -> bool {
         lock(&self.state).busy > 0
     }
 
     /// Completes when the connection has been idle for `timeout`, or is evicted.
-    pub(in crate::http) async fn unused(&self, timeout: Duration) {
+    pub(crate) async fn unused(&self, timeout: Duration) {
         loop {
             let State { busy, since, is_evicted, .. } = *lock(&self.state);
             let left = timeout.saturating_sub(since.elapsed());
@@ -289,13 +289,13 @@ pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// The body of an answer. Its connection is busy until the body is complete.
 #[derive(Debug)]
-pub(in crate::http) struct Answering {
+pub(crate) struct Answering {
     body: Body,
     _busy: Busy,
 }
 
 impl Answering {
-    pub(in crate::http) const fn new(body: Body, busy: Busy) -> Self {
+    pub(crate) const fn new(body: Body, busy: Busy) -> Self {
         Self { body, _busy: busy }
     }
 }

@@ -2,31 +2,30 @@
 
 use std::future::pending;
 use std::io::Write as _;
+use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
+use std::time::SystemTime;
 
+use futures_util::FutureExt as _;
+use hyper::StatusCode;
 use tokio::net::TcpStream;
+use tokio::sync::Notify;
 
 use super::connection::LAST_REQUEST_TIMEOUT;
 use super::handshake::{HANDSHAKE_TIMEOUT, TLS_HANDSHAKE, open};
-use futures_util::FutureExt as _;
-
 use super::*;
-use crate::http::address::Address;
-use crate::http::bind;
-use crate::http::fixture::{Authority, LIMITS, Raw, Responder, Server, TIMEOUT, in_time};
-use crate::http::stream::Stream;
-use crate::http::tls::Pem;
-use crate::http::tls::{Certificates, TlsMode};
-use hyper::StatusCode;
-use std::sync::atomic::AtomicUsize;
-use std::time::SystemTime;
-use tokio::sync::Notify;
+use crate::address::Address;
+use crate::bind;
+use crate::fixture::{Authority, LIMITS, Raw, Responder, Server, TIMEOUT, in_time};
+use crate::stream::Stream;
+use crate::tls::Pem;
+use crate::tls::{Certificates, TlsMode};
 
 const GET: &str = "GET / HTTP/1.1\r\nhost: a\r\n\r\n";
 
 fn ok() -> Response<Body> {
-    crate::http::body::json_bytes(StatusCode::OK, "{}".into())
+    crate::body::json_bytes(StatusCode::OK, "{}".into())
 }
 
 #[tokio::test]
@@ -49,7 +48,7 @@ async fn a_caller_that_does_not_read_its_answer_is_disconnected() {
     let limits = ServerLimits { connections_max: 1, stall_timeout, ..LIMITS };
     let answer = Responder(async |request: Request<Incoming>| match request.uri().path() {
         // More than the buffers of both sockets hold.
-        "/long" => crate::http::body::json_bytes(StatusCode::OK, vec![b' '; 64 << 20].into()),
+        "/long" => crate::body::json_bytes(StatusCode::OK, vec![b' '; 64 << 20].into()),
         _ => ok(),
     });
     let server = Server::start_with(limits, answer).await;

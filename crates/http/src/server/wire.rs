@@ -11,7 +11,7 @@ use hyper_util::rt::TokioIo;
 use rustix::io::ioctl_fionread;
 
 use super::slots::{Activity, Busy};
-use crate::http::stream::Stream;
+use crate::stream::Stream;
 
 /// A shorter answer is copied into one piece: the kernel sends that with less work than several.
 const JOINED_BYTES_MAX: usize = 1024;
@@ -19,7 +19,7 @@ const JOINED_BYTES_MAX: usize = 1024;
 /// The socket of a connection. If the connection is evicted and no request has arrived, a read
 /// reports the end, as if the caller had closed it.
 #[derive(Debug)]
-pub(in crate::http) struct Wire {
+pub(crate) struct Wire {
     io: TokioIo<Stream>,
     activity: Arc<Activity>,
     /// Set while the caller does not read. The rest of a long response may still be in memory then.
@@ -29,17 +29,17 @@ pub(in crate::http) struct Wire {
 }
 
 impl Wire {
-    pub(in crate::http) fn new(stream: Stream, activity: Arc<Activity>) -> Self {
+    pub(crate) fn new(stream: Stream, activity: Arc<Activity>) -> Self {
         Self { io: TokioIo::new(stream), activity, blocked: None, ignores_eviction: false }
     }
 
     /// The socket of an HTTP/2 connection. That protocol can announce the end to the caller, so
     /// reads ignore an eviction.
-    pub(in crate::http) fn for_http2(stream: Stream, activity: Arc<Activity>) -> Self {
+    pub(crate) fn for_http2(stream: Stream, activity: Arc<Activity>) -> Self {
         Self { ignores_eviction: true, ..Self::new(stream, activity) }
     }
 
-    pub(in crate::http) fn into_stream(self) -> Stream {
+    pub(crate) fn into_stream(self) -> Stream {
         self.io.into_inner()
     }
 
@@ -116,16 +116,18 @@ impl Write for Wire {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::http::fixture::{Authority, TIMEOUT, in_time};
-    use crate::http::{Tls, TlsMode};
-    use hyper::rt::ReadBuf;
     use std::future::poll_fn;
     use std::io::Write as _;
     use std::time::Duration;
+
+    use hyper::rt::ReadBuf;
     use tokio::io::AsyncWriteExt as _;
     use tokio::net::{TcpListener, TcpStream};
     use tokio_rustls::TlsStream;
+
+    use super::*;
+    use crate::fixture::{Authority, TIMEOUT, in_time};
+    use crate::{Tls, TlsMode};
 
     #[tokio::test]
     async fn a_connection_with_an_unread_request_stays() {

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
+use paxosd_core::types::Role;
+use paxosd_core::types::xxh3::xxh3_64;
 use rustls::RootCertStore;
 use rustls::client::verify_server_name;
 use rustls::crypto::aws_lc_rs::default_provider;
@@ -17,8 +19,6 @@ use x509_parser::extensions::GeneralName;
 use x509_parser::parse_x509_certificate;
 
 use super::{TlsError, certificates};
-use crate::types::Role;
-use crate::types::xxh3::xxh3_64;
 
 const LOCALHOST: &str = "localhost";
 
@@ -59,12 +59,15 @@ pub struct ListedNode {
 /// What the certificate of a node must have besides its names. An empty list demands nothing.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AllowedPeers {
-    pub(crate) common_names: Vec<String>,
-    pub(crate) hostnames: Vec<String>,
+    #[doc(hidden)]
+    pub common_names: Vec<String>,
+    #[doc(hidden)]
+    pub hostnames: Vec<String>,
 }
 
 impl AllowedPeers {
-    pub(crate) fn include(&self, certificate: &Certificate) -> bool {
+    #[doc(hidden)]
+    pub fn include(&self, certificate: &Certificate) -> bool {
         let Self { common_names, hostnames } = self;
         (common_names.is_empty() || common_names.iter().any(|it| **it == *certificate.common_name))
             && (hostnames.is_empty() || hostnames.iter().any(|it| certificate.is_of(it)))
@@ -81,7 +84,7 @@ pub struct Issuers {
 
 impl Certificate {
     /// Reads the first certificate of `chain`.
-    pub(in crate::http) fn read(chain: &[CertificateDer<'static>]) -> Result<Self, TlsError> {
+    pub(crate) fn read(chain: &[CertificateDer<'static>]) -> Result<Self, TlsError> {
         let own = chain.first().ok_or(TlsError::Empty("certificate file"))?;
         let damaged = |error: String| TlsError::Damaged("certificate", error);
         let (_, parsed) =
@@ -138,7 +141,7 @@ impl Certificate {
 
     /// Its names that are like those of a machine's nodes, such as `acceptor3`, if it can be that
     /// of a node.
-    pub(in crate::http) fn machine_nodes(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn machine_nodes(&self) -> impl Iterator<Item = &str> {
         self.names.iter().map(String::as_str).filter(|name| {
             let role = name.trim_end_matches(|it: char| it.is_ascii_digit());
             self.is_of_a_node() && role != *name && role.parse::<Role>().is_ok()
@@ -239,7 +242,7 @@ pub(super) fn roots(texts: &[&str]) -> Result<RootCertStore, TlsError> {
 }
 
 /// Whether a certificate in the PEM `text` is one of the `authorities`, or names one as its issuer.
-pub(crate) fn descends_from(text: &str, authorities: &str) -> bool {
+pub fn descends_from(text: &str, authorities: &str) -> bool {
     let [own, authorities] =
         [text, authorities].map(|it| certificates("CA file", it).unwrap_or_default());
     let [own, authorities] = [&own, &authorities].map(|all| {

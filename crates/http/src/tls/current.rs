@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 use super::refusal::is_no_tls;
 use super::{Certificate, Certificates, Secured, TlsMode};
-use crate::http::stream::Stream;
+use crate::stream::Stream;
 
 /// No connection is open for longer.
 const LONG: Duration = Duration::from_secs(365 * 24 * 60 * 60);
@@ -51,12 +51,13 @@ impl Tls {
     }
 
     /// Expects the certificate of a host at another address, where that node listens.
-    pub(crate) fn set_alias(&self, address_and_host: Option<(String, String)>) {
+    #[doc(hidden)]
+    pub fn set_alias(&self, address_and_host: Option<(String, String)>) {
         *self.alias.lock().unwrap_or_else(PoisonError::into_inner) = address_and_host;
     }
 
     /// Completes when a connection must end because of what is known about the other side.
-    pub(in crate::http) async fn outdates(&self, secured: Option<&Secured>) -> Outdated {
+    pub(crate) async fn outdates(&self, secured: Option<&Secured>) -> Outdated {
         let shown = secured.and_then(|secured| secured.certificate.as_deref());
         let is_outdated = |now: &Option<Arc<Certificates>>| {
             now.as_ref().is_some_and(|now| match (secured, shown) {

@@ -47,15 +47,15 @@ pub struct Expiry {
 
 /// When a certificate of a chain should be replaced.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Renewal {
+pub struct Renewal {
     /// From when it is due, in seconds since 1970.
-    pub(crate) due_s: u64,
-    pub(crate) expiry: Expiry,
+    pub due_s: u64,
+    pub expiry: Expiry,
 }
 
 impl Renewal {
     /// One for each certificate of the PEM text `chain`, and for its CA in `authorities`.
-    pub(crate) fn all(chain: &str, authorities: &str) -> Vec<Self> {
+    pub fn all(chain: &str, authorities: &str) -> Vec<Self> {
         let (chain, authorities) = (decoded(chain), decoded(authorities));
         let (chain, authorities) = (parsed(&chain), parsed(&authorities));
         let renewals = path(&chain, &authorities).into_iter().map(|(certificate, position)| {
@@ -70,7 +70,7 @@ impl Renewal {
     }
 
     /// The first to expire of those `renewals` that are due.
-    pub(crate) fn due(renewals: &[Self]) -> Option<&Expiry> {
+    pub fn due(renewals: &[Self]) -> Option<&Expiry> {
         let due = renewals.iter().filter(|it| it.due_s <= now_s());
         due.map(|it| &it.expiry).min_by_key(|expiry| expiry.at_s)
     }
@@ -98,7 +98,8 @@ impl Expiry {
     }
 
     /// The whole days that are left.
-    pub(crate) fn days(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn days(&self) -> u64 {
         self.at_s.saturating_sub(now_s()) / DAY_S
     }
 

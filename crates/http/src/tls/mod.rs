@@ -20,6 +20,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use hyper::http::uri::Scheme;
+use paxosd_core::types::xxh3::xxh3_64;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::crypto::CryptoProvider;
@@ -34,11 +35,13 @@ use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use tracing::{debug, warn};
 
-pub(crate) use self::certificate::descends_from;
+#[doc(hidden)]
+pub use self::certificate::descends_from;
 use self::certificate::roots;
 pub use self::certificate::{AllowedPeers, Certificate, Issuers, ListedNode};
 pub use self::current::{Outdated, Tls};
-pub(crate) use self::expiry::Renewal;
+#[doc(hidden)]
+pub use self::expiry::Renewal;
 pub use self::expiry::{Expiry, Position, is_not_valid_yet};
 pub(super) use self::refusal::is_about_certificate;
 pub use self::refusal::why_refused;
@@ -46,7 +49,6 @@ use self::refusal::{cause, fault, is_about_time};
 use self::verifier::Explaining;
 use super::http2::PROTOCOLS;
 use super::stream::{Socket, Stream};
-use crate::types::xxh3::xxh3_64;
 
 /// What is encrypted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -167,13 +169,15 @@ impl Certificates {
     }
 
     /// The same with only these `suites` for TLS 1.2, unless the list is empty.
-    pub(crate) fn read_with(pem: Pem, suites: &[String]) -> Result<Self, TlsError> {
+    #[doc(hidden)]
+    pub fn read_with(pem: Pem, suites: &[String]) -> Result<Self, TlsError> {
         Self::read_for(pem, suites, false)
     }
 
     /// The same for a separate port for callers. It asks for their certificates only if `pem` has
     /// authorities for them.
-    pub(crate) fn read_for_callers(pem: Pem, suites: &[String]) -> Result<Self, TlsError> {
+    #[doc(hidden)]
+    pub fn read_for_callers(pem: Pem, suites: &[String]) -> Result<Self, TlsError> {
         Self::read_for(pem, suites, true)
     }
 
@@ -298,11 +302,12 @@ impl Certificates {
         Arc::new(shown)
     }
 
-    /// What a request has whose caller has shown the certificate in the PEM `text`.
-    #[cfg(test)]
-    pub(crate) fn secured_by(&self, text: &str) -> Secured {
-        let shown = Certificate::read(&certificates("", text).unwrap()).unwrap();
-        Secured { certificate: Some(self.classified(shown)) }
+    /// What a request has whose caller has shown the certificate in the PEM `text`. This is for
+    /// tests: it does not verify the certificate.
+    #[doc(hidden)]
+    pub fn secured_by(&self, text: &str) -> Result<Secured, TlsError> {
+        let shown = Certificate::read(&certificates("", text)?)?;
+        Ok(Secured { certificate: Some(self.classified(shown)) })
     }
 
     /// The scheme of the addresses that are called with these certificates.
@@ -335,7 +340,8 @@ impl Certificates {
     }
 
     /// When each certificate of this node's chain should be replaced.
-    pub(crate) fn renewals(&self) -> &[Renewal] {
+    #[doc(hidden)]
+    pub fn renewals(&self) -> &[Renewal] {
         self.node.as_ref().map_or(&[], |node| &node.renewals)
     }
 

@@ -225,7 +225,7 @@ fn unsupported() -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::http::fixture::Authority;
+    use crate::fixture::Authority;
 
     #[test]
     fn each_usual_mistake_in_a_file_has_words_of_its_own() {

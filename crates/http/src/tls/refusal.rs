@@ -72,7 +72,7 @@ pub fn why_refused(error: &(dyn StdError + 'static)) -> Option<String> {
 }
 
 /// Whether one side has refused the certificate of the other.
-pub(in crate::http) fn is_about_certificate(error: &(dyn StdError + 'static)) -> bool {
+pub(crate) fn is_about_certificate(error: &(dyn StdError + 'static)) -> bool {
     why_refused(error).is_some() && !matches!(cause(error), Some(rustls::Error::InvalidMessage(_)))
 }
 

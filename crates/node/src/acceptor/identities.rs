@@ -2,19 +2,19 @@
 //! `paxos/standby.rs` decides when it switches between them.
 
 use anyhow::Context as _;
+use paxosd_core::paxos::acceptor::{AcceptorConfig, Request};
+use paxosd_core::paxos::durable::Durable;
+use paxosd_core::paxos::journal::{JournalError, Recovery};
+use paxosd_core::paxos::log_file::{Files as _, LogDirectory as _};
+use paxosd_core::paxos::message::ToAcceptor;
+use paxosd_core::paxos::scrub::may_repair;
+use paxosd_core::paxos::standby::{Rereads, Standby, Switch};
+use paxosd_core::types::AcceptorId;
+use paxosd_storage::{Directory, Segments};
 use tracing::{info, warn};
 
 use super::{Caller, Turn};
-use crate::node::{Shared, TRIM_SLOTS, disk};
-use crate::paxos::acceptor::{AcceptorConfig, Request};
-use crate::paxos::durable::Durable;
-use crate::paxos::journal::{JournalError, Recovery};
-use crate::paxos::log_file::{Files as _, LogDirectory as _};
-use crate::paxos::message::ToAcceptor;
-use crate::paxos::scrub::may_repair;
-use crate::paxos::standby::{Rereads, Standby, Switch};
-use crate::storage::{Directory, Segments};
-use crate::types::AcceptorId;
+use crate::{Shared, TRIM_SLOTS, disk};
 
 const KEPT: &str = "the files stay until this acceptor can read them, or is readmitted";
 

@@ -2,11 +2,11 @@
 
 use std::sync::{Arc, Weak};
 
+use paxosd_core::types::AcceptorId;
 use tokio::sync::watch;
 
 use super::{AcceptorStatus, Caller, Turn};
-use crate::node::Shared;
-use crate::types::AcceptorId;
+use crate::Shared;
 
 /// Stands in for the thread while no request waits for it.
 #[derive(Debug, Clone)]

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use paxosd_core::paxos::acceptor::{Reply, Request};
+use paxosd_core::paxos::message::ToAcceptor;
+use paxosd_http::budget::{Budgets, MemoryBudget, OwnedPermit};
 use tokio::sync::{mpsc, oneshot};
 
 use super::idle::Idle;
-use crate::budget::{Budgets, MemoryBudget, OwnedPermit};
-use crate::paxos::acceptor::{Reply, Request};
-use crate::paxos::message::ToAcceptor;
 
 /// Who waits for a reply.
 #[derive(Debug)]

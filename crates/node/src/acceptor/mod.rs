@@ -12,6 +12,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use paxosd_core::paxos::acceptor::{IdleAcceptor, Reply, Request, Standing};
+use paxosd_core::paxos::durable::Durable;
+use paxosd_core::paxos::journal::JournalError;
+use paxosd_core::paxos::message::{Accepted, ToWitness};
+use paxosd_core::paxos::witness::Voter;
+use paxosd_core::types::{AcceptorId, Ballot, EpochId, FormatVersion, LearnerId, Slot};
+use paxosd_storage::{Directory, Segments};
 use tokio::sync::{mpsc, oneshot, watch};
 use tracing::{Span, error, info, warn};
 
@@ -23,14 +30,6 @@ use self::witness::WitnessTask;
 use self::worker::Worker;
 use super::inbox::Input;
 use super::{Shared, disk};
-pub use crate::former::handlers::*;
-use crate::paxos::acceptor::{IdleAcceptor, Reply, Request, Standing};
-use crate::paxos::durable::Durable;
-use crate::paxos::journal::JournalError;
-use crate::paxos::message::{Accepted, ToWitness};
-use crate::paxos::witness::Voter;
-use crate::storage::{Directory, Segments};
-use crate::types::{AcceptorId, Ballot, EpochId, FormatVersion, LearnerId, Slot};
 
 /// The state of an acceptor after its last turn.
 #[derive(Debug, Clone)]
@@ -264,12 +263,13 @@ fn status_of(
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+    use paxosd_core::paxos::message::ToAcceptor;
+    use paxosd_core::types::{Batch, NodeId};
+
     use super::inbox::turn_bytes;
     use super::worker::drop_too_large;
     use super::*;
-    use crate::paxos::message::ToAcceptor;
-    use crate::types::{Batch, NodeId};
-    use bytes::Bytes;
 
     fn accept(bytes: usize) -> Turn {
         let message = ToAcceptor::Accept {

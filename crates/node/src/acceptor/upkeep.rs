@@ -3,15 +3,15 @@
 
 use std::sync::Arc;
 
+use paxosd_core::paxos::durable::Durable;
+use paxosd_core::paxos::journal::JournalError;
+use paxosd_http::budget::{MemoryBudget, OwnedPermit};
+use paxosd_storage::{Directory, Segments};
 use tokio::sync::mpsc;
 
 use super::{AcceptorInbox, Turn};
-use crate::budget::{MemoryBudget, OwnedPermit};
-use crate::node::disk::{self, Order, Owner, SpaceReporter};
-use crate::node::{Shared, answer};
-use crate::paxos::durable::Durable;
-use crate::paxos::journal::JournalError;
-use crate::storage::{Directory, Segments};
+use crate::disk::{self, Order, Owner, SpaceReporter};
+use crate::{Shared, answer};
 
 /// Belongs to the acceptor's thread.
 pub(super) struct Upkeep {

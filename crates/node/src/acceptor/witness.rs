@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use paxosd_core::paxos::message::{Outbound, ToProposer, ToWitness};
+use paxosd_core::paxos::witness::Witness;
+use paxosd_core::types::{AcceptorId, Membership};
 use tokio::sync::{mpsc, watch};
 
 use super::AcceptorStatus;
-use crate::node::Shared;
-use crate::node::inbox::{Input, Received};
-use crate::paxos::message::{Outbound, ToProposer, ToWitness};
-use crate::paxos::witness::Witness;
-use crate::types::{AcceptorId, Membership};
+use crate::Shared;
+use crate::inbox::{Input, Received};
 
 pub(super) struct WitnessTask {
     shared: Arc<Shared>,

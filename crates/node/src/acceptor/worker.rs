@@ -3,20 +3,20 @@
 
 use std::sync::Arc;
 
+use paxosd_core::paxos::acceptor::{Reply, Standing};
+use paxosd_core::paxos::durable::Durable;
+use paxosd_core::paxos::event::Event;
+use paxosd_core::paxos::message::{Outbound, ToAcceptor};
+use paxosd_core::types::{AcceptorId, Epoch, NodeId, Slot};
+use paxosd_http::budget::OwnedPermit;
+use paxosd_storage::Segments;
 use tokio::sync::{mpsc, watch};
 use tracing::{error, info, warn};
 
 use super::identities::Identities;
 use super::upkeep::Upkeep;
 use super::{AcceptorStatus, Caller, Turn, state_of, status_of};
-use crate::budget::OwnedPermit;
-use crate::node::Shared;
-use crate::paxos::acceptor::{Reply, Standing};
-use crate::paxos::durable::Durable;
-use crate::paxos::event::Event;
-use crate::paxos::message::{Outbound, ToAcceptor};
-use crate::storage::Segments;
-use crate::types::{AcceptorId, Epoch, NodeId, Slot};
+use crate::Shared;
 
 /// Bytes that a segment needs besides one batch: its summary, and the heads of the records.
 const AROUND_BATCH_BYTES: u64 = 4 << 10;

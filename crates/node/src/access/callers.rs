@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use paxosd_config::{Config, NodeConfig};
+use paxosd_core::types::Role;
+use paxosd_http::tls::Pem;
+use paxosd_http::tls::pem::Content;
+use paxosd_http::{Certificates, TlsMode};
+
 use super::files::{NamedFile, TlsFiles};
-use crate::config::{Config, NodeConfig};
-use crate::http::tls::Pem;
-use crate::http::tls::pem::Content;
-use crate::http::{Certificates, TlsMode};
-use crate::types::Role;
 
 /// The files for the callers of `node`, if it serves such a port with TLS.
 pub(super) fn files(config: &Config, node: &NodeConfig) -> Option<TlsFiles> {

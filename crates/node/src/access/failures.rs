@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use crate::survey::FailingLogins;
+use paxosd_survey::FailingLogins;
 
 /// A series ends after so long without a failure.
 const GAP: Duration = Duration::from_secs(30);
@@ -18,10 +18,10 @@ const REPORTED_MAX: usize = 10;
 
 /// The current series of each user, and when it last grew. All unknown names share one.
 #[derive(Debug, Default)]
-pub(crate) struct LoginFailures(Mutex<BTreeMap<Option<String>, (FailingLogins, Instant)>>);
+pub struct LoginFailures(Mutex<BTreeMap<Option<String>, (FailingLogins, Instant)>>);
 
 impl LoginFailures {
-    pub(crate) fn add(&self, user: Option<String>, address: Option<IpAddr>, now: Instant) {
+    pub fn add(&self, user: Option<String>, address: Option<IpAddr>, now: Instant) {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let before = all.get(&user).filter(|(_, last)| now - *last < GAP).map(|it| it.0.count);
         if before.is_none() {

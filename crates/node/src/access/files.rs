@@ -4,13 +4,14 @@ use std::fs;
 use std::io;
 use std::sync::Arc;
 
+use paxosd_config::{Config, Encoding, NodeConfig};
+use paxosd_http::access::{NodeKeys, SecretsError, Tokens, UnlistedRights, Users};
+use paxosd_http::tls::pem::{Content, chain_fault, is_key_of, issuer_fault};
+use paxosd_http::tls::{AllowedPeers, ListedNode, Pem, TlsError};
+use paxosd_http::{Certificates, Guard, TlsMode};
+
 use super::{Credentials, callers};
-use crate::config::{self, Config, Encoding, NodeConfig};
-use crate::http::access::{NodeKeys, SecretsError, Tokens, UnlistedRights, Users};
-use crate::http::tls::pem::{Content, chain_fault, is_key_of, issuer_fault};
-use crate::http::tls::{AllowedPeers, ListedNode, Pem, TlsError};
-use crate::http::{Certificates, Guard, TlsMode};
-use crate::node::{own_alias, own_host};
+use crate::{own_alias, own_host};
 
 /// A file, and the setting or variable that names it.
 #[derive(Debug, Clone)]
@@ -132,8 +133,8 @@ impl TlsFiles {
     pub(super) fn pem(&self, config: &Config, is_node: bool) -> Result<Pem, String> {
         let own = if is_node { Some((self.chain.text()?, self.key.text()?)) } else { None };
         let mode = match config.tls.mode {
-            config::TlsMode::Optional => TlsMode::Optional,
-            config::TlsMode::Required => TlsMode::Required,
+            paxosd_config::TlsMode::Optional => TlsMode::Optional,
+            paxosd_config::TlsMode::Required => TlsMode::Required,
         };
         let client_authorities = self.client_authorities.as_ref().filter(|_| is_node);
         let client_authorities = client_authorities.map(NamedFile::text).transpose()?;

@@ -2,12 +2,13 @@
 
 use std::io::ErrorKind;
 
+use paxosd_config::{Config, NodeConfig};
+use paxosd_http::access::{NodeKeys, SecretsError, Tokens};
+use paxosd_http::tls::pem::{alternative_names, chain_fault};
+use paxosd_http::tls::{Position, Renewal, is_not_valid_yet};
+
 use super::files::{NamedFile, ReadError, TlsFiles, certificates_of};
 use super::{NOT_VALID_YET, callers, expiry_warning};
-use crate::config::{Config, NodeConfig};
-use crate::http::access::{NodeKeys, SecretsError, Tokens};
-use crate::http::tls::pem::{alternative_names, chain_fault};
-use crate::http::tls::{Position, Renewal, is_not_valid_yet};
 
 /// What is wrong with the files. Each text is there once, even if many nodes share the file.
 #[derive(Debug, Default)]

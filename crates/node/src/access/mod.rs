@@ -18,6 +18,11 @@ mod users;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Instant;
 
+use paxosd_core::gossip::Admitted;
+use paxosd_http::access::{Tokens, UnlistedRights};
+use paxosd_http::tls::{Expiry, Renewal, is_not_valid_yet};
+use paxosd_http::{Bearer, Certificates, Guard, Tls};
+use paxosd_survey::Opening;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tracing::{info, warn};
@@ -26,18 +31,16 @@ use self::failures::LoginFailures;
 use self::files::read_again;
 pub use self::files::{NamedFile, ReadError, authorities, certificates, read, showing};
 pub use self::inspection::Inspection;
-pub(crate) use self::openings::guessable_key_file;
-pub(crate) use self::passwords::{Busy, PASSWORD_BYTES_MAX, Passwords};
+#[doc(hidden)]
+pub use self::openings::guessable_key_file;
+pub(crate) use self::passwords::Busy;
+#[doc(hidden)]
+pub use self::passwords::{PASSWORD_BYTES_MAX, Passwords};
 use self::users::Confirmations;
 use super::audit::{self, Origin};
 use super::clock::next_second;
 use super::reload::SETTLE;
 use super::{Shared, own_alias};
-use crate::gossip::Admitted;
-use crate::http::access::{Tokens, UnlistedRights};
-use crate::http::tls::{Expiry, Renewal, is_not_valid_yet};
-use crate::http::{Bearer, Certificates, Guard, Tls};
-use crate::survey::Opening;
 
 const NOT_VALID_YET: &str = "the certificate of this node is not valid yet; compare the clocks";
 
@@ -48,13 +51,16 @@ pub struct Access {
     bearer: Bearer,
     tls: Tls,
     /// The certificates of a separate port for callers.
-    pub(crate) callers_tls: Tls,
+    #[doc(hidden)]
+    pub callers_tls: Tls,
     refusals: RwLock<RefusedFiles>,
     refused_calls: Mutex<audit::Refusals>,
     /// Whether the node has started with `api.users`.
-    pub(crate) obeys_users: bool,
+    #[doc(hidden)]
+    pub obeys_users: bool,
     pub(super) confirmations: Confirmations,
-    pub(crate) login_failures: LoginFailures,
+    #[doc(hidden)]
+    pub login_failures: LoginFailures,
     openings: watch::Sender<Vec<Opening>>,
 }
 
@@ -137,7 +143,8 @@ impl Access {
     }
 
     /// From when a certificate of the chain is due, in seconds since 1970; 0 without TLS.
-    pub(crate) fn certificate_due_s(&self) -> i64 {
+    #[doc(hidden)]
+    pub fn certificate_due_s(&self) -> i64 {
         let first = self.renewals().iter().map(|it| it.due_s).min();
         first.map_or(0, |due_s| i64::try_from(due_s).unwrap_or(i64::MAX))
     }
@@ -158,7 +165,8 @@ impl Access {
     }
 
     /// Puts a refused `action` into the audit trail.
-    pub(crate) fn audit_refusal(&self, origin: Option<Origin>, action: &'static str, why: &str) {
+    #[doc(hidden)]
+    pub fn audit_refusal(&self, origin: Option<Origin>, action: &'static str, why: &str) {
         if let Some(origin) = origin.filter(|origin| self.refused_calls().add(origin)) {
             origin.line(action, Some(why.to_owned())).outcome = "refused";
         }
@@ -334,15 +342,16 @@ pub type Found = Credentials;
 mod tests {
     use std::fs;
 
+    use paxosd_config::{Config, Env};
+    use paxosd_http::Right;
+
     use super::*;
-    use crate::config::{Config, Env};
-    use crate::http::Right;
 
     #[test]
     fn a_file_that_cannot_be_used_is_named_with_its_setting() {
         let dir = tempfile::tempdir().unwrap();
         let (tokens, keys) = (dir.path().join("tokens.yaml"), dir.path().join("node.key"));
-        let text = include_str!("../../../config/cluster.yaml").to_owned();
+        let text = include_str!("../../../../config/cluster.yaml").to_owned();
         let mut config = Config::parse("cluster.yaml".to_owned(), text, &Env::new()).unwrap();
         let found = read(&config, None).unwrap();
         assert!(!found.guard.is_on() && found.certificates.is_none());

@@ -4,19 +4,19 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use paxosd_config::Config;
+use paxosd_core::kv::users::ROOT;
+use paxosd_core::types::Role;
+use paxosd_http::tls::descends_from;
+use paxosd_http::{Certificates, Guard};
+use paxosd_survey::Opening;
 use tokio::task::spawn_blocking;
 use tracing::warn;
 
-use crate::config::Config;
-use crate::http::tls::descends_from;
-use crate::http::{Certificates, Guard};
-use crate::kv::users::ROOT;
-use crate::node::Shared;
-use crate::survey::Opening;
-use crate::types::Role;
+use crate::Shared;
 
 /// The file in which `paxosd etcd` notes a key that follows from a weak cluster token.
-pub(crate) fn guessable_key_file(key_file: &Path) -> PathBuf {
+pub fn guessable_key_file(key_file: &Path) -> PathBuf {
     key_file.with_extension("guessable")
 }
 

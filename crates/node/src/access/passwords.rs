@@ -7,15 +7,14 @@ use std::time::{Duration, Instant};
 
 use bcrypt::{HashParts, Version};
 use bytes::Bytes;
+use paxosd_core::kv::users::TokenHash;
+use paxosd_http::access::hash;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::task::spawn_blocking;
 use uuid::Uuid;
 
-use crate::http::access::hash;
-use crate::kv::users::TokenHash;
-
 /// bcrypt ignores the rest of a longer password.
-pub(crate) const PASSWORD_BYTES_MAX: usize = 72;
+pub const PASSWORD_BYTES_MAX: usize = 72;
 
 /// As in etcd.
 const COST: u32 = 10;
@@ -42,10 +41,10 @@ const REST_MAX: Duration = Duration::from_millis(300);
 
 /// Too many logins wait, or the node stops.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Busy;
+pub struct Busy;
 
 #[derive(Debug, Default)]
-pub(crate) struct Passwords {
+pub struct Passwords {
     /// Held while bcrypt runs. After a wrong password, it says when the next check may begin.
     turn: Arc<Mutex<Option<Instant>>>,
     queues: [Queue; QUEUES],
@@ -80,7 +79,7 @@ impl Default for Queue {
 
 impl Passwords {
     /// The hash of a new password.
-    pub(crate) async fn hash(&self, password: String) -> Result<Bytes, Busy> {
+    pub async fn hash(&self, password: String) -> Result<Bytes, Busy> {
         let turn = self.turn.clone().lock_owned().await;
         let hashed = spawn_blocking(move || {
             let _turn = turn;
@@ -91,7 +90,7 @@ impl Passwords {
 
     /// Whether `password` has the hash that is `stored` for the user `name`. Without a valid hash,
     /// it takes as long as for a wrong password.
-    pub(crate) async fn is_correct(
+    pub async fn is_correct(
         &self,
         name: &str,
         password: &str,

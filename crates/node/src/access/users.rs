@@ -2,12 +2,12 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
+use paxosd_core::kv::users::{Fetched, TokenHash};
+use paxosd_core::types::Pass;
+use paxosd_http::access::Admission;
 use tokio::sync::{Notify, oneshot};
 
 use super::Access;
-use crate::http::access::Admission;
-use crate::kv::users::{Fetched, TokenHash};
-use crate::types::Pass;
 
 /// The most calls that wait for one lookup.
 const WAITING_MAX: usize = 16_384;
@@ -17,14 +17,14 @@ type Waiting = (Option<TokenHash>, oneshot::Sender<()>);
 
 /// The calls that share the next linearizable lookup of the users.
 #[derive(Debug, Default)]
-pub(in crate::node) struct Confirmations {
+pub(crate) struct Confirmations {
     waiting: Mutex<Vec<Waiting>>,
-    pub(in crate::node) wanted: Notify,
+    pub(crate) wanted: Notify,
 }
 
 impl Confirmations {
     /// Waits for a lookup that has not begun yet. Returns whether it has succeeded.
-    pub(in crate::node) async fn next(&self, login: Option<TokenHash>) -> bool {
+    pub(crate) async fn next(&self, login: Option<TokenHash>) -> bool {
         let (reply, confirmed) = oneshot::channel();
         {
             let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
@@ -45,14 +45,15 @@ impl Confirmations {
         }
     }
 
-    pub(in crate::node) fn take(&self) -> Vec<Waiting> {
+    pub(crate) fn take(&self) -> Vec<Waiting> {
         std::mem::take(&mut self.waiting.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
 impl Access {
     /// Whether a change of the users can change what this call may do.
-    pub(crate) const fn depends_on_users(&self, admission: &Admission) -> bool {
+    #[doc(hidden)]
+    pub const fn depends_on_users(&self, admission: &Admission) -> bool {
         self.obeys_users && !admission.is_of_files && !admission.is_lasting()
     }
 
@@ -65,7 +66,8 @@ impl Access {
     }
 
     /// A further request on a stream counts as a use of its login.
-    pub(crate) fn use_login_of(&self, admission: &Admission) {
+    #[doc(hidden)]
+    pub fn use_login_of(&self, admission: &Admission) {
         if let Some(token) = admission.login()
             && let Some(users) = &self.guard.borrow().users
             && users.use_login(&token).is_none()
@@ -76,7 +78,7 @@ impl Access {
     }
 
     /// Uses a learner's answer from now on.
-    pub(in crate::node) fn take_users(&self, fetched: &Fetched, is_linearizable: bool) {
+    pub(crate) fn take_users(&self, fetched: &Fetched, is_linearizable: bool) {
         let next = self.guard().users.as_ref().and_then(|it| it.take(fetched, is_linearizable));
         if next.is_some() {
             self.guard.send_modify(|guard| Arc::make_mut(guard).users = next);

@@ -1,16 +1,17 @@
 //! Decides which changes of keys the audit trail has, and describes them.
 
+use paxosd_core::kv::users::{Edit, Permission, Role};
+use paxosd_core::kv::{Answer, Extras, KeyRange, Op, Request, Txn};
+use paxosd_core::types::Revision;
+
 use super::{Line, Origin};
-use crate::kv::users::{Edit, Permission, Role};
-use crate::kv::{Answer, Extras, KeyRange, Op, Request, Txn};
-use crate::types::Revision;
 
 /// A longer key is cut.
 const KEY_BYTES_MAX: usize = 200;
 
 impl Line {
     /// The line about a checked `request` of the current call, if the trail needs one.
-    pub(in crate::node) fn of_change(
+    pub(crate) fn of_change(
         request: &Request,
         extras: Option<&Extras>,
         has_all: bool,
@@ -24,7 +25,7 @@ impl Line {
     }
 
     /// The request was applied. It has `written` this revision, or none.
-    pub(in crate::node) fn on_applied(
+    pub(crate) fn on_applied(
         &mut self,
         answer: Option<&Answer>,
         written: Option<Revision>,
@@ -130,7 +131,7 @@ fn permission_of(permission: &Permission) -> String {
     format!("{verbs} {}", range_of(&permission.keys))
 }
 
-pub(crate) fn range_of(keys: &KeyRange) -> String {
+pub fn range_of(keys: &KeyRange) -> String {
     match keys {
         KeyRange::One(key) => quoted(key),
         KeyRange::From(first) => format!("all from {}", quoted(first)),
@@ -141,7 +142,7 @@ pub(crate) fn range_of(keys: &KeyRange) -> String {
     }
 }
 
-pub(crate) fn quoted(key: &[u8]) -> String {
+pub fn quoted(key: &[u8]) -> String {
     let (shown, rest) = key.split_at(key.len().min(KEY_BYTES_MAX));
     let text = str::from_utf8(shown)
         .map_or_else(|_| shown.escape_ascii().to_string(), |text| text.escape_debug().to_string());
@@ -150,8 +151,9 @@ pub(crate) fn quoted(key: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use paxosd_core::kv::{Delete, Put};
+
     use super::*;
-    use crate::kv::{Delete, Put};
 
     #[test]
     fn a_deletion_is_found_at_any_depth_and_its_keys_stay_text() {

@@ -13,13 +13,13 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use hyper::Method;
+use paxosd_http::Caller;
 use tokio::task::futures::TaskLocalFuture;
 use tracing::{field, info};
 
-pub(crate) use self::changes::{quoted, range_of};
+pub use self::changes::{quoted, range_of};
 pub(super) use self::objects::{refused_by_change, refused_by_lookup};
 pub(super) use self::refusals::Refusals;
-use crate::http::Caller;
 
 /// The target of all lines, for `RUST_LOG` and for logs in JSON.
 pub(super) const TARGET: &str = "paxosd::audit";
@@ -30,43 +30,40 @@ tokio::task_local! {
 
 /// A call, and who makes it.
 #[derive(Debug, Clone)]
-pub(crate) struct Origin {
-    pub(crate) caller: Caller,
-    pub(crate) address: Option<IpAddr>,
-    pub(crate) method: Method,
-    pub(crate) route: &'static str,
+pub struct Origin {
+    pub caller: Caller,
+    pub address: Option<IpAddr>,
+    pub method: Method,
+    pub route: &'static str,
     /// What the call is about, once a handler has said so. Absent if no line could need it.
-    pub(crate) object: Option<Arc<Mutex<Option<String>>>>,
+    pub object: Option<Arc<Mutex<Option<String>>>>,
 }
 
 impl Origin {
     /// The origin of the call that this task serves.
-    pub(crate) fn current() -> Option<Self> {
+    pub fn current() -> Option<Self> {
         ORIGIN.try_with(Clone::clone).ok()?
     }
 
     /// Runs `call` on behalf of `origin`.
-    pub(crate) fn within<F: Future>(
-        origin: Option<Self>,
-        call: F,
-    ) -> TaskLocalFuture<Option<Self>, F> {
+    pub fn within<F: Future>(origin: Option<Self>, call: F) -> TaskLocalFuture<Option<Self>, F> {
         ORIGIN.scope(origin, call)
     }
 
     /// Says what the current call is about, for its next line.
-    pub(crate) fn name_object(object: Option<String>) {
+    pub fn name_object(object: Option<String>) {
         if let Some(origin) = Self::current() {
             origin.replace_object(object);
         }
     }
 
     /// The same call, about `object` unless a handler has named one.
-    pub(crate) fn or_about(self, object: Option<String>) -> Self {
+    pub fn or_about(self, object: Option<String>) -> Self {
         Self { object: Some(Arc::new(self.replace_object(None).or(object).into())), ..self }
     }
 
     /// Begins the line about an action of this call.
-    pub(crate) fn line(self, action: &'static str, detail: Option<String>) -> Box<Line> {
+    pub fn line(self, action: &'static str, detail: Option<String>) -> Box<Line> {
         Box::new(Line {
             origin: self,
             action,
@@ -93,11 +90,11 @@ impl Origin {
 
 /// It is logged when it is dropped, so also if the caller does not wait for the outcome.
 #[derive(Debug)]
-pub(crate) struct Line {
+pub struct Line {
     origin: Origin,
     action: &'static str,
     detail: Option<String>,
-    pub(crate) outcome: &'static str,
+    pub outcome: &'static str,
     /// The revision that the action has written.
     revision: Option<u64>,
     /// Present if the condition of a transaction did not hold.

@@ -1,14 +1,15 @@
 //! Finds the first keys of a refused request that its caller does not reach.
 
-use super::range_of;
-use crate::kv::{KeyRange, Lookup, Op, Request, Scope, Txn};
+use paxosd_core::kv::{KeyRange, Lookup, Op, Request, Scope, Txn};
 
-pub(in crate::node) fn refused_by_change(scope: &Scope, change: &Request) -> Option<String> {
+use super::range_of;
+
+pub(crate) fn refused_by_change(scope: &Scope, change: &Request) -> Option<String> {
     let (Request::Txn(txn) | Request::LargeTxn(_, txn)) = change else { return None };
     refused_in(scope, txn)
 }
 
-pub(in crate::node) fn refused_by_lookup(scope: &Scope, lookup: &Lookup) -> Option<String> {
+pub(crate) fn refused_by_lookup(scope: &Scope, lookup: &Lookup) -> Option<String> {
     if let Lookup::Range(range) = lookup {
         return Some(range_of(&range.keys));
     }

@@ -19,7 +19,7 @@ const CALLERS_MAX: usize = 50;
 
 /// The refusals of the current period.
 #[derive(Debug, Default)]
-pub(in crate::node) struct Refusals {
+pub(crate) struct Refusals {
     since: Option<Instant>,
     counts: BTreeMap<(String, Option<IpAddr>), u64>,
     of_others: u64,
@@ -27,7 +27,7 @@ pub(in crate::node) struct Refusals {
 
 impl Refusals {
     /// Counts a refusal. Returns whether it gets a line of its own.
-    pub(in crate::node) fn add(&mut self, origin: &Origin) -> bool {
+    pub(crate) fn add(&mut self, origin: &Origin) -> bool {
         self.since.get_or_insert_with(Instant::now);
         let caller = (origin.name().to_owned(), origin.address);
         if self.counts.len() >= CALLERS_MAX && !self.counts.contains_key(&caller) {
@@ -40,12 +40,12 @@ impl Refusals {
     }
 
     /// Whether the period is over.
-    pub(in crate::node) fn is_due(&self) -> bool {
+    pub(crate) fn is_due(&self) -> bool {
         self.since.is_some_and(|since| since.elapsed() >= PERIOD)
     }
 
     /// Logs how many refusals had no line, and ends the period.
-    pub(in crate::node) fn flush(&mut self) {
+    pub(crate) fn flush(&mut self) {
         let Self { counts, of_others, .. } = std::mem::take(self);
         let unlogged = counts.into_iter().map(|(who, all)| (who, all.saturating_sub(LINES_MAX)));
         let others = (("(others)".to_owned(), None), of_others);
@@ -59,9 +59,9 @@ impl Refusals {
 #[cfg(test)]
 mod tests {
     use hyper::Method;
+    use paxosd_http::Caller;
 
     use super::*;
-    use crate::http::Caller;
 
     #[test]
     fn a_flood_from_many_addresses_takes_few_lines_and_little_memory() {

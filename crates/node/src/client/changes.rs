@@ -3,18 +3,18 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use paxosd_core::kv::{Answer, Extras, Refusal, Request as Change, TxnLimits};
+use paxosd_core::paxos::state_machine::Outcome;
+use paxosd_core::reads::{Read, Route};
+use paxosd_core::types::{Pass, Revision};
+use paxosd_http::access::Admission;
 
 use super::kv::{may_lift, post_to};
 use super::search::search;
 use super::sizes::check_change;
 use super::{CallError, KvClient, Rejection, Rights};
-use crate::http::access::Admission;
-use crate::kv::{Answer, Extras, Refusal, Request as Change, TxnLimits};
-use crate::node::audit::{Line, refused_by_change};
-use crate::node::gateway::{Call, WriteReply};
-use crate::paxos::state_machine::Outcome;
-use crate::reads::{Read, Route};
-use crate::types::{Pass, Revision};
+use crate::audit::{Line, refused_by_change};
+use crate::gateway::{Call, WriteReply};
 
 /// A change that was applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,10 +30,10 @@ pub struct Changed {
 
 /// The extras of a transaction.
 #[derive(Debug)]
-pub(crate) struct WantedExtras {
-    pub(crate) extras: Extras,
+pub struct WantedExtras {
+    pub extras: Extras,
     /// Whether to apply the transaction without them, while their format version is not in force.
-    pub(crate) is_optional: bool,
+    pub is_optional: bool,
 }
 
 impl KvClient {
@@ -46,7 +46,8 @@ impl KvClient {
     }
 
     /// The same for a caller, if it has the right.
-    pub(crate) fn change_for(
+    #[doc(hidden)]
+    pub fn change_for(
         &self,
         caller: &Admission,
         change: Change,
@@ -56,7 +57,8 @@ impl KvClient {
     }
 
     /// The same for a transaction that may have extras.
-    pub(crate) async fn change_with(
+    #[doc(hidden)]
+    pub async fn change_with(
         &self,
         caller: &Admission,
         mut change: Change,
@@ -246,8 +248,9 @@ fn unwrapped(sent: Change) -> Change {
 
 #[cfg(test)]
 mod tests {
+    use paxosd_core::kv::{Op, Put, Txn};
+
     use super::*;
-    use crate::kv::{Op, Put, Txn};
 
     #[test]
     fn an_encoded_request_does_not_hold_the_value() {

@@ -1,15 +1,15 @@
 //! Why a call to the cluster failed. Each API turns this into its own form of error.
 
+use paxosd_core::kv::Refusal;
+use paxosd_core::paxos::message::RejectReason;
+use paxosd_core::paxos::state_machine::Outcome;
+use paxosd_core::types::{AcceptorId, CommandId, Index, NodeId, ProposerId};
+use paxosd_http::access::Denial;
+use paxosd_http::{Problem, QuorumState};
 use serde_json::Value;
 
-use crate::http::access::Denial;
-use crate::http::{Problem, QuorumState};
-use crate::kv::Refusal;
-use crate::node::Shared;
-use crate::node::gateway::TooManyInFlight;
-use crate::paxos::message::RejectReason;
-use crate::paxos::state_machine::Outcome;
-use crate::types::{AcceptorId, CommandId, Index, NodeId, ProposerId};
+use crate::Shared;
+use crate::gateway::TooManyInFlight;
 
 /// Why a call failed. A write was certainly not applied, unless the variant says otherwise.
 #[derive(Debug, thiserror::Error)]

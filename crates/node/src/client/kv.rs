@@ -6,6 +6,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::{Response, StatusCode};
+use paxosd_core::kv::{Lookup, LookupContent, LookupResult, TxnLimits};
+use paxosd_core::reads::{Attempt, Read, Route};
+use paxosd_core::types::Revision;
+use paxosd_http::Body;
+use paxosd_http::access::{Admission, hashes_refused};
 use tokio::time::timeout;
 
 use super::learners::{GRACE, post};
@@ -13,14 +18,9 @@ use super::messages::STREAM;
 use super::search::{Miss, Tried, Unanswered, address_of, search, served_if};
 use super::sizes::check_lookup;
 use super::{CallError, Feed, LearnerClient, Rights};
-use crate::http::Body;
-use crate::http::access::{Admission, hashes_refused};
-use crate::kv::{Lookup, LookupContent, LookupResult, TxnLimits};
-use crate::node::Shared;
-use crate::node::audit::refused_by_lookup;
-use crate::node::gateway::GatewayHandle;
-use crate::reads::{Attempt, Read, Route};
-use crate::types::Revision;
+use crate::Shared;
+use crate::audit::refused_by_lookup;
+use crate::gateway::GatewayHandle;
 
 /// How long a learner may take to begin a file of its keys. It reads all of them first.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -49,30 +49,32 @@ impl KvClient {
     }
 
     /// The rights of `caller` during one request.
-    pub(crate) fn rights<'a>(&'a self, caller: &'a Admission) -> Rights<'a> {
+    #[doc(hidden)]
+    pub fn rights<'a>(&'a self, caller: &'a Admission) -> Rights<'a> {
         Rights::of(&self.shared, caller)
     }
 
     /// See [`Shared::is_cut_off`].
-    pub(crate) fn is_cut_off(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_cut_off(&self) -> bool {
         self.shared.is_cut_off()
     }
 
     /// See [`Shared::until_cut_off`].
-    pub(crate) fn until_cut_off(&self) -> impl Future<Output = ()> {
+    #[doc(hidden)]
+    pub fn until_cut_off(&self) -> impl Future<Output = ()> {
         self.shared.until_cut_off()
     }
 
     /// See [`Shared::unless_cut_off`].
-    pub(crate) fn unless_cut_off<F: Future>(
-        &self,
-        read: F,
-    ) -> impl Future<Output = Option<F::Output>> {
+    #[doc(hidden)]
+    pub fn unless_cut_off<F: Future>(&self, read: F) -> impl Future<Output = Option<F::Output>> {
         self.shared.unless_cut_off(read)
     }
 
     /// 64 random bits, for the id of a lease.
-    pub(crate) fn random_u64(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn random_u64(&self) -> u64 {
         self.shared.random_u64()
     }
 
@@ -92,7 +94,8 @@ impl KvClient {
     }
 
     /// The same for a caller, if it has the right.
-    pub(crate) async fn look_up_for(
+    #[doc(hidden)]
+    pub async fn look_up_for(
         &self,
         caller: &Admission,
         lookup: &Lookup,
@@ -196,7 +199,8 @@ impl KvClient {
     }
 
     /// The same for a caller, unless the file has hashes that are not for it.
-    pub(crate) async fn saved_keys_for(
+    #[doc(hidden)]
+    pub async fn saved_keys_for(
         &self,
         caller: &Admission,
         is_linearizable: bool,
@@ -266,7 +270,7 @@ fn unless_refused(found: LookupResult) -> Result<LookupResult, CallError> {
 }
 
 /// The reason that a learner gives in an error response.
-pub(crate) fn reason(body: &[u8]) -> Option<String> {
+pub fn reason(body: &[u8]) -> Option<String> {
     let body: serde_json::Value = serde_json::from_slice(body).ok()?;
     Some(body.get("detail").or_else(|| body.get("error"))?.as_str()?.to_owned())
 }

@@ -6,18 +6,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::{Method, Request, Response, StatusCode};
+use paxosd_core::kv::{Lookup, Store};
+use paxosd_core::paxos::message::{Reading, Subject};
+use paxosd_core::reads::{Attempt, HEDGE, Read, Route};
+use paxosd_core::types::{FormatVersion, LearnerId};
+use paxosd_http::{Body, Reply};
 use serde_json::Value;
 
 use super::messages::STREAM;
 use super::search::{Miss, Unanswered, address_of, search, served_if};
 use super::{CallError, LocalLearner};
-use crate::http::{Body, Reply};
-use crate::kv::{Lookup, Store};
-use crate::node::Shared;
-use crate::node::gateway::{Call, GatewayHandle};
-use crate::paxos::message::{Reading, Subject};
-use crate::reads::{Attempt, HEDGE, Read, Route};
-use crate::types::{FormatVersion, LearnerId};
+use crate::Shared;
+use crate::gateway::{Call, GatewayHandle};
 
 /// How much longer than its own timeout a learner may take, so that its reason still arrives.
 pub(super) const GRACE: Duration = Duration::from_secs(1);
@@ -109,7 +109,8 @@ impl LearnerClient {
     ///
     /// # Errors
     /// When no learner responds.
-    pub(crate) async fn open_stream(
+    #[doc(hidden)]
+    pub async fn open_stream(
         &self,
         path: &str,
         timeout: Duration,
@@ -145,14 +146,16 @@ impl LearnerClient {
     }
 
     /// The format version in force at a healthy learner, if one answers soon.
-    pub(crate) async fn format_version(&self) -> Option<u32> {
+    #[doc(hidden)]
+    pub async fn format_version(&self) -> Option<u32> {
         let reply = tokio::time::timeout(2 * HEDGE, self.get("/health", 2 * HEDGE)).await;
         let health: Value = serde_json::from_slice(&reply.ok()?.ok()?.body).ok()?;
         health.get("format_version")?.as_u64()?.try_into().ok()
     }
 
     /// The learner of this process, if it has one.
-    pub(crate) fn local(&self) -> Option<(LearnerId, LocalLearner)> {
+    #[doc(hidden)]
+    pub fn local(&self) -> Option<(LearnerId, LocalLearner)> {
         let (id, handle) = self.shared.neighbours.learner()?;
         Some((*id, LocalLearner::new(self.shared.clone(), handle.clone())))
     }

@@ -5,6 +5,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::StatusCode;
+use paxosd_core::paxos::gateway::WriteResult;
+use paxosd_core::paxos::state_machine::Outcome;
+use paxosd_core::types::{Ballot, CommandId, IdempotencyKey, Index, Pass, Revision, Slot};
+use paxosd_http::access::Admission;
 use serde::Deserialize;
 use tokio::sync::oneshot;
 
@@ -12,12 +16,8 @@ use super::responses::restore_responses;
 use super::search::Unanswered;
 use super::sizes::check_values;
 use super::{CallError, LearnerClient, Rights, confirm_users};
-use crate::http::access::Admission;
-use crate::node::Shared;
-use crate::node::gateway::{Call, GatewayHandle, NeverSent, Response, TooManyInFlight, WriteReply};
-use crate::paxos::gateway::WriteResult;
-use crate::paxos::state_machine::Outcome;
-use crate::types::{Ballot, CommandId, IdempotencyKey, Index, Pass, Revision, Slot};
+use crate::Shared;
+use crate::gateway::{Call, GatewayHandle, NeverSent, Response, TooManyInFlight, WriteReply};
 
 /// How long a learner may take to describe one value.
 const VALUE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -77,18 +77,21 @@ impl ListClient {
     }
 
     /// The rights of `caller` during one request.
-    pub(crate) fn rights<'a>(&'a self, caller: &'a Admission) -> Rights<'a> {
+    #[doc(hidden)]
+    pub fn rights<'a>(&'a self, caller: &'a Admission) -> Rights<'a> {
         Rights::of(&self.shared, caller)
     }
 
     /// Whether the users are enabled, by this node's copy of them.
-    pub(crate) fn are_users_enabled(&self) -> bool {
+    #[doc(hidden)]
+    pub fn are_users_enabled(&self) -> bool {
         self.shared.access.guard().are_users_enabled()
     }
 
     /// Waits until a node that has just started knows whether writes need a pass. This is for
     /// writes that nobody sends again.
-    pub(crate) async fn await_users(&self) {
+    #[doc(hidden)]
+    pub async fn await_users(&self) {
         if self.shared.access.obeys_users && self.shared.access.guard().table().is_none() {
             confirm_users(&self.shared, None, self.shared.client_timeout()).await.ok();
         }
@@ -111,7 +114,8 @@ impl ListClient {
     }
 
     /// The same for a caller that has `pass`.
-    pub(crate) async fn submit_with(
+    #[doc(hidden)]
+    pub async fn submit_with(
         &self,
         pass: Option<Pass>,
         values: Vec<Bytes>,
@@ -233,7 +237,7 @@ impl ListClient {
 
 /// The outcome of a request, as a learner's `GET /requests/{id}` describes it.
 #[derive(Debug, Deserialize)]
-pub(crate) struct Described {
+pub struct Described {
     state: String,
     /// The command to cancel, if nobody retries it any more.
     #[serde(default)]
@@ -253,7 +257,7 @@ pub(crate) struct Described {
 
 impl Described {
     /// The outcome that the learner has described.
-    pub(crate) fn outcome(&self) -> Outcome {
+    pub fn outcome(&self) -> Outcome {
         match (self.state.as_str(), self.first_index, self.last_index) {
             ("applied", Some(first), Some(last)) => {
                 Outcome::Applied { first: Index::new(first), last: Index::new(last) }
@@ -269,7 +273,7 @@ impl Described {
     }
 
     /// The slot of the request and its ballot, if the learner knew them.
-    pub(crate) fn chosen(&self) -> Option<(Slot, Ballot)> {
+    pub fn chosen(&self) -> Option<(Slot, Ballot)> {
         let ballot = Ballot::from_proposal_number(self.proposal_number?).ok()?;
         Some((Slot::new(self.slot?), ballot))
     }

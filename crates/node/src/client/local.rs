@@ -4,21 +4,21 @@ use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
+use paxosd_core::kv::Store;
+use paxosd_core::paxos::journal::JournalError;
+use paxosd_core::paxos::learner::{Inquiry, ReadKind, ReadRefusal, Readiness, Verdict};
+use paxosd_core::paxos::log_file::ValueAt;
+use paxosd_core::paxos::message::Reading;
+use paxosd_core::types::{AcceptorId, CommandId, Index};
+use paxosd_http::QuorumState;
+use paxosd_survey::files::FileReport;
 use tracing::error;
 
 use super::CallError;
-use crate::http::QuorumState;
-use crate::kv::Store;
-use crate::node::Shared;
-use crate::node::learner::{
+use crate::Shared;
+use crate::learner::{
     Asker, Call, Caller, LearnerHandle, Missing, Plan, Text, TooManyReads, ValueSource, Wanted,
 };
-use crate::paxos::journal::JournalError;
-use crate::paxos::learner::{Inquiry, ReadKind, ReadRefusal, Readiness, Verdict};
-use crate::paxos::log_file::ValueAt;
-use crate::paxos::message::Reading;
-use crate::survey::files::FileReport;
-use crate::types::{AcceptorId, CommandId, Index};
 
 /// Why a new learner does not serve.
 pub const NOT_CAUGHT_UP: &str = "it began with an empty directory or a damaged one, and has not \
@@ -42,7 +42,8 @@ impl LocalLearner {
     }
 
     /// What is known about the learner's files.
-    pub(crate) fn disk_report(&self) -> MutexGuard<'_, FileReport> {
+    #[doc(hidden)]
+    pub fn disk_report(&self) -> MutexGuard<'_, FileReport> {
         self.shared.disk.report()
     }
 

@@ -3,19 +3,16 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use paxosd_core::kv::Request as Change;
+use paxosd_core::kv::users::{Edit, Lifetime, Login, TokenHash};
 use tokio::time::sleep;
 
 use super::{CallError, KvClient};
-use crate::kv::Request as Change;
-use crate::kv::users::{Edit, Lifetime, Login, TokenHash};
 
 impl KvClient {
     /// Adds a login for the user with this `generation`.
-    pub(crate) async fn add_login(
-        &self,
-        token: TokenHash,
-        generation: u64,
-    ) -> Result<Login, CallError> {
+    #[doc(hidden)]
+    pub async fn add_login(&self, token: TokenHash, generation: u64) -> Result<Login, CallError> {
         let now_ms = self.shared.clock.unix_ms();
         let login = Login::new(token, generation, self.lifetime().end_after(now_ms));
         self.edit_logins(Edit::LogIn { login, now_ms }).await?;
@@ -23,7 +20,8 @@ impl KvClient {
     }
 
     /// Prolongs logins until the node stops.
-    pub(crate) fn start_prolonging(self) {
+    #[doc(hidden)]
+    pub fn start_prolonging(self) {
         let shared = self.shared.clone();
         shared.tracker.spawn(shared.stop.clone().run_until_cancelled_owned(async move {
             let _guard = self.shared.failed.on_panic("task that prolongs logins");

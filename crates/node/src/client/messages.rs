@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use http_body_util::BodyExt as _;
+use paxosd_http::Body;
+use paxosd_http::body::BodySender;
+use paxosd_http::budget::{MemoryBudget, Permit, hold};
 use tokio::time::timeout;
 
 use super::kv::MESSAGE_BYTES_MAX;
-use crate::budget::{MemoryBudget, Permit, hold};
-use crate::http::Body;
-use crate::http::body::BodySender;
 
 /// A learner that says nothing for this long is replaced by another one.
 pub(super) const SILENCE: Duration = Duration::from_secs(4);
@@ -99,7 +99,7 @@ impl Messages {
 }
 
 /// Waits until `budget` has memory for a message of `bytes`, unless the message is short.
-pub(crate) async fn permit_for(budget: &'static MemoryBudget, bytes: usize) -> Option<Permit> {
+pub async fn permit_for(budget: &'static MemoryBudget, bytes: usize) -> Option<Permit> {
     if bytes > UNCOUNTED_BYTES_MAX { Some(budget.take(bytes).await) } else { None }
 }
 
@@ -109,7 +109,7 @@ pub(super) fn length_of(bytes: usize) -> [u8; LENGTH_BYTES] {
 }
 
 /// Sends a message, and keeps `permit` until the socket has it. `None` if the reader has gone.
-pub(crate) async fn send_message(
+pub async fn send_message(
     to: &mut BodySender,
     message: Bytes,
     permit: Option<Permit>,

@@ -5,15 +5,20 @@
 //! - [`LearnerClient`] finds a learner that answers. The first two read through it.
 //! - [`LocalLearner`] reads from the learner of this node.
 //! - `rights` checks a caller for them, by the table that `users` fetches.
+//! - `problem` and `etcd_error` render the error for each API.
 
 mod changes;
 mod error;
+#[doc(hidden)]
+pub mod etcd_error;
 mod kv;
 mod learners;
 mod list;
 mod local;
 mod logins;
 mod messages;
+#[doc(hidden)]
+pub mod problem;
 mod ranges;
 mod responses;
 mod rights;
@@ -25,21 +30,29 @@ mod users;
 mod watches;
 
 pub use self::changes::Changed;
-pub(crate) use self::changes::WantedExtras;
+#[doc(hidden)]
+pub use self::changes::WantedExtras;
 pub use self::error::{CallError, Rejection};
 pub use self::kv::KvClient;
-pub(crate) use self::kv::reason;
+#[doc(hidden)]
+pub use self::kv::reason;
 pub use self::learners::{LearnerClient, OverLink, UseHttp};
-#[cfg(test)]
-pub(crate) use self::list::Described;
+#[doc(hidden)]
+pub use self::list::Described;
 pub use self::list::{Delivery, ListClient, Settled, Submitted};
 pub use self::local::{LOADING, LocalLearner, NOT_CAUGHT_UP};
-pub(crate) use self::messages::{permit_for, send_message};
-pub(crate) use self::ranges::range_of;
+#[doc(hidden)]
+pub use self::messages::{permit_for, send_message};
+#[doc(hidden)]
+pub use self::ranges::range_of;
 pub use self::ranges::{Parts, RangeRead};
 use self::rights::Rights;
-pub(crate) use self::sizes::node_call_bytes_max;
+#[doc(hidden)]
+pub use self::sizes::node_call_bytes_max;
 pub(super) use self::users::follow_users;
-pub(crate) use self::users::{confirm_users, log_demands_users};
+#[doc(hidden)]
+pub use self::users::{confirm_users, log_demands_users};
 pub use self::watches::Feed;
-pub(crate) use self::watches::{Batch, Shares, WatchStream};
+pub(crate) use self::watches::Shares;
+#[doc(hidden)]
+pub use self::watches::{Batch, WatchStream};

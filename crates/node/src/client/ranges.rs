@@ -11,6 +11,12 @@ use std::vec;
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Limited};
 use hyper::{Response, StatusCode};
+use paxosd_core::kv::{Extent, Lookup, LookupContent, LookupResult, Range, RangeAnswer, Refusal};
+use paxosd_core::reads::{Aborted, Attempt, Cursor, Need, Read, Route};
+use paxosd_core::types::{LearnerId, Pass, Revision};
+use paxosd_http::Body;
+use paxosd_http::access::Admission;
+use paxosd_http::budget::{Budgets, hold};
 use tokio::time::timeout;
 
 use super::kv::{Found, decoded, lookup_failed, path};
@@ -20,13 +26,7 @@ use super::scans::{PARTS_BYTES, Scanned};
 use super::search::{Miss, address_of, search};
 use super::sizes::check_lookup;
 use super::{CallError, KvClient};
-use crate::budget::{Budgets, hold};
-use crate::http::Body;
-use crate::http::access::Admission;
-use crate::kv::{Extent, Lookup, LookupContent, LookupResult, Range, RangeAnswer, Refusal};
-use crate::node::audit;
-use crate::reads::{Aborted, Attempt, Cursor, Need, Read, Route};
-use crate::types::{LearnerId, Pass, Revision};
+use crate::audit;
 
 /// The longest error response of a learner that is read.
 const REASON_BYTES_MAX: usize = 64 << 10;
@@ -43,7 +43,7 @@ pub enum RangeRead {
     Parts(Box<Parts>),
 }
 
-/// The keys of a range, as [parts](crate::etcd::ranges).
+/// The keys of a range, as [parts](paxosd_etcd::ranges).
 #[derive(Debug)]
 pub struct Parts {
     /// What is known about the whole answer.
@@ -87,7 +87,8 @@ impl Parts {
     }
 
     /// Whether no further part begins.
-    pub(crate) const fn has_begun_all(&self) -> bool {
+    #[doc(hidden)]
+    pub const fn has_begun_all(&self) -> bool {
         self.cursor.has_begun_all()
     }
 
@@ -187,7 +188,8 @@ impl KvClient {
     }
 
     /// The same for a caller, if it has the right.
-    pub(crate) async fn range_for(
+    #[doc(hidden)]
+    pub async fn range_for(
         &self,
         caller: &Admission,
         range: Range,
@@ -289,7 +291,7 @@ impl KvClient {
 ///
 /// # Errors
 /// When it is something else.
-pub(crate) fn range_of(lookup: Bytes) -> Result<(Option<Pass>, Range), CallError> {
+pub fn range_of(lookup: Bytes) -> Result<(Option<Pass>, Range), CallError> {
     match Lookup::decode(lookup).as_ref().map(Lookup::split) {
         Ok((pass, Lookup::Range(range))) => Ok((pass, range.clone())),
         Ok(_) | Err(_) => Err(CallError::Refused(Refusal::Malformed)),

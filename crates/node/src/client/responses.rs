@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::StatusCode;
+use paxosd_core::types::{Index, LearnerId, NodeId};
+use paxosd_http::{Address, ClientError};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use tokio::time::sleep;
@@ -12,10 +14,8 @@ use tracing::debug;
 
 use super::list::SEARCH_TIMEOUT;
 use super::search::learners;
-use crate::http::{Address, ClientError};
-use crate::node::Shared;
-use crate::node::gateway::{self, Call, GatewayHandle};
-use crate::types::{Index, LearnerId, NodeId};
+use crate::Shared;
+use crate::gateway::{self, Call, GatewayHandle};
 
 #[derive(Deserialize)]
 struct DeliveriesBody<'a> {

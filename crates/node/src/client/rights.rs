@@ -1,15 +1,16 @@
 //! The rights of a caller during one request. After a refusal, the node confirms its copy of the
 //! users, and decides again.
 
-use super::{CallError, confirm_users};
-use crate::http::access::{Admission, Denial, out_of_scope};
-use crate::kv::users::{Attempts, Setback};
-use crate::kv::{Extras, OutOfScope, Refusal, Scope};
-use crate::node::Shared;
-use crate::node::audit::Origin;
-use crate::types::Pass;
+use paxosd_core::kv::users::{Attempts, Setback};
+use paxosd_core::kv::{Extras, OutOfScope, Refusal, Scope};
+use paxosd_core::types::Pass;
+use paxosd_http::access::{Admission, Denial, out_of_scope};
 
-pub(crate) struct Rights<'a> {
+use super::{CallError, confirm_users};
+use crate::Shared;
+use crate::audit::Origin;
+
+pub struct Rights<'a> {
     shared: &'a Shared,
     first: &'a Admission,
     /// What the guard has decided since.
@@ -27,13 +28,13 @@ impl<'a> Rights<'a> {
     }
 
     /// The pass that belongs to the scope which was checked last.
-    pub(crate) fn pass(&self) -> Option<Pass> {
+    pub fn pass(&self) -> Option<Pass> {
         self.shared.access.pass_of(self.admission())
     }
 
     /// Checks the keys of a request. Repeat this before each attempt. `object` names the refused
     /// ones for the audit trail.
-    pub(crate) async fn check(
+    pub async fn check(
         &mut self,
         check: impl Fn(&Scope) -> Result<(), OutOfScope>,
         object: impl FnOnce(&Scope) -> Option<String>,
@@ -61,7 +62,7 @@ impl<'a> Rights<'a> {
     }
 
     /// Whether to make another attempt, after one has ended with `error` or without.
-    pub(crate) async fn retries(&mut self, error: Option<&CallError>) -> Result<bool, CallError> {
+    pub async fn retries(&mut self, error: Option<&CallError>) -> Result<bool, CallError> {
         let retries = match error {
             Some(CallError::Refused(Refusal::NotAdmitted)) => {
                 self.confirms_after(Setback::NotAdmitted)
@@ -77,7 +78,7 @@ impl<'a> Rights<'a> {
     }
 
     /// Makes sure of the rights, for a read without a pass, or a write that nobody sends again.
-    pub(crate) async fn confirm(&mut self) -> Result<(), CallError> {
+    pub async fn confirm(&mut self) -> Result<(), CallError> {
         if self.depends_on_users() && self.renewed.is_none() { self.renew().await } else { Ok(()) }
     }
 

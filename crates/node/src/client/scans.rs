@@ -6,19 +6,19 @@ use std::time::Duration;
 use bytes::Bytes;
 use hyper::Response;
 use hyper::header::HeaderName;
+use paxosd_core::kv::{
+    Content, CopyAge, Extent, LookupContent, LookupResult, Range, RangeAnswer, Refusal, Scan, Store,
+};
+use paxosd_core::types::Pass;
+use paxosd_etcd::ranges::{part, part_bytes};
+use paxosd_http::Body;
+use paxosd_http::body::BodySender;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 use tracing::warn;
 
 use super::messages::{length_of, send_message};
 use super::{CallError, LocalLearner};
-use crate::etcd::ranges::{part, part_bytes};
-use crate::http::Body;
-use crate::http::body::BodySender;
-use crate::kv::{
-    Content, CopyAge, Extent, LookupContent, LookupResult, Range, RangeAnswer, Refusal, Scan, Store,
-};
-use crate::types::Pass;
 
 /// The bytes of keys and values in one part, without its last key. A client node that resumes a
 /// range counts parts, so all learners must cut them alike: see [`Scan::next_part`].
@@ -50,7 +50,8 @@ impl LocalLearner {
     }
 
     /// The same for a caller with a pass.
-    pub(crate) async fn serve_range_for(
+    #[doc(hidden)]
+    pub async fn serve_range_for(
         &self,
         range: (Option<Pass>, Range),
         skipped: u64,

@@ -7,16 +7,16 @@ use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use hyper::StatusCode;
+use paxosd_core::reads::{
+    Attempt, Candidate, PROBE_INTERVAL, Read, Reply, Route, Search, Step, in_order,
+};
+use paxosd_core::types::{LearnerId, Revision, Role};
+use paxosd_http::{Address, ClientError};
 use serde_json::Value;
 use tokio::time::sleep_until;
 
 use super::CallError;
-use crate::http::{Address, ClientError};
-use crate::node::Shared;
-use crate::reads::{
-    Attempt, Candidate, PROBE_INTERVAL, Read, Reply, Route, Search, Step, in_order,
-};
-use crate::types::{LearnerId, Revision, Role};
+use crate::Shared;
 
 /// A linearizable read of an index that no list reaches. Its timeout lets a learner name the
 /// missing acceptors before this node gives up.

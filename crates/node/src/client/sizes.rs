@@ -4,9 +4,9 @@
 //! names it once and compares it five times.
 
 use bytes::Bytes;
+use paxosd_config::Config;
 
 use super::CallError;
-use crate::config::Config;
 
 /// The most bytes that a command needs besides its values or its request to the keys.
 const HEAD_BYTES: usize = 64;
@@ -20,7 +20,7 @@ const NODE_CALL_BYTES_MIN: usize = 4 << 20;
 
 /// The longest body of a call from another node. The limit for callers does not apply: an encoded
 /// read can be longer than the request that it came from.
-pub(crate) fn node_call_bytes_max(config: &Config) -> usize {
+pub fn node_call_bytes_max(config: &Config) -> usize {
     config.command_bytes_max().max(NODE_CALL_BYTES_MIN)
 }
 
@@ -46,10 +46,11 @@ fn check(bytes: usize, bytes_max: usize) -> Result<(), CallError> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::types::{
+    use paxosd_core::types::{
         Command, CommandId, IdempotencyKey, NodeId, Operation, Pass, Sequence, SessionId,
     };
+
+    use super::*;
 
     #[test]
     fn no_command_is_longer_than_it_is_measured() {

@@ -3,28 +3,29 @@
 use std::time::Duration;
 
 use hyper::StatusCode;
+use paxosd_core::types::xxh3::xxh3_64;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::search::Unanswered;
 use super::{KvClient, LocalLearner};
-use crate::node::learner::Call;
-use crate::types::xxh3::xxh3_64;
+use crate::learner::Call;
 
 /// How long the learners may take.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
-pub(crate) struct StoreSummary {
-    pub(crate) cluster_id: u64,
-    pub(crate) seen_slot: u64,
-    pub(crate) delivered_slot: u64,
-    pub(crate) quota_bytes: u64,
+pub struct StoreSummary {
+    pub cluster_id: u64,
+    pub seen_slot: u64,
+    pub delivered_slot: u64,
+    pub quota_bytes: u64,
 }
 
 impl LocalLearner {
     /// `None` until the learner has a store of keys.
-    pub(crate) async fn summary(&self) -> Option<StoreSummary> {
+    #[doc(hidden)]
+    pub async fn summary(&self) -> Option<StoreSummary> {
         let status = self.handle.ask(Call::Status).await?;
         Some(StoreSummary {
             cluster_id: status.cluster_id?,
@@ -37,7 +38,8 @@ impl LocalLearner {
 
 impl KvClient {
     /// The summary of the nearest learner that has one soon.
-    pub(crate) async fn summary(&self) -> Option<StoreSummary> {
+    #[doc(hidden)]
+    pub async fn summary(&self) -> Option<StoreSummary> {
         if let Some((_, learner)) = self.learners.local()
             && let Ok(Some(summary)) = timeout(TIMEOUT / 2, learner.summary()).await
         {

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use paxosd_core::kv::users::TokenHash;
+use paxosd_core::kv::{Lookup, LookupContent, LookupResult};
+use paxosd_core::reads::{Read, Route};
 use tokio::time::{sleep, timeout};
 
 use super::kv::{path, post_to};
 use super::search::search;
 use super::{CallError, LocalLearner};
-use crate::kv::users::TokenHash;
-use crate::kv::{Lookup, LookupContent, LookupResult};
-use crate::node::{Shared, answer};
-use crate::reads::{Read, Route};
+use crate::{Shared, answer};
 
 /// How often a node looks for changes by itself. Streams end that late.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -26,7 +26,7 @@ const UNCONFIRMED: &str =
     "no learner with a quorum answers, so this node cannot look up the users, if there are any";
 
 /// Follows the users until the node stops, if it obeys them.
-pub(in crate::node) fn follow_users(shared: &Arc<Shared>) {
+pub(crate) fn follow_users(shared: &Arc<Shared>) {
     if !shared.access.obeys_users {
         return;
     }
@@ -41,7 +41,7 @@ pub(in crate::node) fn follow_users(shared: &Arc<Shared>) {
 ///
 /// # Errors
 /// When that takes longer than `patience`, or fails on a node that is cut off.
-pub(crate) async fn confirm_users(
+pub async fn confirm_users(
     shared: &Shared,
     login: Option<TokenHash>,
     patience: Duration,
@@ -57,7 +57,7 @@ pub(crate) async fn confirm_users(
 }
 
 /// Whether this process has a learner by whose log the users are enabled.
-pub(crate) fn log_demands_users(shared: &Shared) -> bool {
+pub fn log_demands_users(shared: &Shared) -> bool {
     shared.neighbours.learner().is_some_and(|(_, learner)| *learner.demands_users.borrow())
 }
 

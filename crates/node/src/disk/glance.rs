@@ -8,7 +8,7 @@ use std::time::SystemTime;
 
 /// What the folder of the segments looks like at one moment.
 #[derive(Debug, Default)]
-pub(in crate::node) struct Glance {
+pub(crate) struct Glance {
     /// Its inode and its birth. A busy node makes a new folder in place of a lost one.
     folder: Option<(u64, Option<SystemTime>)>,
     /// The segment to which the node appends. Later ones have higher names.
@@ -17,7 +17,7 @@ pub(in crate::node) struct Glance {
 
 impl Glance {
     /// Looks into the `directory` of a node.
-    pub(in crate::node) fn at(directory: &Path) -> Self {
+    pub(crate) fn at(directory: &Path) -> Self {
         let path = directory.join("segments");
         let files = fs::read_dir(&path).into_iter().flatten().flatten().map(|it| it.path());
         Self {
@@ -27,7 +27,7 @@ impl Glance {
     }
 
     /// A repair can look like a loss too. It then costs one needless scrub.
-    pub(in crate::node) fn has_lost_files_since(&self, before: &Self) -> bool {
+    pub(crate) fn has_lost_files_since(&self, before: &Self) -> bool {
         self.newest < before.newest || before.folder.is_some() && self.folder != before.folder
     }
 }

@@ -13,6 +13,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use paxosd_storage::{Directory, Identity, is_full};
+use paxosd_survey::files::FileReport;
 use tokio::sync::Notify;
 use tracing::{info, warn};
 
@@ -20,15 +22,13 @@ pub(super) use self::glance::Glance;
 pub(super) use self::scrub::{Order, Owner, start_scrubber};
 pub(super) use self::space::SpaceReporter;
 use super::Shared;
-use crate::storage::{Directory, Identity, is_full};
-use crate::survey::files::FileReport;
 
 /// How often the owner of the files looks at its disk while nobody writes.
 pub(super) const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// What a node knows about its files.
 #[derive(Debug, Default)]
-pub(crate) struct Disk {
+pub struct Disk {
     /// Locked only to read or change it, never across an await.
     report: Mutex<FileReport>,
     /// Wakes the scrubber when somebody wants a pass.
@@ -36,12 +36,12 @@ pub(crate) struct Disk {
 }
 
 impl Disk {
-    pub(crate) fn report(&self) -> MutexGuard<'_, FileReport> {
+    pub fn report(&self) -> MutexGuard<'_, FileReport> {
         self.report.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Asks for a pass over all files that begins after this call, and makes no pauses.
-    pub(crate) fn scrub_now(&self) {
+    pub fn scrub_now(&self) {
         let scrub = &mut self.report().scrub;
         scrub.wanted = scrub.begun + 1;
         self.asked.notify_one();

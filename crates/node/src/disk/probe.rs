@@ -6,13 +6,13 @@ use std::io::{self, Write as _};
 use std::path::Path;
 use std::time::Duration;
 
+use paxosd_storage::is_full;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use super::LOOK_EVERY;
-use crate::node::{Shared, answer};
-use crate::storage::is_full;
+use crate::{Shared, answer};
 
 /// The time between two probes, and the time that one may take.
 const PERIOD: Duration = Duration::from_secs(10);
@@ -43,7 +43,7 @@ fn probe(dir: &Path) -> Option<String> {
         return Some("has no free inodes".to_owned());
     }
     // A lack of bytes has its own report.
-    let is_reported = is_full(&error) && crate::storage::free_bytes(dir) == 0;
+    let is_reported = is_full(&error) && paxosd_storage::free_bytes(dir) == 0;
     (!is_reported).then(|| format!("cannot store a file: {error}"))
 }
 

@@ -6,15 +6,15 @@ use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
+use paxosd_core::paxos::scrub::{Check, FileId};
+use paxosd_storage::{Directory, DiskError, Reader};
+use paxosd_survey::files::{NAMED_MAX, ScrubReport};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::warn;
 
 use super::{LOOK_EVERY, note_damage, note_identity_repaired};
-use crate::node::Shared;
-use crate::paxos::scrub::{Check, FileId};
-use crate::storage::{Directory, DiskError, Reader};
-use crate::survey::files::{NAMED_MAX, ScrubReport};
+use crate::Shared;
 
 /// The default of `journal.scrub_hours`.
 const SCRUB_HOURS: u64 = 24;
@@ -27,7 +27,7 @@ const SUSPECT_PAUSE: Duration = Duration::from_millis(100);
 
 /// What the scrubber asks of the thread that owns the files.
 #[derive(Debug)]
-pub(in crate::node) enum Order {
+pub(crate) enum Order {
     /// List the checks of all files.
     Checks(oneshot::Sender<Vec<Check>>),
     /// This file is damaged. The answer says whether that is news, once the report shows it.
@@ -35,7 +35,7 @@ pub(in crate::node) enum Order {
 }
 
 /// The way to that thread.
-pub(in crate::node) trait Owner: Send + Sync + 'static {
+pub(crate) trait Owner: Send + Sync + 'static {
     /// Lets it take a turn, in which it handles the orders and looks at its disk.
     fn wake(&self);
 
@@ -54,7 +54,7 @@ struct Scrubber<O, R> {
 }
 
 /// Starts the task, which also wakes `owner` every second. Returns the orders for `owner`.
-pub(in crate::node) fn start_scrubber(
+pub(crate) fn start_scrubber(
     shared: &Arc<Shared>,
     directory: &Directory,
     owner: impl Owner,

@@ -3,19 +3,19 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use paxosd_core::paxos::message::{Outbound, Space, ToProposer};
+use paxosd_core::types::Instant;
+use paxosd_storage::free_bytes;
 use tracing::{info, warn};
 
-use crate::node::Shared;
-use crate::paxos::message::{Outbound, Space, ToProposer};
-use crate::storage::free_bytes;
-use crate::types::Instant;
+use crate::Shared;
 
 /// How long a measurement counts while there is enough space, and how often a report is repeated.
 const PERIOD: Duration = Duration::from_millis(250);
 
 /// Belongs to the thread that writes the files.
 #[derive(Debug)]
-pub(in crate::node) struct SpaceReporter {
+pub(crate) struct SpaceReporter {
     path: PathBuf,
     space: Space,
     /// The size of the journal at the last measurement.
@@ -24,17 +24,17 @@ pub(in crate::node) struct SpaceReporter {
 }
 
 impl SpaceReporter {
-    pub(in crate::node) fn new(path: PathBuf) -> Self {
+    pub(crate) fn new(path: PathBuf) -> Self {
         Self { path, space: Space::Enough, used_bytes: 0, due_at: Instant::default() }
     }
 
     /// Whether the disk was short of space at the last measurement.
-    pub(in crate::node) const fn is_full(&self) -> bool {
+    pub(crate) const fn is_full(&self) -> bool {
         matches!(self.space, Space::Short | Space::Exhausted)
     }
 
     /// Lets `judge` see the free bytes, unless little can have changed, and reports its answer.
-    pub(in crate::node) fn look(
+    pub(crate) fn look(
         &mut self,
         shared: &Shared,
         used_bytes: u64,

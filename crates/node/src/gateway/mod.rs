@@ -11,6 +11,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use paxosd_config::Config;
+use paxosd_core::paxos::gateway::{
+    self, Effect, Gateway, GatewayConfig, GatewaySettings, GatewayStatus, WriteResult,
+};
+use paxosd_core::paxos::message::{Outbound, Subject, ToGateway, ToLearner};
+use paxosd_core::paxos::state_machine::Outcome;
+use paxosd_core::types::{CommandId, IdempotencyKey, Index, Instant, LearnerId, Operation, Pass};
 use tokio::sync::{mpsc, oneshot};
 
 use self::questions::Questions;
@@ -18,14 +25,6 @@ use self::responses::{Responses, appended};
 use super::Shared;
 use super::inbox::{Input, Received};
 use super::wakeups::{Wakeup, Wakeups};
-use crate::config::Config;
-pub use crate::former::gateway::*;
-use crate::paxos::gateway::{
-    self, Effect, Gateway, GatewayConfig, GatewaySettings, GatewayStatus, WriteResult,
-};
-use crate::paxos::message::{Outbound, Subject, ToGateway, ToLearner};
-use crate::paxos::state_machine::Outcome;
-use crate::types::{CommandId, IdempotencyKey, Index, Instant, LearnerId, Operation, Pass};
 
 /// What the rest of the node asks of the gateway's task.
 #[derive(Debug)]
@@ -52,7 +51,7 @@ pub enum Call {
         /// The answer.
         reply: oneshot::Sender<Result<WriteReply, TooManyInFlight>>,
     },
-    /// Ask this learner. The reply is the body of a [`ReadPage`](crate::paxos::message::ReadPage),
+    /// Ask this learner. The reply is the body of a [`ReadPage`](paxosd_core::paxos::message::ReadPage),
     /// or `None` if the read must use HTTP.
     Read(LearnerId, Subject, oneshot::Sender<Option<Bytes>>),
     /// What became of this request?
@@ -299,8 +298,8 @@ impl Task {
 
     fn set_proposers(&mut self) {
         let mut proposers = self.shared.peers.known().proposers();
-        if self.shared.me.role == crate::types::Role::Proposer {
-            let me = crate::types::ProposerId(self.shared.me.id);
+        if self.shared.me.role == paxosd_core::types::Role::Proposer {
+            let me = paxosd_core::types::ProposerId(self.shared.me.id);
             proposers.insert(me);
             // A proposer reaches itself without a link.
             let up = gateway::Input::LinkUp(self.shared.me.id);

@@ -1,9 +1,10 @@
 //! Ignores messages from another cluster that has the same name. Links compare only names, so they
 //! accept them.
 
+use paxosd_core::paxos::message::ToGateway;
+use paxosd_core::types::{EpochId, Role};
+
 use super::Task;
-use crate::paxos::message::ToGateway;
-use crate::types::{EpochId, Role};
 
 impl Task {
     /// Whether to handle a message that was sent under `epoch`. Pages from another cluster are

@@ -5,10 +5,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use paxosd_core::paxos::message::{Question, ReadPage, Subject};
+use paxosd_core::types::LearnerId;
 use tokio::sync::oneshot;
-
-use crate::paxos::message::{Question, ReadPage, Subject};
-use crate::types::LearnerId;
 
 /// Reads that may wait for answers. Further ones use HTTP.
 const WAITING_MAX: usize = 8192;
@@ -46,7 +45,7 @@ impl Questions {
             self.waiting.retain(|_, (_, reply)| !reply.is_closed());
         }
         if self.waiting.len() >= WAITING_MAX || bytes_of(&subject) > MESSAGE_BYTES_MAX {
-            crate::node::answer(reply, None);
+            crate::answer(reply, None);
             return;
         }
         self.newest = self.newest.wrapping_add(1);
@@ -75,7 +74,7 @@ impl Questions {
     /// Passes an answer to the caller that asked.
     pub(super) fn on_page(&mut self, ReadPage { number, body }: ReadPage) {
         let Some((_, reply)) = self.waiting.remove(&number) else { return };
-        crate::node::answer(reply, body);
+        crate::answer(reply, body);
     }
 
     /// The link to `learner` is down, so it will not answer.
@@ -86,7 +85,7 @@ impl Questions {
             .partition::<BTreeMap<_, _>, _>(|(_, (asked, _))| *asked == learner);
         self.waiting = rest;
         for (_, reply) in gone.into_values() {
-            crate::node::answer(reply, None);
+            crate::answer(reply, None);
         }
     }
 }
@@ -100,9 +99,10 @@ fn bytes_of(subject: &Subject) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use paxosd_core::paxos::message::Reading;
+    use paxosd_core::types::{Index, NodeId};
+
     use super::*;
-    use crate::paxos::message::Reading;
-    use crate::types::{Index, NodeId};
 
     fn learner(id: u64) -> LearnerId {
         LearnerId(NodeId::new(id).unwrap())

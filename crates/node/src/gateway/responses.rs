@@ -3,12 +3,12 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use paxosd_core::kv::{Answer, Extras};
+use paxosd_core::paxos::gateway::WriteResult;
+use paxosd_core::paxos::state_machine::Outcome;
+use paxosd_core::types::Index;
 
 use super::Response;
-use crate::kv::{Answer, Extras};
-use crate::paxos::gateway::WriteResult;
-use crate::paxos::state_machine::Outcome;
-use crate::types::Index;
 
 /// Bytes of the values that are kept. The newest value is always kept. After a restart, a learner
 /// returns as many.
@@ -78,9 +78,10 @@ impl Responses {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::types::{CommandId, Index, LearnerId, NodeId, Sequence, SessionId};
     use bytes::Bytes;
+    use paxosd_core::types::{CommandId, Index, LearnerId, NodeId, Sequence, SessionId};
+
+    use super::*;
 
     fn response(index: u64, bytes: usize) -> Response {
         Response {

@@ -1,9 +1,10 @@
 //! Refuses a write of keys if the proposer runs a version of paxosd that is too old to read it.
 
+use paxosd_core::paxos::gateway::Input;
+use paxosd_core::paxos::message::{Outbound, RejectReason, Submission, ToGateway, ToProposer};
+use paxosd_core::types::{FormatVersion, NodeId};
+
 use super::Task;
-use crate::paxos::gateway::Input;
-use crate::paxos::message::{Outbound, RejectReason, Submission, ToGateway, ToProposer};
-use crate::types::{FormatVersion, NodeId};
 
 impl Task {
     /// Sends a message at the end of the turn, or returns its commands at once.
@@ -37,10 +38,10 @@ fn refusal(
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use paxosd_core::types::{Command, CommandId, Operation, ProposerId, Sequence, SessionId};
     use uuid::Uuid;
 
     use super::*;
-    use crate::types::{Command, CommandId, Operation, ProposerId, Sequence, SessionId};
 
     #[test]
     fn only_requests_to_the_keys_are_refused_for_an_old_proposer() {

@@ -3,16 +3,16 @@
 
 use std::time::Duration;
 
+use paxosd_core::kv::{Lookup, Store};
+use paxosd_core::paxos::learner::{Known, ReadKind, ReadQueue, ReadToken, Readiness};
+use paxosd_core::paxos::message::{Outbound, Question, ReadPage, Reading, Subject, ToGateway};
+use paxosd_core::types::{CommandId, Index, Instant, LearnerId, NodeId};
+use paxosd_core::watch::hub;
 use tokio::sync::oneshot;
 
 use super::read::{SHORT_BYTES_MAX, short};
 use super::{Asker, Task, TooManyReads};
-use crate::kv::{Lookup, Store};
-use crate::node::answer;
-use crate::paxos::learner::{Known, ReadKind, ReadQueue, ReadToken, Readiness};
-use crate::paxos::message::{Outbound, Question, ReadPage, Reading, Subject, ToGateway};
-use crate::types::{CommandId, Index, Instant, LearnerId, NodeId};
-use crate::watch::hub;
+use crate::answer;
 
 /// How long a read from a gateway is kept. The gateway itself gives up much earlier.
 const GATEWAY_TIMEOUT: Duration = Duration::from_secs(5);

@@ -7,17 +7,17 @@ use std::future::pending;
 use std::mem;
 use std::time::Duration;
 
+use paxosd_core::paxos::learner::{Deputy, Effect, LearnerStatus};
+use paxosd_core::paxos::message::ToLearner;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 use tracing::Instrument as _;
 
 use super::{Call, INPUTS_PER_TURN, Task};
-use crate::node::Shared;
-use crate::node::inbox::{Input, Received};
-use crate::node::wakeups::Wakeup;
-use crate::paxos::learner::{Deputy, Effect, LearnerStatus};
-use crate::paxos::message::ToLearner;
+use crate::Shared;
+use crate::inbox::{Input, Received};
+use crate::wakeups::Wakeup;
 
 /// The most inputs that wait for the end of a long turn. Messages also keep their memory permits.
 const HELD_MAX: usize = 1 << 16;
@@ -107,7 +107,7 @@ impl Task {
             if let Some(deputy) = &mut deputy {
                 show(deputy, &inputs);
             }
-            crate::node::answer(appoint, deputy);
+            crate::answer(appoint, deputy);
             let now = self.begin_turn(wakeup, &mut inputs)?;
             self.learner.flush(now, &mut self.out);
             self.perform().await;
@@ -146,7 +146,7 @@ fn unanswered(
 ) -> Option<Input<ToLearner, Call>> {
     match (input, status) {
         (Input::Call(Call::Status(reply)), Some(status)) => {
-            crate::node::answer(reply, *status);
+            crate::answer(reply, *status);
             None
         }
         (input, _) => Some(input),

@@ -6,9 +6,8 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use paxosd_core::paxos::learner::Learner;
 use tracing::warn;
-
-use crate::paxos::learner::Learner;
 
 /// The name of the file. It is empty, and older programs ignore it.
 const NAME: &str = "catching-up";

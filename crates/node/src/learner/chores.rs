@@ -7,10 +7,9 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
-
-use crate::paxos::journal::StorageError;
-use crate::paxos::log_file::Chore;
-use crate::storage::{Directory, Reader};
+use paxosd_core::paxos::journal::StorageError;
+use paxosd_core::paxos::log_file::Chore;
+use paxosd_storage::{Directory, Reader};
 
 /// After a chore has failed, there is a pause of so many times as long as it took, and at least
 /// this long. Each attempt on a full disk takes the last space from others.
@@ -118,10 +117,11 @@ impl Drop for Chores {
 mod tests {
     use std::sync::mpsc;
 
+    use paxosd_core::paxos::log_file::{LogFile, Retention};
+    use paxosd_core::types::{NodeId, Role};
+    use paxosd_storage::Identity;
+
     use super::*;
-    use crate::paxos::log_file::{LogFile, Retention};
-    use crate::storage::Identity;
-    use crate::types::{NodeId, Role};
 
     #[test]
     fn a_chore_that_is_cancelled_too_late_is_still_reported() {

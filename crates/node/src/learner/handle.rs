@@ -3,25 +3,25 @@
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use paxosd_core::backup::archive::Head;
+use paxosd_core::kv::{Lookup, PageCounts, Store};
+use paxosd_core::paxos::codec::snapshot::Snapshot;
+use paxosd_core::paxos::learner::{Known, LearnerStatus};
+use paxosd_core::paxos::log_file::{Cut, Mark, Marks, Search, Volume};
+use paxosd_core::paxos::message::{Accepted, Reading, SnapshotPart, ToLearner};
+use paxosd_core::types::{AcceptorId, CommandId, Index, LearnerId, NodeId, Slot};
+use paxosd_core::watch::{ChannelId, ToHub};
+use paxosd_storage::{Contents, Reader, Snapshots};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
 use super::HubChannel;
 use super::log_writer::Progress;
 use super::read::{PieceBudget, Plan};
-use crate::backup::archive::Head;
-use crate::kv::{Lookup, PageCounts, Store};
-use crate::node::inbox::Input;
-use crate::paxos::codec::snapshot::Snapshot;
-use crate::paxos::learner::{Known, LearnerStatus};
-use crate::paxos::log_file::{Cut, Mark, Marks, Search, Volume};
-use crate::paxos::message::{Accepted, Reading, SnapshotPart, ToLearner};
-use crate::storage::{Contents, Reader, Snapshots};
-use crate::types::{AcceptorId, CommandId, Index, LearnerId, NodeId, Slot};
-use crate::watch::{ChannelId, ToHub};
+use crate::inbox::Input;
 
 /// The most watches of older client nodes at one learner. Each takes a connection, and reads
 /// need some too.
-pub(crate) const WATCHES_MAX: usize = 2000;
+pub const WATCHES_MAX: usize = 2000;
 
 /// What the rest of the node asks of the learner's task.
 #[derive(Debug)]
@@ -68,13 +68,17 @@ pub enum Call {
 #[derive(Debug)]
 pub struct Start {
     /// Everything before this cut is deleted.
-    pub(crate) deleted: Cut,
+    #[doc(hidden)]
+    pub deleted: Cut,
     /// Where the slots are.
-    pub(crate) marks: Marks,
+    #[doc(hidden)]
+    pub marks: Marks,
     /// The snapshots, with the one at the cut.
-    pub(crate) snapshots: Snapshots,
+    #[doc(hidden)]
+    pub snapshots: Snapshots,
     /// The volumes with the values before the cut.
-    pub(crate) volumes: Arc<[Volume]>,
+    #[doc(hidden)]
+    pub volumes: Arc<[Volume]>,
 }
 
 /// Who waits for values.
@@ -117,9 +121,11 @@ pub struct LearnerHandle {
     /// Whether the learner has caught up once. Only a rebuild makes it false again.
     pub(super) caught_up: watch::Receiver<bool>,
     /// Whether it lacks slots that only other learners have, and none sends them.
-    pub(crate) stranded: watch::Receiver<bool>,
+    #[doc(hidden)]
+    pub stranded: watch::Receiver<bool>,
     /// Whether `auth enable` is in force, by its log.
-    pub(crate) demands_users: watch::Receiver<bool>,
+    #[doc(hidden)]
+    pub demands_users: watch::Receiver<bool>,
     /// Whether the learner loads a snapshot now.
     pub(super) loading: watch::Receiver<bool>,
     /// What the log's thread has written and deleted.
@@ -127,13 +133,16 @@ pub struct LearnerHandle {
     /// Allows one search of the log at a time.
     pub(super) searching: Arc<Semaphore>,
     /// Limits how many answers read the log at the same time, because each needs megabytes.
-    pub(crate) reading: Arc<Semaphore>,
+    #[doc(hidden)]
+    pub reading: Arc<Semaphore>,
     /// Limits the watches of older client nodes.
-    pub(crate) watches: Arc<Semaphore>,
+    #[doc(hidden)]
+    pub watches: Arc<Semaphore>,
     /// How many keys follow the pages that were read last. Locked only to get or add one.
     pub(crate) page_counts: Arc<Mutex<PageCounts>>,
     /// The backup that is being made.
-    pub(crate) backups: Arc<Semaphore>,
+    #[doc(hidden)]
+    pub backups: Arc<Semaphore>,
 }
 
 impl LearnerHandle {
@@ -150,7 +159,8 @@ impl LearnerHandle {
     }
 
     /// Passes messages of a client node to the hub; `None` while the node stops.
-    pub(crate) async fn tell_hub(&self, channel: ChannelId, messages: Vec<ToHub>) -> Option<()> {
+    #[doc(hidden)]
+    pub async fn tell_hub(&self, channel: ChannelId, messages: Vec<ToHub>) -> Option<()> {
         self.inbox.send(Input::Call(Call::ToHub(channel, messages))).await.ok()
     }
 

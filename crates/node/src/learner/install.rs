@@ -5,17 +5,17 @@
 
 use std::pin::pin;
 
+use paxosd_core::paxos::codec::snapshot::Snapshot;
+use paxosd_core::paxos::learner::{Arrived, LearnerStatus};
+use paxosd_core::paxos::message::ToLearner;
 use tokio::sync::mpsc;
 use tracing::{info, warn};
 
 use super::log_writer::{Checked, LogWrite, Reopening};
 use super::read::Tail;
 use super::{Call, Task, TooManyReads};
-use crate::node::answer;
-use crate::node::inbox::Input;
-use crate::paxos::codec::snapshot::Snapshot;
-use crate::paxos::learner::{Arrived, LearnerStatus};
-use crate::paxos::message::ToLearner;
+use crate::answer;
+use crate::inbox::Input;
 
 pub(super) type Inbox = mpsc::Receiver<Input<ToLearner, Call>>;
 

@@ -5,6 +5,18 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::Context as _;
+use paxosd_core::paxos::codec::snapshot::Snapshot;
+use paxosd_core::paxos::journal::{JournalError, StorageError};
+use paxosd_core::paxos::log_file::{
+    Chore, Condition, LogFile, ReadAt, Reception, Retention, Supply, Transfer, Unpacked,
+    WrongMemory,
+};
+use paxosd_core::types::Slot;
+use paxosd_http::budget::OwnedPermit;
+use paxosd_storage::{
+    Directory, DiskError, Incoming, Segments, free_bytes, has_state_aside, snapshot_aside,
+};
+use paxosd_survey::files::NAMED_MAX;
 use tokio::sync::{mpsc, oneshot};
 use tracing::{debug, warn};
 
@@ -12,21 +24,9 @@ use super::chores::Chores;
 use super::log_writer::{Backlog, Checked, Kept, LogWrite, Progress, Reopening, Waker};
 use super::opening::{Loaded, open};
 use super::unwritten::Unwritten;
-use crate::budget::OwnedPermit;
-use crate::node::clock::Jumps;
-use crate::node::disk::{self, Order, Owner as _, SpaceReporter};
-use crate::node::{Shared, answer};
-use crate::paxos::codec::snapshot::Snapshot;
-use crate::paxos::journal::{JournalError, StorageError};
-use crate::paxos::log_file::{
-    Chore, Condition, LogFile, ReadAt, Reception, Retention, Supply, Transfer, Unpacked,
-    WrongMemory,
-};
-use crate::storage::{
-    Directory, DiskError, Incoming, Segments, free_bytes, has_state_aside, snapshot_aside,
-};
-use crate::survey::files::NAMED_MAX;
-use crate::types::Slot;
+use crate::clock::Jumps;
+use crate::disk::{self, Order, Owner as _, SpaceReporter};
+use crate::{Shared, answer};
 
 type Log = LogFile<Segments>;
 

@@ -5,24 +5,24 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use bytes::Bytes;
+use paxosd_core::kv::Store;
+use paxosd_core::paxos::codec::snapshot::Snapshot;
+use paxosd_core::paxos::log_file::{
+    Condition, Entry, LogFile, LogStart, Mark, StoredEntry, Supply, Transfer, Unpacked,
+};
+use paxosd_core::paxos::message::ToLearner;
+use paxosd_core::types::{Epoch, Slot};
+use paxosd_http::budget::{Budgets, MemoryBudget, OwnedPermit};
+use paxosd_storage::{Directory, Segments};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tracing::{Span, error};
 
 use super::Call;
 use super::log_thread::LogThread;
 use super::opening::Loaded;
-use crate::budget::{Budgets, MemoryBudget, OwnedPermit};
-use crate::kv::Store;
-use crate::node::Shared;
-use crate::node::disk::Owner;
-use crate::node::inbox::Input;
-use crate::paxos::codec::snapshot::Snapshot;
-use crate::paxos::log_file::{
-    Condition, Entry, LogFile, LogStart, Mark, StoredEntry, Supply, Transfer, Unpacked,
-};
-use crate::paxos::message::ToLearner;
-use crate::storage::{Directory, Segments};
-use crate::types::{Epoch, Slot};
+use crate::Shared;
+use crate::disk::Owner;
+use crate::inbox::Input;
 
 /// Writes that may wait for the disk. Their bytes reach their limit first.
 const KEEPS_WAITING_MAX: usize = 1 << 20;
@@ -351,9 +351,10 @@ impl Backlog {
 
 #[cfg(test)]
 mod tests {
+    use paxosd_storage::Identity;
+
     use super::*;
-    use crate::node::learner::read::entry_of;
-    use crate::storage::Identity;
+    use crate::learner::read::entry_of;
 
     fn backlog() -> (mpsc::Sender<LogWrite>, Backlog) {
         let (sender, keeps) = mpsc::channel(KEEPS_WAITING_MAX);
@@ -374,8 +375,8 @@ mod tests {
     #[test]
     fn before_the_first_write_the_old_slots_are_on_disk() {
         let dir = tempfile::tempdir().unwrap();
-        let node = crate::types::NodeId::new(7).unwrap();
-        let role = crate::types::Role::Learner;
+        let node = paxosd_core::types::NodeId::new(7).unwrap();
+        let role = paxosd_core::types::Role::Learner;
         let identity = Identity { cluster: "demo".to_owned(), node, role };
         let directory = Directory::open(dir.path(), &identity).unwrap();
         let segments = directory.segments(1 << 20).unwrap();

@@ -24,13 +24,29 @@ mod watches;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use paxosd_config::Config;
+use paxosd_core::backup::archive::Head;
+use paxosd_core::kv::Store;
+use paxosd_core::paxos::codec::snapshot::Snapshot;
+use paxosd_core::paxos::event::Event;
+pub use paxosd_core::paxos::learner::Known;
+use paxosd_core::paxos::learner::{self, Effect, Learner, ReadQueue};
+use paxosd_core::paxos::log_file::{CheckpointSchedule, Entry, LogStart, Mark, Marks, StateStream};
+pub use paxosd_core::paxos::log_file::{FoundCommand, Search};
+use paxosd_core::paxos::message::{Outbound, ToLearner};
+use paxosd_core::paxos::state_machine::StateMachine;
+use paxosd_core::types::{EpochId, FormatVersion, Index, Instant, LearnerId, Slot};
+use paxosd_core::watch::hub;
+use paxosd_storage::{Contents, Reader, Snapshots};
+use paxosd_survey::files::FileReport;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tracing::{error, info};
 
 use self::answers::Waiting;
 use self::aside::Turns;
 use self::catching_up::Marker;
-pub(crate) use self::handle::WATCHES_MAX;
+#[doc(hidden)]
+pub use self::handle::WATCHES_MAX;
 pub use self::handle::{Asker, Call, LearnerHandle, Start, TooManyReads};
 use self::log_writer::{LogWrite, LogWriter, Reopening};
 pub use self::read::{Caller, Missing, Origin, PieceBudget, Plan, Text, ValueSource, Wanted};
@@ -43,22 +59,6 @@ use self::watches::{CHANGES_PER_TURN, Watches};
 use super::Shared;
 use super::inbox::{Input, Received};
 use super::wakeups::{Wakeup, Wakeups};
-use crate::backup::archive::Head;
-use crate::config::Config;
-pub use crate::former::handlers::*;
-use crate::kv::Store;
-use crate::paxos::codec::snapshot::Snapshot;
-use crate::paxos::event::Event;
-pub use crate::paxos::learner::Known;
-use crate::paxos::learner::{self, Effect, Learner, ReadQueue};
-use crate::paxos::log_file::{CheckpointSchedule, Entry, LogStart, Mark, Marks, StateStream};
-pub use crate::paxos::log_file::{FoundCommand, Search};
-use crate::paxos::message::{Outbound, ToLearner};
-use crate::paxos::state_machine::StateMachine;
-use crate::storage::{Contents, Reader, Snapshots};
-use crate::survey::files::FileReport;
-use crate::types::{EpochId, FormatVersion, Index, Instant, LearnerId, Slot};
-use crate::watch::hub;
 
 /// The most inputs that are handled before their effects are carried out.
 const INPUTS_PER_TURN: usize = 1024;

@@ -4,9 +4,8 @@
 //! same message again.
 
 use bytes::Bytes;
-
-use crate::kv::Answer;
-use crate::paxos::message::{Notice, Outbound, ToGateway};
+use paxosd_core::kv::Answer;
+use paxosd_core::paxos::message::{Notice, Outbound, ToGateway};
 
 /// The most bytes that a notice needs in a message besides the answer of the keys.
 const NOTICE_BYTES: usize = 160;
@@ -54,11 +53,14 @@ fn bytes_of(notice: &Notice) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use paxosd_core::paxos::codec::frame::encode;
+    use paxosd_core::paxos::message::{Envelope, Message};
+    use paxosd_core::paxos::state_machine::Outcome;
+    use paxosd_core::types::{
+        Ballot, CommandId, LearnerId, NodeId, Revision, Sequence, SessionId, Slot,
+    };
+
     use super::*;
-    use crate::paxos::codec::frame::encode;
-    use crate::paxos::message::{Envelope, Message};
-    use crate::paxos::state_machine::Outcome;
-    use crate::types::{Ballot, CommandId, LearnerId, NodeId, Revision, Sequence, SessionId, Slot};
 
     const BYTES_MAX: usize = 50_000;
 

@@ -1,15 +1,15 @@
 //! Opens a learner's log, at its start and when it has lost trust in its state.
 
 use anyhow::Context as _;
+use paxosd_core::paxos::learner::{Learner, LearnerConfig};
+use paxosd_core::paxos::log_file::{CheckpointSchedule, LogFile, Mark, Opened};
+use paxosd_core::types::LearnerId;
+use paxosd_storage::{Directory, Segments};
 use tracing::info;
 
 use super::catching_up::Marker;
 use super::start::settings_of;
-use crate::node::{Shared, disk};
-use crate::paxos::learner::{Learner, LearnerConfig};
-use crate::paxos::log_file::{CheckpointSchedule, LogFile, Mark, Opened};
-use crate::storage::{Directory, Segments};
-use crate::types::LearnerId;
+use crate::{Shared, disk};
 
 /// What the learner's task gets from a log that was opened.
 #[derive(Debug)]

@@ -1,13 +1,14 @@
 //! The part of the learner's task that helps with repairs: it sends lost values to other learners,
 //! and begins again when its own state is wrong.
 
+use paxosd_core::paxos::learner::Duty;
+use paxosd_core::paxos::message::{Outbound, Repair, ToLearner};
+use paxosd_core::types::{Index, LearnerId};
+
 use super::Task;
 use super::install::Inbox;
 use super::log_writer::{LogWrite, Reopening};
 use super::opening::Loaded;
-use crate::paxos::learner::Duty;
-use crate::paxos::message::{Outbound, Repair, ToLearner};
-use crate::types::{Index, LearnerId};
 
 impl Task {
     /// Does what the learner asks for, and shows whether it is in trouble.

@@ -4,19 +4,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use paxosd_config::Config;
+use paxosd_core::paxos::learner::{LearnerSettings, ReadQueue};
+use paxosd_core::paxos::log_file::{Mark, Marks};
+use paxosd_core::paxos::message::ToLearner;
+use paxosd_core::types::{Index, Slot};
 use tokio::sync::{Semaphore, mpsc, watch};
 
 use super::log_writer::LogWriter;
 use super::opening::{Loaded, open};
 use super::read::{Pages, PieceBudget, Tail};
 use super::{Call, LearnerHandle, READING_MAX, Task, WATCHES_MAX, Watches};
-use crate::config::Config;
-use crate::node::inbox::Input;
-use crate::node::{Shared, disk};
-use crate::paxos::learner::{LearnerSettings, ReadQueue};
-use crate::paxos::log_file::{Mark, Marks};
-use crate::paxos::message::ToLearner;
-use crate::types::{Index, Slot};
+use crate::inbox::Input;
+use crate::{Shared, disk};
 
 /// Bytes of another learner's log that are fetched without a pause. A busy cluster writes that much
 /// in seconds, and it takes some tenths of a second to fetch.

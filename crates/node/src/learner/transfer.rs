@@ -1,14 +1,14 @@
 //! The part of the learner's task that serves other learners: it sends them entries and snapshots.
 
+use paxosd_core::paxos::learner::EntriesSource;
+use paxosd_core::paxos::log_file::{LogReader as _, StateStream, WrongMemory};
+use paxosd_core::paxos::message::{Accepted, Outbound, SnapshotPart};
+use paxosd_core::types::{LearnerId, Slot};
 use tokio::sync::oneshot;
 use tracing::{debug, error};
 
 use super::{Call, Task};
-use crate::node::inbox::Input;
-use crate::paxos::learner::EntriesSource;
-use crate::paxos::log_file::{LogReader as _, StateStream, WrongMemory};
-use crate::paxos::message::{Accepted, Outbound, SnapshotPart};
-use crate::types::{LearnerId, Slot};
+use crate::inbox::Input;
 
 impl Task {
     /// Finds delivered slots for another learner: in memory, or on disk with a thread that may
@@ -56,7 +56,7 @@ impl Task {
                 let read = |volume, offset, most| Ok(reader.bytes(volume, offset, most)?);
                 let found = stream.part(part.offset, &reader, read);
                 match &found {
-                    Ok(_) => crate::node::answer(back, stream),
+                    Ok(_) => crate::answer(back, stream),
                     Err(error) if error.cause::<WrongMemory>().is_some() => shared.disk.scrub_now(),
                     Err(error) => debug!(%error, "cannot send the current state"),
                 }

@@ -2,11 +2,12 @@
 
 use std::slice;
 
+use paxosd_core::paxos::journal::JournalError;
+use paxosd_core::paxos::log_file::{Entry, LogFile, Mark};
+use paxosd_core::types::Epoch;
+use paxosd_storage::Segments;
+
 use super::log_writer::{TURN_BYTES, bytes_of};
-use crate::paxos::journal::JournalError;
-use crate::paxos::log_file::{Entry, LogFile, Mark};
-use crate::storage::Segments;
-use crate::types::Epoch;
 
 /// When so many bytes wait, the learner takes no more slots.
 const BYTES_MAX: usize = 16 << 20;

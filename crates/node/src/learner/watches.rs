@@ -4,13 +4,13 @@
 use std::collections::BTreeMap;
 use std::mem;
 
+use paxosd_core::types::Instant;
+use paxosd_core::watch::hub::{Effect, Input};
+use paxosd_core::watch::{ChannelId, FromHub, Hub, Settings};
+use paxosd_etcd::events::encoded_len;
 use tokio::sync::mpsc;
 
 use super::Task;
-use crate::etcd::events::encoded_len;
-use crate::types::Instant;
-use crate::watch::hub::{Effect, Input};
-use crate::watch::{ChannelId, FromHub, Hub, Settings};
 
 /// The most channels of a hub. Each client node has at most two.
 const CHANNELS_MAX: usize = 512;
@@ -26,9 +26,11 @@ pub(super) const CHANGES_PER_TURN: usize = 10_000;
 #[derive(Debug)]
 pub struct HubChannel {
     /// Its number, for [`Call::ToHub`](super::Call::ToHub).
-    pub(crate) id: ChannelId,
+    #[doc(hidden)]
+    pub id: ChannelId,
     /// What the hub sends in each turn.
-    pub(crate) messages: mpsc::Receiver<Vec<FromHub>>,
+    #[doc(hidden)]
+    pub messages: mpsc::Receiver<Vec<FromHub>>,
 }
 
 /// The hub of a learner, with its channels.

@@ -4,24 +4,24 @@ use std::task::Poll;
 use std::time::Duration;
 
 use hyper::StatusCode;
+use paxosd_config::{Config, MachineConfig};
+use paxosd_core::gossip::Host;
+use paxosd_core::paxos::machines::{CallRefusal, MACHINES_KEY, MemberCall, first_table};
+use paxosd_core::paxos::proposer::Calling;
+use paxosd_core::types::NodeId;
+use paxosd_core::types::machines::{Machine, Table};
+use paxosd_http::{Address, ClientError};
+use paxosd_storage::roster::TableEpoch;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use crate::config::{Config, MachineConfig};
-use crate::gossip::Host;
-use crate::http::{Address, ClientError};
-use crate::node::Shared;
-use crate::node::gossip::{Call, GossipHandle};
-use crate::node::proposer::ProposerHandle;
-use crate::paxos::machines::{CallRefusal, MACHINES_KEY, MemberCall, first_table};
-use crate::paxos::proposer::Calling;
-use crate::storage::roster::TableEpoch;
-use crate::types::NodeId;
-use crate::types::machines::{Machine, Table};
+use crate::Shared;
+use crate::gossip::{Call, GossipHandle};
+use crate::proposer::ProposerHandle;
 
 /// Where a proposer takes a [`CallRequest`].
-pub(crate) const PATH: &str = "/members/machines";
+pub const PATH: &str = "/members/machines";
 
 /// How often a call takes a step, and how often it looks for a leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -31,32 +31,28 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 const MARGIN: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct CallRequest {
-    pub(crate) call: MemberCall,
+pub struct CallRequest {
+    pub call: MemberCall,
     /// Present if a node passes the call on to the leader: see [`Calling::has_begun`].
-    pub(crate) has_begun: Option<bool>,
+    pub has_begun: Option<bool>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct CallResponse {
+pub struct CallResponse {
     /// There is no epoch if the cluster has no table, and the call has changed nothing.
-    pub(crate) result: Result<Option<TableEpoch>, CallRefusal>,
-    pub(crate) has_begun: bool,
+    pub result: Result<Option<TableEpoch>, CallRefusal>,
+    pub has_begun: bool,
 }
 
 impl CallResponse {
     /// Whether the change may have happened, or may still happen, despite a refusal.
-    pub(crate) const fn is_unknown(&self) -> bool {
+    pub const fn is_unknown(&self) -> bool {
         self.has_begun && matches!(self.result, Err(CallRefusal::NotLeader | CallRefusal::Timeout))
     }
 }
 
 /// Asks whoever leads, until a leader has decided or `timeout` has passed.
-pub(crate) async fn ask_leader(
-    shared: &Shared,
-    call: MemberCall,
-    timeout: Duration,
-) -> CallResponse {
+pub async fn ask_leader(shared: &Shared, call: MemberCall, timeout: Duration) -> CallResponse {
     let (deadline, mut has_begun) = (Instant::now() + timeout, false);
     while Instant::now() < deadline {
         if let Some(leader) = shared.leader_node() {
@@ -114,7 +110,7 @@ const fn no_leader(has_begun: bool) -> CallResponse {
 }
 
 /// Runs a call at this node's proposer. `None` while the node stops.
-pub(crate) async fn run_here(
+pub async fn run_here(
     (shared, proposer, gossip): (&Shared, &ProposerHandle, &GossipHandle),
     CallRequest { call, has_begun }: CallRequest,
     timeout: Duration,
@@ -156,7 +152,7 @@ fn exposed_key(shared: &Shared, call: &MemberCall) -> Option<u32> {
 }
 
 /// Why the machines could not run with the address in `call`. The leader refuses one that is taken.
-pub(crate) fn address_fault(shared: &Shared, call: &MemberCall) -> Option<String> {
+pub fn address_fault(shared: &Shared, call: &MemberCall) -> Option<String> {
     let config = shared.config();
     let of_file = || Some(Table::of_file(&config.lines()?, MachineConfig::id_groups()));
     let table = shared.roster().map(|it| it.table().clone()).or_else(of_file)?;

@@ -14,46 +14,46 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use paxosd_core::paxos::machines::{MemberCall, gets_key};
+use paxosd_core::types::machines::{Entry, PeerAddress, Table};
+use paxosd_http::access::hash;
+use paxosd_storage::roster::TableEpoch;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::task::spawn_blocking;
 
 use super::calls::ask_leader;
 use super::{TIMEOUT, dialled, keyless_client};
-use crate::http::access::hash;
-use crate::node::Shared;
-use crate::node::access::NamedFile;
-use crate::node::audit::Origin;
-use crate::paxos::machines::{MemberCall, gets_key};
-use crate::storage::roster::TableEpoch;
-use crate::types::machines::{Entry, PeerAddress, Table};
+use crate::Shared;
+use crate::access::NamedFile;
+use crate::audit::Origin;
 
 /// Where a proposer takes a [`JoinRequest`].
-pub(crate) const PATH: &str = "/members/join";
+pub const PATH: &str = "/members/join";
 
 /// Where the new machine shows its [`proof`], and takes a [`KeyDelivery`].
-pub(crate) const CHECK_PATH: &str = "/peer/joining";
+pub const CHECK_PATH: &str = "/peer/joining";
 
 /// How long each of the two calls at the leader may take.
-pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+pub const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The longest name in etcd's API. Each epoch has all names.
-pub(crate) const NAME_BYTES_MAX: usize = 255;
+pub const NAME_BYTES_MAX: usize = 255;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct JoinRequest {
-    pub(crate) address: PeerAddress,
+pub struct JoinRequest {
+    pub address: PeerAddress,
     /// Its number, if its file or its data allow no other.
-    pub(crate) number: Option<u64>,
+    pub number: Option<u64>,
     /// Its name in etcd's API.
-    pub(crate) name: Option<String>,
+    pub name: Option<String>,
     /// A random text.
-    pub(crate) secret: String,
+    pub secret: String,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "verdict", content = "detail")]
-pub(crate) enum JoinResponse {
+pub enum JoinResponse {
     /// The table of this epoch has the machine, with this number.
     Welcome(TableEpoch, u64),
     /// The member of the cluster with this name knows no table.
@@ -65,10 +65,10 @@ pub(crate) enum JoinResponse {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(crate) struct KeyDelivery {
-    pub(crate) secret: String,
+pub struct KeyDelivery {
+    pub secret: String,
     /// The text of the file with the nodes' keys.
-    pub(crate) keys: String,
+    pub keys: String,
 }
 
 impl JoinRequest {
@@ -78,12 +78,12 @@ impl JoinRequest {
 }
 
 /// Shows that the listener knows `secret`, and does not give it away.
-pub(crate) fn proof(secret: &str) -> String {
+pub fn proof(secret: &str) -> String {
     STANDARD.encode(hash(secret.as_bytes()))
 }
 
 /// Answers a machine that has proved nothing yet.
-pub(crate) async fn answer(shared: &Shared, request: &JoinRequest) -> JoinResponse {
+pub async fn answer(shared: &Shared, request: &JoinRequest) -> JoinResponse {
     let Some(roster) = shared.roster() else {
         return JoinResponse::NoTable(shared.config().cluster.name.clone());
     };

@@ -4,15 +4,20 @@
 //! `calls` takes a call to the leader, `joins` lets a new machine in, and `report` tells people
 //! what waits.
 
-pub(crate) mod calls;
-pub(crate) mod joins;
-pub(crate) mod report;
+pub mod calls;
+pub mod joins;
+pub mod report;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use paxosd_core::paxos::machines::{MACHINES_KEY, Roster, file_report};
+use paxosd_core::types::Role;
+use paxosd_core::types::machines::{Machine, PeerAddress};
+use paxosd_http::{Address, ClusterId, HttpClient};
+use paxosd_storage::roster::{TableEpoch, store};
 use serde_json::{Value, json};
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
@@ -22,14 +27,9 @@ use super::Shared;
 use super::clock::next_second;
 use super::gossip::{Call, GossipHandle};
 use super::start::client_limits;
-use crate::http::{Address, ClusterId, HttpClient};
-use crate::paxos::machines::{MACHINES_KEY, Roster, file_report};
-use crate::storage::roster::{TableEpoch, store};
-use crate::types::Role;
-use crate::types::machines::{Machine, PeerAddress};
 
 /// Where a learner takes an epoch from a machine that it may not know.
-pub(crate) const EPOCH_PATH: &str = "/peer/epoch";
+pub const EPOCH_PATH: &str = "/peer/epoch";
 
 /// How long another machine may take for a short response.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -175,7 +175,7 @@ fn keyless_client(shared: &Shared) -> HttpClient {
     HttpClient::with_tls(&client_limits(&shared.config()), shared.access.tls()).reading(64 << 10)
 }
 
-pub(crate) fn dialled(address: &PeerAddress) -> Address {
+pub fn dialled(address: &PeerAddress) -> Address {
     Address::new(&address.host, address.port)
 }
 

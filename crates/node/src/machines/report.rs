@@ -1,14 +1,15 @@
 //! Tells people and surveys what the table of machines has, and what waits.
 
-use crate::node::Shared;
-use crate::node::gossip::{Call, GossipHandle};
-use crate::paxos::machines::{MACHINES_KEY, Roster};
-use crate::survey::{MachineStage, PendingEdit, TableMachine, TableReport};
-use crate::types::Role;
-use crate::types::machines::Entry;
+use paxosd_core::paxos::machines::{MACHINES_KEY, Roster};
+use paxosd_core::types::Role;
+use paxosd_core::types::machines::Entry;
+use paxosd_survey::{MachineStage, PendingEdit, TableMachine, TableReport};
+
+use crate::Shared;
+use crate::gossip::{Call, GossipHandle};
 
 /// The table as this node knows it.
-pub(crate) fn table(shared: &Shared) -> Option<TableReport> {
+pub fn table(shared: &Shared) -> Option<TableReport> {
     let (roster, config) = (shared.roster()?, shared.config());
     let entries = &roster.table().entries;
     let shown = |entry: &Entry| TableMachine {
@@ -25,7 +26,7 @@ pub(crate) fn table(shared: &Shared) -> Option<TableReport> {
 }
 
 /// The edit that this proposer's file has, and the table lacks.
-pub(crate) async fn pending_edit(shared: &Shared, gossip: &GossipHandle) -> Option<PendingEdit> {
+pub async fn pending_edit(shared: &Shared, gossip: &GossipHandle) -> Option<PendingEdit> {
     let roster =
         shared.roster().filter(|it| !it.edit().is_empty() && shared.me.role == Role::Proposer)?;
     let view = gossip.ask(Call::View).await?;

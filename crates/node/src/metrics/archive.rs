@@ -7,11 +7,10 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use paxosd_core::types::Slot;
+use paxosd_survey::cluster::{Archived, Destination};
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-
-use crate::survey::cluster::{Archived, Destination};
-use crate::types::Slot;
 
 const FILE: &str = "archives.json";
 
@@ -23,12 +22,12 @@ const URL_CHARS_MAX: usize = 1024;
 type Reports = BTreeMap<String, (u64, u64)>;
 
 #[derive(Debug, Clone, Default)]
-pub(crate) struct ArchiveMetrics {
+pub struct ArchiveMetrics {
     slot: Gauge<u64, AtomicU64>,
     /// In seconds since 1970; 0 before the first report.
     complete_s: Gauge<u64, AtomicU64>,
     /// The setting `backup.max_age_s`.
-    pub(crate) max_age_s: Gauge<u64, AtomicU64>,
+    pub max_age_s: Gauge<u64, AtomicU64>,
     reports: Arc<Mutex<Reports>>,
     /// Locked while the file is written.
     file: Arc<Mutex<Option<PathBuf>>>,
@@ -46,7 +45,7 @@ impl ArchiveMetrics {
     }
 
     /// Writes the file, unless another thread does. This blocks.
-    pub(crate) fn save(&self) {
+    pub fn save(&self) {
         let Ok(file) = self.file.try_lock() else { return };
         let Some(file) = file.as_ref() else { return };
         let (beside, json) =
@@ -59,7 +58,7 @@ impl ArchiveMetrics {
     }
 
     /// A report for the archive at `url`. Older archivers leave that empty.
-    pub(crate) fn on_report_of(&self, url: &str, slot: Slot, age_ms: u64, now_ms: u64) {
+    pub fn on_report_of(&self, url: &str, slot: Slot, age_ms: u64, now_ms: u64) {
         self.on_report(slot, age_ms, now_ms);
         let mut reports = lock(&self.reports);
         // The clock was ahead at these.
@@ -70,11 +69,10 @@ impl ArchiveMetrics {
         reports.retain(|_, report| Some(*report) != oldest);
     }
 
-    pub(crate) fn destinations(&self, now_ms: u64) -> Vec<Destination> {
+    pub fn destinations(&self, now_ms: u64) -> Vec<Destination> {
         let named = |(url, &(complete_ms, slot)): (&String, &(u64, u64))| {
-            let archived =
-                Archived { age_s: (now_ms / 1000).checked_sub(complete_ms / 1000)?, slot };
-            (!url.is_empty()).then(|| Destination { url: url.clone(), archived })
+            let archived = Archived::new((now_ms / 1000).checked_sub(complete_ms / 1000)?, slot);
+            (!url.is_empty()).then(|| archived.at(url.clone()))
         };
         lock(&self.reports).iter().filter_map(named).collect()
     }
@@ -90,9 +88,9 @@ impl ArchiveMetrics {
     }
 
     /// The newest report.
-    pub(crate) fn newest(&self, now_ms: u64) -> Option<Archived> {
+    pub fn newest(&self, now_ms: u64) -> Option<Archived> {
         let complete_s = Some(self.complete_s.get()).filter(|at| *at > 0)?;
-        Some(Archived { age_s: (now_ms / 1000).checked_sub(complete_s)?, slot: self.slot.get() })
+        Some(Archived::new((now_ms / 1000).checked_sub(complete_s)?, self.slot.get()))
     }
 
     pub(super) fn register(&self, registry: &mut Registry) {

@@ -1,15 +1,16 @@
 //! The few metrics that a node reports when it is asked for the status of the cluster.
 
+use paxosd_survey::Measured;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 
 use super::{CERTIFICATE_ENDS, Durations, Metrics};
-use crate::survey::Measured;
 
 impl Metrics {
     /// The few metrics that surveys use.
-    pub(crate) fn measured(&self) -> Measured {
+    #[doc(hidden)]
+    pub fn measured(&self) -> Measured {
         let histogram = |durations: &Durations| durations.cumulative().into();
         Measured {
             version: Some(env!("CARGO_PKG_VERSION").to_owned()),
@@ -49,12 +50,13 @@ impl Metrics {
 mod tests {
     use std::time::Duration;
 
+    use paxosd_config::{Config, Env};
+
     use super::*;
-    use crate::config::{Config, Env};
 
     #[test]
     fn it_is_a_part_of_all_metrics() {
-        let text = include_str!("../../../config/cluster.yaml").to_owned();
+        let text = include_str!("../../../../config/cluster.yaml").to_owned();
         let config = Config::parse("cluster.yaml".to_owned(), text, &Env::new()).unwrap();
         let metrics = Metrics::new(&config.nodes[0]);
         metrics.read(Duration::from_millis(3));

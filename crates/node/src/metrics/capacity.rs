@@ -2,9 +2,8 @@
 
 use std::sync::atomic::AtomicU64;
 
+use paxosd_survey::capacity::{Capacity, Disk, KeyStore};
 use prometheus_client::registry::Registry;
-
-use crate::survey::capacity::{Capacity, Disk, KeyStore};
 
 type Gauge = prometheus_client::metrics::gauge::Gauge<u64, AtomicU64>;
 
@@ -25,7 +24,7 @@ const OF_STORE: [OfStore; 9] = [
 
 /// The gauges. They show 0 on a node that has no store, or no disk.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct CapacityGauges {
+pub struct CapacityGauges {
     store: [Gauge; OF_STORE.len()],
     disk_free: Gauge,
     disk_size: Gauge,
@@ -43,7 +42,7 @@ impl CapacityGauges {
     }
 
     /// Sets the gauges of the store.
-    pub(crate) fn set_store(&self, keys: &KeyStore) {
+    pub fn set_store(&self, keys: &KeyStore) {
         for ((_, _, value), gauge) in OF_STORE.into_iter().zip(&self.store) {
             gauge.set(value(keys));
         }

@@ -1,20 +1,20 @@
 //! The figures of a process under the names that etcd's alerts and dashboard use. A name whose
 //! meaning paxosd does not measure is left out.
 
+use paxosd_core::paxos::state_machine::Outcome;
 use prometheus_client::encoding::text::encode_registry;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 
 use super::ResultLabels;
-use crate::node::{Roles, Shared};
-use crate::paxos::state_machine::Outcome;
+use crate::{Roles, Shared};
 
 /// The outcomes of writes that the cluster has not decided for their callers.
 const FAILED: [Outcome; 3] = [Outcome::NotApplied, Outcome::Pending, Outcome::Unknown];
 
 /// The metrics in `OpenMetrics`, without its last line.
-pub(crate) async fn etcd_text(shared: &Shared, roles: &Roles) -> String {
+pub async fn etcd_text(shared: &Shared, roles: &Roles) -> String {
     let (metrics, mut registry) = (&shared.metrics, Registry::default());
     for (name, help, value) in gauges(shared, roles).await {
         registry.register(name, help, ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX)));

@@ -2,11 +2,10 @@
 
 use std::sync::atomic::AtomicU64;
 
+use paxosd_survey::files::FileReport;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-
-use crate::survey::files::FileReport;
 
 /// The name and the help of a gauge, and its value.
 type OfReport = (&'static str, &'static str, fn(&FileReport) -> u64);
@@ -25,7 +24,7 @@ const OF_REPORT: [OfReport; 5] = [
 
 /// They show 0 on a node that has no files.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct FileMetrics {
+pub struct FileMetrics {
     gauges: [Gauge<u64, AtomicU64>; OF_REPORT.len()],
     pub(crate) repaired: Counter,
 }
@@ -42,7 +41,7 @@ impl FileMetrics {
         }
     }
 
-    pub(crate) fn set(&self, report: &FileReport) {
+    pub fn set(&self, report: &FileReport) {
         for (gauge, (_, _, value)) in self.gauges.iter().zip(OF_REPORT) {
             gauge.set(value(report));
         }

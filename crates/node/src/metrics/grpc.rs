@@ -2,12 +2,11 @@
 
 use std::time::Instant;
 
+use paxosd_etcd::{Error, Rpc};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
-
-use crate::etcd::{Error, Rpc};
 
 type Labels<const COUNT: usize> = [(&'static str, &'static str); COUNT];
 
@@ -20,7 +19,7 @@ const CODES: [&str; 17] = [
 ];
 
 #[derive(Debug, Clone)]
-pub(crate) struct GrpcMetrics {
+pub struct GrpcMetrics {
     started: Family<Labels<3>, Counter>,
     handled: Family<Labels<4>, Counter>,
     seconds: Family<Labels<3>, Histogram>,
@@ -28,7 +27,7 @@ pub(crate) struct GrpcMetrics {
 
 /// A call under way. If it is dropped, it counts as cancelled. The default counts nothing.
 #[derive(Debug, Default)]
-pub(crate) struct CountedCall(Option<(GrpcMetrics, Rpc, Instant)>);
+pub struct CountedCall(Option<(GrpcMetrics, Rpc, Instant)>);
 
 impl GrpcMetrics {
     pub(super) fn new() -> Self {
@@ -37,7 +36,7 @@ impl GrpcMetrics {
         Self { started: Family::default(), handled: Family::default(), seconds }
     }
 
-    pub(crate) fn begin(&self, rpc: Rpc) -> CountedCall {
+    pub fn begin(&self, rpc: Rpc) -> CountedCall {
         CountedCall((rpc != Rpc::Unknown).then(|| {
             self.started.get_or_create(&labels(rpc)).inc();
             (self.clone(), rpc, Instant::now())
@@ -52,7 +51,7 @@ impl GrpcMetrics {
 }
 
 impl CountedCall {
-    pub(crate) fn end(mut self, error: Option<&Error>) {
+    pub fn end(mut self, error: Option<&Error>) {
         let number = error.map_or(0, |error| error.code.number());
         self.count(CODES.get(usize::from(number)).unwrap_or(&"Unknown"));
     }

@@ -16,6 +16,8 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
+use paxosd_config::NodeConfig;
+use paxosd_core::paxos::state_machine::Outcome;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::encoding::text::{encode, encode_registry};
 use prometheus_client::metrics::counter::Counter;
@@ -29,13 +31,13 @@ use tokio::sync::watch;
 use self::archive::ArchiveMetrics;
 use self::capacity::CapacityGauges;
 use self::durations::Durations;
-pub(crate) use self::etcd::etcd_text;
+#[doc(hidden)]
+pub use self::etcd::etcd_text;
 use self::files::FileMetrics;
-pub(crate) use self::grpc::CountedCall;
+#[doc(hidden)]
+pub use self::grpc::CountedCall;
 use self::grpc::GrpcMetrics;
 pub use self::watches::WatchMetrics;
-use crate::config::NodeConfig;
-use crate::paxos::state_machine::Outcome;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct HttpLabels {
@@ -142,7 +144,8 @@ pub struct Gauges {
     /// TLS.
     pub certificate_ends: Gauge,
     /// From when a certificate of that chain should be replaced, likewise.
-    pub(crate) certificate_due: Gauge,
+    #[doc(hidden)]
+    pub certificate_due: Gauge,
     /// Whether this node refuses its files of tokens, keys or certificates: 1 or 0.
     pub credentials_refused: Gauge,
     /// Whether this client or proposer reaches no working leader: 1 or 0.
@@ -150,10 +153,13 @@ pub struct Gauges {
     /// How many nodes this one reaches only through another node.
     pub detours: Gauge<u64, AtomicU64>,
     /// The highest share of a limit that callers use, in percent.
-    pub(crate) limit_used: Gauge<u64, AtomicU64>,
+    #[doc(hidden)]
+    pub limit_used: Gauge<u64, AtomicU64>,
     /// How many users this node knows, and the version of its copy.
-    pub(crate) users: Gauge<u64, AtomicU64>,
-    pub(crate) users_version: Gauge<u64, AtomicU64>,
+    #[doc(hidden)]
+    pub users: Gauge<u64, AtomicU64>,
+    #[doc(hidden)]
+    pub users_version: Gauge<u64, AtomicU64>,
     twins: Gauge,
     acceptors: Gauge,
     acceptors_missing: Gauge,
@@ -294,11 +300,13 @@ impl Metrics {
         move |took| disk_sync.observe(took.as_secs_f64())
     }
 
-    pub(crate) const fn grpc(&self) -> &GrpcMetrics {
+    #[doc(hidden)]
+    pub const fn grpc(&self) -> &GrpcMetrics {
         &self.grpc
     }
 
-    pub(crate) const fn archive(&self) -> &ArchiveMetrics {
+    #[doc(hidden)]
+    pub const fn archive(&self) -> &ArchiveMetrics {
         &self.archive
     }
 
@@ -386,12 +394,14 @@ impl Metrics {
     }
 
     /// The gauges of the store, the disk and the memory.
-    pub(crate) const fn capacity(&self) -> &CapacityGauges {
+    #[doc(hidden)]
+    pub const fn capacity(&self) -> &CapacityGauges {
         &self.capacity
     }
 
     /// The metrics of damaged files.
-    pub(crate) const fn files(&self) -> &FileMetrics {
+    #[doc(hidden)]
+    pub const fn files(&self) -> &FileMetrics {
         &self.files
     }
 
@@ -515,10 +525,10 @@ fn set(gauge: &Gauge, count: usize) {
 
 #[cfg(test)]
 mod tests {
+    use paxosd_config::{Config, Env};
     use testkit::documents::{assert_same, codes, path, read, rows};
 
     use super::*;
-    use crate::config::{Config, Env};
 
     #[test]
     fn the_manual_lists_every_metric() {

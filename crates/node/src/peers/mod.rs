@@ -5,19 +5,19 @@ pub(super) mod relay;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use paxosd_core::paxos::codec::frame::Parts;
+use paxosd_core::paxos::detours::{Detours, Hops};
+use paxosd_core::paxos::message::{Envelope, Outbound};
+use paxosd_core::types::{
+    AcceptorId, EpochId, FormatVersion, Instant, LearnerId, NodeId, ProposerId, Role,
+};
+use paxosd_http::Address;
+use paxosd_http::link::Links;
 use tokio::sync::watch;
 use tracing::debug;
 
 use self::relay::Relay;
 use super::neighbours::Neighbours;
-use crate::http::Address;
-use crate::http::link::Links;
-use crate::paxos::codec::frame::Parts;
-use crate::paxos::detours::{Detours, Hops};
-use crate::paxos::message::{Envelope, Outbound};
-use crate::types::{
-    AcceptorId, EpochId, FormatVersion, Instant, LearnerId, NodeId, ProposerId, Role,
-};
 
 /// Another node, as the configuration or gossip describes it.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -5,27 +5,27 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use paxosd_config::{Config, NodeConfig};
+use paxosd_core::paxos::detours::{Detours, Hops};
+use paxosd_core::paxos::message::Envelope;
+use paxosd_core::types::{Instant, NodeId};
 use tracing::{info, warn};
 
-use crate::config::{Config, NodeConfig};
-use crate::node::Shared;
-use crate::node::clock::Clock;
-use crate::node::wakeups::{Wakeup, Wakeups};
-use crate::paxos::detours::{Detours, Hops};
-use crate::paxos::message::Envelope;
-use crate::types::{Instant, NodeId};
+use crate::Shared;
+use crate::clock::Clock;
+use crate::wakeups::{Wakeup, Wakeups};
 
 /// The detours of a node. All its roles and links use them, so they are behind a lock. While there
 /// is no detour, only heartbeats take it.
 #[derive(Debug)]
-pub(in crate::node) struct Relay {
+pub(crate) struct Relay {
     clock: Clock,
     detours: Mutex<Detours>,
     has_routes: AtomicBool,
 }
 
 impl Relay {
-    pub(in crate::node) fn new(me: &NodeConfig, config: &Config, clock: Clock) -> Self {
+    pub(crate) fn new(me: &NodeConfig, config: &Config, clock: Clock) -> Self {
         let detours = Detours::new(me.id, me.role, clock.now(), timeout_of(config));
         Self { clock, detours: Mutex::new(detours), has_routes: AtomicBool::new(false) }
     }
@@ -78,7 +78,7 @@ impl Relay {
 }
 
 /// Starts the task that gives the detours their time, their peers and their timeout.
-pub(in crate::node) fn start(shared: &Arc<Shared>) {
+pub(crate) fn start(shared: &Arc<Shared>) {
     shared.tracker.spawn(run(shared.clone()));
 }
 

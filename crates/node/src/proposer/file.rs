@@ -5,18 +5,18 @@
 
 use std::sync::Arc;
 
+use paxosd_config::Config;
+pub use paxosd_core::paxos::edits::Edits;
+use paxosd_core::paxos::edits::{FilePlan, OtherNodes, RECORD_KEY, REPORT_KEY};
+use paxosd_core::paxos::proposer::{ChangeRefusal, Members};
+use paxosd_core::types::{Ballot, Epoch, LearnerId, NodeId, ProposerId, Role};
+use paxosd_survey::PendingEdit;
 use tracing::info;
 
 use super::ProposerHandle;
-use crate::config::Config;
-use crate::node::clock::next_second;
-use crate::node::gossip::{Call, GossipHandle};
-use crate::node::{Roles, Shared};
-pub use crate::paxos::edits::Edits;
-use crate::paxos::edits::{FilePlan, OtherNodes, RECORD_KEY, REPORT_KEY};
-use crate::paxos::proposer::{ChangeRefusal, Members};
-use crate::survey::PendingEdit;
-use crate::types::{Ballot, Epoch, LearnerId, NodeId, ProposerId, Role};
+use crate::clock::next_second;
+use crate::gossip::{Call, GossipHandle};
+use crate::{Roles, Shared};
 
 /// The key under which a proposer publishes the ballot of a leader that its file removes.
 const REMOVED_LEADER_KEY: &str = "file_removes";
@@ -33,7 +33,8 @@ pub(super) fn listed(config: &Config) -> Members {
 }
 
 /// What the file asks for and the cluster does not have, by what this node knows now.
-pub(crate) async fn plan(
+#[doc(hidden)]
+pub async fn plan(
     shared: &Shared,
     proposer: &ProposerHandle,
     gossip: &GossipHandle,
@@ -51,7 +52,8 @@ pub(crate) async fn plan(
 }
 
 /// The `plan` as people and programs get it. `None` if it changes no member, and needs no person.
-pub(crate) fn shown(shared: &Shared, plan: &FilePlan, epoch: &Epoch) -> Option<PendingEdit> {
+#[doc(hidden)]
+pub fn shown(shared: &Shared, plan: &FilePlan, epoch: &Epoch) -> Option<PendingEdit> {
     let (added, removed) = plan.edit.against(epoch);
     let is_shown = !added.is_empty() || !removed.is_empty() || !plan.unconfirmed_by.is_empty();
     is_shown.then(|| PendingEdit {
@@ -64,11 +66,8 @@ pub(crate) fn shown(shared: &Shared, plan: &FilePlan, epoch: &Epoch) -> Option<P
 }
 
 /// The edit that the file of this node has and the members lack, if it is a proposer.
-pub(crate) async fn pending(
-    shared: &Shared,
-    roles: &Roles,
-    gossip: &GossipHandle,
-) -> Option<PendingEdit> {
+#[doc(hidden)]
+pub async fn pending(shared: &Shared, roles: &Roles, gossip: &GossipHandle) -> Option<PendingEdit> {
     let proposer = roles.proposer.as_ref()?;
     let epoch = proposer.members().await?.0?;
     shown(shared, &plan(shared, proposer, gossip, &epoch).await?, &epoch)

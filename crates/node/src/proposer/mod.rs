@@ -6,25 +6,24 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
+use paxosd_config::{Config, Keys};
+use paxosd_core::kv::NamedQuota;
+use paxosd_core::paxos::edits::{FilePlan, KnownFile};
+use paxosd_core::paxos::machines::CallRefusal;
+use paxosd_core::paxos::message::{Outbound, ToProposer};
+use paxosd_core::paxos::proposer::{
+    self, Calling, ChangeMembers, ChangeRefusal, Effect, HandOverRefusal, Peers, Proposer,
+    ProposerConfig, ProposerSettings, ProposerStatus,
+};
+use paxosd_core::types::{
+    Epoch, EpochId, FormatVersion, Incarnation, Instant, LearnerId, ProposerId, Role,
+};
 use tokio::sync::{mpsc, oneshot};
 
 use self::file::Edits;
 use super::Shared;
 use super::inbox::{Input, Received};
 use super::wakeups::{Wakeup, Wakeups};
-use crate::config::{Config, Keys};
-pub use crate::former::handlers::*;
-use crate::kv::NamedQuota;
-use crate::paxos::edits::{FilePlan, KnownFile};
-use crate::paxos::machines::CallRefusal;
-use crate::paxos::message::{Outbound, ToProposer};
-use crate::paxos::proposer::{
-    self, Calling, ChangeMembers, ChangeRefusal, Effect, HandOverRefusal, Peers, Proposer,
-    ProposerConfig, ProposerSettings, ProposerStatus,
-};
-use crate::types::{
-    Epoch, EpochId, FormatVersion, Incarnation, Instant, LearnerId, ProposerId, Role,
-};
 
 /// What the rest of the node asks of the proposer's task.
 #[derive(Debug)]
@@ -72,7 +71,8 @@ impl ProposerHandle {
     }
 
     /// What the file lists, and listed before; `None` while the node stops.
-    pub(crate) async fn edits(&self) -> Option<Edits> {
+    #[doc(hidden)]
+    pub async fn edits(&self) -> Option<Edits> {
         let (reply, edits) = oneshot::channel();
         self.0.send(Input::Call(Call::Edits(reply))).await.ok()?;
         edits.await.ok()
@@ -93,7 +93,8 @@ impl ProposerHandle {
     }
 
     /// Begins to apply the file, or says why not; `None` while the node stops.
-    pub(crate) async fn follow_file(&self, plan: FilePlan) -> Option<Result<(), ChangeRefusal>> {
+    #[doc(hidden)]
+    pub async fn follow_file(&self, plan: FilePlan) -> Option<Result<(), ChangeRefusal>> {
         let (reply, begun) = oneshot::channel();
         self.0.send(Input::Call(Call::FollowFile(Box::new(plan), reply))).await.ok()?;
         begun.await.ok()
@@ -107,10 +108,8 @@ impl ProposerHandle {
     }
 
     /// Begins to let `successor` lead, or says why not; `None` while the node stops.
-    pub(crate) async fn hand_over(
-        &self,
-        successor: ProposerId,
-    ) -> Option<Result<(), HandOverRefusal>> {
+    #[doc(hidden)]
+    pub async fn hand_over(&self, successor: ProposerId) -> Option<Result<(), HandOverRefusal>> {
         let (reply, begun) = oneshot::channel();
         self.0.send(Input::Call(Call::HandOver(successor, reply))).await.ok()?;
         begun.await.ok()

@@ -4,22 +4,21 @@ mod sampled;
 mod ticks;
 mod written;
 
-pub use self::sampled::Sample;
-
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use paxosd_config::Config;
+use paxosd_core::paxos::event::{Event, Names};
+use paxosd_core::paxos::message::ToAcceptor;
+use paxosd_core::paxos::state_machine::Delivered;
+use paxosd_core::types::{Ballot, Batch, NodeId, Slot};
 use tokio::sync::watch;
 use tracing::{info, trace};
 
+pub use self::sampled::Sample;
 use self::ticks::TickSlots;
 use self::written::Written;
 use super::clock::{Clock, rfc3339};
-use crate::config::Config;
-use crate::paxos::event::{Event, Names};
-use crate::paxos::message::ToAcceptor;
-use crate::paxos::state_machine::Delivered;
-use crate::types::{Ballot, Batch, NodeId, Slot};
 
 /// An event with its number and time.
 #[derive(Debug, Clone)]

@@ -2,8 +2,9 @@
 
 use std::sync::PoisonError;
 
+use paxosd_core::types::Slot;
+
 use super::{Entry, Ring, What};
-use crate::types::Slot;
 
 /// Which events to select.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,9 +46,10 @@ impl Ring {
 
 #[cfg(test)]
 mod tests {
+    use paxosd_core::paxos::event::Event;
+
     use super::*;
-    use crate::node::clock::Clock;
-    use crate::paxos::event::Event;
+    use crate::clock::Clock;
 
     #[test]
     fn events_of_some_slots_are_left_out() {

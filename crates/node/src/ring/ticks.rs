@@ -3,8 +3,8 @@
 
 use std::collections::VecDeque;
 
-use crate::paxos::event::Event;
-use crate::types::{Ballot, Slot};
+use paxosd_core::paxos::event::Event;
+use paxosd_core::types::{Ballot, Slot};
 
 /// How many of these slots are remembered. The events of a slot follow each other closely.
 const SLOTS_MAX: usize = 64;

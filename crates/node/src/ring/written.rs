@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use crate::paxos::state_machine::Delivered;
-use crate::types::Revision;
+use paxosd_core::paxos::state_machine::Delivered;
+use paxosd_core::types::Revision;
 
 /// So many bytes of a key are kept.
 const KEY_BYTES_MAX: usize = 48;

@@ -12,13 +12,13 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
+use paxosd_config::{Log, LogFormat, LogLevel};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::reload::{Error, Handle};
 
 pub use self::queue::LINES_DROPPED;
 use self::queue::Queue;
 use super::audit::TARGET;
-use crate::config::{Log, LogFormat, LogLevel};
 
 /// How long the process waits at its end until the last lines are written.
 const LAST_LINES_TIMEOUT: Duration = Duration::from_secs(1);

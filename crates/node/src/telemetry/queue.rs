@@ -136,8 +136,9 @@ fn write_whole(to: &mut impl Write, mut text: &[u8]) {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::io::{BufRead, BufReader, Read};
+
+    use super::*;
 
     const TIMEOUT: Duration = Duration::from_secs(10);
 

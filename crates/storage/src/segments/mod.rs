@@ -21,6 +21,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use paxosd_core::paxos::journal::{Extent, Generation, Position, Storage, StorageError};
 use rustix::fs::{Advice, StatFs, fadvise};
 
 use self::recycler::{Order, Recycler};
@@ -31,7 +32,6 @@ use super::direct::{Route, Writer, bytes_in};
 use super::newest::Newest;
 use super::whole::is_bad_sector;
 use super::{DiskError, Reader};
-use crate::paxos::journal::{Extent, Generation, Position, Storage, StorageError};
 
 /// The mark at the end of each file, after the segment.
 pub(super) const END: [u8; 8] = *b"PXSEGEND";
@@ -303,7 +303,7 @@ pub(super) fn forget_cached<'a>(
 }
 
 /// The bytes that new files in `dir` can still take. If that is not known, there is no limit.
-pub(crate) fn free_bytes(dir: &Path) -> u64 {
+pub fn free_bytes(dir: &Path) -> u64 {
     match rustix::fs::statfs(dir) {
         Ok(found) if found.f_files > 0 && found.f_ffree == 0 => 0,
         Ok(found) if found.f_blocks > 0 => {

@@ -8,10 +8,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use paxosd_core::paxos::journal::{Generation, Position};
+
 use super::shelf::Shelf;
-use crate::paxos::journal::{Generation, Position};
-use crate::storage::DiskError;
-use crate::storage::newest::Newest;
+use crate::DiskError;
+use crate::newest::Newest;
 
 /// Maximum number of orders that wait for the recycler.
 const ORDERS_MAX: usize = 64;

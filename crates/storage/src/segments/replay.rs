@@ -3,9 +3,9 @@
 use std::thread::{self, JoinHandle};
 
 use bytes::Bytes;
+use paxosd_core::paxos::journal::Generation;
 
-use crate::paxos::journal::Generation;
-use crate::storage::Reader;
+use crate::Reader;
 
 /// Only so much of a segment is read ahead. One of the default size ends before.
 const AHEAD_BYTES_MAX: usize = 17 << 20;

@@ -7,13 +7,13 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use paxosd_core::paxos::journal::{Extent, Generation};
 use rustix::fs::{FallocateFlags, IFlags, fallocate, fstatfs, ioctl_getflags, ioctl_setflags};
 
 use super::{BTRFS, END, END_BYTES, SPARE, SPARES_MAX, check_space, extent, names, path_of};
-use crate::paxos::journal::{Extent, Generation};
-use crate::storage::DiskError;
-use crate::storage::checkpoint::{make_directory, remove, sync_directory};
-use crate::storage::direct::{Route, Writer};
+use crate::DiskError;
+use crate::checkpoint::{make_directory, remove, sync_directory};
+use crate::direct::{Route, Writer};
 
 /// How many zeros to write at once.
 const ZEROS: usize = 256 << 10;

@@ -2,19 +2,19 @@
 
 use std::thread;
 
-use rustix::fs::{Mode, OFlags};
-
-use super::*;
-use crate::paxos::acceptor::{AcceptorConfig, Request};
-use crate::paxos::codec::record::{Record, Summary};
-use crate::paxos::durable::Durable;
-use crate::paxos::journal::{Journal, JournalError};
-use crate::paxos::message::ToAcceptor;
-use crate::storage::{Directory, Identity};
-use crate::types::{
+use paxosd_core::paxos::acceptor::{AcceptorConfig, Request};
+use paxosd_core::paxos::codec::record::{Record, Summary};
+use paxosd_core::paxos::durable::Durable;
+use paxosd_core::paxos::journal::{Journal, JournalError};
+use paxosd_core::paxos::message::ToAcceptor;
+use paxosd_core::types::{
     AcceptorId, Ballot, Batch, Epoch, FormatVersion, Incarnation, LearnerId, LogLimits, NodeId,
     ProposerId, Role, Slot, StorageId,
 };
+use rustix::fs::{Mode, OFlags};
+
+use super::*;
+use crate::{Directory, Identity};
 
 #[test]
 fn a_new_segment_size_is_used_from_the_next_start_on() {
@@ -345,7 +345,7 @@ fn summary() -> Summary {
         storage: StorageId(uuid::Uuid::from_u128(5)),
         epoch: None,
         slot: Slot::ZERO,
-        index: crate::types::Index::ZERO,
+        index: paxosd_core::types::Index::ZERO,
         format: FormatVersion::FIRST,
     }
 }

@@ -1,9 +1,10 @@
 //! Tests of whole, cut and damaged backups.
 
-use crate::backup::{Backup, BackupError, end_part, slots_part};
-use crate::paxos::log_file::StoredEntry;
-use crate::paxos::state_machine::StateMachine;
-use crate::storage::fixture::{backup_of, deliver};
+use paxosd_core::backup::{Backup, BackupError, end_part, slots_part};
+use paxosd_core::paxos::log_file::StoredEntry;
+use paxosd_core::paxos::state_machine::StateMachine;
+
+use crate::fixture::{backup_of, deliver};
 
 /// A backup begins with these bytes, and each part with a header.
 const MAGIC_BYTES: usize = 8;

@@ -4,14 +4,14 @@ use std::fs;
 use std::path::Path;
 
 use bytes::Bytes;
+use paxosd_core::paxos::codec::record::{Record, Summary};
+use paxosd_core::paxos::journal::{Generation, Journal, Recovery};
+use paxosd_core::types::{Batch, FormatVersion, Role, Slot, StorageId};
 use uuid::Uuid;
 
-use crate::paxos::codec::record::{Record, Summary};
-use crate::paxos::journal::{Generation, Journal, Recovery};
-use crate::storage::fixture::{ballot, node};
-use crate::storage::segments::{DIRECTORY, SPARE, SPARES_MAX};
-use crate::storage::{Directory, Identity, Segments};
-use crate::types::{Batch, FormatVersion, Role, Slot, StorageId};
+use crate::fixture::{ballot, node};
+use crate::segments::{DIRECTORY, SPARE, SPARES_MAX};
+use crate::{Directory, Identity, Segments};
 
 #[test]
 fn the_journal_works_on_a_disk() {

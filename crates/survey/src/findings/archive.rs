@@ -3,18 +3,19 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use paxosd_core::types::Role;
+
 use super::{Kind, Picture, finding};
-use crate::survey::cluster::{Archived, Destination, Finding};
-use crate::types::Role;
+use crate::cluster::{Archived, Destination, Finding};
 
 impl Picture<'_> {
     /// The newest report that any learner has.
-    pub(in crate::survey) fn archived(&self) -> Option<Archived> {
+    pub(crate) fn archived(&self) -> Option<Archived> {
         self.nodes.iter().filter_map(|seen| seen.state()?.archive).min_by_key(|it| it.age_s)
     }
 
     /// The same for each place, the newest first.
-    pub(in crate::survey) fn destinations(&self) -> Vec<Destination> {
+    pub(crate) fn destinations(&self) -> Vec<Destination> {
         let states = self.nodes.iter().filter_map(|seen| seen.state());
         let mut all: Vec<_> = states.flat_map(|state| &state.archives).collect();
         all.sort_by_key(|it| (it.archived.age_s, Reverse(it.archived.slot)));

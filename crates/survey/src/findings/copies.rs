@@ -1,11 +1,12 @@
 //! Fewer copies than the configuration suggests. Once the acceptors have trimmed a write, only the
 //! learners that count are sure to have it.
 
+use paxosd_core::types::Role;
+
 use super::words::{all_of, verb};
 use super::{Findings, Kind, Picture, finding};
-use crate::survey::ask::AskedNode;
-use crate::survey::cluster::Severity;
-use crate::types::Role;
+use crate::ask::AskedNode;
+use crate::cluster::Severity;
 
 impl Picture<'_> {
     pub(super) fn copies(&self, found: &mut Findings) {

@@ -2,19 +2,19 @@
 
 use std::collections::BTreeMap;
 
+use paxosd_http::tls::{Expiry, Position, Renewal};
 use serde::Deserialize;
 
 use super::words::{all_of, verb};
 use super::{Findings, Kind, Picture, finding};
-use crate::http::tls::{Expiry, Position, Renewal};
-use crate::survey::ask::{ACCESS, AskedNode};
-use crate::survey::cluster::Finding;
-use crate::survey::{FailingLogins, Opening};
+use crate::ask::{ACCESS, AskedNode};
+use crate::cluster::Finding;
+use crate::{FailingLogins, Opening};
 
 /// What a node reports about these files. Older nodes report nothing.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
-pub(in crate::survey) struct Credentials {
+pub(crate) struct Credentials {
     /// Why it does not use them as they are.
     refused: Option<String>,
     expiry: Option<Expiry>,

@@ -1,11 +1,12 @@
 //! Damaged files, values that no learner has any more, and states that were outvoted.
 
+use paxosd_core::types::Role;
+
 use super::words::{argument, list};
 use super::{Findings, Kind, Picture, finding};
-use crate::survey::ask::AskedNode;
-use crate::survey::cluster::Finding;
-use crate::survey::files::FileReport;
-use crate::types::Role;
+use crate::ask::AskedNode;
+use crate::cluster::Finding;
+use crate::files::FileReport;
 
 impl Picture<'_> {
     pub(super) fn damage(&self, found: &mut Findings) {

@@ -1,11 +1,12 @@
 //! Problems with the data of the nodes. No election and no restart ends them.
 
+use paxosd_core::types::Role;
+use paxosd_http::OtherCluster;
+
 use super::words::{all_of, argument, verb};
 use super::{Kind, Picture, finding};
-use crate::http::OtherCluster;
-use crate::survey::ask::{AskedNode, EPOCH, Silence};
-use crate::survey::cluster::{Finding, Severity};
-use crate::types::Role;
+use crate::ask::{AskedNode, EPOCH, Silence};
+use crate::cluster::{Finding, Severity};
 
 impl Picture<'_> {
     /// Whether the cluster has worked before. If not, empty acceptors are new, and not lost.

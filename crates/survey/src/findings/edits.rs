@@ -1,11 +1,12 @@
 //! An edit of the configuration file that the members do not have yet.
 
+use paxosd_core::types::Role;
+
 use super::words::{all_of, list};
 use super::{Findings, Kind, Picture, finding};
-use crate::survey::PendingEdit;
-use crate::survey::ask::{ADDRESS, AskedNode};
-use crate::survey::cluster::Finding;
-use crate::types::Role;
+use crate::PendingEdit;
+use crate::ask::{ADDRESS, AskedNode};
+use crate::cluster::Finding;
 
 impl Picture<'_> {
     /// Replaces the findings about nodes that the edit is going to add: they need no command.

@@ -1,10 +1,11 @@
 //! Machines that were made to join a cluster, and do not find it.
 
+use paxosd_core::types::Role;
+
 use super::words::{all_of, verb};
 use super::{Kind, Picture, finding};
-use crate::survey::ask::AskedNode;
-use crate::survey::cluster::Finding;
-use crate::types::Role;
+use crate::ask::AskedNode;
+use crate::cluster::Finding;
 
 impl Picture<'_> {
     /// Why no cluster is formed, if learners wait to join one and none has restored a backup.

@@ -1,9 +1,9 @@
 //! Callers that nearly use up the connections or the watches of a node.
 
 use super::{Findings, Kind, Picture, finding};
-use crate::survey::ask::AskedNode;
-use crate::survey::cluster::Finding;
-use crate::survey::limits::{Limited, Used};
+use crate::ask::AskedNode;
+use crate::cluster::Finding;
+use crate::limits::{Limited, Used};
 
 /// From this share on, a limit is nearly reached.
 const NEAR_PERCENT: u64 = 80;

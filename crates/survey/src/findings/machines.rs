@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use super::words::{argument, list, start};
 use super::{Findings, Kind, Picture, finding};
-use crate::survey::ask::{AskedNode, Silence};
-use crate::survey::cluster::{Finding, Machine};
-use crate::survey::{MachineStage, TableMachine};
+use crate::ask::{AskedNode, Silence};
+use crate::cluster::{Finding, Machine};
+use crate::{MachineStage, TableMachine};
 
 impl Picture<'_> {
     /// The machine of a node, if the configuration has one.

@@ -34,12 +34,13 @@ mod writes;
 
 use std::collections::BTreeMap;
 
+use paxosd_core::types::{NodeId, Role};
+
 pub(super) use self::credentials::Credentials;
 use super::ask::AskedNode;
 use super::cluster::{Finding, Severity, Votes};
 use super::progress::Progress;
 use super::{Plan, id_in};
-use crate::types::{NodeId, Role};
 
 macro_rules! kinds {
     ($($(#[$doc:meta])* $kind:ident = $word:literal, $severity:ident;)+) => {

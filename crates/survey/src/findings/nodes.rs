@@ -2,14 +2,15 @@
 
 use std::cmp::Ordering;
 
+use paxosd_core::types::Role;
+
 use super::directories::is_of_a_namesake;
 use super::words::{all_of, argument, because, verb};
 use super::{Findings, Kind, Picture, finding};
-use crate::survey::ask::{ACCESS, ADDRESS, AskedNode, CAUGHT_UP, EPOCH, ONLY_CLUSTER, Silence};
-use crate::survey::cluster::Finding;
-use crate::survey::measured::precise;
-use crate::survey::progress::Progress;
-use crate::types::Role;
+use crate::ask::{ACCESS, ADDRESS, AskedNode, CAUGHT_UP, EPOCH, ONLY_CLUSTER, Silence};
+use crate::cluster::Finding;
+use crate::measured::precise;
+use crate::progress::Progress;
 
 /// A learner that lacks fewer values is not behind.
 const BEHIND_MIN: u64 = 1000;

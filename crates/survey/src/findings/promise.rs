@@ -5,11 +5,12 @@
 
 use std::collections::BTreeSet;
 
+use paxosd_core::types::Role;
+
 use super::words::{all_of, argument, verb};
 use super::{Findings, Kind, Picture, finding};
-use crate::survey::ask::AskedNode;
-use crate::survey::cluster::{Finding, Severity};
-use crate::types::Role;
+use crate::ask::AskedNode;
+use crate::cluster::{Finding, Severity};
 
 /// With fewer machines or acceptors, nobody expects the cluster to survive a loss.
 const REDUNDANT_FROM: usize = 3;

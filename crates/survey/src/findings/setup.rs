@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use super::words::{all_of, verb};
 use super::{Findings, Kind, Picture, finding};
-use crate::survey::ask::{AskedNode, Report};
-use crate::survey::cluster::Finding;
+use crate::ask::{AskedNode, Report};
+use crate::cluster::Finding;
 
 /// Fewer restarts within ten minutes are normal, for example during an upgrade.
 const RESTARTS_MIN: u64 = 3;

@@ -1,11 +1,12 @@
 //! A store or a disk that is full or nearly so, and machines that are too small for the store.
 
+use paxosd_core::types::Role;
+
 use super::words::{all_of, verb};
 use super::{Findings, Kind, Picture, finding};
-use crate::survey::ask::AskedNode;
-use crate::survey::capacity::{KeyStore, Shortage};
-use crate::survey::cluster::{Finding, Severity};
-use crate::types::Role;
+use crate::ask::AskedNode;
+use crate::capacity::{KeyStore, Shortage};
+use crate::cluster::{Finding, Severity};
 
 impl Picture<'_> {
     pub(super) fn space(&self, found: &mut Findings) {
@@ -56,7 +57,7 @@ impl Picture<'_> {
     }
 
     /// The store of the learner that is furthest ahead.
-    pub(in crate::survey) fn key_store(&self) -> Option<KeyStore> {
+    pub(crate) fn key_store(&self) -> Option<KeyStore> {
         let states = self.nodes.iter().filter_map(AskedNode::state);
         let stores = states.filter_map(|it| Some((it.delivered_slot, it.capacity.keys?)));
         stores.max_by_key(|(slot, _)| *slot).map(|(_, keys)| keys)

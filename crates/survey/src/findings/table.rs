@@ -1,13 +1,13 @@
 //! Machines that a call has added or moved, and that are not there yet.
 
 use super::{Findings, Kind, Picture, finding};
-use crate::survey::ask::{ACCESS, AskedNode};
-use crate::survey::cluster::Finding;
-use crate::survey::{MachineStage, TableMachine, TableReport};
+use crate::ask::{ACCESS, AskedNode};
+use crate::cluster::Finding;
+use crate::{MachineStage, TableMachine, TableReport};
 
 impl Picture<'_> {
     /// The newest table of machines that a node knows.
-    pub(in crate::survey) fn table(&self) -> Option<&TableReport> {
+    pub(crate) fn table(&self) -> Option<&TableReport> {
         self.nodes.iter().filter_map(|it| it.state()?.table.as_ref()).max_by_key(|it| it.epoch)
     }
 

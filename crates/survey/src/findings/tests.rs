@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use paxosd_http::OtherCluster;
 use serde_json::json;
 
 use super::*;
-use crate::http::OtherCluster;
-use crate::survey::ask::Silence;
-use crate::survey::cluster::Machine;
-use crate::survey::fixture::{healthy, ill, plan, report, seen, with};
-use crate::survey::measured::Measured;
-use crate::survey::surveyor::{leader, votes};
+use crate::ask::Silence;
+use crate::cluster::Machine;
+use crate::fixture::{healthy, ill, plan, report, seen, with};
+use crate::measured::Measured;
+use crate::surveyor::{leader, votes};
 
 /// What is found in `nodes`, the doubtful behind the certain.
 fn found_with(
@@ -478,7 +478,7 @@ fn every_kind_has_a_word_of_its_own_and_is_explained() {
     let page = testkit::documents::read("docs/reference/findings.md");
     for word in words {
         assert!(page.contains(&format!("`{word}`")), "findings.md does not explain {word}");
-        let portuguese = include_str!("../../api/page/portuguese.js");
+        let portuguese = testkit::documents::read("crates/api/src/page/portuguese.js");
         assert!(
             portuguese.contains(&format!("\n    {word}: ")),
             "the page cannot translate {word}"

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use paxosd_http::Address;
+use paxosd_http::link::Twin;
+
 use super::words::{all_of, verb};
 use super::{Findings, Kind, Picture, finding};
-use crate::http::Address;
-use crate::http::link::Twin;
-use crate::survey::ask::AskedNode;
+use crate::ask::AskedNode;
 
 impl Picture<'_> {
     /// One finding for each place where twins run. Call it last: it removes what twins cause.

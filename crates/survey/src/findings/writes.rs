@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use paxosd_core::types::Role;
+
 use super::words::{all_of, because, verb};
 use super::{Findings, Kind, Picture, finding};
-use crate::survey::ask::{ACCESS, AskedNode, Silence};
-use crate::survey::cluster::Finding;
-use crate::types::Role;
+use crate::ask::{ACCESS, AskedNode, Silence};
+use crate::cluster::Finding;
 
 /// What is said about unhealthy acceptors.
 const NO_VOTE: (&str, &str) = ("does not vote", "do not vote");
@@ -19,7 +20,7 @@ const FILLING_PERCENT: u64 = 50;
 
 impl Picture<'_> {
     /// Whether a write would succeed.
-    pub(in crate::survey) fn can_write(&self) -> bool {
+    pub(crate) fn can_write(&self) -> bool {
         let is_learned = self.with_role(Role::Learner).any(AskedNode::is_healthy);
         self.leader.is_some()
             && self.has_quorum()

@@ -3,15 +3,15 @@
 use std::path::Path;
 
 use bytes::Bytes;
+use paxosd_config::Env;
+use paxosd_core::backup::Backup;
+use paxosd_core::kv::{KeyRange, Store};
 
 use super::Import;
-use crate::backup::Backup;
-use crate::cli::archive::showing;
-use crate::cli::args::ImportArgs;
-use crate::cli::backup::{input, unusable};
-use crate::cli::exit::Failure;
-use crate::config::Env;
-use crate::kv::{KeyRange, Store};
+use crate::archive::showing;
+use crate::args::ImportArgs;
+use crate::backup::{input, unusable};
+use crate::exit::Failure;
 
 pub(super) async fn import(args: &ImportArgs, env: &Env) -> Result<(), Failure> {
     let store = showing("reading the backup", None, || read(&args.file))?;

@@ -7,12 +7,12 @@ use std::path::Path;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use paxosd_config::Encoding;
+use paxosd_etcd::messages::KeyValue;
 
-use crate::cli::exit::{Exit, Failure};
-use crate::cli::input::Lines;
-use crate::cli::keys::export::KeyLine;
-use crate::config::Encoding;
-use crate::etcd::messages::KeyValue;
+use crate::exit::{Exit, Failure};
+use crate::input::Lines;
+use crate::keys::export::KeyLine;
 
 /// So many bytes of a file tell what it is.
 const HEAD_BYTES: u64 = 4096;

@@ -17,6 +17,14 @@ use std::path::Path;
 use bytes::Bytes;
 use paxosd_client::internal::{Call, Effect, Raised};
 use paxosd_client::{Client, ErrorKind};
+use paxosd_config::{Env, Limits};
+use paxosd_core::kv::RAISE_MAX;
+use paxosd_core::types::Role;
+use paxosd_etcd::messages::{
+    KeyValue, LeaseGrantRequest, LeaseGrantResponse, LeaseTimeToLiveRequest,
+    LeaseTimeToLiveResponse, RangeRequest, RangeResponse, TxnRequest, TxnResponse,
+};
+use paxosd_etcd::{Saved, SavedError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
@@ -24,19 +32,11 @@ use serde_json::json;
 use self::lines::KeyLines;
 use self::step::{Step, request_bytes, same_lease};
 use self::summary::{Summary, name_of};
-use crate::cli::args::{Format, ImportArgs};
-use crate::cli::backup::{counted, has_backup};
-use crate::cli::endpoint::find_gateways;
-use crate::cli::exit::{Exit, Failure};
-use crate::cli::output;
-use crate::config::{Env, Limits};
-use crate::etcd::messages::{
-    KeyValue, LeaseGrantRequest, LeaseGrantResponse, LeaseTimeToLiveRequest,
-    LeaseTimeToLiveResponse, RangeRequest, RangeResponse, TxnRequest, TxnResponse,
-};
-use crate::etcd::{Saved, SavedError};
-use crate::kv::RAISE_MAX;
-use crate::types::Role;
+use crate::args::{Format, ImportArgs};
+use crate::backup::{counted, has_backup};
+use crate::endpoint::find_gateways;
+use crate::exit::{Exit, Failure};
+use crate::output;
 
 /// The most keys of one transaction, and about how many bytes they have. A longer key comes alone.
 const KEYS_MAX: usize = 100;

@@ -7,9 +7,8 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use paxosd_client::internal::{Action, ConditionBody, Effect, PutBody, TxnBody};
+use paxosd_etcd::messages::{Compare, CompareTarget, KeyValue, PutRequest, RequestOp, TxnRequest};
 use serde_json::json;
-
-use crate::etcd::messages::{Compare, CompareTarget, KeyValue, PutRequest, RequestOp, TxnRequest};
 
 /// What is done with a key. A value is in a request only once, because it may be long.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

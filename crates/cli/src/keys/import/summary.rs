@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use paxosd_etcd::messages::KeyValue;
 use serde::Serialize;
 
-use crate::cli::backup::counted;
-use crate::etcd::messages::KeyValue;
+use crate::backup::counted;
 
 /// So many bytes of a key's name are shown.
 const NAME_BYTES_MAX: usize = 200;

@@ -4,21 +4,21 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use paxosd_core::paxos::codec::frame::Parts;
+use paxosd_core::types::{FormatVersion, Incarnation, NodeId};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use super::upgrade::{DialError, dial, link_headers};
 use super::{LinksConfig, SendError};
+use crate::address::Address;
 use crate::budget::MemoryBudget;
-use crate::http::address::Address;
-use crate::http::link::connection::{Connection, End};
-use crate::http::link::socket::LinkSocket;
-use crate::http::link::trunk::{Outlet, Status, Trunk};
-use crate::http::link::twins::Twins;
-use crate::http::tls::Secured;
-use crate::paxos::codec::frame::Parts;
-use crate::types::{FormatVersion, Incarnation, NodeId};
+use crate::link::connection::{Connection, End};
+use crate::link::socket::LinkSocket;
+use crate::link::trunk::{Outlet, Status, Trunk};
+use crate::link::twins::Twins;
+use crate::tls::Secured;
 
 /// How long waiting frames may take to be sent when the node stops.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);

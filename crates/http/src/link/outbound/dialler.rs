@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use paxosd_core::types::{FormatVersion, Incarnation, NodeId};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use tokio::sync::{Notify, mpsc, watch};
@@ -14,13 +15,12 @@ use tracing::{debug, info, warn};
 use super::carrier::Carrier;
 use super::upgrade::{DialError, who_is_at};
 use super::{LinksConfig, Queue};
+use crate::address::Address;
 use crate::budget::MemoryBudget;
-use crate::http::address::Address;
-use crate::http::link::LinkEvent;
-use crate::http::link::connection::End;
-use crate::http::link::twins::{TWIN_PAUSE, Twins};
-use crate::http::poll_on_wake::PollOnWake;
-use crate::types::{FormatVersion, Incarnation, NodeId};
+use crate::link::LinkEvent;
+use crate::link::connection::End;
+use crate::link::twins::{TWIN_PAUSE, Twins};
+use crate::poll_on_wake::PollOnWake;
 
 pub(super) struct Dialler {
     pub(super) node: NodeId,

@@ -13,6 +13,8 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use paxosd_core::paxos::codec::frame::Parts;
+use paxosd_core::types::{FormatVersion, NodeId};
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 use tokio::sync::{Notify, mpsc, watch};
@@ -26,12 +28,10 @@ use self::dialler::Dialler;
 pub(super) use self::upgrade::dial;
 use super::twins::Twins;
 use super::{Identity, LinkEvent, Listed, NodeNames};
+use crate::access::Bearer;
+use crate::address::Address;
 use crate::budget::{Budgets, MemoryBudget};
-use crate::http::access::Bearer;
-use crate::http::address::Address;
-use crate::http::tls::Tls;
-use crate::paxos::codec::frame::Parts;
-use crate::types::{FormatVersion, NodeId};
+use crate::tls::Tls;
 
 /// The configuration of outbound links.
 #[derive(Debug, Clone)]
@@ -189,7 +189,8 @@ impl Links {
     }
 
     /// `node` has called, so it is dialled without a long pause.
-    pub(crate) fn call_back(&self, node: NodeId) {
+    #[doc(hidden)]
+    pub fn call_back(&self, node: NodeId) {
         if let Some(peer) = self.peers.read().unwrap_or_else(PoisonError::into_inner).get(&node) {
             peer.is_back.notify_one();
         }
@@ -214,7 +215,8 @@ impl Links {
     }
 
     /// The same for a frame in parts.
-    pub(crate) fn send_parts(&self, node: NodeId, frame: Parts) -> Result<(), SendError> {
+    #[doc(hidden)]
+    pub fn send_parts(&self, node: NodeId, frame: Parts) -> Result<(), SendError> {
         self.measure(&frame)?;
         self.connection(node)?.push(node, frame, self.config.queue_frames_max)
     }
@@ -227,7 +229,8 @@ impl Links {
     }
 
     /// The same for several nodes, with one write for each trunk.
-    pub(crate) fn send_all_now(&self, by_node: Vec<(NodeId, Vec<Parts>)>) -> Vec<SendError> {
+    #[doc(hidden)]
+    pub fn send_all_now(&self, by_node: Vec<(NodeId, Vec<Parts>)>) -> Vec<SendError> {
         let (mut refused, mut trunks) = (Vec::new(), Vec::new());
         for (node, mut frames) in by_node {
             frames.retain(|frame| self.measure(frame).map_err(|it| refused.push(it)).is_ok());
@@ -276,7 +279,8 @@ impl Links {
     }
 
     /// Whether there is a link to paxosd 0.2.0 or older.
-    pub(crate) fn has_peers_without_trunks(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_peers_without_trunks(&self) -> bool {
         let peers = self.peers.read().unwrap_or_else(PoisonError::into_inner);
         peers.values().filter_map(|peer| peer.queue.get()).any(|it| it.trunk().is_none())
     }

@@ -10,24 +10,24 @@ use hyper::client::conn::http1::{self, SendRequest};
 use hyper::header::{CONNECTION, HOST, HeaderMap, HeaderValue, UPGRADE};
 use hyper::{Request, Response, StatusCode, Version};
 use hyper_util::rt::TokioIo;
+use paxosd_core::types::NodeId;
 use tokio::time::timeout;
 
 use super::LinksConfig;
-use crate::http::address::Address;
-use crate::http::body::collect;
-use crate::http::link::connection::End;
-use crate::http::link::twins::{IS_TWIN, KNOWS_TWINS, Twins};
-use crate::http::link::{CALLED, Identity, IdentityError, PROTOCOL, bare, notice_silence, trunk};
-use crate::http::stream::Stream;
-use crate::http::tls::why_refused;
-use crate::types::NodeId;
+use crate::address::Address;
+use crate::body::collect;
+use crate::link::connection::End;
+use crate::link::twins::{IS_TWIN, KNOWS_TWINS, Twins};
+use crate::link::{CALLED, Identity, IdentityError, PROTOCOL, bare, notice_silence, trunk};
+use crate::stream::Stream;
+use crate::tls::why_refused;
 
 /// How much of a refusal is read.
 const REFUSAL_BYTES_MAX: usize = 16 * 1024;
 
 /// Why there is no link.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::http::link) enum DialError {
+pub(in crate::link) enum DialError {
     #[error("{0}")]
     Connect(#[from] io::Error),
     #[error("the connection broke during the upgrade: {0}")]
@@ -75,7 +75,7 @@ impl From<hyper::Error> for DialError {
 
 /// Opens a link to `address`, and checks that `node` answers there. Also returns whether the
 /// connection is a trunk.
-pub(in crate::http::link) async fn dial(
+pub(in crate::link) async fn dial(
     node: NodeId,
     address: &Address,
     config: &LinksConfig,

@@ -24,12 +24,12 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use hyper::header::{HeaderName, HeaderValue};
+use paxosd_core::paxos::codec::frame::Parts;
+use paxosd_core::types::NodeId;
 
 pub(super) use self::receiver::{Caller, Inlet, Listener, receive};
 pub(super) use self::sender::{Outlet, Status, Trunk};
-use crate::http::address::Address;
-use crate::paxos::codec::frame::Parts;
-use crate::types::NodeId;
+use crate::address::Address;
 
 /// With this header, the dialler offers a trunk, and the listener takes it.
 pub(super) const HEADER: HeaderName = HeaderName::from_static("paxos-trunk");
@@ -57,7 +57,7 @@ type Progress = Mutex<Option<(Instant, Instant)>>;
 
 /// The trunks of a process.
 #[derive(Debug)]
-pub(crate) struct Trunks {
+pub struct Trunks {
     routes: Mutex<BTreeMap<Address, Route>>,
     /// The nodes of this process, from the time when they take links.
     listeners: BTreeMap<NodeId, OnceLock<Weak<dyn Listener>>>,
@@ -65,13 +65,13 @@ pub(crate) struct Trunks {
 }
 
 impl Trunks {
-    pub(crate) fn of(nodes: &BTreeSet<NodeId>) -> Self {
+    pub fn of(nodes: &BTreeSet<NodeId>) -> Self {
         let listeners = nodes.iter().map(|node| (*node, OnceLock::new())).collect();
         Self { routes: Mutex::default(), listeners, arrivals: Mutex::default() }
     }
 
     /// For how long the oldest frame has been arriving that is not complete yet.
-    pub(crate) fn arriving_for(&self) -> Option<Duration> {
+    pub fn arriving_for(&self) -> Option<Duration> {
         let arrivals = lock(&self.arrivals);
         let frames = arrivals.iter().filter_map(|it| *lock(&*it.upgrade()?));
         let moving = frames.filter(|(_, last)| last.elapsed() < ARRIVAL_TIMEOUT);

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use paxosd_core::paxos::codec::frame::{Parts, is_heartbeat};
 
 use super::record::{BODY_BYTES_MAX, Recent, kind, number, put, put_head};
 use super::{WINDOW_BYTES, cost};
 use crate::budget::{MemoryBudget, OwnedPermit};
-use crate::http::link::connection::has_room;
-use crate::paxos::codec::frame::{Parts, is_heartbeat};
+use crate::link::connection::has_room;
 
 /// What one link may add to a write. A longer frame goes in pieces.
 const SHARE_BYTES: usize = 64 << 10;

@@ -7,19 +7,19 @@ use std::time::Instant;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use hyper::{HeaderMap, Request};
+use paxosd_core::paxos::codec::frame::Parts;
+use paxosd_core::types::NodeId;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf};
 use tokio::sync::Notify;
 use tracing::{debug, warn};
 
 use super::record::{Assembler, BODY_BYTES_MAX, Record, invalid, kind, number, put};
 use super::{Progress, Trunks, WINDOW_BYTES, cost, lock};
-use crate::http::access::SeparatePort;
-use crate::http::link::{CALLED, CalledFrom, InboundConfig, field};
-use crate::http::poll_on_wake::PollOnWake;
-use crate::http::stream::Stream;
-use crate::http::tls::Secured;
-use crate::paxos::codec::frame::Parts;
-use crate::types::NodeId;
+use crate::access::SeparatePort;
+use crate::link::{CALLED, CalledFrom, InboundConfig, field};
+use crate::poll_on_wake::PollOnWake;
+use crate::stream::Stream;
+use crate::tls::Secured;
 
 /// A read has room for at least so many bytes, and the buffer grows by four times as many.
 const READ_BYTES_MIN: usize = 16 << 10;
@@ -34,22 +34,22 @@ const SHARING_MAX: usize = 16;
 const LINKS_MAX: usize = 50 * 50;
 
 /// A node that takes links.
-pub(in crate::http::link) trait Listener: Send + Sync {
+pub(in crate::link) trait Listener: Send + Sync {
     /// Reads `inlet` from now on, unless it refuses the link. Returns whether it does.
     fn join(self: Arc<Self>, headers: &HeaderMap, caller: &Caller, inlet: Inlet) -> bool;
 }
 
 /// What a connection shows of its dialler.
 #[derive(Debug, Clone)]
-pub(in crate::http::link) struct Caller {
-    pub(in crate::http::link) secured: Option<Secured>,
-    pub(in crate::http::link) from: Option<CalledFrom>,
-    pub(in crate::http::link) port: Option<SeparatePort>,
+pub(in crate::link) struct Caller {
+    pub(in crate::link) secured: Option<Secured>,
+    pub(in crate::link) from: Option<CalledFrom>,
+    pub(in crate::link) port: Option<SeparatePort>,
 }
 
 impl Caller {
     /// A request with these headers on its connection, as a guard sees it.
-    pub(in crate::http::link) fn request(&self, headers: &HeaderMap) -> Request<()> {
+    pub(in crate::link) fn request(&self, headers: &HeaderMap) -> Request<()> {
         let mut request = Request::new(());
         request.headers_mut().clone_from(headers);
         if let Some(secured) = self.secured.clone() {
@@ -63,7 +63,7 @@ impl Caller {
 }
 
 /// The frames of one link in a trunk. Dropping it ends the link.
-pub(in crate::http::link) struct Inlet {
+pub(in crate::link) struct Inlet {
     link: u32,
     arrived: Arc<Mailbox<Arrived>>,
     replies: Arc<Mailbox<BytesMut>>,
@@ -96,7 +96,7 @@ struct Receiver {
 }
 
 /// Reads an upgraded connection as a trunk, and returns its first link.
-pub(in crate::http::link) fn receive(
+pub(in crate::link) fn receive(
     (stream, early): (Stream, Bytes),
     trunks: Arc<Trunks>,
     caller: Caller,
@@ -247,7 +247,7 @@ impl Receiver {
 
 impl Inlet {
     /// All frames that have arrived, or `None` at the end. The role must have the earlier ones.
-    pub(in crate::http::link) async fn next(&mut self) -> Option<Vec<Parts>> {
+    pub(in crate::link) async fn next(&mut self) -> Option<Vec<Parts>> {
         if self.taken >= WINDOW_BYTES / 4 {
             let credit = number(std::mem::take(&mut self.taken));
             self.replies.change(|out| put(out, kind::CREDIT, self.link, &[&credit]));

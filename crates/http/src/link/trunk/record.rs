@@ -8,8 +8,7 @@ use std::io;
 
 use bytes::buf::Limit;
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
-
-use crate::paxos::codec::frame::Parts;
+use paxosd_core::paxos::codec::frame::Parts;
 
 const HEAD_BYTES: usize = 9;
 pub(super) const BODY_BYTES_MAX: usize = 128 << 10;

@@ -9,6 +9,8 @@ use std::time::{Duration, Instant};
 use bytes::buf::Chain;
 use bytes::{Buf as _, Bytes, BytesMut};
 use hyper::HeaderMap;
+use paxosd_core::paxos::codec::frame::Parts;
+use paxosd_core::types::NodeId;
 use socket2::SockRef;
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, watch};
@@ -17,13 +19,11 @@ use super::lock;
 use super::outbox::Outbox;
 use super::record::{BODY_BYTES_MAX, Record, invalid, kind, take_number};
 use crate::budget::MemoryBudget;
-use crate::http::link::socket::LinkSocket;
-use crate::http::link::{Identity, SILENCE_MAX, SendError};
-use crate::http::poll_on_wake::PollOnWake;
-use crate::http::stream::Stream;
-use crate::http::tls::Secured;
-use crate::paxos::codec::frame::Parts;
-use crate::types::NodeId;
+use crate::link::socket::LinkSocket;
+use crate::link::{Identity, SILENCE_MAX, SendError};
+use crate::poll_on_wake::PollOnWake;
+use crate::stream::Stream;
+use crate::tls::Secured;
 
 /// After so many writes, a thread leaves the rest to the task.
 const WRITES_MAX: usize = 8;
@@ -34,13 +34,13 @@ const DRAIN_POLL: Duration = Duration::from_millis(5);
 const CLOSED: &str = "the peer closed it";
 
 /// A connection, and the links in it. It ends with the last of them.
-pub(in crate::http::link) struct Trunk {
+pub(in crate::link) struct Trunk {
     socket: LinkSocket,
     state: Mutex<State>,
     wake: Notify,
     /// The node that has answered the upgrade. Its neighbours have its incarnation and format.
-    pub(in crate::http::link) peer: Identity,
-    pub(in crate::http::link) secured: Option<Secured>,
+    pub(in crate::link) peer: Identity,
+    pub(in crate::link) secured: Option<Secured>,
 }
 
 struct State {
@@ -57,7 +57,7 @@ struct Link {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::http::link) enum Status {
+pub(in crate::link) enum Status {
     Asked,
     Open,
     /// The called node has not started yet.
@@ -66,15 +66,15 @@ pub(in crate::http::link) enum Status {
 }
 
 /// One link in a trunk. Dropping it ends the link.
-pub(in crate::http::link) struct Outlet {
-    pub(in crate::http::link) trunk: Arc<Trunk>,
+pub(in crate::link) struct Outlet {
+    pub(in crate::link) trunk: Arc<Trunk>,
     link: u32,
     status: watch::Receiver<Status>,
 }
 
 impl Trunk {
     /// Makes a trunk of an upgraded connection, and returns its first link.
-    pub(in crate::http::link) fn start(
+    pub(in crate::link) fn start(
         stream: Stream,
         peer: Identity,
         budget: &Arc<MemoryBudget>,
@@ -91,7 +91,7 @@ impl Trunk {
     }
 
     /// Asks for another link. `None` if the trunk has ended.
-    pub(in crate::http::link) fn join(
+    pub(in crate::link) fn join(
         self: &Arc<Self>,
         headers: &HeaderMap,
         budget: &Arc<MemoryBudget>,
@@ -104,12 +104,12 @@ impl Trunk {
         (!state.links.is_empty()).then(|| self.add(&mut state, Some(&json), budget))
     }
 
-    pub(in crate::http::link) fn is_open(&self) -> bool {
+    pub(in crate::link) fn is_open(&self) -> bool {
         !lock(&self.state).links.is_empty()
     }
 
     /// Ends all its links.
-    pub(in crate::http::link) fn cut(&self, why: &str) {
+    pub(in crate::link) fn cut(&self, why: &str) {
         let mut state = lock(&self.state);
         while let Some(&link) = state.links.keys().next() {
             state.end(link, Status::Ended(why.to_owned()));
@@ -119,12 +119,12 @@ impl Trunk {
     }
 
     /// Lets the task write what waits, together with all that comes before its turn.
-    pub(in crate::http::link) fn write_soon(&self) {
+    pub(in crate::link) fn write_soon(&self) {
         self.wake.notify_one();
     }
 
     /// Writes what waits, as far as that needs no waiting.
-    pub(in crate::http::link) fn write_now(&self) {
+    pub(in crate::link) fn write_now(&self) {
         // The task gets the same error.
         if self.try_write().unwrap_or(true) {
             self.wake.notify_one();
@@ -252,7 +252,7 @@ impl State {
 
 impl Outlet {
     /// Takes a frame. The caller then lets the trunk write.
-    pub(in crate::http::link) fn push(
+    pub(in crate::link) fn push(
         &self,
         to: NodeId,
         frame: Parts,
@@ -269,19 +269,19 @@ impl Outlet {
         state.outbox.push(self.link, frame, frames_max).then_some(()).ok_or(SendError::Full(to))
     }
 
-    pub(in crate::http::link) fn is_closed(&self) -> bool {
+    pub(in crate::link) fn is_closed(&self) -> bool {
         *self.status.borrow() != Status::Open
     }
 
     /// Waits until the link has another status than `old`.
-    pub(in crate::http::link) async fn after(&self, old: Status) -> Status {
+    pub(in crate::link) async fn after(&self, old: Status) -> Status {
         // The sender sets the last status before it goes.
         drop(self.status.clone().wait_for(|status| *status != old).await);
         self.status.borrow().clone()
     }
 
     /// Waits until the kernel has all its frames.
-    pub(in crate::http::link) async fn drained(&self) {
+    pub(in crate::link) async fn drained(&self) {
         let is_drained = |state: &State| {
             state.outbox.is_drained(self.link)
                 && state.unwritten.as_ref().is_some_and(|it| !it.has_remaining())

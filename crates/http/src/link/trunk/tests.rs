@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
+use paxosd_core::paxos::codec::frame::Parts;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -11,7 +12,6 @@ use super::outbox::Outbox;
 use super::record::{Assembler, Record, kind, number, put_head};
 use super::{WINDOW_BYTES, cost};
 use crate::budget::Budgets;
-use crate::paxos::codec::frame::Parts;
 
 const ACCEPT: u8 = 0x14;
 const HEARTBEAT: u8 = 0x21;

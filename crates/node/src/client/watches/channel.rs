@@ -5,15 +5,15 @@ use std::mem;
 
 use anyhow::Context as _;
 use bytes::Bytes;
+use paxosd_core::types::LearnerId;
+use paxosd_core::watch::{ChannelId, FromHub, Piece, ToHub};
+use paxosd_http::duplex::Duplex;
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::debug;
 
 use super::{KvClient, has_hub, without_hub};
-use crate::http::duplex::Duplex;
-use crate::node::learner::{Call, HubChannel, LearnerHandle, TURNS_WAITING_MAX};
-use crate::types::LearnerId;
-use crate::watch::{ChannelId, FromHub, Piece, ToHub};
+use crate::learner::{Call, HubChannel, LearnerHandle, TURNS_WAITING_MAX};
 
 /// What a channel tells the task of the watches.
 #[derive(Debug)]

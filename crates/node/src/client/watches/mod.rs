@@ -15,6 +15,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use paxosd_core::types::{FormatVersion, Instant, LearnerId, Revision};
+use paxosd_core::watch::client::{Effect, Input, Notice, Reason};
+use paxosd_core::watch::{ChannelId, Client, Settings, StreamId};
+use paxosd_etcd::events::encoded_len;
+use paxosd_http::budget::Budgets;
 use tokio::sync::mpsc;
 use tracing::debug;
 
@@ -22,16 +27,11 @@ use self::channel::{Arrival, Channel};
 use self::shares::Share;
 pub(crate) use self::shares::Shares;
 use self::stream::Queue;
-pub(crate) use self::stream::{Batch, WatchStream};
+pub use self::stream::{Batch, WatchStream};
 use super::KvClient;
 use super::search::learners;
-use crate::budget::Budgets;
-use crate::etcd::events::encoded_len;
-use crate::node::Shared;
-use crate::node::wakeups::{Wakeup, Wakeups};
-use crate::types::{FormatVersion, Instant, LearnerId, Revision};
-use crate::watch::client::{Effect, Input, Notice, Reason};
-use crate::watch::{ChannelId, Client, Settings, StreamId};
+use crate::Shared;
+use crate::wakeups::{Wakeup, Wakeups};
 
 /// The most requests that are handled before their effects are carried out.
 const REQUESTS_PER_TURN: usize = 1024;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 
-use crate::budget::{Budgets, MemoryBudget, Permit};
-use crate::http::Holder;
+use paxosd_http::Holder;
+use paxosd_http::budget::{Budgets, MemoryBudget, Permit};
 
 /// A caller leaves one byte free for so many that it holds. So it takes at most eight ninths of
 /// what the others have left.

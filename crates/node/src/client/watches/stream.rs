@@ -7,18 +7,18 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use paxosd_core::kv::{Event, KeyRange, Refusal, Watch};
+use paxosd_core::types::Revision;
+use paxosd_core::watch::client::{Input, Notice};
+use paxosd_core::watch::{Assembler, Piece, StreamId, WatchId};
+use paxosd_http::Holder;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Notify, mpsc};
 
 use super::shares::{Share, Shares};
 use super::{KvClient, Request};
-use crate::http::Holder;
-use crate::kv::{Event, KeyRange, Refusal, Watch};
-use crate::node::audit::Origin;
-use crate::node::client::CallError;
-use crate::types::Revision;
-use crate::watch::client::{Input, Notice};
-use crate::watch::{Assembler, Piece, StreamId, WatchId};
+use crate::audit::Origin;
+use crate::client::CallError;
 
 /// What a stream and a watch count in [`Shares`], besides the keys.
 const STREAM_BYTES: usize = 1024;
@@ -30,7 +30,7 @@ const BATCH_NOTICES: usize = 512;
 
 /// The watches of one caller. Dropping it ends them.
 #[derive(Debug)]
-pub(crate) struct WatchStream {
+pub struct WatchStream {
     id: StreamId,
     requests: mpsc::Sender<Request>,
     queue: Arc<Queue>,
@@ -43,16 +43,16 @@ pub(crate) struct WatchStream {
 
 /// The next notices of a stream.
 #[derive(Debug)]
-pub(crate) struct Batch {
+pub struct Batch {
     /// At least one.
-    pub(crate) notices: Vec<Notice>,
+    pub notices: Vec<Notice>,
     /// Keep it until the caller has them. Dropping it lets the stream get more.
-    pub(crate) receipt: Receipt,
+    pub receipt: Receipt,
 }
 
 /// Tells the task that a caller has read a [`Batch`].
 #[derive(Debug)]
-pub(crate) struct Receipt {
+pub struct Receipt {
     requests: mpsc::Sender<Request>,
     stream: StreamId,
     queue: Arc<Queue>,
@@ -80,7 +80,7 @@ struct QueueState {
 
 /// A single watch that gives whole revisions, and continues when its stream ends.
 #[derive(Debug)]
-pub(crate) struct Revisions {
+pub struct Revisions {
     kv: KvClient,
     watch: Watch,
     next: Revision,
@@ -94,7 +94,8 @@ impl KvClient {
     ///
     /// # Errors
     /// When the caller's share of the memory is used up.
-    pub(crate) fn open_watches(&self, needs_leader: bool) -> Result<WatchStream, CallError> {
+    #[doc(hidden)]
+    pub fn open_watches(&self, needs_leader: bool) -> Result<WatchStream, CallError> {
         let holder =
             Origin::current().map_or(Holder::Nodes, |it| Holder::of(&it.caller, it.address));
         let permit = permit(&holder, STREAM_BYTES)?;
@@ -113,7 +114,8 @@ impl KvClient {
     }
 
     /// The revisions from `from` on in which `watch` has events.
-    pub(crate) fn revisions(&self, watch: Watch, from: Revision) -> Revisions {
+    #[doc(hidden)]
+    pub fn revisions(&self, watch: Watch, from: Revision) -> Revisions {
         let (kv, unread) = (self.clone(), VecDeque::new());
         Revisions { kv, watch, next: from, stream: None, unread, receipt: None }
     }
@@ -125,7 +127,7 @@ impl WatchStream {
     ///
     /// # Errors
     /// When the caller's share of the memory is used up.
-    pub(crate) fn create(
+    pub fn create(
         &mut self,
         watch: &Watch,
         from: Option<Revision>,
@@ -151,19 +153,19 @@ impl WatchStream {
     }
 
     /// Ends a watch. Call this once for each at most.
-    pub(crate) fn cancel(&self, number: u64) {
+    pub fn cancel(&self, number: u64) {
         self.send(Request::Input(Input::Cancel(WatchId { stream: self.id, number })));
     }
 
     /// Asks for a [`Notice::Progress`].
-    pub(crate) fn ask_progress(&self) {
+    pub fn ask_progress(&self) {
         if !mem::replace(&mut self.queue.lock().asks_progress, true) {
             self.send(Request::AskProgress(self.id));
         }
     }
 
     /// Waits for the next notices. Cancel-safe.
-    pub(crate) async fn next(&mut self) -> Batch {
+    pub async fn next(&mut self) -> Batch {
         loop {
             let (notices, bytes) = self.queue.take();
             if notices.is_empty() {
@@ -195,7 +197,7 @@ impl Drop for WatchStream {
 
 impl Receipt {
     /// The memory that the events of its batch take, in bytes.
-    pub(crate) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         usize::try_from(self.bytes).unwrap_or(usize::MAX)
     }
 }
@@ -257,7 +259,7 @@ impl Revisions {
     ///
     /// # Errors
     /// When that revision is compacted, or the caller's share of the memory is used up.
-    pub(crate) async fn next(&mut self) -> Result<Vec<Event>, CallError> {
+    pub async fn next(&mut self) -> Result<Vec<Event>, CallError> {
         let (mut assembler, mut events) = (Assembler::default(), Vec::new());
         loop {
             match self.next_notice().await? {

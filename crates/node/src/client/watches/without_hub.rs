@@ -11,20 +11,22 @@ use std::pin::Pin;
 use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
 use hyper::StatusCode;
+use paxosd_core::kv::{Events, KeyRange, LookupContent, LookupResult, Watch};
+use paxosd_core::types::{Instant, Revision};
+use paxosd_core::watch::hub::{Effect, Input};
+use paxosd_core::watch::{
+    ChannelId, FromHub, History as _, Hub, Mirror, Settings, StreamId, ToHub,
+};
+use paxosd_etcd::events::encoded_len;
+use paxosd_http::Address;
+use paxosd_http::budget::Budgets;
 use tokio::sync::mpsc;
 use tokio::time::{sleep_until, timeout};
 
 use super::KvClient;
 use super::channel::ToTask;
-use crate::budget::Budgets;
-use crate::etcd::events::encoded_len;
-use crate::http::Address;
-use crate::kv::{Events, KeyRange, LookupContent, LookupResult, Watch};
-use crate::node::client::learners::post;
-use crate::node::client::messages::{Messages, SILENCE, STREAM};
-use crate::types::{Instant, Revision};
-use crate::watch::hub::{Effect, Input};
-use crate::watch::{ChannelId, FromHub, History as _, Hub, Mirror, Settings, StreamId, ToHub};
+use crate::client::learners::post;
+use crate::client::messages::{Messages, SILENCE, STREAM};
 
 /// The hub's only channel.
 const CHANNEL: ChannelId = ChannelId(0);

@@ -1,9 +1,10 @@
 //! Reads the entries with some values of the list, for a backup.
 
+use paxosd_core::paxos::log_file::StoredEntry;
+use paxosd_core::types::Index;
+
 use super::{Missing, ValueSource, lacking};
-use crate::node::learner::{Call, LearnerHandle};
-use crate::paxos::log_file::StoredEntry;
-use crate::types::Index;
+use crate::learner::{Call, LearnerHandle};
 
 /// Bytes of the log after which no more entries are read at once, if some have values.
 const READ_BYTES: usize = 4 << 20;
@@ -12,7 +13,8 @@ impl LearnerHandle {
     /// The next entries with values from `from` through `last`, without their other commands, and
     /// the index of their last value. An entry must begin at `from`, and one must end at `last`.
     /// `None` while the node stops.
-    pub(crate) async fn list_entries(
+    #[doc(hidden)]
+    pub async fn list_entries(
         &self,
         from: Index,
         last: Index,

@@ -15,6 +15,10 @@ mod text;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use paxosd_core::paxos::journal::JournalError;
+use paxosd_core::paxos::log_file::{LogReader as _, Mark, Search, StoredEntry, ValueAt};
+use paxosd_core::types::Index;
+use paxosd_storage::scan;
 
 use self::newest::Newest;
 pub use self::newest::Wanted;
@@ -25,11 +29,7 @@ pub(super) use self::tail::Tail;
 pub(super) use self::tail::tests::entry_of;
 pub use self::text::{Origin, Text};
 use super::{Call, LearnerHandle};
-use crate::node::inbox::Input;
-use crate::paxos::journal::JournalError;
-use crate::paxos::log_file::{LogReader as _, Mark, Search, StoredEntry, ValueAt};
-use crate::storage::scan;
-use crate::types::Index;
+use crate::inbox::Input;
 
 /// A longer answer needs a permit of the [`PieceBudget`]. It never goes over a link, where it would
 /// delay the protocol, but over HTTP.
@@ -264,15 +264,16 @@ fn lacking(Mark { position, index, .. }: Mark) -> JournalError {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::node::learner::READING_MAX;
-    use crate::paxos::learner::Inquiry;
-    use crate::paxos::log_file::{LogFile, Marks};
-    use crate::paxos::state_machine::Outcome;
-    use crate::storage::{Directory, Identity, Reader};
-    use crate::types::{CommandId, NodeId, Role, Sequence, SessionId, Slot};
+    use paxosd_core::paxos::learner::Inquiry;
+    use paxosd_core::paxos::log_file::{LogFile, Marks};
+    use paxosd_core::paxos::state_machine::Outcome;
+    use paxosd_core::types::{CommandId, NodeId, Role, Sequence, SessionId, Slot};
+    use paxosd_storage::{Directory, Identity, Reader};
     use tempfile::TempDir;
     use tokio::sync::{Semaphore, mpsc, watch};
+
+    use super::*;
+    use crate::learner::READING_MAX;
 
     /// A log on disk.
     struct Kept {

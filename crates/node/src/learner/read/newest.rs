@@ -3,9 +3,8 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-
-use crate::paxos::log_file::{StoredEntry, ValueAt};
-use crate::types::{Index, NodeId};
+use paxosd_core::paxos::log_file::{StoredEntry, ValueAt};
+use paxosd_core::types::{Index, NodeId};
 
 /// Bytes of the log that are looked through for one answer.
 const READ_BYTES_MAX: usize = 256 << 20;

@@ -3,36 +3,33 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use paxosd_core::paxos::message::ReadPage;
+use paxosd_core::types::NodeId;
 
 use super::Plan;
 use super::text::Text;
-use crate::paxos::message::ReadPage;
-use crate::types::NodeId;
 
 /// Bytes that a page takes in a message beside its values.
 const PAGE_BYTES: usize = 32;
 
 /// The answer to a question; one without values where they are on disk, or long.
-pub(in crate::node::learner) fn short(number: u64, plan: &Plan) -> ReadPage {
+pub(in crate::learner) fn short(number: u64, plan: &Plan) -> ReadPage {
     let text = Text::page(plan);
     ReadPage { number, body: plan.short(&text).map(|values| text.whole(values)) }
 }
 
 /// Pages that leave at the end of the turn.
 #[derive(Debug, Default)]
-pub(in crate::node::learner) struct Pages(BTreeMap<NodeId, Vec<ReadPage>>);
+pub(in crate::learner) struct Pages(BTreeMap<NodeId, Vec<ReadPage>>);
 
 impl Pages {
     /// Adds a page for `gateway`.
-    pub(in crate::node::learner) fn push(&mut self, gateway: NodeId, page: ReadPage) {
+    pub(in crate::learner) fn push(&mut self, gateway: NodeId, page: ReadPage) {
         self.0.entry(gateway).or_default().push(page);
     }
 
     /// Takes them all, in messages of about `bytes_max` bytes at most.
-    pub(in crate::node::learner) fn take(
-        &mut self,
-        bytes_max: usize,
-    ) -> Vec<(NodeId, Vec<ReadPage>)> {
+    pub(in crate::learner) fn take(&mut self, bytes_max: usize) -> Vec<(NodeId, Vec<ReadPage>)> {
         let mut messages = Vec::new();
         for (gateway, pages) in std::mem::take(&mut self.0) {
             let (mut message, mut bytes) = (Vec::new(), 0);

@@ -3,9 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use paxosd_http::budget::{Budgets, MemoryBudget, OwnedPermit, hold};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-
-use crate::budget::{Budgets, MemoryBudget, OwnedPermit, hold};
 
 /// The longest piece of an answer.
 const PIECE_BYTES_MAX: usize = 1 << 20;
@@ -83,9 +82,10 @@ impl Share {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::pin::{Pin, pin};
     use std::task::Poll;
+
+    use super::*;
 
     /// What `future` gives, if it does now.
     async fn now<F: Future>(future: Pin<&mut F>) -> Option<F::Output> {

@@ -1,10 +1,11 @@
 //! Searches the log for a write, on a thread that may block.
 
-use crate::node::learner::{Call, LearnerHandle};
-use crate::paxos::journal::JournalError;
-use crate::paxos::learner::{Undecided, Verdict};
-use crate::paxos::log_file::FoundCommand;
-use crate::types::{CommandId, Index};
+use paxosd_core::paxos::journal::JournalError;
+use paxosd_core::paxos::learner::{Undecided, Verdict};
+use paxosd_core::paxos::log_file::FoundCommand;
+use paxosd_core::types::{CommandId, Index};
+
+use crate::learner::{Call, LearnerHandle};
 
 impl LearnerHandle {
     /// Searches the log for the command with the request id `id`, and returns the verdict. `None`

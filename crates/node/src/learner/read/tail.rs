@@ -3,11 +3,12 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use paxosd_core::paxos::log_file::{Entry, Mark, StoredEntry};
+use paxosd_core::paxos::message::Reading;
+use paxosd_core::paxos::state_machine::Gaps;
+use paxosd_core::types::{Index, Slot};
+
 use super::{Plan, ValueSource};
-use crate::paxos::log_file::{Entry, Mark, StoredEntry};
-use crate::paxos::message::Reading;
-use crate::paxos::state_machine::Gaps;
-use crate::types::{Index, Slot};
 
 /// Bytes of delivered batches kept in memory for readers.
 const TAIL_BYTES_MAX: usize = 8 << 20;
@@ -25,7 +26,7 @@ const ENTRY_BYTES: usize = 128;
 /// time, and reads are answered in between. So an answer goes by what is here, never by what the
 /// learner says, or it would name indices whose values it does not have yet.
 #[derive(Debug)]
-pub(in crate::node::learner) struct Tail {
+pub(in crate::learner) struct Tail {
     entries: VecDeque<Arc<StoredEntry>>,
     bytes: usize,
     delivered: Index,
@@ -37,36 +38,33 @@ pub(in crate::node::learner) struct Tail {
 
 impl Tail {
     /// Nothing yet, after what the disk holds through `delivered`.
-    pub(in crate::node::learner) fn after(delivered: Index) -> Self {
+    pub(in crate::learner) fn after(delivered: Index) -> Self {
         let (entries, gaps) = (VecDeque::new(), Gaps::default());
         Self { entries, bytes: 0, delivered, oldest: Index::FIRST, gaps }
     }
 
     /// What the disk holds has these gaps.
-    pub(in crate::node::learner) fn set_gaps(&mut self, gaps: Gaps) {
+    pub(in crate::learner) fn set_gaps(&mut self, gaps: Gaps) {
         self.gaps = gaps;
     }
 
     /// The lowest index that can be answered with.
-    pub(in crate::node::learner) const fn oldest(&self) -> Index {
+    pub(in crate::learner) const fn oldest(&self) -> Index {
         self.oldest
     }
 
     /// Everything through `index` is deleted.
-    pub(in crate::node::learner) fn delete_through(&mut self, index: Index) {
+    pub(in crate::learner) fn delete_through(&mut self, index: Index) {
         self.oldest = self.oldest.max(index.next());
     }
 
     /// The highest index that can be answered with.
-    pub(in crate::node::learner) const fn delivered(&self) -> Index {
+    pub(in crate::learner) const fn delivered(&self) -> Index {
         self.delivered
     }
 
     /// The entries with the values from `index` on; for `ZERO` all of them.
-    pub(in crate::node::learner) fn from(
-        &self,
-        index: Index,
-    ) -> impl Iterator<Item = &Arc<StoredEntry>> {
+    pub(in crate::learner) fn from(&self, index: Index) -> impl Iterator<Item = &Arc<StoredEntry>> {
         self.entries.iter().skip(self.position(index))
     }
 
@@ -76,12 +74,12 @@ impl Tail {
     }
 
     /// All entries, oldest first.
-    pub(in crate::node::learner) const fn entries(&self) -> &VecDeque<Arc<StoredEntry>> {
+    pub(in crate::learner) const fn entries(&self) -> &VecDeque<Arc<StoredEntry>> {
         &self.entries
     }
 
     /// Takes what was delivered next.
-    pub(in crate::node::learner) fn push(&mut self, entry: &Entry) {
+    pub(in crate::learner) fn push(&mut self, entry: &Entry) {
         let stored = StoredEntry::from(entry);
         self.bytes += stored.batch.len() + ENTRY_BYTES;
         self.entries.push_back(Arc::new(stored));
@@ -90,7 +88,7 @@ impl Tail {
     }
 
     /// Keeps what is not durable yet, and a bounded part of the rest.
-    pub(in crate::node::learner) fn trim(&mut self, durable: Slot) {
+    pub(in crate::learner) fn trim(&mut self, durable: Slot) {
         while self.bytes > TAIL_BYTES_MAX {
             match self.entries.front() {
                 Some(oldest) if oldest.slot <= durable => {
@@ -103,7 +101,7 @@ impl Tail {
     }
 
     /// Where the values are that are wanted. What is not here is on disk, and `marks` say where.
-    pub(in crate::node::learner) fn plan(&self, marks: &[Mark], reading: &Reading) -> Plan {
+    pub(in crate::learner) fn plan(&self, marks: &[Mark], reading: &Reading) -> Plan {
         let Reading { linearizable, from, limit, .. } = *reading;
         let newest_first = Index::new(self.delivered.get().saturating_sub(u64::from(limit))).next();
         let newest_first = newest_first.max(self.oldest).max(self.gaps.end());
@@ -112,7 +110,7 @@ impl Tail {
     }
 
     /// Where the values from `from` on and before `until` are, as far as they are delivered.
-    pub(in crate::node::learner) fn find(&self, marks: &[Mark], from: Index, until: Index) -> Plan {
+    pub(in crate::learner) fn find(&self, marks: &[Mark], from: Index, until: Index) -> Plan {
         let delivered = self.delivered;
         let until = until.min(delivered.next()).max(from);
         let kept = self.gaps.next_value(from.max(self.oldest));
@@ -146,22 +144,23 @@ impl Tail {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use super::super::text::Text;
-    use super::*;
-    use crate::paxos::state_machine::{Delivered, StateMachine};
-    use crate::types::{
+    use bytes::Bytes;
+    use paxosd_core::paxos::state_machine::{Delivered, StateMachine};
+    use paxosd_core::types::{
         Ballot, Batch, Command, CommandId, FormatVersion, Incarnation, LogLimits, NodeId,
         Operation, ProposerId, Sequence, SessionId,
     };
-    use bytes::Bytes;
     use uuid::Uuid;
+
+    use super::super::text::Text;
+    use super::*;
 
     fn entry(number: u64) -> Entry {
         entry_of(number, Bytes::from_static(b"0"))
     }
 
     /// The entry of slot `number`, which applies one `value` at the same index.
-    pub(in crate::node::learner) fn entry_of(number: u64, value: Bytes) -> Entry {
+    pub(in crate::learner) fn entry_of(number: u64, value: Bytes) -> Entry {
         let node = NodeId::new(1).unwrap();
         let operation = Operation::Write { key: None, values: vec![value] };
         let command = Command { operation, ..command(number) };

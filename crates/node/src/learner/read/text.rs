@@ -2,12 +2,12 @@
 //! A piece may end inside a value, so a long value needs no more memory than many short ones.
 
 use bytes::Bytes;
+use paxosd_core::paxos::log_file::{StoredEntry, ValueAt};
+use paxosd_core::types::Index;
 use serde::Serialize;
 
 use super::Plan;
-use crate::node::clock::date_time;
-use crate::paxos::log_file::{StoredEntry, ValueAt};
-use crate::types::Index;
+use crate::clock::date_time;
 
 /// More bytes than an answer writes around one value.
 const AROUND_BYTES: usize = 512;
@@ -250,7 +250,7 @@ fn write_lines(text: &[u8], piece: &mut Vec<u8>, bytes_left: usize) -> usize {
 mod tests {
     use super::super::entry_of;
     use super::*;
-    use crate::node::learner::ValueSource;
+    use crate::learner::ValueSource;
 
     /// Values of many lengths, also over several lines.
     fn values() -> Vec<ValueAt> {
@@ -304,7 +304,7 @@ mod tests {
     fn the_lines_of_a_value_are_lines_of_its_event() {
         let mut events = Text::events(Index::new(3));
         events.extend(Index::new(4));
-        let mut reader = crate::http::sse::Reader::default();
+        let mut reader = paxosd_http::sse::Reader::default();
         let read = reader.read(joined(events, AROUND_BYTES + 1).as_bytes()).unwrap();
         let event: serde_json::Value = serde_json::from_str(&read[0]).unwrap();
         assert_eq!((read.len(), &event["index"]), (1, &3.into()));

@@ -1,6 +1,6 @@
-//! What [`crate::http`] exported under other names.
+//! HTTP and links: [`paxosd_http`], with former names.
 
-use crate::http::PollOnWake;
+pub use paxosd_http::*;
 
 /// The former name of [`PollOnWake`].
 #[deprecated = "use `PollOnWake`"]

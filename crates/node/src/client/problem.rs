@@ -3,18 +3,18 @@
 use std::time::Duration;
 
 use hyper::StatusCode;
+use paxosd_core::kv::Refusal;
+use paxosd_core::paxos::state_machine::Outcome;
+use paxosd_core::types::FormatVersion;
+use paxosd_http::Problem;
 
-use crate::http::Problem;
-use crate::kv::Refusal;
-use crate::node::client::{CallError, Rejection};
-use crate::paxos::state_machine::Outcome;
-use crate::types::FormatVersion;
+use super::{CallError, Rejection};
 
 /// How long a caller should wait before it retries.
-pub(super) const RETRY: Duration = Duration::from_secs(1);
+pub const RETRY: Duration = Duration::from_secs(1);
 
 /// The same if a person must repair the node first.
-pub(super) const FAULT_RETRY: Duration = Duration::from_secs(60);
+pub const FAULT_RETRY: Duration = Duration::from_secs(60);
 
 impl From<CallError> for Problem {
     fn from(error: CallError) -> Self {
@@ -140,7 +140,7 @@ fn read_too_late() -> Problem {
 }
 
 /// The error for a request that the store refuses.
-pub(super) fn refused(refusal: Refusal) -> Problem {
+pub fn refused(refusal: Refusal) -> Problem {
     match refusal {
         Refusal::Compacted => Problem::gone("Revision compacted").detail(refusal.to_string()),
         Refusal::NoSpace => Problem::new(
@@ -183,17 +183,17 @@ pub(super) fn refused(refusal: Refusal) -> Problem {
 }
 
 /// The error of a call while the node stops.
-pub(super) fn stopping() -> Problem {
+pub fn stopping() -> Problem {
     Problem::unavailable(CallError::Stopping.to_string(), RETRY)
 }
 
 /// The error for a `size` above `most`, which the setting `limit` allows.
-pub(super) fn too_large(limit: &'static str, most: usize, size: Option<usize>) -> Problem {
+pub fn too_large(limit: &'static str, most: usize, size: Option<usize>) -> Problem {
     let wide = |number: usize| u64::try_from(number).unwrap_or(u64::MAX);
     Problem::payload_too_large(limit, wide(most), size.map(wide))
 }
 
 /// Marks the error of a write that was certainly not applied.
-pub(super) fn not_applied(problem: Problem) -> Problem {
+pub fn not_applied(problem: Problem) -> Problem {
     problem.outcome(Outcome::NotApplied)
 }

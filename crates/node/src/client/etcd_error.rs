@@ -1,0 +1,97 @@
+//! Turns a [`CallError`] into the error that etcd would give.
+
+use hyper::StatusCode;
+use paxosd_core::kv::Refusal;
+use paxosd_etcd::{Code, Error};
+use paxosd_http::Problem;
+use paxosd_http::access::Denial;
+
+use super::{CallError, Rejection};
+use crate::access::Busy;
+
+impl From<CallError> for Error {
+    fn from(error: CallError) -> Self {
+        match error {
+            CallError::Denied { denial, has_token } => denied(&denial, has_token),
+            CallError::Refused(refusal) => refusal.into(),
+            CallError::NotApplied { why: Rejection::NoSpace, .. } => Refusal::NoSpace.into(),
+            CallError::TooLarge { .. }
+            | CallError::NotApplied { why: Rejection::TooLarge(_), .. } => Self::too_large(),
+            CallError::TooManyInFlight(_)
+            | CallError::TooManyReads
+            | CallError::NotApplied { why: Rejection::Busy, .. } => too_many_requests(),
+            CallError::TooManyWatches | CallError::RangeAborted => {
+                Self::unavailable(error.to_string())
+            }
+            CallError::Unknown { .. } | CallError::RepeatedWithoutDetails(_) => Self::timed_out(),
+            CallError::Stopping
+            | CallError::NotApplied { .. }
+            | CallError::NoLearners
+            | CallError::OtherCluster(_)
+            | CallError::LookupFailed(_)
+            | CallError::UnreadableAnswer
+            | CallError::CutOff(_)
+            | CallError::NotServing(_)
+            | CallError::NotCaughtUp
+            | CallError::ReadTimedOut(_)
+            | CallError::NotDelivered { .. }
+            | CallError::LogUnreadable(_) => {
+                // Older versions begin the text with this number too.
+                Self::unavailable(format!("503 {error}"))
+            }
+            // Only the list has these.
+            CallError::KeyReused(_)
+            | CallError::NeverSent(_)
+            | CallError::NotRemembered(_)
+            | CallError::Deleted { .. } => Self::invalid(error.to_string()),
+        }
+    }
+}
+
+impl From<Busy> for Error {
+    fn from(Busy: Busy) -> Self {
+        too_many_requests()
+    }
+}
+
+/// The error for a call that a limit on concurrent calls refuses.
+pub fn too_many_requests() -> Error {
+    Error::new(Code::ResourceExhausted, "etcdserver: too many requests")
+}
+
+/// The error for a caller that may not make its call.
+pub fn denied(denial: &Denial, has_token: bool) -> Error {
+    match denial {
+        // As in etcd, for a common name that is no user.
+        Denial::UnknownCertificate(_) => Error::permission_denied(),
+        // No token would help, so etcd's text would mislead.
+        Denial::NoTls => Error::new(
+            Code::PermissionDenied,
+            "TLS required: this node takes encrypted calls only; give your client the certificate \
+             of the CA",
+        ),
+        Denial::Other(problem) => match error_of(problem) {
+            // Clients log in then.
+            Error { code: Code::Unauthenticated, .. } if !has_token => {
+                Error::invalid("etcdserver: user name is empty")
+            }
+            error => error,
+        },
+    }
+}
+
+/// The error for a request that HTTP itself refuses: for its token, or for its body.
+pub fn error_of(problem: &Problem) -> Error {
+    let text = || problem.to_string();
+    match problem.status() {
+        StatusCode::UNAUTHORIZED => {
+            Error::new(Code::Unauthenticated, "etcdserver: invalid auth token")
+        }
+        StatusCode::FORBIDDEN => Error::permission_denied(),
+        StatusCode::PAYLOAD_TOO_LARGE => Error::too_large(),
+        StatusCode::TOO_MANY_REQUESTS => too_many_requests(),
+        StatusCode::GATEWAY_TIMEOUT | StatusCode::REQUEST_TIMEOUT => Error::timed_out(),
+        status if status.is_server_error() => Error::unavailable(text()),
+        _ => Error::invalid(text()),
+    }
+}
