@@ -49,22 +49,48 @@ fn a_cluster_forms_where_all_addresses_are_ipv6() {
 
 #[test]
 fn an_empty_variable_does_not_silence_the_log() {
+    assert!(targets_until_serving("").contains(&"paxosd::daemon".to_owned()));
+}
+
+#[test]
+fn the_log_keeps_the_released_names_of_its_targets() {
+    let targets = targets_until_serving("paxosd::daemon=info,paxosd::node");
+    let (last, before) = targets.split_last().unwrap();
+    assert_eq!(last, "paxosd::daemon");
+    assert!(
+        !before.is_empty() && before.iter().all(|it| it.starts_with("paxosd::node::")),
+        "{targets:?}"
+    );
+    let targets = targets_until_serving("debug,paxosd::node=off");
+    assert!(!targets.iter().any(|it| it.contains("node")), "{targets:?}");
+}
+
+/// Starts a node with this `RUST_LOG`. Returns the target of each line, until the node serves.
+fn targets_until_serving(filter: &str) -> Vec<String> {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("cluster.yaml");
     let mut ports = Ports::reserve();
-    let text = SIX.replace("6001", &ports.take().to_string());
-    fs::write(&file, text.replace("8009", &ports.take().to_string())).unwrap();
+    let text = SIX.replace("4001", &ports.take().to_string());
+    fs::write(&file, text.replace("8004", &ports.take().to_string())).unwrap();
     let mut node = Command::new(env!("CARGO_BIN_EXE_paxosd"))
-        .args(["run", "--name", "c1", "--config"])
+        .args(["run", "--name", "a1", "--config"])
         .arg(&file)
-        .env("RUST_LOG", "")
+        .env("RUST_LOG", filter)
+        .env("PAXOSD__DATA_DIR", dir.path())
+        .env("PAXOSD__LOG__FORMAT", "json")
         .env("PAXOSD__LISTEN_ADDRESS", "127.0.0.1")
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
     let mut log = BufReader::new(node.stderr.take().unwrap()).lines();
-    let is_serving = log.any(|line| line.unwrap().contains("serving"));
+    let mut targets = Vec::new();
+    let is_serving = log.any(|line| {
+        let line: serde_json::Value = line.unwrap().parse().unwrap_or_default();
+        targets.extend(line["target"].as_str().map(str::to_owned));
+        line["fields"]["message"] == "serving"
+    });
     node.kill().ok();
     node.wait().unwrap();
     assert!(is_serving);
+    targets
 }

@@ -21,8 +21,11 @@ use tracing::{Instrument as _, Span, error_span, info};
 
 use crate::{App, OtherRoles};
 
-/// Starts a runtime, and waits for [`run`] in it. Async code is compiled in the crate that polls it,
-/// so this keeps the daemon out of the command line's crate, which is not built for speed.
+/// The released name of this module in the log.
+const TARGET: &str = "paxosd::daemon";
+
+/// Starts a runtime, and waits for [`run`] in it. Async code is compiled in the crate that polls
+/// it, so this keeps the daemon out of the command line's crate, which is not built for speed.
 ///
 /// # Errors
 /// When the runtime cannot start, or [`run`] fails.
@@ -68,7 +71,11 @@ pub async fn run(
     for (me, origin) in nodes {
         let reloads = Reloads { origin, log: log.clone(), hangup: hangup()? };
         let is_alone = neighbours.count() == 1;
-        let span = if is_alone { Span::none() } else { error_span!("node", name = %me.name) };
+        let span = if is_alone {
+            Span::none()
+        } else {
+            error_span!(target: TARGET, "node", name = %me.name)
+        };
         let node = (!is_alone).then(|| me.name.clone());
         let failed = Failure { to: failed.clone(), node };
         let (config, neighbours) = (config.clone(), neighbours.clone());
@@ -94,14 +101,14 @@ pub async fn run(
     };
     match outcome {
         Ok(why) => {
-            info!(why, "stopping");
+            info!(target: TARGET, why, "stopping");
             let together = Arc::new(Barrier::new(neighbours.count()));
             let stopping = started.into_iter().map(|node| {
                 let span = node.span.clone();
                 node.stop(together.clone()).instrument(span)
             });
             stopping.collect::<JoinSet<_>>().join_all().await;
-            info!("stopped");
+            info!(target: TARGET, "stopped");
             Ok(())
         }
         // A failed disk allows no orderly shutdown. The process ends, and the next start replays
@@ -167,9 +174,9 @@ async fn start(
     let peer = config.machine_of(&me.name).and_then(MachineConfig::open_peer_port);
     if let Some(machine) = config.machine_of(&me.name).filter(|_| config.callers.separate) {
         let callers = config.client_urls(machine).first().map(ToString::to_string);
-        info!(node = %me.name, role = %me.role, callers, peer, "serving");
+        info!(target: TARGET, node = %me.name, role = %me.role, callers, peer, "serving");
     } else {
-        info!(node = %me.name, role = %me.role, api, monitor, peer, "serving");
+        info!(target: TARGET, node = %me.name, role = %me.role, api, monitor, peer, "serving");
     }
     readiness::announce(shared, roles);
     reload::start(shared, reloads);

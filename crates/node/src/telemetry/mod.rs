@@ -2,6 +2,7 @@
 //! whoever reads the log.
 
 mod queue;
+mod targets;
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fmt;
@@ -18,6 +19,7 @@ use tracing_subscriber::reload::{Error, Handle};
 
 pub use self::queue::LINES_DROPPED;
 use self::queue::Queue;
+use self::targets::{ReleasedTargets, with_crates};
 use super::audit::TARGET;
 
 /// How long the process waits at its end until the last lines are written.
@@ -69,8 +71,8 @@ pub fn init(log: &Log) -> io::Result<(LogControl, LastLines)> {
     log_panics(queue.clone());
     // An empty variable counts as unset, because Docker Compose passes unset variables that way.
     let directives = std::env::var(EnvFilter::DEFAULT_ENV).ok().filter(|it| !it.trim().is_empty());
-    let directives =
-        directives.and_then(|directives| EnvFilter::try_new(with_audit(&directives)).ok());
+    let directives = directives
+        .and_then(|directives| EnvFilter::try_new(with_audit(&with_crates(&directives))).ok());
     let is_free = directives.is_none();
     let filter = directives.unwrap_or_else(|| EnvFilter::new(with_audit(log.level.as_str())));
     let builder = tracing_subscriber::fmt()
@@ -86,7 +88,7 @@ pub fn init(log: &Log) -> io::Result<(LogControl, LastLines)> {
             (setter(builder.reload_handle()), builder.try_init())
         }
         LogFormat::Json => {
-            let builder = builder.json().with_filter_reloading();
+            let builder = builder.json().map_event_format(ReleasedTargets).with_filter_reloading();
             (setter(builder.reload_handle()), builder.try_init())
         }
     };
