@@ -4,6 +4,7 @@
 
 use std::ops::Deref;
 
+use futures_util::future::BoxFuture;
 use tokio::task::JoinHandle;
 use tokio_util::task::TaskTracker;
 use tracing::{Instrument as _, Span};
@@ -27,6 +28,8 @@ impl Tasks {
     where
         F: Future<Output: Send + 'static> + Send + 'static,
     {
+        // Tokio compiles dozens of functions for each type of task.
+        let task: BoxFuture<'static, F::Output> = Box::pin(task);
         self.tracker.spawn(task.instrument(self.span.clone()))
     }
 
@@ -37,7 +40,8 @@ impl Tasks {
         T: Send + 'static,
     {
         let span = self.span.clone();
-        self.tracker.spawn_blocking(move || span.in_scope(work))
+        let work: Box<dyn FnOnce() -> T + Send> = Box::new(move || span.in_scope(work));
+        self.tracker.spawn_blocking(work)
     }
 }
 

@@ -19,8 +19,8 @@ use hyper::header::{
 };
 use hyper::http::uri::{PathAndQuery, Scheme, Uri};
 use hyper::{Method, Request, Response, StatusCode};
-use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::{HttpConnector, HttpInfo};
+use hyper_util::client::legacy::{Client, ResponseFuture};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use serde::Deserialize;
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -309,7 +309,7 @@ impl HttpClient {
         if let Some(cluster) = &self.cluster {
             cluster.write(request.headers_mut());
         }
-        let answer = self.pool.request(Outgoing::of(request)).await.map_err(|error| {
+        let answer = self.start(request).await.map_err(|error| {
             let cause = why_refused(&error).unwrap_or_else(|| with_causes(&error));
             let to = to.clone();
             let is_certificate = is_about_certificate(&error);
@@ -338,6 +338,12 @@ impl HttpClient {
         Ok(answer)
     }
 
+    /// Hands a request to the pool. As async code, this would compile hyper's client into each
+    /// crate that makes a call.
+    fn start(&self, request: Request<Full<Bytes>>) -> ResponseFuture {
+        self.pool.request(Outgoing::of(request))
+    }
+
     /// Checks the cluster of an older node, which names its cluster only in gossip. If that gives
     /// no name either, the check passes.
     async fn check_by_gossip(
@@ -356,7 +362,7 @@ impl HttpClient {
         self.bearer.write(request.headers_mut());
         let Some(uri) = self.uri(to, "/gossip") else { return Ok(()) };
         *request.uri_mut() = uri;
-        let Ok(mut answer) = self.pool.request(Outgoing::of(request)).await else { return Ok(()) };
+        let Ok(mut answer) = self.start(request).await else { return Ok(()) };
         let bytes = body::collect(answer.body_mut(), self.answer_bytes_max).await;
         let gossip: Gossip = serde_json::from_slice(&bytes.unwrap_or_default()).unwrap_or_default();
         let Some(name) = gossip.cluster else { return Ok(()) };

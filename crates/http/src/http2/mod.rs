@@ -30,9 +30,8 @@ pub use self::unread::MayWait;
 use self::unread::{Parts, Unread};
 use super::grpc;
 use super::poll_on_wake::PollOnWake;
-use super::server::{
-    Answering, Seat, ServerLimits, Service, Wire, drain, record_tls, too_many_connections,
-};
+use super::server::any_service::AnyService;
+use super::server::{Answering, Seat, ServerLimits, Wire, drain, record_tls, too_many_connections};
 use super::stream::Stream;
 use super::tls::{Secured, Tls};
 
@@ -121,7 +120,7 @@ pub(super) struct Http2 {
 
 impl Http2 {
     /// Serves a connection until it ends. One that gets no slot ends after its first answer.
-    pub(super) async fn serve<S: Service>(self, stream: Stream, service: Arc<S>, is_far: bool) {
+    pub(super) async fn serve(self, stream: Stream, service: Arc<dyn AnyService>, is_far: bool) {
         let Self { seat, limits, idle_timeout, shutdown, tracker, tls, secured, is_plain_allowed } =
             self;
         let (unread, activity) = (Unread::default(), seat.activity.clone());

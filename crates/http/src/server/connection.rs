@@ -3,11 +3,13 @@
 use std::convert::Infallible;
 use std::future::pending;
 use std::net::IpAddr;
+use std::os::fd::AsFd as _;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures_util::future::select;
 use hyper::body::Incoming;
 use hyper::header::{CONNECTION, HOST, HeaderValue, UPGRADE};
 use hyper::server::conn::http1;
@@ -15,17 +17,19 @@ use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode, Version};
 use hyper_util::rt::TokioTimer;
 use tokio::net::TcpStream;
-use tokio::task::yield_now;
+use tokio::task::{JoinHandle, yield_now};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use tracing::debug;
+use tracing::{Instrument as _, debug};
 
+use super::ServerLimits;
+use super::any_service::AnyService;
 use super::handshake::{Opened, open};
+use super::listener::stalled;
 use super::seat::Seat;
 use super::slots::{Activity, Answering};
 use super::wire::Wire;
-use super::{ServerLimits, Service};
 use crate::body::Body;
 use crate::http2::Http2;
 use crate::listen::set_options;
@@ -53,17 +57,27 @@ const LAST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 const BUFFER_BYTES_MAX: usize = 64 << 10;
 
 /// An accepted connection, and what it needs from its server.
-pub(super) struct Connection<S> {
-    pub(super) service: Arc<S>,
+pub(super) struct Connection {
+    pub(super) service: Arc<dyn AnyService>,
     pub(super) limits: ServerLimits,
     pub(super) shutdown: CancellationToken,
     pub(super) tracker: TaskTracker,
     pub(super) seat: Arc<Seat>,
 }
 
-impl<S: Service> Connection<S> {
+impl Connection {
+    /// Starts its task. A connection `from` no address is one to a Unix socket.
+    pub(super) fn spawn(self, stream: TcpStream, from: Option<IpAddr>) -> JoinHandle<()> {
+        let (tracker, stall_timeout) = (self.tracker.clone(), self.limits.stall_timeout);
+        let unix = from.is_none().then(|| stream.as_fd().try_clone_to_owned().ok()).flatten();
+        let served = self.run(stream, from).in_current_span();
+        let Some(socket) = unix else { return tracker.spawn(served) };
+        let ends = select(Box::pin(served), Box::pin(stalled(socket, stall_timeout)));
+        tracker.spawn(async { drop(ends.await) })
+    }
+
     /// Serves the connection until it ends.
-    pub(super) async fn run(self, stream: TcpStream, from: Option<IpAddr>) {
+    async fn run(self, stream: TcpStream, from: Option<IpAddr>) {
         let Self { service, limits, shutdown, tracker, seat } = self;
         let (is_served, activity) = (seat.has_slot(), seat.activity.clone());
         set_options(&stream, limits.stall_timeout);

@@ -9,14 +9,20 @@ use std::{fs, io};
 use tokio::net::{TcpListener, TcpStream, UnixListener};
 use tokio::time::{sleep, timeout};
 
+/// A socket that accepts connections.
 #[derive(Debug)]
 pub enum Listener {
+    /// A TCP port.
     Tcp(TcpListener),
+    /// A Unix socket.
     Unix(UnixListener),
 }
 
 impl Listener {
     /// Listens at `path`. It replaces a socket that an ended process has left, but no other file.
+    ///
+    /// # Errors
+    /// When the path is taken, or the socket cannot be created there.
     pub fn unix(path: &str) -> io::Result<Self> {
         if fs::metadata(path).is_ok_and(|it| it.file_type().is_socket())
             && UnixStream::connect(path)
@@ -28,6 +34,7 @@ impl Listener {
     }
 
     /// 0 for a Unix socket.
+    #[must_use]
     pub fn port(&self) -> u16 {
         let Self::Tcp(listener) = self else { return 0 };
         listener.local_addr().map_or(0, |address| address.port())

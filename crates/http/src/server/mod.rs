@@ -3,6 +3,7 @@
 //! A connection takes one of the `slots`, goes through the `handshake`, and is then served by
 //! `connection`, which reads and writes through a `wire`. Its `seat` counts it for its caller.
 
+pub(super) mod any_service;
 mod connection;
 mod handshake;
 mod listener;
@@ -14,11 +15,9 @@ mod wire;
 
 use std::collections::VecDeque;
 use std::io;
-use std::os::fd::AsFd as _;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures_util::future::select;
 use hyper::body::Incoming;
 use hyper::{Request, Response};
 use tokio::net::{TcpListener, TcpStream};
@@ -26,13 +25,12 @@ use tokio::task::{JoinHandle, yield_now};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use tracing::{Instrument as _, debug, warn};
+use tracing::{debug, warn};
 
 use self::connection::Connection;
 pub(super) use self::connection::{drain, record_tls, too_many_connections};
 #[doc(hidden)]
 pub use self::listener::Listener;
-use self::listener::stalled;
 pub(super) use self::seat::Seat;
 #[doc(hidden)]
 pub use self::seat::{Claim, Holder, called_from};
@@ -119,17 +117,13 @@ pub async fn serve_fairly<S: Service>(
         let seat = Seat::new(slot, shared.clone(), (limits.connections_max, from));
         let place = Arc::downgrade(&seat);
         let connection = Connection {
-            service: Arc::clone(&service),
+            service: service.clone(),
             limits,
             shutdown: shutdown.clone(),
             tracker: tracker.clone(),
             seat,
         };
-        let unix = from.is_none().then(|| stream.as_fd().try_clone_to_owned().ok()).flatten();
-        let served = connection.run(stream, from).in_current_span();
-        let Some(socket) = unix else { return (tracker.spawn(served), place) };
-        let ends = select(Box::pin(served), Box::pin(stalled(socket, limits.stall_timeout)));
-        (tracker.spawn(async { drop(ends.await) }), place)
+        (connection.spawn(stream, from), place)
     };
     let mut refusals = Refusals::default();
     let mut is_full = false;

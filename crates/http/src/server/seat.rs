@@ -11,10 +11,10 @@ use std::sync::{Arc, Mutex, Weak};
 use hyper::body::Incoming;
 use hyper::{Request, Response};
 
-use super::Service;
+use super::any_service::AnyService;
 use super::connection::too_many_connections;
 use super::slots::{Activity, ConnectionSlot, ConnectionSlots, lock};
-use crate::{Body, Caller, boxed};
+use crate::{Body, Caller};
 
 tokio::task_local! {
     /// As an extension of the request, it would cost each call three allocations.
@@ -22,6 +22,7 @@ tokio::task_local! {
 }
 
 /// The address of the caller whom a service is answering.
+#[must_use]
 pub fn called_from() -> Option<IpAddr> {
     CALLED_FROM.try_with(|from| *from).ok()?
 }
@@ -29,13 +30,17 @@ pub fn called_from() -> Option<IpAddr> {
 /// Whom a connection or a watch counts for.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Holder {
+    /// All other nodes together.
     Nodes,
+    /// A caller with a name.
     Named(Arc<str>),
     /// Without tokens, callers differ only in their addresses.
     At(Option<IpAddr>),
 }
 
 impl Holder {
+    /// The holder of a `caller`'s connection `from` this address.
+    #[must_use]
     pub fn of(caller: &Caller, from: Option<IpAddr>) -> Self {
         match caller {
             Caller::Node => Self::Nodes,
@@ -90,13 +95,12 @@ impl Seat {
     }
 
     /// Lets `service` answer a request of this connection.
-    pub(crate) fn call<S: Service>(
+    pub(crate) fn call(
         &self,
-        service: Arc<S>,
+        service: Arc<dyn AnyService>,
         request: Request<Incoming>,
-    ) -> impl Future<Output = Response<Body>> + Send + use<S> {
-        // In a box, because hyper moves this future several times.
-        CALLED_FROM.scope(self.from, boxed(|| service.call(request)))
+    ) -> impl Future<Output = Response<Body>> + Send + use<> {
+        CALLED_FROM.scope(self.from, service.call(request))
     }
 
     /// Whether the service gets `request`. Adds a claim if one must be made.

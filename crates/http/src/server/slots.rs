@@ -114,11 +114,13 @@ impl ConnectionSlots {
     }
 
     /// How many connections have an open request. The others give way to new callers.
+    #[must_use]
     pub fn busy(&self) -> usize {
         lock(&self.0).activities.values().filter(|activity| activity.is_busy()).count()
     }
 
     /// The caller with the most connections, and their number.
+    #[must_use]
     pub fn largest_holder(&self) -> Option<(String, usize)> {
         let taken = lock(&self.0);
         let (holder, count) = taken.holders.iter().max_by_key(|(_, count)| **count)?;
