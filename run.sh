@@ -33,7 +33,7 @@ source "$root/scripts/survey.sh"
 # shellcheck source=scripts/pods.sh
 source "$root/scripts/pods.sh"
 
-bin=${PAXOSD_BIN:-$CARGO_TARGET_DIR/release/paxosd}
+bin=${PAXOSD_BIN:-$(newest_build)}
 config=$data/cluster.dev.yaml
 log=$data/logs/dev.log
 wait_s=60
@@ -46,8 +46,16 @@ build() {
         return
     fi
     need cargo no_cargo
-    say building
-    CARGO_TARGET_DIR=$CARGO_TARGET_DIR cargo build --release --locked --bin paxosd
+    export CARGO_TARGET_DIR
+    if [[ -n $quick ]]; then
+        say building_quickly
+        cargo quick --locked
+        bin=$CARGO_TARGET_DIR/debug/paxosd
+    else
+        say building
+        cargo build --release --locked --bin paxosd
+        bin=$CARGO_TARGET_DIR/release/paxosd
+    fi
 }
 
 need_bin() { [[ -x $bin ]] || fail 1 not_built; }
@@ -296,12 +304,14 @@ one_name() { (($# == 2)) || fail 1 wants_name "$1"; }
 no_name() { (($# <= 1)) || fail 1 takes_nothing "$1"; }
 
 where=
+quick=
 timeout_s=180
 rest=()
 while (($# > 0)); do
     case $1 in
         --k8s) where=k8s ;;
         --local) where=local ;;
+        --quick) quick=yes ;;
         --timeout) timeout_s=$(number_of "$@") || exit; shift ;;
         --timeout=*) timeout_s=$(number_of --timeout "${1#*=}") || exit ;;
         -h | --help)
@@ -314,6 +324,10 @@ while (($# > 0)); do
     shift
 done
 set -- "${rest[@]}"
+if [[ -n $quick ]]; then
+    [[ $where != k8s ]] || usage_error local_only --quick
+    where=local
+fi
 
 case ${1:-up} in
     help) say help_run ;;

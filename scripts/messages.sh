@@ -134,7 +134,9 @@ message hint_start '    start it: %s' '    para iniciá-lo: %s'
 message hint_more '    more: %s' '    mais detalhes: %s'
 
 # run.sh.
-message building 'building paxosd; the first time takes a few minutes' \
+message building 'building the release; ./run.sh --quick builds a slower paxosd sooner' \
+    'compilando a release; ./run.sh --quick compila logo um paxosd mais lento'
+message building_quickly 'building paxosd; the first time takes a few minutes' \
     'compilando o paxosd; a primeira vez leva alguns minutos'
 message not_built 'paxosd is not built yet; ./run.sh builds and starts it' \
     'o paxosd ainda não foi compilado; ./run.sh o compila e inicia'
@@ -504,6 +506,8 @@ Commands for the cluster on this machine:
   logs [NAME]   the last lines of a node'\''s log, or of the whole cluster'\''s
 
 Options:
+  --quick       use this machine and the build of the tests, which is ready
+                sooner and runs slower than the release build
   --k8s         use Kubernetes
   --local       use this machine, even if the namespace paxos exists
   --timeout S   how many seconds to wait on Kubernetes; default 180
@@ -539,6 +543,8 @@ Comandos para o cluster desta máquina:
   logs [NOME]   as últimas linhas do log de um nó, ou do cluster inteiro
 
 Opções:
+  --quick       usa esta máquina e o binário dos testes, que fica pronto antes
+                e roda mais devagar que o da release
   --k8s         usa o Kubernetes
   --local       usa esta máquina, mesmo se o namespace paxos existe
   --timeout S   quantos segundos esperar no Kubernetes; padrão 180
@@ -585,7 +591,7 @@ nodes. It deletes no volume, and builds the image only if the sources changed.
 
 Examples:
   ./deploy-paxos-k8s.sh
-  ./deploy-paxos-k8s.sh --registry registry.example.com/team --tag 0.3.0 \
+  ./deploy-paxos-k8s.sh --registry registry.example.com/team --tag 0.4.0 \
       --overlay production
 
 Needs docker and kubectl, and minikube unless --registry is given.' \
@@ -615,7 +621,7 @@ removidos. Não apaga volumes, e só constrói a imagem se o código mudou.
 
 Exemplos:
   ./deploy-paxos-k8s.sh
-  ./deploy-paxos-k8s.sh --registry registry.example.com/team --tag 0.3.0 \
+  ./deploy-paxos-k8s.sh --registry registry.example.com/team --tag 0.4.0 \
       --overlay production
 
 Precisa de docker e kubectl, e de minikube se não houver --registry.'

@@ -45,8 +45,16 @@ discover_target() {
     fi
 }
 
+# newest_build: the binary of ./run.sh or that of ./run.sh --quick, whichever is newer.
+newest_build() {
+    local dir=${CARGO_TARGET_DIR:-$here/target} profile=release
+    [[ ! $dir/debug/paxosd -nt $dir/release/paxosd ]] || profile=debug
+    printf '%s' "$dir/$profile/paxosd"
+}
+
 find_binary() {
-    local built=${CARGO_TARGET_DIR:-$here/target}/release/paxosd
+    local built
+    built=$(newest_build)
     if [[ -n ${PAXOSD_BIN:-} ]]; then
         bin=$PAXOSD_BIN
     elif [[ -x $built ]]; then

@@ -823,7 +823,8 @@ async fn a_wrong_command_line_is_two_and_help_is_zero() {
         assert_eq!((code(&output), err(&output)), (0, ""), "{args:?}");
     }
     let output = paxosd(&["--version"]).await;
-    assert_eq!(out(&output), format!("paxosd {}\n", env!("CARGO_PKG_VERSION")));
+    let build = if cfg!(debug_assertions) { " (quick build, slower than a release)" } else { "" };
+    assert_eq!(out(&output), format!("paxosd {}{build}\n", env!("CARGO_PKG_VERSION")));
 }
 
 #[tokio::test]

@@ -66,6 +66,7 @@ fn a_load_that_nobody_takes_ends_as_unavailable_and_says_why() {
     assert_eq!(output.status.code(), Some(3));
     let complaint = String::from_utf8_lossy(&output.stderr);
     assert!(complaint.contains("no request succeeded: 3x cannot connect"), "{complaint}");
+    assert_eq!(complaint.contains("the quick build"), cfg!(debug_assertions), "{complaint}");
 }
 
 fn report(cluster: &Cluster, load: &[&str]) -> Value {

@@ -41,8 +41,8 @@ refuses() {
 
 pod_template() { render "$@" -s templates/machines.yaml | sed -n '/^  template:/,/^  volumeClaim/p'; }
 
-version=$("$paxosd" --version)
-grep -qxF "appVersion: ${version#paxosd }" k8s/chart/Chart.yaml || die "Chart.yaml is not for $version"
+read -r _ version _ < <("$paxosd" --version)
+grep -qxF "appVersion: $version" k8s/chart/Chart.yaml || die "Chart.yaml is not for $version"
 
 cases=0
 accepts 'admin_calls: true'

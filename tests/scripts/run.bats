@@ -217,3 +217,25 @@ PAXOSD
         [[ $output == *'no cluster is running'*'./run.sh starts one'* ]]
     done
 }
+
+@test "--quick runs the build of the tests, the scripts find it, and the release stays the default" {
+    own_cluster
+    export REAL=$PAXOSD_BIN CARGO_TARGET_DIR=$BATS_TEST_TMPDIR/target
+    cat >"$STANDIN/bin/cargo" <<'CARGO'
+#!/usr/bin/env bash
+case $* in
+    'quick '*) install -D "$REAL" "$CARGO_TARGET_DIR/debug/paxosd" ;;
+    'build --release '*) install -D "$REAL" "$CARGO_TARGET_DIR/release/paxosd" ;;
+esac
+CARGO
+    chmod +x "$STANDIN/bin/cargo"
+    PAXOSD_BIN='' run "$ROOT/run.sh" --quick 3>&-
+    [[ $status -eq 0 && $output == *'/target/debug:'* ]]
+    PAXOSD_BIN='' run "$ROOT/paxos-client.sh" --target local read
+    [[ $status -eq 0 && $output == *'hello from run.sh'* ]]
+    PAXOSD_BIN='' "$ROOT/run.sh" stop
+    PAXOSD_BIN='' run "$ROOT/run.sh" --local 3>&-
+    [[ $status -eq 0 && $output == *'/target/release:'* ]]
+    run "$ROOT/run.sh" --quick --k8s
+    [ "$status" -eq 2 ]
+}

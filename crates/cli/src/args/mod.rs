@@ -55,9 +55,14 @@ Exit codes:
   4  refused by a node (any other 4xx), or a port or a directory is in use
   5  unknown: a change may have been made (504, or the connection broke).";
 
-/// What `--version` prints. It says so if `scripts/optimize.sh` has built the program.
+/// Whether this is the build of the tests and of `./run.sh --quick`.
+pub(super) const IS_QUICK_BUILD: bool = cfg!(debug_assertions);
+
+/// What `--version` prints. It names any other build than the plain release.
 const VERSION: &str = if cfg!(profiled) {
     concat!(env!("CARGO_PKG_VERSION"), " (optimised by a profile)")
+} else if IS_QUICK_BUILD {
+    concat!(env!("CARGO_PKG_VERSION"), " (quick build, slower than a release)")
 } else {
     env!("CARGO_PKG_VERSION")
 };

@@ -26,7 +26,7 @@ use self::load::{Load, Schedule};
 use self::report::Report;
 use self::tally::Tally;
 use self::work::Requests;
-use super::args::{Api, BenchArgs, Format, Work};
+use super::args::{Api, BenchArgs, Format, IS_QUICK_BUILD, Work};
 use super::ask::http_client_of;
 use super::endpoint::{Gateways, find_gateways};
 use super::exit::{Exit, Failure};
@@ -52,6 +52,12 @@ pub(super) async fn bench(args: BenchArgs, env: &Env) -> Result<(), Failure> {
     if args.api == Api::EtcdGrpc && tls.now().is_some() {
         let failure = Failure::new(Exit::Usage, "--api etcd-grpc works only without TLS");
         return Err(failure.hint("use --api etcd-json"));
+    }
+    if IS_QUICK_BUILD {
+        output::complain(
+            "warning: this is the quick build, which is much slower than a release\n  \
+             to measure, run `./run.sh stop && ./run.sh`, and use target/release/paxosd",
+        );
     }
     if args.api == Api::List && matches!(args.work, Work::Write | Work::Mixed) {
         output::complain(
