@@ -1,5 +1,7 @@
 //! HTTP and links: [`paxosd_http`], with former names.
 
+#[doc(hidden)]
+pub use paxosd_http::budget;
 pub use paxosd_http::*;
 
 /// The former name of [`PollOnWake`].

@@ -85,8 +85,7 @@ mod tests {
     fn the_units_allow_each_node_of_a_machine_its_connections() {
         let wanted = paxosd_config::Limits::default().connections_max;
         for unit in ["paxosd@.service", "paxosd-host@.service"] {
-            let path = format!("{}/packaging/{unit}", env!("CARGO_MANIFEST_DIR"));
-            let text = std::fs::read_to_string(path).unwrap();
+            let text = testkit::documents::read(&format!("packaging/{unit}"));
             let limit = text.lines().find_map(|line| line.strip_prefix("LimitNOFILE=")).unwrap();
             let each = limit.parse::<usize>().unwrap() / 4;
             assert!(share(each, Port::Api, Role::Client, 98) >= wanted, "{unit}");

@@ -295,7 +295,7 @@ mod tests {
 
     #[test]
     fn our_own_client_closes_idle_connections_first() {
-        let shipped = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("config/cluster.yaml");
+        let shipped = testkit::documents::path("config/cluster.yaml");
         let config = paxosd_config::Config::load(&shipped, &paxosd_config::Env::new()).unwrap();
         let ours = paxosd_node::start::client_limits(&config).idle_timeout;
         // An older node closes after 60 s.

@@ -72,6 +72,7 @@ const DEV_MONITOR_BASE: u16 = 8000;
 impl Config {
     /// The proposers and members that the file lists.
     #[doc(hidden)]
+    #[must_use]
     pub fn listing(&self) -> paxosd_core::types::Listing {
         self.nodes.iter().map(|node| (node.id, node.role)).collect()
     }

@@ -116,6 +116,7 @@ impl MachineConfig {
 
     /// The ids that follow from `number`.
     #[doc(hidden)]
+    #[must_use]
     pub fn ids_of(number: u64) -> [u64; 4] {
         [3, 2, 1, 0].map(|it| 4 * number - it)
     }

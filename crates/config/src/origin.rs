@@ -31,6 +31,7 @@ impl Origin {
     }
 
     #[doc(hidden)]
+    #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }

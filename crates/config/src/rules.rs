@@ -325,6 +325,7 @@ impl Rules<'_> {
 
 /// Checks that `name` is a DNS label, because names are also hosts and directories. Returns the
 /// error message if not.
+#[must_use]
 pub fn not_a_label(name: &str) -> Option<String> {
     let inner = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit();
     let sound = (1..=63).contains(&name.len())

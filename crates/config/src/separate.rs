@@ -15,12 +15,14 @@ impl Config {
 
     /// Whether it was made from etcd's flags.
     #[doc(hidden)]
+    #[must_use]
     pub fn is_from_flags(&self) -> bool {
         self.source.file.ends_with(Self::FROM_FLAGS)
     }
 
     /// Whether callers use TLS at a port whose URLs the file does not list.
     #[doc(hidden)]
+    #[must_use]
     pub const fn callers_encrypt(&self) -> bool {
         let Callers { separate, certificate_file, .. } = &self.callers;
         !if *separate { certificate_file } else { &self.tls.ca_file }.is_empty()

@@ -16,6 +16,7 @@ impl Config {
 
     /// Where the machine `name` keeps its copy of the table.
     #[doc(hidden)]
+    #[must_use]
     pub fn roster_file(&self, name: &str) -> PathBuf {
         if self.is_from_flags() {
             return Path::new(&self.source.file).with_file_name(Self::ROSTER_OF_FLAGS);
@@ -32,12 +33,14 @@ impl Config {
 
     /// This configuration with other machines. They keep the URLs that only the file has.
     #[doc(hidden)]
+    #[must_use]
     pub fn with_machines(&self, lines: &[Machine]) -> Self {
         self.checked_with(lines).0
     }
 
     /// Why no configuration can have these machines, if none can.
     #[doc(hidden)]
+    #[must_use]
     pub fn fault_with(&self, lines: &[Machine]) -> Option<String> {
         let (config, errors) = self.checked_with(lines);
         errors.into_iter().chain(rules::check(&config)).next().map(|it| it.message)
@@ -45,6 +48,7 @@ impl Config {
 
     /// As [`Config::digest`], for a cluster with a table. The machines in its files may lag.
     #[doc(hidden)]
+    #[must_use]
     pub fn settings_digest(&self) -> u64 {
         if self.callers.separate {
             return self.with_machines(&[]).digest();
@@ -56,6 +60,7 @@ impl Config {
 
     /// The URL of a peer port.
     #[doc(hidden)]
+    #[must_use]
     pub fn peer_url(&self, address: &PeerAddress) -> Url {
         Url::at(address, self.scheme() == "https")
     }
@@ -77,18 +82,21 @@ impl Config {
 impl MachineConfig {
     /// The node ids of the machines 1, 2, 3, …
     #[doc(hidden)]
+    #[must_use]
     pub fn id_groups() -> Vec<[NodeId; 4]> {
         (1..=Self::NUMBER_MAX).filter_map(|number| typed(Self::ids_of(number))).collect()
     }
 
     /// The `ids` that a file needs for `line`, unless they follow from its number.
     #[doc(hidden)]
+    #[must_use]
     pub fn ids_for(line: &Machine) -> Option<[u64; 4]> {
         Some(line.nodes.map(|it| it.get().into())).filter(|ids| *ids != Self::ids_of(line.number))
     }
 
     /// This machine as a table has it. `None` if its nodes have ports of their own.
     #[doc(hidden)]
+    #[must_use]
     pub fn line(&self) -> Option<Machine> {
         let port = self.open_peer_port().filter(|_| !self.has_node_ports())?;
         Some(Machine {
@@ -125,15 +133,20 @@ impl MachineConfig {
 }
 
 impl Url {
+    /// The URL of a peer at `address`.
+    #[must_use]
     pub fn at(address: &PeerAddress, is_https: bool) -> Self {
         Self { is_https, host: address.host.clone(), port: address.port }
     }
 
+    /// Its host and port.
+    #[must_use]
     pub fn peer_address(self) -> PeerAddress {
         PeerAddress { host: self.host, port: self.port }
     }
 
     /// Of several peer URLs of a member, all members pick the one with the highest rank.
+    #[must_use]
     pub fn rank(&self) -> impl Ord + use<> {
         (!self.is_loopback(), self.clone())
     }

@@ -9,11 +9,17 @@ use bytesize::ByteSize;
 /// What a plain number counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unit {
+    /// A size in bytes.
     Bytes,
+    /// A duration in milliseconds.
     Milliseconds,
+    /// In seconds.
     Seconds,
+    /// In minutes.
     Minutes,
+    /// In hours.
     Hours,
+    /// In days.
     Days,
 }
 
@@ -34,7 +40,10 @@ impl Unit {
         })
     }
 
-    /// How many of this unit `text` stands for. The error says what is wrong with it.
+    /// How many of this unit `text` stands for.
+    ///
+    /// # Errors
+    /// When it is no amount of this unit. The error says why.
     pub fn read(self, text: &str) -> Result<u64, String> {
         let text = text.trim();
         if let Ok(number) = text.parse() {
@@ -69,6 +78,7 @@ impl Unit {
     }
 
     /// The other way to write a number of this unit, for an error message.
+    #[must_use]
     pub const fn example(self) -> &'static str {
         match self {
             Self::Bytes => "a size such as 64KiB or 8GiB",
@@ -80,6 +90,7 @@ impl Unit {
     }
 
     /// Its name in the plural.
+    #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
             Self::Bytes => "bytes",

@@ -6,25 +6,32 @@ use std::str::FromStr;
 
 use super::rules::{not_a_host, socket};
 
+/// Where a machine listens, or is reached.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Url {
+    /// Whether it uses TLS.
     pub is_https: bool,
     /// An IPv6 address has no brackets here.
     pub host: String,
+    /// The TCP port.
     pub port: u16,
 }
 
 impl Url {
+    /// `http` or `https`.
+    #[must_use]
     pub const fn scheme(&self) -> &'static str {
         if self.is_https { "https" } else { "http" }
     }
 
     /// Whether its host stands for all addresses of a machine.
+    #[must_use]
     pub fn is_everywhere(&self) -> bool {
         self.host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified())
     }
 
     /// Whether only this machine reaches it.
+    #[must_use]
     pub fn is_loopback(&self) -> bool {
         self.host == "localhost" || self.host.parse::<IpAddr>().is_ok_and(|it| it.is_loopback())
     }

@@ -54,6 +54,9 @@ pub struct Packed {
 
 impl Packed {
     /// The first message in `bytes`, if it has at most `bytes_max`, packed and unpacked.
+    ///
+    /// # Errors
+    /// When it is incomplete, malformed or too long.
     pub fn first_in(mut bytes: Bytes, bytes_max: usize) -> Result<Self, Error> {
         let length = first_length(&bytes, bytes_max)?;
         let length = length.ok_or_else(|| Error::invalid("the message is not complete"))?;
@@ -70,6 +73,9 @@ impl Packed {
     }
 
     /// As [`Self::unpack`], unless that takes much time and memory.
+    ///
+    /// # Errors
+    /// When it is damaged, or too long when unpacked.
     pub fn unpack_short(self) -> Result<Bytes, Error> {
         if self.unpacked_bytes > Some(UNPACKED_BYTES_MAX) {
             let text = "with gzip, only a write may have more than 32 KiB; do not compress this";
@@ -79,6 +85,9 @@ impl Packed {
     }
 
     /// The message, still encoded. It never unpacks more than was announced.
+    ///
+    /// # Errors
+    /// When it is damaged, or does not have the announced length.
     pub fn unpack(self) -> Result<Bytes, Error> {
         let Some(length) = self.unpacked_bytes else { return Ok(self.bytes) };
         let (mut message, mut gzip) = (vec![0; length], GzDecoder::new(&*self.bytes));

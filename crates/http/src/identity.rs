@@ -134,6 +134,7 @@ impl ClusterId {
 
     /// The same cluster for a port that other nodes do not call.
     #[doc(hidden)]
+    #[must_use]
     pub fn ignoring_namesakes(self) -> Self {
         Self { namesake_called_at: Arc::default(), ..self }
     }

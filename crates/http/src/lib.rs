@@ -1,4 +1,4 @@
-//! HTTP for callers, and long-lived links between nodes. This module knows no roles: it gets a
+//! HTTP for callers, and long-lived links between nodes. This crate knows no roles: it gets a
 //! service to call, and a receiver for the messages of other nodes.
 //!
 //! - [`Router`] finds the endpoint for a method and path. [`Query`] reads options. [`body`] reads
@@ -9,6 +9,7 @@
 //! - [`access`] decides who may make which call. [`tls`] encrypts a [`Stream`].
 //! - [`grpc`] has what gRPC adds to HTTP/2.
 //! - [`link`] carries frames between nodes, and [`duplex`] those of watches, in both directions.
+//! - [`budget`] limits the memory that callers and messages hold.
 
 pub mod access;
 pub mod address;

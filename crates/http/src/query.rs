@@ -43,6 +43,7 @@ impl<'a> Query<'a> {
 
     /// The bytes that the value of `name` stands for.
     #[doc(hidden)]
+    #[must_use]
     pub fn bytes(self, name: &str) -> Option<Bytes> {
         Some(percent_decode_str(self.get(name)?).collect())
     }

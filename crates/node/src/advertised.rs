@@ -73,11 +73,13 @@ pub(super) fn facts(config: &Config, me: &NodeConfig) -> Vec<(&'static str, Stri
 }
 
 /// The ports at which callers reach `machine` now.
+#[must_use]
 pub fn client_urls(me: (&Config, &NodeConfig), view: &View, machine: &MachineConfig) -> Vec<Url> {
     Url::all_in(&listed_urls(me, view, machine, &LastUrls::new())).collect()
 }
 
 /// The URLs of `machine`, as the node `me` knows them. There are none until it has heard of them.
+#[must_use]
 pub fn listed_urls(
     (config, me): (&Config, &NodeConfig),
     view: &View,

@@ -42,6 +42,7 @@ pub async fn capacity(shared: &Shared, roles: &Roles) -> Capacity {
 }
 
 /// The size of a learner's store. Absent until it knows the cluster.
+#[must_use]
 pub fn key_store(status: &LearnerStatus) -> Option<KeyStore> {
     status.keys_usage.map(|usage| KeyStore {
         count: usage.keys,

@@ -24,6 +24,7 @@ impl Failure {
 
     /// Adds the name of the node to `error`.
     #[doc(hidden)]
+    #[must_use]
     pub fn named(&self, error: anyhow::Error) -> anyhow::Error {
         match &self.node {
             Some(node) => error.context(node.clone()),

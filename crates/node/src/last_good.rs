@@ -64,6 +64,7 @@ pub(super) async fn serve(
 }
 
 /// Asks the nodes on this machine that follow `file`.
+#[must_use]
 pub fn ask(file: &Path) -> Vec<LastGood> {
     let Ok(prefix) = socket_prefix(file) else { return Vec::new() };
     let began = Instant::now();

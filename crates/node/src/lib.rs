@@ -1,7 +1,7 @@
 //! Runs a node: the task of its role, gossip and links.
 //!
 //! Each role has a folder with its task. `start` starts and stops a node, and [`shared`] has what
-//! all its parts use. [`client`] has what the API may call; this module knows no routes.
+//! all its parts use. [`client`] has what the API may call; this crate knows no routes.
 
 pub mod acceptor;
 pub mod access;
@@ -52,6 +52,8 @@ mod wakeups;
 use tokio::sync::oneshot;
 use tracing::debug;
 
+#[doc(hidden)]
+pub use self::disk::Disk;
 pub use self::failure::Failure;
 #[doc(hidden)]
 pub use self::huge_pages::HugePages;

@@ -43,6 +43,7 @@ impl Ports {
 }
 
 /// The use of the memory for watches and for callers that wait for locks.
+#[must_use]
 pub fn watches_used() -> Used {
     let budget = &Budgets::of_process().watches;
     let (taken, max) = (budget.used_bytes(), budget.bytes_max());

@@ -3,6 +3,7 @@
 use paxosd_config::{Config, NodeConfig};
 
 /// The address at which a node reaches itself. `host` is where it listens; `None` means everywhere.
+#[must_use]
 pub fn own_host(host: Option<&str>) -> String {
     let is_any = |host: &&str| {
         host.parse::<std::net::IpAddr>().is_ok_and(|address| address.is_unspecified())
@@ -12,6 +13,7 @@ pub fn own_host(host: Option<&str>) -> String {
 
 /// The `listen_address` and the host of `node`, if only that node calls this address. It then
 /// expects the certificate of its host there, so no certificate needs to name the address.
+#[must_use]
 pub fn own_alias(config: &Config, node: &NodeConfig) -> Option<(String, String)> {
     let address = config.listen_address.as_deref().filter(|it| own_host(Some(it)) == *it)?;
     let is_listed = config.nodes.iter().any(|it| it.host.eq_ignore_ascii_case(address));

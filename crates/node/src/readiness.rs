@@ -29,6 +29,7 @@ pub const SECOND_CLUSTER: &str = "this machine has formed a new, empty cluster, 
 /// Members call a missing one again within a few seconds.
 const CALLED_WITHIN: Duration = Duration::from_secs(15);
 
+#[derive(Debug)]
 pub struct QuorumProbe {
     shared: Arc<Shared>,
     kv: KvClient,

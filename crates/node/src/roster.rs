@@ -24,6 +24,7 @@ pub(super) fn load(config: &Config, machine: &MachineConfig) -> SharedRoster {
 }
 
 /// `file` with the machines of `roster`, unless it lacks this machine.
+#[must_use]
 pub fn applied(file: &Config, roster: Option<&Roster>) -> Config {
     let is_listed = |it: &&Roster| {
         file.lines().into_iter().flatten().any(|line| line.number == it.own().number)

@@ -41,6 +41,7 @@ use super::{Failure, Roles, Shared, gossip, machines, roster};
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A node that has read its credentials, and has not opened its directory yet.
+#[derive(Debug)]
 pub struct PreparedNode {
     pub shared: Arc<Shared>,
     gossip: (Prepared, GossipHandle),
@@ -49,6 +50,7 @@ pub struct PreparedNode {
 }
 
 /// A node whose tasks run.
+#[derive(Debug)]
 pub struct RunningNode {
     pub shared: Arc<Shared>,
     pub roles: Roles,
@@ -263,6 +265,7 @@ fn shared_ports(current: watch::Receiver<Arc<Config>>, own_host: String) -> Shar
 }
 
 /// A random generator with a seed from the operating system.
+#[must_use]
 pub fn rng() -> ChaCha20Rng {
     let mut seed = [0; 32];
     for half in seed.chunks_mut(16) {
@@ -271,7 +274,9 @@ pub fn rng() -> ChaCha20Rng {
     ChaCha20Rng::from_seed(seed)
 }
 
-pub(crate) fn client_limits(config: &Config) -> ClientLimits {
+/// The limits of the HTTP client with which a node calls the others.
+#[must_use]
+pub fn client_limits(config: &Config) -> ClientLimits {
     ClientLimits {
         connect_timeout: Duration::from_secs(1),
         idle_timeout: Duration::from_secs(20),

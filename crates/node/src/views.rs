@@ -26,32 +26,38 @@ pub struct Streams {
 }
 
 impl Settings {
+    /// The settings of this node.
     pub fn of(shared: &Arc<Shared>) -> Self {
         Self(shared.clone())
     }
 
     /// The configuration can change, so ask again instead of keeping it.
+    #[must_use]
     pub fn config(&self) -> Arc<Config> {
         self.0.config()
     }
 
     /// How long a call may take, unless its caller says otherwise.
+    #[must_use]
     pub fn client_timeout(&self) -> Duration {
         self.0.client_timeout()
     }
 
     /// The id of this node.
+    #[must_use]
     pub fn me(&self) -> NodeId {
         self.0.me.id
     }
 
     /// The name of a node, for people.
+    #[must_use]
     pub fn name_of(&self, node: NodeId) -> String {
         self.0.name_of(node)
     }
 }
 
 impl Streams {
+    /// What the streams of this node need.
     pub fn of(shared: &Shared) -> Self {
         let (closing, stop) = (shared.closing.clone(), shared.stop.clone());
         Self { tracker: shared.tracker.clone(), closing, stop }

@@ -117,6 +117,7 @@ impl LogDirectory for Directory {
 
 /// The newest snapshot that the learner in `dir` has set aside, if it is after `slot`, and sound.
 /// It comes without its keys.
+#[must_use]
 pub fn snapshot_aside(dir: &Path, slot: Slot) -> Option<Checkpoint> {
     let aside = Snapshots::of(&dir.join(DAMAGED));
     let newest = aside.all().ok()?.pop().filter(|cut| cut.slot > slot)?;
@@ -169,6 +170,9 @@ pub(super) fn damaged_folders(dir: &Path) -> Result<Vec<PathBuf>, DiskError> {
 }
 
 /// The folders in `dir` with outvoted states.
+///
+/// # Errors
+/// When `dir` cannot be listed.
 pub fn outvoted_folders(dir: &Path) -> Result<Vec<PathBuf>, DiskError> {
     folders(dir, OUTVOTED)
 }

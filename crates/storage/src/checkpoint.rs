@@ -194,6 +194,9 @@ pub(super) fn replace(dir: &Path, name: &str, parts: &[&[u8]]) -> Result<(), Dis
 }
 
 /// The same for a file outside the directories of the nodes.
+///
+/// # Errors
+/// When the disk fails, or is full.
 pub fn replace_file(path: &Path, bytes: &[u8]) -> Result<(), DiskError> {
     let path = std::path::absolute(path).map_err(DiskError::io("find", path))?;
     let dir = path.parent().unwrap_or(&path);

@@ -126,6 +126,7 @@ impl Directory {
 
     /// Reads its files, also after its segments were opened again.
     #[doc(hidden)]
+    #[must_use]
     pub fn reader(&self) -> Reader {
         self.reader.clone()
     }

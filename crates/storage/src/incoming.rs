@@ -33,6 +33,9 @@ pub struct Incoming {
 
 impl Incoming {
     /// An empty file in the node's directory `dir`.
+    ///
+    /// # Errors
+    /// When the file cannot be created.
     pub fn begin(dir: &Path) -> Result<Self, DiskError> {
         let path = dir.join(NAME);
         let file = File::options().read(true).write(true).create(true).truncate(true).open(&path);
@@ -47,6 +50,9 @@ impl Incoming {
     }
 
     /// Appends the next part.
+    ///
+    /// # Errors
+    /// When the disk fails, or is full.
     pub fn add(&mut self, part: &[u8]) -> Result<(), DiskError> {
         let length = u64::try_from(part.len()).unwrap_or(u64::MAX);
         let writing = |act| DiskError::writing(act, &self.path, length);
@@ -82,6 +88,9 @@ impl Incoming {
     }
 
     /// Reads up to `length` bytes from `offset`, and fewer only at the end.
+    ///
+    /// # Errors
+    /// When the disk fails.
     pub fn read(&self, offset: u64, length: usize) -> Result<Bytes, DiskError> {
         let left = usize::try_from(self.bytes.saturating_sub(offset)).unwrap_or(usize::MAX);
         let mut bytes = vec![0; left.min(length)];

@@ -132,6 +132,9 @@ pub(super) fn check_finished(path: &Path) -> Result<(), DiskError> {
 }
 
 /// Leaves nothing in `path` but the empty folder of a restore.
+///
+/// # Errors
+/// When a file cannot be removed, or the folder cannot be created.
 pub fn begin(path: &Path) -> Result<(), DiskError> {
     let inside = path.join(RESTORING);
     fs::create_dir_all(&inside).map_err(DiskError::io("create the directory", &inside))?;

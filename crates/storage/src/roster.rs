@@ -24,18 +24,22 @@ struct Stored {
 }
 
 impl TableEpoch {
+    #[must_use]
     pub fn new(epoch: Epoch) -> Option<Self> {
         (epoch.machines.is_some() && epoch.has_members()).then_some(Self(epoch))
     }
 
+    #[must_use]
     pub fn of(roster: &Roster) -> Self {
         Self(roster.epoch().clone())
     }
 
+    #[must_use]
     pub const fn epoch(&self) -> &Epoch {
         &self.0
     }
 
+    #[must_use]
     pub fn table(&self) -> &Table {
         self.0.machines.as_ref().expect("it was made with a table")
     }
@@ -57,6 +61,7 @@ impl TryFrom<String> for TableEpoch {
 }
 
 /// `None` if the file is missing or damaged. The acceptor and the learner have the epoch too.
+#[must_use]
 pub fn load(file: &Path) -> Option<Roster> {
     let text = fs::read_to_string(file).ok()?;
     let (_, json) = text.split_once('\n').filter(|(sum, json)| *sum == checksum(json))?;
@@ -79,6 +84,7 @@ pub fn store(file: &Path, roster: Option<&Roster>) -> Result<(), DiskError> {
 
 /// Whether the acceptor or the learner of the machine `number` has files in `data_dir`. Without
 /// them its roster is void, because a restored cluster may be about to form.
+#[must_use]
 pub fn has_data(data_dir: &Path, number: u64) -> bool {
     ["acceptor", "learner"].into_iter().any(|role| {
         // A folder that cannot be listed may have data.

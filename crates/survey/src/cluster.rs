@@ -83,6 +83,7 @@ impl Archived {
     }
 
     #[doc(hidden)]
+    #[must_use]
     pub fn sentence(self) -> String {
         let age = humantime::format_duration(std::time::Duration::from_secs(self.age_s));
         format!("The archive was last known to be complete {age} ago.")

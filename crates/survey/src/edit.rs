@@ -5,7 +5,9 @@ use serde::{Deserialize, Serialize};
 /// What the file of a proposer asks for. The fields have the names of nodes, except `moves`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct PendingEdit {
+    /// The new members.
     pub adds: Vec<String>,
+    /// The members that leave.
     pub removes: Vec<String>,
     /// The machines that get another address.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -19,6 +21,7 @@ pub struct PendingEdit {
 
 impl PendingEdit {
     /// For example `adds acceptor4 and removes acceptor1`.
+    #[must_use]
     pub fn described(&self) -> String {
         if self.adds.is_empty() && self.removes.is_empty() && self.moves.is_empty() {
             return "lists other nodes than before".to_owned();

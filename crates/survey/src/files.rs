@@ -51,6 +51,7 @@ pub struct ScrubReport {
 
 impl FileReport {
     /// Whether nothing waits for a repair.
+    #[must_use]
     pub const fn is_sound(&self) -> bool {
         self.damaged_count == 0 && self.missing_count == 0 && !self.has_aside
     }

@@ -55,7 +55,7 @@ pub use live::{Live, Source};
 #[doc(hidden)]
 pub use logins::{FailingLogins, Opening};
 #[doc(hidden)]
-pub use measured::Measured;
+pub use measured::{Histogram, Measured};
 pub use members::id_in;
 use paxosd_config::{Config, Entrance, MachineConfig, NodeConfig};
 use paxosd_core::types::{NodeId, Role};
@@ -155,12 +155,14 @@ impl Target {
 
     /// Its URL at `address`, which is one of its own.
     #[doc(hidden)]
+    #[must_use]
     pub fn url(&self, address: &Address) -> String {
         format!("{}://{address}{}", self.scheme, self.prefix)
     }
 
     /// A node of `config`, as callers reach it.
     #[doc(hidden)]
+    #[must_use]
     pub fn listed(config: &Config, node: &NodeConfig) -> Self {
         let (api, at) = (config.api_entrance(node), |entrance: Entrance| {
             Address::new(&node.host, entrance.port)

@@ -28,6 +28,7 @@ pub enum Limited {
 
 impl Used {
     /// The share that is in use, from 0 to 100.
+    #[must_use]
     pub fn percent(&self) -> u64 {
         let percent = (100 * self.taken.min(self.max)).checked_div(self.max);
         percent.and_then(|it| it.try_into().ok()).unwrap_or(0)

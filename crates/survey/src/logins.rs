@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 pub struct FailingLogins {
     /// `None` for names that no user has. People type their password there by mistake.
     pub user: Option<String>,
+    /// How many logins have failed.
     pub count: u64,
     /// Where the last one came from.
     pub address: Option<IpAddr>,
@@ -17,6 +18,8 @@ pub struct FailingLogins {
 /// A way in which a caller could pass for a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Opening {
+    /// What is open.
     pub text: String,
+    /// How to close it.
     pub advice: String,
 }

@@ -28,7 +28,8 @@ pub struct Measured {
 
 impl Measured {
     /// Parses the text that released nodes send. Metrics that are missing get their defaults.
-    pub(crate) fn read(text: &str) -> Self {
+    #[must_use]
+    pub fn read(text: &str) -> Self {
         let mut found = Self::default();
         for line in text.lines() {
             let Some(line) = line.strip_prefix("paxosd_") else { continue };

@@ -1,8 +1,8 @@
 //! `paxosd archive`: continuous backup, and the state of the cluster at any moment in it.
 //!
-//! The decisions are in [`paxosd_core::backup::archive`]. `run` hosts the archiver, between `learners`
-//! and `bucket`, which is a `folder` or `s3`. `seal` encrypts, `moment` reads and prints times,
-//! `progress` shows long steps.
+//! The decisions are in [`paxosd_core::backup::archive`]. `run` hosts the archiver, between
+//! `learners` and `bucket`, which is a `folder` or `s3`. `seal` encrypts, `moment` reads and prints
+//! times, `progress` shows long steps.
 
 mod args;
 mod bucket;

@@ -340,6 +340,8 @@ fn listed(list: &str) -> Result<Vec<Endpoint>, Failure> {
 mod tests {
     use super::*;
 
+    const FILE: &str = "../../config/cluster.yaml";
+
     #[test]
     fn the_built_in_configuration_has_the_values_of_the_shipped_file() {
         let values = |text: &str| {
@@ -411,7 +413,7 @@ mod tests {
         assert_eq!(failure.exit, Exit::Usage);
         assert!(failure.message.contains("the nodes are proposer1, proposer2"), "{failure}");
 
-        let inside = [(PAXOSD_CONFIG, USUAL_FILE), (PAXOSD_NAME, "client2")]
+        let inside = [(PAXOSD_CONFIG, FILE), (PAXOSD_NAME, "client2")]
             .map(|(name, value)| (name.to_owned(), value.to_owned()))
             .into();
         assert_eq!(shown("client1", &inside), "http://client1:6001 client");
@@ -445,14 +447,14 @@ mod tests {
             found.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
         };
         let dev = "http://127.0.0.1:6001 http://127.0.0.1:6002";
-        let file = Path::new(USUAL_FILE);
+        let file = Path::new(FILE);
         let filed = "http://client1:6001 http://client2:6002";
         let env = |pairs: &[(&str, &str)]| {
             pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
         };
         assert_eq!(shown(&[], None, &Env::new()), dev);
-        assert_eq!(shown(&[], None, &env(&[(PAXOSD_CONFIG, USUAL_FILE)])), filed);
-        let both = env(&[(PAXOSD_CONFIG, USUAL_FILE), (PAXOSD_ENDPOINTS, " a:1, b:2 ,")]);
+        assert_eq!(shown(&[], None, &env(&[(PAXOSD_CONFIG, FILE)])), filed);
+        let both = env(&[(PAXOSD_CONFIG, FILE), (PAXOSD_ENDPOINTS, " a:1, b:2 ,")]);
         assert_eq!(shown(&[], None, &both), "http://a:1 http://b:2");
         assert_eq!(shown(&[], Some(file), &both), filed);
         assert_eq!(shown(&["c:3"], None, &both), "http://c:3");

@@ -37,6 +37,7 @@ const MAGIC: u32 = 0xED0C_DAED;
 
 /// Whether a file that begins with `head` claims to be a database.
 #[doc(hidden)]
+#[must_use]
 pub fn is_database(head: &[u8]) -> bool {
     head.get(PAGE_HEAD..).is_some_and(|meta| meta.starts_with(&MAGIC.to_le_bytes()))
 }

@@ -66,6 +66,7 @@ pub(super) enum Identity<'a> {
 impl Admission {
     /// For what a node does by itself.
     #[doc(hidden)]
+    #[must_use]
     pub fn of_node() -> Self {
         Identity::Node.admission(Needs::Node, Proof::default())
     }
@@ -92,18 +93,21 @@ impl Admission {
     }
 
     #[doc(hidden)]
+    #[must_use]
     pub const fn has_token(&self) -> bool {
         self.proof.token.is_some()
     }
 
     /// The hash of its token, if that is a login.
     #[doc(hidden)]
+    #[must_use]
     pub fn login(&self) -> Option<Hash> {
         self.proof.generation.and(self.proof.token)
     }
 
     /// The hash of its token, if that looks like a login that this node does not know.
     #[doc(hidden)]
+    #[must_use]
     pub fn unknown_login(&self) -> Option<Hash> {
         self.proof.unknown_login()
     }

@@ -45,6 +45,7 @@ fn problem_of(denial: Denial) -> Problem {
 }
 
 /// The error for a caller that may read, but not have the hashes of the users.
+#[must_use]
 pub fn hashes_refused() -> Problem {
     Problem::forbidden("Not allowed")
         .detail("backups of a cluster with users need the right `backup` or `administer`")

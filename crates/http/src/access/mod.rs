@@ -98,6 +98,7 @@ pub enum Needs {
 impl Needs {
     /// Whether the caller need not say who it is.
     #[doc(hidden)]
+    #[must_use]
     pub const fn is_open(self) -> bool {
         matches!(self, Self::Nothing | Self::Encryption)
     }
@@ -118,6 +119,7 @@ type Hash = [u8; 32];
 
 /// What is kept in place of a token.
 #[doc(hidden)]
+#[must_use]
 pub fn hash(secret: &[u8]) -> Hash {
     Sha256::digest(secret).into()
 }
@@ -241,6 +243,7 @@ impl Bearer {
 
     /// Sets whether it also shows [`CHECKS_USERS`].
     #[doc(hidden)]
+    #[must_use]
     pub fn checking_users(self, checks_users: bool) -> Self {
         Self { checks_users, ..self }
     }

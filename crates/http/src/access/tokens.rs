@@ -116,6 +116,7 @@ impl Tokens {
 
     /// The same for all files that mean the same. It is short, because every reader may see it.
     #[doc(hidden)]
+    #[must_use]
     pub fn digest(&self) -> String {
         let [a, b, c, ..] = hash(&self.meanings.values().flatten().copied().collect::<Vec<_>>());
         format!("{a:02x}{b:02x}{c:02x}")

@@ -44,12 +44,14 @@ impl Eq for Users {}
 
 impl Users {
     #[doc(hidden)]
+    #[must_use]
     pub const fn replica(&self) -> &Replica {
         &self.replica
     }
 
     /// Keeps the logins in a learner's answer. Returns the next users if it has a newer table.
     #[doc(hidden)]
+    #[must_use]
     pub fn take(&self, fetched: &Fetched, is_linearizable: bool) -> Option<Self> {
         self.logins().remember(&fetched.logins);
         let replica = self.replica.after(fetched, is_linearizable)?;
@@ -80,6 +82,7 @@ impl Users {
 
     /// The generation of the user that has got `token` for its password, unless it has expired.
     #[doc(hidden)]
+    #[expect(clippy::must_use_candidate, reason = "a use also prolongs the login")]
     pub fn use_login(&self, token: &Hash) -> Option<u64> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let mut logins = self.logins();

@@ -75,6 +75,7 @@ impl ClientError {
 /// A [`ClientError`], with what only its text would tell.
 #[derive(Debug)]
 pub struct Fault {
+    /// What went wrong.
     pub error: ClientError,
     /// Whether one side has refused the certificate of the other.
     pub is_certificate: bool,

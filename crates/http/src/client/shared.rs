@@ -14,6 +14,7 @@ use super::{Address, ClientError, HttpClient, Reply};
 /// Calls to one address at the same time. Each needs a connection.
 const CALLS_MAX: usize = 2;
 
+/// Lets the nodes of a process share a few connections to each address.
 #[derive(Debug, Default)]
 pub struct SharedPool(Mutex<BTreeMap<Address, Line>>);
 
@@ -27,6 +28,9 @@ struct Line {
 
 impl SharedPool {
     /// As [`HttpClient::post_json`]. The call may first wait as long again for its turn.
+    ///
+    /// # Errors
+    /// When the call fails, or does not get its turn in time.
     pub async fn post_json(
         &self,
         client: &HttpClient,

@@ -147,18 +147,21 @@ impl Listed {
 
     /// The same nodes, in a cluster that lets only the `admitted` ones take part.
     #[doc(hidden)]
+    #[must_use]
     pub fn admitting(self, admitted: watch::Receiver<Admitted>) -> Self {
         Self { admitted, ..self }
     }
 
     /// The same nodes, whose links go through `trunks` where the peer knows them.
     #[doc(hidden)]
+    #[must_use]
     pub fn sharing(self, trunks: Arc<Trunks>, guards: watch::Receiver<Arc<Guard>>) -> Self {
         Self { trunks: Some(trunks), guards: Some(guards), ..self }
     }
 
     /// The same nodes, for one on the machine with this `number`.
     #[doc(hidden)]
+    #[must_use]
     pub fn on_machine(self, number: Option<u64>, roster: watch::Receiver<Option<Roster>>) -> Self {
         Self { machine: number.map(|it| (it.into(), roster)), ..self }
     }

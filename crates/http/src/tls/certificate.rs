@@ -67,6 +67,7 @@ pub struct AllowedPeers {
 
 impl AllowedPeers {
     #[doc(hidden)]
+    #[must_use]
     pub fn include(&self, certificate: &Certificate) -> bool {
         let Self { common_names, hostnames } = self;
         (common_names.is_empty() || common_names.iter().any(|it| **it == *certificate.common_name))
@@ -242,6 +243,7 @@ pub(super) fn roots(texts: &[&str]) -> Result<RootCertStore, TlsError> {
 }
 
 /// Whether a certificate in the PEM `text` is one of the `authorities`, or names one as its issuer.
+#[must_use]
 pub fn descends_from(text: &str, authorities: &str) -> bool {
     let [own, authorities] =
         [text, authorities].map(|it| certificates("CA file", it).unwrap_or_default());

@@ -50,11 +50,13 @@ pub struct Expiry {
 pub struct Renewal {
     /// From when it is due, in seconds since 1970.
     pub due_s: u64,
+    /// Which certificate expires, and when.
     pub expiry: Expiry,
 }
 
 impl Renewal {
     /// One for each certificate of the PEM text `chain`, and for its CA in `authorities`.
+    #[must_use]
     pub fn all(chain: &str, authorities: &str) -> Vec<Self> {
         let (chain, authorities) = (decoded(chain), decoded(authorities));
         let (chain, authorities) = (parsed(&chain), parsed(&authorities));
@@ -70,6 +72,7 @@ impl Renewal {
     }
 
     /// The first to expire of those `renewals` that are due.
+    #[must_use]
     pub fn due(renewals: &[Self]) -> Option<&Expiry> {
         let due = renewals.iter().filter(|it| it.due_s <= now_s());
         due.map(|it| &it.expiry).min_by_key(|expiry| expiry.at_s)
@@ -99,6 +102,7 @@ impl Expiry {
 
     /// The whole days that are left.
     #[doc(hidden)]
+    #[must_use]
     pub fn days(&self) -> u64 {
         self.at_s.saturating_sub(now_s()) / DAY_S
     }

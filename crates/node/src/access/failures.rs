@@ -21,6 +21,7 @@ const REPORTED_MAX: usize = 10;
 pub struct LoginFailures(Mutex<BTreeMap<Option<String>, (FailingLogins, Instant)>>);
 
 impl LoginFailures {
+    /// Counts a wrong password.
     pub fn add(&self, user: Option<String>, address: Option<IpAddr>, now: Instant) {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let before = all.get(&user).filter(|(_, last)| now - *last < GAP).map(|it| it.0.count);

@@ -27,15 +27,15 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-use self::failures::LoginFailures;
+#[doc(hidden)]
+pub use self::failures::LoginFailures;
 use self::files::read_again;
 pub use self::files::{NamedFile, ReadError, authorities, certificates, read, showing};
 pub use self::inspection::Inspection;
 #[doc(hidden)]
 pub use self::openings::guessable_key_file;
-pub(crate) use self::passwords::Busy;
 #[doc(hidden)]
-pub use self::passwords::{PASSWORD_BYTES_MAX, Passwords};
+pub use self::passwords::{Busy, PASSWORD_BYTES_MAX, Passwords};
 use self::users::Confirmations;
 use super::audit::{self, Origin};
 use super::clock::next_second;

@@ -16,6 +16,7 @@ use tracing::warn;
 use crate::Shared;
 
 /// The file in which `paxosd etcd` notes a key that follows from a weak cluster token.
+#[must_use]
 pub fn guessable_key_file(key_file: &Path) -> PathBuf {
     key_file.with_extension("guessable")
 }

@@ -43,6 +43,7 @@ const REST_MAX: Duration = Duration::from_millis(300);
 #[derive(Debug, PartialEq, Eq)]
 pub struct Busy;
 
+/// Hashes and checks passwords, one at a time.
 #[derive(Debug, Default)]
 pub struct Passwords {
     /// Held while bcrypt runs. After a wrong password, it says when the next check may begin.
@@ -79,6 +80,9 @@ impl Default for Queue {
 
 impl Passwords {
     /// The hash of a new password.
+    ///
+    /// # Errors
+    /// When the node stops.
     pub async fn hash(&self, password: String) -> Result<Bytes, Busy> {
         let turn = self.turn.clone().lock_owned().await;
         let hashed = spawn_blocking(move || {
@@ -90,6 +94,9 @@ impl Passwords {
 
     /// Whether `password` has the hash that is `stored` for the user `name`. Without a valid hash,
     /// it takes as long as for a wrong password.
+    ///
+    /// # Errors
+    /// When too many logins wait, or the node stops.
     pub async fn is_correct(
         &self,
         name: &str,

@@ -142,6 +142,7 @@ pub fn range_of(keys: &KeyRange) -> String {
     }
 }
 
+#[must_use]
 pub fn quoted(key: &[u8]) -> String {
     let (shown, rest) = key.split_at(key.len().min(KEY_BYTES_MAX));
     let text = str::from_utf8(shown)

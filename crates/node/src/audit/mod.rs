@@ -58,11 +58,13 @@ impl Origin {
     }
 
     /// The same call, about `object` unless a handler has named one.
+    #[must_use]
     pub fn or_about(self, object: Option<String>) -> Self {
         Self { object: Some(Arc::new(self.replace_object(None).or(object).into())), ..self }
     }
 
     /// Begins the line about an action of this call.
+    #[must_use]
     pub fn line(self, action: &'static str, detail: Option<String>) -> Box<Line> {
         Box::new(Line {
             origin: self,

@@ -31,6 +31,7 @@ pub struct Changed {
 /// The extras of a transaction.
 #[derive(Debug)]
 pub struct WantedExtras {
+    /// What the transaction does beside changing keys.
     pub extras: Extras,
     /// Whether to apply the transaction without them, while their format version is not in force.
     pub is_optional: bool,

@@ -55,11 +55,13 @@ impl From<Busy> for Error {
 }
 
 /// The error for a call that a limit on concurrent calls refuses.
+#[must_use]
 pub fn too_many_requests() -> Error {
     Error::new(Code::ResourceExhausted, "etcdserver: too many requests")
 }
 
 /// The error for a caller that may not make its call.
+#[must_use]
 pub fn denied(denial: &Denial, has_token: bool) -> Error {
     match denial {
         // As in etcd, for a common name that is no user.
@@ -81,6 +83,7 @@ pub fn denied(denial: &Denial, has_token: bool) -> Error {
 }
 
 /// The error for a request that HTTP itself refuses: for its token, or for its body.
+#[must_use]
 pub fn error_of(problem: &Problem) -> Error {
     let text = || problem.to_string();
     match problem.status() {

@@ -50,12 +50,14 @@ impl KvClient {
 
     /// The rights of `caller` during one request.
     #[doc(hidden)]
+    #[must_use]
     pub fn rights<'a>(&'a self, caller: &'a Admission) -> Rights<'a> {
         Rights::of(&self.shared, caller)
     }
 
     /// See [`Shared::is_cut_off`].
     #[doc(hidden)]
+    #[must_use]
     pub fn is_cut_off(&self) -> bool {
         self.shared.is_cut_off()
     }
@@ -74,6 +76,7 @@ impl KvClient {
 
     /// 64 random bits, for the id of a lease.
     #[doc(hidden)]
+    #[must_use]
     pub fn random_u64(&self) -> u64 {
         self.shared.random_u64()
     }
@@ -270,6 +273,7 @@ fn unless_refused(found: LookupResult) -> Result<LookupResult, CallError> {
 }
 
 /// The reason that a learner gives in an error response.
+#[must_use]
 pub fn reason(body: &[u8]) -> Option<String> {
     let body: serde_json::Value = serde_json::from_slice(body).ok()?;
     Some(body.get("detail").or_else(|| body.get("error"))?.as_str()?.to_owned())

@@ -155,6 +155,7 @@ impl LearnerClient {
 
     /// The learner of this process, if it has one.
     #[doc(hidden)]
+    #[must_use]
     pub fn local(&self) -> Option<(LearnerId, LocalLearner)> {
         let (id, handle) = self.shared.neighbours.learner()?;
         Some((*id, LocalLearner::new(self.shared.clone(), handle.clone())))

@@ -78,12 +78,14 @@ impl ListClient {
 
     /// The rights of `caller` during one request.
     #[doc(hidden)]
+    #[must_use]
     pub fn rights<'a>(&'a self, caller: &'a Admission) -> Rights<'a> {
         Rights::of(&self.shared, caller)
     }
 
     /// Whether the users are enabled, by this node's copy of them.
     #[doc(hidden)]
+    #[must_use]
     pub fn are_users_enabled(&self) -> bool {
         self.shared.access.guard().are_users_enabled()
     }
@@ -257,6 +259,7 @@ pub struct Described {
 
 impl Described {
     /// The outcome that the learner has described.
+    #[must_use]
     pub fn outcome(&self) -> Outcome {
         match (self.state.as_str(), self.first_index, self.last_index) {
             ("applied", Some(first), Some(last)) => {
@@ -273,6 +276,7 @@ impl Described {
     }
 
     /// The slot of the request and its ballot, if the learner knew them.
+    #[must_use]
     pub fn chosen(&self) -> Option<(Slot, Ballot)> {
         let ballot = Ballot::from_proposal_number(self.proposal_number?).ok()?;
         Some((Slot::new(self.slot?), ballot))

@@ -46,13 +46,16 @@ pub use self::messages::{permit_for, send_message};
 #[doc(hidden)]
 pub use self::ranges::range_of;
 pub use self::ranges::{Parts, RangeRead};
-use self::rights::Rights;
+#[doc(hidden)]
+pub use self::rights::Rights;
 #[doc(hidden)]
 pub use self::sizes::node_call_bytes_max;
+#[doc(hidden)]
+pub use self::summary::StoreSummary;
 pub(super) use self::users::follow_users;
 #[doc(hidden)]
 pub use self::users::{confirm_users, log_demands_users};
 pub use self::watches::Feed;
 pub(crate) use self::watches::Shares;
 #[doc(hidden)]
-pub use self::watches::{Batch, WatchStream};
+pub use self::watches::{Batch, Receipt, Revisions, WatchStream};

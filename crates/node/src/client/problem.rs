@@ -140,6 +140,7 @@ fn read_too_late() -> Problem {
 }
 
 /// The error for a request that the store refuses.
+#[must_use]
 pub fn refused(refusal: Refusal) -> Problem {
     match refusal {
         Refusal::Compacted => Problem::gone("Revision compacted").detail(refusal.to_string()),
@@ -183,17 +184,20 @@ pub fn refused(refusal: Refusal) -> Problem {
 }
 
 /// The error of a call while the node stops.
+#[must_use]
 pub fn stopping() -> Problem {
     Problem::unavailable(CallError::Stopping.to_string(), RETRY)
 }
 
 /// The error for a `size` above `most`, which the setting `limit` allows.
+#[must_use]
 pub fn too_large(limit: &'static str, most: usize, size: Option<usize>) -> Problem {
     let wide = |number: usize| u64::try_from(number).unwrap_or(u64::MAX);
     Problem::payload_too_large(limit, wide(most), size.map(wide))
 }
 
 /// Marks the error of a write that was certainly not applied.
+#[must_use]
 pub fn not_applied(problem: Problem) -> Problem {
     problem.outcome(Outcome::NotApplied)
 }

@@ -10,6 +10,8 @@ use super::{CallError, confirm_users};
 use crate::Shared;
 use crate::audit::Origin;
 
+/// A caller's permissions during one call.
+#[derive(Debug)]
 pub struct Rights<'a> {
     shared: &'a Shared,
     first: &'a Admission,
@@ -28,12 +30,16 @@ impl<'a> Rights<'a> {
     }
 
     /// The pass that belongs to the scope which was checked last.
+    #[must_use]
     pub fn pass(&self) -> Option<Pass> {
         self.shared.access.pass_of(self.admission())
     }
 
     /// Checks the keys of a request. Repeat this before each attempt. `object` names the refused
     /// ones for the audit trail.
+    ///
+    /// # Errors
+    /// When the caller may not use a key, or its permissions cannot be confirmed.
     pub async fn check(
         &mut self,
         check: impl Fn(&Scope) -> Result<(), OutOfScope>,
@@ -62,6 +68,9 @@ impl<'a> Rights<'a> {
     }
 
     /// Whether to make another attempt, after one has ended with `error` or without.
+    ///
+    /// # Errors
+    /// When the caller's permissions have ended, or cannot be confirmed.
     pub async fn retries(&mut self, error: Option<&CallError>) -> Result<bool, CallError> {
         let retries = match error {
             Some(CallError::Refused(Refusal::NotAdmitted)) => {
@@ -78,6 +87,9 @@ impl<'a> Rights<'a> {
     }
 
     /// Makes sure of the rights, for a read without a pass, or a write that nobody sends again.
+    ///
+    /// # Errors
+    /// When they have ended, or cannot be confirmed.
     pub async fn confirm(&mut self) -> Result<(), CallError> {
         if self.depends_on_users() && self.renewed.is_none() { self.renew().await } else { Ok(()) }
     }

@@ -20,6 +20,7 @@ const NODE_CALL_BYTES_MIN: usize = 4 << 20;
 
 /// The longest body of a call from another node. The limit for callers does not apply: an encoded
 /// read can be longer than the request that it came from.
+#[must_use]
 pub fn node_call_bytes_max(config: &Config) -> usize {
     config.command_bytes_max().max(NODE_CALL_BYTES_MIN)
 }

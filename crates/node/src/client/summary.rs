@@ -14,11 +14,16 @@ use crate::learner::Call;
 /// How long the learners may take.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
+/// What a learner says about its store.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub struct StoreSummary {
+    /// The cluster's id in etcd's API.
     pub cluster_id: u64,
+    /// The highest slot that the learner has heard of.
     pub seen_slot: u64,
+    /// The last slot that it has delivered.
     pub delivered_slot: u64,
+    /// How large the store may become.
     pub quota_bytes: u64,
 }
 

@@ -36,6 +36,7 @@ pub struct Disk {
 }
 
 impl Disk {
+    /// Locks what is known about the node's files.
     pub fn report(&self) -> MutexGuard<'_, FileReport> {
         self.report.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -51,8 +51,8 @@ pub enum Call {
         /// The answer.
         reply: oneshot::Sender<Result<WriteReply, TooManyInFlight>>,
     },
-    /// Ask this learner. The reply is the body of a [`ReadPage`](paxosd_core::paxos::message::ReadPage),
-    /// or `None` if the read must use HTTP.
+    /// Ask this learner. The reply is the body of a
+    /// [`ReadPage`](paxosd_core::paxos::message::ReadPage), or `None` if the read must use HTTP.
     Read(LearnerId, Subject, oneshot::Sender<Option<Bytes>>),
     /// What became of this request?
     Request(CommandId, oneshot::Sender<Result<Option<WriteResult>, NeverSent>>),

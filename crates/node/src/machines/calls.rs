@@ -46,6 +46,7 @@ pub struct CallResponse {
 
 impl CallResponse {
     /// Whether the change may have happened, or may still happen, despite a refusal.
+    #[must_use]
     pub const fn is_unknown(&self) -> bool {
         self.has_begun && matches!(self.result, Err(CallRefusal::NotLeader | CallRefusal::Timeout))
     }

@@ -65,6 +65,7 @@ pub enum JoinResponse {
 }
 
 #[derive(Serialize, Deserialize)]
+#[expect(missing_debug_implementations, reason = "it holds secrets")]
 pub struct KeyDelivery {
     pub secret: String,
     /// The text of the file with the nodes' keys.
@@ -78,6 +79,7 @@ impl JoinRequest {
 }
 
 /// Shows that the listener knows `secret`, and does not give it away.
+#[must_use]
 pub fn proof(secret: &str) -> String {
     STANDARD.encode(hash(secret.as_bytes()))
 }

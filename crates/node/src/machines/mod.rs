@@ -175,6 +175,7 @@ fn keyless_client(shared: &Shared) -> HttpClient {
     HttpClient::with_tls(&client_limits(&shared.config()), shared.access.tls()).reading(64 << 10)
 }
 
+#[must_use]
 pub fn dialled(address: &PeerAddress) -> Address {
     Address::new(&address.host, address.port)
 }

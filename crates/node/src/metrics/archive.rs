@@ -21,6 +21,7 @@ const URL_CHARS_MAX: usize = 1024;
 /// For each place, when it was complete in milliseconds since 1970, and its last slot.
 type Reports = BTreeMap<String, (u64, u64)>;
 
+/// The reports of archivers, and their gauges.
 #[derive(Debug, Clone, Default)]
 pub struct ArchiveMetrics {
     slot: Gauge<u64, AtomicU64>,
@@ -69,6 +70,8 @@ impl ArchiveMetrics {
         reports.retain(|_, report| Some(*report) != oldest);
     }
 
+    /// Each named archive, with its newest report.
+    #[must_use]
     pub fn destinations(&self, now_ms: u64) -> Vec<Destination> {
         let named = |(url, &(complete_ms, slot)): (&String, &(u64, u64))| {
             let archived = Archived::new((now_ms / 1000).checked_sub(complete_ms / 1000)?, slot);
@@ -88,6 +91,7 @@ impl ArchiveMetrics {
     }
 
     /// The newest report.
+    #[must_use]
     pub fn newest(&self, now_ms: u64) -> Option<Archived> {
         let complete_s = Some(self.complete_s.get()).filter(|at| *at > 0)?;
         Some(Archived::new((now_ms / 1000).checked_sub(complete_s)?, self.slot.get()))

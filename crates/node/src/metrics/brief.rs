@@ -10,6 +10,7 @@ use super::{CERTIFICATE_ENDS, Durations, Metrics};
 impl Metrics {
     /// The few metrics that surveys use.
     #[doc(hidden)]
+    #[must_use]
     pub fn measured(&self) -> Measured {
         let histogram = |durations: &Durations| durations.cumulative().into();
         Measured {

@@ -41,6 +41,7 @@ impl FileMetrics {
         }
     }
 
+    /// Sets the gauges from `report`.
     pub fn set(&self, report: &FileReport) {
         for (gauge, (_, _, value)) in self.gauges.iter().zip(OF_REPORT) {
             gauge.set(value(report));

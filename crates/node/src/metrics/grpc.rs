@@ -18,6 +18,7 @@ const CODES: [&str; 17] = [
     "Unimplemented", "Internal", "Unavailable", "DataLoss", "Unauthenticated",
 ];
 
+/// Counts the calls of gRPC, and their times.
 #[derive(Debug, Clone)]
 pub struct GrpcMetrics {
     started: Family<Labels<3>, Counter>,
@@ -36,6 +37,8 @@ impl GrpcMetrics {
         Self { started: Family::default(), handled: Family::default(), seconds }
     }
 
+    /// Counts the start of a call.
+    #[must_use]
     pub fn begin(&self, rpc: Rpc) -> CountedCall {
         CountedCall((rpc != Rpc::Unknown).then(|| {
             self.started.get_or_create(&labels(rpc)).inc();
@@ -51,6 +54,7 @@ impl GrpcMetrics {
 }
 
 impl CountedCall {
+    /// Counts the end of the call, by the code of its `error`.
     pub fn end(mut self, error: Option<&Error>) {
         let number = error.map_or(0, |error| error.code.number());
         self.count(CODES.get(usize::from(number)).unwrap_or(&"Unknown"));

@@ -28,15 +28,17 @@ use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 use tokio::sync::watch;
 
-use self::archive::ArchiveMetrics;
-use self::capacity::CapacityGauges;
+#[doc(hidden)]
+pub use self::archive::ArchiveMetrics;
+#[doc(hidden)]
+pub use self::capacity::CapacityGauges;
 use self::durations::Durations;
 #[doc(hidden)]
 pub use self::etcd::etcd_text;
-use self::files::FileMetrics;
 #[doc(hidden)]
-pub use self::grpc::CountedCall;
-use self::grpc::GrpcMetrics;
+pub use self::files::FileMetrics;
+#[doc(hidden)]
+pub use self::grpc::{CountedCall, GrpcMetrics};
 pub use self::watches::WatchMetrics;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -301,11 +303,13 @@ impl Metrics {
     }
 
     #[doc(hidden)]
+    #[must_use]
     pub const fn grpc(&self) -> &GrpcMetrics {
         &self.grpc
     }
 
     #[doc(hidden)]
+    #[must_use]
     pub const fn archive(&self) -> &ArchiveMetrics {
         &self.archive
     }
@@ -395,12 +399,14 @@ impl Metrics {
 
     /// The gauges of the store, the disk and the memory.
     #[doc(hidden)]
+    #[must_use]
     pub const fn capacity(&self) -> &CapacityGauges {
         &self.capacity
     }
 
     /// The metrics of damaged files.
     #[doc(hidden)]
+    #[must_use]
     pub const fn files(&self) -> &FileMetrics {
         &self.files
     }

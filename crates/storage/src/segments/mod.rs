@@ -303,6 +303,7 @@ pub(super) fn forget_cached<'a>(
 }
 
 /// The bytes that new files in `dir` can still take. If that is not known, there is no limit.
+#[must_use]
 pub fn free_bytes(dir: &Path) -> u64 {
     match rustix::fs::statfs(dir) {
         Ok(found) if found.f_files > 0 && found.f_ffree == 0 => 0,

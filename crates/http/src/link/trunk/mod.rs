@@ -65,6 +65,8 @@ pub struct Trunks {
 }
 
 impl Trunks {
+    /// The trunks of a process that runs these `nodes`.
+    #[must_use]
     pub fn of(nodes: &BTreeSet<NodeId>) -> Self {
         let listeners = nodes.iter().map(|node| (*node, OnceLock::new())).collect();
         Self { routes: Mutex::default(), listeners, arrivals: Mutex::default() }

@@ -27,7 +27,7 @@ use self::channel::{Arrival, Channel};
 use self::shares::Share;
 pub(crate) use self::shares::Shares;
 use self::stream::Queue;
-pub use self::stream::{Batch, WatchStream};
+pub use self::stream::{Batch, Receipt, Revisions, WatchStream};
 use super::KvClient;
 use super::search::learners;
 use crate::Shared;

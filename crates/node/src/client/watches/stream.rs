@@ -197,6 +197,7 @@ impl Drop for WatchStream {
 
 impl Receipt {
     /// The memory that the events of its batch take, in bytes.
+    #[must_use]
     pub fn bytes(&self) -> usize {
         usize::try_from(self.bytes).unwrap_or(usize::MAX)
     }
