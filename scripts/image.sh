@@ -2,7 +2,8 @@
 # Builds the image in this machine's Docker, brings it to the cluster, and runs the paxosd in it.
 
 # What .dockerignore lets into a build. Cargo.lock stands for vendor/ and for the other crates.
-sources=(Dockerfile Cargo.{toml,lock} src crates/{client,core}/{Cargo.toml,src} scripts/{optimize,strip}.sh dist/paxosd)
+sources=(Dockerfile Cargo.{toml,lock} src scripts/{optimize,strip}.sh dist/paxosd
+    crates/{core,client,config,storage,etcd,http,survey,node,api,cli}/{Cargo.toml,src})
 # The memory that docs/operate/kubernetes.md states for the build.
 build_gib=4
 is_built=
@@ -112,7 +113,7 @@ provide_image() {
 find_program() {
     if find_binary && "$bin" manifests --help >/dev/null 2>&1; then
         [[ $bin == /* ]] || bin=$PWD/$bin
-        [[ -n $(find_sources -path 'src/*' -newer "$bin") ]] || return 0
+        [[ -n $(find_sources -path '*src/*' -newer "$bin") ]] || return 0
     fi
     bin=
     build_image

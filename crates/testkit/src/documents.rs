@@ -5,6 +5,15 @@ use std::fmt::Debug;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+/// The folders in `crates/` that the binary is made of, the lowest layer first.
+pub const LAYERS: [&str; 10] =
+    ["core", "client", "config", "storage", "etcd", "http", "survey", "node", "api", "cli"];
+
+/// The folders with the sources of the binary.
+pub fn source_folders() -> impl Iterator<Item = String> {
+    LAYERS.iter().map(|layer| format!("crates/{layer}/src")).chain(["src".to_owned()])
+}
+
 /// The path of `name` in the repository.
 pub fn path(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap().join(name)

@@ -50,7 +50,7 @@ pub fn program() -> PathBuf {
         return program.into();
     }
     let program = env::current_exe().unwrap().parent().unwrap().with_file_name("paxosd");
-    assert!(program.exists(), "{} is missing: run cargo build", program.display());
+    assert!(program.exists(), "{} is missing: run cargo quick", program.display());
     program
 }
 

@@ -1,14 +1,16 @@
 //! Tests the style of the code: which layer may use which, and small rules that no other tool
 //! checks.
 
+mod build;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::ops::Range;
 use std::path::Path;
 
-use testkit::documents::{commands, path, read};
+use testkit::documents::{commands, path, read, source_folders};
 
-/// Who may name whom, from the ground up. A module may always name its own folder.
+/// Who may name whom in the core, from the ground up. A module may always name its own folder.
 const FLOORS: Floors = &[
     ("types", &[]),
     ("kv", &["types"]),
@@ -17,18 +19,15 @@ const FLOORS: Floors = &[
     ("paxos", &["types", "kv", "watch"]),
     ("backup", &["types", "kv", "paxos"]),
     ("gossip", &["types"]),
+];
+
+/// The crates that may name only some floors of the core.
+const CORE_USERS: Floors = &[
     ("config", &["types", "kv"]),
     ("storage", &["types", "kv", "paxos", "backup"]),
     ("etcd", &["types", "kv", "watch", "paxos", "backup"]),
-    ("budget", &["types"]),
-    ("http", &["types", "kv", "paxos", "gossip", "budget"]),
-    ("survey", &["types", "kv", "config", "http"]),
-    ("node", ALL_BELOW),
-    ("api", ALL_BELOW),
-    ("daemon", ALL_BELOW),
-    ("cli", ALL_BELOW),
-    // Only former paths. Other modules may export them again, and do nothing else with them.
-    ("former", ALL_BELOW),
+    ("http", &["types", "kv", "paxos", "gossip"]),
+    ("survey", &["types", "kv"]),
 ];
 
 /// The floors of the crate `compare`.
@@ -50,20 +49,19 @@ type Floors = &'static [(&'static str, &'static [&'static str])];
 /// Stands for every floor that comes earlier in its list.
 const ALL_BELOW: &[&str] = &["all below"];
 
-/// The sources of the program: those of the core, and those of the daemon.
+/// The sources of the core.
 const CORE: &str = "crates/core/src/";
-const DAEMON: &str = "src/";
 
 /// The sources of `cargo compare`.
 const COMPARE: &str = "crates/compare/src/";
 
 /// The roots of the code without a clock, tokio, files, sockets or hash maps, and the lint that
 /// says so.
-const PURE: &[&str] = &["crates/core/src/lib.rs", "src/etcd/mod.rs"];
+const PURE: &[&str] = &["crates/core/src/lib.rs", "crates/etcd/src/lib.rs"];
 const PURE_LINT: &str = "#![deny(clippy::disallowed_methods, clippy::disallowed_types)]";
 
 /// The one file that prints for people and scripts.
-const PRINTER: &str = "src/cli/output.rs";
+const PRINTER: &str = "crates/cli/src/output.rs";
 
 const LINE_CHARS_MAX: usize = 100;
 const FILE_LINES_MAX: usize = 900;
@@ -79,19 +77,32 @@ fn no_arrow_points_upward() {
         let floor = file.floor().unwrap_or_default();
         let floors = if file.name.starts_with(COMPARE) { COMPARE_FLOORS } else { FLOORS };
         let Some(below) = floors_below(floors, floor) else {
-            wrong.push(format!("{}: `{floor}` is on no floor of tests/tidy.rs", file.name));
+            wrong.push(format!("{}: `{floor}` is on no floor of crates/tidy", file.name));
             continue;
         };
-        for (line, module) in named_modules(&file.text) {
+        for (line, module) in named_modules(&file.text, "crate::") {
             let is_floor = module == "*" || floors.iter().any(|(name, _)| *name == module);
-            let text = file.text.lines().nth(line - 1).unwrap_or_default();
-            let is_export = text.starts_with("pub use crate::former::");
-            if is_floor && module != floor && !below.contains(&module.as_str()) && !is_export {
+            if is_floor && module != floor && !below.contains(&module.as_str()) {
                 wrong.push(format!("{}:{line}: {floor} must not name {module}", file.name));
             }
         }
         for line in file.climbs_out() {
             wrong.push(format!("{}:{line}: write crate:: instead of climbing there", file.name));
+        }
+    }
+    none(&wrong);
+}
+
+#[test]
+fn the_lower_crates_name_only_their_part_of_the_core() {
+    let (files, mut wrong) = (rust(), Vec::new());
+    for (layer, allowed) in CORE_USERS {
+        for file in files.iter().filter(|it| it.name.starts_with(&format!("crates/{layer}/"))) {
+            for (line, module) in named_modules(&file.text, "paxosd_core::") {
+                if !allowed.contains(&module.as_str()) {
+                    wrong.push(format!("{}:{line}: {layer} must not name {module}", file.name));
+                }
+            }
         }
     }
     none(&wrong);
@@ -287,14 +298,14 @@ struct File {
 }
 
 impl File {
-    /// Its path below `src/`, if it is a source of the program.
-    fn source(&self) -> Option<&str> {
-        self.name.strip_prefix(CORE).or_else(|| self.name.strip_prefix(DAEMON))
+    /// Whether it is a source of the binary.
+    fn is_source(&self) -> bool {
+        source_folders().any(|folder| self.name.starts_with(&folder))
     }
 
     /// Its path below `src/`, if its crate has floors.
     fn module_path(&self) -> Option<&str> {
-        self.source().or_else(|| self.name.strip_prefix(COMPARE))
+        self.name.strip_prefix(CORE).or_else(|| self.name.strip_prefix(COMPARE))
     }
 
     /// The floor it stands on; none for what is above all floors, or no part of the house.
@@ -345,21 +356,19 @@ fn floors_below(floors: Floors, floor: &str) -> Option<Vec<&'static str>> {
     })
 }
 
-/// Which folder of `src/{floor}` names which other one.
+/// Which folder of the crate `floor` names which other one.
 fn imports_between_folders(floor: &str, files: &[File]) -> BTreeSet<(String, String)> {
-    let root = format!("src/{floor}/");
+    let root = format!("crates/{floor}/src/");
     let inside = |file: &File| Some(file.name.strip_prefix(&root)?.split_once('/')?.0.to_owned());
     let folders: BTreeSet<String> = files.iter().filter_map(inside).collect();
     let mut imports = BTreeSet::new();
     for file in files {
         let Some(from) = inside(file) else { continue };
-        // Both ways to the floor become a path from the root of a crate.
-        let depth = file.name.trim_end_matches("/mod.rs").split('/').count() - 2;
-        let code = without_comments_and_texts(&file.text)
-            .replace(&format!("crate::{floor}::"), "paxosd::")
-            .replace("crate::", "")
-            .replace(&"super::".repeat(depth), "paxosd::");
-        let named = named_modules(&code).into_iter().map(|(_, to)| to);
+        // Both ways to the root of the crate count.
+        let depth = file.name.trim_end_matches("/mod.rs").split('/').count() - 3;
+        let code =
+            without_comments_and_texts(&file.text).replace(&"super::".repeat(depth), "crate::");
+        let named = named_modules(&code, "crate::").into_iter().map(|(_, to)| to);
         let others = named.filter(|to| *to != from && folders.contains(to));
         imports.extend(others.map(|to| (from.clone(), to)));
     }
@@ -417,24 +426,22 @@ fn climbs(line: &str) -> usize {
     longest
 }
 
-/// The modules that `text` names by a path from the root of this crate, each with its line.
+/// The modules that `text` names by a path that begins with `root`, each with its line.
 /// Examples in comments count too: they compile.
-fn named_modules(text: &str) -> Vec<(usize, String)> {
+fn named_modules(text: &str, root: &str) -> Vec<(usize, String)> {
     let mut found = Vec::new();
-    for root in ["crate::", "paxosd::"] {
-        for (at, _) in text.match_indices(root) {
-            let before = text.get(..at).unwrap_or_default();
-            if before.ends_with(|letter: char| letter.is_alphanumeric() || letter == '_') {
-                continue;
-            }
-            let line = before.matches('\n').count() + 1;
-            let after = text.get(at + root.len()..).unwrap_or_default();
-            let modules = match after.strip_prefix('{') {
-                Some(group) => group_heads(group),
-                None => vec![head(after)],
-            };
-            found.extend(modules.into_iter().map(|module| (line, module)));
+    for (at, _) in text.match_indices(root) {
+        let before = text.get(..at).unwrap_or_default();
+        if before.ends_with(|letter: char| letter.is_alphanumeric() || letter == '_') {
+            continue;
         }
+        let line = before.matches('\n').count() + 1;
+        let after = text.get(at + root.len()..).unwrap_or_default();
+        let modules = match after.strip_prefix('{') {
+            Some(group) => group_heads(group),
+            None => vec![head(after)],
+        };
+        found.extend(modules.into_iter().map(|module| (line, module)));
     }
     found
 }
@@ -465,11 +472,12 @@ fn head(path: &str) -> String {
     path.chars().take_while(|letter| letter.is_alphanumeric() || *letter == '_').collect()
 }
 
-/// Where one of `words` stands in code of src/ that is no test, in those files that `is_bound`.
+/// Where one of `words` stands in code of the binary that is no test, in those files that
+/// `is_bound`.
 fn in_shipped_code(words: &[&str], is_bound: impl Fn(&File) -> bool) -> Vec<String> {
     let mut wrong = Vec::new();
     let files = rust();
-    let shipped = files.iter().filter(|file| file.source().is_some() && !file.is_test);
+    let shipped = files.iter().filter(|file| file.is_source() && !file.is_test);
     for file in shipped.filter(|file| is_bound(file)) {
         let tests = file.test_lines();
         let code = without_comments_and_texts(&file.text);
@@ -600,7 +608,7 @@ fn texts() -> Vec<File> {
 /// without an extension.
 fn test_modules(file: &File) -> Vec<String> {
     let lines: Vec<&str> = file.text.lines().collect();
-    let folder = match file.name.strip_suffix("/mod.rs") {
+    let folder = match file.name.strip_suffix("/mod.rs").or(file.name.strip_suffix("/lib.rs")) {
         Some(folder) => folder,
         None => file.name.trim_end_matches(".rs"),
     };
@@ -651,21 +659,22 @@ mod tests {
     fn a_group_names_each_of_its_modules() {
         let text =
             "use crate::{config::{A, B}, http, types::X};\nfoo(crate::node::run, $crate::cli::x)";
-        let named: Vec<String> = named_modules(text).into_iter().map(|(_, it)| it).collect();
+        let named: Vec<String> =
+            named_modules(text, "crate::").into_iter().map(|(_, it)| it).collect();
         assert_eq!(named, ["config", "http", "types", "node", "cli"]);
     }
 
     #[test]
     fn folders_that_import_each_other_are_seen() {
         let file = |name: &str, text: &str| File {
-            name: format!("src/api/{name}"),
+            name: format!("crates/api/src/{name}"),
             text: text.to_owned(),
             is_test: false,
         };
         let files = [
             file("a/mod.rs", "use super::b::X;"),
-            file("b/x.rs", "use super::super::c; use super::a; use crate::a;"),
-            file("c/x.rs", "use crate::api::{a::Y, file};"),
+            file("b/x.rs", "use super::super::c; use super::a; use other::a;"),
+            file("c/x.rs", "use crate::{a::Y, file};"),
         ];
         let imports = imports_between_folders("api", &files);
         let pairs: Vec<String> = imports.iter().map(|(from, to)| format!("{from}{to}")).collect();
@@ -709,7 +718,7 @@ mod tests {
     #[test]
     fn climbing_to_the_root_is_seen() {
         let text = "super::super::a\nsuper::b\n".to_owned();
-        let file = File { name: "src/x/y.rs".to_owned(), text, is_test: false };
+        let file = File { name: format!("{CORE}x/y.rs"), text, is_test: false };
         assert_eq!(file.climbs_out(), [1]);
     }
 }
