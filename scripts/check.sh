@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Checks a change quickly: formatting, lints, unit tests, and the rules in tests/tidy.rs. It takes
+# Checks a change quickly: formatting, lints, unit tests, and the rules in crates/tidy. It takes
 # less than three minutes once the dependencies are built. .ci/run checks everything.
 #
 #   scripts/check.sh [WORD...]      with words, runs only the tests that have one in their name

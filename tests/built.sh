@@ -6,5 +6,5 @@ target=${CARGO_TARGET_DIR:-$(dirname -- "${BASH_SOURCE[0]}")/../target}
 for built in "${PAXOSD_BIN:-$target/debug/paxosd}" "${PAXOSD_BIN:-$target/release/paxosd}"; do
     [[ ! -x $built ]] || exec realpath --no-symlinks -- "$built"
 done
-printf 'no paxosd to test; cargo build --bin paxosd, or set PAXOSD_BIN\n' >&2
+printf 'no paxosd to test; run cargo quick, or set PAXOSD_BIN\n' >&2
 exit 1

@@ -10,8 +10,7 @@ cd -- "$(dirname -- "${BASH_SOURCE[0]}")/.."
 export PAXOSD_BIN=${PAXOSD_BIN:-$PWD/target/release/paxosd} PYTHONDONTWRITEBYTECODE=1
 
 if [[ ${1:-} != inside ]]; then
-    # Together with a test, it shares all dependencies with `cargo test --workspace`.
-    cargo build --locked --workspace --bin compare --test tidy
+    cargo build --locked --workspace --bin compare
     KUBE_APISERVER=$(tests/kubernetes/tools.sh)/bin/kube-apiserver
     export KUBE_APISERVER
     # scripts/archive.sh cannot install it without a network.

@@ -13,6 +13,7 @@ use clap::Command;
 use clap::error::ErrorKind;
 use paxosd::cli::args::Cli;
 use paxosd::config::{Config, Env};
+use testkit::documents::source_folders;
 
 #[test]
 fn every_command_can_be_typed_as_shown() {
@@ -42,10 +43,10 @@ fn every_option_is_one_of_the_command_that_names_it() {
             return (!is_known).then(|| "`etcd` has no such flag".to_owned());
         }
         // A file of one verb speaks about that verb. Other files speak about any.
-        let verb = file.strip_prefix("src/cli/").and_then(|it| it.split(['/', '.']).next());
+        let verb = file.strip_prefix("crates/cli/src/").and_then(|it| it.split(['/', '.']).next());
         let verb = verb.and_then(|verb| program.find_subcommand(verb)).unwrap_or(&program);
         // The scripts and the alerts also name options of their own, and of other programs.
-        let is_known = !file.starts_with("src/") || has_option(verb, option);
+        let is_known = !file.starts_with("crates/") || has_option(verb, option);
         (!is_known).then(|| format!("`{}` has no such option", verb.get_name()))
     });
 }
@@ -53,7 +54,7 @@ fn every_option_is_one_of_the_command_that_names_it() {
 #[test]
 fn every_route_is_served() {
     let messages = messages();
-    let tables = messages.iter().filter(|(file, _)| file.starts_with("src/api/routes/"));
+    let tables = messages.iter().filter(|(file, _)| file.starts_with("crates/api/src/routes/"));
     let routes: Vec<&str> =
         tables.map(|(_, text)| &**text).filter(|it| it.starts_with('/')).collect();
     check(5, paths, |_, path| {
@@ -184,9 +185,9 @@ fn root() -> &'static Path {
 /// All messages, each with the name of its file.
 fn messages() -> Vec<(String, String)> {
     let mut files = vec!["scripts/messages.sh".to_owned(), "k8s/monitoring/alerts.yaml".to_owned()];
-    add_sources("src", &mut files);
-    add_sources("crates/core/src", &mut files);
-    add_sources("crates/client/src", &mut files);
+    for folder in source_folders() {
+        add_sources(&folder, &mut files);
+    }
     let texts = |file: String| {
         let source = fs::read_to_string(root().join(&file)).unwrap();
         let texts = match file.rsplit('.').next() {

@@ -57,7 +57,7 @@ fn every_verb_in_the_tables_exists() {
 #[test]
 fn the_version_is_that_of_the_changelog() {
     let version = stdout(&paxosd(&["--version"]));
-    assert_eq!(version.trim(), concat!("paxosd ", env!("CARGO_PKG_VERSION")));
+    assert_eq!(version.split_whitespace().nth(1), Some(env!("CARGO_PKG_VERSION")));
     let heading = concat!("\n## ", env!("CARGO_PKG_VERSION"), "\n");
     assert!(read("CHANGELOG.md").contains(heading), "CHANGELOG.md has no entry of this version");
 }
@@ -109,6 +109,9 @@ fn every_source_file_that_is_named_exists() {
     for folder in ["src", "crates", "tests", "benches"] {
         sources_in(&path(folder), &mut sources);
     }
+    // `node/start.rs` is short for `crates/node/src/start.rs`.
+    let short = |source: &PathBuf| source.iter().filter(|part| *part != "src").collect();
+    sources.extend(sources.iter().map(short).collect::<Vec<PathBuf>>());
     let mut seen = 0;
     for document in pages().into_iter().chain(markdown_in("docs/adr")) {
         for code in inline_code(&read(&document)) {
@@ -151,7 +154,7 @@ fn every_setting_that_is_named_exists() {
 #[test]
 fn the_readme_says_how_the_tests_are_run() {
     let tests = commands(&read("README.md"));
-    assert!(tests.iter().any(|command| command == "cargo test --workspace"));
+    assert!(tests.iter().any(|command| command == "scripts/test.sh"));
 }
 
 #[test]

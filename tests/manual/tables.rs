@@ -9,29 +9,29 @@ use std::fs;
 use hyper::StatusCode;
 use paxosd::cli::args::Cli;
 use serde_yaml::Value;
-use testkit::documents::{assert_same, codes, path, read, rows};
+use testkit::documents::{assert_same, codes, path, read, rows, source_folders};
 
 /// The file with the constructors of `Problem`.
-const PROBLEM: &str = "src/http/problem.rs";
+const PROBLEM: &str = "crates/http/src/problem.rs";
 
 /// The calls of a constructor whose `error` is no literal: the file, the status, and the texts that
 /// the call can have. A new call of this kind needs a line.
 const COMPUTED: &[(&str, u16, &[&str])] = &[
-    ("src/api/admin/members.rs", 422, &["There is no …"]),
+    ("crates/api/src/admin/members.rs", 422, &["There is no …"]),
     (
-        "src/api/admin/members.rs",
+        "crates/api/src/admin/members.rs",
         504,
         &["This proposer no longer leads", "The change is not over yet"],
     ),
-    ("src/api/kv/writes.rs", 400, &["Bad If-Match", "Bad If-None-Match"]),
-    ("src/api/problem.rs", 422, &["Idempotency-Key used with another value"]),
-    ("src/api/problem.rs", 429, &["The leader's queue is full"]),
-    ("src/api/problem.rs", 503, &["A learner's answer cannot be read"]),
-    ("src/api/problem.rs", 503, &["The node is stopping"]),
-    ("src/cli/join/ports.rs", 503, &["This machine waits to join its cluster"]),
-    ("src/http/body/json.rs", 400, &["Malformed JSON", "Unexpected JSON"]),
+    ("crates/api/src/kv/writes.rs", 400, &["Bad If-Match", "Bad If-None-Match"]),
+    ("crates/cli/src/join/ports.rs", 503, &["This machine waits to join its cluster"]),
+    ("crates/http/src/body/json.rs", 400, &["Malformed JSON", "Unexpected JSON"]),
     // It names a wrong header of another node.
-    ("src/http/link/inbound.rs", 400, &[]),
+    ("crates/http/src/link/inbound.rs", 400, &[]),
+    ("crates/node/src/client/problem.rs", 422, &["Idempotency-Key used with another value"]),
+    ("crates/node/src/client/problem.rs", 429, &["The leader's queue is full"]),
+    ("crates/node/src/client/problem.rs", 503, &["A learner's answer cannot be read"]),
+    ("crates/node/src/client/problem.rs", 503, &["The node is stopping"]),
 ];
 
 #[test]
@@ -112,7 +112,9 @@ fn the_manual_lists_every_exit_code() {
 fn errors() -> Vec<(String, u16, Option<String>)> {
     let constructors = constructors();
     let mut found = Vec::new();
-    for file in sources("src") {
+    // The client has a `Problem` of its own, which it only reads.
+    let folders = source_folders().filter(|it| it != "crates/client/src");
+    for file in folders.flat_map(|it| sources(&it)) {
         let source = shipped(&file);
         let owner = if file == PROBLEM { "Self::" } else { "Problem::" };
         for call in source.split(owner).skip(1) {

@@ -1,6 +1,6 @@
 //! `cargo compare`: the same load on paxosd, etcd and ZooKeeper, in turn, on this machine.
 //!
-//! A module imports only modules that come before it in this list; `tests/tidy.rs` checks that.
+//! A module imports only modules that come before it in this list; `crates/tidy` checks that.
 //!
 //! - `units`: numbers as text. `plan`: what is measured. `options`: the command line.
 //! - `host`: this machine and its processes. `wire`: the clients. `results`: the figures.

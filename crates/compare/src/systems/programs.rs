@@ -7,6 +7,7 @@ use std::process::Command;
 use std::time::SystemTime;
 
 use anyhow::{Context, Result, bail};
+use testkit::documents::source_folders;
 
 use crate::options::Options;
 use crate::plan::system::{Product, System};
@@ -109,9 +110,9 @@ pub(crate) fn named_by(option: &str, program: &Path) -> Result<PathBuf> {
 /// What to say where `paxosd` was built before the newest of its sources was written.
 pub(crate) fn is_stale(paxosd: &Path) -> Option<String> {
     let built = fs::metadata(paxosd).and_then(|it| it.modified()).ok()?;
-    let changed = newest(&root().join("src"))?;
+    let changed = source_folders().filter_map(|it| newest(&root().join(it))).max()?;
     (built < changed).then(|| {
-        format!("{} is older than what is in src/; this builds it anew: {BUILD}", paxosd.display())
+        format!("{} is older than its sources; this builds it anew: {BUILD}", paxosd.display())
     })
 }
 

@@ -1,0 +1,8 @@
+//! Tests the simulator from outside, and runs its fixed seeds.
+
+mod check;
+mod histories;
+mod judges;
+mod model;
+mod seeds;
+mod story;
