@@ -4,7 +4,7 @@
 //! or a wakeup, however busy the computer is.
 
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -14,9 +14,10 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use testkit::grpc::blocking::{Call, Connection, Status};
 use testkit::http::{CallError, HttpResponse};
-use testkit::{documents, layout};
+use testkit::layout;
 
 use crate::callgrind::{Callgrind, output_of};
+use crate::cargo;
 use crate::table::Table;
 
 /// The rounds of each scenario.
@@ -92,10 +93,7 @@ fn run_in_turn() -> Result<()> {
 }
 
 fn count_calls(machines: &Machines, client: &str) -> Result<Table> {
-    let compiler = output_of(Command::new("rustc").arg("--version"))?;
-    let (compiler, cpu) = (compiler.split(" (").next().unwrap_or_default(), std::env::consts::ARCH);
-    let mut table =
-        Table::new(&format!("From `cargo costs instructions`, with {compiler} on {cpu}."));
+    let mut table = cargo::table("instructions")?;
     let connect = || Connection::to(&machines.cluster, client);
     let (grpc, http) = (connect(), machines.cluster.node_caller(client));
     let key = KeyRequest { key: "key".to_owned(), value: String::new() };
@@ -192,18 +190,8 @@ fn per_call(rounds: &[Round], idle: &[Round]) -> u64 {
 
 /// Builds the binary as the README does, and returns its path.
 fn build() -> Result<PathBuf> {
-    let mut cargo = Command::new("cargo");
-    cargo.args(["build", "--release", "--bin=paxosd", "--message-format=json-render-diagnostics"]);
-    // `cargo run` has set these for this tool. Build scripts that watch them would run again.
-    for (name, _) in std::env::vars_os() {
-        if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|it| name.to_string_lossy().starts_with(it))
-        {
-            cargo.env_remove(name);
-        }
-    }
-    let messages = output_of(cargo.current_dir(documents::path("")).stderr(Stdio::inherit()))?;
-    let mut messages = messages.lines().filter_map(|line| line.parse::<Value>().ok());
-    let binary = messages.find_map(|it| Some(it.get("executable")?.as_str()?.into()));
+    let built = cargo::build(&["build", "--release", "--bin=paxosd"])?;
+    let binary = built.iter().find_map(|it| Some(it.get("executable")?.as_str()?.into()));
     binary.context("Cargo names no binary")
 }
 

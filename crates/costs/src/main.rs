@@ -1,11 +1,14 @@
 //! `cargo costs`: counts what fixed scenarios cost, and fails if a count has risen.
 //!
 //! The simulator counts messages and writes, and `instructions` runs the real binary under
-//! `callgrind`. `table` compares the counts with those in the repository.
+//! `callgrind`. `functions` counts what the compiler makes. `table` compares the counts with those
+//! in the repository.
 
 #![expect(clippy::print_stdout, reason = "it prints a report")]
 
 mod callgrind;
+mod cargo;
+mod functions;
 mod instructions;
 mod table;
 
@@ -40,6 +43,8 @@ struct Args {
 enum Part {
     /// Messages, syncs and bytes in the simulator
     Simulator,
+    /// Compiled functions of each crate in the quick build
+    Functions,
     /// Instructions of the release build; needs valgrind
     Instructions,
 }
@@ -59,10 +64,12 @@ fn main() -> ExitCode {
 
 /// Measures one part, and prints its report. Returns whether it passes.
 fn run(part: Part, args: &Args) -> Result<bool> {
-    let is_unused = args.binary.is_some() && matches!(args.part, Some(Part::Simulator));
-    ensure!(!is_unused, "the simulator runs no binary: leave out --binary");
+    let is_unused =
+        args.binary.is_some() && matches!(args.part, Some(Part::Simulator | Part::Functions));
+    ensure!(!is_unused, "this part runs no binary: leave out --binary");
     let (name, measured) = match part {
         Part::Simulator => ("simulator", simulate()?),
+        Part::Functions => ("functions", functions::measure()?),
         Part::Instructions => ("instructions", instructions::measure(args.binary.as_deref())?),
     };
     let file = format!("benches/costs/{name}.txt");
