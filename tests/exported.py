@@ -3,19 +3,34 @@
 
 An exported type may gain a field or a variant if the newest section of exported.md names it, as
 `Type::name`. The position of a variant is no promise. Any other change fails.
+
+That tool does not follow exports from other crates. So released_names.rs names each released path,
+and the compiler checks it. After a release, `tests/exported.py --write` writes that file again.
 """
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import subprocess
 import sys
 import tempfile
+from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
-RELEASE = "30bc9f6"
-CRATES = {"paxosd-core": "crates/core", "paxosd-client": "crates/client", "paxosd": "src"}
+RELEASE = "8d92eb22"
+RELEASED_CRATES = ["paxosd", "paxosd_core", "paxosd_client"]
+# These were modules of `paxosd` in that release, and are crates now.
+LAYERS = ["config", "storage", "etcd", "http", "survey", "node", "api", "cli"]
+# Each released path that the tool compares, and where its items are defined now.
+PLACES = {f"paxosd::{layer}": f"paxosd_{layer}" for layer in LAYERS} | {
+    "paxosd::budget": "paxosd_http::budget",
+    "paxosd::daemon": "paxosd_api::daemon",
+    "paxosd_core": "paxosd_core",
+    "paxosd_client": "paxosd_client",
+}
 ROOT = Path(__file__).resolve().parent.parent
 CACHE = Path(os.environ.get("XDG_CACHE_HOME", Path.home() / ".cache")) / "paxosd"
 TOOL_VERSION = "0.51.0"
@@ -27,37 +42,106 @@ ADDITIONS = {
     "enum_variant_added",
 }
 POSITIONS = {"enum_no_repr_variant_discriminant_changed"}
+# released_names.rs notices these, and knows the former paths in src/.
+PATHS = {"function_missing", "module_missing", "struct_missing"}
+
+# As a variable of cargo, RUSTC_BOOTSTRAP would build the libraries again.
+RUSTDOC = """#!/bin/sh
+RUSTC_BOOTSTRAP=1 exec rustdoc "$@" -Zunstable-options --output-format=json --cap-lints=allow \\
+    --document-private-items --document-hidden-items
+"""
+
+# What rustdoc says about a crate, or about one of its items.
+Json = dict[str, Any]
 
 
-def describe(source: Path, crate: str, file: Path) -> None:
-    """Lets rustdoc write the items of a crate in the tree `source` into `file`."""
-    # With RUSTC_BOOTSTRAP, cargo would build the dependencies of the tests again.
-    target = ROOT / "target" / "exported"
-    command = ["cargo", "rustdoc", "--locked", "--lib", "-p", crate, "--target-dir", str(target)]
-    command += ["--", "-Zunstable-options", "--output-format=json", "--cap-lints=allow"]
-    command += ["--document-private-items", "--document-hidden-items"]
-    name = crate.replace("-", "_")
-    subprocess.run(command, cwd=source, env=os.environ | {"RUSTC_BOOTSTRAP": name}, check=True)
-    file.parent.mkdir(parents=True, exist_ok=True)
-    file.write_bytes((target / "doc" / f"{name}.json").read_bytes())
+def describe(cargo: list[str], folder: Path) -> dict[str, Json]:
+    """Runs a `cargo doc` that writes into `folder`. Returns the crates by their names."""
+    folder.mkdir()
+    rustdoc = folder / "rustdoc"
+    rustdoc.write_text(RUSTDOC)
+    rustdoc.chmod(0o755)
+    more = {"RUSTDOC": str(rustdoc), "CARGO_BUILD_BUILD_DIR": str(ROOT / "target")}
+    command = [*cargo, "--lib", "--no-deps", "--target-dir", str(folder / "target")]
+    subprocess.run(command, cwd=ROOT, env=os.environ | more, check=True)
+    return {file.stem: json.loads(file.read_text()) for file in folder.glob("target/doc/*.json")}
 
 
-def released(crate: str) -> Path:
-    """The items of the released crate. They are made once for each compiler."""
+def released(folder: Path) -> dict[str, Json]:
+    """The released crates. They are described once for each compiler."""
     compiler = subprocess.check_output(["rustc", "--version"], text=True).split()[1]
-    file = CACHE / "released" / RELEASE / f"{crate}-{compiler}.json"
+    file = CACHE / "released" / RELEASE / f"crates-{compiler}.json"
     if not file.exists():
-        with tempfile.TemporaryDirectory() as folder:
-            archive = subprocess.check_output(["git", "archive", RELEASE], cwd=ROOT)
-            subprocess.run(["tar", "-x", "-C", folder], input=archive, check=True)
-            describe(Path(folder), crate, file)
+        cargo = ["tests/cargo-at.sh", RELEASE, str(folder), "doc"]
+        cargo += [f"--package={name.replace('_', '-')}" for name in RELEASED_CRATES]
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.write_text(json.dumps(describe(cargo, folder)))
+    return dict(json.loads(file.read_text()))
+
+
+def module_at(crates: dict[str, Json], path: list[str]) -> tuple[Json, Json]:
+    """The module that is defined at `path`, after its crate."""
+    crate = crates[path[0]]
+    paths = crate["paths"].items()
+    key = next(key for key, it in paths if it["path"] == path and it["kind"] == "module")
+    return crate, crate["index"][key]
+
+
+def exports(crates: dict[str, Json], path: list[str]) -> dict[tuple[str, bool], list[str]]:
+    """What a module exports: each name, whether it is a module, and where it is defined."""
+    crate, module = module_at(crates, path)
+    named, by_glob = {}, {}
+    for key in module["inner"]["module"]["items"]:
+        item = crate["index"][str(key)]
+        if item["visibility"] != "public" or "doc(hidden)" in str(item["attrs"]):
+            continue
+        export = item["inner"].get("use", item)
+        target = crate["paths"][str(export["id"])]
+        if export.get("is_glob"):
+            by_glob.update(exports(crates, target["path"]))
+        else:
+            is_module = target["kind"] == "module" and target["path"][0] in crates
+            named[export["name"], is_module] = target["path"]
+    return by_glob | named
+
+
+def imports(crates: dict[str, Json], public: str, path: list[str]) -> Iterator[str]:
+    """Rust that imports all of the module at `path` and below, by its `public` path."""
+    found = sorted(exports(crates, path).items())
+    if names := [name for (name, is_module), _ in found if not is_module]:
+        yield f"const _: () = {{ use {public}::{{{', '.join(names)}}}; }};"
+    elif not found:
+        yield f"const _: () = {{ use {public}; }};"
+    for (name, is_module), inner in found:
+        if is_module:
+            yield from imports(crates, f"{public}::{name}", inner)
+
+
+def released_names(crates: dict[str, Json]) -> str:
+    """The text of released_names.rs."""
+    lines = [
+        f"//! Every public item of the released commit `{RELEASE}`, by its path there. This file",
+        "//! compiles only while all of them are exported. `tests/exported.py --write` writes it.",
+        '#![expect(deprecated, unused_imports, reason = "the imports are the test")]\n',
+        *(line for name in RELEASED_CRATES for line in imports(crates, name, [name])),
+    ]
+    rustfmt = ["rustfmt", "--edition=2024"]
+    return subprocess.check_output(rustfmt, input="\n".join(lines), cwd=ROOT, text=True)
+
+
+def write_as_crate(crates: dict[str, Json], path: str, file: Path) -> Path:
+    """Describes a module as if it were the root of a crate."""
+    crate, module = module_at(crates, path.split("::"))
+    index, root = dict(crate["index"]), str(crate["root"])
+    items = module["inner"]["module"] | {"is_crate": True}
+    index[root] = index[root] | {"name": "layer", "inner": {"module": items}}
+    file.write_text(json.dumps(crate | {"index": index}))
     return file
 
 
-def breaks(crate: str, additions: str) -> list[str]:
+def breaks(crate: str, before: Path, now: Path) -> list[str]:
     """The changes of a crate that the rule does not allow."""
-    before, now = released(crate), ROOT / "target" / "exported" / f"{crate}.json"
-    describe(ROOT, crate, now)
+    additions = (ROOT / "tests" / "exported.md").read_text().split("\n## ")[1]
     command = [str(TOOL), "semver-checks", "--release-type", "minor", "--color", "never"]
     command += ["--baseline-rustdoc", str(before), "--current-rustdoc", str(now)]
     done = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=False)
@@ -70,26 +154,36 @@ def breaks(crate: str, additions: str) -> list[str]:
         for line in lines.splitlines():
             words = re.sub(r"(\w+) of variant (\S+)", r"\2::\1", line).split()
             item = re.sub(r"[.:]+", "::", words[1])
-            if lint not in POSITIONS and not (lint in ADDITIONS and f"`{item}`" in additions):
+            is_listed = lint in ADDITIONS and f"`{item}`" in additions
+            if lint not in POSITIONS | PATHS and not is_listed:
                 found.add(f"{crate}: {lint}:{line}")
     return sorted(found)
 
 
-def main() -> None:
+def main(work: Path) -> None:
     """Installs the tool if it is missing, and prints what has changed."""
+    before, names = released(work / "before"), ROOT / "tests" / "released_names.rs"
+    if sys.argv[1:] == ["--write"]:
+        names.write_text(released_names(before))
+        return
+    if names.read_text() != released_names(before):
+        sys.exit(f"{names.name} is not that of {RELEASE}: run tests/exported.py --write")
+    check = ["cargo", "check", "--locked", "--test", names.stem]
+    subprocess.run(check, cwd=ROOT, check=True)
     if not TOOL.exists():
         install = ["cargo", "install", "--locked", "--debug", "--config", "profile.dev.debug=false"]
         install += ["--root", str(TOOL.parents[1]), f"cargo-semver-checks@{TOOL_VERSION}"]
         subprocess.run(install, check=True)
-    additions = (ROOT / "tests" / "exported.md").read_text().split("\n## ")[1]
-    listing = ["git", "ls-tree", "--name-only", RELEASE, *CRATES.values()]
-    folders = subprocess.check_output(listing, cwd=ROOT, text=True).split()
-    # A crate makes promises from its first release on.
-    crates = [crate for crate, folder in CRATES.items() if folder in folders]
-    if found := [line for crate in crates for line in breaks(crate, additions)]:
+    now = describe(["cargo", "doc", "--locked", "--workspace"], work / "now")
+    found = []
+    for old, new in PLACES.items():
+        baseline = write_as_crate(before, old, work / "before.json")
+        found += breaks(old, baseline, write_as_crate(now, new, work / "now.json"))
+    if found:
         sys.exit("\n".join(found))
-    print(f"These export all that {RELEASE} did: {', '.join(crates)}.")
+    print(f"The crates export all that {RELEASE} did.")
 
 
 if __name__ == "__main__":
-    main()
+    with tempfile.TemporaryDirectory() as temporary:
+        main(Path(temporary))

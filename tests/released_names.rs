@@ -1,16 +1,49 @@
-//! Every public item of the released commit `d7d1685`, by its path there. This file compiles only
-//! while the crate still exports all of them.
+//! Every public item of the released commit `8d92eb22`, by its path there. This file
+//! compiles only while all of them are exported. `tests/exported.py --write` writes it.
 #![expect(deprecated, unused_imports, reason = "the imports are the test")]
 
+const _: () = {
+    use paxosd::api::{App, Listeners, OtherRoles, bind, start};
+};
+const _: () = {
+    use paxosd::api::admin::{LiveCluster, Nodes};
+};
+const _: () = {
+    use paxosd::api::files::raise_limit;
+};
+const _: () = {
+    use paxosd::api::list::Write;
+};
+const _: () = {
+    use paxosd::api::page::{file, index};
+};
+const _: () = {
+    use paxosd::backup::{
+        Backup, BackupError, Contents, Continuation, LoadError, end_part, is_backup, load, skip,
+        slots_part, snapshot_part, values_part,
+    };
+};
+const _: () = {
+    use paxosd::backup::archive::{
+        ArchiveError, Archiver, Base, Bucket, Catalog, Chain, Extract, Head, Learners,
+        OBJECT_BYTES, Round, Span, StoredLog, Target, Tip, discard, expire,
+    };
+};
+const _: () = {
+    use paxosd::budget::{Budgets, MemoryBudget, OwnedPermit, PerNode, Permit, hold};
+};
 const _: () = {
     use paxosd::cli::{Exit, run};
 };
 const _: () = {
     use paxosd::cli::args::{
-        Api, BackupArgs, BenchArgs, CertsArgs, CheckArgs, Cli, DevArgs, Format, FounderArgs,
-        GatewayArgs, GetArgs, HealthArgs, ImportArgs, KeysArgs, KeysOrder, LockArgs, LogsArgs, May,
-        MembersArgs, MembersOrder, Order, ReadArgs, RecoverArgs, RestoreArgs, RunArgs, SendArgs,
-        StatusArgs, StatusFormat, TokenArgs, UnderArgs, Verb, WhyArgs, WhyFormat, Work,
+        Api, ArchiveArgs, BackupArgs, BenchArgs, CertsArgs, CheckArgs, Cli, DevArgs, DiffArgs,
+        EtcdArgs, Format, FounderArgs, GatewayArgs, GetArgs, HealthArgs, HistoryArgs, ImportArgs,
+        InitArgs, KeysArgs, KeysCommand, KeysOrder, LeaseArgs, LeasesArgs, LeasesCommand,
+        LeasesOrder, LockArgs, LockChildArgs, LogsArgs, ManifestsArgs, May, MembersArgs,
+        MembersCommand, MembersOrder, MomentArgs, Order, OverviewArgs, ReadArgs, RecoverArgs,
+        RestoreArgs, RunArgs, ScrubArgs, SendArgs, StatusArgs, StatusFormat, TokenArgs, TxnArgs,
+        UnderArgs, UrlArgs, UsersArgs, Verb, WhyArgs, WhyFormat, Work,
     };
 };
 const _: () = {
@@ -21,10 +54,14 @@ const _: () = {
 };
 const _: () = {
     use paxosd::config::{
-        Acceptor, Api, Client, Cluster, Config, ConfigError, ConfigErrors, Election, Encoding, Env,
-        Events, Followed, Gossip, Journal, Learner, Limits, Log, LogFormat, LogLevel, NodeConfig,
-        NotText, Origin, Place, Proposer, Seed, Tls, TlsMode, check, environment, variable,
+        Acceptor, Api, Backup, Callers, Client, Cluster, Config, ConfigError, ConfigErrors,
+        Election, Encoding, Entrance, Env, Etcd, Events, Followed, Gossip, Journal, Keys, Learner,
+        Limits, Location, Log, LogFormat, LogLevel, MachineConfig, NodeConfig, NotText, Origin,
+        Place, Proposer, Seed, Tls, TlsMode, Txn, check, environment, variable,
     };
+};
+const _: () = {
+    use paxosd::daemon::run;
 };
 const _: () = {
     use paxosd::etcd::{
@@ -36,43 +73,57 @@ const _: () = {
     use paxosd::etcd::bolt::{BoltError, Database, Pair, Pairs, Reader};
 };
 const _: () = {
+    use paxosd::etcd::events::{Base64Writer, WatchWriter, encoded_len};
+};
+const _: () = {
     use paxosd::etcd::messages::{
         AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AlarmType, AuthStatusRequest,
         AuthStatusResponse, AuthenticateRequest, AuthenticateResponse, CampaignRequest,
         CampaignResponse, CompactionRequest, CompactionResponse, Compare, CompareResult,
         CompareTarget, DefragmentRequest, DefragmentResponse, DeleteRangeRequest,
         DeleteRangeResponse, Event, EventType, FilterType, HashKVRequest, HashKVResponse,
-        HashRequest, HashResponse, KeyValue, LeaderKey, LeaderRequest, LeaderResponse,
-        LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
-        LeaseLeasesRequest, LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse,
-        LeaseStatus, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, LockRequest, LockResponse,
-        MemberInfo, MemberListRequest, MemberListResponse, ProclaimRequest, ProclaimResponse,
-        PutRequest, PutResponse, RangeRequest, RangeResponse, RequestOp, ResignRequest,
-        ResignResponse, ResponseHeader, ResponseOp, SnapshotRequest, SnapshotResponse, SortOrder,
-        SortTarget, StatusRequest, StatusResponse, StoredLease, TxnRequest, TxnResponse,
-        UnlockRequest, UnlockResponse, WatchCancelRequest, WatchCreateRequest,
-        WatchProgressRequest, WatchRequest, WatchResponse,
+        HashRequest, HashResponse, HealthCheckRequest, HealthCheckResponse, KeyValue, LeaderKey,
+        LeaderRequest, LeaderResponse, LeaseGrantRequest, LeaseGrantResponse,
+        LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest, LeaseLeasesResponse,
+        LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus, LeaseTimeToLiveRequest,
+        LeaseTimeToLiveResponse, LockRequest, LockResponse, MemberAddRequest, MemberAddResponse,
+        MemberIdRequest, MemberInfo, MemberListRequest, MemberListResponse, MemberUpdateRequest,
+        MoveLeaderRequest, MoveLeaderResponse, ProclaimRequest, ProclaimResponse, PutRequest,
+        PutResponse, RangeRequest, RangeResponse, RangeStreamResponse, RequestOp, ResignRequest,
+        ResignResponse, ResponseHeader, ResponseOp, ServingStatus, SnapshotRequest,
+        SnapshotResponse, SortOrder, SortTarget, StatusRequest, StatusResponse, StoredLease,
+        TxnRequest, TxnResponse, UnlockRequest, UnlockResponse, WatchCancelRequest,
+        WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
+    };
+};
+const _: () = {
+    use paxosd::etcd::ranges::{
+        around_grpc, around_json, before_streamed_part, decode_part, part, part_bytes,
+        part_in_json, totals,
     };
 };
 const _: () = {
     use paxosd::gossip::{
-        Address, Digest, DigestLine, Effect, Event, Fault, Gossip, GossipConfig, GossipError,
-        GossipMessage, GossipReply, Host, HostError, Input, LeaderHint, METADATA_KEY_BYTES_MAX,
-        METADATA_KEYS_MAX, METADATA_VALUE_BYTES_MAX, Member, NUMBER_MAX, NodeBody, NodeRecord,
-        NodeStatus, NodesBody, Refusal, RefusalBody, Seed, State, Ticket, View, incarnation_at,
+        Address, Admitted, Digest, DigestLine, Effect, Event, Fault, Gossip, GossipConfig,
+        GossipError, GossipMessage, GossipReply, Host, HostError, Input, LeaderHint,
+        METADATA_KEY_BYTES_MAX, METADATA_KEYS_MAX, METADATA_VALUE_BYTES_MAX, Member, NUMBER_MAX,
+        NodeBody, NodeRecord, NodeStatus, NodesBody, Refusal, RefusalBody, Seed, State, Ticket,
+        View, incarnation_at,
     };
 };
 const _: () = {
     use paxosd::http::{
         Address, Bearer, BindError, Body, BodyLimit, Caller, Certificates, ClientError,
-        ClientLimits, ClusterId, Found, Guard, HttpClient, Missed, Needs, OfCluster, OtherCluster,
-        Problem, Query, QuorumState, REFUSALS_MAX, Reply, Right, Router, Seldom, ServerLimits,
-        Service, Stream, Tls, TlsMode, bind, bind_all, epoch_of, serve,
+        ClientLimits, ClusterId, Found, Guard, HttpClient, MayWait, Missed, Needs, OfCluster,
+        OtherCluster, PollOnWake, Problem, Query, QuorumState, REFUSALS_MAX, Reply, Right,
+        RouteMatch, Router, Seldom, ServerLimits, Service, SharedPorts, Stream, Tls, TlsMode, bind,
+        bind_all, epoch_of, serve,
     };
 };
 const _: () = {
     use paxosd::http::access::{
-        Bearer, Caller, Guard, Needs, NodeKeys, Right, SecretsError, Tokens,
+        Admission, Bearer, Caller, Denial, Entry, Guard, Needs, NodeKeys, Right, SecretsError,
+        Tokens, UnlistedRights, Users, is_name, out_of_scope,
     };
 };
 const _: () = {
@@ -80,13 +131,21 @@ const _: () = {
 };
 const _: () = {
     use paxosd::http::body::{
-        Body, BodyError, BodyLimit, BodySender, DISCARD_BYTES_MAX, JSON, NDJSON, check_json,
-        discard, incomplete, is_ndjson, json, json_bytes, parse_json, pretty, read, read_json,
-        with_ok, within_room,
+        Body, BodyError, BodyLimit, BodySender, DISCARD_BYTES_MAX, Interrupter, JSON, NDJSON,
+        ReaderGone, check_json, discard, incomplete, is_ndjson, json, json_bytes, parse_json,
+        pretty, read, read_json, with_ok, within_budget, within_room,
     };
 };
 const _: () = {
-    use paxosd::http::client::{ClientError, ClientLimits, HttpClient, Reply};
+    use paxosd::http::client::{CONTINUE, ClientError, ClientLimits, HttpClient, Reply};
+};
+const _: () = {
+    use paxosd::http::duplex::{Duplex, FrameReader, FrameWriter, PATH};
+};
+const _: () = {
+    use paxosd::http::grpc::{
+        GRPC, TIMEOUT, failure, is_declared, parse_timeout, read, refusal, success,
+    };
 };
 const _: () = {
     use paxosd::http::identity::{ClusterId, OfCluster, OtherCluster, epoch_of};
@@ -96,8 +155,9 @@ const _: () = {
 };
 const _: () = {
     use paxosd::http::link::{
-        BadFrame, Deliver, Identity, InboundConfig, InboundLinks, LinkEvent, LinkId, Links,
-        LinksConfig, Listed, NodeNames, PATH, SendError, caller,
+        BadFrame, CalledFrom, Claimant, Deliver, Identity, InboundConfig, InboundLinks, LinkEvent,
+        LinkId, Links, LinksConfig, Listed, NodeNames, PATH, SendError, Twin, Twins, Unwelcome,
+        caller,
     };
 };
 const _: () = {
@@ -113,15 +173,15 @@ const _: () = {
     use paxosd::http::room::{Place, Room, hold};
 };
 const _: () = {
-    use paxosd::http::routes::{Found, Missed, RouteError, Router};
+    use paxosd::http::routes::{Found, Missed, RouteError, RouteMatch, Router};
 };
 const _: () = {
     use paxosd::http::server::{REFUSALS_MAX, ServerLimits, Service, serve};
 };
 const _: () = {
     use paxosd::http::sse::{
-        Event, HEARTBEAT, HEARTBEAT_TEXT, Reader, TooLong, last_event_id, respond, stream,
-        unbuffered,
+        Event, HEARTBEAT, HEARTBEAT_TEXT, PROGRESS_MS, Reader, TooLong, last_event_id, respond,
+        stream, unbuffered,
     };
 };
 const _: () = {
@@ -129,8 +189,29 @@ const _: () = {
 };
 const _: () = {
     use paxosd::http::tls::{
-        Certificate, Certificates, OpenedPlain, Outdated, Pem, Secured, Tls, TlsError, TlsMode,
-        why_refused,
+        AllowedPeers, Certificate, Certificates, Expiry, Issuers, ListedNode, OpenedPlain,
+        Outdated, Pem, Position, Secured, Tls, TlsError, TlsMode, is_not_valid_yet, why_refused,
+    };
+};
+const _: () = {
+    use paxosd::http::tls::pem::{
+        Content, alternative_names, chain_fault, is_key_of, issuer_fault,
+    };
+};
+const _: () = {
+    use paxosd::kv::{
+        Adoption, AdoptionError, Answer, Attach, Changes, Child, Compare, Content, CopyAge, Delete,
+        DeleteAnswer, Entry, Event, Events, Extent, Extras, Grant, Head, Key, KeyRange, LeaseId,
+        LeaseStatus, LeaseSummary, Limits, LockSummary, Lookup, LookupContent, LookupResult,
+        NamedQuota, NextPage, Once, Op, OpAnswer, OutOfScope, PageCounts, Put, Quota, RAISE_MAX,
+        Range, RangeAnswer, Receipt, Refusal, Relation, Request, Scan, Scope, Share, Sort, SortBy,
+        Store, Target, Tick, Txn, TxnAnswer, TxnLimits, Usage, Watch, Window, told_ttl,
+    };
+};
+const _: () = {
+    use paxosd::kv::users::{
+        Attempts, Credential, Edit, Fetched, Login, Permission, Powers, ROOT, Replica, Role,
+        Setback, TABLE_BYTES_MAX, Table, TokenHash, User,
     };
 };
 const _: () = {
@@ -146,7 +227,17 @@ const _: () = {
     use paxosd::node::acceptor::http;
 };
 const _: () = {
-    use paxosd::node::access::{Access, Found, authorities, certificates, read};
+    use paxosd::node::access::{
+        Access, Credentials, Found, Inspection, NamedFile, ReadError, authorities, certificates,
+        read, showing,
+    };
+};
+const _: () = {
+    use paxosd::node::client::{
+        CallError, Changed, Delivery, Feed, KvClient, LOADING, LearnerClient, ListClient,
+        LocalLearner, NOT_CAUGHT_UP, OverLink, Parts, RangeRead, Rejection, Settled, Submitted,
+        UseHttp,
+    };
 };
 const _: () = {
     use paxosd::node::clock::{Clock, Jumps, date_time, rfc3339};
@@ -174,15 +265,16 @@ const _: () = {
 };
 const _: () = {
     use paxosd::node::learner::{
-        Asker, Call, Caller, Found, Known, LearnerHandle, Missing, Origin, Place, Plan, Room,
-        Search, Start, Text, TooManyReads, Wanted, start,
+        Asker, Call, Caller, Found, FoundCommand, HubChannel, Known, LearnerHandle, Missing,
+        Origin, PieceBudget, Place, Plan, Room, Search, Start, Text, TooManyReads, ValueSource,
+        Wanted, start,
     };
 };
 const _: () = {
     use paxosd::node::learner::http;
 };
 const _: () = {
-    use paxosd::node::metrics::{Gauges, Metrics};
+    use paxosd::node::metrics::{Gauges, Metrics, WatchMetrics};
 };
 const _: () = {
     use paxosd::node::neighbours::Neighbours;
@@ -206,7 +298,7 @@ const _: () = {
     use paxosd::node::reload;
 };
 const _: () = {
-    use paxosd::node::ring::{Entry, Line, Ring, Sample};
+    use paxosd::node::ring::{Entry, EventLine, Line, Ring, Sample};
 };
 const _: () = {
     use paxosd::node::run::{Roles, run};
@@ -230,13 +322,9 @@ const _: () = {
     use paxosd::node::telemetry::{LINES_DROPPED, LastLines, LogControl, init};
 };
 const _: () = {
-    use paxosd::paxos;
-};
-const _: () = {
-    use paxosd::paxos::acceptor::{Acceptor, AcceptorConfig, Answer, Reply, Request, Standing};
-};
-const _: () = {
-    use paxosd::paxos::codec;
+    use paxosd::paxos::acceptor::{
+        Acceptor, AcceptorConfig, Answer, EpochReply, IdleAcceptor, Reply, Request, Standing,
+    };
 };
 const _: () = {
     use paxosd::paxos::codec::command::{BatchBuilder, DecodeError, Encoded};
@@ -251,7 +339,15 @@ const _: () = {
     use paxosd::paxos::codec::snapshot::Snapshot;
 };
 const _: () = {
+    use paxosd::paxos::detours::{Detours, Hops};
+};
+const _: () = {
     use paxosd::paxos::durable::Durable;
+};
+const _: () = {
+    use paxosd::paxos::edits::{
+        Edit, Edits, FilePlan, KnownFile, OtherNodes, RECORD_KEY, REPORT_KEY,
+    };
 };
 const _: () = {
     use paxosd::paxos::event::{Description, Event, Names, StepDown};
@@ -259,7 +355,7 @@ const _: () = {
 const _: () = {
     use paxosd::paxos::gateway::{
         Answer, Effect, Gateway, GatewayConfig, GatewaySettings, GatewayStatus, InFlightError,
-        Input,
+        Input, WriteResult,
     };
 };
 const _: () = {
@@ -270,63 +366,278 @@ const _: () = {
 };
 const _: () = {
     use paxosd::paxos::keys::{
-        Answer, Attach, Compare, Content, Delete, DeleteAnswer, Entry, Event, Events, Found,
-        FoundContent, Grant, Head, Key, KeyRange, LeaseId, LeaseStatus, Limits, Lookup, Op,
-        OpAnswer, Put, Range, RangeAnswer, Refusal, Relation, Request, Sort, SortBy, Store, Target,
-        Tick, Txn, TxnAnswer, Watch, Window, told_ttl,
+        Adoption, AdoptionError, Answer, Attach, Changes, Child, Compare, Content, CopyAge, Delete,
+        DeleteAnswer, Entry, Event, Events, Extent, Extras, Found, FoundContent, Grant, Head, Key,
+        KeyRange, LeaseId, LeaseStatus, LeaseSummary, Limits, LockSummary, Lookup, LookupContent,
+        LookupResult, NamedQuota, NextPage, Once, Op, OpAnswer, OutOfScope, PageCounts, Put, Quota,
+        RAISE_MAX, Range, RangeAnswer, Receipt, Refusal, Relation, Request, Scan, Scope, Share,
+        Sort, SortBy, Store, Target, Tick, Txn, TxnAnswer, TxnLimits, Usage, Watch, Window,
+        told_ttl,
+    };
+};
+const _: () = {
+    use paxosd::paxos::keys::users::{
+        Attempts, Credential, Edit, Fetched, Login, Permission, Powers, ROOT, Replica, Role,
+        Setback, TABLE_BYTES_MAX, Table, TokenHash, User,
     };
 };
 const _: () = {
     use paxosd::paxos::learner::{
-        DueTick, Effect, Input, Learner, LearnerConfig, LearnerSettings, LearnerStatus, ReadToken,
+        Arrived, Deputy, DiskEntries, DueTick, Duty, Effect, EntriesSource, Input, Inquiry, Known,
+        Learner, LearnerConfig, LearnerSettings, LearnerStatus, ReadKind, ReadQueue, ReadRefusal,
+        ReadToken, Readiness, Undecided, Verdict,
     };
 };
 const _: () = {
-    use paxosd::paxos::log::{Delivered, Delivery, Gap, Gaps, Log, Outcome, UnreadableSlot};
+    use paxosd::paxos::log::{
+        Delivered, Delivery, Gap, Gaps, Jump, ListCheck, Log, Outcome, StateMachine, UnreadableSlot,
+    };
+};
+const _: () = {
+    use paxosd::paxos::log_file::{
+        Checkpoint, CheckpointSchedule, Chore, Condition, Cut, Decoder, Entry, Files, FoundCommand,
+        Inventory, Kept, LogDirectory, LogFile, LogReader, LogStart, Mark, Marks, Opened, Packer,
+        ReadAt, Retention, Saving, Search, SetAside, StoredEntry, Supply, Transfer, TransferSource,
+        Unpacked, Unreadable, ValueAt, Volume, WrongMemory, snapshot_parts,
+    };
 };
 const _: () = {
     use paxosd::paxos::message::{
         Accepted, Envelope, Identity, JournalPressure, Message, Notice, Outbound, Page, Question,
-        Reading, Refusal, RejectReason, SnapshotPart, Subject, Submission, ToAcceptor, ToGateway,
-        ToLearner, ToProposer, ToWitness, Vote,
+        ReadPage, Reading, Refusal, RejectReason, Repair, SnapshotPart, Space, Subject, Submission,
+        ToAcceptor, ToGateway, ToLearner, ToProposer, ToRelay, ToWitness, Vote,
     };
 };
 const _: () = {
     use paxosd::paxos::proposer::{
-        ChangeMembers, ChangeRefusal, ChangeStatus, Current, Effect, Input, Members, Peers,
-        Proposer, ProposerConfig, ProposerSettings, ProposerStatus,
+        Calling, ChangeMembers, ChangeRefusal, ChangeStatus, Current, Effect, HandOverRefusal,
+        Input, Members, Peers, Proposer, ProposerConfig, ProposerSettings, ProposerStatus,
+    };
+};
+const _: () = {
+    use paxosd::paxos::scrub::{Check, FileId, may_repair, newest_summary, sound_records};
+};
+const _: () = {
+    use paxosd::paxos::state_machine::{
+        Delivered, Delivery, Gap, Gaps, Jump, ListCheck, Outcome, StateMachine, UnreadableSlot,
     };
 };
 const _: () = {
     use paxosd::paxos::store::{
-        Checkpoint, Cut, Decoder, Entry, Files, Kept, Mark, Retention, Saving, Store, StoredEntry,
-        Unreadable, ValueAt,
+        Checkpoint, CheckpointSchedule, Chore, Condition, Cut, Decoder, Entry, Files, FoundCommand,
+        Inventory, Kept, LogDirectory, LogFile, LogReader, LogStart, Mark, Marks, Opened, Packer,
+        ReadAt, Retention, Saving, Search, SetAside, Store, StoredEntry, Supply, Transfer,
+        TransferSource, Unpacked, Unreadable, ValueAt, Volume, WrongMemory, snapshot_parts,
     };
 };
 const _: () = {
     use paxosd::paxos::witness::{Voter, Witness};
 };
 const _: () = {
-    use paxosd::storage::{
-        Backup, BackupError, Contents, Directory, DiskError, Identity, PartsLeft, Reader,
-        RestoreError, Segments, Snapshot, Snapshots, Survivors, SurvivorsError, check_target,
-        end_part, fill, read_checkpoint, restore, scan, skip, slots_part, snapshot_part,
+    use paxosd::reads::{
+        Aborted, Attempt, Candidate, Cursor, HEDGE, Need, PROBE_INTERVAL, Read, Reply, Route,
+        Search, Step, in_order,
     };
 };
 const _: () = {
-    use paxosd::survey::{Cluster, Kind, Live, Plan, Source, Surveyor, Target, ailment};
+    use paxosd::storage::{
+        Backup, BackupError, Contents, Continuation, Directory, DiskError, Identity, PartsLeft,
+        Reader, RestoreError, Segments, Snapshot, Snapshots, Survivors, SurvivorsError,
+        check_target, end_part, fill, read_checkpoint, restore, restore_directory, scan, skip,
+        slots_part, snapshot_part, values_part,
+    };
+};
+const _: () = {
+    use paxosd::survey::{
+        Cluster, Kind, Live, Plan, Source, Surveyor, Target, ailment, health_problem, id_in,
+    };
+};
+const _: () = {
+    use paxosd::survey::capacity::{Capacity, Disk, KeyStore, Shortage, size};
 };
 const _: () = {
     use paxosd::survey::cluster::{
-        Cluster, Finding, Latency, Leader, Node, Rates, Severity, VALUE_CHARS_MAX, Value, Votes,
+        Archived, Cluster, Destination, Finding, Latency, Leader, Machine, Node, Rates, Severity,
+        VALUE_CHARS_MAX, Value, Votes,
     };
 };
 const _: () = {
     use paxosd::types::{
         AcceptorId, Ballot, Batch, BatchDigest, Bug, Command, CommandId, Epoch, EpochDigest,
-        EpochError, EpochId, FormatVersion, IdempotencyKey, Incarnation, Index, Instant, LearnerId,
-        LogLimits, Membership, NodeId, NodeIdError, Operation, ParseBallotError,
-        ParseCommandIdError, ProposerId, Quorum, QuorumError, Relation, Revision, Role, RoleError,
-        Sequence, SessionId, Slot, StorageId, Succession, Tally, ValueDigest, plant, planted,
+        EpochError, EpochId, FileRecord, FormatVersion, IdempotencyKey, Incarnation, Index,
+        Instant, LearnerId, Listing, LogLimits, Membership, NodeId, NodeIdError, Operation,
+        ParseBallotError, ParseCommandIdError, Pass, ProposerId, Quorum, QuorumError, Relation,
+        Revision, Role, RoleError, Sequence, SessionId, Slot, StorageId, Succession, Tally,
+        ValueDigest, plant, planted,
     };
+};
+const _: () = {
+    use paxosd::watch::{
+        Assembler, ChannelId, Charge, Client, FromHub, History, Hub, Match, Mirror, Outline, Piece,
+        Settings, StreamId, ToHub, WatchId,
+    };
+};
+const _: () = {
+    use paxosd::watch::client::{Client, Effect, Input, Notice, Reason};
+};
+const _: () = {
+    use paxosd::watch::hub::{Effect, Hub, Input};
+};
+const _: () = {
+    use paxosd_core::backup::{
+        Backup, BackupError, Contents, Continuation, LoadError, end_part, is_backup, load, skip,
+        slots_part, snapshot_part, values_part,
+    };
+};
+const _: () = {
+    use paxosd_core::backup::archive::{
+        ArchiveError, Archiver, Base, Bucket, Catalog, Chain, Extract, Head, Learners,
+        OBJECT_BYTES, Round, Span, StoredLog, Target, Tip, discard, expire,
+    };
+};
+const _: () = {
+    use paxosd_core::gossip::{
+        Address, Admitted, Digest, DigestLine, Effect, Event, Fault, Gossip, GossipConfig,
+        GossipError, GossipMessage, GossipReply, Host, HostError, Input, LeaderHint,
+        METADATA_KEY_BYTES_MAX, METADATA_KEYS_MAX, METADATA_VALUE_BYTES_MAX, Member, NUMBER_MAX,
+        NodeBody, NodeRecord, NodeStatus, NodesBody, Refusal, RefusalBody, Seed, State, Ticket,
+        View, incarnation_at,
+    };
+};
+const _: () = {
+    use paxosd_core::kv::{
+        Adoption, AdoptionError, Answer, Attach, Changes, Child, Compare, Content, CopyAge, Delete,
+        DeleteAnswer, Entry, Event, Events, Extent, Extras, Grant, Head, Key, KeyRange, LeaseId,
+        LeaseStatus, LeaseSummary, Limits, LockSummary, Lookup, LookupContent, LookupResult,
+        NamedQuota, NextPage, Once, Op, OpAnswer, OutOfScope, PageCounts, Put, Quota, RAISE_MAX,
+        Range, RangeAnswer, Receipt, Refusal, Relation, Request, Scan, Scope, Share, Sort, SortBy,
+        Store, Target, Tick, Txn, TxnAnswer, TxnLimits, Usage, Watch, Window, told_ttl,
+    };
+};
+const _: () = {
+    use paxosd_core::kv::users::{
+        Attempts, Credential, Edit, Fetched, Login, Permission, Powers, ROOT, Replica, Role,
+        Setback, TABLE_BYTES_MAX, Table, TokenHash, User,
+    };
+};
+const _: () = {
+    use paxosd_core::paxos::acceptor::{
+        Acceptor, AcceptorConfig, EpochReply, IdleAcceptor, Reply, Request, Standing,
+    };
+};
+const _: () = {
+    use paxosd_core::paxos::codec::command::{BatchBuilder, DecodeError, Encoded};
+};
+const _: () = {
+    use paxosd_core::paxos::codec::frame::{FORMAT_VERSION, WireError, decode, encode};
+};
+const _: () = {
+    use paxosd_core::paxos::codec::record::{Record, RecordError, Summary};
+};
+const _: () = {
+    use paxosd_core::paxos::codec::snapshot::Snapshot;
+};
+const _: () = {
+    use paxosd_core::paxos::detours::{Detours, Hops};
+};
+const _: () = {
+    use paxosd_core::paxos::durable::Durable;
+};
+const _: () = {
+    use paxosd_core::paxos::edits::{
+        Edit, Edits, FilePlan, KnownFile, OtherNodes, RECORD_KEY, REPORT_KEY,
+    };
+};
+const _: () = {
+    use paxosd_core::paxos::event::{Description, Event, Names, StepDown};
+};
+const _: () = {
+    use paxosd_core::paxos::gateway::{
+        Effect, Gateway, GatewayConfig, GatewaySettings, GatewayStatus, InFlightError, Input,
+        WriteResult,
+    };
+};
+const _: () = {
+    use paxosd_core::paxos::journal::{
+        Extent, Frame, Generation, Journal, JournalError, Pending, Position, Recovery, SegmentInfo,
+        Storage, StorageError, Torn, find_batch, read_batch,
+    };
+};
+const _: () = {
+    use paxosd_core::paxos::learner::{
+        Arrived, Deputy, DiskEntries, DueTick, Duty, Effect, EntriesSource, Input, Inquiry, Known,
+        Learner, LearnerConfig, LearnerSettings, LearnerStatus, ReadKind, ReadQueue, ReadRefusal,
+        ReadToken, Readiness, Undecided, Verdict,
+    };
+};
+const _: () = {
+    use paxosd_core::paxos::log_file::{
+        Checkpoint, CheckpointSchedule, Chore, Condition, Cut, Decoder, Entry, Files, FoundCommand,
+        Inventory, Kept, LogDirectory, LogFile, LogReader, LogStart, Mark, Marks, Opened, Packer,
+        ReadAt, Retention, Saving, Search, SetAside, StoredEntry, Supply, Transfer, TransferSource,
+        Unpacked, Unreadable, ValueAt, Volume, WrongMemory, snapshot_parts,
+    };
+};
+const _: () = {
+    use paxosd_core::paxos::message::{
+        Accepted, Envelope, Identity, JournalPressure, Message, Notice, Outbound, Question,
+        ReadPage, Reading, Refusal, RejectReason, Repair, SnapshotPart, Space, Subject, Submission,
+        ToAcceptor, ToGateway, ToLearner, ToProposer, ToRelay, ToWitness, Vote,
+    };
+};
+const _: () = {
+    use paxosd_core::paxos::proposer::{
+        Calling, ChangeMembers, ChangeRefusal, ChangeStatus, Current, Effect, HandOverRefusal,
+        Input, Members, Peers, Proposer, ProposerConfig, ProposerSettings, ProposerStatus,
+    };
+};
+const _: () = {
+    use paxosd_core::paxos::scrub::{Check, FileId, may_repair, newest_summary, sound_records};
+};
+const _: () = {
+    use paxosd_core::paxos::state_machine::{
+        Delivered, Delivery, Gap, Gaps, Jump, ListCheck, Outcome, StateMachine, UnreadableSlot,
+    };
+};
+const _: () = {
+    use paxosd_core::paxos::witness::{Voter, Witness};
+};
+const _: () = {
+    use paxosd_core::reads::{
+        Aborted, Attempt, Candidate, Cursor, HEDGE, Need, PROBE_INTERVAL, Read, Reply, Route,
+        Search, Step, in_order,
+    };
+};
+const _: () = {
+    use paxosd_core::types::{
+        AcceptorId, Ballot, Batch, BatchDigest, Bug, Command, CommandId, Epoch, EpochDigest,
+        EpochError, EpochId, FileRecord, FormatVersion, IdempotencyKey, Incarnation, Index,
+        Instant, LearnerId, Listing, LogLimits, Membership, NodeId, NodeIdError, Operation,
+        ParseBallotError, ParseCommandIdError, Pass, ProposerId, Quorum, QuorumError, Relation,
+        Revision, Role, RoleError, Sequence, SessionId, Slot, StorageId, Succession, Tally,
+        ValueDigest, plant, planted,
+    };
+};
+const _: () = {
+    use paxosd_core::watch::{
+        Assembler, ChannelId, Charge, Client, FromHub, History, Hub, Match, Mirror, Outline, Piece,
+        Settings, StreamId, ToHub, WatchId,
+    };
+};
+const _: () = {
+    use paxosd_core::watch::client::{Client, Effect, Input, Notice, Reason};
+};
+const _: () = {
+    use paxosd_core::watch::hub::{Effect, Hub, Input};
+};
+const _: () = {
+    use paxosd_client::{
+        Appended, AppendedAll, Builder, Change, ChangeKind, Changes, Client, Condition, Delete,
+        Entry, Error, ErrorKind, Granted, History, Keys, KeysPage, Lease, LeaseStatus, Lock,
+        LockRequest, Notice, Op, OpResult, Outcome, Put, Response, Result, Txn, TxnResult, Values,
+        ValuesPage, Watch, Written,
+    };
+};
+const _: () = {
+    use paxosd_client::transport::{Body, BoxFuture, Request, Response, Transport};
 };

@@ -1,0 +1,28 @@
+#!/usr/bin/env bash
+# Runs cargo on a released commit, with the libraries that today's build has compiled.
+#
+#   tests/cargo-at.sh COMMIT FOLDER ARG...      the results go into FOLDER/target
+set -euo pipefail
+
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+commit=$1 folder=$2
+manifest=$folder/$commit/Cargo.toml
+
+if ! git cat-file -e "$commit^{commit}" 2>/dev/null; then
+    printf 'commit %s is missing; git fetch --unshallow brings it\n' "$commit" >&2
+    exit 1
+fi
+git archive --prefix="$commit/" "$commit" | tar -x -C "$folder"
+sed -i '/^\[profile\./,$d' "$manifest"
+sed -n '/^\[profile\./,$p' Cargo.toml >>"$manifest"
+# Releases before object_store have too few of today's libraries to share their features.
+options=(--locked)
+if grep -q '^object_store' "$manifest"; then
+    options=()
+    sed -i "/^\[dependencies\]/a features = { path = '$PWD/crates/features' }" "$manifest"
+fi
+# The crates of several releases have the same names and versions. Cargo keeps them apart only if a
+# setting differs.
+options+=(--config=profile.dev.package.paxosd{,-core,-client}.{opt-level=0,codegen-units=$((16#${commit:0:2}))})
+export CARGO_BUILD_BUILD_DIR=${CARGO_TARGET_DIR:-$PWD/target} CARGO_TARGET_DIR=$folder/target
+CARGO_INCREMENTAL=0 cargo "${@:3}" --manifest-path "$manifest" "${options[@]}"
