@@ -11,6 +11,8 @@ load blocks
 ELSEWHERE=(
     'cargo *' '.ci/run or scripts/long.sh runs them, or the whole that they are a part of'
     'PAXOSD_E2E_*=[14] cargo *' 'scripts/long.sh suites year'
+    'AWS_LC_* cargo install *' 'scripts/long.sh runs it'
+    'scripts/test.sh' '.ci/run tests'
     'scripts/check.sh' '.ci/run runs its commands'
     '.ci/run*' 'this test is a part of it'
     'scripts/long.sh *' 'too long for the gate'
@@ -70,7 +72,7 @@ setup() {
     started=()
     with_stand_ins
     export COPY=$BATS_TEST_TMPDIR/repository
-    mkdir -p "$COPY"/{config,home,target/release}
+    mkdir -p "$COPY"/{config,home,target/debug}
     ln -s "$ROOT"/*.sh "$ROOT/scripts" "$COPY/"
     cp -r "$ROOT/k8s" "$COPY/"
     # Each port has a 1 before it, so that this cluster disturbs no other.
@@ -82,14 +84,14 @@ setup() {
     /^  # replace_after_ms:/ { $0 = "  replace_after_ms: 0" }
     { print }' "$ROOT/config/cluster.yaml" >"$COPY/config/cluster.yaml"
     # It finds this cluster, as paxosd finds one with the usual ports.
-    cat >"$COPY/target/release/paxosd" <<'PAXOSD'
+    cat >"$COPY/target/debug/paxosd" <<'PAXOSD'
 #!/usr/bin/env bash
 [[ $1 == dev ]] || export PAXOSD_CONFIG=${PAXOSD_CONFIG:-$COPY/data/cluster.dev.yaml}
 exec "$PAXOSD_BIN" "$@"
 PAXOSD
-    chmod +x "$COPY/target/release/paxosd"
+    chmod +x "$COPY/target/debug/paxosd"
     # The fake kubectl asks the cluster in this directory.
-    export SUITE=$COPY HOME=$COPY/home PATH=$COPY/target/release:$PATH
+    export SUITE=$COPY HOME=$COPY/home PATH=$COPY/target/debug:$PATH
     unset PAXOSD_DATA
     # The one of common.bash asks the cluster of the other tests.
     unset -f paxosd
