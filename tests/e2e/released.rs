@@ -18,8 +18,11 @@ pub(crate) const THIRD: &str = "29557ec";
 /// The fourth release, version 0.2.0. It has format 8.
 pub(crate) const FOURTH: &str = "30bc9f6";
 
+/// The fifth release, version 0.3.0. It has format 9.
+pub(crate) const FIFTH: &str = "8d92eb22";
+
 /// The program of a release. Mark each test that calls this with
-/// `#[ignore = "needs the older releases: tests/released.sh"]`, or "the last release".
+/// `#[ignore = "needs the older releases: tests/released.sh"]`, or "the last two releases".
 pub(crate) fn program(commit: &str) -> PathBuf {
     let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/released");
     let program = released.join(commit).join("paxosd");

@@ -2,7 +2,7 @@
 //!
 //! `stored.tar.gz` is from the first release, `format-6.tar.gz` from the second, and so on. Each
 //! has the directories of acceptors and learners, and `answers.json`: what their cluster answered.
-//! `machines/stored.rs` has the data of `paxosd etcd`. To make them again:
+//! `machines/stored*.rs` have the data of `paxosd etcd`. To make them again:
 //! `tests/released.sh && cargo test --test e2e -- --ignored make_the_stored_data`
 
 use std::fs;
@@ -17,6 +17,7 @@ use paxosd::config::Config;
 use paxosd::types::Role;
 use serde_json::{Value, json};
 use testkit::config::for_first_release;
+use testkit::http::Caller;
 use testkit::secured::without_tls;
 
 use super::backup::{done, paxosd};
@@ -182,6 +183,10 @@ fn configure_format(config: &mut Config, format: u64) {
     if format == 6 {
         config.learner.retain_values = 10;
     }
+    if format >= 9 {
+        // The transactions that fill the log would age the first order's key.
+        config.limits.idempotency_window = 100_000;
+    }
 }
 
 /// What a cluster with keys has now, without its revision and the time that passes.
@@ -195,6 +200,26 @@ fn contents(cluster: &Cluster) -> Value {
         "lease": [lease["ttl"], lease["keys"]],
         "values": get(&format!("/read?from={from}"))["values"],
     })
+}
+
+/// Changes a key and appends a value in one transaction, under an idempotency key.
+pub(crate) fn order(client: &Caller, number: usize) -> Value {
+    let key = format!("order {number}");
+    let put = json!({ "put": { "key": "item/1", "value": key } });
+    let txn = json!({ "then": [put, { "append": { "value": key } }] }).to_string();
+    let headers = [("idempotency-key", &*key), ("content-type", "application/json")];
+    let answer = client.call(Method::POST, "/txn", &headers, &txn).unwrap();
+    assert_eq!(answer.status, 200, "{}", answer.json);
+    answer.json
+}
+
+/// Repeats the orders 0 and 1, which must get their first responses.
+pub(crate) fn assert_remembers(client: &Caller, receipts: &Value) {
+    for number in 0..2 {
+        let mut first = receipts[number].clone();
+        first["repeated"] = true.into();
+        assert_eq!(order(client, number), first);
+    }
 }
 
 /// The keys at an earlier revision, and whether the one before it is compacted.
@@ -224,6 +249,12 @@ fn make_the_stored_data_of_the_fourth_release() {
     make_data_with_keys(released::FOURTH, 8);
 }
 
+#[test]
+#[ignore = "it writes the data that another test reads"]
+fn make_the_stored_data_of_the_fifth_release() {
+    make_data_with_keys(released::FIFTH, 9);
+}
+
 fn make_data_with_keys(release: &str, format: u64) {
     let program = released::program(release);
     let mut cluster = Cluster::prepare(|config| {
@@ -247,6 +278,8 @@ fn make_data_with_keys(release: &str, format: u64) {
     }
     call(Method::DELETE, "/keys/item/3", "");
     call(Method::POST, "/v3/kv/compaction", r#"{"revision": 20}"#);
+    // The first order gets into a snapshot and a value file, and the second stays in the log.
+    let mut receipts = Vec::from_iter((format >= 9).then(|| order(&client, 0)));
     if format >= 7 {
         // Conditions that fail fill the log, but not the store.
         let never = json!({ "key": "held", "value": "x".repeat(100_000) });
@@ -262,10 +295,12 @@ fn make_data_with_keys(release: &str, format: u64) {
             call(Method::POST, "/v3/kv/put", &put);
         }
     }
+    receipts.extend((format >= 9).then(|| order(&client, 1)));
     let mut backup = Command::new(&program);
     backup.args(["backup", BACKUP, "--config"]).arg(cluster.config_file());
     done(&backup.current_dir(cluster.data_dir()).output().unwrap());
-    let answers = json!({ "contents": contents(&cluster), "history": history(&cluster) });
+    let (contents, history) = (contents(&cluster), history(&cluster));
+    let answers = json!({ "contents": contents, "history": history, "receipts": receipts });
     pack(&mut cluster, &format!("format-{format}"), &answers, &[BACKUP]);
 }
 
@@ -284,13 +319,22 @@ fn what_the_fourth_release_stored_opens_whole() {
     opens_whole(8);
 }
 
+#[test]
+fn what_the_fifth_release_stored_opens_whole() {
+    opens_whole(9);
+}
+
 fn opens_whole(format: u64) {
     let mut cluster = Cluster::prepare(|config| configure_format(config, format));
     let expected = unpack(&cluster, &format!("format-{format}"));
     assert_eq!(expected["contents"]["keys"].as_array().unwrap().len(), 12);
     cluster.start_all();
     cluster.wait_for_format();
-    assert_eq!(json!({ "contents": contents(&cluster), "history": history(&cluster) }), expected);
+    if format >= 9 {
+        assert_remembers(&cluster.client(1), &expected["receipts"]);
+    }
+    assert_eq!(contents(&cluster), expected["contents"]);
+    assert_eq!(history(&cluster), expected["history"]);
 }
 
 #[test]
@@ -308,6 +352,11 @@ fn a_backup_of_the_fourth_release_is_restored_whole() {
     is_restored_whole(8);
 }
 
+#[test]
+fn a_backup_of_the_fifth_release_is_restored_whole() {
+    is_restored_whole(9);
+}
+
 fn is_restored_whole(format: u64) {
     let mut cluster = Cluster::prepare(|config| configure_format(config, format));
     let expected = unpack(&cluster, &format!("format-{format}"));
@@ -318,5 +367,8 @@ fn is_restored_whole(format: u64) {
     done(&paxosd(&cluster, "restore", &backup, &["--name", "learner1"]));
     cluster.start_all();
     cluster.wait_for_format();
+    if format >= 9 {
+        assert_remembers(&cluster.client(1), &expected["receipts"]);
+    }
     assert_eq!(contents(&cluster), expected["contents"]);
 }

@@ -47,10 +47,10 @@ struct Rollout {
 impl Rollout {
     fn start(release: &'static str) -> Self {
         let mut cluster = Cluster::prepare(|config| {
-            if matches!(release, released::THIRD | released::FOURTH) {
+            if matches!(release, released::THIRD | released::FOURTH | released::FIFTH) {
                 ask_for_tokens(config);
             }
-            config.api.users = release == released::FOURTH;
+            config.api.users = matches!(release, released::FOURTH | released::FIFTH);
         });
         cluster.deadline = Instant::now() + Duration::from_secs(300);
         let (failed, sent) = (Vec::new(), Vec::new());
@@ -169,7 +169,8 @@ impl Rollout {
             released::FIRST => 1,
             released::SECOND => 6,
             released::THIRD => 7,
-            _ => 8,
+            released::FOURTH => 8,
+            _ => 9,
         }
     }
 
@@ -225,9 +226,15 @@ fn a_cluster_is_upgraded_from_the_third_release_while_its_keys_are_in_use() {
 }
 
 #[test]
-#[ignore = "needs the last release: tests/released.sh"]
+#[ignore = "needs the last two releases: tests/released.sh"]
 fn a_cluster_is_upgraded_from_the_fourth_release_while_its_keys_are_in_use() {
     upgrade_and_go_back(released::FOURTH);
+}
+
+#[test]
+#[ignore = "needs the last two releases: tests/released.sh"]
+fn a_cluster_is_upgraded_from_the_fifth_release_while_its_keys_are_in_use() {
+    upgrade_and_go_back(released::FIFTH);
 }
 
 fn upgrade_and_go_back(release: &'static str) {

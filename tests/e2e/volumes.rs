@@ -37,7 +37,7 @@ fn a_wiped_learner_takes_the_current_state_and_writes_it_once() {
 }
 
 #[test]
-#[ignore = "needs the last release: tests/released.sh"]
+#[ignore = "needs the last two releases: tests/released.sh"]
 fn a_released_learner_takes_the_current_state() {
     refilled(Some(released::FOURTH));
 }

@@ -80,7 +80,7 @@ try_a_plain_cluster() {
     helm uninstall trial
 }
 
-# The chart and the program of the last release become these, with another user. Then a machine is
+# The chart and the program of version 0.2.0 become these, with another user. Then a machine is
 # replaced, and tokens come.
 upgrade_the_released_chart() {
     local pod

@@ -254,9 +254,9 @@ fn thirty_members_are_replaced_in_a_row_under_load() {
 }
 
 #[test]
-#[ignore = "needs the last release"]
-fn members_of_the_last_release_upgrade_and_then_replace_one() {
-    let (mut site, old) = (Site::new(), released::program("30bc9f6"));
+#[ignore = "needs the last two releases"]
+fn members_of_the_fourth_release_upgrade_and_then_replace_one() {
+    let (mut site, old) = (Site::new(), released::program(released::FOURTH));
     shell(&site, &format!("mkdir old; ln -s {} old/etcd", old.display()));
     let (members, old) = (Member::all::<3>(&mut site, "m", "http"), site.path("old/etcd"));
     for member in &members {

@@ -117,9 +117,9 @@ fn after_an_unknown_outcome_init_does_not_fall_back_to_the_file() {
 }
 
 #[test]
-#[ignore = "needs the last release"]
-fn machines_of_the_last_release_upgrade_and_then_replace_one() {
-    let mut site = cluster(&released::program("30bc9f6"));
+#[ignore = "needs the last two releases"]
+fn machines_of_the_fourth_release_upgrade_and_then_replace_one() {
+    let mut site = cluster(&released::program(released::FOURTH));
     for name in FIRST {
         site.kill(name);
         launch(&mut site, Path::new(PROGRAM), name);

@@ -16,6 +16,7 @@ mod peer_port;
 mod replacing;
 mod site;
 mod stored;
+mod stored_table;
 mod tokens;
 mod usual_flags;
 

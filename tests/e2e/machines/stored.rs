@@ -58,22 +58,23 @@ fn make_the_stored_data_of_the_fourth_release_as_etcd() {
 
 #[test]
 fn a_directory_of_the_fourth_release_opens_with_its_users() {
-    let (mut site, member) = unpack();
+    let (mut site, member) = unpack(NAME);
     assert_starts_whole(&mut site, &member);
 }
 
 #[test]
 fn an_archive_of_the_fourth_release_is_restored_with_its_users() {
-    let (mut site, member) = unpack();
+    let (mut site, member) = unpack(NAME);
     fs::remove_dir_all(site.path("m1.etcd")).unwrap();
     site.ok(&format!("etcd {} --print-config > cluster.yaml", member.flags));
     site.ok("restore archive --key-file key --name m1");
     assert_starts_whole(&mut site, &member);
 }
 
-fn unpack() -> (Site, Member) {
+/// A site with the files of the archive `name`, and the member that they belong to.
+pub(super) fn unpack(name: &str) -> (Site, Member) {
     let mut site = Site::new();
-    tar(&["-xzf", &archive(NAME)], &site.path(""));
+    tar(&["-xzf", &archive(name)], &site.path(""));
     let [member] = Member::all(&mut site, "m", "http");
     (site, member)
 }
