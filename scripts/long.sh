@@ -93,9 +93,10 @@ kubernetes() {
     scripts/kubernetes_soak.py
 }
 
-# Installs the last commit, as the README shows it.
+# Installs the last commit, as docs/operate/install.md shows it.
 install() {
-    cargo install --locked --git "file://$PWD" paxosd --force --root target/installed
+    AWS_LC_SYS_NO_JITTER_ENTROPY=1 \
+        cargo install --locked --git "file://$PWD" paxosd --force --root target/installed
     target/installed/bin/paxosd --version
 }
 
