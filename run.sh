@@ -50,11 +50,11 @@ build() {
     if [[ -n $quick ]]; then
         say building_quickly
         cargo quick --locked
-        bin=$CARGO_TARGET_DIR/debug/paxosd
+        bin=$builds/debug/paxosd
     else
         say building
         cargo build --release --locked --bin paxosd
-        bin=$CARGO_TARGET_DIR/release/paxosd
+        bin=$builds/release/paxosd
     fi
 }
 
@@ -65,7 +65,10 @@ runs() { [[ -x $bin ]] && local_runs; }
 # is_stopped: no local cluster runs. One that runs but does not answer is not stopped.
 is_stopped() {
     local code=0
-    [[ -x $bin ]] || return 0
+    if [[ ! -x $bin ]]; then
+        [[ ! -S $data/run/dev.sock ]] || fail 1 no_binary_to_stop
+        return 0
+    fi
     "$bin" dev status --data "$data" >/dev/null 2>&1 || code=$?
     ((code == 3))
 }
@@ -195,6 +198,7 @@ next_steps() {
 up() {
     if runs; then
         say runs_already
+        say keeps_build
         "$bin" status --config "$config"
         return
     fi

@@ -53,16 +53,16 @@ message no_minikube '%s is missing; ./setup-kubernetes-wsl.sh installs it.
   Para outro cluster, use --registry e --overlay.'
 message no_cargo '%s is missing; install Rust from https://rustup.rs' \
     'falta o %s; instale o Rust a partir de https://rustup.rs'
-message no_binary 'paxosd was not found; build it with ./run.sh, or set PAXOSD_BIN' \
-    'o paxosd não foi encontrado; compile-o com ./run.sh ou defina PAXOSD_BIN'
+message no_binary 'paxosd was not found; build it with ./run.sh --quick, or set PAXOSD_BIN' \
+    'o paxosd não foi encontrado; compile-o com ./run.sh --quick ou defina PAXOSD_BIN'
 message no_program 'PAXOSD_BIN is %s, which is not a program' \
     'PAXOSD_BIN é %s, que não é um programa'
 message no_target 'no running cluster was found. Start one:
-  On this machine   ./run.sh
+  On this machine   ./run.sh --quick
   On Kubernetes     ./deploy-paxos-k8s.sh
   With Compose      docker compose up -d' \
     'nenhum cluster em execução foi encontrado. Inicie um:
-  Nesta máquina     ./run.sh
+  Nesta máquina     ./run.sh --quick
   No Kubernetes     ./deploy-paxos-k8s.sh
   Com o Compose     docker compose up -d'
 message no_namespace 'Kubernetes has no namespace %s, or does not answer.
@@ -136,10 +136,10 @@ message hint_more '    more: %s' '    mais detalhes: %s'
 # run.sh.
 message building 'building the release; ./run.sh --quick builds a slower paxosd sooner' \
     'compilando a release; ./run.sh --quick compila logo um paxosd mais lento'
-message building_quickly 'building paxosd; the first time takes a few minutes' \
-    'compilando o paxosd; a primeira vez leva alguns minutos'
-message not_built 'paxosd is not built yet; ./run.sh builds and starts it' \
-    'o paxosd ainda não foi compilado; ./run.sh o compila e inicia'
+message building_quickly 'building paxosd as the tests do; the first time takes several minutes' \
+    'compilando o paxosd como nos testes; a primeira vez leva vários minutos'
+message not_built 'paxosd is not built yet; ./run.sh --quick builds and starts it' \
+    'o paxosd ainda não foi compilado; ./run.sh --quick o compila e inicia'
 message nothing_runs 'no cluster is running with the data in %s' \
     'nenhum cluster está rodando com os dados em %s'
 message last_lines 'The last lines of %s:' 'As últimas linhas de %s:'
@@ -165,6 +165,10 @@ message first_written 'wrote a first value and read it back: %s' \
 message values_kept 'kept the values of the last run; the newest has index %s' \
     'os valores da última execução foram mantidos; o mais recente tem o índice %s'
 message runs_already 'the cluster is already running' 'o cluster já está em execução'
+message keeps_build 'it keeps its binary; to run another build, use ./run.sh stop first' \
+    'ele mantém o binário; para usar outro, execute antes ./run.sh stop'
+message no_binary_to_stop 'a cluster may be running, but no paxosd was found to stop it; set PAXOSD_BIN or CARGO_TARGET_DIR' \
+    'um cluster pode estar rodando, mas falta um paxosd para pará-lo; defina PAXOSD_BIN ou CARGO_TARGET_DIR'
 message interrupted 'interrupted' 'interrompido'
 message none_runs 'no cluster is running with the data in %s; ./run.sh starts one' \
     'nenhum cluster está rodando com os dados em %s; ./run.sh inicia um'

@@ -4,6 +4,7 @@
 # needs only kubectl or docker, and they need no shell and no curl.
 
 data=${PAXOSD_DATA:-$here/data}
+builds=${CARGO_TARGET_DIR:-$here/target}${CARGO_BUILD_TARGET:+/$CARGO_BUILD_TARGET}
 inside=/usr/local/bin/paxosd
 target=
 # How the URLs of the nodes begin. A survey finds out.
@@ -47,9 +48,9 @@ discover_target() {
 
 # newest_build: the binary of ./run.sh or that of ./run.sh --quick, whichever is newer.
 newest_build() {
-    local dir=${CARGO_TARGET_DIR:-$here/target} profile=release
-    [[ ! $dir/debug/paxosd -nt $dir/release/paxosd ]] || profile=debug
-    printf '%s' "$dir/$profile/paxosd"
+    local profile=release
+    [[ ! $builds/debug/paxosd -nt $builds/release/paxosd ]] || profile=debug
+    printf '%s' "$builds/$profile/paxosd"
 }
 
 find_binary() {

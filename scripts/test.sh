@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Runs the quick tests: the units, the simulator's seeds, the manual, and the end-to-end tests in
-# tests/e2e/quick.txt. It shares its build with ./run.sh --quick.
+# Runs the quick tests: the units, the simulator's seeds, the manual, and the
+# end-to-end tests in tests/e2e/quick.txt. They use the build of run.sh --quick.
 #
 #   scripts/test.sh             the quick tests
 #   scripts/test.sh --rest      all other tests of `cargo test --workspace`

@@ -225,7 +225,7 @@ PAXOSD
 #!/usr/bin/env bash
 case $* in
     'quick '*) install -D "$REAL" "$CARGO_TARGET_DIR/debug/paxosd" ;;
-    'build --release '*) install -D "$REAL" "$CARGO_TARGET_DIR/release/paxosd" ;;
+    'build --release '*) install -D "$REAL" "$CARGO_TARGET_DIR/$CARGO_BUILD_TARGET/release/paxosd" ;;
 esac
 CARGO
     chmod +x "$STANDIN/bin/cargo"
@@ -233,9 +233,13 @@ CARGO
     [[ $status -eq 0 && $output == *'/target/debug:'* ]]
     PAXOSD_BIN='' run "$ROOT/paxos-client.sh" --target local read
     [[ $status -eq 0 && $output == *'hello from run.sh'* ]]
+    PAXOSD_BIN='' run "$ROOT/run.sh" --local
+    [[ $output == *'to run another build, use ./run.sh stop'* ]]
+    PAXOSD_BIN='' CARGO_TARGET_DIR=$BATS_TEST_TMPDIR/none run "$ROOT/run.sh" stop
+    [[ $status -eq 1 && $output == *'a cluster may be running'* ]]
     PAXOSD_BIN='' "$ROOT/run.sh" stop
-    PAXOSD_BIN='' run "$ROOT/run.sh" --local 3>&-
-    [[ $status -eq 0 && $output == *'/target/release:'* ]]
+    PAXOSD_BIN='' CARGO_BUILD_TARGET=triple run "$ROOT/run.sh" --local 3>&-
+    [[ $status -eq 0 && $output == *'/target/triple/release:'* ]]
     run "$ROOT/run.sh" --quick --k8s
     [ "$status" -eq 2 ]
 }
