@@ -29,7 +29,7 @@ fn make_the_stored_data_of_the_fifth_release_as_etcd() {
     // The base of the archive gets the first order, and its increments get the rest.
     let first = order(&client, 0);
     let mut command = Command::new(program);
-    command.args("archive run archive --config m1.etcd/from-flags.yaml".split(' '));
+    command.args("archive run archive --no-encryption --config m1.etcd/from-flags.yaml".split(' '));
     command.current_dir(site.path(""));
     let archiver = Running::archiver(command);
     let learner = json!({ "peerURLs": ["http://127.0.0.99:2380"], "isLearner": true });
