@@ -220,12 +220,12 @@ PAXOSD
 
 @test "--quick runs the build of the tests, the scripts find it, and the release stays the default" {
     own_cluster
-    export REAL=$PAXOSD_BIN CARGO_TARGET_DIR=$BATS_TEST_TMPDIR/target
+    export BUILT=$PAXOSD_BIN CARGO_TARGET_DIR=$BATS_TEST_TMPDIR/target
     cat >"$STANDIN/bin/cargo" <<'CARGO'
 #!/usr/bin/env bash
 case $* in
-    'quick '*) install -D "$REAL" "$CARGO_TARGET_DIR/debug/paxosd" ;;
-    'build --release '*) install -D "$REAL" "$CARGO_TARGET_DIR/$CARGO_BUILD_TARGET/release/paxosd" ;;
+    'quick '*) install -D "$BUILT" "$CARGO_TARGET_DIR/debug/paxosd" ;;
+    'build --release '*) install -D "$BUILT" "$CARGO_TARGET_DIR/$CARGO_BUILD_TARGET/release/paxosd" ;;
 esac
 CARGO
     chmod +x "$STANDIN/bin/cargo"
