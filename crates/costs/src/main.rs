@@ -51,7 +51,11 @@ enum Part {
 
 fn main() -> ExitCode {
     let args = Args::parse();
-    let parts = args.part.as_ref().map_or(Part::value_variants(), std::slice::from_ref);
+    let all: &[Part] = match args.binary {
+        Some(_) => &[Part::Simulator, Part::Instructions],
+        None => Part::value_variants(),
+    };
+    let parts = args.part.as_ref().map_or(all, std::slice::from_ref);
     match parts.iter().try_fold(true, |all, &part| run(part, &args).map(|passes| all && passes)) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
