@@ -4,6 +4,8 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use testkit::config::write_config;
+
 use crate::Cluster;
 
 #[test]
@@ -35,6 +37,20 @@ fn a_wrong_edit_stops_no_command_beside_a_node() {
     cluster.kill9("client1");
     assert_eq!(beside_client1(&file, "health").0, 1);
     assert_eq!(beside_client1(&file, "check").0, 1);
+}
+
+#[test]
+fn commands_beside_a_node_use_its_old_ports_until_it_restarts() {
+    let cluster = Cluster::ten();
+    let (file, mut config) = (cluster.config_file(), cluster.config.clone());
+    let client = config.nodes.iter_mut().find(|node| node.name == "client1").unwrap();
+    (client.api_port, client.monitor_port) = (1, 2);
+    write_config(&config, &file);
+    cluster.wait_logged("client1", "takes effect at the next start");
+
+    assert_eq!(beside_client1(&file, "health"), (0, "healthy\n".to_owned()));
+    let (_, metrics) = beside_client1(&file, "get client1 /metrics");
+    assert!(metrics.contains("paxosd_config_pending_restart 2"), "{metrics}");
 }
 
 #[test]

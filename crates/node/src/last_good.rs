@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use paxosd_config::Config;
+use paxosd_config::{Config, NodeConfig};
 use paxosd_core::types::NodeId;
 use paxosd_core::types::xxh3::xxh3_64;
 use rustix::net::sockopt::socket_peercred;
@@ -35,6 +35,8 @@ pub struct LastGood {
     pub text: String,
     /// Why it refuses the present file, if it does.
     pub refusal: Option<String>,
+    /// The node's name, API port and monitor port. It keeps the ports until it restarts.
+    pub ports: Option<(String, u16, u16)>,
 }
 
 /// Answers the commands that use `file`, for as long as it is polled.
@@ -43,11 +45,11 @@ pub struct LastGood {
 /// When the socket cannot be opened.
 pub(super) async fn serve(
     file: &Path,
-    me: NodeId,
+    me: NodeConfig,
     config: watch::Receiver<Arc<Config>>,
     refusal: watch::Receiver<Option<String>>,
 ) -> io::Result<()> {
-    let listener = UnixListener::bind(format!("{}{me}", socket_prefix(file)?))?;
+    let listener = UnixListener::bind(format!("{}{}", socket_prefix(file)?, me.id))?;
     loop {
         let Ok((mut stream, _)) = listener.accept().await else {
             // The process has run out of descriptors.
@@ -55,8 +57,9 @@ pub(super) async fn serve(
             continue;
         };
         if stream.peer_cred().is_ok_and(|peer| is_trusted(peer.uid(), file) || is_public(file)) {
-            let text = config.borrow().text().to_owned();
-            let json = serde_json::to_vec(&LastGood { text, refusal: refusal.borrow().clone() })?;
+            let (text, refusal) = (config.borrow().text().to_owned(), refusal.borrow().clone());
+            let ports = Some((me.name.clone(), me.api_port, me.monitor_port));
+            let json = serde_json::to_vec(&LastGood { text, refusal, ports })?;
             // The command reports a failure itself.
             drop(timeout(TIMEOUT, stream.write_all(&json)).await);
         }

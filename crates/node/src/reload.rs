@@ -58,7 +58,8 @@ pub fn start(shared: &Arc<Shared>, reloads: Reloads) {
     shared.metrics.config_runs(shared.config().digest());
     let judged = Ok(shared.config().text().to_owned());
     let (refusal, refusals) = watch::channel(None);
-    let (origin, me, config) = (reloads.origin.clone(), shared.me.id, shared.settings.subscribe());
+    let (origin, me, config) =
+        (reloads.origin.clone(), shared.me.clone(), shared.settings.subscribe());
     let serving = async move {
         if let Err(error) = last_good::serve(origin.path(), me, config, refusals).await {
             warn!(%error, "commands beside this node will fail if its file gets a mistake");
