@@ -1,4 +1,4 @@
-# Written by `paxosd manifests`. Put your changes into an overlay. Checksum: 9fbd4e45
+# Written by `paxosd manifests`. Put your changes into an overlay. Checksum: 4ea12619
 # The proposers: one of them leads, and puts the commands in order. They keep nothing on disk.
 # Only the first node has comments. The others differ in name, id and ports.
 
@@ -86,16 +86,14 @@ spec:
           imagePullPolicy: IfNotPresent
           args: [run]
           env:
-            # Which of the nodes of the ConfigMap this is. NODE_ID, NODE_ROLE and PORT, as in the
-            # original system, confirm the name: a node that is told two things refuses to start.
+            # Which of the nodes of the ConfigMap this is. NODE_ID and NODE_ROLE, as in the original
+            # system, confirm the name. With PORT, the node would refuse an edit of its port.
             - name: PAXOSD_NAME
               value: proposer1
             - name: NODE_ID
               value: "1"
             - name: NODE_ROLE
               value: proposer
-            - name: PORT
-              value: "3001"
             - name: PAXOSD_CONFIG
               value: /etc/paxosd/cluster.yaml
           ports:
@@ -228,8 +226,6 @@ spec:
               value: "2"
             - name: NODE_ROLE
               value: proposer
-            - name: PORT
-              value: "3002"
             - name: PAXOSD_CONFIG
               value: /etc/paxosd/cluster.yaml
           ports:
@@ -349,8 +345,6 @@ spec:
               value: "3"
             - name: NODE_ROLE
               value: proposer
-            - name: PORT
-              value: "3003"
             - name: PAXOSD_CONFIG
               value: /etc/paxosd/cluster.yaml
           ports:

@@ -1,4 +1,4 @@
-# Written by `paxosd manifests`. Put your changes into an overlay. Checksum: 9b2fef89
+# Written by `paxosd manifests`. Put your changes into an overlay. Checksum: 792168a7
 # The acceptors: their votes decide, and their volumes are the memory of the cluster.
 # Only the first node has comments. The others differ in name, id and ports.
 
@@ -120,16 +120,14 @@ spec:
           imagePullPolicy: IfNotPresent
           args: [run]
           env:
-            # Which of the nodes of the ConfigMap this is. NODE_ID, NODE_ROLE and PORT, as in the
-            # original system, confirm the name: a node that is told two things refuses to start.
+            # Which of the nodes of the ConfigMap this is. NODE_ID and NODE_ROLE, as in the original
+            # system, confirm the name. With PORT, the node would refuse an edit of its port.
             - name: PAXOSD_NAME
               value: acceptor1
             - name: NODE_ID
               value: "4"
             - name: NODE_ROLE
               value: acceptor
-            - name: PORT
-              value: "4001"
             - name: PAXOSD_CONFIG
               value: /etc/paxosd/cluster.yaml
             - name: PAXOSD__DATA_DIR
@@ -289,8 +287,6 @@ spec:
               value: "5"
             - name: NODE_ROLE
               value: acceptor
-            - name: PORT
-              value: "4002"
             - name: PAXOSD_CONFIG
               value: /etc/paxosd/cluster.yaml
             - name: PAXOSD__DATA_DIR
@@ -440,8 +436,6 @@ spec:
               value: "6"
             - name: NODE_ROLE
               value: acceptor
-            - name: PORT
-              value: "4003"
             - name: PAXOSD_CONFIG
               value: /etc/paxosd/cluster.yaml
             - name: PAXOSD__DATA_DIR

@@ -1,4 +1,4 @@
-# Written by `paxosd manifests`. Put your changes into an overlay. Checksum: f506d004
+# Written by `paxosd manifests`. Put your changes into an overlay. Checksum: cc5db22a
 # The learners: each keeps all values in order on its volume, and serves reads.
 # Only the first node has comments. The others differ in name, id and ports.
 
@@ -111,16 +111,14 @@ spec:
           imagePullPolicy: IfNotPresent
           args: [run]
           env:
-            # Which of the nodes of the ConfigMap this is. NODE_ID, NODE_ROLE and PORT, as in the
-            # original system, confirm the name: a node that is told two things refuses to start.
+            # Which of the nodes of the ConfigMap this is. NODE_ID and NODE_ROLE, as in the original
+            # system, confirm the name. With PORT, the node would refuse an edit of its port.
             - name: PAXOSD_NAME
               value: learner1
             - name: NODE_ID
               value: "7"
             - name: NODE_ROLE
               value: learner
-            - name: PORT
-              value: "5001"
             - name: PAXOSD_CONFIG
               value: /etc/paxosd/cluster.yaml
             - name: PAXOSD__DATA_DIR
@@ -278,8 +276,6 @@ spec:
               value: "8"
             - name: NODE_ROLE
               value: learner
-            - name: PORT
-              value: "5002"
             - name: PAXOSD_CONFIG
               value: /etc/paxosd/cluster.yaml
             - name: PAXOSD__DATA_DIR

@@ -1,4 +1,4 @@
-# Written by `paxosd manifests`. Put your changes into an overlay. Checksum: ae608754
+# Written by `paxosd manifests`. Put your changes into an overlay. Checksum: fc6b5bb7
 # The clients: they take the requests of callers. They keep nothing on disk.
 # Only the first node has comments. The others differ in name, id and ports.
 
@@ -86,16 +86,14 @@ spec:
           imagePullPolicy: IfNotPresent
           args: [run]
           env:
-            # Which of the nodes of the ConfigMap this is. NODE_ID, NODE_ROLE and PORT, as in the
-            # original system, confirm the name: a node that is told two things refuses to start.
+            # Which of the nodes of the ConfigMap this is. NODE_ID and NODE_ROLE, as in the original
+            # system, confirm the name. With PORT, the node would refuse an edit of its port.
             - name: PAXOSD_NAME
               value: client1
             - name: NODE_ID
               value: "9"
             - name: NODE_ROLE
               value: client
-            - name: PORT
-              value: "6001"
             - name: PAXOSD_CONFIG
               value: /etc/paxosd/cluster.yaml
           ports:
@@ -228,8 +226,6 @@ spec:
               value: "10"
             - name: NODE_ROLE
               value: client
-            - name: PORT
-              value: "6002"
             - name: PAXOSD_CONFIG
               value: /etc/paxosd/cluster.yaml
           ports:

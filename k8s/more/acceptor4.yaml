@@ -93,8 +93,6 @@ spec:
               value: "11"
             - name: NODE_ROLE
               value: acceptor
-            - name: PORT
-              value: "4004"
             - name: PAXOSD_CONFIG
               value: /etc/paxosd/cluster.yaml
             - name: PAXOSD__DATA_DIR

@@ -84,8 +84,6 @@ spec:
               value: "12"
             - name: NODE_ROLE
               value: learner
-            - name: PORT
-              value: "5003"
             - name: PAXOSD_CONFIG
               value: /etc/paxosd/cluster.yaml
             - name: PAXOSD__DATA_DIR

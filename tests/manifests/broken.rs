@@ -81,14 +81,14 @@ fn a_deployment_that_is_not_its_node() {
         (deployment, acceptor, "CONTAINER/env/1/value", json!("4"), "would not start"),
         (deployment, acceptor, "CONTAINER/env/1/value", json!(5), "\"NODE_ID\" holds no text"),
         (deployment, acceptor, "CONTAINER/env/2/value", json!("learner"), "would not start"),
-        (deployment, acceptor, "CONTAINER/env/3/value", json!("4001"), "would not start"),
-        (deployment, acceptor, "CONTAINER/env/3", Value::Null, "PORT is not set"),
-        (deployment, acceptor, "CONTAINER/env/3/name", json!("NODE_ID"), "has \"NODE_ID\" twice"),
+        (deployment, acceptor, "CONTAINER/env/2/name", json!("PORT"), "refuses an edit"),
+        (deployment, acceptor, "CONTAINER/env/2", Value::Null, "NODE_ROLE is not set"),
+        (deployment, acceptor, "CONTAINER/env/2/name", json!("NODE_ID"), "has \"NODE_ID\" twice"),
         (deployment, acceptor, "CONTAINER/env", acceptor1, "takes itself for acceptor1"),
         (deployment, acceptor, "POD/containers", json!([]), "has 0 containers"),
-        (deployment, acceptor, "CONTAINER/env/4/value", json!("/etc/x"), "where no file is"),
-        (deployment, acceptor, "CONTAINER/env/5", Value::Null, "writes to ./data"),
-        (deployment, acceptor, "CONTAINER/env/5/name", json!("PAXOSD__DATADIR"), "would not start"),
+        (deployment, acceptor, "CONTAINER/env/3/value", json!("/etc/x"), "where no file is"),
+        (deployment, acceptor, "CONTAINER/env/4", Value::Null, "writes to ./data"),
+        (deployment, acceptor, "CONTAINER/env/4/name", json!("PAXOSD__DATADIR"), "would not start"),
     ]);
 }
 

@@ -88,10 +88,13 @@ impl Rules<'_> {
                 self.complaints.push(format!("Deployment {name}: has {} twice", variable["name"]));
             }
         }
-        for wanted in ["PAXOSD_NAME", "NODE_ID", "NODE_ROLE", "PORT"] {
+        for wanted in ["PAXOSD_NAME", "NODE_ID", "NODE_ROLE"] {
             let is_set = env.contains_key(wanted);
             self.expect(is_set, || format!("Deployment {name}: {wanted} is not set"));
         }
+        self.expect(!env.contains_key("PORT"), || {
+            format!("Deployment {name}: with PORT, it refuses an edit of its port")
+        });
         let file = env.get("PAXOSD_CONFIG").cloned().unwrap_or_default();
         self.expect(file == "/etc/paxosd/cluster.yaml", || {
             format!("Deployment {name}: PAXOSD_CONFIG is `{file}`, where no file is mounted")
@@ -265,7 +268,7 @@ fn blank(value: &mut Value, node: &NodeConfig) {
         Value::Array(entries) => entries.iter_mut().for_each(|entry| blank(entry, node)),
         Value::Object(entries) => {
             // By its name alone: the text "1" is also an amount of processors.
-            if entries.get("name").is_some_and(|name| name == "NODE_ID" || name == "PORT") {
+            if entries.get("name").is_some_and(|name| name == "NODE_ID") {
                 entries.remove("value");
             }
             entries.values_mut().for_each(|entry| blank(entry, node));

@@ -111,16 +111,14 @@ spec:
           imagePullPolicy: IfNotPresent
           args: [run]
           env:
-            # Which of the nodes of the ConfigMap this is. NODE_ID, NODE_ROLE and PORT, as in the
-            # original system, confirm the name: a node that is told two things refuses to start.
+            # Which of the nodes of the ConfigMap this is. NODE_ID and NODE_ROLE, as in the original
+            # system, confirm the name. With PORT, the node would refuse an edit of its port.
             - name: PAXOSD_NAME
               value: {{name}}
             - name: NODE_ID
               value: "{{id}}"
             - name: NODE_ROLE
               value: {{role}}
-            - name: PORT
-              value: "{{api_port}}"
             - name: PAXOSD_CONFIG
               value: /etc/paxosd/cluster.yaml
 {{if acceptor learner}}
