@@ -247,6 +247,7 @@ fn learners_that_are_away_fill_the_journals() {
     let text = "Writes are refused: the acceptors' journals are full, because learner2 does not \
                 answer.";
     assert_says(&full[0], Kind::JournalsFull, text, "Start learner2.");
+    assert!(full[0].advice.contains("Or add a third learner to `nodes:`"), "{}", full[0].advice);
     assert!(!can_write(&with_journals(256 << 20)));
     let text = "learner2 does not answer. Until a majority of the learners is back, the acceptors \
                 keep every value, and their space is limited.";

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use paxosd_core::types::Role;
 
-use super::words::{all_of, because, verb};
+use super::words::{all_of, because, names, verb};
 use super::{Findings, Kind, Picture, finding};
 use crate::ask::{ACCESS, AskedNode, Silence};
 use crate::cluster::Finding;
@@ -195,12 +195,26 @@ impl Picture<'_> {
             return "Wait until the learners have caught up. If they do not, look at their disks."
                 .to_owned();
         }
-        format!(
-            "{} If {} lost for good, start {} empty, or run `paxosd members remove {}`.",
+        let start = format!(
+            "{} If {} lost for good, start {} empty",
             self.start(&silent, usize::MAX),
             verb(&silent, "its disk is", "their disks are"),
             verb(&silent, "it", "them"),
-            self.whole(&silent)
+        );
+        if !self.plan.machines.is_empty() {
+            return format!("{start}, or run `paxosd members remove {}`.", self.whole(&silent));
+        }
+        // An edit needs no permission, and a removal would leave fewer copies.
+        let counted = self.with_role(Role::Learner).filter(|seen| seen.target.votes).count();
+        let (learners, them) = match (2 * silent.len() + 1).saturating_sub(counted) {
+            1 if counted == 2 => ("a third learner".to_owned(), "it"),
+            0 | 1 => ("a learner".to_owned(), "it"),
+            lacking => (format!("{lacking} learners"), "them"),
+        };
+        format!(
+            "{start}. Or add {learners} to `nodes:` in the configuration, and start {them}. On \
+             Kubernetes, edit config/cluster.yaml and run `./deploy-paxos-k8s.sh --without {}`.",
+            names(&silent).join(" --without ")
         )
     }
 
