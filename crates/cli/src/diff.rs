@@ -20,13 +20,17 @@ pub struct DiffArgs {
     /// Print records for scripts, also of the nodes that stay as they are.
     #[arg(long)]
     pub lines: bool,
+    /// Compare Kubernetes objects instead, for the deploy script.
+    #[arg(long, hide = true)]
+    objects: bool,
 }
 
 /// What an edit does.
 #[derive(Debug, Default)]
 struct Diff<'c> {
-    /// Each node of either file, with `keep`, `add`, `remove`, `move` or `restart`.
-    nodes: Vec<(&'static str, &'c NodeConfig)>,
+    /// Each node of either file, with `keep`, `add`, `remove`, `move` or `restart`, and the settings
+    /// that wait for its restart.
+    nodes: Vec<(&'static str, &'c NodeConfig, String)>,
     /// The changed settings, with their old and new values.
     settings: BTreeSet<String>,
     /// Whether the nodes can use no part of the edit before they restart.
@@ -35,6 +39,9 @@ struct Diff<'c> {
 
 /// Prints a line for each change. Fails if the nodes would refuse the edit.
 pub(super) fn diff(args: &DiffArgs, env: &Env) -> Result<(), Failure> {
+    if args.objects {
+        return super::manifests::compare(&args.old, &args.new);
+    }
     let (old, new) = (load(&args.old, env)?, load(&args.new, env)?);
     let Diff { nodes, settings, has_conflict } = Diff::between(&old, &new).map_err(|errors| {
         Failure::new(Exit::Refused, format!("running nodes would refuse this edit:\n{errors}"))
@@ -44,11 +51,13 @@ pub(super) fn diff(args: &DiffArgs, env: &Env) -> Result<(), Failure> {
         lines.push(format!("digest\t{:016x}", new.digest()));
         lines.extend(has_conflict.then(|| "conflict".to_owned()));
         lines.extend(settings.iter().map(|it| format!("set\t{}", printable(it))));
-        lines.extend(nodes.iter().map(|(act, it)| format!("{act}\t{}\t{}", it.name, it.role)));
+        lines.extend(nodes.iter().map(|(act, it, _)| format!("{act}\t{}\t{}", it.name, it.role)));
+        let waiting = nodes.iter().filter(|(act, ..)| ["move", "restart"].contains(act));
+        lines.extend(waiting.map(|(_, it, keys)| format!("waits\t{}\t{keys}", it.name)));
     } else {
         lines.extend(settings.iter().map(|it| format!("set {}", printable(it))));
-        let changed = nodes.iter().filter(|(act, _)| *act != "keep");
-        lines.extend(changed.map(|(act, node)| format!("{act} {}", node.name)));
+        let changed = nodes.iter().filter(|(act, ..)| *act != "keep");
+        lines.extend(changed.map(|(act, node, _)| format!("{act} {}", node.name)));
     }
     output::line(&if lines.is_empty() { "nothing changes".to_owned() } else { lines.join("\n") })
 }
@@ -65,7 +74,10 @@ impl<'c> Diff<'c> {
                 (Some(_), Ok(followed)) if followed.waiting.is_empty() => "keep",
                 (Some(_), _) => "restart",
             };
-            diff.nodes.push((act, was));
+            let (own, waiting) =
+                (format!("{}.", was.name), followed.iter().flat_map(|it| &it.waiting));
+            let keys = waiting.filter_map(|it| it.trim_start_matches(&own).split(':').next());
+            diff.nodes.push((act, was, keys.collect::<Vec<_>>().join(", ")));
             // A machine refuses every file that lacks it.
             if is.is_some() || old.machines.is_empty() {
                 let followed = followed?;
@@ -75,7 +87,7 @@ impl<'c> Diff<'c> {
             }
         }
         let added = new.nodes.iter().filter(|node| old.node(node.id).is_none());
-        diff.nodes.extend(added.map(|node| ("add", node)));
+        diff.nodes.extend(added.map(|node| ("add", node, String::new())));
         Ok(diff)
     }
 }

@@ -99,12 +99,12 @@ impl Capacity {
                 value: needed >> 20,
             })
         };
-        let part = |percent| Some(self.keys?.total_bytes_max / 100 * percent);
-        let memory = self.memory_bytes.zip(part(MEMORY_PERCENT)).and_then(|(has, needed)| {
-            too_small(Kind::MemoryTooSmall, "memory", has, needed + OTHER_MEMORY_BYTES)
+        let bytes_max = self.keys.map(|keys| keys.total_bytes_max);
+        let memory = self.memory_bytes.zip(bytes_max).and_then(|(has, bytes_max)| {
+            too_small(Kind::MemoryTooSmall, "memory", has, memory_needed(bytes_max))
         });
-        let disk = self.disk.zip(part(DISK_PERCENT)).and_then(|(disk, needed)| {
-            too_small(Kind::DiskTooSmall, "disk", disk.size_bytes, needed)
+        let disk = self.disk.zip(bytes_max).and_then(|(disk, bytes_max)| {
+            too_small(Kind::DiskTooSmall, "disk", disk.size_bytes, bytes_max / 100 * DISK_PERCENT)
         });
         [filling, memory, disk].into_iter().flatten()
     }
@@ -151,6 +151,13 @@ impl Disk {
             value,
         })
     }
+}
+
+/// The bytes of memory that a learner may need with this `keys.max_bytes`.
+#[doc(hidden)]
+#[must_use]
+pub const fn memory_needed(bytes_max: u64) -> u64 {
+    bytes_max / 100 * MEMORY_PERCENT + OTHER_MEMORY_BYTES
 }
 
 fn percent(part: u64, whole: u64) -> u64 {

@@ -1,8 +1,11 @@
 //! `paxosd manifests`: writes the Kubernetes objects of the nodes in a configuration.
 //!
 //! `render` fills the files in `templates/`. This file checks the nodes, and writes the result.
+//! `rollout` compares it with the `objects` in Kubernetes.
 
+mod objects;
 mod render;
+mod rollout;
 
 use std::fs;
 use std::net::IpAddr;
@@ -11,6 +14,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use paxosd_config::{Config, Env, NodeConfig};
 
+pub(super) use self::rollout::compare;
 use super::endpoint::{USUAL_FILE, no_such_node};
 use super::exit::{Exit, Failure};
 use super::output;
