@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Removes paxosd from Kubernetes, in the reverse order of the deployment. The volumes are the data,
-# so it asks about them separately; and at the end about Minikube.
+# so it asks about them separately; and at the end about Minikube. It can also delete only data.
 set -euo pipefail
 
 root=$(cd -- "$(dirname -- "${BASH_SOURCE[0]}")" && pwd)
@@ -10,10 +10,16 @@ source "$root/scripts/lib.sh"
 source "$root/scripts/target.sh"
 # shellcheck source=scripts/overlay.sh
 source "$root/scripts/overlay.sh"
+# shellcheck source=scripts/pods.sh
+source "$root/scripts/pods.sh"
+# shellcheck source=scripts/volumes.sh
+source "$root/scripts/volumes.sh"
 
 overlay=
 yes=
 keep_data=
+all_data=
+emptied=()
 minikube=ask
 
 while (($# > 0)); do
@@ -24,6 +30,12 @@ while (($# > 0)); do
             ;;
         -y | --yes) yes=yes ;;
         --keep-data) keep_data=yes ;;
+        --data) all_data=yes ;;
+        --data-of)
+            name=$(value_of "$@") || exit
+            emptied+=("$name")
+            shift
+            ;;
         --overlay) overlay=$(value_of "$@") || exit; shift ;;
         --minikube)
             minikube=$(value_of "$@") || exit
@@ -41,6 +53,8 @@ while (($# > 0)); do
     esac
     shift
 done
+only_data=$all_data${emptied[0]+yes}
+[[ -z $only_data || $only_data$keep_data$minikube == yesask ]] || usage_error data_alone
 # With --yes nobody is asked about Minikube, so it stays as it is.
 [[ -z $yes || $minikube != ask ]] || minikube=keep
 
@@ -66,8 +80,10 @@ refuse_shared_namespace() {
 }
 
 remove_all_but_volumes() {
-    local kind role
+    local kind role secrets
     say removing "$namespace"
+    secrets=$(secrets_of_nodes | xargs)
+    [[ -z $secrets ]] || note paxosd-secrets "$secrets" 2>/dev/null || true
     # First what leads to the nodes, then the nodes, those that ask before those that are asked.
     delete ingresses --all
     for kind in servicemonitors prometheusrules; do
@@ -82,26 +98,99 @@ remove_all_but_volumes() {
     delete services --all
     delete poddisruptionbudgets --all
     delete networkpolicies --all
-    delete configmaps paxos-config paxos-dashboard
+    delete configmaps paxos-dashboard
 }
 
-# Nothing that holds data goes without being named first.
+# find_claims OPTION...: sets `claims` to those that kubectl selects, and to the deleted ones whose
+# data Minikube has kept.
+find_claims() {
+    local listing
+    look_at_volumes
+    listing=$(claims_of "$@")
+    mapfile -t claims < <({ printf '%s\n' "$listing" && abandoned_claims; } | grep . | sort -u)
+}
+
+# may_delete KEY: nothing that holds data goes without being named first.
+may_delete() {
+    printf '\n%s' "$red$bold"
+    say "$1"
+    printf '%s' "$plain"
+    printf '  persistentvolumeclaim/%s\n' "${claims[@]}"
+    [[ -z $keep_data ]] && { [[ -n $yes ]] || yes_or_no ask_volumes; }
+}
+
+# The ConfigMap stays with the volumes, because it says how they were deployed.
 remove_volumes() {
-    local claims
-    claims=$(kubectl get persistentvolumeclaims -n "$namespace" --request-timeout=10s -o name)
-    if [[ -n $claims ]]; then
-        printf '\n%s' "$red$bold"
-        say volumes_are_data
-        printf '%s' "$plain"
-        printf '  %s\n' "${claims//$'\n'/$'\n'  }"
-        if [[ -n $keep_data ]] || { [[ -z $yes ]] && ! yes_or_no ask_volumes; }; then
+    find_claims
+    if ((${#claims[@]} > 0)); then
+        if ! may_delete volumes_are_data; then
             say volumes_kept "$namespace"
             return
         fi
-        delete persistentvolumeclaims --all
+        delete_volumes "${claims[@]}"
     fi
+    delete configmaps paxos-config
     kubectl delete namespace "$namespace" --ignore-not-found --timeout=120s
-    say all_gone
+    if [[ -n $is_data_left ]]; then say rest_gone; else say all_gone; fi
+}
+
+# refuse_last_copies: the nodes that stay must have all writes.
+refuse_last_copies() {
+    local role name names all left is_hit
+    # A node without a Deployment was removed, or the cleanup has kept its data.
+    names=$(note_of paxosd-nodes)
+    for name in "${emptied[@]}"; do
+        if ! is_there "$name" && has_claim "$name" &&
+            { is_among "$name" "$names" || [[ -z $names${deployments[*]} ]]; }; then
+            fail 4 last_copies "$name"
+        fi
+    done
+    for role in acceptor learner machine; do
+        names=$(kubectl get deployments -n "$namespace" -l "role=$role" --request-timeout=10s -o name)
+        all=0 left=0 is_hit=
+        for name in $names; do
+            all=$((all + 1))
+            if is_among "${name#*/}" "${emptied[@]}"; then
+                is_abandoned "${name#*/}-data" || is_hit=yes
+            elif is_ready "${name#*/}"; then
+                left=$((left + 1))
+            fi
+        done
+        # A majority has each write. New members need a majority of the acceptors, too.
+        [[ $role != learner ]] || all=$((all - 1))
+        [[ -z $is_hit ]] || ((2 * left > all)) || fail 4 last_copies "${emptied[*]}"
+    done
+}
+
+# remove_data: stops the nodes, and leaves their Deployments.
+remove_data() {
+    local name pods=role
+    with_errors_file
+    look_at_pods || fail 3 kubernetes_silent "$(last_error)"
+    refuse_shared_namespace
+    find_claims -l role
+    # A restore needs the backup.
+    mapfile -t claims < <(printf '%s\n' "${claims[@]}" | grep -vx -e '' -e backup-data)
+    if [[ -z $all_data ]]; then
+        for name in "${emptied[@]}"; do
+            is_among "$name-data" "${claims[@]}" || usage_error no_such_volume "$name"
+        done
+        refuse_last_copies
+        claims=("${emptied[@]/%/-data}") pods="app in ($(joined "${emptied[@]}"))"
+    fi
+    ((${#claims[@]} > 0)) || { say no_volumes "$namespace" && return; }
+    say in_cluster "$namespace" "$(context)"
+    may_delete "$([[ -n $all_data ]] && echo volumes_are_data || echo volumes_of_nodes)" ||
+        fail 1 nothing_removed
+    for name in $(kubectl get deployments -n "$namespace" -l role --request-timeout=10s -o name); do
+        if [[ -n $all_data ]] || is_among "${name#*/}" "${emptied[@]}"; then
+            kubectl scale -n "$namespace" "$name" --replicas=0
+        fi
+    done
+    delete pods -l "$pods" >/dev/null
+    delete_volumes "${claims[@]}"
+    [[ -z $would_data_return ]] || exit 1
+    say data_gone
 }
 
 leave_minikube() {
@@ -118,13 +207,17 @@ leave_minikube() {
     fi
 }
 
-if ! kubectl get namespaces --request-timeout=10s -o name >/dev/null 2>&1; then
+if [[ -n $only_data ]]; then
+    remove_data
+    exit
+elif ! kubectl get namespaces --request-timeout=10s -o name >/dev/null 2>&1; then
     say kubernetes_away
 elif ! namespace_is_there; then
-    say nothing_there "$namespace"
+    look_at_volumes
+    if [[ -n $(abandoned_claims) ]]; then remove_volumes; else say nothing_there "$namespace"; fi
 else
     refuse_shared_namespace
-    if [[ -z $yes ]] && ! yes_or_no ask_remove "$namespace" "$(kubectl config current-context)"; then
+    if [[ -z $yes ]] && ! yes_or_no ask_remove "$namespace" "$(context)"; then
         say nothing_removed
         exit 0
     fi

@@ -246,11 +246,7 @@ up_k8s() {
         health_table
         printf '\n'
     fi
-    say urls_title
-    urls | while read -r name url; do
-        fit "$name" 20
-        printf '  %s%s\n' "$fitted" "$url"
-    done
+    show_urls
     say k8s_next "$namespace"
     return "$code"
 }

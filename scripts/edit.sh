@@ -4,17 +4,14 @@
 
 # The nodes that wait for a restart.
 declare -a outdated=()
+# The nodes that run with all of the new file.
+declare -A has_file=()
 
 # note_nodes NAME...: these come from the file, so a later run may remove them.
-note_nodes() {
-    kubectl annotate -n "$namespace" configmap/paxos-config "paxosd-nodes=$*" --overwrite >/dev/null
-}
+note_nodes() { note paxosd-nodes "$*"; }
 
 # note_file: a later run compares with this file, if the ConfigMap has got a mistake by then.
-note_file() {
-    kubectl annotate -n "$namespace" configmap/paxos-config \
-        "paxosd-file=$(gzip <"$work/cluster.yaml" | base64 | tr -d '\n')" --overwrite >/dev/null
-}
+note_file() { note paxosd-file "$(gzip <"$work/cluster.yaml" | base64 | tr -d '\n')"; }
 
 # hurry_pods: a kubelet updates a mounted ConfigMap once a minute, or at once if the pod changes.
 hurry_pods() {
@@ -22,14 +19,18 @@ hurry_pods() {
         --overwrite >/dev/null 2>&1 || true
 }
 
-# give_up_edit KEY ARG...: shows what the cluster says, and fails.
-give_up_edit() {
+show_why() {
     local name said=
-    for name in "${listed[@]}"; do
+    for name in $leader "${listed[@]}"; do
         said=$(at "$name" why </dev/null 2>"$errors") || true
         [[ -z $said ]] || break
     done
     wrap "$(grep -v '^command terminated' "$errors" || true)"$'\n'"$said" >&2
+}
+
+# give_up_edit KEY ARG...: shows what the cluster says, and fails.
+give_up_edit() {
+    show_why
     fail 1 "$@"
 }
 
@@ -38,12 +39,13 @@ wait_for_file() {
     local name state until=$((SECONDS + timeout_s))
     outdated=()
     for name in "${listed[@]}"; do
-        if [[ -z ${document_of[$name]-} ]] || is_left_out "$name"; then continue; fi
+        [[ -n ${document_of[$name]-} && -z ${has_file[$name]-} ]] || continue
+        ! is_left_out "$name" || continue
         until state=$(file_state "$name") && [[ $state == "$digest" || $state == restart ]]; do
             ((SECONDS < until)) || give_up_edit file_not_taken "$name"
             sleep 1
         done
-        [[ $state != restart ]] || outdated+=("$name")
+        if [[ $state == restart ]]; then outdated+=("$name"); else has_file[$name]=yes; fi
     done
 }
 
@@ -88,14 +90,16 @@ wait_for_members() {
 
 restart_outdated() {
     local name
+    wait_for_file
     ((${#outdated[@]} > 0)) || return 0
+    if [[ -n $leader ]] && changes_nodes; then wait_for_members; fi
     heading step_restart
-    for name in "${outdated[@]}"; do
-        kubectl rollout restart -n "$namespace" "deployment/$name"
-        [[ -n $at_once ]] || wait_for_node "$name"
-    done
-    [[ -z $at_once ]] || wait_for_all
-    wait_for_members
+    if [[ -z $at_once ]]; then
+        in_turn restart "${outdated[@]}"
+    else
+        for name in "${outdated[@]}"; do restart "$name"; done
+        wait_for_all
+    fi
 }
 
 # stop_removed: their volumes stay.
@@ -111,11 +115,9 @@ stop_removed() {
 
 # name_old_volumes: prints the command that deletes those of the removed nodes.
 name_old_volumes() {
-    local name claims
-    claims=$(for name in "${removed[@]}"; do
-        of_kubernetes persistentvolumeclaim "$name-data" '{.metadata.name} '
-    done | xargs)
-    [[ -n $claims ]] || return 0
+    local name names=()
+    for name in "${removed[@]}"; do ! has_claim "$name" || names+=("$name"); done
+    ((${#names[@]} > 0)) || return 0
     say volumes_stay
-    printf '  kubectl delete pvc -n %s %s\n' "$namespace" "$claims"
+    printf '  %s\n' "$(deleting_command "${names[@]}")"
 }

@@ -7,6 +7,28 @@ sources=(Dockerfile Cargo.{toml,lock} src scripts/{optimize,strip}.sh dist/paxos
 # The memory that docs/operate/kubernetes.md states for the build.
 build_gib=4
 is_built=
+# The image that each Deployment was seen to run with, and its sources, as we noted at it.
+declare -A image_of=() source_of=()
+
+# look_at_images: what we noted. No image has an empty name, so one that was never noted differs.
+look_at_images() {
+    local listing name image source
+    local fields='{range .items[*]}{.metadata.name} {.metadata.annotations.paxosd-image}'
+    fields+=' {.metadata.annotations.paxosd-source}{"\n"}{end}'
+    listing=$(kubectl get deployments -n "$namespace" --request-timeout=10s \
+        -o "jsonpath=$fields" 2>"$errors") || return 1
+    while read -r name image source; do
+        [[ -z $name ]] || image_of[$name]=$image source_of[$name]=$source
+    done <<<"$listing"
+}
+
+# note_image NAME: it runs with the image that was built. Once is enough.
+note_image() {
+    [[ ${image_of[$1]-} != "$image_id" || ${source_of[$1]-} != "$source_id" ]] || return 0
+    image_of[$1]=$image_id source_of[$1]=$source_id
+    kubectl annotate -n "$namespace" "deployment/$1" "paxosd-image=$image_id" \
+        "paxosd-source=$source_id" --overwrite >/dev/null
+}
 
 # find_sources TEST...: applies these tests of `find` to the sources that exist.
 find_sources() (
@@ -25,23 +47,27 @@ name_sources() {
 # is_current SOURCE_ID: an image of these sources will do. An optimised one always does.
 is_current() { [[ -z $rebuild && ($1 == "$source_id" || $1 == "$source_id-optimized") ]]; }
 
-# build_image: unless this Docker has it already. Sets `image_id`.
-build_image() {
-    local found memory
+# find_image: this Docker has an image of the sources. Sets `image_id` to that.
+find_image() {
+    local found
     [[ -z $is_built ]] || return 0
     found=$(docker image inspect --format '{{index .Config.Labels "paxosd.source"}}' "$reference" \
-        2>/dev/null) || found=
-    if is_current "$found"; then
-        source_id=$found
-    else
-        memory=$(docker info --format '{{.MemTotal}}')
-        if [[ $memory =~ ^[0-9]+$ ]] && ((memory < build_gib << 30)); then
-            warn little_memory "$((memory >> 20))" "$build_gib"
-        fi
-        say building_image "$reference"
-        docker build -t "$reference" --label "paxosd.source=$source_id" \
-            ${optimize:+--build-arg OPTIMIZE=yes} "$root"
+        2>/dev/null) && is_current "$found" || return 1
+    source_id=$found
+    image_id=$(docker image inspect --format '{{.Id}}' "$reference")
+}
+
+# build_image: unless this Docker has it already. Sets `image_id`.
+build_image() {
+    local memory
+    ! find_image || return 0
+    memory=$(docker info --format '{{.MemTotal}}')
+    if [[ $memory =~ ^[0-9]+$ ]] && ((memory < build_gib << 30)); then
+        warn little_memory "$((memory >> 20))" "$build_gib"
     fi
+    say building_image "$reference"
+    docker build -t "$reference" --label "paxosd.source=$source_id" \
+        ${optimize:+--build-arg OPTIMIZE=yes} "$root"
     image_id=$(docker image inspect --format '{{.Id}}' "$reference")
     is_built=yes
 }
@@ -104,14 +130,14 @@ provide_image() {
     if [[ -n $registry ]]; then
         say pushing "$reference"
         docker push "$reference"
-    elif uses_minikube; then
+    elif on_minikube && has minikube; then
         load_into_minikube
     fi
 }
 
 # find_program: sets `bin` to a paxosd that is as new as the sources, or else builds the image.
 find_program() {
-    if find_binary && "$bin" manifests --help >/dev/null 2>&1; then
+    if find_binary && "$bin" diff --objects --help >/dev/null 2>&1; then
         [[ $bin == /* ]] || bin=$PWD/$bin
         [[ -n $(find_sources -path '*src/*' -newer "$bin") ]] || return 0
     fi

@@ -128,6 +128,15 @@ number_of() {
 
 has() { command -v "$1" >/dev/null 2>&1; }
 
+# is_among WORD WORD...
+is_among() { [[ " ${*:2} " == *" $1 "* ]]; }
+
+# joined WORD...: with commas between them.
+joined() {
+    printf '%s' "$1"
+    (($# == 1)) || printf ', %s' "${@:2}"
+}
+
 # need TOOL KEY: if TOOL is missing, exits and says what to do.
 need() { has "$1" || fail 1 "$2" "$1"; }
 

@@ -239,6 +239,94 @@ message plan_same '  the settings and the nodes stay as they are' \
     '  os parâmetros e os nós ficam como estão'
 message plan_broken '  replace the running ConfigMap, which has a mistake' \
     '  substituir o ConfigMap em uso, que tem um erro'
+message plan_weaken '  stop demanding: %s' '  deixar de exigir: %s'
+message plan_publish '  publish ports by: %s' '  publicar portas por: %s'
+message plan_no_restart '  no pod restarts' '  nenhum pod reinicia'
+message plan_at_once '  they restart at the same time, and nothing is served meanwhile' \
+    '  eles reiniciam ao mesmo tempo, e nada é atendido enquanto isso'
+message plan_no_leader '  no leader answers, so the restarts do not wait for one' \
+    '  nenhum líder responde, então os reinícios não esperam por um'
+message plan_away '  wait for: %s
+    not ready, or not reached by the leader; --without leaves out a lost node' \
+    '  esperar por: %s
+    não está pronto, ou o líder não o alcança; --without ignora um nó perdido'
+message reason_image 'the image is new' 'a imagem é nova'
+message reason_pod 'the pod changes: %s' 'o pod muda: %s'
+message reason_settings 'these settings need it: %s' 'estes parâmetros exigem isso: %s'
+message reason_stuck 'it is not ready, and gets a new file' \
+    'não está pronto, e recebe um arquivo novo'
+message reason_earlier 'an earlier edit waits for it' 'uma edição anterior espera por isso'
+message dry_run_ends '
+This was a dry run. The cluster and the files are unchanged.' \
+    '
+Isto foi uma simulação. O cluster e os arquivos não foram alterados.'
+message dry_run_needs_minikube 'a dry run does not start Minikube; run "minikube start" first' \
+    'uma simulação não inicia o Minikube; execute antes "minikube start"'
+message ask_deploy 'Apply this to the cluster "%s"?' 'Aplicar isto ao cluster "%s"?'
+message recalled_overlay 'keeping the overlay of this cluster: %s' \
+    'mantendo o overlay deste cluster: %s'
+message recalled_image 'using %s, from the registry of the cluster "%s"' \
+    'usando %s, do registry do cluster "%s"'
+message no_record 'the cluster "%s" has no record of its overlay; name it once with --overlay' \
+    'o cluster "%s" não tem registro do seu overlay; indique-o uma vez com --overlay'
+message no_recorded_overlay 'the overlay of this cluster is missing: %s. Name its directory with --overlay.' \
+    'falta o overlay deste cluster: %s. Indique o diretório dele com --overlay.'
+message name_a_tag 'not all nodes run these sources, and a build would replace %s. Name the version with --tag.' \
+    'nem todos os nós executam este código, e uma construção substituiria %s. Indique a versão com --tag.'
+message would_weaken 'the nodes would stop demanding: %s. The cluster was not changed.
+  To keep that:    undo the edit, or name the right overlay with --overlay
+  If you mean it:  run this again with --overlay %s' \
+    'os nós deixariam de exigir: %s. O cluster não foi alterado.
+  Para manter isso:   desfaça a edição, ou indique o overlay certo com --overlay
+  Se é intencional:   execute de novo com --overlay %s'
+message would_publish 'this would publish ports by: %s. The cluster was not changed.
+  To keep them closed:  name the right overlay with --overlay
+  If you mean it:       run this again with --overlay %s' \
+    'isto publicaria portas por: %s. O cluster não foi alterado.
+  Para mantê-las fechadas:  indique o overlay certo com --overlay
+  Se é intencional:         execute de novo com --overlay %s'
+message would_split 'with this change of TLS or tokens, %s could not talk to the other nodes. The cluster was not changed.
+  With a short outage:  run this again with --at-once
+  Without one:          see docs/operate/kubernetes.md, "Switch them on"' \
+    'com esta mudança de TLS ou tokens, %s não conseguiria falar com os outros nós. O cluster não foi alterado.
+  Com uma breve interrupção:  execute de novo com --at-once
+  Sem interrupção:            veja docs/operate/kubernetes.md, "Switch them on"'
+message fixed_port 'the running pod of %s has the variable PORT, and would refuse another port. First deploy without this edit, and without PORT in your overlay. Or accept a short outage with --at-once.' \
+    'o pod em execução de %s tem a variável PORT, e recusaria outra porta. Implante primeiro sem esta edição, e sem PORT no seu overlay. Ou aceite uma breve interrupção com --at-once.'
+message wrong_port 'the pod of %s has other ports than the file; correct them in the overlay %s, and remove the variable PORT there' \
+    'o pod de %s tem portas diferentes das do arquivo; corrija-as no overlay %s, e remova lá a variável PORT'
+message no_secret '%s cannot start without the Secret %s; see docs/operate/kubernetes.md, "TLS and tokens"' \
+    '%s não inicia sem o Secret %s; veja docs/operate/kubernetes.md, "TLS and tokens"'
+message little_pod 'with a full store, %s may need %s of memory, but its pod has %s. Lower keys.max_bytes, or raise the limit in your overlay.' \
+    'com o armazenamento cheio, %s pode precisar de %s de memória, mas o pod tem %s. Reduza keys.max_bytes, ou aumente o limite no seu overlay.'
+message kept_unlisted 'the kept volumes need nodes that the file lacks: %s. The cluster was not changed.
+  To use the data:  list them again, and remove them in a later run
+  To delete it:     %s' \
+    'os volumes mantidos precisam de nós que faltam no arquivo: %s. O cluster não foi alterado.
+  Para usar os dados:  liste-os de novo, e remova-os em outra execução
+  Para apagá-los:      %s'
+message kept_differ 'the kept volumes were written with another file. Undo the edit, or delete their data:
+  %s' \
+    'os volumes mantidos foram gravados com outro arquivo. Desfaça a edição, ou apague os dados deles:
+  %s'
+message old_data_returns 'Minikube has kept the data of deleted claims, and would give it back to: %s. The cluster was not changed.
+  To use that data, delete its Released volumes in "kubectl get pv".
+  To start empty, run:
+  %s' \
+    'o Minikube manteve os dados de claims apagados, e os devolveria a: %s. O cluster não foi alterado.
+  Para usar esses dados, apague os volumes Released deles em "kubectl get pv".
+  Para começar vazio, execute:
+  %s'
+message unreadable 'with the variables of its pod, %s would not start: %s' \
+    'com as variáveis do seu pod, %s não iniciaria: %s'
+message kubernetes_refuses 'Kubernetes refuses the Deployments, so the cluster was not changed: %s' \
+    'o Kubernetes recusa os Deployments, então o cluster não foi alterado: %s'
+message needs_tunnel 'In WSL and on macOS, these addresses may not answer. Then leave this running:
+  kubectl port-forward -n %s service/client-services 6001:80
+and call %s://localhost:6001.' \
+    'No WSL e no macOS, estes endereços podem não responder. Nesse caso, execute:
+  kubectl port-forward -n %s service/client-services 6001:80
+e chame %s://localhost:6001.'
 message nothing_changed 'the cluster was not changed' 'o cluster não foi alterado'
 message added_by_hand 'the running ConfigMap has nodes that this script did not deploy: %s. The cluster was not changed.
   To keep them:    add them to config/cluster.yaml
@@ -262,8 +350,8 @@ message file_not_in_pods '%s: the pods have no file %s; see docs/operate/kuberne
     '%s: os pods não têm o arquivo %s; veja docs/operate/kubernetes.md, "TLS and tokens"'
 message move_alone 'change the address of %s in one run, and add or remove nodes in another' \
     'mude o endereço de %s em uma execução, e adicione ou remova nós em outra'
-message settings_alone 'these settings need a restart first: change them in one run, and add or remove nodes in another' \
-    'estes parâmetros exigem antes um reinício: mude-os em uma execução, e adicione ou remova nós em outra'
+message settings_alone 'these settings need a restart first: change them in one run, and nodes or their ports in another' \
+    'estes parâmetros exigem antes um reinício: mude-os em uma execução, e os nós ou as portas deles em outra'
 message file_not_taken '%s does not run with the new file. Fix the cause or undo the edit, then run this again.' \
     '%s não está usando o novo arquivo. Corrija a causa ou desfaça a edição, e execute de novo.'
 message members_wait 'no leader confirms the members of the file, so no node was removed. Run this again to wait longer.' \
@@ -328,14 +416,22 @@ be written.' \
 valor pode ser gravado.'
 message renewing 'Updating the running nodes one by one' \
     'Atualizando, um a um, os nós em execução'
-message renew_stopped '%s did not come back; the other nodes were not touched.
-  To go back:       kubectl rollout undo -n %s deployment/%s
-  To continue:      fix the cause, then run this again
-  If it is lost:    run this again with --without %s' \
-    '%s não voltou; os outros nós não foram alterados.
-  Para voltar:      kubectl rollout undo -n %s deployment/%s
-  Para continuar:   corrija a causa e execute de novo
-  Se foi perdido:   execute de novo com --without %s'
+message not_back '%s did not come back, so no more nodes restart.' \
+    '%s não voltou, então nenhum outro nó reinicia.'
+message not_reached 'the leader has no working link with %s, so no more nodes restart.' \
+    'o líder não tem uma conexão que funcione com %s, então nenhum outro nó reinicia.'
+message leader_lost 'no leader has followed %s, so no more nodes restart.' \
+    'nenhum líder sucedeu %s, então nenhum outro nó reinicia.'
+message go_back '  To go back:       undo your changes of files and sources, then run
+                    ./deploy-paxos-k8s.sh %s' \
+    '  Para voltar:      desfaça as mudanças nos arquivos e no código, e execute
+                    ./deploy-paxos-k8s.sh %s'
+message go_back_quickly '  Only this node:   kubectl rollout undo -n %s deployment/%s' \
+    '  Só este nó:       kubectl rollout undo -n %s deployment/%s'
+message go_on '  To continue:      fix the cause, then run this again' \
+    '  Para continuar:   corrija a causa e execute de novo'
+message go_on_without '  If it is lost:    run this again with %s' \
+    '  Se foi perdido:   execute de novo com %s'
 message others_left 'The nodes that are ready were not updated: each of them may be needed now.
   To continue:             fix the cause, then run this again
   If a node is lost:       run this again with --without NAME
@@ -370,6 +466,25 @@ message ask_volumes 'Delete them? This cannot be undone.' \
 message volumes_kept 'kept the volumes and the namespace %s; the next deployment uses them again' \
     'os volumes e o namespace %s foram mantidos; a próxima implantação os usa de novo'
 message all_gone 'everything was removed' 'tudo foi removido'
+message rest_gone 'everything else was removed' 'todo o resto foi removido'
+message data_alone 'use only one of --data, --data-of and --keep-data; the first two do not take --minikube' \
+    'use só uma de --data, --data-of e --keep-data; as duas primeiras não aceitam --minikube'
+message in_cluster 'namespace %s of the cluster "%s"' 'namespace %s do cluster "%s"'
+message volumes_of_nodes 'The nodes of these volumes stop, and lose their data:' \
+    'Os nós destes volumes param, e perdem os seus dados:'
+message no_such_volume 'no node called "%s" has a volume' 'nenhum nó chamado "%s" tem um volume'
+message no_volumes 'no node in the namespace %s has a volume' \
+    'nenhum nó no namespace %s tem um volume'
+message last_copies 'nothing was deleted: too few other nodes are ready to replace the data of %s. Start them first. For a restore, use --data.' \
+    'nada foi apagado: há poucos outros nós prontos para repor os dados de %s. Inicie-os primeiro. Para uma restauração, use --data.'
+message data_gone 'The claims are deleted. ./deploy-paxos-k8s.sh starts the nodes of the file again, with new volumes where they lack one.' \
+    'Os claims foram apagados. ./deploy-paxos-k8s.sh inicia de novo os nós do arquivo, com volumes novos onde faltam.'
+message data_left 'These volumes still hold data. Delete it in your storage, and then each volume with "kubectl delete pv NAME":' \
+    'Estes volumes ainda contêm dados. Apague-os no seu armazenamento, e depois cada volume com "kubectl delete pv NOME":'
+message data_would_return 'warning: Minikube gives this data to the next claims of these names. Delete the directories in "minikube ssh", or run "minikube delete".' \
+    'aviso: o Minikube entrega estes dados aos próximos claims com estes nomes. Apague os diretórios em "minikube ssh", ou execute "minikube delete".'
+message volumes_hidden 'Kubernetes does not list its volumes, so data may be left; "kubectl get pv" shows them' \
+    'o Kubernetes não lista os volumes, então podem restar dados; "kubectl get pv" os mostra'
 message nothing_there 'there is no namespace %s; nothing to remove' \
     'não existe o namespace %s; nada a remover'
 message nothing_removed 'nothing was removed' 'nada foi removido'
@@ -574,13 +689,17 @@ message help_deploy 'Usage: ./deploy-paxos-k8s.sh [OPTION]...
 Runs the cluster of config/cluster.yaml on Kubernetes. Run it again after an
 edit: it starts new nodes, updates the others one by one, and then stops removed
 nodes. It deletes no volume, and builds the image only if the sources changed.
+The cluster records its overlay, and its registry with the image there. Later
+runs use them as defaults.
 
+  --dry-run         show what would change, and change nothing
   --image NAME      name of the image; default paxos-node
   --tag TAG         its tag; default latest
   --registry HOST   push the image there, as HOST/NAME:TAG. Without it, the
                     image goes into Minikube, which is started if necessary
   --overlay NAME    k8s/overlays/NAME, or a directory; default minikube. The
-                    overlay names the namespace
+                    overlay names the namespace. Removing TLS or tokens needs
+                    this option, and in one step also --at-once
   --timeout S       how many seconds to wait for a node, and at the end for all;
                     default 180
   --without NAME    do not update this node and do not wait for it, because it
@@ -604,13 +723,17 @@ Needs docker and kubectl, and minikube unless --registry is given.' \
 Executa no Kubernetes o cluster de config/cluster.yaml. Execute de novo após uma
 edição: ele inicia os nós novos, atualiza os outros um a um e depois para os
 removidos. Não apaga volumes, e só constrói a imagem se o código mudou.
+O cluster registra o seu overlay, e o seu registry com a imagem de lá. As
+próximas execuções os usam como padrão.
 
+  --dry-run         mostra o que mudaria, e não altera nada
   --image NOME      nome da imagem; padrão paxos-node
   --tag TAG         a tag; padrão latest
   --registry HOST   envia a imagem para lá, como HOST/NOME:TAG. Sem isso, a
                     imagem vai para o Minikube, que é iniciado se necessário
   --overlay NOME    k8s/overlays/NOME, ou um diretório; padrão minikube. O
-                    overlay indica o namespace
+                    overlay indica o namespace. Remover TLS ou tokens exige
+                    esta opção e, em um só passo, também --at-once
   --timeout S       quantos segundos esperar por um nó e, no fim, por todos;
                     padrão 180
   --without NOME    não atualiza este nó nem espera por ele, porque foi perdido;
@@ -636,7 +759,9 @@ volumes, which hold the data, and then whether to stop or delete Minikube.
 
   -y, --yes           do not ask: remove everything, the volumes too; leave
                       Minikube as it is
-  --keep-data         keep the volumes and their namespace
+  --keep-data         keep the volumes, the ConfigMap and their namespace
+  --data              only stop all nodes and delete their data, for a restore
+  --data-of NAME      the same for one node; may be given again
   --overlay NAME      use the namespace of this overlay; default
                       PAXOS_NAMESPACE, else paxos
   --minikube WHAT     keep, stop or delete Minikube without asking
@@ -651,7 +776,9 @@ os volumes, que contêm os dados, e depois se deve parar ou excluir o Minikube.
 
   -y, --yes           não pergunta: remove tudo, os volumes também; deixa o
                       Minikube como está
-  --keep-data         mantém os volumes e o namespace deles
+  --keep-data         mantém os volumes, o ConfigMap e o namespace deles
+  --data              só para todos os nós e apaga os dados, para restaurar
+  --data-of NOME      o mesmo para um nó; pode ser repetida
   --overlay NOME      usa o namespace deste overlay; por padrão
                       PAXOS_NAMESPACE, senão paxos
   --minikube O_QUÊ    keep, stop ou delete: mantém, para ou exclui o Minikube

@@ -1,11 +1,11 @@
 # shellcheck shell=bash disable=SC2034,SC2154 # The scripts share variables across files.
 # Renders an overlay, and finds out what it says about the whole cluster.
 
-# find_overlay NAME: sets `kustomization` to its directory. A name with a slash is a directory.
+# find_overlay NAME [KEY]: sets `kustomization` to its directory. A name with a slash is a directory.
 find_overlay() {
     kustomization=$here/k8s/overlays/$1
     [[ $1 != */* ]] || kustomization=$1
-    [[ -f $kustomization/kustomization.yaml ]] || fail 1 no_overlay "$kustomization"
+    [[ -f $kustomization/kustomization.yaml ]] || fail 1 "${2:-no_overlay}" "$kustomization"
 }
 
 # render_overlay: sets `rendered` to its manifests, and `namespace` to that of its nodes.

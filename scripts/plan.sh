@@ -1,52 +1,25 @@
 # shellcheck shell=bash disable=SC2034,SC2154 # The scripts share variables across files.
-# Writes the manifests for config/cluster.yaml, and finds out what they change in the running cluster.
-# Nothing here changes that cluster.
+# Finds out what the manifests change in the running cluster, and shows it. Nothing changes here.
 
-# The nodes of the file, and those that the edit adds, removes, gives another address, or restarts.
-declare -a listed=() added=() removed=() moved=() restarted=() settings=()
+# The nodes of the file, and those that the edit adds, removes or gives another address.
+declare -a listed=() added=() removed=() moved=() settings=()
 # The digest of the new file. It stays empty for a new cluster.
 digest=
 # Set if the running ConfigMap has a mistake, so that the nodes run with an earlier file.
 is_broken=
 # Set if the nodes can use no part of the edit before they restart.
 all_waits=
-# The settings that the overlay gives to the pods. The file may be valid only with them.
-declare -a pod_variables=()
+# The records of crates/cli/src/manifests/rollout.rs, the protections that end, and the new ways in.
+effects=
+declare -a weakened=() published=()
+# Of each node, the fields of its pod that change, and the settings that need its restart.
+declare -A fields_of=() keys_of=()
 
-# is_among WORD WORD...
-is_among() { [[ " ${*:2} " == *" $1 "* ]]; }
-
-# write_manifests OPTION...: runs `paxosd manifests` on a copy, and takes over what it has changed.
-write_manifests() {
-    local written file
-    mkdir -p "$work/config"
-    cp -- "$root/config/cluster.yaml" "$work/config/"
-    cp -RL -- "$root/k8s" "$work/"
-    written=$(program manifests "$@") || fail "$?" nothing_changed
-    while read -r _ file; do
-        [[ -z $file ]] || cp -- "$work/$file" "$root/$file"
-    done <<<"$written"
-}
-
-# follow_file: updates k8s/. If the overlay has a node too, such as that of acceptor4.yaml, kustomize
-# names it in its error. The base then leaves it out.
-follow_file() {
-    local before names twice except=()
-    before=$(kubectl kustomize "$kustomization" 2>/dev/null) || before=
-    # An overlay of machines has its own file.
-    [[ $before != *$'\n    role: machine\n'* ]] || return 0
-    mapfile -t pod_variables < <(awk '/^kind: Deployment$/ { count++ }
-        name != "" && sub(/^ *value: /, "") { gsub(/^"|"$/, ""); print name "=" $0 }
-        { name = count == 1 && /- name: PAXOSD__/ && !/DATA_DIR|LISTEN/ ? $3 : "" }' <<<"$before")
-    write_manifests
-    names=$(sed -n 's/^    app: //p' "$root"/k8s/base/0[2-5]-*.yaml | sort -u)
-    until kubectl kustomize "$kustomization" >/dev/null 2>"$errors"; do
-        twice=$(sed -nE 's/.*(already registered id|ID conflict)//p' "$errors" |
-            tr -c 'a-z0-9-' '\n' | sed 's/-data$//' | grep -xF "$names" | sed -n 1p) || return 0
-        ! is_among "$twice" "${except[@]}" || return 0
-        except+=(--except "$twice")
-        write_manifests "${except[@]}"
-    done
+# has_pods: a node of the manifests has a Deployment already.
+has_pods() {
+    local name
+    for name in "${nodes[@]}"; do ! is_there "$name" || return 0; done
+    return 1
 }
 
 # file_state NODE: prints `refused`, `restart` if settings wait for one, or the digest of its file.
@@ -69,27 +42,28 @@ accepts_its_file() {
 
 # compare_files: sets the variables above from the two configurations.
 compare_files() {
-    local records act name code=0
+    local records act name keys code=0
     records=$(program diff running.yaml cluster.yaml --lines 2>"$errors") || code=$?
-    if ((code != 0)) && { ((code != 4)) || ! accepts_its_file; }; then
+    if ((code != 0)) && { ((code != 4)) || { has_pods && ! accepts_its_file; }; }; then
         is_broken=yes code=0
-        of_kubernetes configmap paxos-config '{.metadata.annotations.paxosd-file}' |
+        note_of paxosd-file |
             base64 -d | gzip -d >"$work/deployed.yaml" 2>/dev/null || cp "$work"/{cluster,deployed}.yaml
         records=$(program diff deployed.yaml cluster.yaml --lines 2>"$errors") || code=$?
     fi
     if ((code != 0)); then
         wrap "$(<"$errors")" >&2
+        has_pods || warn kept_differ "$(deleting_command)"
         fail "$code" nothing_changed
     fi
-    while IFS=$'\t' read -r act name _; do
+    while IFS=$'\t' read -r act name keys; do
         case $act in
             digest) digest=$name ;;
             conflict) all_waits=yes ;;
             set) settings+=("$name") ;;
+            waits) keys_of[$name]=$keys ;;
             remove) removed+=("$name") ;;
             add) added+=("$name") ;;&
             move) moved+=("$name") ;;&
-            move | restart) restarted+=("$name") ;;&
             add | move | restart | keep) listed+=("$name") ;;
         esac
     done <<<"$records"
@@ -99,7 +73,7 @@ compare_files() {
 # has not deployed.
 find_removed() {
     local name own foreign=()
-    read -ra own <<<"$(of_kubernetes configmap paxos-config '{.metadata.annotations.paxosd-nodes}')"
+    read -ra own <<<"$(note_of paxosd-nodes)"
     for name in "${deployments[@]}"; do
         ! is_among "$name" "${listed[@]}" "${removed[@]}" || continue
         if is_among "$name" "${own[@]}" || { [[ -n $is_broken ]] &&
@@ -117,65 +91,130 @@ find_removed() {
     ((${#foreign[@]} == 0)) || fail 4 added_by_hand "${foreign[*]}" "${foreign[*]/#/--remove }"
 }
 
-# check_new_node NAME: it has an empty volume and, if it needs one, a certificate.
-check_new_node() {
-    ! is_there "$1" || return 0
-    [[ -z $(of_kubernetes persistentvolumeclaim "$1-data" '{.metadata.name}') ]] ||
-        fail 4 old_volume "$1" "kubectl delete pvc -n $namespace $1-data"
-    # If the manifests name the Secret once more, they make it themselves.
-    if [[ $(grep -c ": $1-tls\$" <<<"$rendered") == 1 ]] &&
-        [[ -z $(of_kubernetes secret "$1-tls" '{.metadata.name}') ]]; then
-        fail 4 no_certificate "$1" "$1-tls"
-    fi
-}
-
-# check_setting "KEY: OLD -> NEW": stops at a host or a file that no pod would find.
-check_setting() {
-    local key=${1%%:*} new=${1##*-> }
-    case $key in
-        *.host)
-            [[ $new =~ ^[^.]+(\.$namespace(\.svc(\.cluster\.local)?)?)?$ ]] ||
-                fail 4 foreign_host "$new" "${new%%.*}"
-            ;;
-        *_file) [[ $new =~ ^(/.*|not set)?$ ]] || fail 4 file_not_in_pods "$key" "$new" ;;
-    esac
-}
-
-warn_of_few_acceptors() {
-    local name count=0
-    for name in "${listed[@]}"; do [[ ${role_of[$name]-} != acceptor ]] || count=$((count + 1)); done
-    ((count >= 3 || ${#removed[@]} == 0)) || warn few_acceptors
-}
-
 changes_nodes() { ((${#added[@]} + ${#removed[@]} > 0)); }
 
-# plan: shows what will change, and stops if that would do harm.
-plan() {
+# preview: the Deployments as Kubernetes would store them, with its defaults and with edits by hand.
+preview() {
+    local name documents=
+    for name in "${nodes[@]}"; do
+        if is_there "$name" && ! is_left_out "$name"; then documents+=${document_of[$name]}$'---\n'; fi
+    done
+    [[ -z $documents ]] || kubectl apply --dry-run=server -o json -f - <<<"$documents"
+}
+
+# compare_objects: sets the variables above from the manifests and the objects in Kubernetes.
+compare_objects() {
+    local what name first id role its_scheme
+    kubectl get deployments,configmaps,services,ingresses,persistentvolumeclaims -n "$namespace" \
+        --request-timeout=30s -o json >"$work/running.json" 2>"$errors" ||
+        fail 3 kubernetes_silent "$(last_error)"
+    { manifests && printf -- '---\n' && preview; } >"$work/wanted.yaml" 2>"$errors" ||
+        fail 4 kubernetes_refuses "$(last_error)"
+    effects=$(program diff --objects running.json wanted.yaml) || fail "$?" nothing_changed
+    while IFS=$'\t' read -r what name first id role its_scheme; do
+        case $what in
+            node)
+                id_of["$name"]=$id
+                [[ $role != proposer ]] || proposer_of["$name"]=$first
+                [[ $role != acceptor ]] || acceptor_of["$name"]=$first
+                [[ -z ${document_of[$name]-} ]] || scheme=$its_scheme
+                ;;
+            restart) fields_of[$name]=$first ;;
+            weakens) is_left_out "$name" || is_among "$first" "${weakened[@]}" || weakened+=("$first") ;;
+            publishes) published+=("$name") ;;
+        esac
+    done <<<"$effects"
+}
+
+# is_an_edit: nodes or their kept volumes have an earlier file.
+is_an_edit() {
+    [[ -s $work/running.yaml && -n $configuration ]] && ! is_among machine "${role_of[@]}" &&
+        { ! none_wanted || [[ -n $(claims_of -l role) ]]; }
+}
+
+# make_plan: stops if the change would do harm.
+make_plan() {
     local name
     kubectl get configmap paxos-config -n "$namespace" --ignore-not-found --request-timeout=10s \
         -o 'jsonpath={.data.cluster\.yaml}' >"$work/running.yaml" 2>"$errors" ||
         fail 3 kubernetes_silent "$(last_error)"
     printf '%s' "$configuration" >"$work/cluster.yaml"
-    if [[ ! -s $work/running.yaml || -z $configuration ]] || is_among machine "${role_of[@]}"; then
-        say plan_new "${nodes[*]}"
+    compare_objects
+    check_protection
+    if is_an_edit; then
+        compare_files
+        find_removed
+        check_edit
+    else
         for name in "${nodes[@]}"; do
             [[ -z $configuration || ${role_of[$name]} =~ ^(machine)?$ ]] || listed+=("$name")
         done
-        return
     fi
-    compare_files
-    find_removed
-    for name in "${settings[@]}"; do check_setting "$name"; done
-    for name in "${added[@]}"; do check_new_node "$name"; done
-    # A node refuses a file with another port until it restarts, and the members would wait for it.
-    if changes_nodes && ((${#moved[@]} > 0)); then fail 4 move_alone "${moved[*]}"; fi
-    if changes_nodes && [[ -n $all_waits ]]; then fail 4 settings_alone; fi
+    look_for_leader
+    check_volumes
+    check_pods
+    check_tag
+    runs_these_sources || find_image || image_id=unbuilt
+}
 
+# reasons_of NAME: why its pod restarts, if it does.
+reasons_of() {
+    local reasons=()
+    ! has_other_image "$1" || reasons+=("$(text reason_image)")
+    [[ ${fields_of[$1]-} == '' || (${fields_of[$1]} == image && ${#reasons[@]} == 1) ]] ||
+        reasons+=("$(text reason_pod "${fields_of[$1]}")")
+    [[ -z ${keys_of[$1]-} ]] || reasons+=("$(text reason_settings "${keys_of[$1]}")")
+    ! is_stuck "$1" || reasons+=("$(text reason_stuck)")
+    if [[ -z ${reasons[*]} && -n $digest && $(file_state "$1") == restart ]]; then
+        reasons+=("$(text reason_earlier)")
+    fi
+    ((${#reasons[@]} == 0)) || printf '    %s\n' "${reasons[@]}"
+}
+
+# show_restarts NAME...: nodes with the same reasons share a line.
+show_restarts() {
+    local name reasons groups=()
+    local -A names_of=()
+    for name in "$@"; do
+        reasons=$(reasons_of "$name")
+        [[ -n $reasons ]] || continue
+        [[ -n ${names_of[$reasons]-} ]] || groups+=("$reasons")
+        names_of[$reasons]+=" $name"
+    done
+    for reasons in "${groups[@]}"; do
+        say plan_restart "${names_of[$reasons]# }"
+        wrap "$reasons"
+    done
+    if ((${#groups[@]} == 0)); then
+        say plan_no_restart
+    elif [[ -n $at_once ]]; then
+        say plan_at_once
+    elif [[ -z $leader ]]; then
+        say plan_no_leader
+    fi
+}
+
+show_plan() {
+    local name new=() running=() away=()
+    for name in "${nodes[@]}"; do
+        if is_left_out "$name"; then
+            continue
+        elif is_there "$name" && ! is_scaled_down "$name"; then
+            running+=("$name")
+            is_ready "$name" && ! is_among "$name" "${unreached[@]}" || away+=("$name")
+        elif ! is_among "$name" "${added[@]}"; then
+            new+=("$name")
+        fi
+    done
     [[ -z $is_broken ]] || say plan_broken
+    ((${#weakened[@]} == 0)) || say plan_weaken "$(joined "${weakened[@]}")"
+    ((${#published[@]} == 0)) || say plan_publish "$(joined "${published[@]}")"
     for name in "${settings[@]}"; do say plan_set "$name"; done
+    changes_nodes || [[ -z $digest || -n $is_broken${settings[*]} ]] || say plan_same
+    ((${#new[@]} == 0)) || say plan_new "${new[*]}"
     ((${#added[@]} == 0)) || say plan_add "${added[*]}"
-    ((${#restarted[@]} == 0)) || say plan_restart "${restarted[*]}"
+    ((${#running[@]} == 0)) || show_restarts "${running[@]}"
     ((${#removed[@]} == 0)) || say plan_remove "${removed[*]}"
+    ((${#away[@]} == 0)) || say plan_away "${away[*]}"
     warn_of_few_acceptors
-    changes_nodes || [[ -n $is_broken${settings[*]} ]] || say plan_same
 }

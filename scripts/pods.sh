@@ -40,6 +40,9 @@ look_at_pods() {
     done <<<"$listing"
 }
 
+# is_there NAME: whether the Deployment was there before.
+is_there() { [[ -n ${wanted_of[$1]-} ]]; }
+
 is_ready() { ((wanted_of[$1] > 0 && ready_of[$1] >= wanted_of[$1])); }
 
 # is_scaled_down NAME: the node was stopped on purpose.
@@ -71,6 +74,19 @@ none_wanted() {
 of_kubernetes() {
     kubectl get "$1" "$2" -n "$namespace" --request-timeout=5s -o "jsonpath=$3" 2>/dev/null || true
 }
+
+# of_nodes JSONPATH: a line for the Deployment of each node.
+of_nodes() {
+    kubectl get deployments -n "$namespace" -l role --request-timeout=10s \
+        -o "jsonpath={range .items[*]}$1{\"\\n\"}{end}" 2>/dev/null || true
+}
+
+secrets_of_nodes() { of_nodes '{.metadata.name} {.spec.template.spec.volumes[*].secret.secretName}'; }
+
+# note NAME TEXT: for later runs, at the ConfigMap.
+note() { kubectl annotate -n "$namespace" configmap/paxos-config "$1=$2" --overwrite >/dev/null; }
+
+note_of() { of_kubernetes configmap paxos-config "{.metadata.annotations.$1}"; }
 
 # warning_of KIND NAME: the last warning of Kubernetes about that object.
 warning_of() {

@@ -214,6 +214,20 @@ urls() {
     esac
 }
 
+# show_urls: with a title, for people.
+show_urls() {
+    local name url
+    say urls_title
+    while read -r name url; do
+        fit "$name" 20
+        printf '  %s%s\n' "$fitted" "$url"
+    done < <(urls)
+    # Minikube's handbook says that its address cannot be reached there with the Docker driver.
+    if [[ $OSTYPE == darwin* || -n ${WSL_DISTRO_NAME:-} ]] && on_minikube; then
+        say needs_tunnel "$namespace" "$scheme"
+    fi
+}
+
 compose_urls() {
     local service id inside_port where
     while read -r service id _; do
@@ -243,7 +257,9 @@ k8s_urls() {
 node_ports='{range .items[?(@.spec.type=="NodePort")]}{.metadata.name}'
 node_ports+='{range .spec.ports[*]} {.name}:{.nodePort}{end}{"\n"}{end}'
 
-on_minikube() { [[ $(kubectl config current-context 2>/dev/null) == minikube ]]; }
+context() { kubectl config current-context 2>/dev/null; }
+
+on_minikube() { [[ $(context) == minikube ]]; }
 
 node_address() {
     local ip=

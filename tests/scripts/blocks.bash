@@ -33,4 +33,4 @@ split() {
 }
 
 # is_for_kubernetes COMMAND: it needs a Kubernetes.
-is_for_kubernetes() { [[ $1 =~ (^|[^a-z-])(kubectl|minikube)' ' || $1 == ./deploy-paxos-k8s.sh* ]]; }
+is_for_kubernetes() { [[ $1 =~ (^|[^a-z-])(kubectl|minikube)' ' || $1 == ./*-paxos-k8s.sh* ]]; }

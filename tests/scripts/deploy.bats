@@ -133,15 +133,16 @@ cleanup() { "$COPY/cleanup-paxos-k8s.sh" "$@"; }
 
 @test "outside of Minikube it warns first and last if anybody could write" {
     local warning='Whoever reaches them can read and write everything'
-    warnings() { deploy "$@" 2>&1 | grep -c "$warning" || true; }
+    warnings() { deploy --overlay minikube "$@" 2>&1 | grep -c "$warning" || true; }
     [ "$(warnings --registry registry.example.com)" -eq 0 ]
     cat "$ROOT"/k8s/base/{01-configmap,07-nodeport-services}.yaml >"$BATS_TEST_TMPDIR/open"
     sed '1i---' "$BATS_TEST_TMPDIR/open" >>"$STANDIN/manifests"
-    run deploy --registry registry.example.com
+    run deploy --registry registry.example.com --overlay minikube
     [ "$status" -eq 0 ]
     [[ $output == *"$warning"*'Preparing the image'*'Next:'*"$warning"* ]]
-    [ "$(warnings)" -eq 0 ]
+    [ "$(warnings --registry '')" -eq 0 ]
     # As k8s/tls is rendered: while tokens are being switched on, and afterwards.
+    printf -- '---\nenv:\n' >>"$STANDIN/manifests"
     printf '        - name: PAXOSD__API__TOKENS_FILE\n          value: ""\n' >>"$STANDIN/manifests"
     [ "$(warnings --registry registry.example.com)" -eq 2 ]
     sed -i '$s#""#/etc/paxosd-access/tokens.yaml#' "$STANDIN/manifests"
@@ -162,7 +163,7 @@ ready() {
 }
 
 # applied: how many times something was applied.
-applied() { grep -c '^kubectl apply' "$STANDIN/calls"; }
+applied() { grep -c '^kubectl apply -f' "$STANDIN/calls"; }
 
 @test "nodes that are ready are brought up to date one by one, after all else" {
     ready acceptor1 acceptor2 gone
@@ -290,7 +291,7 @@ in_staging() {
     printf acceptor2 >"$STANDIN/stuck"
     run deploy --timeout 1
     [ "$status" -eq 1 ]
-    [[ $output == *'acceptor2 did not come back'*'rollout undo -n paxos deployment/acceptor2'* ]]
+    [[ $output == *'acceptor2 did not come back'*'To go back'*'--without acceptor2'* ]]
     no_calls 'acceptor3'
     # It is still away: those that are ready stay as they are.
     : >"$STANDIN/calls"
@@ -477,7 +478,7 @@ roles() {
     [[ $output == *'These volumes hold the data'*persistentvolumeclaim/acceptor1* ]]
     in_order 'delete ingresses' 'delete deployments -l role=client' 'role=learner' \
         'role=acceptor' 'role=proposer' 'delete services' 'delete configmaps' \
-        'delete persistentvolumeclaims --all' 'delete namespace paxos' '^minikube delete'
+        'delete persistentvolumeclaims acceptor1' 'delete namespace paxos' '^minikube delete'
     no_calls '^minikube stop'
 }
 

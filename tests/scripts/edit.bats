@@ -1,65 +1,10 @@
 #!/usr/bin/env bats
-# Tests how deploy-paxos-k8s.sh applies an edit. kustomize and the generator are real; this file plays
-# the pods. tests/kubernetes/run.sh has real ones.
+# Tests how deploy-paxos-k8s.sh applies an edit. tests/kubernetes/run.sh has real pods.
 
 load common
+load played
 
-# on_apply DOCUMENTS: each Deployment is ready at once, and each node gets the ConfigMap.
-on_apply() {
-    awk '/^kind: / { kind = $2 } kind == "Deployment" && /^  name: / { print $2, 1, 1 }' <<<"$1" \
-        >>"$STANDIN/deployments"
-    sort -u -o "$STANDIN/deployments" "$STANDIN/deployments"
-    [[ $1 != *'kind: ConfigMap'* ]] ||
-        sed '1,/^  cluster.yaml/d; s/^    //' k8s/base/01-configmap.yaml >"$STANDIN/running"
-}
-
-# answer VERB ARG...: what paxosd prints in a pod. The members are those of the file `members`.
-answer() {
-    case $* in
-        *' /metrics')
-            "$PAXOSD_BIN" diff "$STANDIN"/running{,} --lines |
-                sed -n 's/^digest\t\(.*\)/paxosd_config_info{digest="\1"} 1/p'
-            [[ ! -e $STANDIN/metrics.$2 ]] || cat "$STANDIN/metrics.$2"
-            ;;
-        *' /members '*) printf 'null\t[]\t%s\n' "$(<"$STANDIN/members")" ;;
-        why) printf 'what why says\n' ;;
-    esac
-}
-
-setup() {
-    KUSTOMIZE=$("$ROOT/tests/manifests/tools.sh")/kubectl-1.37
-    export KUSTOMIZE
-    export -f on_apply answer
-    with_stand_ins
-    cd "$BATS_TEST_TMPDIR" || return
-    ln -s "$ROOT"/*.sh "$ROOT/scripts" .
-    cp -r "$ROOT"/{config,k8s} .
-    touch "$STANDIN/unchanged"
-    acceptors 1 2 3
-    deploy
-}
-
-deploy() {
-    : >"$STANDIN/calls"
-    ./deploy-paxos-k8s.sh --timeout 1 "$@"
-}
-
-# acceptors NUMBER...: these vote.
-acceptors() {
-    printf '[%s]\t["learner1","learner2"]' "$(printf '"acceptor%s",' "$@")" >"$STANDIN/members"
-}
-
-# add_acceptor4 FILE
-add_acceptor4() {
-    sed -i '/name: acceptor3,/{p; s/acceptor3/acceptor4/g; s/id: 6/id: 11/; s/4003/4004/}' "$1"
-}
-
-# refused CODE TEXT OPTION...: the script says this, and changes nothing.
-refused() {
-    run deploy "${@:3}"
-    printf '%s\n' "$output"
-    [[ $status -eq $1 && $output == *"$2"* ]] && no_calls 'apply|delete|annotate|build'
-}
+setup() { play_pods && deploy; }
 
 @test "an edit of a setting is applied, and restarts only the nodes that ask for it" {
     sed -i 's/timeout_ms: 300 /timeout_ms: 777 /' config/cluster.yaml
@@ -90,7 +35,7 @@ refused() {
     [ "$status" -eq 1 ]
     acceptors 1 2 4
     run deploy --without acceptor3
-    [[ $status -eq 0 && $output == *'kubectl delete pvc -n paxos acceptor3-data'* ]]
+    [[ $status -eq 0 && $output == *'./cleanup-paxos-k8s.sh --data-of acceptor3'* ]]
     [[ $(calls delete) == *' service/acceptor3 deployment/acceptor3 --ignore-not-found' ]]
     no_calls 'build|restart|delete.*data'
 }
@@ -121,7 +66,8 @@ refused() {
     refused 4 'the pods have no file'
     edit ''
     add_acceptor4 config/cluster.yaml
-    refused 4 'the Secret acceptor4-tls' --overlay minikube-tls
+    make_secrets
+    refused 4 'the Secret acceptor4-tls' --overlay minikube-tls --at-once
     printf 'acceptor4-data\n' >"$STANDIN/objects"
     refused 4 'needs an empty volume'
     printf 'elektion: {}\n' >>"$STANDIN/running"
@@ -133,7 +79,8 @@ refused() {
 @test "the file is judged as the overlay uses it" {
     sed -i 's/# users: false/users: true/' config/cluster.yaml
     refused 1 node_key_file
-    run deploy --overlay minikube-tls
+    make_secrets
+    run deploy --overlay minikube-tls --at-once
     [[ $output == *'set api.users: false -> true'*'Applying the manifests'* ]]
     run deploy --overlay three
     [[ $output == *'deploy: machine1'* ]]
@@ -145,10 +92,13 @@ refused() {
     add_acceptor4 config/cluster.yaml
     acceptors 1 2 3 4
     printf 'acceptor4-tls\n' >"$STANDIN/objects"
-    KUSTOMIZE=${KUSTOMIZE%37}21 deploy --overlay minikube-tls
+    make_secrets
+    KUSTOMIZE=${KUSTOMIZE%37}21 deploy --overlay minikube-tls --at-once
     grep -q 'memory: 3Gi' "$STANDIN/applied"
     grep -q 'secretName: acceptor4-tls' "$STANDIN/applied"
     deploy
+    sed -i s/4004/4104/ config/cluster.yaml
+    refused 4 'the pod of acceptor4 has other ports'
     cp "$ROOT/config/cluster.yaml" config/
     refused 4 'remove it from the overlay'
 }

@@ -17,7 +17,8 @@ table() {
 }
 
 @test "no message is missing and none is without use" {
-    cat "$ROOT"/*.sh "$ROOT"/scripts/{lib,target,survey,pods,overlay,image,plan,edit}.sh |
+    cat "$ROOT"/*.sh "$ROOT"/scripts/{lib,target,survey,pods,overlay,image,plan,edit}.sh \
+        "$ROOT"/scripts/{recall,manifests,volumes,refusals,apply,turns}.sh |
         grep -v "^ *#" >"$BATS_TEST_TMPDIR/code"
     table en | cut -f1 | sort -u >"$BATS_TEST_TMPDIR/keys"
     # Every word that could be a key stands in one of these.

@@ -1,0 +1,47 @@
+#!/usr/bin/env bats
+# Tests the order in which deploy-paxos-k8s.sh restarts nodes. tests/kubernetes/edits.sh has real pods.
+
+load common
+load played
+
+setup() { play_pods; }
+
+updated() { grep -A 1 'applied Deployment' "$STANDIN/calls" | sed -n 's/^applied name //p' | xargs; }
+
+@test "a ready pod that the leader does not reach stops the restarts, until the edit is undone" {
+    deploy
+    printf 'workingDir\n' >"$STANDIN/cutting"
+    patch_pods workingDir /
+    run deploy
+    [[ $status -eq 1 && $output == *'no working link with acceptor1'*'To go back'* ]]
+    [ "$(updated)" = acceptor1 ]
+    run deploy
+    [[ $status -eq 1 && $output == *'wait for: acceptor1'* && -z $(updated) ]]
+    cp "$ROOT/k8s/overlays/minikube/kustomization.yaml" k8s/overlays/minikube/
+    deploy
+    [ "$(updated)" = acceptor1 ]
+}
+
+@test "a node that is cut off restarts first, and without a leader nobody waits for one" {
+    deploy
+    printf 'containerPort: 5002\n' >"$STANDIN/cutting"
+    sed -i 's/4001/4101/; s/5002/5102/' config/cluster.yaml
+    deploy
+    [ "$(updated)" = 'learner2 acceptor1' ]
+    touch "$STANDIN/no_leader"
+    cp "$ROOT/config/cluster.yaml" config/
+    run deploy
+    [[ $output == *'no leader answers'* && $(updated) == 'acceptor1 learner2' ]]
+}
+
+@test "no node restarts for a new port until all have the file" {
+    deploy
+    sed -i s/4001/4101/ config/cluster.yaml
+    # As earlier releases deployed it.
+    sed -i 's/^        env:$/&\n        - {name: PORT, value: "4001"}/' "$STANDIN/stored/Deployment.acceptor1"
+    refused 4 'the running pod of acceptor1 has the variable PORT'
+    sed -i '/name: PORT/d' "$STANDIN/stored/Deployment.acceptor1"
+    printf 'paxosd_config_refused 1\n' >"$STANDIN/metrics.proposer3"
+    run deploy
+    [[ $status -eq 1 && $output == *'proposer3 does not run with the new file'* && -z $(updated) ]]
+}
