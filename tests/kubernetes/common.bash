@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# What run.sh and helm.sh share. A test that sources this file goes on in a network of its own, in a
+# What the tests here share. A test that sources this file goes on in a network of its own, in a
 # copy of the repository. Only one such test can run at a time.
 
 root=$(cd -- "$(dirname -- "${BASH_SOURCE[0]}")/../.." && pwd)
@@ -33,6 +33,7 @@ images=(paxos-node:{latest,0.2.0,0.4.0} registry.example.com/team/paxos-node:0.4
 say() { printf '\nkubernetes, after %s s:\n%s\n' "$SECONDS" "$1"; }
 
 fail() {
+    failure=$1
     printf 'kubernetes: FAILED: %s\n' "$1" >&2
     exit 1
 }
@@ -43,6 +44,8 @@ clean_up() {
         kubectl get pods -A -o wide || true
         kubectl get events -A --sort-by=.lastTimestamp | tail -n 20 || true
         tail -n 3 "$TOOLS"/cluster/*/{output,run/log/*} || true
+        # CI keeps only the end.
+        printf '\nThe failure again:\n%s\n' "$(tail -n 40 <<<"${failure:-a command has failed}")"
     fi >&2
     [[ -z ${writer:-} ]] || kill "$writer" || true
     [[ -z ${s3:-} ]] || kill "$s3" || true
@@ -99,6 +102,17 @@ soon() {
 
 # expect TEXT: the last output has it.
 expect() { [[ $output == *"$1"* ]] || fail "\"$1\" is not in: $output"; }
+
+# paxosd_in NODE ARGUMENT...: as the documents call it.
+paxosd_in() { kubectl exec -n paxos "deploy/$1" -- /usr/local/bin/paxosd "${@:2}"; }
+
+all_well() { soon '10 of 10 nodes healthy' paxosd_in client1 status; }
+
+# add_nodes PATTERN: with their lines on the page.
+add_nodes() {
+    grep -E "^  - \{name: ($1)" "$root/docs/operate/kubernetes.md" >entries
+    sed -i '/^  - {name: client2, /r entries' config/cluster.yaml
+}
 
 # start_s3: starts an S3 server on this computer, and writes the files of an archiver for it.
 start_s3() {

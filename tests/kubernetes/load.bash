@@ -9,7 +9,8 @@ address_of() { kubectl get service "$@" -o 'jsonpath={.spec.clusterIP}'; }
 
 # write: puts new keys until the file `enough` exists. Notes each confirmed one with its time.
 write() {
-    local number=0
+    # An earlier writer has used lower numbers.
+    local number=$((began * 10))
     until [[ -e enough ]]; do
         number=$((number + 1))
         if call "$service" "/keys/load/$number" --max-time 5 -X PUT -d "$number" >/dev/null 2>>failed; then

@@ -18,11 +18,6 @@ patches:
 YAML
 }
 
-# paxosd_in NODE ARGUMENT...: as the documents call it.
-paxosd_in() { kubectl exec -n paxos "deploy/$1" -- /usr/local/bin/paxosd "${@:2}"; }
-
-all_well() { soon '10 of 10 nodes healthy' paxosd_in client1 status; }
-
 # archive: the Deployment of the archiver stores the cluster in an S3 server on this computer.
 archive() {
     start_s3
@@ -44,17 +39,18 @@ expect_values() {
 # call ADDRESS PATH OPTION...
 call() { curl --silent --show-error --noproxy '*' --max-time 30 "http://$1$2" "${@:3}"; }
 
-# add_nodes PATTERN: with their lines on the page.
-add_nodes() {
-    grep -E "^  - \{name: ($1)" "$root/docs/operate/kubernetes.md" >entries
-    sed -i '/^  - {name: client2, /r entries' config/cluster.yaml
-}
-
 deploy_edit() {
     say './deploy-paxos-k8s.sh'
     output=$(./deploy-paxos-k8s.sh 2>&1) || fail "$output"
     printf '%s\n' "$output"
     expect 'the nodes already run paxos-node:latest'
+}
+
+# findings: those of `paxosd why`, except about this computer, which other tests keep busy. Its
+# elections count for ten minutes, together with the changes of the members.
+findings() {
+    { paxosd_in client1 why --output json || true; } | jq -r '[.findings[] |
+        select(.kind | IN("leader_changes", "slow_disk", "disk_filling") | not)] | "findings: \(.)"'
 }
 
 # edit_under_load: a typo, four more nodes, and four fewer. No other node restarts.
@@ -81,10 +77,11 @@ edit_under_load() {
     leader=$(grep -oP '^leader: \K\w+' <<<"$output")
     sed -i -E "/^  - \{name: ($leader|acceptor3|learner3|client3), /d" config/cluster.yaml
     deploy_edit
-    expect 'kubectl delete pvc -n paxos acceptor3-data learner3-data'
-    kubectl delete pvc -n paxos acceptor3-data learner3-data
-    soon 'All is well' paxosd_in client1 why
-    expect '10 of 10 nodes healthy'
+    expect './cleanup-paxos-k8s.sh --data-of acceptor3 --data-of learner3'
+    ./cleanup-paxos-k8s.sh --data-of acceptor3 --data-of learner3 --yes
+    soon 'findings: []' findings
+    all_well
+    say "$(paxosd_in client1 get client1 /metrics | grep '^paxosd_leader_changes')"
 
     stop_writer
     soon 'lost: nothing' has_all_writes "$(address_of learner1 -n paxos):5001" /keys
