@@ -55,6 +55,7 @@ while (($# > 0)); do
 done
 only_data=$all_data${emptied[0]+yes}
 [[ -z $only_data || $only_data$keep_data$minikube == yesask ]] || usage_error data_alone
+[[ -z $keep_data || $minikube != delete ]] || usage_error data_in_minikube
 # With --yes nobody is asked about Minikube, so it stays as it is.
 [[ -z $yes || $minikube != ask ]] || minikube=keep
 
@@ -80,10 +81,13 @@ refuse_shared_namespace() {
 }
 
 remove_all_but_volumes() {
-    local kind role secrets
+    local kind role
     say removing "$namespace"
-    secrets=$(secrets_of_nodes | xargs)
-    [[ -z $secrets ]] || note paxosd-secrets "$secrets" 2>/dev/null || true
+    # A later deployment on the same data must know what these pods demanded of their callers.
+    if [[ -n $(of_nodes '{.metadata.name}') ]]; then
+        kubectl get deployments -n "$namespace" -l role --request-timeout=10s -o json |
+            note_packed paxosd-pods 2>/dev/null || true
+    fi
     # First what leads to the nodes, then the nodes, those that ask before those that are asked.
     delete ingresses --all
     for kind in servicemonitors prometheusrules; do
@@ -136,7 +140,7 @@ remove_volumes() {
 
 # refuse_last_copies: the nodes that stay must have all writes.
 refuse_last_copies() {
-    local role name names all left is_hit
+    local role name names all left is_hit unhealthy target=k8s
     # A node without a Deployment was removed, or the cleanup has kept its data.
     names=$(note_of paxosd-nodes)
     for name in "${emptied[@]}"; do
@@ -145,6 +149,9 @@ refuse_last_copies() {
             fail 4 last_copies "$name"
         fi
     done
+    # A pod may be ready although no other node reaches it.
+    anywhere status -o lines || true
+    unhealthy=$(awk -F '\t' '$1 == "node" && $7 == "false" { print $2 }' <<<"$answer" | xargs)
     for role in acceptor learner machine; do
         names=$(kubectl get deployments -n "$namespace" -l "role=$role" --request-timeout=10s -o name)
         all=0 left=0 is_hit=
@@ -152,7 +159,7 @@ refuse_last_copies() {
             all=$((all + 1))
             if is_among "${name#*/}" "${emptied[@]}"; then
                 is_abandoned "${name#*/}-data" || is_hit=yes
-            elif is_ready "${name#*/}"; then
+            elif is_ready "${name#*/}" && ! is_among "${name#*/}" "$unhealthy"; then
                 left=$((left + 1))
             fi
         done

@@ -11,7 +11,7 @@ declare -A has_file=()
 note_nodes() { note paxosd-nodes "$*"; }
 
 # note_file: a later run compares with this file, if the ConfigMap has got a mistake by then.
-note_file() { note paxosd-file "$(gzip <"$work/cluster.yaml" | base64 | tr -d '\n')"; }
+note_file() { note_packed paxosd-file <"$work/cluster.yaml"; }
 
 # hurry_pods: a kubelet updates a mounted ConfigMap once a minute, or at once if the pod changes.
 hurry_pods() {

@@ -240,6 +240,7 @@ message plan_same '  the settings and the nodes stay as they are' \
 message plan_broken '  replace the running ConfigMap, which has a mistake' \
     '  substituir o ConfigMap em uso, que tem um erro'
 message plan_weaken '  stop demanding: %s' '  deixar de exigir: %s'
+message plan_demand '  switch on, or demand of all callers: %s' '  ativar, ou exigir de todos: %s'
 message plan_publish '  publish ports by: %s' '  publicar portas por: %s'
 message plan_no_restart '  no pod restarts' '  nenhum pod reinicia'
 message plan_at_once '  they restart at the same time, and nothing is served meanwhile' \
@@ -418,8 +419,8 @@ message renewing 'Updating the running nodes one by one' \
     'Atualizando, um a um, os nós em execução'
 message not_back '%s did not come back, so no more nodes restart.' \
     '%s não voltou, então nenhum outro nó reinicia.'
-message not_reached 'the leader has no working link with %s, so no more nodes restart.' \
-    'o líder não tem uma conexão que funcione com %s, então nenhum outro nó reinicia.'
+message not_reached 'the leader or another node has no working link with %s, so no more nodes restart.' \
+    'o líder ou outro nó não tem uma conexão que funcione com %s, então nenhum outro nó reinicia.'
 message leader_lost 'no leader has followed %s, so no more nodes restart.' \
     'nenhum líder sucedeu %s, então nenhum outro nó reinicia.'
 message go_back '  To go back:       undo your changes of files and sources, then run
@@ -469,14 +470,16 @@ message all_gone 'everything was removed' 'tudo foi removido'
 message rest_gone 'everything else was removed' 'todo o resto foi removido'
 message data_alone 'use only one of --data, --data-of and --keep-data; the first two do not take --minikube' \
     'use só uma de --data, --data-of e --keep-data; as duas primeiras não aceitam --minikube'
+message data_in_minikube '--minikube delete would delete the data that --keep-data keeps' \
+    '--minikube delete apagaria os dados que --keep-data mantém'
 message in_cluster 'namespace %s of the cluster "%s"' 'namespace %s do cluster "%s"'
 message volumes_of_nodes 'The nodes of these volumes stop, and lose their data:' \
     'Os nós destes volumes param, e perdem os seus dados:'
 message no_such_volume 'no node called "%s" has a volume' 'nenhum nó chamado "%s" tem um volume'
 message no_volumes 'no node in the namespace %s has a volume' \
     'nenhum nó no namespace %s tem um volume'
-message last_copies 'nothing was deleted: too few other nodes are ready to replace the data of %s. Start them first. For a restore, use --data.' \
-    'nada foi apagado: há poucos outros nós prontos para repor os dados de %s. Inicie-os primeiro. Para uma restauração, use --data.'
+message last_copies 'nothing was deleted: too few other nodes are healthy to replace the data of %s. Repair them first. For a restore, use --data.' \
+    'nada foi apagado: há poucos outros nós saudáveis para repor os dados de %s. Repare-os primeiro. Para uma restauração, use --data.'
 message data_gone 'The claims are deleted. ./deploy-paxos-k8s.sh starts the nodes of the file again, with new volumes where they lack one.' \
     'Os claims foram apagados. ./deploy-paxos-k8s.sh inicia de novo os nós do arquivo, com volumes novos onde faltam.'
 message data_left 'These volumes still hold data. Delete it in your storage, and then each volume with "kubectl delete pv NAME":' \

@@ -9,9 +9,10 @@ digest=
 is_broken=
 # Set if the nodes can use no part of the edit before they restart.
 all_waits=
-# The records of crates/cli/src/manifests/rollout.rs, the protections that end, and the new ways in.
+# The records of crates/cli/src/manifests/rollout.rs, the protections that end and begin, and the
+# new ways in.
 effects=
-declare -a weakened=() published=()
+declare -a weakened=() demanded=() published=()
 # Of each node, the fields of its pod that change, and the settings that need its restart.
 declare -A fields_of=() keys_of=()
 
@@ -46,8 +47,7 @@ compare_files() {
     records=$(program diff running.yaml cluster.yaml --lines 2>"$errors") || code=$?
     if ((code != 0)) && { ((code != 4)) || { has_pods && ! accepts_its_file; }; }; then
         is_broken=yes code=0
-        note_of paxosd-file |
-            base64 -d | gzip -d >"$work/deployed.yaml" 2>/dev/null || cp "$work"/{cluster,deployed}.yaml
+        packed_note_of paxosd-file >"$work/deployed.yaml" || cp "$work"/{cluster,deployed}.yaml
         records=$(program diff deployed.yaml cluster.yaml --lines 2>"$errors") || code=$?
     fi
     if ((code != 0)); then
@@ -111,6 +111,9 @@ compare_objects() {
     { manifests && printf -- '---\n' && preview; } >"$work/wanted.yaml" 2>"$errors" ||
         fail 4 kubernetes_refuses "$(last_error)"
     effects=$(program diff --objects running.json wanted.yaml) || fail "$?" nothing_changed
+    if ! has_pods && { printf '\n---\n' && packed_note_of paxosd-pods; } >>"$work/running.json"; then
+        effects+=$'\n'$(program diff --objects running.json wanted.yaml | sed -n '/^weakens/p')
+    fi
     while IFS=$'\t' read -r what name first id role its_scheme; do
         case $what in
             node)
@@ -121,6 +124,7 @@ compare_objects() {
                 ;;
             restart) fields_of[$name]=$first ;;
             weakens) is_left_out "$name" || is_among "$first" "${weakened[@]}" || weakened+=("$first") ;;
+            demands) is_among "$first" "${demanded[@]}" || demanded+=("$first") ;;
             publishes) published+=("$name") ;;
         esac
     done <<<"$effects"
@@ -208,6 +212,7 @@ show_plan() {
     done
     [[ -z $is_broken ]] || say plan_broken
     ((${#weakened[@]} == 0)) || say plan_weaken "$(joined "${weakened[@]}")"
+    ((${#demanded[@]} == 0)) || say plan_demand "$(joined "${demanded[@]}")"
     ((${#published[@]} == 0)) || say plan_publish "$(joined "${published[@]}")"
     for name in "${settings[@]}"; do say plan_set "$name"; done
     changes_nodes || [[ -z $digest || -n $is_broken${settings[*]} ]] || say plan_same

@@ -81,12 +81,16 @@ of_nodes() {
         -o "jsonpath={range .items[*]}$1{\"\\n\"}{end}" 2>/dev/null || true
 }
 
-secrets_of_nodes() { of_nodes '{.metadata.name} {.spec.template.spec.volumes[*].secret.secretName}'; }
-
 # note NAME TEXT: for later runs, at the ConfigMap.
 note() { kubectl annotate -n "$namespace" configmap/paxos-config "$1=$2" --overwrite >/dev/null; }
 
 note_of() { of_kubernetes configmap paxos-config "{.metadata.annotations.$1}"; }
+
+# note_packed NAME: the same for standard input.
+note_packed() { note "$1" "$(gzip | base64 | tr -d '\n')"; }
+
+# packed_note_of NAME: fails if there is none.
+packed_note_of() { note_of "$1" | base64 -d | gzip -d 2>/dev/null; }
 
 # warning_of KIND NAME: the last warning of Kubernetes about that object.
 warning_of() {

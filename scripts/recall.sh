@@ -37,8 +37,8 @@ read_record() {
 # looks_secured: the nodes use the Secrets of k8s/tls, or did so before the cleanup kept their data.
 looks_secured() {
     local secrets
-    secrets=$(secrets_of_nodes)
-    [[ -n $secrets ]] || secrets=$(note_of paxosd-secrets)
+    secrets=$(of_nodes '{.metadata.name} {.spec.template.spec.volumes[*].secret.secretName}')
+    [[ -n $secrets ]] || secrets=$(packed_note_of paxosd-pods) || true
     # Earlier releases kept no note.
     [[ -n $secrets ]] || secrets=$(of_kubernetes secret paxos-access '{.metadata.name}')
     [[ $secrets == *paxos-access* ]]

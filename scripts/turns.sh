@@ -42,12 +42,17 @@ ask_leader() {
 
 reaches_all() { look_at_pods && ask_leader && ((${#unreached[@]} == 0)); }
 
-# is_back NAME: it and the leader reach each other.
+# is_back NAME: the leader reaches it. It also has the links that the next leader would need.
 is_back() {
-    local report
+    local name report
     ask_leader && ! is_among "$1" "${unreached[@]}" || return 1
     [[ $1 != "$leader" && -n ${id_of[$1]-} ]] || return 0
-    report=$(report_of "$1" "${proposer_of[$1]-}") && has_link "$report" "$leader"
+    report=$(report_of "$1" "${proposer_of[$1]-}") || return 1
+    for name in "${!id_of[@]}"; do
+        [[ $name != "$1" && -n ${proposer_of[$1]-}${proposer_of[$name]-} ]] || continue
+        is_left_out "$name" || is_among "$name" "${unreached[@]}" || has_link "$report" "$name" ||
+            return 1
+    done
 }
 
 # within SECONDS COMMAND...: it succeeds in this time, and in that of --timeout.
@@ -120,6 +125,13 @@ wait_for_node() {
 # in_turn FUNCTION NAME...: the function restarts a node. Each is back before the next one stops.
 in_turn() {
     local next waiting=("${@:2}")
+    # A proposer talks to all nodes. If one is new first, each turn tests a link between new pods.
+    for next in "${@:2}"; do
+        if [[ -n $leader && -n ${proposer_of[$next]-} && $next != "$leader" ]]; then
+            waiting=("$next" "${waiting[@]}")
+            break
+        fi
+    done
     while ((${#waiting[@]} > 0)); do
         choose_next "${waiting[@]}"
         "$1" "$next"

@@ -28,6 +28,9 @@ keep_only_data() {
     # Somebody has switched them on with kubectl.
     printf '|paxos-node|latest|minikube' >"$STANDIN/paxosd-options"
     keep_only_data
+    sed -i 's/value: required/value: optional/' k8s/tls/kustomization.yaml
+    refused 4 'would stop demanding: TLS.'
+    cp "$ROOT/k8s/tls/kustomization.yaml" k8s/tls/
     deploy
     [ "$(secured_nodes)" -eq 10 ]
 }

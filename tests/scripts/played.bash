@@ -13,6 +13,7 @@ on_apply() {
 # report NAME: proposer1 leads. It has no link to a node whose Deployment has the text in `cutting`.
 report() {
     local is_leader=false ids
+    ! cat "$STANDIN/report.$1" 2>/dev/null || return 0
     [[ $1 != proposer1 || -e $STANDIN/no_leader ]] || is_leader=true
     ids=$({ grep -Lf "$STANDIN/cutting" "$STANDIN"/stored/Deployment.* || true; } |
         xargs -r sed -n '/name: NODE_ID/{n; s/[^0-9]//gp}' | xargs | tr ' ' ,)

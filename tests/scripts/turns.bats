@@ -13,13 +13,21 @@ updated() { grep -A 1 'applied Deployment' "$STANDIN/calls" | sed -n 's/^applied
     printf 'workingDir\n' >"$STANDIN/cutting"
     patch_pods workingDir /
     run deploy
-    [[ $status -eq 1 && $output == *'no working link with acceptor1'*'To go back'* ]]
-    [ "$(updated)" = acceptor1 ]
+    [[ $status -eq 1 && $output == *'no working link with proposer2'*'To go back'*'--overlay minikube'* ]]
+    [ "$(updated)" = proposer2 ]
     run deploy
-    [[ $status -eq 1 && $output == *'wait for: acceptor1'* && -z $(updated) ]]
+    [[ $status -eq 1 && $output == *'wait for: proposer2'* && -z $(updated) ]]
     cp "$ROOT/k8s/overlays/minikube/kustomization.yaml" k8s/overlays/minikube/
     deploy
-    [ "$(updated)" = acceptor1 ]
+    [ "$(updated)" = proposer2 ]
+}
+
+@test "a new pod must also reach the proposer that has restarted before it" {
+    deploy
+    printf '{"linked":[1,3]}' >"$STANDIN/report.acceptor1"
+    patch_pods workingDir /
+    run deploy
+    [[ $status -eq 1 && $(updated) == 'proposer2 acceptor1' ]]
 }
 
 @test "a node that is cut off restarts first, and without a leader nobody waits for one" {

@@ -20,6 +20,9 @@ setup() {
     done
 }
 
+# What `paxosd status` says of a ready pod that nobody reaches.
+answer() { printf 'node\tacceptor2\t5\tacceptor\t-\t-\tfalse\n'; }
+
 cleanup() { "$ROOT/cleanup-paxos-k8s.sh" "$@" </dev/null; }
 
 @test "the cleanup deletes Minikube's directories on each machine" {
@@ -56,6 +59,9 @@ cleanup() { "$ROOT/cleanup-paxos-k8s.sh" "$@" </dev/null; }
     exits 4 --yes --data-of acceptor1 --data-of acceptor2
     exits 2 --yes --data-of ''
     exits 2 --yes --data --keep-data
+    exits 2 --yes --keep-data --minikube delete
+    export -f answer
+    exits 4 --yes --data-of acceptor1
     exits 1 --data-of learner2
     mv "$STANDIN"/deployments{,.away}
     exits 4 --yes --data-of learner2

@@ -6,7 +6,7 @@
 //! |---|---|
 //! | `node POD NAME ID ROLE SCHEME` | the pod runs this node |
 //! | `restart POD FIELDS` | these fields of the pod change |
-//! | `weakens POD WHAT` | the pod loses this protection |
+//! | `weakens POD WHAT`, `demands POD WHAT` | the pod loses or gains this protection |
 //! | `publishes WAY` | callers outside of Kubernetes get their first way in |
 //! | `unreadable POD WHY` | with the pod's variables, the file has a mistake |
 //! | `splits POD` | the new pod cannot talk to pods like the old one |
@@ -118,8 +118,8 @@ impl Records {
 
     fn security(&mut self, pod: Pod<'_>, was: &Config, is: &Config, restarts: bool) {
         for ((what, had), (_, has)) in protections(was).into_iter().zip(protections(is)) {
-            if has < had {
-                self.add(&["weakens", pod.name, what]);
+            if has != had {
+                self.add(&[if has < had { "weakens" } else { "demands" }, pod.name, what]);
             }
         }
         if restarts && !(admits(was, is) && admits(is, was)) {
