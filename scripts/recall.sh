@@ -77,10 +77,11 @@ choose_image() {
     reference=${registry:+$registry/}$image:$tag
 }
 
-# find_namespace: that of the overlay on the command line has the record.
+# find_namespace: that of the named overlay, or else of the default one, has the record.
 find_namespace() {
     local found
-    [[ -n ${given[overlay]-} ]] || return 0
+    [[ -n ${given[overlay]-} || -z ${PAXOS_NAMESPACE:-} ]] || return 0
+    kustomization=${kustomization:-$here/k8s/overlays/minikube}
     found=$({ kubectl kustomize "$kustomization" 2>/dev/null || true; printf -- '\n---\n'; } |
         node_namespaces | sed -n 1p)
     [[ ${found:--} == - ]] || namespace=$found
