@@ -26,7 +26,7 @@ use serde::Deserialize;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use self::checked::{Checked, Connection};
-use self::connector::Connector;
+use self::connector::{Alias, Connector};
 pub use self::error::ClientError;
 #[doc(hidden)]
 pub use self::error::{Fault, with_causes};
@@ -97,6 +97,13 @@ impl HttpClient {
     /// A client that uses TLS if there are certificates.
     #[must_use]
     pub fn with_tls(limits: &ClientLimits, tls: Tls) -> Self {
+        Self::with_alias(limits, tls, Arc::new(|_| None))
+    }
+
+    /// The same. If `alias` has another address for a node, the client dials that.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_alias(limits: &ClientLimits, tls: Tls, alias: Alias) -> Self {
         let mut connector = HttpConnector::new();
         connector.set_nodelay(true);
         connector.enforce_http(false);
@@ -109,6 +116,7 @@ impl HttpClient {
             .http1_max_buf_size(64 << 10)
             .build(Connector {
                 tcp: connector,
+                alias,
                 tls: tls.clone(),
                 timeout: 2 * limits.connect_timeout,
             });

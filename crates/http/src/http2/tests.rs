@@ -223,7 +223,7 @@ async fn with_tls_both_sides_agree_on_the_protocol() {
     for (offered, chosen) in [(vec![HTTP2.to_vec()], true), (Vec::new(), false)] {
         let accepted = async {
             let (stream, _) = listener.accept().await.unwrap();
-            node.accept(stream, Duration::from_secs(5)).await.unwrap()
+            node.accept(stream, Duration::from_secs(5), true).await.unwrap()
         };
         let client = authority.client(offered);
         let connected = async {

@@ -15,6 +15,8 @@ pub(crate) trait AnyService: Send + Sync {
     fn call(self: Arc<Self>, request: Request<Incoming>) -> BoxFuture<'static, Response<Body>>;
 
     fn tls(&self) -> Tls;
+
+    fn takes_http2(&self) -> bool;
 }
 
 impl<S: Service> AnyService for S {
@@ -24,5 +26,9 @@ impl<S: Service> AnyService for S {
 
     fn tls(&self) -> Tls {
         Service::tls(self)
+    }
+
+    fn takes_http2(&self) -> bool {
+        Service::takes_http2(self)
     }
 }

@@ -86,9 +86,10 @@ impl Connection {
         let is_plain_allowed = !must_encrypt();
         let timeout = if is_served { limits.header_read_timeout } else { REFUSAL_TIMEOUT };
         let certificates = tls.now();
+        let offer = (certificates.as_deref(), service.takes_http2());
         let opened = tokio::select! {
             biased;
-            opened = open(stream, certificates.as_deref(), &activity, timeout) => opened,
+            opened = open(stream, offer, &activity, timeout) => opened,
             () = too_late(&shutdown, &activity) => None,
         };
         let Some(Opened { stream, is_http2, is_far }) = opened else { return };

@@ -35,10 +35,10 @@ pub(super) struct Opened {
 }
 
 /// Waits up to `timeout` for the caller's first bytes, and does the TLS handshake if they start
-/// one. Returns `None` if the connection ended first.
+/// one. Returns `None` if the connection ended first, or speaks a protocol that is not taken.
 pub(super) async fn open(
     stream: TcpStream,
-    certificates: Option<&Certificates>,
+    (certificates, takes_http2): (Option<&Certificates>, bool),
     activity: &Activity,
     timeout: Duration,
 ) -> Option<Opened> {
@@ -71,12 +71,13 @@ pub(super) async fn open(
     let certificates = certificates.filter(|_| first.first() == Some(&TLS_HANDSHAKE));
     let Some(certificates) = certificates else {
         let is_http2 = first == PREFACE;
-        return Some(Opened { stream: Stream::Plain(stream), is_http2, is_far: false });
+        let opened = Opened { stream: Stream::Plain(stream), is_http2, is_far: false };
+        return (takes_http2 || !is_http2).then_some(opened);
     };
     let hello_at = Instant::now();
     let opened = tokio::select! {
         biased;
-        opened = certificates.accept(stream, HANDSHAKE_TIMEOUT) => opened?,
+        opened = certificates.accept(stream, HANDSHAKE_TIMEOUT, takes_http2) => opened?,
         () = async { activity.evicted().await; sleep(HANDSHAKE_GRACE).await } => return None,
     };
     activity.renew();

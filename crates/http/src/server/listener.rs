@@ -1,6 +1,6 @@
 //! A port or a Unix socket at which connections arrive.
 
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::fs::FileTypeExt as _;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
@@ -31,6 +31,21 @@ impl Listener {
             fs::remove_file(path)?;
         }
         UnixListener::bind(path).map(Self::Unix)
+    }
+
+    /// The same socket, which stays open while either listener exists.
+    ///
+    /// # Errors
+    /// When the process has no file descriptor left.
+    pub fn try_clone(&self) -> io::Result<Self> {
+        match self {
+            Self::Tcp(it) => {
+                TcpListener::from_std(it.as_fd().try_clone_to_owned()?.into()).map(Self::Tcp)
+            }
+            Self::Unix(it) => {
+                UnixListener::from_std(it.as_fd().try_clone_to_owned()?.into()).map(Self::Unix)
+            }
+        }
     }
 
     /// 0 for a Unix socket.

@@ -65,6 +65,13 @@ pub trait Service: Send + Sync + 'static {
     fn tls(&self) -> Tls {
         Tls::default()
     }
+
+    /// Whether it takes connections with HTTP/2. A client of gRPC keeps calling every server that
+    /// does, whatever that answers.
+    #[doc(hidden)]
+    fn takes_http2(&self) -> bool {
+        true
+    }
 }
 
 /// The limits of one port.

@@ -353,7 +353,7 @@ async fn a_caller_who_completes_the_handshake_keeps_the_slot() {
             }
         };
         tokio::select! {
-            opened = open(stream, Some(&certificates), &activity, TIMEOUT) => opened,
+            opened = open(stream, (Some(&certificates), true), &activity, TIMEOUT) => opened,
             () = others => None,
         }
     };

@@ -185,7 +185,7 @@ mod tests {
         let address = listener.local_addr().unwrap();
         let accepted = async {
             let (stream, _) = listener.accept().await.unwrap();
-            node.accept(stream, TIMEOUT).await.unwrap()
+            node.accept(stream, TIMEOUT, true).await.unwrap()
         };
         let theirs = caller.connect("node", || TcpStream::connect(address));
         let (theirs, stream) = tokio::join!(theirs, accepted);

@@ -47,7 +47,7 @@ pub(super) use self::refusal::is_about_certificate;
 pub use self::refusal::why_refused;
 use self::refusal::{cause, fault, is_about_time};
 use self::verifier::Explaining;
-use super::http2::PROTOCOLS;
+use super::http2::{HTTP2, PROTOCOLS};
 use super::stream::{Socket, Stream};
 
 /// What is encrypted.
@@ -346,9 +346,17 @@ impl Certificates {
     }
 
     /// Answers a caller who begins with TLS, and has so long for it. `None` if it is refused.
-    pub(super) async fn accept(&self, stream: TcpStream, timeout: Duration) -> Option<Stream> {
+    pub(super) async fn accept(
+        &self,
+        stream: TcpStream,
+        timeout: Duration,
+        takes_http2: bool,
+    ) -> Option<Stream> {
         let from = stream.peer_addr().map(|from| from.ip().to_string()).unwrap_or_default();
-        let server = self.node.as_ref()?.server.clone();
+        let mut server = self.node.as_ref()?.server.clone();
+        if !takes_http2 {
+            Arc::make_mut(&mut server).alpn_protocols.retain(|it| it != HTTP2);
+        }
         let accepting = TlsAcceptor::from(server).accept(Socket::from(stream)).into_fallible();
         let (error, mut stream) = match tokio::time::timeout(timeout, accepting).await.ok()? {
             Ok(stream) => return Some(Stream::Tls(Box::new(TlsStream::Server(stream)))),
