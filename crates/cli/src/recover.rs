@@ -16,6 +16,16 @@ use super::exit::{Exit, Failure};
 use super::output;
 use super::restore::Founder;
 
+const RENAME: &str = "change `cluster.name` in the configuration of all machines, so that no old \
+                      node can join the new cluster";
+
+/// With etcd's flags, the name of the cluster follows from those of its first members.
+const RENAME_MEMBERS: &str = "move the old directories away, and give the members new names in \
+--name and --initial-cluster. Then, on one of them:
+    paxosd etcd FLAGS --print-config > cluster.yaml
+    paxosd recover OLD-DIR --config cluster.yaml --name NAME
+  Line 2 of cluster.yaml has the NAME. Start all members with the state `new`.";
+
 /// Says what is left, asks, and begins the new cluster.
 pub(super) fn recover(args: &RecoverArgs, env: &Env) -> Result<(), Failure> {
     let mut founder = Founder::of(&args.founder, env)?;
@@ -28,10 +38,12 @@ pub(super) fn recover(args: &RecoverArgs, env: &Env) -> Result<(), Failure> {
     let cluster = &founder.identity.cluster;
     if epoch.cluster == *cluster {
         let message = format!("the old cluster has the name `{cluster}` too");
-        return Err(Failure::new(Exit::Refused, message).hint(
-            "change `cluster.name` in the configuration of all machines, so that no old node can \
-             join the new cluster",
-        ));
+        let has_flags = founder.config.callers.separate && cluster.starts_with("etcd-");
+        return Err(Failure::new(Exit::Refused, message).hint(if has_flags {
+            RENAME_MEMBERS
+        } else {
+            RENAME
+        }));
     }
     founder.check(*index)?;
     output::line(&report(&found, &founder, skip_to))?;
