@@ -7,7 +7,8 @@
 //!   that has lost its rights. `options` refuses misleading options, `cors` admits the pages of
 //!   other websites, and `openapi` describes the routes. `admission` lets a call in.
 //! - `conditions` refuses those that a call would ignore. `event_source` lets browsers reconnect.
-//! - `listeners` opens the ports, and `separate` has their rules with `callers.separate`.
+//! - `listeners` opens the ports, and `separate` has their rules with `callers.separate`. `release`
+//!   lets the callers of a removed machine go.
 //! - [`list`]: the list of values. `kv`: keys, transactions, leases and watches. `etcd`: the same
 //!   keys with etcd's API.
 //! - [`admin`]: health, metrics, events, members and backups. [`page`]: the live page. `manual`:
@@ -35,6 +36,7 @@ mod openapi;
 mod options;
 pub mod page;
 mod ports;
+mod release;
 mod request;
 mod response;
 mod revocation;

@@ -10,9 +10,17 @@ use tracing::info;
 use super::files::Port;
 use super::machine::Audience;
 
-/// The listeners of a node, each with its URL and the service that it leads to.
+/// The listeners of a node, each with its place, its URL and the service that it leads to.
 #[derive(Debug)]
-pub struct Listeners(pub(super) Vec<(Listener, Url, Leads)>);
+pub struct Listeners(pub(super) Vec<((Listener, Place), Url, Leads)>);
+
+/// Where a listener takes connections.
+#[derive(Debug)]
+pub(super) enum Place {
+    Everywhere(u16),
+    At(Address),
+    Socket(String),
+}
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Leads {
@@ -41,19 +49,21 @@ pub async fn bind(shared: &Shared) -> anyhow::Result<Listeners> {
             // As in etcd, 0.0.0.0 in a URL includes IPv6.
             let is_everywhere =
                 if listed.is_empty() { host.is_none() } else { url.is_everywhere() };
-            let bound = if is_everywhere {
-                paxosd_http::bind_all(url.port).await
+            let place = if is_everywhere {
+                Place::Everywhere(url.port)
             } else {
-                paxosd_http::bind(&Address::new(&url.host, url.port)).await
+                Place::At(Address::new(&url.host, url.port))
             };
-            let listener = bound.with_context(|| format!("open the {} port", leads.name()))?;
-            listeners.push((Listener::Tcp(listener), url, leads));
+            let listener =
+                place.open().await.with_context(|| format!("open the {} port", leads.name()))?;
+            listeners.push(((listener, place), url, leads));
         }
     }
     for path in config.callers.sockets.iter().filter(|_| shared.me.role == Role::Client) {
-        let listener = Listener::unix(path).with_context(|| format!("listen at {path}"))?;
+        let place = Place::Socket(path.clone());
+        let listener = place.open().await.with_context(|| format!("listen at {path}"))?;
         let url = Url { is_https: false, host: "localhost".to_owned(), port: 0 };
-        listeners.push((listener, url, Leads::Shared(Audience::Callers)));
+        listeners.push(((listener, place), url, Leads::Shared(Audience::Callers)));
     }
     let is_guarded = shared.access.guard().is_on() || config.api.users;
     let is_open = |(_, url, _): &(_, Url, _)| !url.is_loopback();
@@ -86,6 +96,16 @@ fn ports<'c>(config: &'c Config, me: &NodeConfig) -> Vec<(Leads, Option<u16>, &'
         (Leads::Shared(Audience::Machines), machine.open_peer_port(), &machine.peer_listen_urls),
         (Leads::Shared(Audience::Monitoring), machine.monitor_port, &machine.monitor_listen_urls),
     ]
+}
+
+impl Place {
+    pub(super) async fn open(&self) -> anyhow::Result<Listener> {
+        Ok(match self {
+            Self::Everywhere(port) => Listener::Tcp(paxosd_http::bind_all(*port).await?),
+            Self::At(address) => Listener::Tcp(paxosd_http::bind(address).await?),
+            Self::Socket(path) => Listener::unix(path)?,
+        })
+    }
 }
 
 impl Leads {

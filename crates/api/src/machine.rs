@@ -103,6 +103,10 @@ impl Service for MachinePort {
     fn tls(&self) -> Tls {
         self.separation.as_ref().map_or_else(|| self.shared.access.tls(), |it| it.tls.clone())
     }
+
+    fn takes_http2(&self) -> bool {
+        self.audience != Audience::Callers || self.shared.life.refusal().is_none()
+    }
 }
 
 impl MachinePort {

@@ -54,7 +54,8 @@ fn routes(roles: &[Role]) -> impl Iterator<Item = &'static Route> {
 
 /// Whether only paxosd itself makes this call.
 fn is_internal((_, _, needs, endpoint): &Route) -> bool {
-    *needs == Needs::Node || matches!(endpoint, Endpoint::ChangeMachines | Endpoint::Join)
+    *needs == Needs::Node
+        || matches!(endpoint, Endpoint::ChangeMachines | Endpoint::Join | Endpoint::CompareEpochs)
 }
 
 fn operation((method, path, _, endpoint): &Route) -> Option<Value> {

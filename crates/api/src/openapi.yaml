@@ -827,6 +827,10 @@ paths:
           in: query
           description: Also fail while the node is cut off. This is for load balancers.
           schema: {type: boolean, default: false}
+        - name: reached
+          in: query
+          description: Also fail unless the leader reaches the node. This is for rolling restarts.
+          schema: {type: boolean, default: false}
       responses: *probe-responses
   /version:
     get:

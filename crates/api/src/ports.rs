@@ -27,13 +27,13 @@ use super::admission::{admit, refuse_unchecked};
 use super::audit::Audited;
 use super::cors::ListedOrigin;
 use super::files::Port;
-use super::listeners::{Leads, Listeners};
+use super::listeners::{Leads, Listeners, Place};
 use super::machine::{Audience, MachinePort, NodeServices, OtherRoles};
 use super::response::{HttpResult, counted_status};
 use super::routes::{ADMINISTER, Endpoint, MONITOR, api_routes, table};
 use super::separate::Separation;
 use super::services::Services;
-use super::{App, elsewhere, etcd, event_source, files, revocation};
+use super::{App, elsewhere, etcd, event_source, files, release, revocation};
 
 /// How long an idle connection stays open. A request that arrives while we close gets no response,
 /// so callers and proxies must close first: nginx and most load balancers do after 60 s, Go and
@@ -70,7 +70,7 @@ pub fn start(
     let api =
         service(cluster.clone(), api_routes(role)?, send, is_client.then(|| other_roles.clone()));
     let monitor = service(cluster.ignoring_namesakes(), table(MONITOR.iter())?, None, None);
-    for (listener, url, leads) in listeners.0 {
+    for ((listener, place), url, leads) in listeners.0 {
         let port = match leads {
             Leads::Own(port) => port,
             Leads::Shared(Audience::Callers | Audience::Machines) => Port::Api,
@@ -78,7 +78,7 @@ pub fn start(
         };
         let own = if port == Port::Api { api.clone() } else { monitor.clone() };
         match leads {
-            Leads::Own(_) => spawn(&shared, (port, listener), own, tracker),
+            Leads::Own(_) => spawn(&shared, (port, listener, None), own, tracker),
             Leads::Shared(audience) => {
                 let other_roles = other_roles.clone();
                 let separation =
@@ -90,7 +90,9 @@ pub fn start(
                     client: own,
                     other_roles,
                 };
-                spawn(&shared, (port, listener), Arc::new(all), tracker);
+                let is_machine = shared.config().sharing_machine(&shared.me.name).is_some();
+                let place = (is_machine && audience == Audience::Callers).then_some(place);
+                spawn(&shared, (port, listener, place), Arc::new(all), tracker);
             }
         }
     }
@@ -100,9 +102,10 @@ pub fn start(
     Ok(())
 }
 
+/// A machine's port for callers has a `place`, because it may close and open again.
 fn spawn(
     shared: &Arc<Shared>,
-    (port, listener): (Port, Listener),
+    (port, listener, place): (Port, Listener, Option<Place>),
     service: Arc<impl Service>,
     tracker: &TaskTracker,
 ) {
@@ -114,9 +117,15 @@ fn spawn(
         most.store(limits.connections_max, Ordering::Relaxed);
         limits
     };
-    let ends = (shared.closing.clone(), tracker.clone());
-    let served = serve_fairly(listener, limits, service, Some(slots), ends);
-    tracker.spawn(served.in_current_span());
+    let (tasks, closing) = (tracker.clone(), shared.closing.clone());
+    let serve = move |listener, ends| {
+        let (slots, ends) = (Some(slots.clone()), (ends, tasks.clone()));
+        let served = serve_fairly(listener, limits.clone(), service.clone(), slots, ends);
+        tasks.spawn(served.in_current_span());
+    };
+    let (Some(place), shared) = (place, shared.clone()) else { return serve(listener, closing) };
+    let run = async move { release::run_port(&shared, (listener, place), serve).await };
+    tracker.spawn(closing.run_until_cancelled_owned(run).in_current_span());
 }
 
 /// The limits of `port`, by the current configuration.
@@ -215,7 +224,8 @@ impl Service for PortService {
 impl PortService {
     /// Whether only nodes may call this route. `None` if it has no such route.
     pub(super) fn is_only_for_nodes(&self, method: &Method, path: &str) -> Option<bool> {
-        Some(self.router.find(method, path).ok()?.endpoint.0 == Needs::Node)
+        let (needs, endpoint) = *self.router.find(method, path).ok()?.endpoint;
+        Some(needs == Needs::Node || matches!(endpoint, Endpoint::Join | Endpoint::CompareEpochs))
     }
 
     /// Checks the caller of `route`, and calls its handler. Returns the admission too, if it has.
@@ -226,6 +236,9 @@ impl PortService {
         guards: &mut watch::Receiver<Arc<Guard>>,
         mut request: Request<Incoming>,
     ) -> (HttpResult, Option<Admission>) {
+        if let Some(refusal) = release::refusal(&self.shared, route, request.headers()) {
+            return (refusal, None);
+        }
         let is_etcd = matches!(endpoint, Endpoint::Etcd(_));
         if is_etcd {
             etcd::take_token(request.headers_mut());

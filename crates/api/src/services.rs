@@ -157,6 +157,7 @@ impl Services {
                 Box::pin(of(self.members.as_ref()).change_machines(request))
             }
             Endpoint::Join => Box::pin(of(self.members.as_ref()).join(request)),
+            Endpoint::CompareEpochs => Box::pin(of(self.members.as_ref()).compare_epochs(request)),
             Endpoint::TakeEpoch => Box::pin(self.admin.take_epoch(request)),
             Endpoint::Prepare => {
                 Box::pin(async move { of(self.ballots.as_ref()).prepare(&mut request).await })

@@ -29,10 +29,13 @@ pub(super) fn run(args: &RunArgs, env: &Env, warnings: &[String]) -> Result<(), 
         Failure::from(errors).hint("`paxosd dev` runs all nodes on this machine")
     })?;
     let config = config.for_process(&nodes.iter().map(|(node, _)| node).collect::<Vec<_>>())?;
-    for (node, _) in nodes.iter().filter(|(node, _)| node.role == Role::Client) {
+    // `paxosd etcd` has decided already.
+    for (node, _) in
+        nodes.iter().filter(|(it, _)| it.role == Role::Client && !config.is_from_flags())
+    {
         config
             .sharing_machine(&node.name)
-            .map_or(Ok(()), |it| super::join::prepare(&config, it))?;
+            .map_or(Ok(()), |it| super::start::prepare(&config, it))?;
     }
     let (log, last_lines) = telemetry::init(&config.log).context("start the log")?;
     for warning in warnings {

@@ -10,6 +10,7 @@
 //!   `check`, `users`, `archive`, `etcd`, `diff`, `manifests`: one verb each.
 //! - `token`: makes tokens, and finds the one that the other verbs show. `certs`: makes
 //!   certificates. `init`: uses both to prepare the machines of a cluster.
+//! - `start`: decides how a machine starts. `join`: asks its cluster.
 //! - `manual`: completions and manual pages, for packages.
 
 mod archive;
@@ -46,6 +47,7 @@ mod recover;
 mod restore;
 mod scrub;
 mod send;
+mod start;
 mod status;
 mod survey;
 mod tips;
@@ -87,7 +89,7 @@ pub fn run(args: impl IntoIterator<Item = OsString>, env: &Env) -> Exit {
             return Exit::Done;
         }
     };
-    match dispatch(cli.verb, env) {
+    match dispatch(cli.verb, args.iter().any(|it| it == "--force"), env) {
         Ok(()) => Exit::Done,
         Err(failure) => {
             if !failure.message.is_empty() {
@@ -109,7 +111,7 @@ fn with_help_as_option(args: impl IntoIterator<Item = OsString>) -> Vec<OsString
     args
 }
 
-fn dispatch(verb: Verb, env: &Env) -> Result<(), Failure> {
+fn dispatch(verb: Verb, is_forced: bool, env: &Env) -> Result<(), Failure> {
     match verb {
         Verb::Run(args) => daemon::run(&args, env, &[]),
         Verb::Etcd(args) => etcd::etcd(&args, env),
@@ -126,7 +128,7 @@ fn dispatch(verb: Verb, env: &Env) -> Result<(), Failure> {
         Verb::Get(args) => wait_for(get::get(args, env)),
         Verb::Status(args) => wait_for(status::status(args, env)),
         Verb::Why(args) => wait_for(why::why(args, env)),
-        Verb::Members(args) => wait_for(members::members(args, env)),
+        Verb::Members(args) => wait_for(members::members(args, is_forced, env)),
         Verb::Health(args) => wait_for(health::health(args, env)),
         Verb::Backup(args) => wait_for(backup::backup(args, env)),
         Verb::Archive(args) => archive::archive(&args, env),

@@ -9,7 +9,7 @@ use paxosd_core::paxos::machines::MemberCall;
 use paxosd_core::types::Role;
 use paxosd_core::types::machines::MemberId;
 use paxosd_survey::cluster::Machine;
-use paxosd_survey::{MachineStage, PendingEdit, TableMachine, id_in};
+use paxosd_survey::{Kind, MachineStage, PendingEdit, TableMachine, id_in};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -17,7 +17,7 @@ use super::args::{Format, MembersArgs, MembersCommand};
 use super::ask::client_of;
 use super::endpoint::{Endpoint, Node, Nodes};
 use super::exit::{Exit, Failure};
-use super::survey::state_of;
+use super::survey::{SILENT, state_of};
 use super::{member_calls, output};
 
 const PATH: &str = "/members";
@@ -65,7 +65,7 @@ struct Change {
 type Known<'n> = [(&'n str, u64, Role)];
 
 /// Prints who votes. If there is an order, carries it out first.
-pub(super) async fn members(args: MembersArgs, env: &Env) -> Result<(), Failure> {
+pub(super) async fn members(args: MembersArgs, is_forced: bool, env: &Env) -> Result<(), Failure> {
     let nodes = Nodes::find(&args.at.urls, args.config.as_deref(), env).await?;
     let proposers: Vec<Endpoint> =
         nodes.with_role(Role::Proposer).map(|it| it.api.clone()).collect();
@@ -81,6 +81,9 @@ pub(super) async fn members(args: MembersArgs, env: &Env) -> Result<(), Failure>
         && let Ok(better) = client_of(client, [&leader.api], ANSWER_MAX)?.ask(&get).await
     {
         reply = better;
+    }
+    if let Some(order) = args.order.as_ref().filter(|_| !is_forced) {
+        check_last_copies(order, &seen, &nodes, env).await?;
     }
     if let Some(MembersCommand::Remove { names }) = &args.order
         && let Some(ids) = seen.member_ids(names)
@@ -123,6 +126,41 @@ pub(super) async fn members(args: MembersArgs, env: &Env) -> Result<(), Failure>
             output::line(&(seen.machines(&machines) + &seen.text()))
         }
     }
+}
+
+/// The others fill their holes from a learner before it leaves, but only if it runs.
+async fn check_last_copies(
+    order: &MembersCommand,
+    seen: &MembersAnswer,
+    nodes: &Nodes,
+    env: &Env,
+) -> Result<(), Failure> {
+    let names = match order {
+        MembersCommand::Remove { names } => &names[..],
+        MembersCommand::Replace { old, new: Some(_) } => std::slice::from_ref(old),
+        MembersCommand::Replace { .. }
+        | MembersCommand::Add { .. }
+        | MembersCommand::Apply
+        | MembersCommand::Lead { .. } => return Ok(()),
+    };
+    let cluster = state_of(nodes, env).await?;
+    let Some(lost) = cluster.findings.iter().find(|it| it.kind == Kind::ValuesLost.word()) else {
+        return Ok(());
+    };
+    for name in names {
+        let member =
+            seen.machines.iter().flatten().find(|it| it.member_name.as_ref() == Some(name));
+        let on_machine = members_of(member.map_or(name, |it| &it.name), &cluster.machines);
+        let learner = on_machine.map_or_else(|| name.clone(), |[_, learner]| learner);
+        let node =
+            cluster.nodes.iter().find(|it| it.name == learner || it.id.to_string() == learner);
+        if node.is_some_and(|it| it.role == Role::Learner && SILENT.contains(&&*it.state)) {
+            let message = format!("{name} is down, and may have the last copy. {}", lost.text);
+            return Err(Failure::new(Exit::Refused, message)
+                .hint("start it, so that the others can repair; if it is lost, add --force"));
+        }
+    }
+    Ok(())
 }
 
 /// Takes machines out of the table, one by one. Returns the proposers, those that stay first.

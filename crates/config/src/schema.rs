@@ -165,7 +165,7 @@ section! {
         name: String = "paxos".to_owned(), [text], never;
         /// The highest format version to put in force. A lower one than the default keeps the way
         /// back to an older version of paxosd open.
-        format_max: u64 = 9, [1..=9], now;
+        format_max: u64 = 10, [1..=10], now;
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use paxosd_core::paxos::machines::File;
 use paxosd_core::types::NodeId;
 use paxosd_core::types::machines::{Machine, PeerAddress};
 use paxosd_core::types::xxh3::xxh3_64;
@@ -13,6 +14,20 @@ impl Config {
     /// The name of the file in which `paxosd etcd` keeps its copy of the table.
     #[doc(hidden)]
     pub const ROSTER_OF_FLAGS: &str = "member.roster";
+
+    /// Begins a comment with the number of a machine that the newest lines replace. Older programs
+    /// would refuse a key for that.
+    #[doc(hidden)]
+    pub const REPLACED: &str = "# paxosd reads this line. Replaced machine: ";
+
+    /// What the file says about the machines. `None` where [`Config::lines`] is.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn machines_file(&self) -> Option<File> {
+        let comments = self.text().lines().filter_map(|it| it.trim().strip_prefix(Self::REPLACED));
+        let replaced = comments.filter_map(|number| number.parse().ok()).collect();
+        Some(File { lines: self.lines()?, replaced })
+    }
 
     /// Where the machine `name` keeps its copy of the table.
     #[doc(hidden)]

@@ -23,6 +23,8 @@ pub mod inbox;
 pub mod last_good;
 pub mod learner;
 #[doc(hidden)]
+pub mod life;
+#[doc(hidden)]
 pub mod limits;
 #[doc(hidden)]
 pub mod machines;

@@ -2,7 +2,6 @@
 //! a value is not copied.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 
 use paxosd_config::{Config, NodeConfig};
@@ -19,6 +18,7 @@ use super::acceptor::AcceptorHandle;
 use super::gossip::GossipHandle;
 use super::inbox::Inboxes;
 use super::learner::LearnerHandle;
+use super::life::SharedLife;
 use super::metrics::Metrics;
 use super::polled::Polled;
 use super::reload::FileText;
@@ -35,9 +35,7 @@ pub struct Neighbours {
     pub(super) acceptor: OnceLock<(AcceptorHandle, Metrics)>,
     gossips: BTreeMap<NodeId, OnceLock<(GossipHandle, ClusterId)>>,
     /// By the numbers of the machines.
-    rosters: Mutex<BTreeMap<u64, SharedRoster>>,
-    /// Whether the cluster is in its first epoch, and began empty.
-    pub(super) is_as_founded: AtomicBool,
+    machines: Mutex<BTreeMap<u64, (SharedRoster, SharedLife)>>,
     pub(super) trunks: Arc<Trunks>,
     pub(super) gossip_pool: SharedPool,
     pub(super) file: Polled<FileText>,
@@ -57,13 +55,12 @@ impl Neighbours {
         let gossips = nodes.iter().map(|node| (*node, OnceLock::new())).collect();
         Self {
             trunks: Arc::new(Trunks::of(&nodes)),
-            is_as_founded: AtomicBool::new(false),
             gossip_pool: SharedPool::default(),
             file: Polled::new(),
             memory_bytes: Polled::new(),
             nodes,
             started: RwLock::default(),
-            rosters: Mutex::default(),
+            machines: Mutex::default(),
             learner: OnceLock::new(),
             acceptor: OnceLock::new(),
             gossips,
@@ -76,13 +73,16 @@ impl Neighbours {
         started.any(|(_, cluster)| cluster.is_wanted_by_namesake(time))
     }
 
-    /// The roster of the machine of `node`. The first call reads it from the disk.
-    pub(super) fn roster(&self, config: &Config, node: &NodeConfig) -> SharedRoster {
-        let Some(machine) = config.sharing_machine(&node.name) else {
-            return SharedRoster::default();
+    /// What the nodes on the machine of `node` share. The first call reads it from the disk.
+    pub(super) fn machine(&self, config: &Config, node: &NodeConfig) -> (SharedRoster, SharedLife) {
+        let Some(machine) = config.sharing_machine(&node.name) else { return Default::default() };
+        let load = || {
+            let roster = roster::load(config, machine);
+            let life = SharedLife::of(roster.borrow().as_ref());
+            (roster, life)
         };
-        let mut rosters = self.rosters.lock().unwrap_or_else(PoisonError::into_inner);
-        rosters.entry(machine.number()).or_insert_with(|| roster::load(config, machine)).clone()
+        let mut machines = self.machines.lock().unwrap_or_else(PoisonError::into_inner);
+        machines.entry(machine.number()).or_insert_with(load).clone()
     }
 
     /// How many nodes this process runs.

@@ -1,6 +1,7 @@
 //! The host at which a node reaches itself.
 
-use paxosd_config::{Config, NodeConfig};
+use paxosd_config::{Config, NodeConfig, Url};
+use paxosd_http::Address;
 
 /// The address at which a node reaches itself. `host` is where it listens; `None` means everywhere.
 #[must_use]
@@ -9,6 +10,21 @@ pub fn own_host(host: Option<&str>) -> String {
         host.parse::<std::net::IpAddr>().is_ok_and(|address| address.is_unspecified())
     };
     host.filter(|host| !is_any(host)).unwrap_or("127.0.0.1").to_owned()
+}
+
+/// Where the machine of `me` listens, if `address` is its own name and peer port. The name may come
+/// into DNS only when the machine is ready.
+pub(super) fn own_listener(config: &Config, me: &NodeConfig, address: &Address) -> Option<Address> {
+    let own = config.sharing_machine(&me.name)?;
+    let is_own =
+        own.host.eq_ignore_ascii_case(&address.host) && own.open_peer_port()? == address.port;
+    if !is_own || own.host.parse::<std::net::IpAddr>().is_ok() {
+        return None;
+    }
+    Some(match Url::all_in(&own.peer_listen_urls).next() {
+        Some(url) => Address::new(own_host(Some(&url.host)), url.port),
+        None => Address::new(own_host(config.listen_host(me)), address.port),
+    })
 }
 
 /// The `listen_address` and the host of `node`, if only that node calls this address. It then

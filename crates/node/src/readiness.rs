@@ -5,11 +5,12 @@ use std::io;
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use paxosd_core::paxos::machines::ServiceRefusal;
 use paxosd_core::types::Role;
 use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::acceptor::AcceptorState;
@@ -23,8 +24,13 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Why a machine of a second cluster is not healthy.
-pub const SECOND_CLUSTER: &str = "this machine has formed a new, empty cluster, but the \
-    members of an older one still call it";
+pub const SECOND_CLUSTER: &str = ServiceRefusal::SecondCluster.reason();
+
+/// Why a node that works by itself is no help to the cluster.
+const NOT_REACHED: &str = "no leader reaches this node directly; check its address and the network";
+
+/// How long old keys stay hidden after a start without a quorum.
+const FIRST_READ_MAX: Duration = Duration::from_secs(30);
 
 /// Members call a missing one again within a few seconds.
 const CALLED_WITHIN: Duration = Duration::from_secs(15);
@@ -52,15 +58,51 @@ impl QuorumProbe {
             && !shared.is_cut_off()
             && matches!(timeout(TIMEOUT, self.kv.revision(true, TIMEOUT)).await, Ok(Ok(_)));
         if can_read {
-            machine_fault(shared)
+            voter_fault(shared)
         } else {
             Some("this node reaches no leader with a quorum")
         }
     }
 }
 
+/// Why this node could not stand in for another one. Heartbeats show that the leader reaches it. A
+/// detour does not count, because it may lead through the machine that stops next.
+pub fn voter_fault(shared: &Shared) -> Option<&'static str> {
+    let is_direct = |leader| shared.peers.leader_by_detour() != Some(leader);
+    let is_reached = shared.leader_node().is_some_and(is_direct) && !shared.is_cut_off();
+    machine_fault(shared).or((!is_reached).then_some(NOT_REACHED))
+}
+
+/// The same, but it gives an election some time.
+pub async fn lasting_voter_fault(shared: &Shared) -> Option<&'static str> {
+    let reached = async {
+        while voter_fault(shared) == Some(NOT_REACHED) {
+            sleep(POLL_INTERVAL).await;
+        }
+    };
+    timeout(TIMEOUT, reached).await.map_or(Some(NOT_REACHED), |()| machine_fault(shared))
+}
+
+/// Is cancelled when `kv` may answer from its own copy. A member of etcd serves only once it has
+/// joined, so its callers expect no value that was replaced while it was down.
+pub fn first_read(shared: &Shared, kv: KvClient) -> CancellationToken {
+    let done = CancellationToken::new();
+    let ends = done.clone().drop_guard();
+    if shared.config().is_from_flags() {
+        let read = timeout(FIRST_READ_MAX, async move {
+            let _ends = ends;
+            while kv.revision(true, TIMEOUT).await.is_err() {
+                sleep(POLL_INTERVAL).await;
+            }
+        });
+        let read = shared.closing.clone().run_until_cancelled_owned(read);
+        shared.tracker.spawn(async { drop(read.await) });
+    }
+    done
+}
+
 /// Why the machine of this node could not stand in for another one.
-pub fn machine_fault(shared: &Shared) -> Option<&'static str> {
+fn machine_fault(shared: &Shared) -> Option<&'static str> {
     let neighbours = &shared.neighbours;
     let state = neighbours.acceptor.get().map(|(acceptor, _)| acceptor.status().state);
     if shared.config().machines.is_empty() || neighbours.count() == 1 {
@@ -80,12 +122,12 @@ pub fn machine_fault(shared: &Shared) -> Option<&'static str> {
 }
 
 /// Whether this machine has formed a cluster alone, while the cluster that it belongs to runs. That
-/// happens to the first member of a grown cluster if it loses its disk, and keeps its flags. A
-/// restored cluster is meant to be another one.
+/// happens to the first member of a grown cluster if it loses its disk, and keeps its flags. Calls
+/// that prove nothing count here too, so only its health may depend on this.
 pub fn is_second_cluster(shared: &Shared) -> bool {
-    shared.config().machines.len() == 1
-        && shared.neighbours.is_as_founded.load(Ordering::Relaxed)
-        && shared.neighbours.is_wanted_by_namesake(CALLED_WITHIN)
+    let life = shared.life.get();
+    life.refusal() == Some(ServiceRefusal::SecondCluster)
+        || life.may_be_second_cluster() && shared.neighbours.is_wanted_by_namesake(CALLED_WITHIN)
 }
 
 /// When the probe first passes, logs the line that scripts wait for, and tells systemd.

@@ -35,8 +35,8 @@ pub fn applied(file: &Config, roster: Option<&Roster>) -> Config {
 /// `paxosd etcd` writes its file from the roster, so that file has no edits.
 fn note_file(roster: &mut Roster, file: &Config) {
     let is_ours = file.cluster.name == roster.epoch().cluster && !file.is_from_flags();
-    if let Some(lines) = file.lines().filter(|_| is_ours) {
-        roster.on_file(&lines);
+    if let Some(file) = file.machines_file().filter(|_| is_ours) {
+        roster.on_file(&file);
     }
 }
 
@@ -70,6 +70,7 @@ impl Shared {
             // A restored cluster begins with its file.
             Some(_) | None => *roster = first(),
         });
+        self.change_life(|life, own| life.on_epoch(own, epoch));
     }
 
     /// The roster as it will be if the node accepts `file`.

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -21,6 +20,7 @@ use super::access::Access;
 use super::clock::Clock;
 use super::disk::Disk;
 use super::inbox::{Input, Received};
+use super::life::SharedLife;
 use super::limits::Ports;
 use super::metrics::Metrics;
 use super::names::KnownNames;
@@ -84,6 +84,9 @@ pub struct Shared {
     pub(super) removing_file: watch::Sender<Option<paxosd_core::types::Listing>>,
     /// Its machine's copy of the table of machines.
     pub(super) roster: SharedRoster,
+    /// Whether its machine serves callers.
+    #[doc(hidden)]
+    pub life: SharedLife,
     /// The names of nodes that the configuration may not list.
     pub(super) names: KnownNames,
     /// Delivers messages from this node to itself.
@@ -203,7 +206,6 @@ impl Shared {
     /// it.
     pub(super) fn compare_with_file(&self, epoch: &Epoch) {
         self.cluster.set_epoch(epoch.id().founded);
-        self.neighbours.is_as_founded.store(epoch.succession.is_none(), Ordering::Relaxed);
         self.epoch.send_replace(Some(epoch.clone()));
         self.take_table(epoch);
         let Err(unlike) = self.config().agrees_with(epoch) else { return };

@@ -10,7 +10,7 @@ use paxosd_core::types::{FormatVersion, Incarnation};
 use paxosd_http::link::{
     Identity, InboundConfig, InboundLinks, LinkEvent, Links, LinksConfig, Listed, NodeNames,
 };
-use paxosd_http::{ClientLimits, ClusterId, HttpClient, SharedPorts};
+use paxosd_http::{Address, ClientLimits, ClusterId, HttpClient, SharedPorts};
 use rand_chacha::ChaCha20Rng;
 use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
 use tokio::sync::{Barrier, mpsc, watch};
@@ -29,6 +29,7 @@ use super::limits::Ports;
 use super::metrics::Metrics;
 use super::names::KnownNames;
 use super::neighbours::Neighbours;
+use super::own_host::own_listener;
 use super::peers::relay::{self, Relay};
 use super::peers::{Directory, Peers};
 use super::proposer::{self};
@@ -73,7 +74,7 @@ impl PreparedNode {
         neighbours: Arc<Neighbours>,
         failed: Failure,
     ) -> anyhow::Result<Self> {
-        let roster = neighbours.roster(config, &me);
+        let (roster, life) = neighbours.machine(config, &me);
         let in_file = config.node(me.id).cloned();
         let config = roster::applied(config, roster.borrow().as_ref());
         let me =
@@ -124,7 +125,7 @@ impl PreparedNode {
             peers: Peers::new(me.id, links.clone(), neighbours.clone(), directory)
                 .with_relay(Relay::new(&me, &config, clock)),
             links,
-            http: HttpClient::with_tls(&client_limits(&config), access.tls())
+            http: http_client(settings.subscribe(), me.clone(), &access)
                 .showing(access.bearer())
                 .through(shared_ports)
                 .strictly_within(cluster.clone()),
@@ -143,6 +144,7 @@ impl PreparedNode {
             join_marker: OnceLock::new(),
             removing_file: watch::Sender::new(None),
             roster,
+            life,
             names: known_names,
             local: OnceLock::new(),
             leader: watch::Sender::new(None),
@@ -262,6 +264,17 @@ fn shared_ports(current: watch::Receiver<Arc<Config>>, own_host: String) -> Shar
         let entrance = current.borrow().peer_entrance(&own_host, &address.host, address.port)?;
         Some((entrance.port, entrance.prefix))
     })
+}
+
+/// The client with which `me` calls nodes. Those of its own machine need no DNS.
+fn http_client(
+    current: watch::Receiver<Arc<Config>>,
+    me: NodeConfig,
+    access: &Access,
+) -> HttpClient {
+    let limits = client_limits(&current.borrow());
+    let alias = move |address: &Address| own_listener(&current.borrow(), &me, address);
+    HttpClient::with_alias(&limits, access.tls(), Arc::new(alias))
 }
 
 /// A random generator with a seed from the operating system.

@@ -71,7 +71,8 @@ pub fn load(file: &Path) -> Option<Roster> {
 
 /// Replaces the file, unless it has this roster already. Without a roster, deletes it.
 pub fn store(file: &Path, roster: Option<&Roster>) -> Result<(), DiskError> {
-    if load(file).as_ref() == roster {
+    let parts = |it: &Roster| (it.epoch().id(), it.notes().clone());
+    if load(file).as_ref().map(parts) == roster.map(parts) {
         return Ok(());
     }
     let Some(roster) = roster else {

@@ -129,6 +129,8 @@ pub(super) struct State {
     pub(super) has_etcd_flags: Option<bool>,
     /// The file that tells a learner to form no empty cluster.
     pub(super) join_marker: Option<String>,
+    /// Whether an epoch has removed its machine.
+    pub(super) is_removed: Option<bool>,
     /// The second processes that the node refuses.
     pub(super) twins: Vec<Twin>,
     /// The health checks and the metrics. Older nodes do not send them here.

@@ -11,6 +11,9 @@ pub struct TableReport {
     pub machines: Vec<TableMachine>,
     /// A digest of the node's file without its machines, which may lag.
     pub settings: String,
+    /// Why the machines of that file do not count, if they do not.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub void_line: Option<String>,
 }
 
 /// A machine in the table.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use hyper::{Response, StatusCode};
 use paxosd_core::paxos::log_file::ValueAt;
+use paxosd_core::paxos::machines::ServiceRefusal;
 use paxosd_core::types::{AcceptorId, Ballot, FormatVersion, Index, NodeId, Role};
 use paxosd_http::body::json as json_answer;
 use paxosd_http::{Body, Problem, Query};
@@ -81,6 +82,8 @@ impl AdminService {
             let edit = edit.or(report::pending_edit(&self.shared, &self.gossip).await);
             let state = state.with("file", &edit).with("table", &report::table(&self.shared));
             let state = state.with("is_cut_off", &self.shared.is_cut_off());
+            let is_removed = self.shared.life.refusal() == Some(ServiceRefusal::Removed);
+            let state = state.with("is_removed", &is_removed);
             let detours: Vec<u8> =
                 self.shared.peers.detours().into_keys().map(NodeId::get).collect();
             let state = state.with("detours", &detours).with("linked", &self.linked());

@@ -9,7 +9,7 @@ use paxosd_http::body::json as json_answer;
 use paxosd_http::{Body, Query};
 use paxosd_node::acceptor::{AcceptorHandle, AcceptorState};
 use paxosd_node::client::{LOADING, LearnerClient, NOT_CAUGHT_UP};
-use paxosd_node::readiness::{QuorumProbe, SECOND_CLUSTER, is_second_cluster};
+use paxosd_node::readiness::{QuorumProbe, SECOND_CLUSTER, is_second_cluster, voter_fault};
 use paxosd_survey::ONLY_CLUSTER;
 use serde::Serialize;
 use serde_json::json;
@@ -46,6 +46,7 @@ impl Check {
 impl AdminService {
     pub(crate) async fn health(&self, request: &Request<Incoming>) -> Response<Body> {
         let mut checks = self.checks().await;
+        checks.extend(self.member_check());
         checks.extend(self.quorum_check(Query::of(request.uri())).await);
         checks.extend(self.disk_check());
         let healthy = checks.iter().all(|check| check.ok);
@@ -67,6 +68,11 @@ impl AdminService {
         }
         let status = if healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
         json_answer(status, &body)
+    }
+
+    /// Fails if the machine refuses its callers.
+    fn member_check(&self) -> Option<Check> {
+        Some(Check::failed("member", self.shared.life.refusal()?.reason()))
     }
 
     /// Fails if the disk hangs or is read-only. The node stays ready, because it may serve reads.
@@ -117,9 +123,11 @@ impl AdminService {
     }
 
     /// With `?connected`, a node that is cut off is not ready either. That is for load balancers.
-    /// An older node ignores the option, so the same check works during an upgrade.
+    /// An older node ignores the option, so the same check works during an upgrade. `?reached` is for
+    /// whoever restarts the nodes in turn.
     pub(crate) async fn readyz(&self, request: &Request<Incoming>) -> HttpResult {
         let mut checks = self.checks().await;
+        checks.extend(self.member_check());
         checks.extend(self.quorum_check(Query::of(request.uri())).await);
         if Query::of(request.uri()).flag("connected", false)? {
             checks.push(if self.shared.is_cut_off() {
@@ -127,6 +135,11 @@ impl AdminService {
             } else {
                 Check::passed("connected")
             });
+        }
+        if Query::of(request.uri()).flag("reached", false)? {
+            let fault = voter_fault(&self.shared);
+            checks
+                .push(fault.map_or(Check::passed("reached"), |why| Check::failed("reached", why)));
         }
         probe(request, &checks)
     }

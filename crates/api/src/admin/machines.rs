@@ -1,19 +1,23 @@
 //! The calls with which commands and machines change and spread the table of machines.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
 use paxosd_core::paxos::machines::{CallRefusal, FileEdit, MACHINES_KEY, MemberCall, Roster};
 use paxosd_core::types::Epoch;
+use paxosd_core::types::machines::Entry;
 use paxosd_http::body::{BodyLimit, json as json_answer, read_json};
-use paxosd_http::{Problem, Query};
+use paxosd_http::tls::{Certificate, Secured};
+use paxosd_http::{Caller, Needs, Problem, Query};
 use paxosd_node::audit::Origin;
 use paxosd_node::client::problem::stopping;
 use paxosd_node::gossip::Call;
 use paxosd_node::machines::calls::{
     CallRequest, CallResponse, address_fault, ask_leader, run_here,
 };
+use paxosd_node::machines::epochs::{self, KnownEpoch};
 use paxosd_node::machines::joins::{self, JoinRequest, NAME_BYTES_MAX};
 use paxosd_storage::roster::TableEpoch;
 use serde::Deserialize;
@@ -46,7 +50,7 @@ impl MembersService {
         let mut is_agreed = self.shared.config().lines().is_some();
         match &wanted.call {
             // These need no `api.admin_calls`, because their caller chooses no member.
-            MemberCall::Read => {}
+            MemberCall::Read | MemberCall::Arrive(..) => {}
             MemberCall::Start(_, name) => check_name(name.as_deref())?,
             MemberCall::Edit(epoch, edit) => is_agreed = self.is_confirmed(*epoch, edit).await,
             MemberCall::Add(_)
@@ -54,6 +58,7 @@ impl MembersService {
             | MemberCall::Update(..)
             | MemberCall::Remove(_) => self.check_admin_calls(&request)?,
         }
+        let _answering = self.shared.life.member_call().await;
         let response = if !is_agreed {
             CallResponse { result: Err(CallRefusal::FilesDiffer), has_begun: false }
         } else if let Some(why) = address_fault(&self.shared, &wanted.call) {
@@ -90,9 +95,45 @@ impl MembersService {
     }
 
     pub(crate) async fn join(&self, mut request: Request<Incoming>) -> HttpResult {
+        self.check_machine(&request)?;
         let wanted: JoinRequest = parse_object(&read_json(&mut request, &JOIN_LIMIT).await?)?;
         check_name(wanted.name.as_deref())?;
         Ok(json_answer(StatusCode::OK, &joins::answer(&self.shared, &wanted).await))
+    }
+
+    /// The caller may be a machine that this one does not list, so the guard cannot decide.
+    pub(crate) async fn compare_epochs(&self, mut request: Request<Incoming>) -> HttpResult {
+        let certificate = self.check_machine(&request)?;
+        let caller = match self.shared.access.guard().admit(Needs::Node, &request) {
+            Err(problem) if certificate.is_none() => return Err(problem),
+            caller => caller.ok(),
+        };
+        let limit = BodyLimit { bytes_max: 64 << 10, ..JOIN_LIMIT };
+        let KnownEpoch { epoch } = parse_object(&read_json(&mut request, &limit).await?)?;
+        let is_shown = |it: &Entry| {
+            certificate.as_ref().is_some_and(|shown| shown.is_of(&it.machine.address.host))
+        };
+        let proven = epoch
+            .filter(|it| caller == Some(Caller::Node) || it.table().entries.iter().any(is_shown));
+        Ok(json_answer(StatusCode::OK, &epochs::answer(&self.shared, proven.as_ref())))
+    }
+
+    /// Refuses a caller that cannot be a machine, listed or not. Returns its certificate.
+    fn check_machine(
+        &self,
+        request: &Request<Incoming>,
+    ) -> Result<Option<Arc<Certificate>>, Problem> {
+        // Otherwise the port is also that of the callers.
+        if self.shared.config().sharing_machine(&self.shared.me.name).is_none() {
+            return Err(Problem::not_found("Only a machine's peer port takes this call"));
+        }
+        let (guard, secured) = (self.shared.access.guard(), request.extensions().get::<Secured>());
+        let shown = secured.and_then(|it| it.certificate.clone());
+        match shown.filter(|it| it.is_of_a_node() && guard.peers.include(it)) {
+            None if guard.needs_tls => Err(Problem::forbidden("Certificate required")
+                .detail("only machines make this call, with TLS and the certificate of a peer")),
+            certificate => Ok(certificate),
+        }
     }
 
     async fn run(&self, request: CallRequest, timeout: Duration) -> Result<CallResponse, Problem> {

@@ -21,6 +21,7 @@ impl AdminService {
         gauges.has_leader.set(i64::from(leader.is_some()));
         gauges.leader_id.set(leader.map_or(0, |leader| i64::from(leader.get())));
         gauges.cut_off.set(i64::from(self.shared.is_cut_off()));
+        gauges.refuses_callers.set(i64::from(self.shared.life.refusal().is_some()));
         gauges.detours.set(u64::try_from(self.shared.peers.detours().len()).unwrap_or(u64::MAX));
         gauges.limit_used.set(self.limits().iter().map(Used::percent).max().unwrap_or(0));
         gauges.certificate_ends.set(self.shared.access.certificate_ends_s());

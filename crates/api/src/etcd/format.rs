@@ -82,7 +82,7 @@ impl Format {
     }
 
     /// An answer with an error instead of a message.
-    pub(super) fn refuse(self, error: &Error) -> Response<Body> {
+    pub(crate) fn refuse(self, error: &Error) -> Response<Body> {
         let status = StatusCode::from_u16(error.code.status());
         let status = status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         match self {

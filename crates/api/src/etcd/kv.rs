@@ -55,6 +55,9 @@ impl Etcd {
         let txn = Txn::try_from(request)?;
         self.check_rights(txn.reads(), !txn.is_read_only())?;
         let (answer, before, after) = if txn.is_read_only() {
+            if !is_linearizable {
+                self.service.first_read.cancelled().await;
+            }
             let found = self.look_up(Lookup::Txn(txn), is_linearizable).await?;
             let LookupContent::Txn(answer) = found.content else { return Err(unexpected()) };
             (answer, found.revision, found.revision)

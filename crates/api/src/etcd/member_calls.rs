@@ -44,6 +44,7 @@ impl Etcd {
         // The caller should get the reason before its own deadline.
         let timeout =
             terms.time_left().map_or(TIMEOUT_MAX, |left| TIMEOUT_MAX.min(left.mul_f64(0.9)));
+        let _answering = shared.life.member_call().await;
         let response = ask_leader(shared, call, timeout).await;
         if response.is_unknown() {
             return Err(Error::timed_out());
@@ -69,28 +70,27 @@ fn read_call(
 ) -> Result<MemberCall, Error> {
     Ok(if rpc == Rpc::MemberAdd {
         let request: MemberAddRequest = format.read(body)?;
-        let (address, is_learner) = (address_of(&request.peerURLs)?, request.isLearner);
+        let (address, is_learner) = (address_of(&request.peerURLs, scheme)?, request.isLearner);
         MemberCall::Add(NewMachine { id, address, is_learner, replaces: None, number_min: 0 })
     } else if rpc == Rpc::MemberUpdate {
         let request: MemberUpdateRequest = format.read(body)?;
-        let address = address_of(&request.peerURLs)?;
-        if !Url::all_in(&request.peerURLs).any(|url| url.scheme() == scheme) {
-            return Err(Error::invalid(format!(
-                "all peers use {scheme}; to change that, stop all members, and change their flags"
-            )));
-        }
-        MemberCall::Update(MemberId(request.ID), address)
+        MemberCall::Update(MemberId(request.ID), address_of(&request.peerURLs, scheme)?)
     } else {
         let id = MemberId(format.read::<MemberIdRequest>(body)?.ID);
         if rpc == Rpc::MemberRemove { MemberCall::Remove(id) } else { MemberCall::Promote(id) }
     })
 }
 
-fn address_of(urls: &[String]) -> Result<PeerAddress, Error> {
+fn address_of(urls: &[String], scheme: &str) -> Result<PeerAddress, Error> {
     let urls: Option<Vec<Url>> = urls.iter().map(|it| it.parse().ok()).collect();
-    let best = urls.into_iter().flatten().max_by_key(Url::rank);
-    best.map(Url::peer_address)
-        .ok_or_else(|| Error::invalid("etcdserver: given member URLs are invalid"))
+    let urls = urls.filter(|it| !it.is_empty());
+    let urls = urls.ok_or_else(|| Error::invalid("etcdserver: given member URLs are invalid"))?;
+    let best = urls.into_iter().filter(|url| url.scheme() == scheme).max_by_key(Url::rank);
+    best.map(Url::peer_address).ok_or_else(|| {
+        Error::invalid(format!(
+            "all peers use {scheme}; to change that, stop all members, and change their flags"
+        ))
+    })
 }
 
 /// Clients know etcd's errors by their text.

@@ -47,9 +47,11 @@ use paxosd_node::audit::{Origin, range_of};
 use paxosd_node::client::{Changed, KvClient};
 use paxosd_node::gossip::GossipHandle;
 use paxosd_node::metrics::CountedCall;
+use paxosd_node::readiness::first_read;
 use serde_json::json;
 use tokio::sync::OnceCell;
 use tokio::sync::watch::Receiver;
+use tokio_util::sync::CancellationToken;
 
 use self::chunks::Chunks;
 pub(super) use self::error::{refused, revoked};
@@ -103,6 +105,8 @@ pub(super) struct EtcdService {
     /// A learner tells it.
     cluster_id: OnceCell<u64>,
     member_id: u64,
+    /// Serializable reads and watches wait for it.
+    first_read: CancellationToken,
 }
 
 impl EtcdService {
@@ -110,6 +114,7 @@ impl EtcdService {
         let users = UsersService::new(shared.clone(), kv.clone());
         Self {
             member_id: members::id_of(&shared, shared.me.id),
+            first_read: first_read(&shared, kv.clone()),
             last_urls: advertised::remember(&shared, gossip.clone()),
             shared,
             kv,
@@ -297,6 +302,9 @@ impl Etcd {
         counted: &mut CountedCall,
         mut request: Request<Incoming>,
     ) -> Result<Response<Body>, Error> {
+        if rpc == Rpc::Watch {
+            self.service.first_read.cancelled().await;
+        }
         let (answers, gone, mut response) = Answers::begin(format, mem::take(counted));
         let (service, ending) = (self.service.clone(), answers.clone());
         let (bytes_max, _) = self.bytes_max();

@@ -16,7 +16,7 @@ use paxosd_http::body::{BodyError, BodySender, JSON};
 use paxosd_http::budget::{Budgets, hold};
 use paxosd_http::{Body, PollOnWake, grpc};
 use paxosd_node::client::{CallError, Parts, RangeRead, permit_for};
-use paxosd_node::readiness::machine_fault;
+use paxosd_node::readiness::lasting_voter_fault;
 use prost::Message as _;
 
 use super::format::{Answers, Format};
@@ -57,13 +57,15 @@ impl EtcdService {
     /// `etcdctl endpoint health` takes that error for a sign of health.
     async fn check_quorum(&self) -> Result<(), Error> {
         self.kv.revision(true, self.shared.client_timeout()).await?;
-        self.check_vote()
+        self.check_vote().await
     }
 
     /// After that command has passed, a rolling restart stops the next machine.
-    fn check_vote(&self) -> Result<(), Error> {
-        let fault = machine_fault(&self.shared).filter(|_| self.shared.config().etcd.quorum_health);
-        fault.map_or(Ok(()), |why| Err(Error::unavailable(why)))
+    async fn check_vote(&self) -> Result<(), Error> {
+        if !self.shared.config().etcd.quorum_health {
+            return Ok(());
+        }
+        lasting_voter_fault(&self.shared).await.map_or(Ok(()), |why| Err(Error::unavailable(why)))
     }
 }
 
@@ -114,7 +116,9 @@ impl Etcd {
     async fn read_range(&self, request: RangeRequest) -> Result<RangeRead, Error> {
         let is_linearizable = !request.serializable;
         if is_linearizable && request.key == HEALTH_KEY && request.range_end.is_empty() {
-            self.service.check_vote()?;
+            Box::pin(self.service.check_vote()).await?;
+        } else if !is_linearizable {
+            self.service.first_read.cancelled().await;
         }
         let range = Range::try_from(request)?;
         let read =

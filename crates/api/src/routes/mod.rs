@@ -8,7 +8,7 @@ use paxosd_core::types::Role;
 use paxosd_etcd::Rpc;
 use paxosd_http::routes::RouteError;
 use paxosd_http::{Needs, Right, Router, duplex, link};
-use paxosd_node::machines::{EPOCH_PATH, calls, joins};
+use paxosd_node::machines::{EPOCH_PATH, calls, epochs, joins};
 
 use super::kv::Overview;
 
@@ -36,6 +36,7 @@ pub(super) enum Endpoint {
     MoveLeader,
     ChangeMachines,
     Join,
+    CompareEpochs,
     TakeEpoch,
     Prepare,
     Accept,
@@ -153,6 +154,7 @@ const fn own_routes(role: Role) -> &'static [Route] {
             (Method::POST, "/members/leader", ADMINISTER, Endpoint::MoveLeader),
             (Method::POST, calls::PATH, ADMINISTER, Endpoint::ChangeMachines),
             (Method::POST, joins::PATH, OPEN, Endpoint::Join),
+            (Method::POST, epochs::PATH, OPEN, Endpoint::CompareEpochs),
             (Method::GET, "/requests/{id}", OUTCOME, Endpoint::Request),
         ],
         Role::Acceptor => &[
@@ -265,6 +267,7 @@ impl Endpoint {
             Self::MoveLeader => "/members/leader",
             Self::ChangeMachines => calls::PATH,
             Self::Join => joins::PATH,
+            Self::CompareEpochs => epochs::PATH,
             Self::TakeEpoch => EPOCH_PATH,
             Self::Prepare => "/prepare",
             Self::Accept => "/accept",

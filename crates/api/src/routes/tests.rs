@@ -56,6 +56,7 @@ const DECISIONS: &[(&str, &str)] = &[
     ("POST /members/leader", "administer"),
     ("POST /members/machines", "administer"),
     ("POST /members/join", ""),
+    ("POST /members/epoch", ""),
     ("POST /peer/epoch", "node"),
     ("POST /prepare", "administer"),
     ("POST /accept", "administer"),

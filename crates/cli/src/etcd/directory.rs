@@ -6,6 +6,7 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf, absolute};
 
 use paxosd_config::{Config, Env, MachineConfig, variable};
+use paxosd_node::access::guessable_key_file;
 use paxosd_storage::roster;
 use serde_yaml::Value;
 
@@ -15,6 +16,9 @@ use crate::backup::Replacement;
 use crate::exit::{Exit, Failure};
 
 const MEMBERS: &str = "members.yaml";
+
+/// Begins the line of a join marker that has the members to ask.
+const LIST_LINE: &str = "initial-cluster: ";
 
 /// The image sets this variable.
 const DATA_DIR: &str = "PAXOSD__DATA_DIR";
@@ -132,9 +136,28 @@ impl DataDir {
         !self.path.join(MEMBERS).exists()
     }
 
-    /// Whether `paxosd restore` has prepared it for a single member.
-    pub(super) fn is_restored(&self) -> bool {
-        self.path.join("learner1").exists()
+    /// Whether a start has tried to join a cluster. Version 0.3.0 left only the key that it guessed.
+    pub(super) fn has_begun_to_join(&self) -> bool {
+        let has_guessed = self.key_file().exists() && guessable_key_file(&self.key_file()).exists();
+        self.join_markers().next().is_some() || has_guessed && !self.config_file().exists()
+    }
+
+    /// The `--initial-cluster` of that start. Some tools give it only while the directory is empty.
+    pub(super) fn join_list(&self) -> Option<String> {
+        let mut texts = self.join_markers().flat_map(fs::read_to_string);
+        texts.find_map(|text| Some(text.trim().strip_prefix(LIST_LINE)?.to_owned()))
+    }
+
+    /// Stores that the machine `own` joins a cluster, so that it never forms an empty one.
+    pub(super) fn mark_joining(&self, own: &str, flags: &Flags) -> io::Result<()> {
+        let list = flags.text("initial-cluster").map(|list| format!("{LIST_LINE}{list}\n"));
+        write(&self.path.join(Config::join_marker_name(own)), &list.unwrap_or_default())
+    }
+
+    /// A member gets its name from the cluster, so there can be several.
+    fn join_markers(&self) -> impl Iterator<Item = PathBuf> {
+        let files = fs::read_dir(&self.path).into_iter().flatten().flatten().map(|it| it.path());
+        files.filter(|it| it.to_string_lossy().ends_with(&Config::join_marker_name("")))
     }
 
     /// The `limits.frame_bytes_max` of the last start, if that has raised it.
@@ -182,14 +205,14 @@ impl DataDir {
         (config, env): (&str, &Env),
     ) -> Result<(), Failure> {
         let failed = |error| self.unwritable(&error);
-        roster::store(&self.roster_file(), members.roster.as_ref()).map_err(anyhow::Error::new)?;
-        if flags.joins()? {
-            let marker = Config::join_marker_name(&members.own_machine());
-            write(&self.path.join(marker), "").map_err(failed)?;
+        let own = members.own_machine();
+        if flags.joins()? && !self.path.join(Config::join_marker_name(&own)).exists() {
+            self.mark_joining(&own, flags).map_err(failed)?;
         }
+        roster::store(&self.roster_file(), members.roster.as_ref()).map_err(anyhow::Error::new)?;
         write(&self.config_file(), config).map_err(failed)?;
         if let Some(restored) = &self.restored {
-            restored.import_once(self, &members.own_machine(), env, flags)?;
+            restored.import_once(self, &own, env, flags)?;
         }
         super::key::store(self, members, flags).map_err(failed)?;
         // The list comes last, so an interrupted first start is repeated.

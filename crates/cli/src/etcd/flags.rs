@@ -69,6 +69,11 @@ impl Flags {
         }
     }
 
+    /// The URL at which the other members call this one, if a flag names it.
+    pub(super) fn advertised(&self) -> Result<Option<Url>, Failure> {
+        Ok(self.urls("initial-advertise-peer-urls")?.into_iter().max_by_key(Url::rank))
+    }
+
     /// The items between the commas of a value.
     pub(super) fn list(&self, name: &str) -> Vec<&str> {
         let items = self.text(name).unwrap_or_default().split(',');

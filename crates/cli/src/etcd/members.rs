@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use paxosd_config::{MachineConfig, Url, not_a_label};
-use paxosd_core::paxos::machines::Roster;
+use paxosd_core::paxos::machines::{NamedAddress, Roster};
 use paxosd_core::types::Role;
 use paxosd_core::types::machines::{self, PeerAddress};
 use paxosd_core::types::xxh3::xxh3_64;
@@ -17,10 +17,6 @@ use crate::exit::Failure;
 
 /// Where etcd listens for its peers, unless a flag says otherwise.
 pub(super) const PEER_URL: &str = "http://localhost:2380";
-
-const NO_DATA: &str = "check --data-dir. If the cluster has grown, list today's members in \
-    --initial-cluster, and copy node.key from one of them. The state `new` would begin another, \
-    empty cluster";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Members {
@@ -61,71 +57,60 @@ pub(super) struct Machine {
 }
 
 impl Members {
-    /// The members that `dir` has stored, or else those of the flags.
-    pub(super) fn of(flags: &mut Flags, dir: &DataDir) -> Result<Self, Failure> {
-        let advertised = flags
-            .urls("initial-advertise-peer-urls")?
-            .into_iter()
-            .max_by_key(Url::rank)
-            .map(Url::peer_address);
-        let mut members = Self::listed(flags, dir)?;
-        if let Some(new) = advertised
-            && members.last_advertised.replace(new.clone()).is_some_and(|old| old != new)
-        {
-            members.move_itself(new);
-        }
-        Ok(members)
-    }
-
-    fn listed(flags: &mut Flags, dir: &DataDir) -> Result<Self, Failure> {
-        let (given, joins) = (Self::given(flags), flags.joins()?);
+    /// The members that `dir` has stored, or else those of its restore or of the flags.
+    pub(super) fn of(flags: &Flags, dir: &DataDir) -> Result<Self, Failure> {
+        let given =
+            Self::given(flags).map(|it| Self { last_given: Some(it.peer_urls.clone()), ..it });
         let Some(mut stored) = dir.members()? else {
-            if let Some(restored) = &dir.restored {
-                return Self::restored(&restored.members, flags)?.beside(given.ok(), flags, dir);
-            }
-            if joins && given.as_ref().is_ok_and(Self::is_alone) && !dir.is_restored() {
-                return Err(wrong(
-                    "the state is `existing`, but there is no data and no other member",
-                )
-                .hint(NO_DATA));
-            }
-            return given.map(|it| Self { last_given: Some(it.peer_urls.clone()), ..it });
+            let Some(restored) = &dir.restored else { return given };
+            return Ok(Self::restored(&restored.members, flags)?.beside(given.ok(), dir));
         };
         stored.roster = roster::load(&dir.roster_file());
         if !dir.has_data(stored.own_number()) {
             stored.roster = None;
-            // It must ask again, and `peer_urls` says whom.
-            if stored.joined.take().is_some() {
-                return given.map(|it| Self { last_given: Some(it.peer_urls.clone()), ..it });
+            // It must ask again, and only the flags say whom.
+            let lists_more = stored.is_alone() && given.as_ref().is_ok_and(|it| !it.is_alone());
+            if stored.joined.is_some() || lists_more {
+                return given;
             }
         }
         if let Ok(given) = &given {
             stored.find_strangers(given);
         }
-        if stored.roster.is_some() || stored.joined.is_some() {
-            if let Some(given) = given.ok().filter(|_| flags.text("initial-cluster").is_some()) {
-                stored.move_in_table(&given, flags);
-            }
-            return Ok(stored);
+        Ok(stored)
+    }
+
+    /// Takes the addresses that have changed in the flags since the last start.
+    pub(super) fn follow_flags(&mut self, flags: &mut Flags) -> Result<(), Failure> {
+        if flags.text("initial-cluster").is_some() {
+            self.follow_list(Self::given(flags).ok(), flags);
         }
-        let wants_others = joins && given.as_ref().is_ok_and(|it| !it.is_alone());
-        if wants_others && stored.is_alone() {
-            return Err(wrong("this member has formed a cluster alone, so it cannot join others")
-                .hint("to join, give it an empty --data-dir; to grow, use `etcdctl member add`"));
-        }
-        if flags.text("initial-cluster").is_none() {
-            return Ok(stored);
-        }
-        let given = given.ok().filter(|it| it.name == stored.name);
-        if let Some(given) =
-            given.as_ref().filter(|it| it.peer_urls.keys().eq(stored.peer_urls.keys()))
+        if let Some(new) = flags.advertised()?.map(Url::peer_address)
+            && self.last_advertised.replace(new.clone()).is_some_and(|old| old != new)
         {
-            stored.move_to(&given.peer_urls, flags);
+            self.move_itself(new);
         }
-        if given.is_none_or(|it| it.peer_urls != stored.peer_urls) {
+        Ok(())
+    }
+
+    fn follow_list(&mut self, given: Option<Self>, flags: &mut Flags) {
+        if self.roster.is_some() || self.joined.is_some() {
+            if let Some(given) = given {
+                self.move_in_table(given, flags);
+            }
+            return;
+        }
+        let given = given.filter(|it| self.has_names_of(it));
+        if let Some(given) = &given {
+            self.move_to(&given.peer_urls, flags);
+        }
+        if given.is_none_or(|it| it.peer_urls != self.peer_urls) {
             flags.warn("--name and --initial-cluster are ignored: those of the first start count");
         }
-        Ok(stored)
+    }
+
+    fn has_names_of(&self, other: &Self) -> bool {
+        self.name == other.name && self.peer_urls.keys().eq(other.peer_urls.keys())
     }
 
     /// Takes the addresses that somebody has changed in the flags. Addresses decide no quorum.
@@ -141,20 +126,21 @@ impl Members {
     }
 
     /// The same with a table. The other machines follow when most of them have the same change.
-    fn move_in_table(&mut self, given: &Self, flags: &mut Flags) {
+    fn move_in_table(&mut self, given: Self, flags: &mut Flags) {
         let Some(roster) = &mut self.roster else { return };
         let last = self.last_given.get_or_insert_with(|| given.peer_urls.clone());
-        for Machine { member, url, .. } in given.first_machines() {
-            let listed = roster.machines().into_iter().rfind(|it| it.etcd_name() == member);
-            let Some(machine) = listed else { continue };
-            let before = last
-                .insert(member.clone(), url.to_string())
-                .and_then(|it| it.parse().ok())
-                .map(Url::peer_address);
-            let address = url.clone().peer_address();
-            if before.as_ref() != Some(&address) && machine.address != address {
-                flags.warn(format!("by --initial-cluster, {member} has moved to {url}"));
-                roster.on_flag(machine.number, address);
+        let Some(moved) = roster.on_list(&given.name, &parsed(last), &given.first_list()) else {
+            return flags.warn(
+                "--initial-cluster is ignored: it gives a member the name or the URL of another",
+            );
+        };
+        let known = roster.machines();
+        for (name, url) in given.peer_urls {
+            if moved.iter().any(|it| it.etcd_name() == name) {
+                flags.warn(format!("by --initial-cluster, {name} has moved to {url}"));
+            }
+            if known.iter().any(|it| it.etcd_name() == name) {
+                last.insert(name, url);
             }
         }
     }
@@ -162,7 +148,7 @@ impl Members {
     /// This member listens at `address`. That changes the table only if it is alone.
     fn move_itself(&mut self, address: PeerAddress) {
         if let Some(roster) = &mut self.roster {
-            roster.on_flag(roster.own().number, address);
+            roster.on_own_address(address);
         }
     }
 
@@ -201,7 +187,7 @@ impl Members {
         }
     }
 
-    fn given(flags: &Flags) -> Result<Self, Failure> {
+    pub(super) fn given(flags: &Flags) -> Result<Self, Failure> {
         let name = flags.text("name").unwrap_or("default").to_owned();
         let advertised = flags.urls("initial-advertise-peer-urls")?;
         let mut listed = Vec::new();
@@ -240,21 +226,17 @@ impl Members {
         Self::new(own, urls.collect::<Result<_, String>>().map_err(wrong)?)
     }
 
-    /// Compares restored members with those that are `given`. A restore without a list, on each
-    /// machine, would otherwise make several clusters.
-    fn beside(self, given: Option<Self>, flags: &Flags, dir: &DataDir) -> Result<Self, Failure> {
-        let given = given.filter(|it| !it.is_alone());
-        if given.as_ref().is_some_and(|it| it.peer_urls.keys().ne(self.peer_urls.keys()))
-            || !self.is_alone() && flags.text("name").is_some_and(|it| it != self.name)
-        {
-            return Err(wrong(
-                "the restore had other members, or another --name, than these flags",
-            )
-            .hint("restore on each member with its --name and --initial-* flags"));
-        }
-        let last_given = given.as_ref().map(|it| it.peer_urls.clone());
+    /// Restored members, whose flags are `given`.
+    fn beside(self, given: Option<Self>, dir: &DataDir) -> Self {
+        let Some(given) = given.filter(|it| !it.is_alone() && self.has_names_of(it)) else {
+            return self;
+        };
         // If the stored list was deleted, members may have moved since the restore.
-        Ok(Self { last_given, ..given.filter(|_| Restored::is_recorded_in(dir)).unwrap_or(self) })
+        if Restored::is_recorded_in(dir) {
+            given
+        } else {
+            Self { last_given: given.last_given, ..self }
+        }
     }
 
     fn new(name: &str, mut listed: Vec<(&str, Url)>) -> Result<Self, Failure> {
@@ -298,6 +280,23 @@ impl Members {
         lines.iter().map(machine).collect()
     }
 
+    /// This member and the others, where they are now.
+    pub(super) fn addresses(&self) -> (Option<NamedAddress>, Vec<NamedAddress>) {
+        let (mut all, number) = (self.machines(false), self.own_number());
+        let own = all.extract_if(.., |it| it.number == number).next();
+        let named = |it: Machine| (it.member, it.url.peer_address());
+        (own.map(named), all.into_iter().map(named).collect())
+    }
+
+    pub(super) fn first_list(&self) -> Vec<NamedAddress> {
+        parsed(&self.peer_urls)
+    }
+
+    /// The URL of this member in that list.
+    pub(super) fn first_url(&self) -> &str {
+        self.peer_urls.get(&self.name).map_or("", String::as_str)
+    }
+
     fn first_machines(&self) -> impl Iterator<Item = Machine> {
         let is_a_node =
             |name: &str| name.trim_end_matches(char::is_numeric).parse::<Role>().is_ok();
@@ -335,4 +334,9 @@ impl Members {
         let names: Vec<&str> = self.peer_urls.keys().map(String::as_str).collect();
         format!("etcd-{:08x}", xxh3_64(names.join(",").as_bytes()) >> 32)
     }
+}
+
+fn parsed(urls: &BTreeMap<String, String>) -> Vec<NamedAddress> {
+    let address = |url: &String| url.parse().ok().map(Url::peer_address);
+    urls.iter().filter_map(|(name, url)| Some((name.clone(), address(url)?))).collect()
 }

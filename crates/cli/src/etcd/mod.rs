@@ -2,11 +2,12 @@
 //!
 //! - `table` says what happens to each flag, and `flags` reads them.
 //! - `members` has the list of the first start, and `directory` keeps it. `key` makes their key.
-//! - `restored` takes over what etcd's tools have restored.
+//! - `restored` takes over what etcd's tools have restored. `facts` tells the core all this.
 //! - `ports` and `settings` translate the other flags, after `urls` and `auto_tls`.
 
 mod auto_tls;
 mod directory;
+mod facts;
 mod flags;
 mod key;
 mod members;
@@ -21,6 +22,7 @@ mod urls;
 use std::fs::{self, File};
 
 use paxosd_config::{Client, Config, Env, MachineConfig};
+use paxosd_core::paxos::machines::{Peers, Start};
 
 use self::directory::DataDir;
 use self::flags::Flags;
@@ -28,7 +30,7 @@ use self::members::Members;
 use super::args::{EtcdArgs, RunArgs};
 use super::exit::{Exit, Failure};
 use super::join::Joining;
-use super::{daemon, output};
+use super::{daemon, output, start};
 
 /// The first lines of the file.
 const HEAD: &str = "# Made from etcd's flags. Each machine has its own file, with its own URLs.";
@@ -44,12 +46,18 @@ pub(super) fn etcd(args: &EtcdArgs, env: &Env) -> Result<(), Failure> {
     env.retain(|name, _| name.starts_with("PAXOSD__"));
     urls::pick_ports(&mut flags)?;
     let dir = DataDir::of(&flags)?.with_variable(&env);
-    let mut members = Members::of(&mut flags, &dir)?;
-    let lock = if flags.is_on("print-config") {
-        None
-    } else {
-        ask_cluster(flags.clone(), &mut members, &dir, &env)?
-    };
+    let mut lock = None;
+    let mut members = decide(&mut flags, &dir, |flags, members| {
+        if flags.is_on("print-config") {
+            // It calls nobody, and prints what the flags say.
+            return Ok(if dir.has_data(members.own_number()) {
+                Peers::Silent
+            } else {
+                Peers::NoTable
+            });
+        }
+        ask_cluster(flags.clone(), members, (&dir, &mut lock), &env)
+    })?;
     let config = configure(&mut flags, &members, &dir, &env)?;
     let text = config.text();
     dir.win_over_variable(&mut env, &mut flags, &config, &members.own_machine())?;
@@ -75,40 +83,65 @@ pub(super) fn etcd(args: &EtcdArgs, env: &Env) -> Result<(), Failure> {
     daemon::run(&RunArgs { config, name, host: None, parent: None }, &env, &flags.warnings)
 }
 
+/// The members with which this one starts, if it may. `ask` calls them.
+fn decide(
+    flags: &mut Flags,
+    dir: &DataDir,
+    mut ask: impl FnMut(&Flags, &mut Members) -> Result<Peers, Failure>,
+) -> Result<Members, Failure> {
+    let mut members = Members::of(flags, dir)?;
+    let lacks_list = flags.text("initial-cluster").is_none() && !dir.has_data(members.own_number());
+    if let Some(list) = dir.join_list().filter(|_| lacks_list) {
+        flags.replace("initial-cluster", list);
+        members = Members::of(flags, dir)?;
+    }
+    let facts = facts::gather(flags, &members, dir)?;
+    members.follow_flags(flags)?;
+    match start::decide(facts, || ask(flags, &mut members))? {
+        Start::Refuse(why) => return Err(facts::explain(why, &members, dir)),
+        Start::Join => flags.replace("initial-cluster-state", "existing".to_owned()),
+        Start::Ask | Start::Form | Start::Resume => {}
+    }
+    Ok(members)
+}
+
 /// Lets an empty member ask for its place, and one with data for members that it does not know.
-/// Returns the lock of the directory if it has.
+/// It takes the `lock` of the directory first.
 fn ask_cluster(
     mut flags: Flags,
     members: &mut Members,
-    dir: &DataDir,
+    (dir, lock): (&DataDir, &mut Option<File>),
     env: &Env,
-) -> Result<Option<File>, Failure> {
+) -> Result<Peers, Failure> {
     let has_data = dir.has_data(members.own_number());
-    let asks = if has_data {
-        !members.strangers.is_empty()
-    } else {
-        flags.joins()? && !members.is_alone()
-    };
-    if !asks {
-        return Ok(None);
-    }
     let config = &configure(&mut flags, members, dir, env)?;
-    let Some(own) = config.machine(&members.own_machine()) else { return Ok(None) };
-    let (lock, had_key) = (dir.lock()?, dir.key_file().exists());
+    let own = config.machine(&members.own_machine()).expect("the configuration has all members");
+    let had_key = dir.key_file().exists();
+    *lock = Some(lock.take().map_or_else(|| dir.lock(), Ok)?);
+    if !has_data {
+        dir.mark_joining(&own.name, &flags).map_err(|it| dir.unwritable(&it))?;
+        if !flags.joins()? {
+            output::complain(
+                "this member has begun to join; a new cluster needs an empty --data-dir",
+            );
+        }
+    }
     key::store(dir, members, &mut flags)
         .and_then(|()| auto_tls::store(&flags, dir, own))
         .map_err(|it| dir.unwritable(&it))?;
     let guessed = fs::read(dir.key_file()).ok().filter(|_| !had_key);
     let joining = Joining { config, own, has_number: has_data, peers: members.strangers.clone() };
-    let told = if has_data { Ok(joining.try_once()) } else { joining.join() };
-    if told.is_err() && fs::read(dir.key_file()).is_ok_and(|it| Some(it) == guessed) {
+    let mut told = None;
+    let peers = if has_data { Ok(joining.try_once(&mut told)) } else { joining.join(&mut told) };
+    let has_failed = !has_data && !matches!(peers, Ok(Peers::Listed | Peers::NoTable));
+    if has_failed && fs::read(dir.key_file()).is_ok_and(|it| Some(it) == guessed) {
         // The next start may have the right token.
         fs::remove_file(dir.key_file()).ok();
     }
-    if let Some(roster) = told? {
+    if let Some(roster) = told {
         members.join(roster);
     }
-    Ok(Some(lock))
+    peers
 }
 
 fn configure(

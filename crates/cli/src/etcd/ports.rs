@@ -1,6 +1,6 @@
 //! Translates the flags for addresses and certificates.
 
-use std::net::{SocketAddr, TcpListener, ToSocketAddrs as _, UdpSocket};
+use std::net::{IpAddr, SocketAddr, TcpListener, ToSocketAddrs as _, UdpSocket};
 
 use paxosd_config::{Config, Url};
 
@@ -35,7 +35,9 @@ pub(super) fn translate(
     let mut machines = Vec::new();
     for Machine { name, member, number, ids, url } in members.machines(peers_encrypt) {
         // One member alone calls only itself, and may have moved since its first start.
-        let moved = peers.first().filter(|_| members.is_alone() && !leads_to(&url, &peers));
+        let is_advertised = flags.advertised()?.as_ref() == Some(&url);
+        let moved =
+            peers.first().filter(|_| members.is_alone() && !leads_to(&url, is_advertised, &peers));
         let url = reachable(moved.unwrap_or(&url));
         if peers.iter().chain([&url]).any(|url| url.is_https != peers_encrypt) {
             return Err(wrong(format!(
@@ -213,16 +215,19 @@ fn reachable(url: &Url) -> Url {
 }
 
 /// Whether a call of `url` arrives at one of the `listeners` of this machine.
-fn leads_to(url: &Url, listeners: &[Url]) -> bool {
+fn leads_to(url: &Url, is_advertised: bool, listeners: &[Url]) -> bool {
     let addresses = |url: &Url| -> Vec<SocketAddr> {
         (&*url.host, url.port).to_socket_addrs().into_iter().flatten().collect()
     };
-    let called = addresses(url);
-    // A name may come into DNS only later, and a certificate may have no other.
-    let is_here = called.is_empty() && url.is_https
-        || called.iter().any(|it| UdpSocket::bind((it.ip(), 0)).is_ok());
     let mut alike =
         listeners.iter().filter(|it| (it.is_https, it.port) == (url.is_https, url.port));
+    // A name may come into DNS only later, or lead to a proxy. The member reaches itself without it.
+    let is_trusted = is_advertised && url.host.parse::<IpAddr>().is_err() && !url.is_loopback();
+    let called = if is_trusted { Vec::new() } else { addresses(url) };
+    if called.is_empty() {
+        return alike.next().is_some();
+    }
+    let is_here = called.iter().any(|it| UdpSocket::bind((it.ip(), 0)).is_ok());
     alike.any(|it| {
         it.is_everywhere() && is_here || addresses(it).iter().any(|it| called.contains(it))
     })

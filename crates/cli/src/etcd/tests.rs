@@ -109,7 +109,17 @@ fn a_later_start_keeps_what_the_data_needs_and_obeys_the_state() {
     fs::write(&copied, "copy").unwrap();
     start("one", "").unwrap();
     assert_eq!(fs::read_to_string(copied).unwrap(), "copy\n");
+    fs::create_dir_all(root.path().join("one/learner1/data")).unwrap();
     assert!(start("one", &existing).unwrap_err().message.contains("formed a cluster alone"));
+}
+
+#[test]
+fn a_lone_member_keeps_a_name_that_does_not_resolve_yet() {
+    for host in ["0.0.0.0", "127.0.0.2"] {
+        let url = "--initial-advertise-peer-urls http://pod1.invalid:9";
+        let (config, _) = translated(&format!("--listen-peer-urls http://{host}:9 {url}")).unwrap();
+        assert_eq!(config.machines[0].host, "pod1.invalid");
+    }
 }
 
 #[test]
@@ -147,7 +157,7 @@ fn translated(line: &str) -> Result<(Config, String), Failure> {
     let env = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
     let mut flags = Flags::read(&words, &env)?;
     let dir = DataDir::of(&flags)?;
-    let members = Members::of(&mut flags, &dir)?;
+    let members = decide(&mut flags, &dir, |_, _| Ok(Peers::NoTable))?;
     let text = translate(&mut flags, &members, &dir)?;
     if flags.text("data-dir").is_some() {
         let _lock = dir.lock()?;

@@ -27,7 +27,7 @@ pub use self::args::InitArgs;
 pub(super) use self::file::ETC;
 use super::certs::{self, CA_FILE};
 use super::exit::{Exit, Failure};
-use super::join::PEER_LINE;
+use super::start::PEER_LINE;
 use super::{output, token};
 
 const CONFIG: &str = "cluster.yaml";
@@ -64,6 +64,14 @@ pub(super) fn init(args: &InitArgs) -> Result<(), Failure> {
             certs::write(&dir, &Config::join_marker_name(&machine.name), &text)?;
         }
     }
+    // The file on a lone machine lists nobody else. With an empty disk, it would form a cluster.
+    let lone = kept.first().filter(|_| kept.len() == 1);
+    if let Some(MachineConfig { name, .. }) = lone {
+        let (dir, others) = (args.dir.join(name), if peers.is_some() { added } else { &[] });
+        create_dir(&dir)?;
+        let text = format!("{JOINS}{}", peer_lines(&config, others));
+        certs::write(&dir, &Config::join_marker_name(name), &text)?;
+    }
     for dir in kept.iter().map(|it| args.dir.join(&it.name)).filter(|dir| dir.is_dir()) {
         certs::write(&dir, CONFIG, config.text())?;
     }
@@ -71,7 +79,8 @@ pub(super) fn init(args: &InitArgs) -> Result<(), Failure> {
     // Last, so that the machines are listed only when they have their files.
     certs::write(&admin, CONFIG, config.text())?;
     fs::remove_file(admin.join(call::UNFINISHED)).ok();
-    output::line(&next_steps(&args.dir, if peers.is_some() { &[] } else { kept }, added, is_new))
+    let told = if peers.is_some() { &[] } else { kept };
+    output::line(&next_steps(&args.dir, (lone, told), added, is_new))
 }
 
 /// The configuration in `file`, with the machines that `args` add and without the one they replace.
@@ -94,17 +103,21 @@ fn edited(args: &InitArgs, file: &str) -> Result<(Config, Option<String>), Failu
     let planned = file::edit(file, &old, (last + 1, &args.hosts), replaced)?;
     let (_, wanted) = planned.machines.split_at(planned.machines.len() - args.hosts.len());
     let Some(added) = call::add(&args.dir.join("admin"), &old, wanted, replaced)? else {
-        return Ok((planned, None));
+        // The other machines may never have had the line of a machine that a call has added.
+        let Some(machine) = replaced.and_then(|name| old.machine(name)) else {
+            return Ok((planned, None));
+        };
+        let text = format!("{}{}{}\n", planned.text(), Config::REPLACED, machine.number());
+        return Ok((Config::parse(file.to_owned(), text, &Env::new())?, None));
     };
-    let peers = old
-        .lines()
-        .into_iter()
-        .flatten()
-        .map(|it| format!("{PEER_LINE}{}\n", old.peer_url(&it.address)));
-    Ok((
-        file::edit_as_added(file, &old, &added, replaced)?,
-        Some(peers.collect::<Vec<_>>().concat()),
-    ))
+    Ok((file::edit_as_added(file, &old, &added, replaced)?, Some(peer_lines(&old, &old.machines))))
+}
+
+/// The lines of a join marker that tell its machine to ask these `machines`.
+fn peer_lines(config: &Config, machines: &[MachineConfig]) -> String {
+    let urls =
+        machines.iter().filter_map(MachineConfig::line).map(|it| config.peer_url(&it.address));
+    urls.map(|url| format!("{PEER_LINE}{url}\n")).collect::<Vec<_>>().concat()
 }
 
 /// Writes the token of the administrator, and the variables with which commands find the cluster.
@@ -147,8 +160,13 @@ pub(super) fn create_dir(dir: &Path) -> Result<(), Failure> {
     made.map_err(|error| Failure::io(format_args!("make {}", dir.display()), &error))
 }
 
-/// The commands that start the `added` machines, and tell the `kept` ones about them.
-fn next_steps(dir: &Path, kept: &[MachineConfig], added: &[MachineConfig], is_new: bool) -> String {
+/// The commands that mark a `lone` machine, start the `added` ones, and tell the `kept` ones.
+fn next_steps(
+    dir: &Path,
+    (lone, kept): (Option<&MachineConfig>, &[MachineConfig]),
+    added: &[MachineConfig],
+    is_new: bool,
+) -> String {
     let inside = |name: &str| for_shell(&dir.join(name));
     let install = format!("sudo install -o paxosd -m 400 -t {ETC}");
     let enable = ["sudo", "systemctl", "enable", "--now"].join(" ");
@@ -157,6 +175,17 @@ fn next_steps(dir: &Path, kept: &[MachineConfig], added: &[MachineConfig], is_ne
         dir.display(),
         inside("admin")
     )];
+    if let Some(MachineConfig { name, host, .. }) = lone {
+        let marker = Config::join_marker_name(name);
+        lines.push(format!(
+            "\n{name} must never form a cluster alone again, even with an empty disk."
+        ));
+        lines.push(format!(
+            "Copy {} to {host}, and run there:",
+            inside(&format!("{name}/{marker}"))
+        ));
+        lines.push(format!("  {install} {marker}"));
+    }
     for MachineConfig { name, host, .. } in added {
         lines.push(format!("\nCopy {} to {host}, and run there:", inside(name)));
         lines.push(format!("  {install} {name}/*\n  {enable} paxosd@{name}"));

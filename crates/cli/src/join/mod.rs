@@ -3,15 +3,14 @@
 
 mod ports;
 
-use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use hyper::header::CONTENT_TYPE;
 use hyper::{Method, Request, StatusCode};
-use paxosd_config::{Config, MachineConfig, Url};
-use paxosd_core::paxos::machines::Roster;
+use paxosd_config::{Config, MachineConfig};
+use paxosd_core::paxos::machines::{Peers, Roster};
 use paxosd_core::types::Role;
 use paxosd_core::types::machines::PeerAddress;
 use paxosd_http::{Address, Tls};
@@ -19,7 +18,7 @@ use paxosd_node::access::{self, Access};
 use paxosd_node::client::reason;
 use paxosd_node::machines::dialled;
 use paxosd_node::machines::joins::{CALL_TIMEOUT, JoinRequest, JoinResponse, PATH};
-use paxosd_storage::roster::{self, TableEpoch};
+use paxosd_storage::roster::TableEpoch;
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -29,9 +28,6 @@ use self::ports::Callback;
 use super::ask::anonymous_client;
 use super::exit::{Exit, Failure};
 use super::{output, token, wait_for};
-
-/// Begins the lines of a join marker that have the URLs of peers.
-pub(super) const PEER_LINE: &str = "peer: ";
 
 /// The pause between two rounds of questions, and between the questions to two peers.
 const PAUSE: Duration = Duration::from_millis(300);
@@ -71,27 +67,9 @@ enum Verdict {
     Welcome(Box<Roster>, Address),
 }
 
-/// Prepares an empty machine of `paxosd run`. It joins if `paxosd init` has added it by a call.
-pub(super) fn prepare(config: &Config, own: &MachineConfig) -> Result<(), Failure> {
-    if config.is_from_flags() || roster::has_data(&config.data_dir, own.number()) {
-        return Ok(());
-    }
-    let marker = config.join_marker(&own.node_name(Role::Learner));
-    let marker = marker.and_then(|it| fs::read_to_string(it).ok()).unwrap_or_default();
-    let urls = marker.lines().filter_map(|it| it.strip_prefix(PEER_LINE)?.parse().ok());
-    let peers: Vec<_> = urls.map(Url::peer_address).collect();
-    let found = if peers.is_empty() {
-        None
-    } else {
-        Joining { config, own, has_number: true, peers }.join()?
-    };
-    roster::store(&config.roster_file(&own.name), found.as_ref())
-        .map_err(|it| anyhow::Error::new(it).into())
-}
-
 impl Joining<'_> {
-    /// Waits until a member answers. `None` if the cluster has no table, so that the file counts.
-    pub(super) fn join(mut self) -> Result<Option<Roster>, Failure> {
+    /// Waits until a member answers for certain. If its table has this machine, sets `told`.
+    pub(super) fn join(mut self, told: &mut Option<Roster>) -> Result<Peers, Failure> {
         let listed = self.config.lines().into_iter().flatten().map(|it| it.address);
         self.peers.extend(listed.filter(|it| !self.peers.contains(it)).collect::<Vec<_>>());
         wait_for(async {
@@ -100,7 +78,7 @@ impl Joining<'_> {
                 .map(|kind| signal(kind).map_err(|it| Failure::io("watch for signals", &it)));
             let (mut terminate, mut interrupt) = (terminate?, interrupt?);
             tokio::select! {
-                joined = Box::pin(self.insist()) => return joined,
+                joined = Box::pin(self.insist()) => return joined.map(|it| it.into_fact(told)),
                 _ = terminate.recv() => {}
                 _ = interrupt.recv() => {}
             }
@@ -109,15 +87,15 @@ impl Joining<'_> {
     }
 
     /// Asks once. A machine with data starts in any case, because the quorum may need it.
-    pub(super) fn try_once(self) -> Option<Roster> {
+    pub(super) fn try_once(self, told: &mut Option<Roster>) -> Peers {
         let asked = wait_for(async {
             let request = self.listen(&watch::Sender::new(ASKS.to_owned())).await?;
             Ok(timeout(REFUSED_MAX, self.ask_all(&request)).await)
         });
-        if let Ok(Ok(Ok(Verdict::Welcome(roster, _)))) = asked { Some(*roster) } else { None }
+        if let Ok(Ok(Ok(verdict))) = asked { verdict.into_fact(told) } else { Peers::Silent }
     }
 
-    async fn insist(&self) -> Result<Option<Roster>, Failure> {
+    async fn insist(&self) -> Result<Verdict, Failure> {
         let reason = watch::Sender::new(ASKS.to_owned());
         let request = self.listen(&reason).await?;
         let (mut told_at, mut refused_at) = (None::<Instant>, None);
@@ -126,14 +104,13 @@ impl Joining<'_> {
             let mut may_lag =
                 || refused_at.get_or_insert_with(Instant::now).elapsed() < REFUSED_MAX;
             let why = match verdict {
-                Verdict::Welcome(roster, peer) => {
-                    return self.check_key(&peer).await.map(|()| Some(*roster));
+                Verdict::Welcome(_, ref peer) => {
+                    return self.check_key(peer).await.map(|()| verdict);
                 }
                 // A call has added it, so either that peer lags, or the cluster was restored.
                 Verdict::NoTable if self.has_number && may_lag() => NO_TABLE.to_owned(),
-                Verdict::NoTable => return Ok(None),
                 Verdict::NotAdded | Verdict::OtherCluster if may_lag() => NOT_ADDED.to_owned(),
-                Verdict::NotAdded | Verdict::OtherCluster => return Err(self.not_added(&request)),
+                Verdict::NoTable | Verdict::NotAdded | Verdict::OtherCluster => return Ok(verdict),
                 Verdict::Silent(why) | Verdict::NotNow(why) => why,
             };
             let is_news = why == NO_TABLE && why != *reason.borrow();
@@ -254,20 +231,6 @@ impl Joining<'_> {
         Ok(())
     }
 
-    fn not_added(&self, request: &JoinRequest) -> Failure {
-        let url = self.config.peer_url(&request.address);
-        if self.has_number {
-            return Failure::new(
-                Exit::Refused,
-                format!("the cluster does not list {}", self.own.name),
-            )
-            .hint("a removed machine needs a new folder from `paxosd init HOST --add`");
-        }
-        Failure::new(Exit::Refused, format!("the cluster has no such member at {url}")).hint(
-            format!("run `etcdctl member add NAME --peer-urls {url}`, and use what it prints"),
-        )
-    }
-
     /// Reads the files again, because a key may have arrived.
     fn access(&self) -> Result<Access, Failure> {
         let found = access::read(self.config, self.config.named(&self.own.node_name(Role::Client)));
@@ -276,6 +239,18 @@ impl Joining<'_> {
 }
 
 impl Verdict {
+    fn into_fact(self, told: &mut Option<Roster>) -> Peers {
+        match self {
+            Self::Silent(_) => Peers::Silent,
+            Self::NoTable => Peers::NoTable,
+            Self::OtherCluster | Self::NotAdded | Self::NotNow(_) => Peers::NotListed,
+            Self::Welcome(roster, _) => {
+                *told = Some(*roster);
+                Peers::Listed
+            }
+        }
+    }
+
     const fn weight(&self) -> u8 {
         match self {
             Self::Silent(_) => 0,

@@ -69,8 +69,11 @@ impl FormatVersion {
     /// The version in which a transaction can append to the list, and have an idempotency key.
     pub const TXN_EXTRAS: Self = Self(9);
 
+    /// The version in which the table keeps the old address of a machine that moves.
+    pub const OPEN_MOVES: Self = Self(10);
+
     /// The highest version that this program reads and writes.
-    pub const NEWEST: Self = Self(9);
+    pub const NEWEST: Self = Self(10);
 
     /// The version that has this number. Programs of the first release name none, which reads as 0.
     #[must_use]

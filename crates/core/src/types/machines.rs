@@ -43,6 +43,9 @@ pub struct Entry {
     pub is_automatic: bool,
     /// The numbers of the machines that leave when it gets its vote.
     pub replaces: Vec<u64>,
+    /// Its old address, until it has answered at the one that a call gave it. From format 10 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub former: Option<PeerAddress>,
 }
 
 /// What a line of a configuration file says about a machine.
@@ -150,12 +153,28 @@ impl Table {
         self.entries.iter().rfind(|it| it.machine.address.is(address))
     }
 
+    /// Whether the machine `number` has left. A new machine of a file has a higher number.
+    #[must_use]
+    pub fn has_removed(&self, number: u64) -> bool {
+        number <= self.last_number && self.numbered(number).is_none()
+    }
+
+    /// Asserts what holds for every table.
+    pub(crate) fn check(&self) {
+        for (place, Entry { machine, .. }) in self.entries.iter().enumerate() {
+            assert!(
+                machine.number <= self.last_number,
+                "no call gives out a number that is in use"
+            );
+            assert!(self.free.iter().all(|it| !machine.has_any(*it)), "free ids are not in use");
+            for Entry { machine: other, .. } in self.entries.iter().take(place) {
+                assert_ne!(machine.number, other.number, "each machine has its own number");
+                assert!(!machine.has_any(other.nodes), "each machine has its own node ids");
+            }
+        }
+    }
+
     pub(crate) fn insert(&mut self, entry: Entry) {
-        assert!(self.numbered(entry.machine.number).is_none(), "each machine has its own number");
-        assert!(
-            self.entries.iter().all(|it| !it.machine.has_any(entry.machine.nodes)),
-            "each machine has its own node ids"
-        );
         self.free.retain(|ids| !entry.machine.has_any(*ids));
         self.last_number = self.last_number.max(entry.machine.number);
         self.entries.push(entry);
@@ -165,7 +184,14 @@ impl Table {
 impl Entry {
     pub(crate) fn of_file(machine: Machine) -> Self {
         let id = MemberId(machine.client().get().into());
-        Self { id, machine, has_started: true, is_automatic: false, replaces: Vec::new() }
+        Self {
+            id,
+            machine,
+            has_started: true,
+            is_automatic: false,
+            replaces: Vec::new(),
+            former: None,
+        }
     }
 
     /// Whether it waits for a call that promotes it. etcd calls such a member a learner.

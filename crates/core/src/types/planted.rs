@@ -561,6 +561,24 @@ bugs! {
     AgeByTxnValues,
     /// A transaction with extras is applied before its format version is in force.
     ExtrasBeforeFormat,
+    /// A member with data does not start with a list that is too short.
+    ListOverData,
+    /// A machine whose join was interrupted forms a cluster.
+    ForgetJoining,
+    /// The directory of one member starts at the address of another.
+    StartAtAnyAddress,
+    /// A removed machine keeps its callers.
+    ServeWhenRemoved,
+    /// A second cluster serves on after a member of the first has reached it.
+    ServeSecondCluster,
+    /// The line of a former machine evicts the machine that has its address now.
+    OldLineEvicts,
+    /// The deletions of an edit count although one of its lines is void.
+    ApplyHalfAnEdit,
+    /// A list whose names have shifted moves the members.
+    MoveByShiftedName,
+    /// A new machine does not learn the old address of a member that is about to move.
+    HideOpenMove,
 }
 
 /// Whether `bug` is planted. In this build, no bug ever is.

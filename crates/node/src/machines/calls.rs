@@ -146,7 +146,10 @@ fn exposed_key(shared: &Shared, call: &MemberCall) -> Option<u32> {
         MemberCall::Remove(_) => true,
         MemberCall::Add(new) => new.replaces.is_some() || !guard.are_users_enabled(),
         MemberCall::Edit(_, edit) => edit.values().any(Option::is_none),
-        MemberCall::Read | MemberCall::Start(..) | MemberCall::Promote(_) => false,
+        MemberCall::Read
+        | MemberCall::Start(..)
+        | MemberCall::Promote(_)
+        | MemberCall::Arrive(..) => false,
         MemberCall::Update(..) => !guard.are_users_enabled(),
     };
     guard.keys.as_ref()?.fingerprints().next().filter(|_| is_exposed)
@@ -171,6 +174,7 @@ pub fn address_fault(shared: &Shared, call: &MemberCall) -> Option<String> {
         MemberCall::Read
         | MemberCall::Start(..)
         | MemberCall::Promote(_)
+        | MemberCall::Arrive(..)
         | MemberCall::Remove(_)
         | MemberCall::Edit(..) => return None,
     };

@@ -2,9 +2,10 @@
 //! and try new addresses.
 //!
 //! `calls` takes a call to the leader, `joins` lets a new machine in, and `report` tells people
-//! what waits.
+//! what waits. `epochs` reaches the machines that have no link.
 
 pub mod calls;
+pub mod epochs;
 pub mod joins;
 pub mod report;
 
@@ -54,6 +55,7 @@ pub(super) fn start(shared: &Arc<Shared>, gossip: &GossipHandle) {
             tokio::join!(
                 publish(&node, &gossip),
                 keep(&node),
+                epochs::compare(&node),
                 look_around(&node, &gossip),
                 apply_edits(&node, &gossip)
             )
@@ -146,11 +148,16 @@ async fn try_address(shared: &Shared, roster: &Roster, machine: &Machine) -> Opt
     Some(())
 }
 
-/// Asks the leader to apply the edit of this machine, once most machines have it.
+/// Asks the leader to apply the edit of this machine, once most machines have it. The leader also
+/// ends the moves whose machines have arrived.
 async fn apply_edits(shared: &Shared, gossip: &GossipHandle) -> Option<()> {
     let mut last_refusal = None;
     loop {
         let roster = next_roster(shared).await?;
+        if let Some(call) = roster.arrival().filter(|_| shared.leader_node() == Some(shared.me.id))
+        {
+            calls::ask_leader(shared, call, EDIT_TIMEOUT).await;
+        }
         if roster.edit().is_empty() || roster.table().numbered(roster.own().number).is_none() {
             continue;
         }

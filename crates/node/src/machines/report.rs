@@ -22,7 +22,8 @@ pub fn table(shared: &Shared) -> Option<TableReport> {
     };
     let machines = entries.iter().map(shown).collect();
     let settings = format!("{:016x}", config.settings_digest());
-    Some(TableReport { epoch: roster.epoch().number(), machines, settings })
+    let void_line = roster.void_line().map(ToString::to_string);
+    Some(TableReport { epoch: roster.epoch().number(), machines, settings, void_line })
 }
 
 /// The edit that this proposer's file has, and the table lacks.
@@ -48,7 +49,7 @@ pub async fn pending_edit(shared: &Shared, gossip: &GossipHandle) -> Option<Pend
 pub(super) fn pending_nodes(roster: &Roster) -> usize {
     let waiting =
         roster.table().entries.iter().filter(|it| stage(roster, it) != MachineStage::Voting);
-    2 * (waiting.count() + roster.edit().len())
+    2 * (waiting.count() + roster.edit().len() + usize::from(roster.void_line().is_some()))
 }
 
 /// A line for the log.

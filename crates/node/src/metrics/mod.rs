@@ -152,6 +152,9 @@ pub struct Gauges {
     pub credentials_refused: Gauge,
     /// Whether this client or proposer reaches no working leader: 1 or 0.
     pub cut_off: Gauge,
+    /// Whether its machine was removed, or has begun a second cluster: 1 or 0.
+    #[doc(hidden)]
+    pub refuses_callers: Gauge,
     /// How many nodes this one reaches only through another node.
     pub detours: Gauge<u64, AtomicU64>,
     /// The highest share of a limit that callers use, in percent.
@@ -501,6 +504,11 @@ impl Gauges {
             self.credentials_refused.clone(),
         );
         registry.register("cut_off", "Whether no working leader is in reach", self.cut_off.clone());
+        registry.register(
+            "refuses_callers",
+            "Whether the machine was removed, or has begun a second cluster",
+            self.refuses_callers.clone(),
+        );
         registry.register("detours", "Nodes reached only through others", self.detours.clone());
         registry.register(
             "limit_used_percent",

@@ -6,6 +6,7 @@ use paxosd_core::paxos::machines::{CallRefusal, MemberCall};
 use paxosd_core::paxos::proposer::Calling;
 use paxosd_core::types::machines::{Machine, MemberId};
 
+use super::mishaps::alone;
 use super::{Fleet, address};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -35,7 +36,7 @@ pub(crate) fn a_machine_that_is_behind_gets_no_vote_and_blocks_nothing() {
 /// The leader stands still while the others change the table, and is then asked first.
 pub(crate) fn a_deposed_leader_answers_no_call() {
     let mut fleet = Fleet::new(1, 3);
-    let leader = leader(&mut fleet);
+    let leader = leader(&fleet);
     fleet
         .call(MemberCall::Update(MemberId(leader.client().get().into()), address(9)))
         .expect("it can move");
@@ -58,7 +59,7 @@ pub(crate) fn a_deposed_leader_answers_no_call() {
 /// Only the leader's file has another port for a machine.
 pub(crate) fn the_first_table_needs_most_files() {
     let mut fleet = Fleet::new(1, 3);
-    let leader = leader(&mut fleet);
+    let leader = leader(&fleet);
     for line in &mut fleet.computer(leader.number).file {
         line.caller_port = Some(1);
     }
@@ -99,17 +100,51 @@ pub(crate) fn a_machine_that_slept_finds_a_cluster_of_strangers() {
     for number in [1, 2] {
         fleet.add(Some(number));
         fleet.check();
-        fleet.computers.remove(&number);
     }
+    fleet.computers.retain(|number, _| *number > 2);
     fleet.computer(3).starts_at = Some(fleet.now);
     fleet.check();
 }
 
-fn leader(fleet: &mut Fleet) -> Machine {
-    let now = fleet.now;
-    let leader = fleet
-        .computers
-        .values_mut()
-        .find_map(|it| it.proposer()?.status(now).is_leader.then(|| it.own.clone()));
-    leader.expect("the cluster works")
+/// Each list has only the machine itself.
+pub(crate) fn members_start_with_a_list_that_is_too_short() {
+    with_table(|fleet| fleet.restart_all(|own, _| alone(own)));
+}
+
+pub(crate) fn an_interrupted_join_forms_no_cluster() {
+    with_table(Fleet::interrupt_join);
+}
+
+pub(crate) fn a_directory_does_not_start_as_another_member() {
+    with_table(|fleet| fleet.start_at_another_address(2));
+}
+
+pub(crate) fn a_second_cluster_ends_when_the_first_reaches_it() {
+    with_table(|fleet| fleet.wipe_and_start_alone(1, false));
+}
+
+pub(crate) fn an_old_file_evicts_nobody() {
+    with_table(|fleet| fleet.roll_files_back(2));
+}
+
+pub(crate) fn shifted_names_move_nobody() {
+    with_table(Fleet::restart_with_shifted_names);
+}
+
+pub(crate) fn a_machine_joins_during_a_move() {
+    with_table(|fleet| fleet.add_during_a_move(1));
+}
+
+/// Lets `mishap` happen to three machines, of which a call has added the last.
+fn with_table(mishap: impl FnOnce(&mut Fleet)) {
+    let mut fleet = Fleet::new(1, 2);
+    fleet.add(None);
+    fleet.check();
+    mishap(&mut fleet);
+    fleet.check();
+}
+
+fn leader(fleet: &Fleet) -> Machine {
+    let leader = fleet.computers.values().find(|it| it.leads(fleet.now));
+    leader.expect("the cluster works").own.clone()
 }

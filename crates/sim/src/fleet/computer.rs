@@ -9,7 +9,7 @@ use paxosd_core::paxos::acceptor::AcceptorConfig;
 use paxosd_core::paxos::gateway::{GatewayConfig, GatewaySettings};
 use paxosd_core::paxos::learner::{LearnerConfig, LearnerSettings};
 use paxosd_core::paxos::log_file::Retention;
-use paxosd_core::paxos::machines::{Roster, file_report};
+use paxosd_core::paxos::machines::{Life, NamedAddress, Roster, file_report};
 use paxosd_core::paxos::message::{Envelope, Message, Outbound};
 use paxosd_core::paxos::proposer::{Members, Proposer, ProposerConfig, ProposerSettings};
 use paxosd_core::types::machines::Machine;
@@ -35,6 +35,17 @@ pub(super) struct Computer {
     pub(super) own: Machine,
     pub(super) file: Vec<Machine>,
     pub(super) roster: Option<Roster>,
+    pub(super) life: Life,
+    /// The list of its last start.
+    pub(super) last_list: Vec<NamedAddress>,
+    /// Whether its directory says that it has begun to join.
+    pub(super) is_joining: bool,
+    /// Whether it forms a cluster of its own.
+    pub(super) is_apart: bool,
+    /// Whether it was empty, and was told that it is a new cluster of one.
+    pub(super) knows_no_better: bool,
+    /// When a member of the first cluster has reached this process in a second one.
+    pub(super) warned_at: Option<Instant>,
     /// Whom it dials and admits. That follows the roster a moment later.
     pub(super) listed: Vec<Machine>,
     /// The number of the computer to which the link of each node id leads.
@@ -67,6 +78,12 @@ impl Computer {
             own,
             file,
             roster: None,
+            life: Life::default(),
+            last_list: Vec::new(),
+            is_joining: false,
+            is_apart: false,
+            knows_no_better: false,
+            warned_at: None,
             listed: Vec::new(),
             links: BTreeMap::new(),
             nodes: BTreeMap::new(),
@@ -104,11 +121,14 @@ impl Computer {
             is_syncing: false,
         });
         self.nodes = self.own.nodes.into_iter().zip(nodes).collect();
+        if let Some(roster) = &self.roster {
+            self.life.on_epoch(&self.own, roster.epoch());
+        }
         self.tell_epoch();
     }
 
     pub(super) fn crash(&mut self, starts_at: Option<Instant>, rng: &mut SimRng) {
-        (self.nodes, self.links, self.listed) = Default::default();
+        (self.nodes, self.links, self.listed, self.life, self.warned_at) = Default::default();
         self.starts_at = starts_at;
         for disk in &self.disks {
             disk.borrow_mut().crash(rng);
@@ -126,12 +146,13 @@ impl Computer {
     pub(super) fn set_file(&mut self, file: &[Machine]) {
         self.file = file.to_vec();
         if let Some(roster) = &mut self.roster {
-            roster.on_file(file);
+            roster.on_file(&file.into());
         }
     }
 
     pub(super) fn on_epoch(&mut self, epoch: &Epoch) {
         let before = self.epoch_number();
+        self.life.on_epoch(&self.own, epoch);
         match &mut self.roster {
             Some(roster) => roster.on_epoch(epoch),
             None => self.roster = Roster::new(epoch.clone(), self.own.clone(), &self.file),
@@ -148,6 +169,11 @@ impl Computer {
     pub(super) fn proposer(&mut self) -> Option<&mut Proposer> {
         let node = self.nodes.get_mut(&self.own.proposer().node()).filter(|it| !it.is_stalled)?;
         if let Host::Proposer(host) = &mut node.host { Some(&mut host.proposer) } else { None }
+    }
+
+    pub(super) fn leads(&self, now: Instant) -> bool {
+        let host = self.nodes.get(&self.own.proposer().node()).map(|it| &it.host);
+        matches!(host, Some(Host::Proposer(host)) if host.proposer.status(now).is_leader)
     }
 
     pub(super) fn give(&mut self, to: NodeId, arrival: Arrival) {

@@ -2,10 +2,13 @@
 //!
 //! In the main world every node id has one node for ever, and links need no address. Here a link
 //! exists only if the rosters of both machines allow it, and ids and addresses are used again.
-//! `computer` is one machine, `operator` draws the changes, and `cases` has the directed ones.
+//! `computer` is one machine, and `launch` starts it. `operator` draws the changes, `mishaps` the
+//! mistakes, and `cases` has the directed ones.
 
 mod cases;
 mod computer;
+mod launch;
+mod mishaps;
 mod operator;
 
 use std::collections::BTreeMap;
@@ -17,6 +20,7 @@ use paxosd_core::paxos::event::Event;
 use paxosd_core::paxos::machines::{CallRefusal, MemberCall, first_table};
 use paxosd_core::paxos::message::Envelope;
 use paxosd_core::paxos::proposer::Calling;
+use paxosd_core::paxos::state_machine::Outcome;
 use paxosd_core::types::machines::{Machine, PeerAddress};
 use paxosd_core::types::{BatchDigest, Epoch, Index, Instant, NodeId, Slot};
 use rand::RngExt;
@@ -35,8 +39,14 @@ const STEP: Duration = Duration::from_millis(10);
 /// Links follow the rosters after so many steps.
 const STEPS_PER_ROUND: u32 = 10;
 
+/// Machines without a link compare their epochs after so many steps.
+const STEPS_PER_COMPARISON: u32 = 50;
+
 /// How many machines can have node ids at once. They are few, so that ids are soon used again.
 const GROUPS: u64 = 6;
+
+/// How long a caller waits for its write.
+const WRITE_MAX: Duration = Duration::from_secs(1);
 
 /// How long anything may take.
 const WAIT_MAX: Duration = Duration::from_secs(60);
@@ -138,8 +148,14 @@ impl Fleet {
 
     /// Now and then, a caller writes at any machine.
     fn submit(&mut self) {
-        let (turn, deadline) = (self.rng.random_range(0..60), self.now + Duration::from_secs(1));
-        if let Some(computer) = self.computers.values_mut().nth(turn) {
+        if let Some(number) = self.computers.keys().nth(self.rng.random_range(0..60)) {
+            self.submit_at(*number);
+        }
+    }
+
+    fn submit_at(&mut self, number: u64) {
+        let (called, deadline) = (self.computers.get_mut(&number), self.now + WRITE_MAX);
+        if let Some(computer) = called.filter(|it| it.life.refusal().is_none()) {
             let (id, values) =
                 (OperationId(self.steps.into()), vec![Bytes::from(self.steps.to_string())]);
             computer
@@ -166,7 +182,8 @@ impl Fleet {
 
     fn poll(&mut self, calling: &mut Calling) -> Option<Result<Epoch, CallRefusal>> {
         let now = self.now;
-        for number in self.computers.keys().copied().collect::<Vec<_>>() {
+        let ours = self.computers.values().filter(|it| !it.is_apart);
+        for number in ours.map(|it| it.own.number).collect::<Vec<_>>() {
             let Some(proposer) = self.computer(number).proposer() else { continue };
             if let Some(epoch) = proposer.formed().filter(|it| it.machines.is_none()).cloned()
                 && proposer.status(now).is_leader
@@ -202,6 +219,9 @@ impl Fleet {
                 self.connect(number);
                 self.follow_roster(number);
             }
+            if self.steps.is_multiple_of(STEPS_PER_COMPARISON) {
+                self.compare_epochs(number);
+            }
             for (node, output) in self.computer(number).turn(now) {
                 self.carry_out(number, node, output);
             }
@@ -225,11 +245,16 @@ impl Fleet {
         }
     }
 
-    /// The computer that answers when `from` dials `to`.
-    fn reach(&self, from: &Computer, to: &Machine) -> Option<&Computer> {
-        let is_there = |it: &&Computer| it.own.address == to.address && !it.nodes.is_empty();
-        let found = self.computers.values().find(is_there).filter(|it| it.own.nodes == to.nodes)?;
+    /// The computer that answers when `from` dials `address`.
+    fn dial(&self, from: &Computer, address: &PeerAddress) -> Option<&Computer> {
+        let is_there = |it: &&Computer| it.own.address == *address && !it.nodes.is_empty();
+        let found = self.computers.values().find(is_there)?;
         (from.cut_until.max(found.cut_until) <= self.now).then_some(found)
+    }
+
+    /// The same, if it takes calls for the nodes of `to` in this cluster.
+    fn reach(&self, from: &Computer, to: &Machine) -> Option<&Computer> {
+        self.dial(from, &to.address).filter(|it| it.own.nodes == to.nodes && !it.is_apart)
     }
 
     fn connect(&mut self, number: u64) {
@@ -263,6 +288,7 @@ impl Fleet {
         let sleepers = roster.sleepers(&borrowed(&reports));
         let sleepers: Vec<_> = sleepers.iter().filter(answers).map(|it| it.number).collect();
         let (epoch, edit) = (roster.epoch().clone(), roster.confirmed_edit(&borrowed(&reports)));
+        let edit = edit.or_else(|| roster.arrival().filter(|_| from.leads(self.now)));
         self.editing = self.editing.take().or(edit.map(|it| Calling::new(it, self.now + WAIT_MAX)));
         for sleeper in sleepers {
             self.computer(sleeper).on_epoch(&epoch);
@@ -273,9 +299,31 @@ impl Fleet {
         Some(())
     }
 
+    /// Does what the daemon's task for the machines without a link does.
+    fn compare_epochs(&mut self, number: u64) -> Option<()> {
+        let from = self.computers.get(&number)?;
+        let unlinked = from.listed.iter().filter(|it| !from.links.contains_key(&it.client()));
+        let called: Vec<_> =
+            unlinked.filter_map(|it| Some(self.dial(from, &it.address)?.own.number)).collect();
+        let epoch_of = |it: &Computer| Some(it.roster.as_ref()?.epoch().clone());
+        let (now, ours) = (self.now, epoch_of(from));
+        for other in called {
+            let other = self.computer(other);
+            if let Some(ours) = &ours {
+                other.life.on_proven_peer(&other.own, ours);
+                other.warned_at.get_or_insert(now);
+            }
+            if let Some(told) = epoch_of(other).filter(|it| self.computer(number).life.is_news(it))
+            {
+                self.computer(number).on_epoch(&told);
+            }
+        }
+        Some(())
+    }
+
     #[expect(clippy::wildcard_enum_match_arm, reason = "the main world checks the other outputs")]
     fn carry_out(&mut self, number: u64, node: NodeId, output: Output) {
-        let computer = self.computer(number);
+        let (now, computer) = (self.now, self.computer(number));
         match output {
             Output::Send(epoch, outbound) => {
                 let (to, message) = outbound.into_parts();
@@ -295,7 +343,13 @@ impl Fleet {
                     "only a voting machine leads"
                 );
             }
-            Output::Delivered(slot) => {
+            Output::Done(_, result) if computer.is_apart => assert!(
+                !matches!(result.outcome, Outcome::Applied { .. })
+                    || computer.knows_no_better
+                        && computer.warned_at.is_none_or(|at| now <= at + WRITE_MAX + STEP),
+                "no second cluster confirms a write"
+            ),
+            Output::Delivered(slot) if !computer.is_apart => {
                 let digest = slot.batch.digest();
                 assert!(*self.log.entry(slot.slot).or_insert(digest) == digest, "learners agree");
             }

@@ -12,7 +12,7 @@ use super::{Computer, Fleet, address, line};
 use crate::host::Host;
 
 /// Changes of one seed, after the first call.
-const CHANGES: usize = 4;
+const CHANGES: u64 = 4;
 
 /// Panics if a rule breaks.
 pub(crate) fn run(seed: u64) {
@@ -33,6 +33,11 @@ pub(crate) fn run(seed: u64) {
             _ => fleet.add(Some(any)),
         }
         fleet.check();
+        if turn == seed % (CHANGES + 1) {
+            fleet.faults_until = fleet.now + fleet.rng.millis(0..=2000);
+            fleet.mishap(&first_file);
+            fleet.check();
+        }
     }
 }
 
@@ -58,7 +63,16 @@ impl Fleet {
 
     /// Makes the entry of a new machine.
     pub(super) fn announce(&mut self, is_learner: bool, replaces: Option<u64>) -> Entry {
-        let (id, address) = (MemberId::from_random(self.rng.random()), self.free_address());
+        self.announce_at(self.free_address(), is_learner, replaces)
+    }
+
+    pub(super) fn announce_at(
+        &mut self,
+        address: PeerAddress,
+        is_learner: bool,
+        replaces: Option<u64>,
+    ) -> Entry {
+        let id = MemberId::from_random(self.rng.random());
         let new = NewMachine { id, address, is_learner, replaces, number_min: 0 };
         let epoch = self.call(MemberCall::Add(new)).expect("a machine can be added");
         let entry = table(&epoch).member(id).expect("the response has the new machine").clone();
@@ -81,7 +95,7 @@ impl Fleet {
     }
 
     /// Removes a machine, and mostly wipes it at once.
-    fn remove(&mut self, number: u64) {
+    pub(super) fn remove(&mut self, number: u64) {
         let id = self.id_of(number);
         self.call(MemberCall::Remove(id)).expect("a member can be removed");
         self.expected.retain(|it| it.number != number);
@@ -99,6 +113,11 @@ impl Fleet {
         self.call(MemberCall::Update(id, address.clone())).expect("a member can move");
         self.pass(Duration::from_millis(200));
         self.write();
+        self.carry_to(number, &address);
+    }
+
+    /// Restarts a machine at `address`.
+    pub(super) fn carry_to(&mut self, number: u64, address: &PeerAddress) {
         self.crash(number, Some(self.now));
         self.computer(number).own.address = address.clone();
         for machine in self.expected.iter_mut().filter(|it| it.number == number) {
@@ -107,7 +126,7 @@ impl Fleet {
     }
 
     /// A machine loses its disk, and joins again.
-    fn wipe(&mut self, number: u64) {
+    pub(super) fn wipe(&mut self, number: u64) {
         self.computers.remove(&number);
         let epoch = self.read();
         self.join(table(&epoch).numbered(number).expect("it is a member"));
@@ -166,10 +185,24 @@ impl Fleet {
             );
         }
         self.write();
+        self.until("members serve, and a removed machine lets its callers go", |fleet| {
+            fleet.computers.values().all(|it| fleet.knows_its_place(it)).then_some(())
+        });
         // One removed machine runs on.
         let is_out = |number: &u64| self.expected.iter().all(|it| it.number != *number);
         let oldest = self.computers.keys().copied().find(is_out);
         self.computers.retain(|number, _| !is_out(number) || Some(*number) == oldest);
+    }
+
+    /// Only a member can tell a removed machine, and it may know none.
+    fn knows_its_place(&self, computer: &Computer) -> bool {
+        let is_member =
+            |it: &Computer| self.expected.iter().any(|line| line.number == it.own.number);
+        let mut reached = computer.listed.iter().filter_map(|it| self.dial(computer, &it.address));
+        match computer.life.refusal() {
+            None => is_member(computer) || !reached.any(is_member),
+            Some(_) => !is_member(computer),
+        }
     }
 
     fn is_settled(&self, machine: &Machine) -> bool {
@@ -177,6 +210,7 @@ impl Fleet {
         let acceptor = self.host(machine.number, machine.acceptor().node());
         let votes = |epoch: &Epoch| {
             epoch.acceptors.len() == self.expected.len()
+                && table(epoch).entries.iter().all(|it| it.former.is_none())
                 && matches!(acceptor, Some(Host::Acceptor(host)) if host.votes_in(epoch))
         };
         let sleeps = computer.nodes.is_empty() && computer.starts_at.is_none();
@@ -189,11 +223,11 @@ impl Fleet {
         self.call(MemberCall::Read).expect("the table can be read")
     }
 
-    fn any_machine(&mut self) -> u64 {
+    pub(super) fn any_machine(&mut self) -> u64 {
         self.expected.choose(&mut self.rng).expect("a cluster has machines").number
     }
 
-    fn id_of(&mut self, number: u64) -> MemberId {
+    pub(super) fn id_of(&mut self, number: u64) -> MemberId {
         let Computer { roster, own, .. } = self.computer(number);
         let entry = roster.as_ref().and_then(|it| it.table().numbered(number));
         entry.map_or(MemberId(own.client().get().into()), |it| it.id)
@@ -206,6 +240,6 @@ impl Fleet {
     }
 }
 
-fn table(epoch: &Epoch) -> &SealedTable {
+pub(super) fn table(epoch: &Epoch) -> &SealedTable {
     epoch.machines.as_ref().expect("a call has made the table")
 }

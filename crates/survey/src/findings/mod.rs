@@ -231,6 +231,7 @@ impl Picture<'_> {
         self.pending_edit(&mut found);
         self.waiting_members(&mut found);
         self.promise(&mut found);
+        self.removed_machines(&mut found);
         self.outdated_view(&mut found);
         found
     }

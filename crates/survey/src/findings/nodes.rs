@@ -93,8 +93,8 @@ impl Picture<'_> {
             );
             let advice = format!(
                 "If {machine} has lost its disk, save what callers have written to it since then \
-                 with `paxosd keys export`, stop it, and delete its new data. {} If the old \
-                 cluster is no longer needed, stop its members.",
+                 with `paxosd backup FILE`, stop it, and delete its new data. {} If the old \
+                 cluster is no longer needed, stop its members, and restart {machine}.",
                 if self.has_etcd_flags() {
                     "Then run `etcdctl member remove` and `etcdctl member add` at another member, \
                      and start it with the flags that this prints."

@@ -1,5 +1,7 @@
 //! Machines that a call has added or moved, and that are not there yet.
 
+use paxosd_core::types::Role;
+
 use super::{Findings, Kind, Picture, finding};
 use crate::ask::{ACCESS, AskedNode};
 use crate::cluster::Finding;
@@ -28,6 +30,39 @@ impl Picture<'_> {
             found.certain.push(finding(Kind::MemberWaits, &nodes, text, advice));
         }
         found.doubtful.extend(self.sleepers(table.epoch));
+        found.certain.extend(self.void_files());
+    }
+
+    /// The machines that ignore the edit of their file.
+    fn void_files(&self) -> Option<Finding> {
+        let why = |seen: &AskedNode| seen.state()?.table.as_ref()?.void_line.clone();
+        let first = self.nodes.iter().find_map(why)?;
+        let nodes = self.with_role(Role::Proposer).filter(|it| why(it).as_ref() == Some(&first));
+        let nodes: Vec<&AskedNode> = nodes.collect();
+        let names = self.whole(&nodes).replace(' ', ", ");
+        let text = format!("The machines in the file of {names} do not count: {first}.");
+        let advice = "If the file is old, put the current one back. Otherwise correct or delete that \
+                      line; a new machine needs a new number. `paxosd members` shows today's machines.";
+        Some(finding(Kind::EditWaits, &nodes, text, advice))
+    }
+
+    /// Says that machines which still run were removed. If nobody else answers them, that is all
+    /// they know.
+    pub(super) fn removed_machines(&self, found: &mut Findings) {
+        let is_removed = |it: &&AskedNode| it.state().is_some_and(|it| it.is_removed == Some(true));
+        let removed: Vec<&AskedNode> = self.nodes.iter().filter(is_removed).collect();
+        if removed.is_empty() {
+            return;
+        }
+        let name = self.whole(&removed).replace(' ', ", ");
+        let text =
+            format!("The cluster has removed {name}. A removed machine refuses all callers.");
+        let is_asked = removed.iter().any(|it| Some(&it.target.name) == self.plan.asked.as_ref());
+        if is_asked && !self.has_quorum() {
+            *found = Findings::default();
+        }
+        let advice = format!("Stop {name}, and ask a member.");
+        found.certain.insert(0, finding(Kind::MemberWaits, &removed, text, advice));
     }
 
     /// A removed machine does not learn the addresses of its successors. It must not call them

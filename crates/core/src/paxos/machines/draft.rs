@@ -1,9 +1,9 @@
 //! Makes the next table and the next members from a call.
 
-use super::{CallRefusal, FileEdit, MemberCall, NewMachine};
+use super::{CallRefusal, FileEdit, MemberCall, NewMachine, edit};
 use crate::paxos::proposer::Members;
 use crate::types::machines::{Entry, Machine, MemberId, Table};
-use crate::types::{Bug, Epoch, planted};
+use crate::types::{Bug, Epoch, FormatVersion, planted};
 
 /// The highest number that a configuration takes.
 const NUMBER_MAX: u64 = 999_999;
@@ -31,6 +31,7 @@ impl Draft {
         call: &MemberCall,
         is_retry: bool,
     ) -> Result<(), CallRefusal> {
+        self.table.check();
         match call {
             MemberCall::Add(new) if self.table.member(new.id).is_none() => self.add(new)?,
             MemberCall::Start(id, name) => self.start(*id, name.as_deref())?,
@@ -46,16 +47,22 @@ impl Draft {
             }
             MemberCall::Update(id, address) => {
                 let is_taken = self.table.at(address).is_some_and(|it| it.id != *id);
-                self.entry(*id)?.machine.address = address.clone();
+                let entry = self.entry(*id)?;
+                let old = std::mem::replace(&mut entry.machine.address, address.clone());
+                entry.former = entry.former.take().or(entry.has_started.then_some(old));
                 if is_taken {
                     return Err(CallRefusal::AddressTaken);
                 }
+            }
+            MemberCall::Arrive(id, address) => {
+                let entry = self.entry(*id)?;
+                entry.former.take_if(|_| entry.machine.address == *address);
             }
             MemberCall::Remove(id) if !is_retry || self.table.member(*id).is_some() => {
                 let number = self.entry(*id)?.machine.number;
                 self.remove(|it| it.number == number);
             }
-            MemberCall::Edit(epoch, edit) if *epoch == self.epoch => self.edit(edit),
+            MemberCall::Edit(epoch, edit) if *epoch == self.epoch => self.edit(edit)?,
             MemberCall::Read
             | MemberCall::Add(_)
             | MemberCall::Remove(_)
@@ -64,7 +71,20 @@ impl Draft {
         if self.members.acceptors.is_empty() || self.members.learners.is_empty() {
             return Err(CallRefusal::LastMember);
         }
+        let taken: Vec<_> =
+            self.table.entries.iter().map(|it| it.machine.address.clone()).collect();
+        for entry in &mut self.table.entries {
+            entry.former.take_if(|old| taken.iter().any(|it| it.is(old)));
+        }
+        self.table.check();
         Ok(())
+    }
+
+    /// Leaves out what needs a later version than `format`.
+    pub(in crate::paxos) fn limit_to(&mut self, format: Option<FormatVersion>) {
+        if format < Some(FormatVersion::OPEN_MOVES) {
+            self.table.entries.iter_mut().for_each(|it| it.former = None);
+        }
     }
 
     /// Gives a machine its vote, and removes those that it replaces.
@@ -105,7 +125,14 @@ impl Draft {
         }
         table.called = Some(table.called.as_ref().map_or(number, |it| *it.start())..=number);
         let is_automatic = !new.is_learner;
-        table.insert(Entry { id: new.id, machine, has_started: false, is_automatic, replaces });
+        table.insert(Entry {
+            id: new.id,
+            machine,
+            has_started: false,
+            is_automatic,
+            replaces,
+            former: None,
+        });
         Ok(())
     }
 
@@ -121,7 +148,11 @@ impl Draft {
     }
 
     /// A deleted line leaves with the promotion of a new one, if there is one.
-    fn edit(&mut self, edit: &FileEdit) {
+    fn edit(&mut self, edit: &FileEdit) -> Result<(), CallRefusal> {
+        // Machines of an older version may agree on such an edit.
+        if !edit::void_lines(edit, &self.table).is_empty() {
+            return Err(CallRefusal::AddressTaken);
+        }
         let is_deleted = |machine: &Machine| edit.get(&machine.number) == Some(&None);
         let lines = || edit.values().flatten();
         self.remove(|it| is_deleted(it) && lines().any(|line| line.clashes_with(it)));
@@ -150,6 +181,7 @@ impl Draft {
             Some(new) => new.replaces.extend(leaving),
             None => self.remove(is_deleted),
         }
+        Ok(())
     }
 
     fn remove(&mut self, leaves: impl Fn(&Machine) -> bool) {

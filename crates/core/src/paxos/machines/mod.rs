@@ -3,11 +3,16 @@
 //! - [`MemberCall`] is what an administrator asks for, and `draft` makes the next table from it.
 //!   The leader seals that table: [`Proposer::poll_call`](super::proposer::Proposer::poll_call).
 //! - [`Roster`] is one machine's copy of the table. It says whom that machine dials and admits.
+//!   `edit` finds and checks the changes of its file or flags.
+//! - [`Start`] says whether a machine forms, joins or resumes, and [`Life`] whether it serves.
 //!
 //! docs/internals/protocol.md, "The table of machines", has the rules.
 
 mod draft;
+mod edit;
+mod life;
 mod roster;
+mod start;
 #[cfg(test)]
 mod tests;
 
@@ -17,7 +22,12 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 pub(super) use self::draft::Draft;
+pub use self::edit::{File, VoidLine};
+pub use self::life::{Life, ServiceRefusal};
 pub use self::roster::{Notes, Roster};
+pub use self::start::{
+    Directory, Intent, List, NamedAddress, Order, Peers, Start, StartRefusal, is_address_of_another,
+};
 use crate::types::machines::{Entry, Machine, MemberId, PeerAddress, Table};
 use crate::types::xxh3::xxh3_64;
 use crate::types::{Bug, Epoch, NodeId, planted};
@@ -45,6 +55,8 @@ pub enum MemberCall {
     Promote(MemberId),
     /// Gives a machine another address.
     Update(MemberId, PeerAddress),
+    /// The machine has answered at this new address, so the table forgets the old one.
+    Arrive(MemberId, PeerAddress),
     /// Takes a machine out of the cluster.
     Remove(MemberId),
     /// Applies an edit of the file, if the epoch still has this number.
@@ -120,6 +132,7 @@ impl fmt::Display for MemberCall {
             Self::Start(id, _) => write!(f, "let member {id} join"),
             Self::Promote(id) => write!(f, "promote member {id}"),
             Self::Update(id, address) => write!(f, "move member {id} to {}", at(address)),
+            Self::Arrive(id, address) => write!(f, "confirm member {id} at {}", at(address)),
             Self::Remove(id) => write!(f, "remove member {id}"),
             Self::Edit(_, edit) => write!(f, "edit the machines {:?}", edit.keys()),
         }
@@ -167,4 +180,8 @@ fn unconfirmed<'m>(
     let lacks = |it: &&Machine| reports.get(&it.proposer().node()) != Some(&wanted);
     let lacking: Vec<_> = machines.filter(|it| it.votes_in(epoch)).filter(lacks).collect();
     if 2 * lacking.len() < epoch.acceptors.len() { Vec::new() } else { lacking }
+}
+
+fn line_of(machines: &[Machine], number: u64) -> Option<&Machine> {
+    machines.iter().find(|it| it.number == number)
 }

@@ -46,15 +46,17 @@ fn a_machine_at_the_same_address_leaves_only_when_its_successor_listens_there() 
 #[test]
 fn a_line_with_the_ids_of_another_machine_is_no_edit() {
     let mut roster = Roster::new(epoch(), line(1), &[line(1)]).unwrap();
-    roster.on_file(&[line(1), Machine { nodes: line(3).nodes, ..line(4) }]);
+    roster.on_file(&file(&[line(1), Machine { nodes: line(3).nodes, ..line(4) }]));
     assert_eq!(roster.machines(), [1, 2, 3].map(line));
     assert!(roster.edit().is_empty());
 }
 
 #[test]
-fn a_changed_flag_counts_here_at_once_and_until_the_table_moves_that_machine() {
+fn a_changed_flag_is_a_candidate_until_the_machine_answers_or_the_table_moves_it() {
     let mut roster = Roster::new(epoch(), line(1), &[]).unwrap();
-    roster.on_flag(2, line(8).address);
+    let flagged = roster.on_list("m1", &[], &[("m2".to_owned(), line(8).address)]).unwrap();
+    assert_eq!(roster.machines()[1], line(2));
+    roster.on_arrived(&flagged[0]);
     assert_eq!(roster.machines()[1].address, line(8).address);
     let moved = Machine { address: line(9).address, ..line(2) };
     let table = Table::of_file(&[line(1), moved.clone(), line(3)], Vec::new());
@@ -85,7 +87,7 @@ fn a_machine_that_seems_not_to_have_started_is_admitted_if_the_file_lists_it() {
     let mut roster =
         Roster::new(Epoch { machines: Some(draft.table.into()), ..epoch() }, line(1), &[]).unwrap();
     assert!(!roster.machines().contains(&new));
-    roster.on_file(&[line(1), line(2), new.clone()]);
+    roster.on_file(&file(&[line(1), line(2), new.clone()]));
     assert!(roster.machines().contains(&new) && roster.edit().is_empty());
 }
 
@@ -93,8 +95,59 @@ fn a_machine_that_seems_not_to_have_started_is_admitted_if_the_file_lists_it() {
 fn an_edit_of_another_field_keeps_the_address_of_the_table() {
     let lagging = Machine { address: line(9).address, ..line(2) };
     let mut roster = Roster::new(epoch(), line(1), std::slice::from_ref(&lagging)).unwrap();
-    roster.on_file(&[Machine { monitor_port: Some(8000), ..lagging }]);
-    assert_eq!(roster.machines()[1], Machine { monitor_port: Some(8000), ..line(2) });
+    roster.on_file(&file(&[Machine { monitor_port: Some(8000), ..lagging }]));
+    assert_eq!(roster.edit()[&2], Some(Machine { monitor_port: Some(8000), ..line(2) }));
+}
+
+#[test]
+fn two_machines_swap_their_addresses() {
+    let mut roster = Roster::new(epoch(), line(1), &[1, 2, 3].map(line)).unwrap();
+    let at = |number, other| Machine { address: line(other).address, ..line(number) };
+    roster.on_file(&file(&[at(1, 2), at(2, 1), line(3)]));
+    assert_eq!(roster.machines(), [at(1, 2), at(2, 1), line(3)]);
+}
+
+#[test]
+fn a_file_replaces_a_machine_that_the_last_one_lacked_also_at_its_address() {
+    let new = Machine { address: line(3).address, ..line(4) };
+    let mut roster = Roster::new(epoch(), line(1), &[line(1)]).unwrap();
+    let next = file(&[line(1), new.clone()]);
+    roster.on_file(&next);
+    assert_eq!(roster.void_line(), Some(&VoidLine::Clash("m4".to_owned(), "m3".to_owned())));
+    roster.on_file(&File { replaced: vec![3], ..next });
+    assert_eq!((roster.void_line(), roster.edit()), (None, &[(3, None), (4, Some(new))].into()));
+}
+
+#[test]
+fn the_table_has_an_old_address_only_from_format_10_and_until_the_arrival() {
+    let mut draft = Draft::of(&epoch(), &epoch().machines.unwrap());
+    draft.apply(&MemberCall::Update(MemberId(4), line(8).address), false).unwrap();
+    draft.apply(&MemberCall::Arrive(MemberId(4), line(9).address), false).unwrap();
+    assert_eq!(draft.table.entries[0].former, Some(line(1).address));
+    let mut older = draft.clone();
+    older.limit_to(Some(FormatVersion::MACHINES));
+    draft.apply(&MemberCall::Arrive(MemberId(4), line(8).address), false).unwrap();
+    assert_eq!(draft, older);
+    assert!(!serde_json::to_string(&older.table).unwrap().contains("former"));
+}
+
+#[test]
+fn an_old_machine_stops_only_a_lone_cluster_that_began_empty_at_a_listed_address() {
+    let mut lone = fixture::epoch();
+    lone.acceptors = lone.acceptors.into_iter().take(1).collect();
+    let later = Epoch { acceptors: lone.acceptors.clone(), ..successor(&lone, &[2], 9) };
+    let refusal = |own, its: &Epoch| {
+        let mut life = Life::default();
+        life.on_epoch(&line(own), its);
+        life.on_proven_peer(&line(own), &epoch());
+        life.refusal()
+    };
+    assert_eq!(refusal(1, &lone), Some(ServiceRefusal::SecondCluster));
+    assert_eq!([refusal(9, &lone), refusal(1, &later)], [None; 2]);
+}
+
+fn file(lines: &[Machine]) -> File {
+    lines.into()
 }
 
 fn replacing(old: u64, new: u64) -> MemberCall {

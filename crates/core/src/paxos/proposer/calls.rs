@@ -117,6 +117,10 @@ impl Proposer {
         if next == present {
             return Ok(Some(epoch.clone()));
         }
+        // Only format 10 has made a table with an old address.
+        if present.table.entries.iter().all(|it| it.former.is_none()) {
+            next.limit_to(self.formats.in_force);
+        }
         // An edit that waits for new machines goes on in the first table.
         if let Some(record) = self.file().and_then(|it| it.record) {
             for entry in next.table.entries.iter_mut().filter(|it| !it.id.is_from_call()) {
