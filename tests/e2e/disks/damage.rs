@@ -161,6 +161,24 @@ fn values_without_any_sound_copy_are_named_with_a_way_out() {
 }
 
 #[test]
+fn a_stopped_learner_with_the_last_copy_is_removed_only_by_force() {
+    let mut cluster = Cluster::ten_with(|config| {
+        small(config);
+        config.api.admin_calls = true;
+    });
+    fill_volumes(&cluster, &LEARNERS[..2]);
+    cluster.kill9("learner2");
+    restart(&mut cluster, "learner1", |cluster| {
+        flip(&files(cluster, "learner1", "values", ".vol")[0], 50_000);
+    });
+    finding(&cluster, "values_lost");
+    let (code, said) = run(&cluster, "members remove learner2");
+    assert!(code != 0 && said.contains("may have the last copy"), "{said}");
+    let left = done(&cluster, "members remove learner2 --force");
+    assert!(left.contains("learners that count: learner1\n"), "{left}");
+}
+
+#[test]
 fn one_flipped_bit_on_the_only_other_learner_does_not_block_a_new_one() {
     let mut cluster = Cluster::ten_with(|config| {
         small(config);

@@ -1,17 +1,14 @@
 //! etcd's calls add, promote, move and remove members that start with etcd's flags.
 
-use std::collections::BTreeSet;
 use std::fs;
-use std::sync::{Arc, Mutex};
-use std::thread::{self, JoinHandle, sleep};
-use std::time::Duration;
 
 use serde_json::{Value, json};
 use testkit::http::Http;
 
-use super::etcd_flags::{CERTIFY, shell};
+use super::etcd_flags::shell;
 use super::etcd_restore::{restore, save};
-use super::logins::{enable, must, paxosd};
+use super::group::{Group, Load};
+use super::logins::{enable, paxosd};
 use super::member::Member;
 use super::site::Site;
 use crate::released;
@@ -44,6 +41,7 @@ fn one_member_grows_to_three_by_learners_and_shrinks_again_under_load() {
     let moved =
         json!({ "ID": group.listed(last)["ID"], "peerURLs": [url.replace("http", "https")] });
     group.refuses("update", &moved, "all peers use http;");
+    group.refuses("add", &json!({ "peerURLs": ["https://127.0.0.1:1"] }), "all peers use http;");
     group.refuses("add", &json!({ "peerURLs": ["b"] }), "URLs are invalid");
     group.refuses("add", &json!({ "peerURLs": ["http://etcd_4:2380"] }), "etcd_4");
     group.refuses("add", &json!({ "peerURLs": ["http://far.invalid:2380"] }), "member update");
@@ -61,11 +59,7 @@ fn one_member_grows_to_three_by_learners_and_shrinks_again_under_load() {
 #[test]
 fn a_wiped_first_member_that_forms_a_second_cluster_is_not_healthy() {
     let mut group = Group::of::<1>("http");
-    for name in ["b", "c"] {
-        let (new, _) = group.announce(name, false);
-        group.start(new);
-        group.wait_until_healthy();
-    }
+    group.grow(&["b", "c"]);
     group.wipe(0);
     let first = &group.members[0];
     first.start(&mut group.site, "");
@@ -85,9 +79,7 @@ fn a_wiped_first_member_that_forms_a_second_cluster_is_not_healthy() {
 #[ignore = "needs etcd and etcdctl"]
 fn a_restored_first_member_is_healthy_while_an_old_one_calls_it() {
     let mut group = Group::of::<1>("http");
-    let (new, _) = group.announce("b", false);
-    group.start(new);
-    group.wait_until_healthy();
+    group.grow(&["b"]);
     let first = &group.members[0];
     save(&group.site, first, "saved.db");
     group.site.kill(&first.name);
@@ -154,22 +146,21 @@ fn all_members_get_new_addresses_before_the_first_one_moves() {
 #[test]
 fn only_an_added_member_gets_the_key_and_only_once() {
     let mut group = Group::of::<2>("http");
-    let refusal = |group: &Group, member: &Member| {
-        shell(&group.site, &format!("! timeout 60 ./etcd {} 2>&1", member.flags))
-    };
     let stranger = group.plan("x");
-    assert!(refusal(&group, &stranger).contains("etcdctl member add"));
+    assert!(group.refusal(&stranger, "").contains("etcdctl member add"));
     let (new, _) = group.announce("c", false);
     let asked = json!({ "address": { "host": "127.0.0.1", "port": new.peer_port }, "secret": "a" });
-    let answer =
-        Http::default().to(group.members[0].peer_port).post("/members/join", &asked).unwrap();
+    let answer = Http::default()
+        .to(group.members[0].peer_port)
+        .post("/proposer/members/join", &asked)
+        .unwrap();
     assert_eq!(answer.json["verdict"], "not_now");
     group.start(new);
     group.wait_until_healthy();
     assert!((group.site.log("m1") + &group.site.log("m2")).contains("send the key of the nodes"));
 
     group.wipe(2);
-    assert!(refusal(&group, &group.members[2]).contains("copy node.key"));
+    assert!(group.refusal(&group.members[2], "").contains("copy node.key"));
     group.members[2].start(&mut group.site, "--initial-cluster-token secret");
     group.wait_until_healthy();
 
@@ -188,14 +179,10 @@ fn a_removed_member_that_comes_back_does_not_advise_a_recovery() {
     let old = group.members.remove(2);
     group.site.kill(&old.name);
     group.must("remove", &json!({ "ID": group.listed(&old)["ID"] }));
-    for name in ["d", "e"] {
-        let (new, _) = group.announce(name, false);
-        group.start(new);
-        group.wait_until_healthy();
-    }
+    group.grow(&["d", "e"]);
     old.start(&mut group.site, "");
-    let line = format!("why --url {}", group.url(old.port));
-    let said = group.site.wait_until(&line, |it| it.to_lowercase().contains("stop m3"));
+    let line = "why --config m3.etcd/from-flags.yaml";
+    let said = group.site.wait_until(line, |it| it.to_lowercase().contains("stop m3"));
     assert!(!said.contains("recover"), "{said}");
 }
 
@@ -226,9 +213,7 @@ fn a_member_that_slept_while_all_others_were_replaced_finds_them() {
     group.site.kill("m3");
     let sleeper = group.members.remove(2);
     for name in ["d", "e"] {
-        let (new, _) = group.announce(name, false);
-        group.start(new);
-        group.wait_until_healthy();
+        group.grow(&[name]);
         group.remove(0);
     }
     group.start(sleeper);
@@ -273,178 +258,4 @@ fn members_of_the_fourth_release_upgrade_and_then_replace_one() {
     }
     group.replace(2, "d");
     group.members[2].assert_has_key(&group.site);
-}
-
-/// A cluster and its operator, who calls the first member.
-struct Group {
-    site: Site,
-    members: Vec<Member>,
-    scheme: &'static str,
-    /// Where the load goes.
-    ports: Arc<Mutex<Vec<u16>>>,
-    /// The ports of wiped members. New ones take them, so addresses are used again.
-    free: Vec<(u16, u16)>,
-}
-
-impl Group {
-    fn of<const N: usize>(scheme: &'static str) -> Self {
-        let mut site = Site::new();
-        shell(&site, CERTIFY);
-        let members = Member::all::<N>(&mut site, "m", scheme);
-        for member in &members {
-            member.start(&mut site, "");
-        }
-        Self::running(site, members.into(), scheme)
-    }
-
-    fn running(site: Site, members: Vec<Member>, scheme: &'static str) -> Self {
-        members[0].put(&site);
-        let group = Self { site, members, scheme, ports: Arc::default(), free: Vec::new() };
-        group.wait_until_healthy();
-        group
-    }
-
-    fn url(&self, port: u16) -> String {
-        format!("{}://127.0.0.1:{port}", self.scheme)
-    }
-
-    fn ask(&self, call: &str, body: &Value) -> Value {
-        self.members[0].serving(&self.site).ask(&format!("/v3/cluster/member/{call}"), body)
-    }
-
-    fn must(&self, call: &str, body: &Value) -> Value {
-        must(&self.members[0].serving(&self.site), &format!("cluster/member/{call}"), body)
-    }
-
-    fn refuses(&self, call: &str, body: &Value, why: &str) {
-        let answer = self.ask(call, body);
-        assert!(answer["error"].as_str().is_some_and(|it| it.contains(why)), "{call}: {answer}");
-    }
-
-    fn listed(&self, member: &Member) -> Value {
-        let (all, url) = (self.must("list", &json!({})), self.url(member.peer_port));
-        all["members"]
-            .as_array()
-            .unwrap()
-            .iter()
-            .find(|it| it["peerURLs"][0] == *url)
-            .unwrap()
-            .clone()
-    }
-
-    fn why(&self, wanted: &str) {
-        let line = format!("why --url {}", self.url(self.members[0].port));
-        self.site.wait_until(&line, |it| {
-            it.split_whitespace().collect::<Vec<_>>().join(" ").contains(wanted)
-        });
-    }
-
-    /// A member with the flags that `etcdctl member add` prints. They have no token.
-    fn plan(&mut self, name: &str) -> Member {
-        let ports = &mut self.site.reserved;
-        let (port, peer_port) = self.free.pop().unwrap_or_else(|| (ports.take(), ports.take()));
-        let all =
-            self.members.iter().map(|it| (&*it.name, it.peer_port)).chain([(name, peer_port)]);
-        let all: Vec<_> = all.map(|(name, port)| format!("{name}={}", self.url(port))).collect();
-        let more = format!("--initial-cluster {} --initial-cluster-state existing", all.join(","));
-        Member::at(name.to_owned(), (self.scheme, port, peer_port), &more)
-    }
-
-    fn announce(&mut self, name: &str, is_learner: bool) -> (Member, Value) {
-        let new = self.plan(name);
-        let added = self.must(
-            "add",
-            &json!({ "peerURLs": [self.url(new.peer_port)], "isLearner": is_learner }),
-        );
-        (new, added["member"]["ID"].clone())
-    }
-
-    fn start(&mut self, member: Member) {
-        member.start(&mut self.site, "");
-        self.members.push(member);
-    }
-
-    /// Removes a member, and wipes it at once. Returns its id.
-    fn remove(&mut self, at: usize) -> Value {
-        let id = self.listed(&self.members[at])["ID"].clone();
-        self.must("remove", &json!({ "ID": id }));
-        self.wipe(at);
-        let old = self.members.remove(at);
-        self.free.push((old.port, old.peer_port));
-        id
-    }
-
-    fn replace(&mut self, at: usize, name: &str) {
-        self.remove(at);
-        let (new, _) = self.announce(name, false);
-        self.start(new);
-        self.wait_until_healthy();
-    }
-
-    fn wipe(&mut self, at: usize) {
-        let name = &self.members[at].name;
-        if self.site.running.contains_key(name) {
-            self.site.kill(name);
-        }
-        fs::remove_dir_all(self.site.path(&format!("{name}.etcd"))).unwrap();
-    }
-
-    fn stop_all(&mut self) {
-        while let Some(name) = self.site.running.keys().next().cloned() {
-            self.site.kill(&name);
-        }
-    }
-
-    /// As `etcdctl endpoint health` does.
-    fn wait_until_healthy(&self) {
-        *self.ports.lock().unwrap() = self.members.iter().map(|it| it.port).collect();
-        for member in &self.members {
-            let read = || {
-                member.serving(&self.site).ask("/v3/kv/range", &json!({ "key": base64("health") }))
-            };
-            self.site.wait(&format!("{} votes", member.name), || read()["error"].is_null());
-        }
-    }
-}
-
-/// A caller that writes new keys at all members in turn, and keeps the confirmed ones.
-struct Load(JoinHandle<BTreeSet<String>>);
-
-impl Load {
-    fn on(group: &Group) -> Self {
-        let ports = Arc::downgrade(&group.ports);
-        Self(thread::spawn(move || {
-            let (http, mut confirmed) = (Http::default(), BTreeSet::new());
-            let port_for =
-                |turn| ports.upgrade()?.lock().unwrap().iter().copied().cycle().nth(turn);
-            for (turn, port) in (0..usize::MAX).map_while(port_for).enumerate() {
-                let key = base64(&format!("load/{turn}"));
-                if http
-                    .to(port)
-                    .post("/v3/kv/put", &json!({ "key": key }))
-                    .is_ok_and(|it| it.status == 200)
-                {
-                    confirmed.insert(key);
-                }
-                sleep(Duration::from_millis(5));
-            }
-            confirmed
-        }))
-    }
-
-    fn check(self, group: &Group) {
-        group.ports.lock().unwrap().clear();
-        let confirmed = self.0.join().unwrap();
-        assert!(confirmed.len() > 10, "{confirmed:?}");
-        let range = json!({ "key": base64("load/"), "range_end": base64("load0") });
-        for member in &group.members {
-            let found = must(&member.serving(&group.site), "kv/range", &range);
-            let keys = found["kvs"]
-                .as_array()
-                .unwrap()
-                .iter()
-                .map(|it| it["key"].as_str().unwrap().to_owned());
-            assert_eq!(confirmed.difference(&keys.collect()).next(), None, "at {}", member.name);
-        }
-    }
 }

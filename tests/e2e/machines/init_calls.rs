@@ -106,6 +106,62 @@ fn a_replacement_touches_only_the_new_machine_and_edits_still_work() {
 }
 
 #[test]
+fn an_old_file_evicts_nobody_and_why_names_it() {
+    let mut site = cluster(Path::new(PROGRAM));
+    site.kill("machine3");
+    add(&mut site, "127.0.0.13 --replace machine3", "machine4");
+    site.wait_for_members(&[1, 2, 4]);
+    for name in &FIRST[..2] {
+        let roster = || fs::read(site.path(&format!("{name}/data/{name}.roster"))).unwrap();
+        let before = roster();
+        give(&site, ADMIN_FILE, &[name]);
+        site.wait("it has noted the file", || roster() != before);
+    }
+    give(&site, "cluster.yaml", &FIRST[..2]);
+    site.wait_for("why", "file of machine1, machine2 do not count");
+    give(&site, ADMIN_FILE, &FIRST[..2]);
+    site.wait_for_members(&[1, 2, 4]);
+}
+
+#[test]
+fn an_edit_replaces_a_machine_that_only_the_table_had() {
+    let mut site = cluster(Path::new(PROGRAM));
+    site.kill("machine3");
+    add(&mut site, "127.0.0.14 --replace machine3", "machine4");
+    site.wait_for_members(&[1, 2, 4]);
+    for name in ["machine1", "machine2", "machine4"] {
+        site.kill(name);
+    }
+    assert!(site.ok("init 127.0.0.15 --replace machine4").contains("need the new file"));
+    shell(&site, "mv paxosd-cluster/machine5 .");
+    give(&site, ADMIN_FILE, &["machine1", "machine2", "."]);
+    for name in ["machine1", "machine2", "machine5"] {
+        launch(&mut site, Path::new(PROGRAM), name);
+    }
+    site.wait_for_members(&[1, 2, 5]);
+}
+
+#[test]
+fn the_first_machine_of_a_grown_cluster_joins_again_after_a_lost_disk() {
+    let (program, mut site) = (Path::new(PROGRAM), cluster_of(1, Path::new(PROGRAM)));
+    let printed = site.ok("init 127.0.0.12 127.0.0.13 --add");
+    assert!(printed.contains("machine1/machine1.joins to 127.0.0.11"), "{printed}");
+    shell(&site, "cd paxosd-cluster; cp machine1/*.joins ../machine1; mv machine2 machine3 ..");
+    launch(&mut site, program, "machine2");
+    launch(&mut site, program, "machine3");
+    site.wait_for_members(&[1, 2, 3]);
+    for name in FIRST {
+        site.kill(name);
+    }
+    fs::remove_dir_all(site.path("machine1/data")).unwrap();
+    launch(&mut site, program, "machine1");
+    site.wait("it asks the others", || site.log("machine1").contains("waiting to join"));
+    launch(&mut site, program, "machine2");
+    launch(&mut site, program, "machine3");
+    site.wait_for("get learner1 /keys/hello?consistency=stale", "world");
+}
+
+#[test]
 fn after_an_unknown_outcome_init_does_not_fall_back_to_the_file() {
     let site = Site::new();
     site.ok("init 127.0.0.11");
@@ -133,11 +189,16 @@ fn machines_of_the_fourth_release_upgrade_and_then_replace_one() {
 
 /// Three machines that `program` has prepared and runs. The administrator's file has their ports.
 pub(super) fn cluster(program: &Path) -> Site {
+    cluster_of(3, program)
+}
+
+fn cluster_of(size: usize, program: &Path) -> Site {
     let mut site = Site::new();
-    shell(&site, &format!("{} init 127.0.0.11 127.0.0.12 127.0.0.13", program.display()));
+    let hosts = ["127.0.0.11", "127.0.0.12", "127.0.0.13"][..size].join(" ");
+    shell(&site, &format!("{} init {hosts}", program.display()));
     site.start(&[]);
     fs::copy(site.path("cluster.yaml"), site.path(ADMIN_FILE)).unwrap();
-    for name in FIRST {
+    for name in &FIRST[..size] {
         shell(&site, &format!("mv paxosd-cluster/{name} .; cp cluster.yaml {name}"));
         launch(&mut site, program, name);
     }
@@ -151,6 +212,12 @@ fn add(site: &mut Site, words: &str, name: &str) {
     assert!(printed.contains(name) && !printed.contains("Then copy"), "{printed}");
     shell(site, &format!("mv paxosd-cluster/{name} ."));
     launch(site, Path::new(PROGRAM), name);
+}
+
+fn give(site: &Site, file: &str, machines: &[&str]) {
+    for name in machines {
+        shell(site, &format!("cp {file} {name}/new; mv {name}/new {name}/cluster.yaml"));
+    }
 }
 
 fn launch(site: &mut Site, program: &Path, name: &str) {

@@ -64,10 +64,16 @@ impl Member {
         site.spawn(&self.name, command.env("NOTIFY_SOCKET", site.path("systemd")));
     }
 
+    pub(super) fn server(&self, site: &Site) -> Server {
+        Server::trusting(
+            self.port,
+            self.flags.contains("https").then(|| site.path("client-ca.crt")),
+        )
+    }
+
     /// Its server, once that answers without a login.
     pub(super) fn serving(&self, site: &Site) -> Server {
-        let ca_file = self.flags.contains("https").then(|| site.path("client-ca.crt"));
-        let server = Server::trusting(self.port, ca_file);
+        let server = self.server(site);
         site.wait(&format!("{} serves", self.name), || server.is_serving());
         server
     }
