@@ -2,7 +2,6 @@
 
 use std::path::{Path, PathBuf};
 
-use paxosd_core::paxos::machines::File;
 use paxosd_core::types::NodeId;
 use paxosd_core::types::machines::{Machine, PeerAddress};
 use paxosd_core::types::xxh3::xxh3_64;
@@ -20,13 +19,12 @@ impl Config {
     #[doc(hidden)]
     pub const REPLACED: &str = "# paxosd reads this line. Replaced machine: ";
 
-    /// What the file says about the machines. `None` where [`Config::lines`] is.
+    /// The numbers in those comments.
     #[doc(hidden)]
     #[must_use]
-    pub fn machines_file(&self) -> Option<File> {
+    pub fn replaced_machines(&self) -> Vec<u64> {
         let comments = self.text().lines().filter_map(|it| it.trim().strip_prefix(Self::REPLACED));
-        let replaced = comments.filter_map(|number| number.parse().ok()).collect();
-        Some(File { lines: self.lines()?, replaced })
+        comments.filter_map(|number| number.parse().ok()).collect()
     }
 
     /// Where the machine `name` keeps its copy of the table.

@@ -2,7 +2,7 @@
 //! of those of the file, so dialling, certificates and admission all follow it.
 
 use paxosd_config::{Config, MachineConfig};
-use paxosd_core::paxos::machines::Roster;
+use paxosd_core::paxos::machines::{File, Roster};
 use paxosd_core::types::{Ballot, Epoch, Role};
 use paxosd_storage::roster;
 use tokio::sync::watch;
@@ -35,8 +35,8 @@ pub fn applied(file: &Config, roster: Option<&Roster>) -> Config {
 /// `paxosd etcd` writes its file from the roster, so that file has no edits.
 fn note_file(roster: &mut Roster, file: &Config) {
     let is_ours = file.cluster.name == roster.epoch().cluster && !file.is_from_flags();
-    if let Some(file) = file.machines_file().filter(|_| is_ours) {
-        roster.on_file(&file);
+    if let Some(lines) = file.lines().filter(|_| is_ours) {
+        roster.on_file(&File { lines, replaced: file.replaced_machines() });
     }
 }
 

@@ -9,7 +9,7 @@ use crate::types::{Bug, planted};
 pub struct File {
     /// Its lines.
     pub lines: Vec<Machine>,
-    /// The numbers of the machines that its new lines replace. An earlier file may have lacked them.
+    /// The numbers of the machines that its new lines replace. An earlier file may lack them.
     pub replaced: Vec<u64>,
 }
 
@@ -19,6 +19,9 @@ pub enum VoidLine {
     /// With the names of the line and of the other machine.
     #[error("{0} has the name, the ids or the address of {1}")]
     Clash(String, String),
+    /// With the names of the line and of a later machine that the edit deletes.
+    #[error("{0} has left, and would push out the newer {1}")]
+    Older(String, String),
     /// A machine keeps its node ids.
     #[error("{0} has other ids than in the table")]
     OtherIds(String),
@@ -35,7 +38,12 @@ impl From<&[Machine]> for File {
 
 /// Adds to `edit` what has changed between the lines `before` and `file`.
 pub(super) fn add_file(edit: &mut FileEdit, table: &Table, before: &[Machine], file: &File) {
-    let has_new = file.lines.iter().any(|it| it.number > table.last_number);
+    let is_new = |it: &Machine| it.number > table.last_number;
+    let has_new = file.lines.iter().any(is_new);
+    // A replacement that is taken back leaves no deletion behind.
+    if !has_new && before.iter().any(is_new) {
+        edit.retain(|_, line| line.is_some());
+    }
     let replaced = file.replaced.iter().copied().filter(|_| has_new);
     let former = before.iter().map(|it| it.number).chain(replaced);
     edit.extend(former.filter(|it| line_of(&file.lines, *it).is_none()).map(|it| (it, None)));
@@ -101,6 +109,12 @@ fn fault(line: &Machine, edit: &FileEdit, table: &Table) -> Option<VoidLine> {
     };
     if let Some(other) = table.entries.iter().find(is_in_the_way) {
         return Some(VoidLine::Clash(name, other.machine.name.clone()));
+    }
+    let is_evicted =
+        |it: &&Entry| it.id.is_from_call() && edit.get(&it.machine.number) == Some(&None);
+    let evicted = table.entries.iter().find(is_evicted);
+    if let Some(other) = evicted.filter(|_| is_former && !planted(Bug::OldLineEvicts)) {
+        return Some(VoidLine::Older(name, other.machine.name.clone()));
     }
     match table.numbered(line.number) {
         Some(entry) => (entry.machine.nodes != line.nodes).then_some(VoidLine::OtherIds(name)),

@@ -141,8 +141,7 @@ impl Start {
                 Self::Refuse(StartRefusal::LoneRestore)
             }
             (Directory::LoneRestore | Directory::Restored, _) => Self::Form,
-            (Directory::Removed, _) | (_, Peers::Silent) => Self::Resume,
-            (Directory::LoneMember, Peers::NotAsked) if is_told_to_join => Self::Ask,
+            (Directory::Removed, _) => Self::Resume,
             (Directory::LoneMember, _) if is_told_to_join => {
                 Self::Refuse(StartRefusal::FormedAlone)
             }
@@ -206,7 +205,7 @@ mod tests {
             }
             if directory.has_data() {
                 let would_split = directory == LoneRestore && !is_alone
-                    || directory == LoneMember && !is_alone && !is_new && has_answer;
+                    || directory == LoneMember && !is_alone && !is_new;
                 let is_restored = matches!(directory, Restored | LoneRestore);
                 check("data wins", is_refused == (would_split || order.has_address_of_another));
                 check("data does not join", start != Start::Join);

@@ -146,6 +146,25 @@ fn an_old_machine_stops_only_a_lone_cluster_that_began_empty_at_a_listed_address
     assert_eq!([refusal(9, &lone), refusal(1, &later)], [None; 2]);
 }
 
+#[test]
+fn a_replacement_that_is_taken_back_deletes_nobody() {
+    let mut roster = Roster::new(epoch(), line(1), &[line(1)]).unwrap();
+    roster.on_file(&File { replaced: vec![3], ..file(&[line(1), line(4)]) });
+    assert_eq!(roster.edit().len(), 2);
+    roster.on_file(&file(&[line(1)]));
+    assert!(roster.edit().is_empty());
+}
+
+#[test]
+fn an_old_file_evicts_no_successor_at_another_address() {
+    let mut table = Table::of_file(&[1, 2].map(line), Vec::new());
+    table.insert(Entry { id: MemberId::from_random(0), ..Entry::of_file(line(4)) });
+    let epoch = Epoch { machines: Some(table.into()), ..epoch() };
+    let mut roster = Roster::new(epoch, line(1), &[1, 2, 4].map(line)).unwrap();
+    roster.on_file(&file(&[1, 2, 3].map(line)));
+    assert!(roster.edit().is_empty() && matches!(roster.void_line(), Some(VoidLine::Older(..))));
+}
+
 fn file(lines: &[Machine]) -> File {
     lines.into()
 }
