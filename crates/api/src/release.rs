@@ -58,7 +58,8 @@ async fn reopen(place: &Place) -> Listener {
 }
 
 /// The response of a machine that refuses this call. It still answers other nodes, probes and the
-/// calls that tell what is wrong, and it gives its data to a backup.
+/// calls that tell what is wrong, and it gives its data to a backup. Without a table, its proposer
+/// may still lead, so it takes the calls for a leader too.
 #[rustfmt::skip]
 pub(super) fn refusal(
     shared: &Shared,
@@ -71,7 +72,8 @@ pub(super) fn refusal(
         endpoint,
         E::Health | E::Livez | E::Readyz | E::Metrics | E::ViewLogs | E::Cluster | E::ClusterEvents
             | E::Page | E::PageFile | E::OpenApi | E::Caller | E::GossipNodes | E::Members
-            | E::Files | E::Backup | E::CompareEpochs
+            | E::Files | E::Backup | E::CompareEpochs | E::ChangeMembers | E::ApplyFile
+            | E::MoveLeader | E::ChangeMachines
     );
     if is_answered || needs == Needs::Node {
         None

@@ -28,8 +28,8 @@ pub struct DiffArgs {
 /// What an edit does.
 #[derive(Debug, Default)]
 struct Diff<'c> {
-    /// Each node of either file, with `keep`, `add`, `remove`, `move` or `restart`, and the settings
-    /// that wait for its restart.
+    /// Each node of either file, with `keep`, `add`, `remove`, `move` or `restart`, and the
+    /// settings that wait for its restart.
     nodes: Vec<(&'static str, &'c NodeConfig, String)>,
     /// The changed settings, with their old and new values.
     settings: BTreeSet<String>,

@@ -1,12 +1,13 @@
 //! `paxosd why`: says what is wrong with the cluster, and what to do.
 
-use paxosd_config::Env;
-use paxosd_survey::Cluster;
+use paxosd_config::{Config, Env};
+use paxosd_storage::roster;
 use paxosd_survey::cluster::{Finding, Severity};
+use paxosd_survey::{Cluster, Kind};
 use serde::Serialize;
 
 use super::args::{WhyArgs, WhyFormat};
-use super::endpoint::Nodes;
+use super::endpoint::{Nodes, Source};
 use super::exit::{Exit, Failure};
 use super::output::{self, Tone, printable};
 use super::survey::{all_down, headline, state_of, word};
@@ -21,7 +22,13 @@ struct Document<'c> {
 /// Prints what is wrong. The exit code says how bad it is.
 pub(super) async fn why(args: WhyArgs, env: &Env) -> Result<(), Failure> {
     let nodes = Nodes::find(&args.at.urls, args.config.as_deref(), env).await?;
-    let cluster = state_of(&nodes, env).await?;
+    let mut cluster = state_of(&nodes, env).await?;
+    if let Some(finding) =
+        removal(&nodes).filter(|new| cluster.findings.iter().all(|it| it.advice != new.advice))
+    {
+        cluster.findings.push(finding);
+        cluster.findings.sort_by_key(|it| it.severity);
+    }
     if args.output == WhyFormat::Json {
         let document = Document { can_write: cluster.can_write, findings: &cluster.findings };
         let json = serde_json::to_string(&document).map_err(|error| {
@@ -37,6 +44,21 @@ pub(super) async fn why(args: WhyArgs, env: &Env) -> Result<(), Failure> {
     let exit = exit_of(&cluster);
     // The findings are the message.
     if exit == Exit::Done { Ok(()) } else { Err(Failure::new(exit, "")) }
+}
+
+/// Says so if the file is that of a removed member. The others answer, and have forgotten it.
+fn removal(nodes: &Nodes) -> Option<Finding> {
+    let Source::File(config) = &nodes.source else { return None };
+    let roster = roster::load(&config.data_dir.join(Config::ROSTER_OF_FLAGS))?;
+    let name = &roster.own().name;
+    roster.table().has_removed(roster.own().number).then(|| Finding {
+        severity: Severity::Warning,
+        kind: Kind::MemberWaits.word().to_owned(),
+        nodes: Vec::new(),
+        value: None,
+        text: format!("The cluster has removed {name}, whose file this is."),
+        advice: format!("Stop {name}, and ask a member."),
+    })
 }
 
 /// The exit code for the findings. Notes alone are not a failure.

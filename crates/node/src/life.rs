@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use paxosd_config::MachineConfig;
 use paxosd_core::paxos::machines::{Life, Roster, ServiceRefusal};
 use paxosd_core::types::machines::Machine;
 use tokio::sync::{RwLock, RwLockReadGuard, watch};
@@ -62,7 +63,7 @@ impl Shared {
     /// Tells the life of this node's machine something, if it runs on one.
     pub(super) fn change_life(&self, change: impl FnOnce(&mut Life, &Machine)) {
         let config = self.config();
-        let Some(own) = config.sharing_machine(&self.me.name).and_then(|it| it.line()) else {
+        let Some(own) = config.sharing_machine(&self.me.name).and_then(MachineConfig::line) else {
             return;
         };
         let has_changed = self.life.life.send_if_modified(|life| {

@@ -15,6 +15,8 @@ use tracing::{info, warn};
 
 use super::acceptor::AcceptorState;
 use super::client::{Feed, KvClient, NOT_CAUGHT_UP};
+use super::learner::Call;
+use super::neighbours::Neighbours;
 use super::{Roles, Shared};
 
 /// How long the read of a probe may take.
@@ -83,22 +85,29 @@ pub async fn lasting_voter_fault(shared: &Shared) -> Option<&'static str> {
     timeout(TIMEOUT, reached).await.map_or(Some(NOT_REACHED), |()| machine_fault(shared))
 }
 
-/// Is cancelled when `kv` may answer from its own copy. A member of etcd serves only once it has
+/// Is cancelled when stale reads may be served. A member of etcd serves only once it has
 /// joined, so its callers expect no value that was replaced while it was down.
-pub fn first_read(shared: &Shared, kv: KvClient) -> CancellationToken {
+pub fn first_read(shared: &Shared) -> CancellationToken {
     let done = CancellationToken::new();
     let ends = done.clone().drop_guard();
     if shared.config().is_from_flags() {
+        let neighbours = shared.neighbours.clone();
         let read = timeout(FIRST_READ_MAX, async move {
             let _ends = ends;
-            while kv.revision(true, TIMEOUT).await.is_err() {
+            while !matches!(timeout(TIMEOUT, read_here(&neighbours)).await, Ok(Some(()))) {
                 sleep(POLL_INTERVAL).await;
             }
         });
         let read = shared.closing.clone().run_until_cancelled_owned(read);
-        shared.tracker.spawn(async { drop(read.await) });
+        shared.tracker.spawn(read);
     }
     done
+}
+
+/// A linearizable read at the learner of this process, which serves the stale ones.
+async fn read_here(neighbours: &Neighbours) -> Option<()> {
+    let (_, learner) = neighbours.learner()?;
+    learner.ask(|reply| Call::Keys(true, reply)).await?.ok().map(drop)
 }
 
 /// Why the machine of this node could not stand in for another one.

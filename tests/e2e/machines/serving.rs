@@ -35,9 +35,10 @@ fn a_removed_member_answers_the_call_ends_its_watches_and_closes_its_port() {
     group.site.wait("its port closes", is_closed);
     assert!(lines.all(|it| !it.contains("events")));
 
+    group.site.wait_for("why --config m3.etcd/from-flags.yaml", "has removed m3");
     group.site.kill("m3");
     old.start(&mut group.site, "");
-    group.site.wait_for("why --config m3.etcd/from-flags.yaml", "has removed m3");
+    group.site.wait("it runs", || TcpStream::connect(("127.0.0.1", old.peer_port)).is_ok());
     group.site.wait("its port stays closed", is_closed);
 }
 
@@ -45,6 +46,7 @@ fn a_removed_member_answers_the_call_ends_its_watches_and_closes_its_port() {
 #[ignore = "needs openssl and curl"]
 fn a_removed_machine_refuses_callers_but_answers_probes() {
     let site = cluster(Path::new(env!("CARGO_BIN_EXE_paxosd")));
+    site.ok("members lead machine3");
     site.ok("members remove machine3");
     let url = format!("https://127.0.0.13:{}", site.port);
     let curl = |path: &str| {
@@ -55,6 +57,8 @@ fn a_removed_machine_refuses_callers_but_answers_probes() {
     assert_eq!(["/livez", "/keys/hello?consistency=stale"].map(curl), ["200 1.1", "503 1.1"]);
     assert!(site.ok("get client3 /metrics").contains("paxosd_refuses_callers 1"));
     assert!(text(&site.run(&format!("why --url {url}"))).contains("has removed machine3"));
+    site.ok("members add machine3");
+    site.wait("it serves again", || curl("/readyz") == "200 2");
     site.ok("keys put a 1 --timeout-ms 60000");
 }
 
@@ -62,9 +66,13 @@ fn a_removed_machine_refuses_callers_but_answers_probes() {
 fn a_second_cluster_refuses_callers_once_a_member_proves_itself() {
     let mut group = Group::of::<1>("https");
     group.grow(&["b", "c"]);
+    // The others are away until it has formed its cluster.
+    group.stop_all();
     group.wipe(0);
     let first = &group.members[0];
     first.start(&mut group.site, "");
+    first.put(&group.site);
+    group.members[1].start(&mut group.site, "");
     group.site.wait("it notices", || group.site.log("m1").contains("it refuses all callers"));
     let put = first.server(&group.site).ask("/v3/kv/put", &json!({ "key": "YQ==" }));
     assert!(put["error"].as_str().is_some_and(|it| it.contains("an older one")), "{put}");

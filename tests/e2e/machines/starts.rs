@@ -74,9 +74,13 @@ fn a_list_with_shifted_names_moves_nobody() {
 #[test]
 fn the_directory_of_one_member_does_not_start_as_another() {
     let mut group = Group::of::<2>("http");
+    let (new, _) = group.announce("c", true);
+    group.site.wait("it has the table", || group.site.path("m1.etcd/member.roster").exists());
     group.stop_all();
-    let said = group.refusal(&group.members[1], "--data-dir m1.etcd");
-    assert!(said.contains("is the directory of m1"), "{said}");
+    for other in [&group.members[1], &new] {
+        let said = group.refusal(other, "--data-dir m1.etcd");
+        assert!(said.contains("is the directory of m1"), "{said}");
+    }
     group.start_all();
     group.wait_until_healthy();
 }

@@ -123,8 +123,8 @@ impl AdminService {
     }
 
     /// With `?connected`, a node that is cut off is not ready either. That is for load balancers.
-    /// An older node ignores the option, so the same check works during an upgrade. `?reached` is for
-    /// whoever restarts the nodes in turn.
+    /// An older node ignores the option, so the same check works during an upgrade. `?reached` is
+    /// for whoever restarts the nodes in turn.
     pub(crate) async fn readyz(&self, request: &Request<Incoming>) -> HttpResult {
         let mut checks = self.checks().await;
         checks.extend(self.member_check());

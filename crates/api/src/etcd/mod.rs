@@ -114,7 +114,7 @@ impl EtcdService {
         let users = UsersService::new(shared.clone(), kv.clone());
         Self {
             member_id: members::id_of(&shared, shared.me.id),
-            first_read: first_read(&shared, kv.clone()),
+            first_read: first_read(&shared),
             last_urls: advertised::remember(&shared, gossip.clone()),
             shared,
             kv,

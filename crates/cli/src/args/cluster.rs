@@ -24,7 +24,9 @@ pub struct UrlArgs {
 /// Who votes.
 #[derive(Debug, Args)]
 // A new field would break programs that build this type, so `run` reads this option.
-#[command(arg = clap::arg!(--force "Remove a stopped learner although only it may have some values").global(true))]
+#[command(arg = clap::arg!(
+    --force "Remove a stopped learner although only it may have some values"
+).global(true))]
 pub struct MembersArgs {
     /// The cluster to ask.
     #[command(flatten)]

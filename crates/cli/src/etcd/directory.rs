@@ -136,7 +136,7 @@ impl DataDir {
         !self.path.join(MEMBERS).exists()
     }
 
-    /// Whether a start has tried to join a cluster. Version 0.3.0 left only the key that it guessed.
+    /// Whether a start has tried to join a cluster. Version 0.3.0 left only a guessed key.
     pub(super) fn has_begun_to_join(&self) -> bool {
         let has_guessed = self.key_file().exists() && guessable_key_file(&self.key_file()).exists();
         self.join_markers().next().is_some() || has_guessed && !self.config_file().exists()

@@ -1,4 +1,4 @@
-//! Reads the directory and the flags as the facts of a start, and explains a refusal in their terms.
+//! Reads the directory and the flags as the facts of a start, and explains a refusal.
 
 use paxosd_config::Url;
 use paxosd_core::paxos::machines::{

@@ -285,7 +285,10 @@ impl Members {
         let (mut all, number) = (self.machines(false), self.own_number());
         let own = all.extract_if(.., |it| it.number == number).next();
         let named = |it: Machine| (it.member, it.url.peer_address());
-        (own.map(named), all.into_iter().map(named).collect())
+        let added =
+            self.roster.iter().flat_map(|it| &it.table().entries).filter(|it| !it.has_started);
+        let added = added.map(|it| (it.machine.name.clone(), it.machine.address.clone()));
+        (own.map(named), all.into_iter().map(named).chain(added).collect())
     }
 
     pub(super) fn first_list(&self) -> Vec<NamedAddress> {

@@ -221,7 +221,7 @@ fn leads_to(url: &Url, is_advertised: bool, listeners: &[Url]) -> bool {
     };
     let mut alike =
         listeners.iter().filter(|it| (it.is_https, it.port) == (url.is_https, url.port));
-    // A name may come into DNS only later, or lead to a proxy. The member reaches itself without it.
+    // A name may come into DNS later, or lead to a proxy. The member reaches itself without it.
     let is_trusted = is_advertised && url.host.parse::<IpAddr>().is_err() && !url.is_loopback();
     let called = if is_trusted { Vec::new() } else { addresses(url) };
     if called.is_empty() {

@@ -60,7 +60,7 @@ async fn a_body_that_is_announced_is_sent_only_to_a_server_that_reads_it() {
 async fn without_tls_a_name_may_take_long_to_look_up() {
     let server = Server::start(Responder(async |_| Response::new(Body::full("")))).await;
     let mut connector = Connector {
-        alias: std::sync::Arc::new(|_| None),
+        alias: Arc::new(|_| None),
         tcp: HttpConnector::new(),
         tls: Tls::default(),
         // Any look-up takes longer.

@@ -41,8 +41,9 @@ impl Picture<'_> {
         let nodes: Vec<&AskedNode> = nodes.collect();
         let names = self.whole(&nodes).replace(' ', ", ");
         let text = format!("The machines in the file of {names} do not count: {first}.");
-        let advice = "If the file is old, put the current one back. Otherwise correct or delete that \
-                      line; a new machine needs a new number. `paxosd members` shows today's machines.";
+        let advice = "If the file is old, put the current one back. Otherwise correct or delete \
+                      that line; a new machine needs a new number. `paxosd members` shows \
+                      today's machines.";
         Some(finding(Kind::EditWaits, &nodes, text, advice))
     }
 

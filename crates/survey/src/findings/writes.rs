@@ -213,8 +213,8 @@ impl Picture<'_> {
         };
         format!(
             "{start}. Or add {learners} to `nodes:` in the configuration, and start {them}. On \
-             Kubernetes, edit config/cluster.yaml and run `./deploy-paxos-k8s.sh --without {}`.",
-            names(&silent).join(" --without ")
+             Kubernetes, edit config/cluster.yaml and run `./deploy-paxos-k8s.sh {}`.",
+            names(&silent).iter().flat_map(|it| ["--without", it]).collect::<Vec<_>>().join(" ")
         )
     }
 
