@@ -400,7 +400,7 @@ fn a_configuration_that_went_on_without_the_manifests() {
     let said = |changed: &str| complaints(&base(), Flavour::Base, changed).join("\n");
     let moved = said(&text.replace("api_port: 4002", "api_port: 4009"));
     assert!(moved.contains("Deployment acceptor2: port api is 4002, not 4009"), "{moved}");
-    assert!(moved.contains("Deployment acceptor2: would not start"), "{moved}");
+    assert!(moved.contains("Service acceptor2: port api is"), "{moved}");
     assert!(moved.contains("run k8s/configmap.sh"), "{moved}");
     let renamed = said(&text.replace("host: acceptor2", "host: elsewhere"));
     assert!(renamed.contains("acceptor2: the configuration calls the host elsewhere"), "{renamed}");
