@@ -698,6 +698,8 @@ paths:
                   next_index: {$ref: "#/components/schemas/Count"}
                   delivered_index: {$ref: "#/components/schemas/Count"}
                   consistency: {enum: [linearizable, stale]}
+                  history: {type: string, description: It changes with each restore.}
+                  last_request_id: {type: string, description: The write of the last value.}
         "410": {$ref: "#/components/responses/Gone"}
         default: {$ref: "#/components/responses/Problem"}
   /get-values:

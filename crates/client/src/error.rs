@@ -1,6 +1,7 @@
 //! Why a call has failed, and whether it may have changed something.
 
 use std::fmt;
+use std::ops::Range;
 
 use crate::wire::problem::Problem;
 
@@ -63,7 +64,7 @@ pub enum ErrorKind {
     LockUnconfirmed,
     /// Somebody else may hold the lock already.
     LockLost,
-    /// The list has fewer values than the client has read. The cluster was wiped or restored.
+    /// The list lacks values that the client has read. The cluster was wiped or restored.
     ListReplaced,
     /// An argument cannot be used. Nothing was sent.
     InvalidInput,
@@ -92,6 +93,12 @@ impl Error {
     /// For a transport: the request may have reached the node.
     pub fn maybe_sent(kind: ErrorKind, message: impl fmt::Display) -> Self {
         Self::new(kind, message).with_outcome(Outcome::Unknown)
+    }
+
+    /// The skipped indices that a read has met.
+    pub(crate) fn skipped(&self) -> Option<Range<u64>> {
+        let skipped = self.problem()?.skipped?;
+        Some(skipped.first_index..skipped.last_index.saturating_add(1)).filter(|it| !it.is_empty())
     }
 
     /// What went wrong.

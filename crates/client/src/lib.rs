@@ -29,6 +29,7 @@ mod list;
 mod lock;
 mod overview;
 mod pages;
+mod position;
 #[cfg(test)]
 mod tests;
 pub mod transport;

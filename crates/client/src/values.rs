@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::client::{Outage, PAUSE};
 use crate::failover::Call;
+use crate::position::Position;
 use crate::{Client, Error, ErrorKind, Response, Result, ValuesPage};
 
 /// The wanted size of a page in bytes. The number of values to ask for follows from it.
@@ -44,6 +45,7 @@ impl Client {
             count: FIRST_PAGE,
             count_max: PAGE_VALUES_MAX,
             newest: None,
+            position: None,
             outage: Outage::default(),
         }
     }
@@ -57,14 +59,20 @@ impl Client {
     #[doc(hidden)]
     pub async fn read(
         &self,
-        from: Option<u64>,
+        mut from: Option<u64>,
         limit: Option<u64>,
     ) -> Result<Response<ValuesPage>> {
-        let call = self.read_call(from).option("limit", limit);
-        self.call(call.stale(self.is_stale)).await
+        loop {
+            let call = self.read_call(from).option("limit", limit);
+            let page = self.call(call.stale(self.is_stale)).await;
+            match page.as_ref().err().and_then(Error::skipped) {
+                Some(gap) if Some(gap.start) == from => from = Some(gap.end),
+                Some(_) | None => return page,
+            }
+        }
     }
 
-    fn read_call(&self, from: Option<u64>) -> Call {
+    pub(crate) fn read_call(&self, from: Option<u64>) -> Call {
         let path = if self.skips_gateways { "/get-values" } else { "/read" };
         Call::get(path).option("from", from)
     }
@@ -86,6 +94,7 @@ pub struct Values {
     count_max: u64,
     /// The highest index that was delivered when the reader began.
     newest: Option<u64>,
+    position: Option<Position>,
     outage: Outage,
 }
 
@@ -102,6 +111,12 @@ impl Values {
         Self { client, follows: true, ..self }
     }
 
+    /// Continues an earlier reader, whose last page had this [`ValuesPage::last_request_id`] and
+    /// ended before the next index. So a restore in between is noticed too.
+    pub fn after_request(self, request_id: &str) -> Self {
+        Self { position: Some(Position::new(self.next - 1, request_id.to_owned())), ..self }
+    }
+
     /// The index with which the next page begins.
     #[must_use]
     pub const fn next_index(&self) -> u64 {
@@ -112,13 +127,10 @@ impl Values {
     /// next call asks for the same page again.
     ///
     /// It fails with [`ErrorKind::Gone`] if the next values are deleted: see [`Values::skip_gap`].
+    /// After a restore, it fails with [`ErrorKind::ListReplaced`] if the list lacks a value that
+    /// was read. Otherwise it goes on, perhaps at a far higher index.
     pub async fn next_page(&mut self) -> Result<Option<Response<ValuesPage>>> {
-        let last = self.newest.filter(|_| !self.follows).unwrap_or(u64::MAX);
-        let left = self.end.min(last.saturating_add(1)).saturating_sub(self.next);
-        if left == 0 {
-            return Ok(None);
-        }
-        let page = self.page(left).await?;
+        let Some(page) = self.page().await? else { return Ok(None) };
         if page.first_index != self.next {
             let message = format!("the answer does not begin at index {}", self.next);
             return Err(Error::new(ErrorKind::InvalidResponse, message));
@@ -129,6 +141,9 @@ impl Values {
         }
         self.adapt(page.next_index() - self.next, page.json().len());
         self.next = page.next_index();
+        if !page.values.is_empty() {
+            self.position = Position::after(&page);
+        }
         Ok(Some(page))
     }
 
@@ -167,14 +182,24 @@ impl Values {
         self.count = fitting.min(self.count * STEP).clamp(1, self.count_max);
     }
 
-    async fn page(&mut self, left: u64) -> Result<Response<ValuesPage>> {
+    async fn page(&mut self) -> Result<Option<Response<ValuesPage>>> {
         loop {
+            let last = self.newest.filter(|_| !self.follows).unwrap_or(u64::MAX);
+            let left = self.end.min(last.saturating_add(1)).saturating_sub(self.next);
+            if left == 0 {
+                return Ok(None);
+            }
             let (began, count) = (Instant::now(), self.count.min(left));
             let page = self.client.call(self.call(count)).await;
+            let page = self.checked(page).await;
             let Err(error) = page else {
                 self.outage.end(&self.client);
-                return page;
+                return page.map(Some);
             };
+            if let Some(gap) = error.skipped().filter(|it| it.start == self.next) {
+                (self.next, self.end) = (gap.end, self.end.saturating_add(gap.end - gap.start));
+                continue;
+            }
             // The cluster may be configured to return fewer values at once.
             let is_refused = error.kind() == ErrorKind::Refused;
             if count > 1 && (is_refused || error.kind() == ErrorKind::ResponseTooLarge) {
@@ -187,6 +212,31 @@ impl Values {
                 sleep_until(began + PAUSE).await;
             }
         }
+    }
+
+    /// Lets a response pass only if its list has what was read so far.
+    async fn checked(
+        &mut self,
+        page: Result<Response<ValuesPage>>,
+    ) -> Result<Response<ValuesPage>> {
+        let history = match &page {
+            Ok(page) => page.history.as_ref(),
+            Err(error) => error.problem().and_then(|it| it.history.as_ref()),
+        };
+        if let Some(position) = &mut self.position {
+            position.check(&self.client, history).await?;
+        }
+        page
+    }
+
+    /// The newest index. A reader that waits after it counts that value as read.
+    async fn last_index(&mut self) -> Result<u64> {
+        let page = self.client.read(None, Some(1)).await;
+        let page = self.checked(page).await?;
+        if self.position.is_none() && page.next_index() == self.next {
+            self.position = Position::after(&page);
+        }
+        Ok(page.delivered_index)
     }
 
     fn call(&self, count: u64) -> Call {
@@ -212,7 +262,7 @@ impl Values {
             return if waits { Ok(()) } else { Err(error) };
         }
         // Usually there is just no new value.
-        match self.client.last_index().await {
+        match self.last_index().await {
             Ok(newest) if newest + 1 < self.next && !self.client.is_stale => {
                 let seen = self.next - 1;
                 let message = format!(

@@ -132,6 +132,13 @@ impl ClusterId {
         *self.epoch.write().unwrap_or_else(PoisonError::into_inner) = Some((epoch, text));
     }
 
+    /// The digest of the cluster's first epoch, once it is known.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn founded(&self) -> Option<EpochDigest> {
+        self.epoch.read().unwrap_or_else(PoisonError::into_inner).as_ref().map(|it| it.0)
+    }
+
     /// The same cluster for a port that other nodes do not call.
     #[doc(hidden)]
     #[must_use]

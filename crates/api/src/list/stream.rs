@@ -77,7 +77,7 @@ impl ValuesService {
                 wanted.unwrap_or(end)
             }
         };
-        self.learner.check_kept(from).await?;
+        self.learner.check_kept(from).await.map_err(|it| self.explain(it))?;
         // Without data it is no event, but a browser continues after it.
         let position = wanted.is_none().then(|| format!("id: {}\n\n", from.get() - 1));
         let mut text = Text::events(from);

@@ -13,6 +13,7 @@ use paxosd_http::{Problem, Query};
 use paxosd_node::client::CallError;
 use paxosd_node::learner::{Origin, Text, Wanted};
 use serde::Serialize;
+use serde_json::json;
 use serde_json::value::RawValue;
 
 use super::ValuesService;
@@ -32,7 +33,7 @@ impl ValuesService {
     /// A page of values.
     pub(crate) async fn get_values(&self, request: &Request<Incoming>) -> HttpResult {
         let (reading, timeout) = read_query(&self.settings.config(), Query::of(request.uri()))?;
-        let plan = self.learner.plan(reading, timeout).await?;
+        let plan = self.learner.plan(reading, timeout).await.map_err(|it| self.explain(it))?;
         // Once the answer has begun, the caller cannot turn to another learner.
         let is_wanted =
             |[first, last]: &[u64; 2]| plan.from.get() <= *last && *first < plan.until.get();
@@ -41,7 +42,19 @@ impl ValuesService {
             let why = format!("this learner has lost the values from index {first} to {last}");
             return Err(CallError::LogUnreadable(why).into());
         }
-        self.respond_with(Text::page(&plan), plan, timeout).await
+        self.respond_with(Text::page(&plan).in_history(self.learner.history()), plan, timeout).await
+    }
+
+    /// Tells skipped indices from deleted values: only a reader at their start has missed nothing.
+    pub(super) fn explain(&self, error: CallError) -> Problem {
+        let CallError::Deleted { from, .. } = error else { return error.into() };
+        let history = self.learner.history().map(|it| it.to_string());
+        let problem = Problem::from(error).member("history", history);
+        let Some(gap) = self.learner.gap_around(from) else { return problem };
+        let (first, last) = (gap.from.get(), gap.until.get() - 1);
+        problem
+            .detail(format!("a restore has skipped the indices from {first} to {last}"))
+            .member("skipped", json!({ "first_index": first, "last_index": last }))
     }
 
     /// One value.
@@ -52,7 +65,7 @@ impl ValuesService {
         let from = Some(Index::new(wanted));
         let reading = Reading { linearizable: true, after: Index::ZERO, from, limit: 1 };
         let timeout = self.settings.client_timeout();
-        let plan = self.learner.plan(reading, timeout).await?;
+        let plan = self.learner.plan(reading, timeout).await.map_err(|it| self.explain(it))?;
         if plan.from == plan.until {
             return Err(Problem::not_found(&format!("index {index}"))
                 .detail(format!("the highest index is {}", plan.delivered)));

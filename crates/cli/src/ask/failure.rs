@@ -41,9 +41,7 @@ const fn hint_for(kind: ErrorKind) -> Option<&'static str> {
         ErrorKind::KeyTooLong => "use a shorter key",
         ErrorKind::ResponseTooLarge => "ask for less at once",
         ErrorKind::LockTaken => "wait longer with --wait",
-        ErrorKind::ListReplaced => {
-            "was the data of the cluster deleted, or is this another cluster?"
-        }
+        ErrorKind::ListReplaced => "was the cluster restored or wiped, or is this another cluster?",
         _ => return None,
     })
 }

@@ -51,6 +51,10 @@ pub(super) async fn read(args: ReadArgs, env: &Env) -> Result<(), Failure> {
 
 /// A note that the `count` oldest values were not printed; `None` if there are none.
 fn older_left_out(count: u64) -> Option<String> {
+    // Only a restore that skips indices makes so high a number.
+    if count >= 1 << 40 {
+        return Some("older values are not shown; use --all to print all values".to_owned());
+    }
     let values = if count == 1 { "value is" } else { "values are" };
     (count > 0).then(|| format!("{count} older {values} not shown; use --all to print all values"))
 }

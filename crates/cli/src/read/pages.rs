@@ -32,6 +32,7 @@ pub(super) async fn print(client: &Client, args: &ReadArgs) -> Result<(), Failur
                 return Err(of_read(error).also_hint(&format!("go on with --from {next}")));
             }
             Err(error) => {
+                let next = values.next_index();
                 let gap = values.skip_gap(&error).filter(|_| args.from != Some(next));
                 let last = gap.ok_or_else(|| of_read(error))?.end - 1;
                 output::complain(&format!("there are no values from {next} to {last}"));

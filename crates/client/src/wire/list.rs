@@ -37,6 +37,10 @@ pub struct ValuesPage {
     /// The newest index that the node knows.
     #[serde(default)]
     pub delivered_index: u64,
+    /// Names this list. Each restore begins another history. Older nodes do not send it.
+    pub history: Option<String>,
+    /// The write of the last value, for [`Values::after_request`](crate::Values::after_request).
+    pub last_request_id: Option<String>,
 }
 
 impl ValuesPage {

@@ -16,6 +16,13 @@ const ETCD_ERRORS: [(&str, ErrorKind); 4] = [
     ("etcdserver: mvcc: required revision has been compacted", ErrorKind::Gone),
 ];
 
+/// Indices that a restore has left without values.
+#[derive(Debug, Clone, Copy, Deserialize)]
+pub(crate) struct Skipped {
+    pub(crate) first_index: u64,
+    pub(crate) last_index: u64,
+}
+
 /// A problem document. A proxy may send some page instead; then only `http_status` is known.
 #[doc(hidden)]
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -33,6 +40,9 @@ pub struct Problem {
     pub hint: Option<String>,
     /// The next index of the list that is not deleted.
     pub(crate) oldest_index: Option<u64>,
+    /// The history of that list, and the skipped indices around the wanted one.
+    pub(crate) history: Option<String>,
+    pub(crate) skipped: Option<Skipped>,
     /// Present if the cluster remembers this outcome under the idempotency key.
     pub(crate) repeated: Option<bool>,
     /// The format version that the call needs is not in force.

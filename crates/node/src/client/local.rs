@@ -95,6 +95,20 @@ impl LocalLearner {
         unless_deleted(plan)
     }
 
+    /// The name of the list's history.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn history(&self) -> Option<paxosd_core::types::EpochDigest> {
+        self.shared.cluster.founded()
+    }
+
+    /// The skipped indices around `index`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn gap_around(&self, index: Index) -> Option<paxosd_core::paxos::state_machine::Gap> {
+        self.handle.gaps.borrow().around(index)
+    }
+
     /// Checks that the values from index `from` on are still kept.
     ///
     /// # Errors

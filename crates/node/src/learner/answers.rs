@@ -195,7 +195,8 @@ impl Task {
                     // Only over HTTP does a gateway say whether it checks users.
                     Asker::Gateway { .. } if self.are_users_enabled() => self.decline(asker),
                     Asker::Gateway { gateway, number } => {
-                        self.pages.push(gateway, short(number, &plan));
+                        self.pages
+                            .push(gateway, short(number, &plan, self.shared.cluster.founded()));
                     }
                 }
             }

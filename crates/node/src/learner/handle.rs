@@ -9,6 +9,7 @@ use paxosd_core::paxos::codec::snapshot::Snapshot;
 use paxosd_core::paxos::learner::{Known, LearnerStatus};
 use paxosd_core::paxos::log_file::{Cut, Mark, Marks, Search, Volume};
 use paxosd_core::paxos::message::{Accepted, Reading, SnapshotPart, ToLearner};
+use paxosd_core::paxos::state_machine::Gaps;
 use paxosd_core::types::{AcceptorId, CommandId, Index, LearnerId, NodeId, Slot};
 use paxosd_core::watch::{ChannelId, ToHub};
 use paxosd_storage::{Contents, Reader, Snapshots};
@@ -108,6 +109,8 @@ pub struct LearnerHandle {
     pub delivered: watch::Receiver<Index>,
     /// The lowest index that is not deleted.
     pub oldest: watch::Receiver<Index>,
+    /// The indices that restores have skipped.
+    pub(crate) gaps: watch::Receiver<Gaps>,
     /// The last slot that is deleted; 0 if the log is whole. Slots without values are deleted too.
     pub deleted: watch::Receiver<Slot>,
     /// The keys, for the watches of older client nodes. Absent while there are none.

@@ -75,6 +75,7 @@ impl Task {
         let (slot, index) = (snapshot.slot(), snapshot.index());
         self.tail = Tail::after(index);
         self.tail.set_gaps(snapshot.gaps());
+        self.gaps.send_replace(snapshot.gaps());
         self.on_kept();
         info!(%slot, %index, oldest_index = %self.tail.oldest(), "continues after a snapshot");
         self.checkpoints.count_from(slot);

@@ -34,7 +34,7 @@ use paxosd_core::paxos::learner::{self, Effect, Learner, ReadQueue};
 use paxosd_core::paxos::log_file::{CheckpointSchedule, Entry, LogStart, Mark, Marks, StateStream};
 pub use paxosd_core::paxos::log_file::{FoundCommand, Search};
 use paxosd_core::paxos::message::{Outbound, ToLearner};
-use paxosd_core::paxos::state_machine::StateMachine;
+use paxosd_core::paxos::state_machine::{Gaps, StateMachine};
 use paxosd_core::types::{EpochId, FormatVersion, Index, Instant, LearnerId, Slot};
 use paxosd_core::watch::hub;
 use paxosd_storage::{Contents, Reader, Snapshots};
@@ -86,6 +86,7 @@ struct Task {
     notices_bytes_max: usize,
     delivered: watch::Sender<Index>,
     oldest: watch::Sender<Index>,
+    gaps: watch::Sender<Gaps>,
     deleted_slot: watch::Sender<Slot>,
     fault: watch::Sender<Option<String>>,
     caught_up: watch::Sender<bool>,
@@ -399,6 +400,9 @@ impl Task {
                     }
                     let entry = Entry { delivered, at_ms: self.shared.clock.unix_ms() };
                     self.tail.push(&entry);
+                    if let gap @ Some(_) = entry.delivered.gap() {
+                        self.gaps.send_modify(|gaps| gaps.extend(gap));
+                    }
                     entries.push(entry);
                 }
                 Effect::Ready { token, index } => self.on_ready(token, index),

@@ -48,6 +48,7 @@ pub fn start(
         marks: Marks::default(),
         delivered: watch::Sender::new(Index::ZERO),
         oldest: watch::Sender::new(Index::FIRST),
+        gaps: watch::Sender::default(),
         tail: Tail::after(Index::ZERO),
         durable: Slot::ZERO,
         reads: ReadQueue::default(),
@@ -97,9 +98,9 @@ impl Task {
         self.epoch = self.learner.epoch();
         (self.marks, self.tail) =
             (Marks::default(), Tail::after(self.learner.status().delivered_index));
-        if let Some(log) = self.learner.log() {
-            self.tail.set_gaps(log.gaps().clone());
-        }
+        let gaps = self.learner.log().map(|log| log.gaps().clone()).unwrap_or_default();
+        self.tail.set_gaps(gaps.clone());
+        self.gaps.send_replace(gaps);
         self.caught_up.send_replace(self.learner.has_caught_up());
         self.show_delivered();
         self.oldest.send_replace(self.tail.oldest());
@@ -113,6 +114,7 @@ impl Task {
             inbox,
             delivered: self.delivered.subscribe(),
             oldest: self.oldest.subscribe(),
+            gaps: self.gaps.subscribe(),
             deleted: self.deleted_slot.subscribe(),
             keys: self.keys.clone(),
             loading: self.loading.subscribe(),

@@ -71,6 +71,13 @@ impl Gaps {
         self.0.iter().map(|gap| gap.from).find(|from| *from >= index)
     }
 
+    /// The gap that has `index`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn around(&self, index: Index) -> Option<Gap> {
+        self.0.iter().copied().find(|gap| (gap.from..gap.until).contains(&index))
+    }
+
     /// The first index after the last gap.
     #[must_use]
     pub fn end(&self) -> Index {

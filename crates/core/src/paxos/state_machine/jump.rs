@@ -89,6 +89,15 @@ impl Jump {
         self.from.plus(passed_ms * if is_short { REVISIONS_PER_MS } else { LONG_REVISIONS_PER_MS })
     }
 
+    /// The index at which a restored list can continue, unless the clock is wrong. It grows with
+    /// time as the revisions do.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn index_at(clock_ms: u64) -> Option<u64> {
+        let is_right = CLOCK_MS_MIN < clock_ms && clock_ms < CLOCK_MS_MAX;
+        is_right.then(|| (clock_ms - CLOCK_MS_MIN) * REVISIONS_PER_MS)
+    }
+
     /// Whether a jump after `from`, at the time `clock_ms`, can end above [`Self::SHORT_END`].
     #[must_use]
     pub fn may_be_long(from: Revision, clock_ms: u64) -> bool {

@@ -330,6 +330,7 @@ mod tests {
             inbox,
             delivered: watch::channel(Index::new(count)).1,
             oldest: watch::channel(Index::FIRST).1,
+            gaps: watch::Sender::default().subscribe(),
             deleted: watch::channel(Slot::ZERO).1,
             reader: kept.reader.clone(),
             keys: watch::Sender::new(None),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use paxosd_core::paxos::message::ReadPage;
-use paxosd_core::types::NodeId;
+use paxosd_core::types::{EpochDigest, NodeId};
 
 use super::Plan;
 use super::text::Text;
@@ -13,8 +13,12 @@ use super::text::Text;
 const PAGE_BYTES: usize = 32;
 
 /// The answer to a question; one without values where they are on disk, or long.
-pub(in crate::learner) fn short(number: u64, plan: &Plan) -> ReadPage {
-    let text = Text::page(plan);
+pub(in crate::learner) fn short(
+    number: u64,
+    plan: &Plan,
+    history: Option<EpochDigest>,
+) -> ReadPage {
+    let text = Text::page(plan).in_history(history);
     ReadPage { number, body: plan.short(&text).map(|values| text.whole(values)) }
 }
 

@@ -1,9 +1,11 @@
 //! Formats the values of a read as JSON or as server-sent events, piece by piece.
 //! A piece may end inside a value, so a long value needs no more memory than many short ones.
 
+use std::io::Write as _;
+
 use bytes::Bytes;
 use paxosd_core::paxos::log_file::{StoredEntry, ValueAt};
-use paxosd_core::types::Index;
+use paxosd_core::types::{CommandId, EpochDigest, Index};
 use serde::Serialize;
 
 use super::Plan;
@@ -26,6 +28,9 @@ pub struct Text {
     written: usize,
     /// The index after the last value.
     until: Index,
+    /// The cluster that a page names, and the write of its last value.
+    history: Option<EpochDigest>,
+    last: Option<CommandId>,
 }
 
 /// How each value is written.
@@ -81,6 +86,13 @@ impl Text {
         }
     }
 
+    /// Lets a page say which list it is a part of. Each restore begins another history.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn in_history(self, history: Option<EpochDigest>) -> Self {
+        Self { history, ..self }
+    }
+
     /// The first value of `plan`, which has one, with all that is known of it.
     #[must_use]
     pub fn object(plan: &Plan) -> Self {
@@ -99,7 +111,7 @@ impl Text {
     }
 
     const fn of(form: Form, next: Index, until: Index) -> Self {
-        Self { form, head: None, tail: None, next, written: 0, until }
+        Self { form, head: None, tail: None, next, written: 0, until, history: None, last: None }
     }
 
     /// Has the text go on to the value before `until`.
@@ -170,8 +182,21 @@ impl Text {
         if self.next < self.until {
             return true;
         }
-        piece.extend_from_slice(self.tail.take().unwrap_or_default().as_bytes());
+        self.write_tail(piece).expect("a vector takes all bytes");
         false
+    }
+
+    fn write_tail(&mut self, piece: &mut Vec<u8>) -> std::io::Result<()> {
+        let tail = self.tail.take().unwrap_or_default();
+        let Some((fields, history)) = tail.strip_suffix("}\n").zip(self.history) else {
+            return piece.write_all(tail.as_bytes());
+        };
+        piece.reserve_exact(AROUND_BYTES / 2);
+        write!(piece, "{fields},\"history\":\"{history}\"")?;
+        if let Some(last) = self.last {
+            write!(piece, ",\"last_request_id\":\"{}\"", last.request_id())?;
+        }
+        piece.write_all(b"}\n")
     }
 
     /// Goes on with `value`. Whether it is written to its end.
@@ -195,7 +220,7 @@ impl Text {
             return false;
         }
         self.write_after(value, piece);
-        self.written = 0;
+        (self.written, self.last) = (0, Some(value.id));
         self.next = value.index.next();
         true
     }

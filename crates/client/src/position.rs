@@ -1,0 +1,53 @@
+//! Tells whether the list still has what a reader has read, after a restore has begun another
+//! history.
+
+use crate::{Client, Error, ErrorKind, Response, Result, ValuesPage};
+
+/// The last value that was read. No other write has its request id.
+#[derive(Debug, Clone)]
+pub(crate) struct Position {
+    index: u64,
+    request_id: String,
+    /// The last history that is known to have it.
+    history: Option<String>,
+}
+
+impl Position {
+    pub(crate) const fn new(index: u64, request_id: String) -> Self {
+        Self { index, request_id, history: None }
+    }
+
+    /// `None` if the page is empty, or comes from an older node.
+    pub(crate) fn after(page: &ValuesPage) -> Option<Self> {
+        let last = Self::new(page.next_index().saturating_sub(1), page.last_request_id.clone()?);
+        Some(Self { history: page.history.clone(), ..last })
+    }
+
+    /// Checks that `history` has this value too.
+    pub(crate) async fn check(&mut self, client: &Client, history: Option<&String>) -> Result<()> {
+        if history.is_none_or(|it| self.history.as_ref() == Some(it)) {
+            return Ok(());
+        }
+        let call = client.read_call(Some(self.index)).option("limit", Some(1));
+        let page: Result<Response<ValuesPage>> = client.call(call.stale(client.is_stale)).await;
+        match page {
+            Ok(page) if page.history.as_ref() != history => {
+                return Err(Error::new(
+                    ErrorKind::Unavailable,
+                    "the nodes name different histories",
+                ));
+            }
+            Ok(page) if page.last_request_id.as_ref() == Some(&self.request_id) => {}
+            Err(error) if error.kind() != ErrorKind::Gone => return Err(error),
+            // Retention has deleted the value, and nothing says that there was a restore.
+            Err(error) if self.history.is_none() && error.skipped().is_none() => {}
+            Ok(_) | Err(_) => {
+                let message =
+                    format!("the list lacks the value that was read at index {}", self.index);
+                return Err(Error::new(ErrorKind::ListReplaced, message));
+            }
+        }
+        self.history = history.cloned();
+        Ok(())
+    }
+}
