@@ -41,7 +41,7 @@ impl Audited {
             Some("administer")
         } else if matches!(
             endpoint,
-            Endpoint::Backup | Endpoint::Base | Endpoint::Etcd(Rpc::Snapshot)
+            Endpoint::Backup | Endpoint::Base | Endpoint::Retire | Endpoint::Etcd(Rpc::Snapshot)
         ) {
             Some("backup")
         } else if endpoint == Endpoint::PruneLeases {

@@ -111,7 +111,8 @@ mod tests {
     const ROLES: [Role; 4] = [Role::Proposer, Role::Acceptor, Role::Learner, Role::Client];
 
     /// Routes that a program of a caller has no use for.
-    const LEFT_OUT: [&str; 13] = [
+    const LEFT_OUT: [&str; 14] = [
+        "DELETE /backup/reports",
         "GET /backup/base",
         "GET /backup/increment",
         "GET /",

@@ -183,6 +183,7 @@ impl Services {
                 Box::pin(async move { of(self.archive.as_ref()).backup(admission, &request).await })
             }
             Endpoint::Base => Box::pin(of(self.archive.as_ref()).base()),
+            Endpoint::Retire => Box::pin(of(self.archive.as_ref()).retire()),
             Endpoint::Increment => {
                 Box::pin(async move { of(self.archive.as_ref()).increment(&request).await })
             }

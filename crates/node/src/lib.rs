@@ -7,6 +7,7 @@ pub mod acceptor;
 pub mod access;
 #[doc(hidden)]
 pub mod advertised;
+mod archive_reports;
 #[doc(hidden)]
 pub mod audit;
 #[doc(hidden)]

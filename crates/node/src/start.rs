@@ -190,6 +190,7 @@ impl PreparedNode {
         gossip::start_publishing(&shared, &roles, &gossip);
         proposer::file::start(&shared, &roles, &gossip);
         machines::start(&shared, &gossip);
+        super::archive_reports::start(&shared, &gossip);
         super::capacity::start(&shared, &roles);
         let (serving, span) = (TaskTracker::new(), Span::current());
         Ok(RunningNode { shared, roles, gossip, inbound, serving, span, watcher })

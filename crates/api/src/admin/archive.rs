@@ -7,12 +7,13 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use hyper::Request;
 use hyper::body::Incoming;
+use hyper::{Request, StatusCode};
 use paxosd_core::backup::archive::{StoredLog, Tip};
 use paxosd_core::paxos::log_file::{LogReader as _, StoredEntry};
 use paxosd_core::types::{FormatVersion, Slot};
 use paxosd_http::access::Admission;
+use paxosd_http::body::json as json_answer;
 use paxosd_http::{Problem, Query};
 use paxosd_node::client::LocalLearner;
 use paxosd_node::client::problem::stopping;
@@ -21,6 +22,7 @@ use paxosd_node::learner::{LearnerHandle, Start};
 use paxosd_node::metrics::Metrics;
 use paxosd_node::{Settings, Streams};
 use paxosd_storage::{PartsLeft, Reader};
+use serde_json::json;
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 
@@ -104,6 +106,15 @@ impl ArchiveService {
         }
         let source = Source::Increment(PartsLeft::new(tip.slot.next(), contents.slot, mark));
         Ok(backup::respond(&self.streams, &self.local, permit, head.to_part(), (contents, source)))
+    }
+
+    /// `DELETE /backup/reports`: forgets the archivers.
+    pub(crate) async fn retire(&self) -> HttpResult {
+        let reports = self.metrics.archive().clone();
+        reports.retire(self.clock.unix_ms());
+        spawn_blocking(move || reports.save()).await.map_err(|_| stopping())?;
+        let body = json!({ "max_age_s": self.settings.config().backup.max_age_s });
+        Ok(json_answer(StatusCode::OK, &body))
     }
 
     /// The learner, once it has every write that was confirmed before.

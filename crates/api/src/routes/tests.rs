@@ -68,6 +68,7 @@ const DECISIONS: &[(&str, &str)] = &[
     ("GET /deliveries/{client}", "read"),
     ("GET /backup", "read backup administer"),
     ("GET /backup/base", "backup administer"),
+    ("DELETE /backup/reports", "backup administer"),
     ("GET /backup/increment", "backup administer"),
     ("GET /scrub", "read"),
     ("POST /scrub", "administer"),

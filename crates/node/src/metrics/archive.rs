@@ -14,6 +14,9 @@ use prometheus_client::registry::Registry;
 
 const FILE: &str = "archives.json";
 
+/// It has the moment through which all reports are retired.
+const RETIRED_FILE: &str = "archives-retired";
+
 /// The most places that a learner remembers, and the most characters of each.
 const PLACES_MAX: usize = 8;
 const URL_CHARS_MAX: usize = 1024;
@@ -30,6 +33,8 @@ pub struct ArchiveMetrics {
     /// The setting `backup.max_age_s`.
     pub max_age_s: Gauge<u64, AtomicU64>,
     reports: Arc<Mutex<Reports>>,
+    /// Reports up to this moment do not count, whoever repeats them.
+    retired_ms: Arc<AtomicU64>,
     /// Locked while the file is written.
     file: Arc<Mutex<Option<PathBuf>>>,
 }
@@ -42,6 +47,8 @@ impl ArchiveMetrics {
         if let Some(&(complete_ms, slot)) = lock(&self.reports).values().max() {
             self.on_report(Slot::new(slot), 0, complete_ms);
         }
+        let retired = fs::read_to_string(dir.join(RETIRED_FILE)).unwrap_or_default();
+        self.retire_through(retired.parse().unwrap_or(0));
         *lock(&self.file) = Some(dir.join(FILE));
     }
 
@@ -51,9 +58,13 @@ impl ArchiveMetrics {
         let Some(file) = file.as_ref() else { return };
         let (beside, json) =
             (file.with_extension("tmp"), serde_json::to_vec(&*lock(&self.reports)));
-        if let Err(error) =
-            fs::write(&beside, json.unwrap_or_default()).and_then(|()| fs::rename(&beside, file))
-        {
+        let write =
+            |to: &Path, bytes| fs::write(&beside, bytes).and_then(|()| fs::rename(&beside, to));
+        let retired = match self.retired_ms.load(Ordering::Relaxed) {
+            0 => Ok(()),
+            at_ms => write(&file.with_file_name(RETIRED_FILE), at_ms.to_string().into_bytes()),
+        };
+        if let Err(error) = write(file, json.unwrap_or_default()).and(retired) {
             tracing::debug!(%error, "cannot save the reports of archivers");
         }
     }
@@ -68,6 +79,40 @@ impl ArchiveMetrics {
         *known = (now_ms.saturating_sub(age_ms), slot.get()).max(*known);
         let oldest = reports.values().min().copied().filter(|_| reports.len() > PLACES_MAX);
         reports.retain(|_, report| Some(*report) != oldest);
+    }
+
+    /// Forgets all reports so far. An archiver that still runs reports again.
+    #[doc(hidden)]
+    pub fn retire(&self, now_ms: u64) {
+        let [complete_ms, ..] = self.summary();
+        self.retire_through(now_ms.max(complete_ms));
+    }
+
+    /// For other learners: the time and the slot of the newest report, and the last retirement.
+    pub(crate) fn summary(&self) -> [u64; 3] {
+        let (complete_ms, slot) = lock(&self.reports).values().max().copied().unwrap_or_default();
+        [complete_ms, slot, self.retired_ms.load(Ordering::Relaxed)]
+    }
+
+    /// Takes the summary of another learner. A moment counts only when this clock has reached it.
+    pub(crate) fn on_summary(&self, [complete_ms, slot, retired_ms]: [u64; 3], now_ms: u64) {
+        if retired_ms <= now_ms {
+            self.retire_through(retired_ms);
+        }
+        let [known_ms, _, retired_ms] = self.summary();
+        if known_ms.max(retired_ms) < complete_ms && complete_ms <= now_ms {
+            self.on_report_of("", Slot::new(slot), now_ms - complete_ms, now_ms);
+        }
+    }
+
+    fn retire_through(&self, at_ms: u64) {
+        let mut reports = lock(&self.reports);
+        if self.retired_ms.fetch_max(at_ms, Ordering::Relaxed) < at_ms {
+            reports.retain(|_, (complete_ms, _)| *complete_ms > at_ms);
+            let (complete_ms, slot) = reports.values().max().copied().unwrap_or_default();
+            self.complete_s.set(complete_ms / 1000);
+            self.slot.set(slot);
+        }
     }
 
     /// Each named archive, with its newest report.
@@ -119,6 +164,22 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_learner_that_has_slept_brings_no_retired_report_back() {
+        let (dir, [sleeper, other, restarted]) =
+            (tempfile::tempdir().unwrap(), <[ArchiveMetrics; 3]>::default());
+        other.keep_in(dir.path());
+        sleeper.on_report_of("/a", Slot::FIRST, 0, 10_000);
+        other.on_summary(sleeper.summary(), 12_000);
+        assert_eq!(other.newest(15_000), Some(Archived::new(5, 1)));
+        other.retire(15_000);
+        other.save();
+        restarted.keep_in(dir.path());
+        restarted.on_summary(sleeper.summary(), 20_000);
+        sleeper.on_summary(restarted.summary(), 20_000);
+        assert_eq!([restarted, sleeper].map(|it| it.newest(20_000)), [None; 2]);
+    }
 
     #[test]
     fn a_report_from_a_clock_that_was_ahead_does_not_count() {

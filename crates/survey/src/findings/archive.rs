@@ -1,4 +1,4 @@
-//! An archive that is older than `backup.max_age_s` allows.
+//! An archive that is older than `backup.max_age_s` allows, or whose archiver has stopped.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -6,7 +6,10 @@ use std::collections::BTreeSet;
 use paxosd_core::types::Role;
 
 use super::{Kind, Picture, finding};
-use crate::cluster::{Archived, Destination, Finding};
+use crate::cluster::{Archived, Destination, Finding, Severity};
+
+/// Without `backup.max_age_s`, an older archive is worth a note.
+const NOTED_AFTER_S: u64 = 600;
 
 impl Picture<'_> {
     /// The newest report that any learner has.
@@ -26,7 +29,9 @@ impl Picture<'_> {
     pub(super) fn archive_late(&self) -> Option<Finding> {
         let limits =
             self.with_role(Role::Learner).filter_map(|it| Some(it.state()?.archive_max_age_s));
-        let max_age_s = limits.max().filter(|limit| *limit > 0)?;
+        let Some(max_age_s) = limits.max().filter(|limit| *limit > 0) else {
+            return self.archiver_stopped();
+        };
         let state = match self.archived() {
             Some(archived) if archived.age_s <= max_age_s => return None,
             Some(archived) => archived.sentence(),
@@ -35,5 +40,15 @@ impl Picture<'_> {
         let text = format!("{state} A restore would lose the newer writes.");
         let advice = "Start `paxosd archive run URL`. If it runs, its log says what fails.";
         Some(finding(Kind::ArchiveLate, &[], text, advice))
+    }
+
+    fn archiver_stopped(&self) -> Option<Finding> {
+        let slot =
+            self.with_role(Role::Learner).filter_map(|it| it.state()?.delivered_slot).max()?;
+        let archived = self.archived().filter(|it| it.age_s > NOTED_AFTER_S && it.slot < slot)?;
+        let text = format!("{} A restore would lose the newer writes.", archived.sentence());
+        let advice = "Start `paxosd archive run URL`. If you no longer need the archive, run \
+                      `paxosd archive retire`.";
+        Some(Finding { severity: Severity::Info, ..finding(Kind::ArchiveLate, &[], text, advice) })
     }
 }
