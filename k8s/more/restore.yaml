@@ -48,6 +48,7 @@ spec:
         - name: paxosd
           image: paxos-node:latest
           imagePullPolicy: IfNotPresent
+          # If programs read the list, add --skip-to=auto.
           args: [restore, /backup/paxosd.backup]
           env:
             - name: PAXOSD_NAME

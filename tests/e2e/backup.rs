@@ -68,7 +68,7 @@ fn a_backup_begins_a_new_cluster_with_the_same_values() {
     let max = u64::MAX.to_string();
     let refused = paxosd(&cluster, "restore", &file, &["--name", "learner1", "--skip-to", &max]);
     let why = String::from_utf8(refused.stderr).unwrap();
-    assert!(refused.status.code() == Some(2) && why.contains("1..=9007199254740992"), "{why}");
+    assert!(refused.status.code() == Some(2) && why.contains("from 1 to 2^53"), "{why}");
 
     let skip = SKIP_TO.to_string();
     let restored = paxosd(&cluster, "restore", &file, &["--name", "learner1", "--skip-to", &skip]);

@@ -79,7 +79,7 @@ soon on machine1 'paxosd send "after the backup"'
 on_each "sudo systemctl stop 'paxosd@*'"
 on_each 'sudo mkdir /var/lib/paxosd/old'
 on_each 'sudo mv /var/lib/paxosd/{acceptor,learner}1 /var/lib/paxosd/old/'
-restore='sudo -u paxosd paxosd restore /srv/backup/Mon.backup'
+restore='sudo -u paxosd paxosd restore /srv/backup/Mon.backup --skip-to auto'
 as_shown machine1 "$restore --config /etc/paxosd/cluster.yaml --name learner1"
 
 # While no node runs, TLS and tokens are a change of the files alone.
@@ -112,7 +112,7 @@ soon is_well machine1
 expect '12 of 12 nodes' "$(as_shown machine2 \
     'sudo -u paxosd paxosd status --config /etc/paxosd/cluster.yaml')"
 as_shown machine1 'sudo -u paxosd paxosd check /etc/paxosd/cluster.yaml'
-values=$(on machine3 'paxosd read')
+values=$(on machine3 'paxosd read --all')
 expect 'while machine3 starts again' "$values"
 [[ $values != *'after the backup'* ]] || fail "the backup has a newer value: $values"
 ! on machine1 'sudo -u nobody paxosd read --config /etc/paxosd/cluster.yaml' ||
@@ -143,7 +143,7 @@ copy_old='sudo tar -C /var/lib/paxosd -c old | ssh root@10.0.0.1 tar -C /var/lib
 is_shown "$copy_old"
 on machine2 "${copy_old% | ssh*}" | on machine1 "${copy_old#*10.0.0.1 }"
 # In a script, nobody can answer its question.
-recover='sudo -u paxosd paxosd recover /var/lib/paxosd/old'
+recover='sudo -u paxosd paxosd recover /var/lib/paxosd/old --skip-to auto'
 recover+=' --config /etc/paxosd/cluster.yaml --name learner1'
 is_shown "$recover"
 on machine1 "$recover --yes"
@@ -151,7 +151,7 @@ for number in 1 2; do
     as_shown "machine$number" \
         "sudo systemctl enable --now paxosd@{proposer,acceptor,learner,client}$number"
 done
-expect 'with one machine missing' "$(soon as_shown machine1 'paxosd read')"
+expect 'with one machine missing' "$(soon on machine1 'paxosd read --all')"
 say "began a new cluster with what two machines have"
 
 # That one is on no machine, but on that of somebody who uses containers.

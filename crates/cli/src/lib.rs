@@ -89,7 +89,8 @@ pub fn run(args: impl IntoIterator<Item = OsString>, env: &Env) -> Exit {
             return Exit::Done;
         }
     };
-    match dispatch(cli.verb, args.iter().any(|it| it == "--force"), env) {
+    let has = |switch: &str| args.iter().take_while(|it| *it != "--").any(|it| it == switch);
+    match dispatch(cli.verb, has, env) {
         Ok(()) => Exit::Done,
         Err(failure) => {
             if !failure.message.is_empty() {
@@ -111,7 +112,8 @@ fn with_help_as_option(args: impl IntoIterator<Item = OsString>) -> Vec<OsString
     args
 }
 
-fn dispatch(verb: Verb, is_forced: bool, env: &Env) -> Result<(), Failure> {
+/// `has` finds the switches that came after the release of their verb's type.
+fn dispatch(verb: Verb, has: impl Fn(&str) -> bool, env: &Env) -> Result<(), Failure> {
     match verb {
         Verb::Run(args) => daemon::run(&args, env, &[]),
         Verb::Etcd(args) => etcd::etcd(&args, env),
@@ -128,7 +130,7 @@ fn dispatch(verb: Verb, is_forced: bool, env: &Env) -> Result<(), Failure> {
         Verb::Get(args) => wait_for(get::get(args, env)),
         Verb::Status(args) => wait_for(status::status(args, env)),
         Verb::Why(args) => wait_for(why::why(args, env)),
-        Verb::Members(args) => wait_for(members::members(args, is_forced, env)),
+        Verb::Members(args) => wait_for(members::members(args, has("--force"), env)),
         Verb::Health(args) => wait_for(health::health(args, env)),
         Verb::Backup(args) => wait_for(backup::backup(args, env)),
         Verb::Archive(args) => archive::archive(&args, env),
@@ -139,6 +141,7 @@ fn dispatch(verb: Verb, is_forced: bool, env: &Env) -> Result<(), Failure> {
         Verb::Check(args) => check::check(&args, env),
         Verb::Diff(args) => diff::diff(&args, env),
         Verb::Manifests(args) => manifests::manifests(&args, env),
+        Verb::Init(args) if has("--restore") => init::prepare(&args, has("--drill")),
         Verb::Init(args) => init::init(&args),
         Verb::Users(args) => wait_for(users::users(args, env)),
         Verb::Token(args) => token::token(&args, env),

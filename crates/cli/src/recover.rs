@@ -38,12 +38,8 @@ pub(super) fn recover(args: &RecoverArgs, env: &Env) -> Result<(), Failure> {
     let cluster = &founder.identity.cluster;
     if epoch.cluster == *cluster {
         let message = format!("the old cluster has the name `{cluster}` too");
-        let has_flags = founder.config.callers.separate && cluster.starts_with("etcd-");
-        return Err(Failure::new(Exit::Refused, message).hint(if has_flags {
-            RENAME_MEMBERS
-        } else {
-            RENAME
-        }));
+        let hint = if founder.has_flags() { RENAME_MEMBERS } else { RENAME };
+        return Err(Failure::new(Exit::Refused, message).hint(hint));
     }
     founder.check(*index)?;
     output::line(&report(&found, &founder, skip_to))?;
@@ -119,7 +115,7 @@ fn report(found: &Survivors, founder: &Founder, skip_to: Option<Index>) -> Strin
         let why = "An acceptor has some of them, but what came before them is missing.";
         lines.push(why.to_owned());
     }
-    let how = if skip_to.is_some() { "use a higher --skip-to" } else { "add --skip-to" };
+    let how = if skip_to.is_some() { "use a higher --skip-to" } else { "add --skip-to auto" };
     lines.push(format!(
         "The next value gets index {}. If your programs may have seen index {unsure} or a higher \
          one, answer no, and {how}.",

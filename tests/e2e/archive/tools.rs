@@ -21,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(90);
 pub(crate) struct Running(Process, NamedTempFile);
 
 impl Running {
-    pub(super) fn start(command: &mut Command) -> Self {
+    pub(crate) fn start(command: &mut Command) -> Self {
         let log = NamedTempFile::new().unwrap();
         Self(Process::start(command, log.path()).unwrap(), log)
     }
@@ -37,7 +37,7 @@ impl Running {
         fs::read_to_string(&self.1).unwrap()
     }
 
-    pub(super) fn wait_until(&mut self, is_done: impl Fn(&str) -> bool) {
+    pub(crate) fn wait_until(&mut self, is_done: impl Fn(&str) -> bool) {
         let begin = Instant::now();
         while !is_done(&self.log()) {
             assert!(self.0.runs() && begin.elapsed() < TIMEOUT, "{}", self.log());

@@ -22,7 +22,6 @@ const LOSS_MAX: Duration = Duration::from_secs(15);
 #[ignore = "needs MinIO"]
 fn a_deleted_prefix_and_a_lost_site_come_back_as_the_manual_says() {
     let mut site = Site::new();
-    symlink(env!("CARGO_BIN_EXE_paxosd"), site.path("paxosd")).unwrap();
     let s3 = S3 { port: site.reserved.take(), dir: site.path("s3") };
     let _server = s3.start();
     site.ok("init 127.0.0.11 127.0.0.12 127.0.0.13");
@@ -31,8 +30,19 @@ fn a_deleted_prefix_and_a_lost_site_come_back_as_the_manual_says() {
     run(&site, &commands(&read("docs/operate/users.md"))[..4]);
 
     let [page, _] = manual();
-    let [prepare @ .., _install, _enable, env, list, check, extract, import, certs, copy, restore] =
-        &page[..]
+    let [
+        prepare @ ..,
+        _install,
+        _enable,
+        env,
+        list,
+        check,
+        extract,
+        import,
+        files,
+        restore,
+        _drill,
+    ] = &page[..]
     else {
         panic!("{page:?}")
     };
@@ -66,7 +76,7 @@ fn a_deleted_prefix_and_a_lost_site_come_back_as_the_manual_says() {
 
     let destroyed = Instant::now();
     drop(archiver);
-    destroy_and_install(&mut site, &[certs, copy].map(String::clone));
+    destroy_and_install(&mut site, &format!("{files} 127.0.0.21 127.0.0.22 127.0.0.23"));
     let restore = restore.replace("sudo -u paxosd", "").replace("/etc/paxosd", "machine1");
     run(&site, &["cp archiver/* machine1".to_owned(), restore]);
     site.start(&MACHINES);
@@ -81,18 +91,22 @@ fn a_deleted_prefix_and_a_lost_site_come_back_as_the_manual_says() {
     assert_eq!(run(&site, &[old_caller.to_owned()]), "paid");
     // Its token has come back too.
     start_archiver(&site).stop();
-    let both = shell(&site, &format!("{env}; {check}")).output().unwrap();
-    assert!(text(&both).contains("--cluster ID"), "{both:?}");
+    let both = shell(&site, &format!("{env}; {check}; {extract}")).output().unwrap();
+    assert!(
+        text(&both).contains("can be restored") && text(&both).contains("--cluster ID"),
+        "{both:?}"
+    );
 }
 
 #[test]
 #[ignore = "needs openssl, curl and jq"]
 fn the_same_is_true_under_the_flags_of_etcd() {
     let mut site = Site::new();
-    symlink(env!("CARGO_BIN_EXE_paxosd"), site.path("paxosd")).unwrap();
     let [page, own] = manual();
     let [folder, key, .., list, check, extract, import, _, _, _] = &page[..] else { panic!() };
-    let [place, login, token, env, archive, print, restore] = &own[..] else { panic!("{own:?}") };
+    let [place, login, token, env, archive, _flags, print, restore] = &own[..] else {
+        panic!("{own:?}")
+    };
     let files = "cp client-ca.crt ca.crt; echo ARCHIVE=$PWD/archive > archiver/archive.env";
     run(&site, &[CERTIFY, folder, key, files].map(str::to_owned));
     let members @ [first, ..] = &Member::all::<3>(&mut site, "m", "https");
@@ -157,15 +171,13 @@ fn audited(site: &Site) -> String {
     find().unwrap()
 }
 
-fn destroy_and_install(site: &mut Site, renewal: &[String]) {
+fn destroy_and_install(site: &mut Site, prepare: &str) {
     for machine in MACHINES {
         site.kill(machine);
         fs::remove_dir_all(site.path(machine).join("data")).unwrap();
         fs::rename(site.path(machine), site.path("paxosd-cluster").join(machine)).unwrap();
     }
-    let file = site.path("paxosd-cluster/admin/cluster.yaml");
-    fs::write(&file, fs::read_to_string(&file).unwrap().replace("127.0.0.1", "127.0.0.2")).unwrap();
-    run(site, renewal);
+    run(site, &[prepare.to_owned()]);
     site.start(&[]);
     fs::rename(site.path("paxosd-cluster/machine1"), site.path("machine1")).unwrap();
     fs::copy(site.path("cluster.yaml"), site.path("machine1/cluster.yaml")).unwrap();
@@ -180,11 +192,14 @@ fn start_archiver(site: &Site) -> Running {
     Running::archiver(shell(site, &format!("{there}; {variables}; . {file}; exec {command}")))
 }
 
-fn shell(site: &Site, script: &str) -> Command {
+pub(super) fn shell(site: &Site, script: &str) -> Command {
+    if !site.path("paxosd").exists() {
+        symlink(env!("CARGO_BIN_EXE_paxosd"), site.path("paxosd")).unwrap();
+    }
     site.command(&format!("export PATH=$PWD:/usr/bin:/bin TZ=BRT3; set -e\n{script}\nexit"), "")
 }
 
-fn run(site: &Site, commands: &[String]) -> String {
+pub(super) fn run(site: &Site, commands: &[String]) -> String {
     let output = shell(site, &commands.join("\n")).output().unwrap();
     assert!(output.status.success(), "{commands:?}: {output:?}");
     text(&output)

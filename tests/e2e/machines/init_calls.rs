@@ -7,9 +7,9 @@ use super::etcd_flags::shell;
 use super::site::{Site, text};
 use crate::released;
 
-const PROGRAM: &str = env!("CARGO_BIN_EXE_paxosd");
+pub(super) const PROGRAM: &str = env!("CARGO_BIN_EXE_paxosd");
 const FIRST: [&str; 3] = ["machine1", "machine2", "machine3"];
-const ADMIN_FILE: &str = "paxosd-cluster/admin/cluster.yaml";
+pub(super) const ADMIN_FILE: &str = "paxosd-cluster/admin/cluster.yaml";
 
 #[test]
 #[ignore = "needs some minutes"]
@@ -192,13 +192,13 @@ pub(super) fn cluster(program: &Path) -> Site {
     cluster_of(3, program)
 }
 
-fn cluster_of(size: usize, program: &Path) -> Site {
+pub(super) fn cluster_of(count: usize, program: &Path) -> Site {
     let mut site = Site::new();
-    let hosts = ["127.0.0.11", "127.0.0.12", "127.0.0.13"][..size].join(" ");
+    let hosts = ["127.0.0.11", "127.0.0.12", "127.0.0.13"][..count].join(" ");
     shell(&site, &format!("{} init {hosts}", program.display()));
     site.start(&[]);
     fs::copy(site.path("cluster.yaml"), site.path(ADMIN_FILE)).unwrap();
-    for name in &FIRST[..size] {
+    for name in &FIRST[..count] {
         shell(&site, &format!("mv paxosd-cluster/{name} .; cp cluster.yaml {name}"));
         launch(&mut site, program, name);
     }
@@ -207,7 +207,7 @@ fn cluster_of(size: usize, program: &Path) -> Site {
     site
 }
 
-fn add(site: &mut Site, words: &str, name: &str) {
+pub(super) fn add(site: &mut Site, words: &str, name: &str) {
     let printed = site.ok(&format!("init {words}"));
     assert!(printed.contains(name) && !printed.contains("Then copy"), "{printed}");
     shell(site, &format!("mv paxosd-cluster/{name} ."));
@@ -220,6 +220,6 @@ fn give(site: &Site, file: &str, machines: &[&str]) {
     }
 }
 
-fn launch(site: &mut Site, program: &Path, name: &str) {
+pub(super) fn launch(site: &mut Site, program: &Path, name: &str) {
     site.launch(program, name, &site.path(name));
 }

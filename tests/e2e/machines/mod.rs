@@ -1,5 +1,6 @@
 //! Clusters that `paxosd init` has prepared. Each machine has a loopback address of its own.
 
+mod aged;
 mod archive;
 mod busy;
 mod calls;
@@ -15,6 +16,7 @@ mod moving;
 mod names;
 mod peer_port;
 mod replacing;
+mod restores;
 mod serving;
 mod site;
 mod starts;

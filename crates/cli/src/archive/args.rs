@@ -56,6 +56,15 @@ pub(super) enum Order {
         #[command(flatten)]
         moment: MomentArgs,
     },
+    /// Tell the cluster that its stopped archivers will not return.
+    #[command(after_help = "Example:\n  paxosd archive retire")]
+    Retire {
+        #[command(flatten)]
+        nodes: UrlArgs,
+        /// The configuration of the cluster. Default: see --url.
+        #[arg(long, value_name = "FILE")]
+        config: Option<PathBuf>,
+    },
 }
 
 #[derive(Debug, Args)]

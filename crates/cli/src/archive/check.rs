@@ -5,7 +5,9 @@ use std::path::Path;
 
 use paxosd_config::Env;
 use paxosd_core::backup::archive::Target;
-use paxosd_survey::Cluster;
+use paxosd_core::types::Role;
+use paxosd_survey::cluster::{Finding, Severity};
+use paxosd_survey::{Cluster, Kind};
 
 use super::bucket::Archive;
 use super::{MomentArgs, replay};
@@ -28,12 +30,16 @@ pub(super) fn check(
     // The cluster comes first: the archive grows meanwhile.
     let is_end = moment.target() == Target::Newest && moment.history.is_none();
     let cluster = is_end.then(|| archive.runtime.block_on(report(urls, config, env)));
-    let extract = replay(&archive, moment, || Ok(io::sink()))?;
+    let running = cluster.as_ref().and_then(|it| it.as_ref().ok());
+    let extract = replay(&archive, (moment, running.and_then(id_of)), || Ok(io::sink()))?;
     if extract.avoided.is_some() {
         let message = "that moment can be restored, but the archive is damaged";
         return Err(Failure::new(Exit::Error, message).hint(NEW_CHAIN));
     }
     let (id, end) = (extract.epoch.id().founded.0, extract.log.slot().get());
+    if let Some(cluster) = running.filter(|it| id_of(it) == Some(id)) {
+        check_age(cluster, end)?;
+    }
     match cluster.map(|it| remembered(&it?, id, &archive.url)) {
         Some(Ok((slot, place))) if slot > end => {
             let message = format!(
@@ -52,6 +58,23 @@ pub(super) fn check(
     output::line("It can be restored.")
 }
 
+/// Fails or warns if the cluster has slots after the `end`, and misses its archiver.
+fn check_age(cluster: &Cluster, end: u64) -> Result<(), Failure> {
+    let has_more = cluster.nodes.iter().any(|it| it.role == Role::Learner && it.slot > Some(end));
+    let late = cluster.findings.iter().find(|it| has_more && it.kind == Kind::ArchiveLate.word());
+    let Some(Finding { severity, text, advice, .. }) = late else { return Ok(()) };
+    let failure = Failure::new(Exit::Error, printable(text)).hint(printable(advice));
+    if *severity != Severity::Info {
+        return Err(failure);
+    }
+    output::complain(&format!("warning: {failure}"));
+    Ok(())
+}
+
+fn id_of(cluster: &Cluster) -> Option<u64> {
+    u64::from_str_radix(cluster.epoch.as_deref()?, 16).ok()
+}
+
 async fn report(urls: &[Endpoint], config: Option<&Path>, env: &Env) -> Result<Cluster, String> {
     let nodes = Nodes::find(urls, config, env).await.map_err(|failure| failure.message)?;
     if let Source::Report(report) = nodes.source {
@@ -65,7 +88,7 @@ async fn report(urls: &[Endpoint], config: Option<&Path>, env: &Env) -> Result<C
 
 /// The last slot that was reported for the archive at `url`, or else for any, and where that is.
 fn remembered(cluster: &Cluster, id: u64, url: &str) -> Result<(u64, String), String> {
-    if cluster.epoch.as_deref().and_then(|it| u64::from_str_radix(it, 16).ok()) != Some(id) {
+    if id_of(cluster) != Some(id) {
         return Err("another cluster answers".to_owned());
     }
     let (newest, own) =

@@ -27,7 +27,7 @@ const FIRST_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long it may be silent within a base. While clients write, it pauses between the parts.
 const BASE_SILENCE: Duration = Duration::from_secs(120);
 
-/// How often the configuration, the token and the certificates are read again.
+/// How often the members, the token and the certificates are read again.
 const REFRESH: Duration = Duration::from_secs(5);
 
 pub(super) struct Cluster<'a> {
@@ -87,11 +87,14 @@ impl<'a> Cluster<'a> {
         patience: Duration,
         silence: Duration,
     ) -> io::Result<Option<Response>> {
-        if self.found_at.elapsed() > REFRESH
-            && let Ok(found) =
-                Self::find(self.args, self.env, self.runtime.clone(), self.destination.clone())
-        {
-            *self = Self { first: self.first, round_at: self.round_at, ..found };
+        if self.found_at.elapsed() > REFRESH {
+            let (urls, config) = (&self.args.cluster.urls, self.args.config.as_deref());
+            if let Some(found) =
+                self.runtime.block_on(self.nodes.find_again(urls, config, self.env))
+            {
+                self.nodes = found;
+            }
+            self.found_at = Instant::now();
         }
         let mut learners: Vec<_> = self.nodes.with_role(Role::Learner).collect();
         let first = self.first.checked_rem(learners.len()).unwrap_or(0);

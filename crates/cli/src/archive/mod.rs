@@ -11,6 +11,7 @@ mod folder;
 mod learners;
 mod moment;
 mod progress;
+mod retire;
 mod run;
 mod s3;
 mod seal;
@@ -24,6 +25,7 @@ use std::path::Path;
 use bytesize::ByteSize;
 use paxosd_config::Env;
 use paxosd_core::backup::archive::{ArchiveError, Catalog, Extract, Head, Span, Target};
+use paxosd_core::types::Epoch;
 
 use self::args::{AccessArgs, Order};
 pub use self::args::{ArchiveArgs, MomentArgs};
@@ -40,6 +42,9 @@ pub(super) fn archive(args: &ArchiveArgs, env: &Env) -> Result<(), Failure> {
         Order::List { archive, access } => list(archive, access, env),
         Order::Check { archive, moment, nodes, config } => {
             check::check(archive, moment, (&nodes.urls, config.as_deref()), env)
+        }
+        Order::Retire { nodes, config } => {
+            crate::wait_for(retire::retire(&nodes.urls, config.as_deref(), env))
         }
         Order::Extract { archive, file, moment } => {
             let failed = |error| Failure::io(format!("write {}", file.display()), &error);
@@ -74,15 +79,28 @@ pub(super) fn extract(
     env: &Env,
 ) -> Result<Extract<File>, Failure> {
     let archive = Archive::open(url, &moment.access, false, env)?;
-    let mut extract = replay(&archive, moment, || tempfile::tempfile_in(scratch))?;
+    let mut extract = replay(&archive, (moment, None), || tempfile::tempfile_in(scratch))?;
     extract.values.rewind().map_err(|error| Failure::io("read a temporary file", &error))?;
     Ok(extract)
 }
 
-/// Replays the archive, and says which point that has reached.
+/// The newest members of the cluster that was in `epoch` at the `moment`.
+pub(super) fn newest_epoch(url: &str, moment: &MomentArgs, epoch: &Epoch, env: &Env) -> Epoch {
+    let read = || {
+        let archive = Archive::open(url, &moment.access, false, env).ok()?;
+        let catalog = catalog_of(&archive).ok()?;
+        showing("finding the newest members", Some(&archive.moved), || {
+            catalog.newest_epoch(&archive, epoch.id().founded.0)
+        })
+    };
+    (moment.target() != Target::Newest).then(read).flatten().unwrap_or_else(|| epoch.clone())
+}
+
+/// Replays the archive, and says which point that has reached. Unless `moment` names a cluster, the
+/// one that is `running` counts.
 fn replay<W: Write>(
     archive: &Archive,
-    moment: &MomentArgs,
+    (moment, running): (&MomentArgs, Option<u64>),
     scratch: impl FnMut() -> io::Result<W>,
 ) -> Result<Extract<W>, Failure> {
     let mut catalog = catalog_of(archive)?;
@@ -90,6 +108,7 @@ fn replay<W: Write>(
         catalog.choose_history(id);
     }
     let cluster = moment.cluster.as_deref().map(|id| cluster_called(id, &catalog)).transpose()?;
+    let cluster = cluster.or(running.filter(|it| catalog.clusters().contains(it)));
     let target = moment.target();
     if let Some(at_ms) = moment.at_ms {
         output::line(&format!("Going back to {}.", moment::exact(at_ms)))?;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use paxosd_config::Env;
 use paxosd_core::backup::archive::{
-    Archiver, Bucket as _, Chain, OBJECT_BYTES, discard, expire, expire_broken,
+    Archiver, Bucket as _, Catalog, Chain, Head, OBJECT_BYTES, discard, expire, expire_broken,
 };
 use paxosd_core::types::Instant;
 use paxosd_node::clock::Clock;
@@ -99,6 +99,20 @@ fn check_key(archive: &Archive) -> Result<(), Failure> {
     }
 }
 
+/// Keeps the cluster of `head` out of the archive from which it was restored as a copy.
+fn check_owner(archive: &Archive, head: &Head) -> io::Result<()> {
+    if Chain::all(archive)?.iter().all(|it| it.cluster == head.tip.cluster) {
+        return Ok(());
+    }
+    Catalog::read(archive)?.original_of(head).map_or(Ok(()), |other| {
+        Err(io::Error::other(format!(
+            "the archive belongs to the cluster {:016x}, and this one is a copy. Give a drill \
+             another archive; for a move, stop the old archiver, and wait a few minutes",
+            other.tip.cluster
+        )))
+    })
+}
+
 /// S3 also refuses an object in cold storage with 403. That does not keep a new chain from working.
 fn lacks_right(error: &io::Error) -> bool {
     error.kind() == ErrorKind::PermissionDenied && !error.to_string().contains("InvalidObjectState")
@@ -139,6 +153,11 @@ impl Host<'_> {
                 return Ok(());
             }
         };
+        if self.archiver.chain().is_none()
+            && let Err(error) = check_owner(&self.archive, &base.head)
+        {
+            return self.on_base(&base.chain, Err(error));
+        }
         if self.baseless.is_none() {
             complain(&format!("a new chain begins at revision {}", base.head.revision));
         }

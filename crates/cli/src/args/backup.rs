@@ -5,6 +5,8 @@ use std::path::PathBuf;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use paxosd_core::kv::RAISE_MAX;
+use paxosd_core::paxos::state_machine::Jump;
+use paxosd_node::clock::Clock;
 
 use super::{GatewayArgs, MomentArgs, UrlArgs};
 
@@ -105,11 +107,12 @@ pub struct FounderArgs {
     /// file.
     #[arg(long)]
     pub name: Option<String>,
-    /// The index of the next value. The indices before it that are missing stay without a value.
+    /// The index of the next value, or `auto`. Missing indices before it stay without a value.
     ///
-    /// Use it if callers may have seen higher indices than those that are left. `paxosd recover`
-    /// then gives the indices from this one on to the values that only acceptors have.
-    #[arg(long, value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..=1 << 53))]
+    /// Without it, the indices of lost values are used again. `auto` takes a high number from the
+    /// clock. `paxosd recover` gives the indices from this one on to the values that only acceptors
+    /// have.
+    #[arg(long, value_name = "INDEX", value_parser = index)]
     pub skip_to: Option<u64>,
     /// Let the keys continue with their next revision, instead of far above it.
     ///
@@ -127,4 +130,13 @@ pub struct FounderArgs {
         value_parser = clap::value_parser!(u64).range(..=RAISE_MAX)
     )]
     pub above: Option<u64>,
+}
+
+fn index(text: &str) -> Result<u64, &'static str> {
+    if text == "auto" {
+        let index = Jump::index_at(Clock::start().unix_ms());
+        return index.ok_or("the clock is wrong; set it, or write a number");
+    }
+    let index = text.parse().ok().filter(|it| (1..=1 << 53).contains(it));
+    index.ok_or("write `auto`, or a number from 1 to 2^53")
 }

@@ -275,7 +275,7 @@ pub enum Verb {
     /// over if the configuration has `api.users: true`.
     #[command(after_help = example!(
         "paxosd restore monday.backup --config new.yaml --name learner1"
-        "paxosd restore monday.backup --skip-to 5000000"
+        "paxosd restore monday.backup --skip-to auto"
         "paxosd restore s3://backups/paxos --key-file archive.key --at 14:05"
         "paxosd restore etcd.db --config new.yaml --name learner1"
     ))]
@@ -312,6 +312,7 @@ pub enum Verb {
         "paxosd init 10.0.0.1 10.0.0.2 10.0.0.3"
         "paxosd init 10.0.0.4 10.0.0.5 --add       # grow to five machines"
         "paxosd init 10.0.0.6 --replace machine2   # machine2 is lost"
+        "paxosd init --restore                     # all machines are lost"
     ))]
     Init(InitArgs),
     /// Check a configuration file and print every mistake with its line.

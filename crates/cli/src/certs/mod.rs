@@ -28,7 +28,7 @@ use self::hosts::LOOPBACK;
 use self::new_ca::CaChange;
 use super::args::CertsArgs;
 use super::backup::{Replacement, counted};
-use super::endpoint::{cluster, has_file};
+use super::endpoint::{as_written, has_file};
 use super::exit::{Exit, Failure};
 use super::init::for_shell;
 use super::output;
@@ -46,7 +46,7 @@ const CA_KEY_FILE: &str = "ca.key";
 pub(super) fn certs(args: &CertsArgs, env: &Env) -> Result<(), Failure> {
     let directory = Directory::of(&args.dir)?;
     let file = args.config.clone().or_else(|| directory.config_file());
-    let (config, dir) = (cluster(file.as_deref(), env)?, &directory.tls);
+    let (config, dir) = (as_written(file.as_deref(), env)?, &directory.tls);
     if args.new_ca {
         if !has_file(file.as_deref(), env) {
             return Err(Failure::new(Exit::Usage, "--new-ca must know the nodes of the cluster")

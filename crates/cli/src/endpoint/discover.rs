@@ -47,7 +47,11 @@ pub(super) async fn nodes_at(urls: Vec<Endpoint>, env: &Env) -> Result<Nodes, Fa
     })
 }
 
-async fn from_report(client: &HttpClient, url: &Endpoint, report: Cluster) -> Option<Nodes> {
+pub(super) async fn from_report(
+    client: &HttpClient,
+    url: &Endpoint,
+    report: Cluster,
+) -> Option<Nodes> {
     let cluster = cluster_id(&report.cluster)?;
     if let Some(epoch) = report.epoch.as_deref().and_then(|it| u64::from_str_radix(it, 16).ok()) {
         cluster.set_epoch(EpochDigest(epoch));

@@ -171,15 +171,18 @@ fn local_cluster() -> Result<Config, Failure> {
 /// The cluster to ask: that of `flag`, else of `PAXOSD_CONFIG`, else the installed one, else the
 /// local one.
 pub(super) fn cluster(flag: Option<&Path>, env: &Env) -> Result<Config, Failure> {
+    as_written(flag, env).map(|it| running::with_table(&it))
+}
+
+/// The same with the machines of the file, even if a machine here knows others.
+pub(super) fn as_written(flag: Option<&Path>, env: &Env) -> Result<Config, Failure> {
     let Some(file) = cluster_file(flag, env) else { return local_cluster() };
-    load_running(&file, env).map(|it| running::with_table(&it)).map_err(|errors| {
-        match named_file(flag, env) {
-            Some(_) => errors.into(),
-            None => Failure::from(errors).hint(
-                "this is the installed file; only root and the user paxosd may read one of init. \
+    load_running(&file, env).map_err(|errors| match named_file(flag, env) {
+        Some(_) => errors.into(),
+        None => Failure::from(errors).hint(
+            "this is the installed file; only root and the user paxosd may read one of init. \
              --config or --url names another cluster",
-            ),
-        }
+        ),
     })
 }
 

@@ -8,8 +8,8 @@ use paxosd_http::{Address, HttpClient};
 use paxosd_survey::Cluster;
 use paxosd_survey::cluster::Machine;
 
-use super::{Endpoint, cluster, discover, endpoint_of, told_cluster, told_urls};
-use crate::ask::http_client_of;
+use super::{Answers, Endpoint, cluster, discover, endpoint_of, told_cluster, told_urls};
+use crate::ask::{http_client, http_client_of};
 use crate::exit::{Exit, Failure};
 
 /// The nodes of one cluster.
@@ -65,6 +65,40 @@ impl Nodes {
         match file.filter(|config| urls.iter().all(|url| lists(config, url))) {
             Some(config) => Self::of(config, None, env),
             None => discover::nodes_at(urls, env).await,
+        }
+    }
+
+    /// The same for a command that runs while machines come and go. When the URLs or the file are
+    /// out of date, these nodes lead to their successors.
+    pub(crate) async fn find_again(
+        &self,
+        urls: &[Endpoint],
+        flag: Option<&Path>,
+        env: &Env,
+    ) -> Option<Self> {
+        let found = Self::find(urls, flag, env).await.ok();
+        let (client, is_file) = match found.as_ref().map(|it| (&it.source, &it.client)) {
+            Some((Source::Report(report), _)) if report.can_write => return found,
+            Some((Source::File(it), _)) if it.machines.is_empty() || it.callers.separate => {
+                return found;
+            }
+            Some((Source::File(_), client)) => (client.clone(), true),
+            Some(_) | None => (http_client(None, env).ok()?, false),
+        };
+        let known = self.with_role(Role::Client).map(|it| it.api.clone()).collect();
+        let reports = Answers::collect(&client, known, |it| it.can_write).await.reports;
+        match reports.into_iter().max_by_key(|(_, it)| (it.can_write, it.healthy())) {
+            Some((url, report)) if report.machines_in_log || !is_file => {
+                discover::from_report(&client, &url, report).await
+            }
+            // In an outage, an old file must not make it forget today's machines.
+            None if is_file && matches!(self.source, Source::Report(_)) => {
+                let listed = found.iter().flat_map(|it| it.with_role(Role::Client));
+                let listed = listed.map(|it| it.api.clone()).collect();
+                let reports = Answers::collect(&client, listed, |it| it.can_write).await.reports;
+                found.filter(|_| reports.iter().any(|(_, it)| it.can_write))
+            }
+            Some(_) | None => found,
         }
     }
 

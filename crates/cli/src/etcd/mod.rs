@@ -11,6 +11,7 @@ mod facts;
 mod flags;
 mod key;
 mod members;
+mod new_flags;
 mod ports;
 mod restored;
 mod settings;
@@ -27,6 +28,7 @@ use paxosd_core::paxos::machines::{Peers, Start};
 use self::directory::DataDir;
 use self::flags::Flags;
 use self::members::Members;
+pub(super) use self::new_flags::new_flags;
 use super::args::{EtcdArgs, RunArgs};
 use super::exit::{Exit, Failure};
 use super::join::Joining;
@@ -91,7 +93,7 @@ fn decide(
 ) -> Result<Members, Failure> {
     let mut members = Members::of(flags, dir)?;
     let lacks_list = flags.text("initial-cluster").is_none() && !dir.has_data(members.own_number());
-    if let Some(list) = dir.join_list().filter(|_| lacks_list) {
+    if let Some(list) = dir.join_list().filter(|_| lacks_list && members.is_alone()) {
         flags.replace("initial-cluster", list);
         members = Members::of(flags, dir)?;
     }

@@ -2,13 +2,20 @@
 
 use std::path::PathBuf;
 
-use clap::Args;
+use clap::{Args, arg};
 
 /// Which machines to prepare.
 #[derive(Debug, Args)]
+// New fields would break programs that build this type, so `run` reads these options.
+#[command(args = [
+    arg!(--restore "Write today's files for a restore, for the same hosts or for these. \
+        With NAME=PEER_URL for each HOST, print etcd's flags")
+        .conflicts_with_all(["add", "replace", "cluster"]),
+    arg!(--drill "Try that beside the running cluster, in DIR-drill").requires("restore"),
+])]
 pub struct InitArgs {
     /// The DNS name or IP address of each machine. Three machines survive the loss of one.
-    #[arg(required = true, value_name = "HOST")]
+    #[arg(required_unless_present = "restore", value_name = "HOST")]
     pub hosts: Vec<String>,
     /// The directory for the files. It contains secrets.
     #[arg(long, value_name = "DIR", default_value = "paxosd-cluster")]

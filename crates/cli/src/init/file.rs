@@ -65,6 +65,47 @@ pub(super) fn edit_as_added(
     with_lines(file, old, lines, removed)
 }
 
+/// `old` for a restored cluster. Its machines get the `hosts`, if any, and it gets `name`.
+pub(super) fn restored(
+    file: &str,
+    old: &Config,
+    hosts: &[String],
+    name: Option<&str>,
+) -> Result<Config, Failure> {
+    let (mut text, mut section) = (String::new(), "");
+    for line in old.text().lines().filter(|it| !it.starts_with(Config::REPLACED)) {
+        section = if line.starts_with(char::is_alphabetic) { line } else { section };
+        let place =
+            machine_in(line).and_then(|its| old.machines.iter().position(|it| it.name == its.name));
+        let new = match place.and_then(|it| hosts.get(it)) {
+            Some(host) => with_value(line, "host:", host),
+            None => name
+                .filter(|_| section.starts_with("cluster:"))
+                .and_then(|it| with_value(line, "name:", it)),
+        };
+        text.extend([new.as_deref().unwrap_or(line), "\n"]);
+    }
+    let new = Config::parse(file.to_owned(), text, &Env::new())?;
+    let has_hosts = new.machines.iter().zip(hosts).all(|(it, host)| it.host == *host);
+    if !has_hosts || name.is_some_and(|it| it != new.cluster.name) {
+        return Err(Failure::new(Exit::Refused, format!("cannot edit {file}"))
+            .hint("it needs `cluster.name`, and each machine in one line"));
+    }
+    Ok(new)
+}
+
+/// `line` with another `value` after `key`, if it has that key.
+fn with_value(line: &str, key: &str, value: &str) -> Option<String> {
+    let (before, rest) = line.split_once(key)?;
+    let after = rest
+        .find([',', '}'])
+        .into_iter()
+        .chain(rest.find(" #"))
+        .min()
+        .and_then(|it| rest.get(it..));
+    Some(format!("{before}{key} {}{}", quoted(value), after.unwrap_or_default()))
+}
+
 fn with_lines(
     file: &str,
     old: &Config,

@@ -7,13 +7,14 @@
 //! ```
 //!
 //! `admin` has the originals. `file` writes the text of the configuration. `call` tells a running
-//! cluster of new machines.
+//! cluster of new machines. `restore` writes all directories again.
 
 mod args;
 mod call;
 mod file;
 mod numbers;
 mod ports;
+mod restore;
 
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt as _;
@@ -25,6 +26,7 @@ use paxosd_http::access::Tokens;
 
 pub use self::args::InitArgs;
 pub(super) use self::file::ETC;
+pub(super) use self::restore::prepare;
 use super::certs::{self, CA_FILE};
 use super::exit::{Exit, Failure};
 use super::start::PEER_LINE;
@@ -32,6 +34,9 @@ use super::{output, token};
 
 const CONFIG: &str = "cluster.yaml";
 const TOKENS: &str = "tokens.yaml";
+
+/// The words that start a machine.
+const ENABLE: [&str; 4] = ["sudo", "systemctl", "enable", "--now"];
 
 /// The variables with which commands find the cluster, after `PAXOSD_`, and their files in `admin`.
 const VARIABLES: [(&str, &str); 3] =
@@ -86,17 +91,9 @@ pub(super) fn init(args: &InitArgs) -> Result<(), Failure> {
 /// The configuration in `file`, with the machines that `args` add and without the one they replace.
 /// If the cluster has added them, also the lines that tell them whom to ask.
 fn edited(args: &InitArgs, file: &str) -> Result<(Config, Option<String>), Failure> {
-    let old = Config::load(Path::new(file), &Env::new()).map_err(|errors| {
-        Failure::from(errors).hint("--dir names the directory with the files of the cluster")
-    })?;
+    let old = load(&args.dir)?;
     if let Some(name) = args.replace.as_deref().filter(|name| old.machine(name).is_none()) {
         return Err(Failure::new(Exit::Usage, format!("{file} lists no machine `{name}`")));
-    }
-    // Otherwise a new CA would be made, which the running machines do not trust.
-    let ca = args.dir.join("admin/tls").join(CA_FILE);
-    if !ca.exists() {
-        return Err(Failure::new(Exit::Refused, format!("{} is missing", ca.display()))
-            .hint("put the certificate and the key of the cluster's CA there"));
     }
     let last = numbers::last(&args.dir, &old);
     let replaced = args.replace.as_deref();
@@ -111,6 +108,20 @@ fn edited(args: &InitArgs, file: &str) -> Result<(Config, Option<String>), Failu
         return Ok((Config::parse(file.to_owned(), text, &Env::new())?, None));
     };
     Ok((file::edit_as_added(file, &old, &added, replaced)?, Some(peer_lines(&old, &old.machines))))
+}
+
+/// The configuration in `dir`, which must have the CA too.
+fn load(dir: &Path) -> Result<Config, Failure> {
+    let old = Config::load(&dir.join("admin").join(CONFIG), &Env::new()).map_err(|errors| {
+        Failure::from(errors).hint("--dir names the directory with the files of the cluster")
+    })?;
+    // Otherwise a new CA would be made, which the running machines do not trust.
+    let ca = dir.join("admin/tls").join(CA_FILE);
+    if !ca.exists() {
+        return Err(Failure::new(Exit::Refused, format!("{} is missing", ca.display()))
+            .hint("put the certificate and the key of the cluster's CA there"));
+    }
+    Ok(old)
 }
 
 /// The lines of a join marker that tell its machine to ask these `machines`.
@@ -131,6 +142,10 @@ fn create_admin(dir: &Path, admin: &Path) -> Result<(), Failure> {
     let rights = [Right::Read, Right::Write, Right::Administer];
     token::add(&admin.join(TOKENS), &Tokens::line("admin", &secret, &rights))?;
     certs::write(admin, "token", &format!("{secret}\n"))?;
+    write_env(admin)
+}
+
+fn write_env(admin: &Path) -> Result<(), Failure> {
     let full = path::absolute(admin).map_err(|it| Failure::io("find the directory", &it))?;
     let export = |(name, file)| format!("export PAXOSD_{name}={}\n", for_shell(&full.join(file)));
     certs::write(admin, "env", &VARIABLES.map(export).concat())
@@ -169,7 +184,7 @@ fn next_steps(
 ) -> String {
     let inside = |name: &str| for_shell(&dir.join(name));
     let install = format!("sudo install -o paxosd -m 400 -t {ETC}");
-    let enable = ["sudo", "systemctl", "enable", "--now"].join(" ");
+    let enable = ENABLE.join(" ");
     let mut lines = vec![format!(
         "{} has the files. Keep {} secret: it has the CA's key and your token.",
         dir.display(),

@@ -2,6 +2,7 @@
 //! of etcd, and so a new cluster.
 
 mod etcd;
+mod machines;
 
 use std::io::Read;
 use std::path::PathBuf;
@@ -11,14 +12,14 @@ use paxosd_config::{Config, Env};
 use paxosd_core::kv::Store;
 use paxosd_core::kv::users::Table;
 use paxosd_core::paxos::state_machine::Jump;
-use paxosd_core::types::{Index, Revision, Role};
+use paxosd_core::types::{Epoch, Index, Revision, Role};
 use paxosd_storage::{
     Backup, BackupError, Continuation, Identity, RestoreError, begin_restore, check_target,
     restore_directory, roster,
 };
 
 pub(super) use self::etcd::import;
-use super::archive::{extract, is_archive, showing};
+use super::archive::{extract, is_archive, newest_epoch, showing};
 use super::args::{FounderArgs, MomentArgs, RestoreArgs};
 use super::backup::{input, keys_in, unusable};
 use super::endpoint::{config_file, own_machine};
@@ -48,7 +49,9 @@ pub(super) fn restore(args: &RestoreArgs, env: &Env) -> Result<(), Failure> {
         failure => failure,
     };
     let backup = Backup::open(input(&args.file)?).map_err(broken)?;
-    founder.begin_with(backup, broken)
+    let epoch = backup.contents().epoch.clone();
+    founder.begin_with(backup, broken)?;
+    founder.advise(&epoch)
 }
 
 fn restore_archive(args: &RestoreArgs, founder: &Founder, env: &Env) -> Result<(), Failure> {
@@ -58,7 +61,9 @@ fn restore_archive(args: &RestoreArgs, founder: &Founder, env: &Env) -> Result<(
     begin_restore(&founder.path).map_err(anyhow::Error::new)?;
     let extract = extract(&args.file.to_string_lossy(), &args.moment, &founder.path, env)?;
     let broken = |error: BackupError| unusable(&args.file, &error);
-    founder.begin_with(extract.into_backup().map_err(broken)?, broken)
+    let epoch = extract.epoch.clone();
+    founder.begin_with(extract.into_backup().map_err(broken)?, broken)?;
+    founder.advise(&newest_epoch(&args.file.to_string_lossy(), &args.moment, &epoch, env))
 }
 
 /// The learner with which a new cluster begins.
@@ -166,6 +171,30 @@ impl Founder {
             self.revisions_above(seen, keys.revision(), &format!("delete {}", self.path.display()))
         ))?;
         self.tell_users(keys.users())
+    }
+
+    /// Whether `paxosd etcd` has printed the configuration.
+    pub(super) fn has_flags(&self) -> bool {
+        self.config.callers.separate && self.identity.cluster.starts_with("etcd-")
+    }
+
+    /// Says what to check before the start. `newest` has the last members that the data knows.
+    fn advise(&self, newest: &Epoch) -> Result<(), Failure> {
+        match self.continuation.skip_to {
+            Some(to) => output::line(&format!(
+                "`paxosd read --all` shows the old values. A restore on another learner needs \
+                 --skip-to {to}."
+            ))?,
+            None => output::complain(&format!(
+                "warning: the indices of lost values are used again, so readers of the list can \
+                 miss new ones\n  hint: to prevent that, delete {}, and add --skip-to auto",
+                self.path.display()
+            )),
+        }
+        if let Some(warning) = machines::warning(&self.config, self.has_flags(), newest) {
+            output::complain(&warning);
+        }
+        Ok(())
     }
 
     fn write<R: Read>(

@@ -15,6 +15,7 @@ mod chains;
 mod head;
 mod histories;
 mod inventory;
+mod newest;
 mod objects;
 mod replay;
 mod seam;
@@ -31,6 +32,8 @@ pub use self::catalog::{ArchiveError, Catalog, Span, Target};
 pub use self::chains::expire_broken;
 pub use self::chains::{Chain, discard, expire};
 pub use self::head::{Head, Tip};
+#[doc(hidden)]
+pub use self::newest::DRILL;
 pub use self::objects::OBJECT_BYTES;
 pub use self::replay::Extract;
 pub use self::seam::StoredLog;

@@ -21,7 +21,7 @@ pub struct Extract<W> {
     pub at_ms: u64,
     /// Those values. Rewind it before you make a backup.
     pub values: W,
-    /// The cluster as it was at the base.
+    /// The cluster as it was then.
     pub epoch: Epoch,
     /// Damage in the archive that has not kept it from its target.
     pub avoided: Option<String>,
@@ -166,7 +166,11 @@ impl<W: Write> Replay<W> {
     fn take(&mut self, entries: &[StoredEntry]) -> Result<(), Fault> {
         let mut delivered = Vec::new();
         let result = entries.iter().try_for_each(|entry| {
-            delivered.push(StoredEntry::from(&deliver(&mut self.extract.log, entry)?));
+            let next = deliver(&mut self.extract.log, entry)?;
+            delivered.push(StoredEntry::from(&next));
+            if let Some(epoch) = next.delivered.begins {
+                self.extract.epoch = *epoch;
+            }
             self.extract.at_ms = entry.at_ms;
             Ok(())
         });

@@ -1,0 +1,135 @@
+//! `paxosd init --restore`: gives each machine today's files, or each member of etcd its flags, for
+//! a cluster that begins with a backup. It calls nobody.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use paxosd_config::{Config, MachineConfig};
+use paxosd_core::backup::archive::DRILL;
+
+use super::{
+    CONFIG, ENABLE, ETC, InitArgs, JOINS, create_dir, create_machine, file, for_shell, load,
+    write_env,
+};
+use crate::etcd::new_flags;
+use crate::exit::{Exit, Failure};
+use crate::{certs, output, token};
+
+/// Writes the files, and prints the next commands.
+pub(crate) fn prepare(args: &InitArgs, is_drill: bool) -> Result<(), Failure> {
+    if args.hosts.iter().any(|it| it.contains('=')) {
+        return output::line(&new_flags(&args.hosts.join(","), is_drill)?);
+    }
+    let old = load(&args.dir)
+        .map_err(|it| it.also_hint("with etcd's flags, list each member as NAME=PEER_URL"))?;
+    check_hosts(&old, &args.hosts, is_drill)?;
+    let name = is_drill.then(|| format!("{}{DRILL}", old.cluster.name));
+    let config = file::restored(CONFIG, &old, &args.hosts, name.as_deref())?;
+    let dir = if is_drill { copy_for_drill(&args.dir)? } else { args.dir.clone() };
+    let admin = dir.join("admin");
+    // First, so that the copy for a drill never leads to the real cluster.
+    certs::write(&admin, CONFIG, config.text())?;
+    write_env(&admin)?;
+    certs::for_machines(&admin.join("tls"), &config, &[])?;
+    let more = further_files(&admin, &config)?;
+    for machine in &config.machines {
+        let own = dir.join(&machine.name);
+        create_machine(&admin, &own, machine, &config)?;
+        // It names no peers, so it replaces a marker that would call the old cluster.
+        certs::write(&own, &Config::join_marker_name(&machine.name), JOINS)?;
+        more.iter().try_for_each(|(name, text)| certs::write(&own, name, text))?;
+    }
+    output::line(&next_steps(&dir, &config.machines))
+}
+
+fn check_hosts(old: &Config, hosts: &[String], is_drill: bool) -> Result<(), Failure> {
+    let names: Vec<&str> = old.machines.iter().map(|it| &*it.name).collect();
+    if hosts.len() != names.len() && (is_drill || !hosts.is_empty()) {
+        return Err(Failure::new(
+            Exit::Usage,
+            format!("name one host each for {}", names.join(", ")),
+        )
+        .hint(format!("if one of them has left, delete its line in admin/{CONFIG}")));
+    }
+    let is_named = |it: &&MachineConfig| hosts.iter().any(|new| new.eq_ignore_ascii_case(&it.host));
+    match old.machines.iter().find(is_named).filter(|_| is_drill) {
+        Some(MachineConfig { name, host, .. }) => {
+            Err(Failure::new(Exit::Usage, format!("{host} is the host of {name}"))
+                .hint("a drill needs hosts of its own"))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Makes a directory beside `dir` with a copy of its `admin`.
+fn copy_for_drill(dir: &Path) -> Result<PathBuf, Failure> {
+    let failed = |error| Failure::io(format_args!("copy {}", dir.display()), &error);
+    let named: PathBuf = match dir.file_name() {
+        Some(_) => dir.components().collect(),
+        None => dir.canonicalize().map_err(failed)?,
+    };
+    let copy = PathBuf::from(format!("{}{DRILL}", named.display()));
+    if copy.exists() {
+        return Err(Failure::new(Exit::Refused, format!("{} exists", copy.display()))
+            .hint("delete it if the last drill is over"));
+    }
+    for folder in ["admin", "admin/tls"] {
+        create_dir(&copy.join(folder))?;
+        copy_files(&dir.join(folder), &copy.join(folder)).map_err(failed)?;
+    }
+    Ok(copy)
+}
+
+fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        if entry.path().is_file() {
+            fs::copy(entry.path(), to.join(entry.file_name()))?;
+        }
+    }
+    Ok(())
+}
+
+/// The names and texts of files that the administrator has added to the configuration. The key of
+/// the nodes is a new one, because `admin` may have one that was replaced.
+fn further_files(admin: &Path, config: &Config) -> Result<Vec<(String, String)>, Failure> {
+    let name_of = |path: &str| {
+        let is_beside = [ETC, ".", ""].map(Path::new).contains(&Path::new(path).parent()?);
+        path.rsplit('/').next().filter(|_| is_beside).map(str::to_owned)
+    };
+    if let Some(name) = name_of(&config.api.node_key_file) {
+        certs::write(admin, &name, &format!("{}\n", token::secret()))?;
+    }
+    let mut files = Vec::new();
+    for path in [&config.api.node_key_file, &config.tls.client_ca_file] {
+        match name_of(path)
+            .and_then(|it| Some((it.clone(), fs::read_to_string(admin.join(it)).ok()?)))
+        {
+            Some(file) => files.push(file),
+            None if path.is_empty() || *path == config.tls.ca_file => {}
+            None => output::complain(&format!("warning: give each machine today's {path} too")),
+        }
+    }
+    Ok(files)
+}
+
+fn next_steps(dir: &Path, machines: &[MachineConfig]) -> String {
+    let mut lines = vec![
+        format!(
+            "{} has today's files. With them, no machine forms an empty cluster.",
+            dir.display()
+        ),
+        "Where paxosd has run before, stop it, and move its data away.".to_owned(),
+    ];
+    for (place, MachineConfig { name, host, .. }) in machines.iter().enumerate() {
+        lines.push(format!("\nCopy {} to {host}, and run there:", for_shell(&dir.join(name))));
+        lines.push(format!("  sudo install -o paxosd -m 400 -t {ETC} {name}/*"));
+        let restore = format!("paxosd restore BACKUP --skip-to auto --name {name}");
+        lines.extend((place == 0).then(|| format!("  sudo -u paxosd {restore}")));
+        lines.push(format!("  {} paxosd@{name}", ENABLE.join(" ")));
+    }
+    let env = for_shell(&dir.join("admin/env"));
+    lines.push(format!("\nThen, on this machine:\n  . {env}\n  paxosd status"));
+    lines.join("\n")
+}

@@ -1,0 +1,91 @@
+//! What the end of an archive says about its clusters: their members, and whether they still run.
+
+use std::io::{self, Read};
+
+use super::objects::{BASE, Download, next_part};
+use super::replay::next_slots;
+use super::{Bucket, Catalog, Head};
+use crate::backup::{Contents, MAGIC};
+use crate::types::{Epoch, Operation};
+
+/// Ends the name of a cluster that only tries a restore.
+pub const DRILL: &str = "-drill";
+
+/// A cluster that has written so recently still runs.
+const RUNNING_MS: u64 = 120_000;
+
+impl Catalog {
+    /// The last epoch of `cluster`, as far as its newest chain can be read. It replays nothing.
+    #[doc(hidden)]
+    pub fn newest_epoch(&self, bucket: &impl Bucket, cluster: u64) -> Option<Epoch> {
+        let own = self.spans.iter().filter(|it| it.chain.cluster == cluster && it.first.is_some());
+        let chain = &own.max_by_key(|it| it.last.as_ref().map(|head| head.tip.slot))?.chain;
+        let increments = chain.objects.iter().filter(|(place, _)| place.response != BASE);
+        let mut responses = chain.responses().map(|last| Download::new(bucket, &chain.name, last));
+        let mut epoch = epoch_of_base(&mut responses.next()?)?;
+        bucket.fetch_ahead(increments.map(|(it, size)| (it.name_in(&chain.name), *size)).collect());
+        responses.try_for_each(|mut it| follow_seals(&mut it, &mut epoch)).ok();
+        Some(epoch)
+    }
+
+    /// The end of another cluster to which this archive belongs, if the cluster of `own` is only a
+    /// copy of it. A second cluster would make each restore ask which one is meant.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn original_of(&self, own: &Head) -> Option<&Head> {
+        let mut ends = self.spans.iter().flat_map(|it| &it.last);
+        let is_new = self.spans.iter().all(|it| it.chain.cluster != own.tip.cluster);
+        ends.find(|other| is_new && is_copy(own, other))
+    }
+}
+
+/// A drill says so. Any other copy was restored later, and its original has written on since.
+fn is_copy(own: &Head, other: &Head) -> bool {
+    let has_written_on = own.jumped_ms < other.at_ms && own.at_ms < other.at_ms + RUNNING_MS;
+    own.name.ends_with(DRILL) && own.name != other.name
+        || own.name == other.name && own.jumped_ms > other.jumped_ms && has_written_on
+}
+
+fn epoch_of_base(base: &mut impl Read) -> Option<Epoch> {
+    Head::read(base).ok()?;
+    base.read_exact(&mut [0; MAGIC.len()]).ok()?;
+    Some(Contents::decode(next_part(base).ok()?.1)?.epoch)
+}
+
+fn follow_seals(increment: &mut impl Read, newest: &mut Epoch) -> io::Result<()> {
+    Head::read(increment)?;
+    while let Some(entries) = next_slots(increment)? {
+        for command in entries.iter().flat_map(|it| it.batch.commands().map_while(Result::ok)) {
+            if let Operation::Seal { epoch } = command.operation {
+                *newest = epoch;
+            }
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::{Index, Revision};
+
+    #[test]
+    fn only_a_drill_or_the_copy_of_a_running_cluster_is_kept_out() {
+        let head = |name: &str, jumped_s: u64, at_s: u64| Head {
+            tip: "0.0.0.0.0".parse().unwrap(),
+            name: name.to_owned(),
+            index: Index::ZERO,
+            revision: Revision::ZERO,
+            at_ms: 1000 * at_s,
+            jumped_ms: 1000 * jumped_s,
+        };
+        let old = head("a", 0, 1000);
+        assert!(
+            is_copy(&head("a-drill", 5000, 5001), &old) && is_copy(&head("a", 900, 1010), &old)
+        );
+        // After a disaster, after a move, and two clusters that only share the archive.
+        for own in [("a", 1005, 1010), ("a", 900, 1200), ("a", 0, 1010), ("b", 900, 1010)] {
+            assert!(!is_copy(&head(own.0, own.1, own.2), &old), "{own:?}");
+        }
+    }
+}
