@@ -47,6 +47,17 @@ fn an_interrupted_join_goes_on_without_its_flags() {
 }
 
 #[test]
+fn members_that_all_wait_to_join_do_not_quote_each_other() {
+    let mut site = Site::new();
+    let members = Member::all::<2>(&mut site, "m", "http");
+    for member in &members {
+        member.start(&mut site, "--initial-cluster-state existing");
+    }
+    let said = site.wait_for(&format!("why --url http://127.0.0.1:{}", members[0].port), " too");
+    assert!(said.contains("start the other") && !said.contains("says"), "{said}");
+}
+
+#[test]
 #[ignore = "needs unshare -rn, ip and etcdctl"]
 fn a_member_whose_name_resolves_only_later_serves_and_grows() {
     let site = Site::new();

@@ -11,6 +11,7 @@ use paxosd_survey::Cluster;
 use super::Endpoint;
 use crate::ask::client_of;
 use crate::exit::{Exit, Failure};
+use crate::join::WAITS_BECAUSE;
 use crate::output::printable;
 
 /// How long a node may take to answer for the whole cluster. If another node hangs, it needs more
@@ -76,8 +77,11 @@ impl Answers {
         {
             let hint = "give --config in place of --url or PAXOSD_ENDPOINTS; with etcd's flags, \
                         the file is from-flags.yaml in the data directory";
+            // A machine that waits to join has no file yet.
+            let hint =
+                problem.hint.as_deref().filter(|_| why.contains(WAITS_BECAUSE)).unwrap_or(hint);
             let failure = Failure::new(Exit::Unavailable, format!("{endpoint}: {why}"));
-            self.refusal.get_or_insert(failure.hint(hint));
+            self.refusal.get_or_insert(failure.hint(printable(hint)));
         } else {
             let status = problem.http_status.as_u16();
             self.reasons.push(format!("{endpoint} answers {status}, and lists no nodes"));

@@ -87,6 +87,7 @@ pub(super) fn explain(why: StartRefusal, members: &Members, dir: &DataDir) -> Fa
             "restore on each member with its --name, and with all members in --initial-cluster",
         ),
         StartRefusal::FormedAlone => wrong(why.to_string())
-            .hint("to join, give it an empty --data-dir; to grow, use `etcdctl member add`"),
+            .hint("to join, give it an empty --data-dir; to grow, use `etcdctl member add`")
+            .also_hint("if the others have joined this member, start it once with the state `new`"),
     }
 }

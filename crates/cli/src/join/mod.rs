@@ -25,6 +25,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use self::ports::Callback;
+pub(super) use self::ports::WAITS_BECAUSE;
 use super::ask::anonymous_client;
 use super::exit::{Exit, Failure};
 use super::{output, token, wait_for};
@@ -190,10 +191,11 @@ impl Joining<'_> {
             Ok(JoinResponse::NoTable(_)) => Verdict::OtherCluster,
             Ok(JoinResponse::NotAdded) => Verdict::NotAdded,
             Ok(JoinResponse::NotNow(why)) => Verdict::NotNow(format!("{peer} says: {why}")),
-            Err(_) => Verdict::Silent(format!(
-                "{peer} says: {}",
-                reason(&reply.body).unwrap_or(reply.status.to_string())
-            )),
+            Err(_) => Verdict::Silent(match reason(&reply.body) {
+                // Its reason may quote that of this machine.
+                Some(why) if why.contains(WAITS_BECAUSE) => format!("{peer} waits too"),
+                why => format!("{peer} says: {}", why.unwrap_or(reply.status.to_string())),
+            }),
         }
     }
 

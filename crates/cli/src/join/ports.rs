@@ -27,6 +27,9 @@ use crate::backup::Replacement;
 
 const WAITS: &str = "This machine waits to join its cluster";
 
+/// Stands before the reason.
+pub(crate) const WAITS_BECAUSE: &str = "this machine waits to join its cluster";
+
 const LIMITS: ServerLimits = ServerLimits {
     connections_max: 256,
     header_read_timeout: CALL_TIMEOUT,
@@ -114,7 +117,7 @@ impl Port {
     }
 
     fn detail(&self) -> String {
-        format!("this machine waits to join its cluster: {}", *self.reason.borrow())
+        format!("{WAITS_BECAUSE}: {}", *self.reason.borrow())
     }
 }
 
