@@ -236,7 +236,7 @@ impl PortService {
         guards: &mut watch::Receiver<Arc<Guard>>,
         mut request: Request<Incoming>,
     ) -> (HttpResult, Option<Admission>) {
-        if let Some(refusal) = release::refusal(&self.shared, route, request.headers()) {
+        if let Some(refusal) = release::refusal(&self.shared, route, &request) {
             return (refusal, None);
         }
         let is_etcd = matches!(endpoint, Endpoint::Etcd(_));

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use hyper::HeaderMap;
+use hyper::Request;
+use hyper::body::Incoming;
 use paxosd_core::paxos::machines::ServiceRefusal;
 use paxosd_core::paxos::state_machine::Outcome;
 use paxosd_etcd::Error;
-use paxosd_http::{Listener, Needs, Problem};
+use paxosd_http::{Listener, Needs, Problem, Query};
 use paxosd_node::Shared;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -58,13 +59,13 @@ async fn reopen(place: &Place) -> Listener {
 }
 
 /// The response of a machine that refuses this call. It still answers other nodes, probes and the
-/// calls that tell what is wrong, and it gives its data to a backup. Without a table, its proposer
-/// may still lead, so it takes the calls for a leader too.
+/// calls that tell what is wrong, and it gives its data to a stale backup. Without a table, its
+/// proposer may still lead, so it takes the calls for a leader too.
 #[rustfmt::skip]
 pub(super) fn refusal(
     shared: &Shared,
     (needs, endpoint): (Needs, Endpoint),
-    headers: &HeaderMap,
+    request: &Request<Incoming>,
 ) -> Option<HttpResult> {
     use Endpoint as E;
     let why = shared.life.refusal()?.reason();
@@ -72,13 +73,14 @@ pub(super) fn refusal(
         endpoint,
         E::Health | E::Livez | E::Readyz | E::Metrics | E::ViewLogs | E::Cluster | E::ClusterEvents
             | E::Page | E::PageFile | E::OpenApi | E::Caller | E::GossipNodes | E::Members
-            | E::Files | E::Backup | E::CompareEpochs | E::ChangeMembers | E::ApplyFile
+            | E::Files | E::CompareEpochs | E::ChangeMembers | E::ApplyFile
             | E::MoveLeader | E::ChangeMachines
     );
-    if is_answered || needs == Needs::Node {
+    let is_stale = Query::of(request.uri()).get("consistency") == Some("stale");
+    if is_answered || matches!(endpoint, E::Backup) && is_stale || needs == Needs::Node {
         None
     } else if matches!(endpoint, E::Etcd(_)) {
-        Some(Ok(Format::of(headers).refuse(&Error::unavailable(why))))
+        Some(Ok(Format::of(request.headers()).refuse(&Error::unavailable(why))))
     } else {
         let problem = Problem::unavailable("This machine is not listed", RETRY).detail(why);
         Some(Err(problem.outcome(Outcome::NotApplied).hint("call another machine")))

@@ -92,6 +92,10 @@ impl AcceptorHost {
         self.voter.votes && self.voter.membership.as_ref().is_some_and(|it| it.id() == epoch.id())
     }
 
+    pub(crate) fn stored_epoch(&self) -> Option<&Epoch> {
+        Some(self.voter.membership.as_ref()?.epoch())
+    }
+
     /// Answers beside the journal.
     pub(crate) fn on_witness(
         &mut self,

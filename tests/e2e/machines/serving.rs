@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::etcd_flags::shell;
 use super::group::Group;
-use super::init_calls::cluster;
+use super::init_calls::{PROGRAM, cluster, launch};
 use super::logins::must;
 use super::site::text;
 use crate::raw;
@@ -45,9 +45,14 @@ fn a_removed_member_answers_the_call_ends_its_watches_and_closes_its_port() {
 #[test]
 #[ignore = "needs openssl and curl"]
 fn a_removed_machine_refuses_callers_but_answers_probes() {
-    let site = cluster(Path::new(env!("CARGO_BIN_EXE_paxosd")));
+    let mut site = cluster(Path::new(PROGRAM));
     site.ok("members lead machine3");
     site.ok("members remove machine3");
+    site.wait_for("get client3 /metrics", "paxosd_refuses_callers 1");
+    site.wait_for("get acceptor3 /health", "does not vote");
+    site.kill("machine3");
+    launch(&mut site, Path::new(PROGRAM), "machine3");
+    site.wait_for("get client3 /metrics", "paxosd_refuses_callers 1");
     let url = format!("https://127.0.0.13:{}", site.port);
     let curl = |path: &str| {
         let shown = "'%{http_code} %{http_version}'";
@@ -55,7 +60,6 @@ fn a_removed_machine_refuses_callers_but_answers_probes() {
     };
     site.wait("it is not ready", || curl("/readyz") == "503 1.1");
     assert_eq!(["/livez", "/keys/hello?consistency=stale"].map(curl), ["200 1.1", "503 1.1"]);
-    assert!(site.ok("get client3 /metrics").contains("paxosd_refuses_callers 1"));
     assert!(text(&site.run(&format!("why --url {url}"))).contains("has removed machine3"));
     site.ok("members add machine3");
     site.wait("it serves again", || curl("/readyz") == "200 2");
@@ -63,6 +67,7 @@ fn a_removed_machine_refuses_callers_but_answers_probes() {
 }
 
 #[test]
+#[ignore = "needs openssl and curl"]
 fn a_second_cluster_refuses_callers_once_a_member_proves_itself() {
     let mut group = Group::of::<1>("https");
     group.grow(&["b", "c"]);
@@ -76,6 +81,12 @@ fn a_second_cluster_refuses_callers_once_a_member_proves_itself() {
     group.site.wait("it notices", || group.site.log("m1").contains("it refuses all callers"));
     let put = first.server(&group.site).ask("/v3/kv/put", &json!({ "key": "YQ==" }));
     assert!(put["error"].as_str().is_some_and(|it| it.contains("an older one")), "{put}");
+    let url = group.url(first.port);
+    let status = |query| {
+        let curl = "curl -sk --noproxy '*' -o /dev/null -w '%{http_code}'";
+        shell(&group.site, &format!("{curl} '{url}/learner/backup{query}'"))
+    };
+    assert_eq!(["", "?consistency=stale"].map(status), ["503", "200"]);
 }
 
 #[test]

@@ -35,6 +35,9 @@ pub(super) struct Worker {
 
 impl Worker {
     pub(super) fn run(mut self, mut durable: Durable<Segments>) -> anyhow::Result<()> {
+        if let Some(epoch) = durable.acceptor().formed() {
+            self.shared.change_life(|life, own| life.on_stored_epoch(own, epoch));
+        }
         let mut warned = None;
         while let Some((mut turn, permit)) = self.turns.blocking_recv() {
             let config = self.shared.config();

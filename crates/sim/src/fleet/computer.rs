@@ -114,6 +114,11 @@ impl Computer {
                 rng.random(),
             ))),
         ];
+        if let [_, Host::Acceptor(acceptor), ..] = &hosts
+            && let Some(epoch) = acceptor.stored_epoch()
+        {
+            self.life.on_stored_epoch(&self.own, epoch);
+        }
         let nodes = hosts.map(|host| Node {
             host,
             is_stalled: false,

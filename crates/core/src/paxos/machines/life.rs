@@ -65,6 +65,30 @@ impl Life {
         } else if !self.is_news(epoch) {
             return;
         }
+        self.epoch = Some(epoch.clone());
+        self.notice_removal(own);
+        self.notice_second_cluster();
+    }
+
+    /// The acceptor of the machine has found `epoch` on its disk. Only a member stores its first
+    /// epoch, so a removal outlasts a restart, even without a table.
+    pub fn on_stored_epoch(&mut self, own: &Machine, epoch: &Epoch) {
+        self.on_epoch(own, epoch);
+        self.was_member = true;
+        self.notice_removal(own);
+    }
+
+    /// A caller that has proved to be a node is in the epoch `theirs`.
+    pub fn on_proven_peer(&mut self, own: &Machine, theirs: &Epoch) {
+        let entry = theirs.machines.as_ref().and_then(|table| table.at(&own.address));
+        if entry.is_some_and(|it| it.has_started) && !planted(Bug::ServeSecondCluster) {
+            self.wanted_in = Some(theirs.id());
+            self.notice_second_cluster();
+        }
+    }
+
+    fn notice_removal(&mut self, own: &Machine) {
+        let Some(epoch) = &self.epoch else { return };
         let is_member = own.votes_in(epoch) || epoch.learners.contains(&own.learner());
         self.was_member |= is_member;
         let is_removed = match &epoch.machines {
@@ -74,17 +98,6 @@ impl Life {
         if self.refusal != Some(ServiceRefusal::SecondCluster) {
             let refuses = is_removed && !planted(Bug::ServeWhenRemoved);
             self.refusal = refuses.then_some(ServiceRefusal::Removed);
-        }
-        self.epoch = Some(epoch.clone());
-        self.notice_second_cluster();
-    }
-
-    /// A caller that has proved to be a node is in the epoch `theirs`.
-    pub fn on_proven_peer(&mut self, own: &Machine, theirs: &Epoch) {
-        let entry = theirs.machines.as_ref().and_then(|table| table.at(&own.address));
-        if entry.is_some_and(|it| it.has_started) && !planted(Bug::ServeSecondCluster) {
-            self.wanted_in = Some(theirs.id());
-            self.notice_second_cluster();
         }
     }
 
