@@ -12,11 +12,10 @@ use std::time::Duration;
 
 use super::acceptor::{Acceptor, Request};
 use super::message::ToAcceptor;
-use crate::types::{AcceptorId, Bug, Instant, StorageId, planted};
+use crate::types::{AcceptorId, Backoff, Bug, Instant, StorageId, planted};
 
-/// The first and the longest wait before unreadable files are read again.
+/// The first wait before unreadable files are read again.
 const REREAD_FIRST: Duration = Duration::from_millis(500);
-const REREAD_MAX: Duration = Duration::from_secs(16);
 
 /// The standby identity, as the host stores it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -72,14 +71,14 @@ impl Standby {
 #[derive(Debug, Clone, Copy)]
 pub struct Rereads {
     at: Instant,
-    wait: Duration,
+    backoff: Backoff<5>,
 }
 
 impl Rereads {
     /// The first read has failed `now`.
     #[must_use]
     pub fn after(now: Instant) -> Self {
-        Self { at: now + REREAD_FIRST, wait: REREAD_FIRST }
+        Self { at: now + REREAD_FIRST, backoff: Backoff::default() }
     }
 
     /// When the next one is due.
@@ -92,8 +91,8 @@ impl Rereads {
     pub fn begins(&mut self, now: Instant) -> bool {
         let is_due = now >= self.at;
         if is_due {
-            self.wait = (self.wait * 2).min(REREAD_MAX);
-            self.at = now + self.wait;
+            self.backoff.grow();
+            self.at = now + self.backoff.wait(REREAD_FIRST);
         }
         is_due && !planted(Bug::NeverReread)
     }

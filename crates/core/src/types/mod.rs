@@ -1,6 +1,7 @@
 //! The basic types of the protocol: ids, ballots, slots, quorums and commands. They contain no
 //! protocol logic.
 
+mod backoff;
 mod ballot;
 mod command;
 mod epoch;
@@ -16,6 +17,8 @@ mod time;
 #[doc(hidden)]
 pub mod xxh3;
 
+#[doc(hidden)]
+pub use backoff::Backoff;
 pub use ballot::{Ballot, Incarnation, ParseBallotError};
 pub use command::{
     Batch, BatchDigest, Command, CommandId, IdempotencyKey, Operation, ParseCommandIdError, Pass,

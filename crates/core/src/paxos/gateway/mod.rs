@@ -17,8 +17,8 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
 use crate::types::{
-    Ballot, Bug, Command, CommandId, EpochId, FormatVersion, IdempotencyKey, Instant, NodeId,
-    Operation, ProposerId, Sequence, SessionId, Slot, planted,
+    Backoff, Ballot, Bug, Command, CommandId, EpochId, FormatVersion, IdempotencyKey, Instant,
+    NodeId, Operation, ProposerId, Sequence, SessionId, Slot, planted,
 };
 
 use self::silence::Silence;
@@ -196,7 +196,7 @@ pub struct Gateway {
     timers: BTreeSet<(Instant, Sequence)>,
     last_reason: Option<RejectReason>,
     /// How many sessions were replaced since the last one that could be opened.
-    renewals: u32,
+    renewals: Backoff<5>,
     silence: Silence,
 }
 
@@ -214,14 +214,8 @@ const SENT_BYTES_MAX: usize = 16 << 20;
 /// slow cluster even slower.
 const LARGE_BYTES: usize = 64 << 10;
 
-/// How many times the wait for a large write can double.
-const DOUBLINGS_MAX: u32 = 4;
-
 /// How many attempts of one command the gateway remembers.
 const ATTEMPTS_MAX: usize = 32;
-
-/// How many times the wait for a new session can double.
-const RENEWALS_MAX: u32 = 5;
 
 /// The state of a gateway, for status pages and metrics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -258,7 +252,7 @@ impl Gateway {
             sent_bytes: 0,
             timers: BTreeSet::new(),
             last_reason: None,
-            renewals: 0,
+            renewals: Backoff::default(),
             silence: Silence::default(),
         };
         gateway.insert(now, OPENING, Operation::Open, Purpose::Session);
@@ -733,7 +727,7 @@ impl Gateway {
     fn open_next_session(&mut self, now: Instant) {
         self.session = self.session.successor();
         self.state = Session::Opening;
-        self.renewals = 0;
+        self.renewals = Backoff::default();
         self.insert(now, OPENING, Operation::Open, Purpose::Session);
     }
 
@@ -747,7 +741,7 @@ impl Gateway {
             return;
         }
         opening.outstanding.clear();
-        self.renewals = self.renewals.saturating_add(1).min(RENEWALS_MAX);
+        self.renewals.grow();
         let former = self.session;
         self.session = former.successor();
         for request in self.open.values_mut().filter(|it| it.session == former) {

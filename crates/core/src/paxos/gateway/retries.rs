@@ -1,7 +1,7 @@
 //! Decides when a gateway sends a command again.
 
-use super::{DOUBLINGS_MAX, Gateway, GatewaySettings, LARGE_BYTES, OPENING, Purpose, due};
-use crate::types::{Instant, Sequence};
+use super::{Gateway, GatewaySettings, LARGE_BYTES, OPENING, Purpose, due};
+use crate::types::{Backoff, Instant, Sequence};
 
 impl Gateway {
     pub(super) fn retry_later(&mut self, now: Instant, sequence: Sequence) {
@@ -10,16 +10,16 @@ impl Gateway {
 
     /// When to repeat an attempt that is made `now`.
     pub(super) fn next_retry_at(&self, now: Instant, sequence: Sequence) -> Instant {
-        let doublings = match self.open.get(&sequence) {
+        let retry = self.config.settings.retry;
+        now + match self.open.get(&sequence) {
             // An answer for a replaced session no longer helps, so wait twice as long for each new
             // one.
-            _ if sequence == OPENING => self.renewals,
+            _ if sequence == OPENING => self.renewals.wait(retry),
             Some(request) if request.bytes > LARGE_BYTES => {
-                u32::try_from(request.outstanding.len()).unwrap_or(u32::MAX).min(DOUBLINGS_MAX)
+                Backoff::<4>::after(request.outstanding.len()).wait(retry)
             }
-            Some(_) | None => 0,
-        };
-        now + self.config.settings.retry * 2_u32.pow(doublings)
+            Some(_) | None => retry,
+        }
     }
 
     /// Applies new settings. Waits that would now be too long are shortened.

@@ -7,7 +7,7 @@
 use twox_hash::XxHash3_128;
 
 use super::{Effect, Event, Gateway, OPENING, Outcome, Purpose, Session, WriteResult};
-use crate::types::{Bug, Instant, Operation, Sequence, SessionId, planted};
+use crate::types::{Backoff, Bug, Instant, Operation, Sequence, SessionId, planted};
 
 impl Gateway {
     /// The same gateway with tags as sequence numbers, in place of 1, 2, 3, …
@@ -45,7 +45,7 @@ impl Gateway {
         }
         let life = XxHash3_128::oneshot_with_seed(now.as_nanos(), self.session.0.as_bytes());
         self.session = SessionId::first_of(life.to_le_bytes());
-        (self.state, self.renewals) = (Session::Opening, 0);
+        (self.state, self.renewals) = (Session::Opening, Backoff::default());
         self.insert(now, OPENING, Operation::Open, Purpose::Session);
         out.push(Effect::Event(Event::SessionEvicted));
     }

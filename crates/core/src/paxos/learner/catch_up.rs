@@ -5,15 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::paxos::log_file::Transfer;
-use crate::types::{AcceptorId, Ballot, Bug, Index, Instant, LearnerId, Slot, planted};
+use crate::types::{AcceptorId, Backoff, Ballot, Bug, Index, Instant, LearnerId, Slot, planted};
 
 use super::{
     Accepted, Effect, Event, Learner, LearnerSettings, Outbound, ToAcceptor, ToLearner, ToProposer,
 };
 use crate::paxos::message::Vote;
-
-/// How many times the wait before the next question to the leader can double.
-const FILLS_DOUBLED: u32 = 3;
 
 /// The wait for a page grows to at most so many times the configured one.
 const WAIT_FACTOR_MAX: u32 = 8;
@@ -71,7 +68,7 @@ pub(super) struct CatchUp {
     /// The learners that have offered a snapshot since the last progress.
     offers: BTreeSet<LearnerId>,
     /// How many times the leader was asked to decide a slot since the last progress.
-    fills: u32,
+    fills: Backoff<3>,
     pace: Pace,
     /// Whether the next slot is trimmed, and no learner has sent it for a while.
     is_stranded: bool,
@@ -206,7 +203,7 @@ impl CatchUp {
             attempts: 0,
             learners_asked: 0,
             offers: BTreeSet::new(),
-            fills: 0,
+            fills: Backoff::default(),
             pace: Pace::new(now),
             is_stranded: false,
         }
@@ -303,7 +300,7 @@ impl CatchUp {
         self.attempts = 0;
         self.is_stranded = false;
         self.offers.clear();
-        self.fills = 0;
+        self.fills = Backoff::default();
         self.fill_at = self.fill_at.min(now);
     }
 }
@@ -377,8 +374,7 @@ impl Learner {
         if now >= self.catch_up.fill_at {
             // The leader may need a new phase 1 to decide the slot. This does not help a learner
             // that the acceptors cannot reach, so it asks less and less often.
-            let timeout =
-                self.config.settings.fill_after * (1 << self.catch_up.fills.min(FILLS_DOUBLED));
+            let timeout = self.catch_up.fills.wait(self.config.settings.fill_after);
             self.catch_up.fill_at = now + timeout;
             let slot = self.delivered_slot().next();
             // No leader can decide a trimmed slot, so do not disturb it.
@@ -387,7 +383,7 @@ impl Learner {
                 && !is_arriving
                 && !self.has_untried_sources(target)
             {
-                self.catch_up.fills += 1;
+                self.catch_up.fills.grow();
                 out.push(Effect::Event(Event::AsksFill { slot }));
                 for &proposer in &self.proposers {
                     let fill = ToProposer::ResolveSlots { from_slot: slot, through: target };

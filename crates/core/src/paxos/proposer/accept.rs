@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use crate::paxos::message::Space;
 use crate::types::{
-    AcceptorId, Ballot, Batch, BatchDigest, Bug, CommandId, FormatVersion, Instant, LearnerId,
-    NodeId, Quorum, Slot, Tally, planted,
+    AcceptorId, Backoff, Ballot, Batch, BatchDigest, Bug, CommandId, FormatVersion, Instant,
+    LearnerId, NodeId, Quorum, Slot, Tally, planted,
 };
 
 use super::change::Change;
@@ -31,13 +31,9 @@ struct InFlight {
     /// The only learner that counts the votes. See [`ToAcceptor::Accept`].
     learner: Option<LearnerId>,
     sent_at: Instant,
-    /// How many times the proposal was sent again without being chosen in time.
-    resends: u32,
+    /// Acceptors write every copy, so many copies would make slow disks even slower.
+    resends: Backoff<4>,
 }
-
-/// How many times the wait before the next resend can double. Acceptors write every copy, so more
-/// copies would make slow disks even slower.
-const RESENDS_DOUBLING: u32 = 4;
 
 /// While this many bytes are in flight, no further slot opens. This is enough for a full window of
 /// batches of the usual size, but only for a few large ones. Each batch is sent to every acceptor
@@ -271,11 +267,11 @@ impl Leading {
         for (&slot, proposal) in &mut self.in_flight {
             let has_waited = slot > chosen && !planted(Bug::ResendBehindBacklog);
             let since = if has_waited { chosen_at.max(proposal.sent_at) } else { proposal.sent_at };
-            if now.since(since) < backlog.max(timeout * 2_u32.pow(proposal.resends)) {
+            if now.since(since) < backlog.max(proposal.resends.wait(timeout)) {
                 continue;
             }
             proposal.sent_at = now;
-            proposal.resends = (proposal.resends + 1).min(RESENDS_DOUBLING);
+            proposal.resends.grow();
             for &acceptor in &self.acceptors {
                 proposal.resend_to(acceptor, self.ballot, slot, first_unchosen, out);
             }
@@ -492,7 +488,7 @@ impl Proposer {
                 owners,
                 learner: self.peers.counting_learner(membership.epoch(), &self.up),
                 sent_at: now,
-                resends: 0,
+                resends: Backoff::default(),
             };
             out.push(Effect::Event(Event::Proposed { ballot, slot, bytes: proposal.batch.len() }));
             let first_unchosen = leading.first_unchosen().min(slot);

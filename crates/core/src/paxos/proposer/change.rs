@@ -12,8 +12,8 @@ use std::time::Duration;
 use crate::paxos::machines::Draft;
 use crate::types::machines::{SealedTable, Table};
 use crate::types::{
-    AcceptorId, Batch, Bug, Epoch, FormatVersion, Instant, LearnerId, Listing, Membership, NodeId,
-    Quorum, Role, Slot, StorageId, Succession, planted,
+    AcceptorId, Backoff, Batch, Bug, Epoch, FormatVersion, Instant, LearnerId, Listing, Membership,
+    NodeId, Quorum, Role, Slot, StorageId, Succession, planted,
 };
 
 use super::{Effect, Event, Phase, Proposer, StepDown, Stranger};
@@ -24,13 +24,6 @@ use crate::paxos::reminders::Memory;
 /// For how long no slot opens. Then the leader goes on writing, and tries again later. The time
 /// doubles whenever it was too short, because disks and links may be slow.
 const DRAIN_MIN: Duration = Duration::from_millis(100);
-const DRAIN_MAX: Duration = Duration::from_millis(3200);
-
-/// How many times the wait for the answers of a round can double. A new round discards them.
-const ROUNDS_DOUBLING: u32 = 3;
-
-/// How many times the wait after a drain in vain can double.
-const DRAINS_DOUBLING: u32 = 6;
 
 /// How long new acceptors may take to answer before the change is given up, and how long a change
 /// keeps others waiting.
@@ -143,11 +136,11 @@ pub(super) struct Change {
     draining_until: Option<Instant>,
     /// When it may drain next, and how often it did so in vain.
     drain_at: Instant,
-    drains: u32,
+    drains: Backoff<6>,
     /// How long the next drain may take.
-    drain: Duration,
-    /// How many rounds have ended without enough answers.
-    silent_rounds: u32,
+    drain: Backoff<5>,
+    /// How many rounds have ended without enough answers. A new round discards them.
+    silent_rounds: Backoff<3>,
 }
 
 impl Change {
@@ -167,9 +160,9 @@ impl Change {
             learners: BTreeSet::new(),
             draining_until: None,
             drain_at: now,
-            drains: 0,
-            drain: DRAIN_MIN,
-            silent_rounds: 0,
+            drains: Backoff::default(),
+            drain: Backoff::default(),
+            silent_rounds: Backoff::default(),
         }
     }
 
@@ -206,7 +199,7 @@ impl Change {
 
     fn lengthen_drain(&mut self) {
         if !planted(Bug::KeepShortDrain) {
-            self.drain = DRAIN_MAX.min(self.drain * 2);
+            self.drain.grow();
         }
     }
 
@@ -347,7 +340,7 @@ impl Proposer {
         let Some(change) = &mut leading.change else { return };
         change.nonce = nonce;
         change.asked_at = now;
-        change.due_at = now + self.config.settings.resend * 2_u32.pow(change.silent_rounds);
+        change.due_at = now + change.silent_rounds.wait(self.config.settings.resend);
         change.acceptors.clear();
         if !planted(Bug::CountOldReports) {
             change.learners.clear();
@@ -429,9 +422,10 @@ impl Proposer {
                 self.seal(acceptors);
             } else if now >= until {
                 change.draining_until = None;
-                change.drains = (change.drains + 1).min(DRAINS_DOUBLING);
+                change.drains.grow();
                 change.lengthen_drain();
-                change.drain_at = now + change.drain.max(DRAIN_MIN * 2_u32.pow(change.drains));
+                change.drain_at =
+                    now + change.drain.wait(DRAIN_MIN).max(change.drains.wait(DRAIN_MIN));
                 self.ask_members(now, out);
             }
             return;
@@ -442,8 +436,8 @@ impl Proposer {
         }
         if next.is_some() {
             // Learners that took long to store what they had to are too far behind to drain now.
-            if now.since(change.asked_at) <= change.drain {
-                change.draining_until = Some(now + change.drain);
+            if now.since(change.asked_at) <= change.drain.wait(DRAIN_MIN) {
+                change.draining_until = Some(now + change.drain.wait(DRAIN_MIN));
             } else if change.asked_at >= change.drain_at {
                 change.lengthen_drain();
             }
@@ -456,7 +450,7 @@ impl Proposer {
             leading.change = None;
             return;
         } else if change.nonce > 0 {
-            change.silent_rounds = (change.silent_rounds + 1).min(ROUNDS_DOUBLING);
+            change.silent_rounds.grow();
         }
         self.ask_members(now, out);
     }

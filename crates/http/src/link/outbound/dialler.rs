@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use paxosd_core::types::{FormatVersion, Incarnation, NodeId};
+use paxosd_core::types::{Backoff, FormatVersion, Incarnation, NodeId};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use tokio::sync::{Notify, mpsc, watch};
@@ -42,7 +42,7 @@ pub(super) struct Dialler {
 impl Dialler {
     pub(super) async fn run(mut self) {
         let stop = self.stop.clone();
-        let mut pause_max = self.config.retry_min;
+        let mut backoff = Backoff::<16>::default();
         loop {
             let address = self.address.borrow_and_update().clone();
             let asked = Instant::now();
@@ -68,12 +68,13 @@ impl Dialler {
                     // A peer that accepts links and drops them at once is dialled with longer and
                     // longer pauses.
                     if since.elapsed() >= self.config.retry_max {
-                        pause_max = self.config.retry_min;
+                        backoff = Backoff::default();
                     }
                 }
                 Err(error) => self.on_failure(&address, &error),
             }
-            pause_max = (pause_max * 2).min(self.config.retry_max);
+            backoff.grow();
+            let pause_max = backoff.wait(self.config.retry_min).min(self.config.retry_max);
             let pause = self.pause(pause_max) + if is_twin { TWIN_PAUSE } else { Duration::ZERO };
             let called_back =
                 async { tokio::join!(sleep(self.config.retry_min), self.is_back.notified()) };
