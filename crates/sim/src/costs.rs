@@ -7,7 +7,7 @@ use bytes::Bytes;
 use paxosd_core::kv::{Grant, LeaseId, Op, Put, Request, Txn};
 use paxosd_core::paxos::log_file::Retention;
 use paxosd_core::paxos::state_machine::StateMachine;
-use paxosd_core::types::{FormatVersion, LogLimits, NodeId, Revision};
+use paxosd_core::types::{FormatVersion, Instant, LogLimits, NodeId, Revision};
 
 use crate::host::{Arrival, Host};
 use crate::learner_host::LearnerHost;
@@ -91,7 +91,7 @@ pub fn measure(layout: Layout) -> Vec<(&'static str, Counts)> {
     ]
 }
 
-fn grant(world: &mut World) {
+pub(crate) fn grant(world: &mut World) {
     let lease = LeaseId::new(1).expect("1 is an id");
     world.call(&Request::Grant(Grant { lease, ttl: 3600 }));
     world.run_for(SETTLE);
@@ -167,6 +167,7 @@ impl World {
         let change = |options: &mut Options| *options = calm_options(layout, options.clone());
         let mut world = Self::with_options(&Plan::of(SEED), Keeps::Hash, change);
         world.workload.is_quiet = true;
+        world.workload.answers = Some([].into());
         world.run_for(SETTLE);
         put(&mut world, 1, 100);
         assert_eq!(world.format, FormatVersion::NEWEST, "the newest format is in force");
@@ -186,10 +187,21 @@ impl World {
     }
 
     pub(crate) fn call(&mut self, request: &Request) {
-        let id = OperationId(self.workload.draw(node(CLIENTS)));
-        let (request, deadline) = (request.to_bytes(), self.now + SETTLE);
-        self.give(node(CLIENTS), Arrival::Request { id, request, deadline });
+        self.ask(node(CLIENTS), request);
         self.run_for(PAUSE);
+    }
+
+    /// Gives a request to `gateway`, with the default timeout.
+    pub(crate) fn ask(&mut self, gateway: NodeId, request: &Request) -> OperationId {
+        let id = OperationId(self.workload.draw(gateway));
+        let (request, deadline) = (request.to_bytes(), self.now + SETTLE);
+        self.give(gateway, Arrival::Request { id, request, deadline });
+        id
+    }
+
+    /// When an operation got its first answer, and whether that was a success.
+    pub(crate) fn take_answer(&mut self, id: OperationId) -> Option<(Instant, bool)> {
+        self.workload.answers.as_mut()?.remove(&id)
     }
 
     pub(crate) fn learner_host(&self, learner: u64) -> &LearnerHost {

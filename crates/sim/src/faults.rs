@@ -20,7 +20,7 @@ use crate::options::{FaultKind, Options};
 use crate::report::PROPOSERS;
 use crate::rng::{Of, SimRng};
 use crate::trace::Kind;
-use crate::world::{Doom, Happening, Liveness, Node, World};
+use crate::world::{Doom, Happening, Liveness, World};
 
 /// How long the cluster may take to recover before it is probed.
 const RECOVERY: Duration = Duration::from_secs(3);
@@ -177,15 +177,16 @@ impl World {
         Members { acceptors: acceptors.into_iter().collect(), learners }
     }
 
+    pub(crate) fn leads(&self, id: NodeId) -> bool {
+        let host = self.nodes.get(&id).and_then(|node| node.host.as_ref());
+        matches!(host, Some(Host::Proposer(it)) if it.proposer.status(self.now).is_leader)
+    }
+
     /// Asks the leader for other members.
     fn change_members(&mut self, rng: &mut SimRng) -> bool {
         let members = self.any_members(rng);
-        let is_leader = |node: &Node| match &node.host {
-            Some(Host::Proposer(host)) => host.proposer.status(self.now).is_leader,
-            _ => false,
-        };
-        let leaders = self.nodes.iter().filter(|(_, node)| is_leader(node));
-        let Some(leader) = rng.any(leaders.map(|(&id, _)| id)) else { return false };
+        let leaders = self.nodes.keys().copied().filter(|id| self.leads(*id));
+        let Some(leader) = rng.any(leaders) else { return false };
         self.on_members_command();
         self.give(leader, Arrival::ChangeMembers(members));
         true

@@ -32,6 +32,7 @@
 
 mod acceptor_host;
 mod bank;
+mod bulk;
 pub mod costs;
 mod detours;
 pub mod disk;

@@ -626,7 +626,11 @@ impl Oracle {
         delivered: &Delivered,
         outcomes: &[(CommandId, Outcome)],
     ) {
-        for (command, &(name, outcome)) in delivered.batch.commands().zip(outcomes) {
+        // The requests of learners have no outcome.
+        let commands = delivered.batch.commands().filter(|it| {
+            !matches!(it, Ok(it) if it.id.session.is_by_hand() && matches!(it.operation, Operation::Keys { .. }))
+        });
+        for (command, &(name, outcome)) in commands.zip(outcomes) {
             let ballot = Some(delivered.ballot);
             let subject = Subject { slot: Some(slot), ballot, ..Subject::default() };
             self.turn_to(Subject { name: Some(name), ..subject });

@@ -75,6 +75,7 @@ pub fn run_plan(plan: &Plan, keeps: Keeps) -> Report {
         world.run();
         crate::reads::run(plan.seed);
         crate::fleet::run(plan.seed);
+        crate::bulk::run(plan.seed);
     });
     let mut report = world.into_report();
     if let Err(violation) = outcome {

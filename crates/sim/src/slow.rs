@@ -6,7 +6,7 @@ use std::time::Duration;
 use paxosd_core::kv::{Grant, LeaseId, Op, Put, Request, Txn};
 use paxosd_core::paxos::proposer::Members;
 
-use crate::costs::{Layout, node, put, send};
+use crate::costs::{Layout, grant, node, put, send};
 use crate::disk::{Harm, SimStorage};
 use crate::host::Arrival;
 use crate::report::{LEARNERS, PROPOSERS};
@@ -126,6 +126,33 @@ pub(crate) fn the_members_change_on_slow_disks() {
     }
 }
 
+pub(crate) fn a_leader_is_elected_on_slow_disks() {
+    for sync in [1600, 4000].map(Duration::from_millis) {
+        let mut world = World::calm(Layout::ThreeMachines);
+        world.options.sync = sync..=sync;
+        world.lose_machine_of(LEARNERS + world.leading_machine().expect("the cluster works"));
+        world.run_for(3 * sync);
+        let leader = world.leading_machine();
+        world.run_for(5 * sync);
+        assert!(leader.is_some() && world.leading_machine() == leader, "nobody stays elected");
+    }
+}
+
+/// All learners lose their patience with each tick, and propose their own.
+pub(crate) fn slow_disks_write_each_tick_once() {
+    let mut world = World::calm(Layout::ThreeMachines);
+    grant(&mut world);
+    world.options.sync = 2 * SECOND..=2 * SECOND;
+    let progress = |it: &World| {
+        let state = it.state_of(LEARNERS);
+        (state.slot().get(), state.store().ticks())
+    };
+    let before = progress(&world);
+    world.run_for(60 * SECOND);
+    let (slots, ticks) = (progress(&world).0 - before.0, progress(&world).1 - before.1);
+    assert!(ticks > 15 && slots <= ticks + 2, "{slots} slots have only {ticks} ticks that count");
+}
+
 /// Within 1.3 to 2.4 s after their time, also while a long lease has made the ticks rare.
 pub(crate) fn leases_expire_on_time() {
     let mut world = World::calm(Layout::ThreeMachines);
@@ -142,6 +169,11 @@ pub(crate) fn leases_expire_on_time() {
 }
 
 impl World {
+    /// The place of the leader among the three proposers.
+    pub(crate) fn leading_machine(&self) -> Option<u64> {
+        (0..3).find(|it| self.leads(node(PROPOSERS + it)))
+    }
+
     fn harm_volumes(&self, learner: u64, harm: Harm, place: impl Fn(usize) -> usize) {
         let damaged = self.nodes.get(&node(learner)).expect("there are three learners");
         let files = SimStorage(damaged.disk.clone());

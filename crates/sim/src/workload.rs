@@ -10,7 +10,7 @@ use paxosd_core::paxos::gateway::WriteResult;
 use paxosd_core::paxos::learner::ReadKind;
 use paxosd_core::paxos::message::RejectReason;
 use paxosd_core::paxos::state_machine::Outcome;
-use paxosd_core::types::{CommandId, IdempotencyKey, Index, LearnerId, NodeId, Revision};
+use paxosd_core::types::{CommandId, IdempotencyKey, Index, Instant, LearnerId, NodeId, Revision};
 use rand::RngExt;
 
 use crate::host::{Arrival, Names};
@@ -69,6 +69,8 @@ pub(crate) struct Workload {
     /// Why the last probe was not served.
     pub(crate) refusal: Option<RejectReason>,
     has_given_up: bool,
+    /// Only a fixed scenario keeps them: see [`World::take_answer`].
+    pub(crate) answers: Option<BTreeMap<OperationId, (Instant, bool)>>,
 }
 
 impl Workload {
@@ -297,6 +299,12 @@ impl World {
         self.end(id);
     }
 
+    fn note_answer(&mut self, id: OperationId, is_success: bool) {
+        if let Some(answers) = &mut self.workload.answers {
+            answers.entry(id).or_insert((self.now, is_success));
+        }
+    }
+
     /// A gateway answers.
     pub(crate) fn on_done(&mut self, gateway: NodeId, name: CommandId, answer: &WriteResult) {
         let Some(&id) = self.workload.names.get(&name) else {
@@ -306,6 +314,7 @@ impl World {
         self.trace.note(self.now, Some(gateway), (Kind::Answers, &[id.0]), || {
             format!("answers operation {}: {answer:?}", id.0)
         });
+        self.note_answer(id, matches!(answer.outcome, Outcome::Keys { .. }));
         if self.on_grant_done(id, answer) || self.on_keys_done(id, answer) {
             return;
         }

@@ -45,5 +45,5 @@ pub mod scrub;
 #[doc(hidden)]
 pub mod standby;
 pub mod state_machine;
-mod transit;
+mod window;
 pub mod witness;

@@ -579,6 +579,18 @@ bugs! {
     MoveByShiftedName,
     /// A new machine does not learn the old address of a member that is about to move.
     HideOpenMove,
+    /// A tick gets a slot at once, so small writes never find the leader idle.
+    TickAtOnce,
+    /// The leader proposes all ticks that follow the same one.
+    KeepEveryTick,
+    /// Renewals wait behind the writes.
+    RenewBehindWrites,
+    /// Gateways and leaders keep 16 MiB in flight, however slow the links are.
+    IgnoreThroughput,
+    /// A gateway sends a waiting write that can no longer finish in time.
+    SendTooLate,
+    /// Phase 1 is given up while slow disks write the promises.
+    KeepShortPhase1,
 }
 
 /// Whether `bug` is planted. In this build, no bug ever is.

@@ -9,7 +9,9 @@ use paxosd_core::kv::{
     Range, Refusal, Request, Store, TxnAnswer, Watch,
 };
 use paxosd_core::paxos::state_machine::{Delivered, Outcome, StateMachine};
-use paxosd_core::types::{CommandId, FormatVersion, Instant, LogLimits, Operation, Revision};
+use paxosd_core::types::{
+    Batch, CommandId, FormatVersion, Instant, LogLimits, Operation, Revision,
+};
 
 use super::model::{Model, read};
 use super::transfers::Ledger;
@@ -107,7 +109,8 @@ impl Judge {
         if slot.slot != self.log.slot().next() {
             return Ok(());
         }
-        let ticks = self.log.store().ticks();
+        let (mut ticks, mut after_ticks) =
+            (self.log.store().ticks(), self.stores_after_ticks(slot));
         let Ok(mine) = self.log.deliver(slot.slot, slot.ballot, slot.batch.clone()) else {
             return Ok(());
         };
@@ -129,7 +132,11 @@ impl Judge {
                     }
                 }
                 Operation::Keys { request } => match Request::decode(request) {
-                    Ok(Request::Tick(_)) => self.on_tick(now, &mine.changes)?,
+                    Ok(Request::Tick(_)) => {
+                        let store = after_ticks.next().expect("each tick has one");
+                        ticks = store.ticks();
+                        self.on_tick(now, &store, &mine.changes)?;
+                    }
                     Ok(Request::Skip(to)) => self.model.skip_to(to),
                     Ok(Request::Resize { from, to }) => self.on_resize(from, to)?,
                     Ok(Request::Expire(to)) => self.on_expire(now, to)?,
@@ -150,6 +157,21 @@ impl Judge {
         self.compare(self.log.store())?;
         self.compare_history(self.log.store())?;
         self.compare_list(mine)
+    }
+
+    /// The store after each tick of the next slot, which may have other commands too.
+    fn stores_after_ticks(&self, slot: &Delivered) -> std::vec::IntoIter<Store> {
+        let (mut so_far, mut stores) = (Vec::new(), Vec::new());
+        for command in slot.batch.commands().flatten() {
+            let is_tick = Batch::of(std::slice::from_ref(&command)).has_only_ticks();
+            so_far.push(command);
+            if is_tick {
+                let mut log = self.log.clone();
+                drop(log.deliver(slot.slot, slot.ballot, Batch::of(&so_far)));
+                stores.push(log.store().clone());
+            }
+        }
+        stores.into_iter()
     }
 
     /// An edit of the configuration file names this quota.
@@ -316,8 +338,7 @@ impl Judge {
     }
 
     /// Time has passed, and some leases may have ended.
-    fn on_tick(&mut self, now: Instant, changes: &[Changes]) -> Result<(), Broken> {
-        let store = self.log.store();
+    fn on_tick(&mut self, now: Instant, store: &Store, changes: &[Changes]) -> Result<(), Broken> {
         let alive: BTreeSet<LeaseId> = store.leases().collect();
         let mut ended: Vec<LeaseId> = self.model.leases.difference(&alive).copied().collect();
         // If several end together, their order is that of the log.

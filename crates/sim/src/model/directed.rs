@@ -35,7 +35,7 @@ use super::{
 use crate::disk::{Disk, SimStorage, part_of};
 use crate::kv::progress_does_not_fall_at_a_failover;
 use crate::rng::{Of, SimRng};
-use crate::{fleet, slow};
+use crate::{bulk, fleet, slow};
 
 /// A case, and the bug that it shows.
 #[derive(Debug, Clone, Copy)]
@@ -287,6 +287,12 @@ pub const CASES: &[Case] = &[
     Case { bug: Bug::CallOutageDamage, play: archive::stores::throttling_is_no_damage },
     Case { bug: Bug::MixHistories, play: archive::stores::two_histories_need_a_choice },
     Case { bug: Bug::TryOneChain, play: archive::stores::the_furthest_chain_is_advised },
+    Case { bug: Bug::TickAtOnce, play: bulk::puts_finish_beside_ticks_on_slow_disks },
+    Case { bug: Bug::KeepEveryTick, play: slow::slow_disks_write_each_tick_once },
+    Case { bug: Bug::RenewBehindWrites, play: bulk::leases_outlast_bulk_writes },
+    Case { bug: Bug::IgnoreThroughput, play: bulk::leases_outlast_bulk_writes },
+    Case { bug: Bug::SendTooLate, play: bulk::leases_outlast_bulk_writes },
+    Case { bug: Bug::KeepShortPhase1, play: slow::a_leader_is_elected_on_slow_disks },
 ];
 
 /// The bytes of a segment in which two large values have no room together.

@@ -42,29 +42,29 @@ pub enum DecodeError {
 }
 
 /// The bytes of a command before its operation: its id, the lowest open sequence and the origin.
-const HEAD_BYTES: usize = 24 + 8 + 1;
+pub(super) const HEAD_BYTES: usize = 24 + 8 + 1;
 
 /// Without their values, most commands are no longer than this. So their buffer need not grow.
 const USUAL_BYTES: usize = 64;
 
-const OPEN: u8 = 1;
+pub(super) const OPEN: u8 = 1;
 const WRITE: u8 = 2;
 const WRITE_WITH_KEY: u8 = 3;
 const CANCEL: u8 = 4;
 const RAISE_FORMAT: u8 = 5;
 const SEAL: u8 = 6;
 const SKIP: u8 = 7;
-const KEYS: u8 = 8;
+pub(super) const KEYS: u8 = 8;
 const SEAL_WITH_FILE: u8 = 9;
 const RECORD_FILE: u8 = 10;
-const WITH_PASS: u8 = 11;
+pub(super) const WITH_PASS: u8 = 11;
 const SEAL_WITH_MACHINES: u8 = 12;
 
 /// A pass stands before its operation: [`WITH_PASS`], and the user's number or 0.
-const PASS_BYTES: usize = 1 + 8;
+pub(super) const PASS_BYTES: usize = 1 + 8;
 
 /// The number of a tick among the requests to the keys.
-const TICK: u8 = 6;
+pub(super) const TICK: u8 = 6;
 
 /// Where the operation's number stands in a batch: after the length of the first command, its id,
 /// the lowest open sequence and the origin.

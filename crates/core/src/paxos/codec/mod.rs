@@ -17,5 +17,6 @@ pub mod frame;
 mod kv;
 pub mod record;
 pub mod snapshot;
+pub(super) mod urgent;
 mod users;
 mod watch;

@@ -1,8 +1,10 @@
 //! The gateway: sends the callers' commands to the leader, and finds out their outcome. It repeats
 //! a command with the same id until the outcome is known. It says "not applied" only if that is
 //! certain. `silence` decides when the gateway is cut off from every leader, and `rollback`
-//! what it does when its machine returns to a snapshot. `retries` has the timers.
+//! what it does when its machine returns to a snapshot. `retries` has the timers, and `held`
+//! the writes that wait.
 
+mod held;
 mod retries;
 mod rollback;
 mod silence;
@@ -25,7 +27,7 @@ use self::silence::Silence;
 use super::event::Event;
 use super::message::{Notice, Outbound, RejectReason, Submission, ToGateway, ToProposer};
 use super::state_machine::Outcome;
-use super::transit::transit;
+use super::window::{Share, Window};
 
 /// Settings of a gateway.
 #[derive(Debug, Clone)]
@@ -153,10 +155,10 @@ struct Request {
     /// Attempts that were not refused, so each of them may have been proposed. When there are
     /// [`ATTEMPTS_MAX`], no attempt is added or removed any more.
     outstanding: BTreeSet<(ProposerId, u64)>,
-    /// Size of the values, in bytes.
+    /// Size of the values, in bytes. A renewal has none, so it never waits for the window.
     bytes: usize,
-    /// Whether `sent_bytes` includes these bytes.
-    is_sent: bool,
+    /// Its share in the window, from its first attempt on.
+    share: Option<Share>,
     retry_at: Instant,
     /// Until then, its last attempt may wait behind others.
     arrives_by: Instant,
@@ -188,10 +190,10 @@ pub struct Gateway {
     open: BTreeMap<Sequence, Request>,
     /// Commands to send at the next flush.
     unsent: BTreeSet<Sequence>,
-    /// Writes that wait until others are answered, because of [`SENT_BYTES_MAX`].
+    /// Writes that wait until others are answered.
     held: BTreeSet<Sequence>,
-    /// Size of the values that were sent and are not answered yet, in bytes.
-    sent_bytes: usize,
+    /// The values that were sent and are not answered yet.
+    window: Window,
     /// The next timeout of each command.
     timers: BTreeSet<(Instant, Sequence)>,
     last_reason: Option<RejectReason>,
@@ -205,10 +207,6 @@ const OPENING: Sequence = Sequence(0);
 
 /// Additional bytes that each command needs in a message.
 const SUBMISSION_BYTES: usize = 48;
-
-/// Maximum bytes of values that were sent to the leader and are not answered yet. A single write
-/// can be larger. The leader's queue has little more room, and refused writes must be sent again.
-const SENT_BYTES_MAX: usize = 16 << 20;
 
 /// If a write is larger than this, the wait doubles after each attempt. More copies would make a
 /// slow cluster even slower.
@@ -249,7 +247,7 @@ impl Gateway {
             open: BTreeMap::new(),
             unsent: BTreeSet::new(),
             held: BTreeSet::new(),
-            sent_bytes: 0,
+            window: Window::default(),
             timers: BTreeSet::new(),
             last_reason: None,
             renewals: Backoff::default(),
@@ -380,7 +378,7 @@ impl Gateway {
     /// Sends all waiting commands in as few messages as possible.
     pub fn flush(&mut self, now: Instant, out: &mut Vec<Effect>) {
         self.answer_refused(out);
-        if self.unsent.is_empty() && self.next_held(now).is_none() {
+        if self.next_held(now, out).is_none() && self.unsent.is_empty() {
             return;
         }
         let unsent = std::mem::take(&mut self.unsent);
@@ -398,7 +396,7 @@ impl Gateway {
         // Older programs cannot read requests to the keys, so these have messages of their own.
         let (mut plain, mut keys) = ((Vec::new(), 0), (Vec::new(), 0));
         let mut unsent = unsent.into_iter();
-        while let Some(sequence) = unsent.next().or_else(|| self.next_held(now)) {
+        while let Some(sequence) = unsent.next().or_else(|| self.next_held(now, out)) {
             self.retry_later(now, sequence);
             let Some(command) = self.command_to_send(now, sequence, lowest_open) else { continue };
             let is_plain = command.format() == FormatVersion::FIRST;
@@ -416,25 +414,6 @@ impl Gateway {
         self.send(to, keys.0, out);
     }
 
-    /// Whether it is too late for a first attempt. It would hardly be answered before `deadline`,
-    /// and then the gateway could no longer say that the command was certainly not applied.
-    fn is_too_late(&self, now: Instant, deadline: Instant) -> bool {
-        deadline.since(now) < self.config.settings.retry / 4
-    }
-
-    /// The first waiting write, if there is room for it now.
-    fn next_held(&self, now: Instant) -> Option<Sequence> {
-        let &first = self.held.first()?;
-        let request = self.open.get(&first)?;
-        let is_late = matches!(request.purpose, Purpose::Caller { deadline }
-            if self.is_too_late(now, deadline));
-        (self.state == Session::Open && !is_late && self.has_room_for(request)).then_some(first)
-    }
-
-    fn has_room_for(&self, request: &Request) -> bool {
-        request.is_sent || self.sent_bytes == 0 || self.sent_bytes + request.bytes <= SENT_BYTES_MAX
-    }
-
     /// Encodes a command for sending. Returns `None` if it must wait.
     fn command_to_send(
         &mut self,
@@ -446,24 +425,10 @@ impl Gateway {
         assert!(request.purpose != Purpose::Unknown, "a command in doubt is not sent again");
         assert!(sequence == OPENING || lowest_open <= sequence, "an open command is not forgotten");
         let waits = self.state == Session::Opening && request.session == self.session;
-        if waits && request.purpose != Purpose::Session {
+        if waits && request.purpose != Purpose::Session || !self.admit(now, sequence) {
             return None;
         }
-        // Writes that already wait go first. A cancellation never waits, because it settles a write
-        // with an unknown outcome.
-        let is_next = self.held.first().is_none_or(|&first| sequence <= first);
-        if request.bytes > 0 && !request.is_sent && !(is_next && self.has_room_for(request)) {
-            assert!(request.outstanding.is_empty(), "a write that is held back was never sent");
-            self.held.insert(sequence);
-            return None;
-        }
-        self.held.remove(&sequence);
-        let request = self.open.get_mut(&sequence)?;
-        if !request.is_sent {
-            request.is_sent = true;
-            self.sent_bytes += request.bytes;
-        }
-        request.arrives_by = now + transit(self.sent_bytes);
+        let request = self.open.get(&sequence)?;
         let id = CommandId { session: request.session, sequence };
         let (origin, operation) = (self.config.me, request.operation.clone());
         let command = Command { id, lowest_open, origin, operation }.to_bytes();
@@ -627,6 +592,9 @@ impl Gateway {
         if request.session != notice.id.session {
             return false;
         }
+        if let Some(share) = request.share {
+            self.window.measure(now, share);
+        }
         match notice.outcome {
             Outcome::Refused => {
                 self.on_evicted(now, sequence, out);
@@ -716,12 +684,12 @@ impl Gateway {
             return;
         }
         request.purpose = Purpose::Unknown;
-        if std::mem::take(&mut request.is_sent) {
-            self.sent_bytes -= request.bytes;
-        }
+        // Its bytes may still be on their way. The cancellation follows them.
+        let share = request.share.take();
         let purpose = Purpose::Resolve { unknown: sequence };
         self.unsent.remove(&sequence);
-        self.add(now, Operation::Cancel { target }, purpose);
+        let cancellation = self.add(now, Operation::Cancel { target }, purpose);
+        self.open.entry(cancellation.sequence).and_modify(|it| it.share = share);
     }
 
     fn open_next_session(&mut self, now: Instant) {
@@ -761,14 +729,15 @@ impl Gateway {
         operation: Operation,
         purpose: Purpose,
     ) -> CommandId {
-        let bytes = operation.payload().iter().map(Bytes::len).sum();
+        let values = if operation.is_renewal() { &[] } else { operation.payload() };
+        let bytes = values.iter().map(Bytes::len).sum();
         let request = Request {
             session: self.session,
             operation,
             purpose,
             outstanding: BTreeSet::new(),
             bytes,
-            is_sent: false,
+            share: None,
             retry_at: now,
             arrives_by: now,
         };
@@ -790,10 +759,10 @@ impl Gateway {
         self.unsent.remove(&sequence);
         self.held.remove(&sequence);
         let request = self.open.remove(&sequence)?;
-        if request.is_sent {
-            self.sent_bytes -= request.bytes;
+        if let Some(share) = request.share {
+            self.window.leave(share);
         }
-        assert!(!self.open.is_empty() || self.sent_bytes == 0, "only open commands count as sent");
+        assert!(!self.open.is_empty() || self.window.bytes() == 0, "only open commands count");
         self.timers.remove(&(due(&request), sequence));
         Some(request)
     }
@@ -810,6 +779,7 @@ impl Gateway {
     }
 
     fn send_all(&mut self) {
+        self.open.values_mut().flat_map(|it| &mut it.share).for_each(Share::interrupt);
         let sendable = |request: &Request| request.purpose != Purpose::Unknown;
         let all = self.open.iter().filter(|(_, request)| sendable(request)).map(|(&it, _)| it);
         self.unsent.extend(all);

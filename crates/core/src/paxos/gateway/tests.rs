@@ -8,7 +8,7 @@ use proptest::prelude::*;
 
 use super::{
     ATTEMPTS_MAX, Effect, Gateway, GatewayConfig, GatewaySettings, InFlightError, Input,
-    LARGE_BYTES, SENT_BYTES_MAX, WriteResult,
+    LARGE_BYTES, WriteResult,
 };
 use crate::paxos::event::Event;
 use crate::paxos::fixture::*;
@@ -773,7 +773,7 @@ fn a_lower_limit_keeps_open_commands_and_refuses_new_ones() {
 #[test]
 fn large_writes_are_sent_when_those_before_them_are_answered() {
     let mut lab = Lab::open();
-    let long = "1".repeat(SENT_BYTES_MAX / 8 * 3);
+    let long = "1".repeat(lab.gateway.window.room() / 8 * 3);
     let ids: Vec<CommandId> = (0..4).map(|_| lab.write(&long)).collect();
     let last = lab.write("2");
     let names = |effects: &[Effect]| -> Vec<CommandId> {
@@ -787,13 +787,13 @@ fn large_writes_are_sent_when_those_before_them_are_answered() {
     for id in [ids[2], ids[3], last] {
         assert_eq!(done(&lab.notify(id, applied(4))), [(id, applied_answer(4))]);
     }
-    assert_eq!((lab.gateway.sent_bytes, lab.gateway.held.len()), (0, 0));
+    assert_eq!((lab.gateway.window.bytes(), lab.gateway.held.len()), (0, 0));
 }
 
 #[test]
 fn a_large_write_that_was_never_sent_is_certainly_not_applied() {
     let mut lab = Lab::open();
-    let long = "1".repeat(SENT_BYTES_MAX);
+    let long = "1".repeat(lab.gateway.window.room());
     let (sent_one, held) = (lab.write(&long), lab.write(&long));
     let told = done(&lab.pass(TIMEOUT));
     assert!(told.contains(&(sent_one, unknown(None))), "{told:?}");
@@ -805,7 +805,7 @@ fn a_large_write_that_was_never_sent_is_certainly_not_applied() {
 #[test]
 fn a_waiting_large_write_is_not_sent_just_before_its_deadline() {
     let mut lab = Lab::open();
-    let long = "1".repeat(SENT_BYTES_MAX);
+    let long = "1".repeat(lab.gateway.window.room());
     let (first, held) = (lab.write(&long), lab.write(&long));
     lab.pass(TIMEOUT - RETRY / 8);
     assert!(sent(&lab.notify(first, applied(1))).is_empty());

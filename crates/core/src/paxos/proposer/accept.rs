@@ -3,23 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::paxos::message::Space;
 use crate::types::{
-    AcceptorId, Backoff, Ballot, Batch, BatchDigest, Bug, CommandId, FormatVersion, Instant,
-    LearnerId, NodeId, Quorum, Slot, Tally, planted,
+    AcceptorId, Backoff, Ballot, Batch, BatchDigest, Bug, CommandId, Instant, LearnerId, NodeId,
+    Quorum, Slot, Tally, planted,
 };
 
 use super::change::Change;
-use super::queue::{Owner, Source, by_source};
-use super::space::adds_data;
+use super::queue::{Owner, Source, Taken, by_source};
 use super::spares::{CHOSEN_DELAYS, Delays, Spares};
 use super::{Current, Effect, Event, Phase, Proposer, StepDown};
-use crate::paxos::codec::command::{BatchBuilder, is_for_keys};
 use crate::paxos::message::{
-    Accepted, JournalPressure, Outbound, RejectReason, Submission, ToAcceptor, ToGateway,
-    ToLearner, ToWitness, Vote,
+    Accepted, JournalPressure, Outbound, ToAcceptor, ToGateway, ToLearner, ToWitness, Vote,
 };
-use crate::paxos::transit::transit;
+use crate::paxos::window::{self, Share, Window};
 
 #[derive(Debug)]
 struct InFlight {
@@ -31,14 +27,10 @@ struct InFlight {
     /// The only learner that counts the votes. See [`ToAcceptor::Accept`].
     learner: Option<LearnerId>,
     sent_at: Instant,
+    share: Share,
     /// Acceptors write every copy, so many copies would make slow disks even slower.
     resends: Backoff<4>,
 }
-
-/// While this many bytes are in flight, no further slot opens. This is enough for a full window of
-/// batches of the usual size, but only for a few large ones. Each batch is sent to every acceptor
-/// and to a learner.
-pub(super) const IN_FLIGHT_BYTES_MAX: usize = 16 << 20;
 
 /// The state of phase 2.
 #[derive(Debug)]
@@ -59,15 +51,16 @@ pub(super) struct Leading {
     /// The first slot in which no earlier leader had proposed anything, as far as this one knows.
     first_own: Slot,
     in_flight: BTreeMap<Slot, InFlight>,
-    /// Size of all batches in flight.
-    in_flight_bytes: usize,
+    window: Window,
     /// The slot that was chosen last, and when. Later ones have waited behind it until then.
     last_chosen: (Slot, Instant),
     /// The highest slot for which this leader has counted a quorum itself.
     pub(super) confirmed: Slot,
     /// Commands that are in flight, or chosen but not delivered yet. If a gateway repeats one of
     /// them, it is not proposed again. Otherwise slow learners would fall behind more and more.
-    ids: BTreeSet<CommandId>,
+    pub(super) ids: BTreeSet<CommandId>,
+    /// The learners' commands on their way: one tick for each `after`, and one other command.
+    pub(super) ticks: BTreeMap<Option<u64>, CommandId>,
     /// Commands that are chosen, but not known to be delivered.
     undelivered: BTreeMap<Slot, Vec<CommandId>>,
     /// The last slot that a learner has delivered.
@@ -102,10 +95,11 @@ impl Leading {
             next_slot,
             first_own: next_slot,
             in_flight: BTreeMap::new(),
-            in_flight_bytes: 0,
+            window: Window::default(),
             last_chosen: (Slot::ZERO, now),
             confirmed: Slot::ZERO,
             ids: BTreeSet::new(),
+            ticks: BTreeMap::new(),
             undelivered: BTreeMap::new(),
             delivered: Slot::ZERO,
             // A quorum has just answered in phase 1. The other acceptors get one timeout too.
@@ -161,11 +155,6 @@ impl Leading {
         self.next_slot
     }
 
-    /// Whether a value that is not from the queue waits for its turn.
-    pub(super) fn has_open(&self) -> bool {
-        !self.open.is_empty()
-    }
-
     /// Whether no further slot may open: the epoch is about to end.
     pub(super) fn is_closed(&self) -> bool {
         self.is_sealed || self.change.as_ref().is_some_and(|change| change.is_draining())
@@ -213,7 +202,7 @@ impl Leading {
         let rest = self.in_flight.split_off(&slot.next());
         let settled = std::mem::replace(&mut self.in_flight, rest);
         for proposal in settled.into_values() {
-            self.in_flight_bytes -= proposal.batch.len();
+            self.window.leave(proposal.share);
             for id in proposal.into_names() {
                 self.ids.remove(&id);
             }
@@ -263,7 +252,7 @@ impl Leading {
     fn resend_overdue(&mut self, now: Instant, timeout: Duration, out: &mut Vec<Effect>) {
         let first_unchosen = self.first_unchosen();
         let (chosen, chosen_at) = self.last_chosen;
-        let backlog = transit(self.in_flight_bytes);
+        let backlog = self.window.timeout();
         for (&slot, proposal) in &mut self.in_flight {
             let has_waited = slot > chosen && !planted(Bug::ResendBehindBacklog);
             let since = if has_waited { chosen_at.max(proposal.sent_at) } else { proposal.sent_at };
@@ -345,139 +334,33 @@ impl InFlight {
 }
 
 impl Proposer {
-    /// Handles commands from a gateway. They go into the queue if this proposer leads or is in
-    /// phase 1.
-    pub(super) fn on_submit(
-        &mut self,
-        now: Instant,
-        source: Source,
-        commands: Vec<Submission>,
-        out: &mut Vec<Effect>,
-    ) {
-        if let Some(reason) = self.refuses_commands(now) {
-            let ids = commands.iter().map(|it| it.id).collect();
-            self.refuse(source, ids, reason, out);
-            return;
-        }
-        let (reads_keys, is_soon) = (self.reads_keys(), self.reads_soon(now, FormatVersion::KEYS));
-        let (mut busy, mut unreadable, mut too_large) = (Vec::new(), Vec::new(), Vec::new());
-        let (shortage, mut adding) = (self.lacks_space(now, Space::Short), Vec::new());
-        for Submission { id, command } in commands {
-            if shortage.is_some() && adds_data(&command) {
-                adding.push(id);
-                continue;
-            }
-            // An acceptor could not store it, and would end.
-            if command.len() > self.command_bytes_max && !planted(Bug::ProposeTooLarge) {
-                too_large.push(id);
-                continue;
-            }
-            let is_early = !reads_keys && is_for_keys(&command);
-            if is_early && !is_soon {
-                unreadable.push(id);
-                continue;
-            }
-            let is_in_flight = match &self.phase {
-                Phase::Leading(leading) => leading.ids.contains(&id),
-                Phase::Forming(_)
-                | Phase::Following { .. }
-                | Phase::Asking { .. }
-                | Phase::Preparing(_)
-                | Phase::Left => false,
-            };
-            let queue = if is_early { &mut self.early } else { &mut self.queue };
-            if is_in_flight || queue.contains(id) {
-                continue;
-            }
-            if let Err((_, id)) = queue.push((source, id), command) {
-                busy.push(id);
-            }
-        }
-        let refusals = [
-            (busy, RejectReason::Busy),
-            (unreadable, RejectReason::OldPrograms),
-            (too_large, RejectReason::TooLarge),
-        ];
-        for (ids, reason) in refusals
-            .into_iter()
-            .chain(shortage.map(|it| (adding, it)))
-            .filter(|(ids, _)| !ids.is_empty())
-        {
-            self.refuse(source, ids, reason, out);
-        }
-    }
-
-    /// A learner proposes that time has passed. Nobody waits for the outcome, so a tick that cannot
-    /// be proposed at once is dropped. The learner proposes another one later.
-    pub(super) fn on_tick(&mut self, now: Instant, commands: &[Submission]) {
-        if !self.reads_keys() || self.refuses_commands(now).is_some() {
-            return;
-        }
-        let Phase::Leading(leading) = &mut self.phase else { return };
-        if leading.is_draining() || leading.is_closed() || leading.has_open() {
-            return;
-        }
-        let mut batch = BatchBuilder::default();
-        for Submission { command, .. } in commands {
-            batch.push(command);
-        }
-        if batch.len() <= self.command_bytes_max {
-            leading.propose_alone(batch.finish());
-        }
-    }
-
-    fn refuse(
-        &self,
-        (gateway, number): Source,
-        ids: Vec<CommandId>,
-        reason: RejectReason,
-        out: &mut Vec<Effect>,
-    ) {
-        let message = ToGateway::Refused { proposer: self.config.me, number, ids, reason };
-        out.push(Effect::Send(Outbound::Gateway(gateway, message)));
-    }
-
-    pub(super) fn refuses_commands(&self, now: Instant) -> Option<RejectReason> {
-        if self.leaving || self.successor.is_some() {
-            return Some(RejectReason::NotLeader { leader: None });
-        }
-        match &self.phase {
-            Phase::Preparing(_) => None,
-            Phase::Leading(_) => self.lacks_space(now, Space::JournalFull),
-            Phase::Forming(_) | Phase::Following { .. } | Phase::Asking { .. } | Phase::Left => {
-                Some(self.reject_reason(now))
-            }
-        }
-    }
-
     /// Proposes batches until the window is full: first the values that phase 1 found, then
     /// commands from the queue.
-    ///
-    /// While the window is full, new commands wait for the next batch. They also wait while they
-    /// are too few for another slot next to those in flight. Each slot costs about the same, and an
-    /// acceptor does one sync after the other, so a small slot would only wait there.
     pub(super) fn propose(&mut self, now: Instant, out: &mut Vec<Effect>) {
         let spare_delay = self.spare_delays().open;
         let Some(membership) = &self.membership else { return };
         let Phase::Leading(leading) = &mut self.phase else { return };
         let fits = if planted(Bug::OverfillBatch) { usize::MAX } else { self.command_bytes_max };
         let bytes_max = self.config.settings.batch_bytes_max.min(fits);
-        while leading.in_flight.len() < self.config.settings.window_slots
-            && leading.in_flight_bytes < IN_FLIGHT_BYTES_MAX
-        {
-            let (slot, batch, owners) = if let Some((slot, batch)) = leading.open.pop_first() {
-                (slot, batch, Vec::new())
+        let (settings, limits) =
+            (&self.config.settings, (bytes_max, self.config.settings.batch_commands_max));
+        while leading.in_flight.len() < settings.window_slots {
+            let (slot, taken) = if let Some(open) = leading.open.first_entry() {
+                if leading.window.bytes() >= window::BYTES_MAX {
+                    return;
+                }
+                let (slot, batch) = open.remove_entry();
+                (slot, Taken { write_bytes: batch.len(), batch, owners: Vec::new() })
             } else if leading.is_closed()
-                || !self.queue.is_worth_a_slot(&self.config.settings, leading.in_flight.len())
+                || !self.queue.is_worth_a_slot(settings, leading.in_flight.len(), &leading.window)
             {
                 return;
             } else {
-                let commands_max = self.config.settings.batch_commands_max;
-                let (batch, owners) = self.queue.take_batch(bytes_max, commands_max);
                 let slot = leading.next_slot;
                 leading.next_slot = slot.next();
-                (slot, batch, owners)
+                (slot, self.queue.take_batch(limits, &leading.window))
             };
+            let Taken { batch, owners, write_bytes } = taken;
             leading.ids.extend(owners.iter().map(|&(_, id)| id));
             let ballot = leading.ballot;
             let proposal = InFlight {
@@ -488,6 +371,7 @@ impl Proposer {
                 owners,
                 learner: self.peers.counting_learner(membership.epoch(), &self.up),
                 sent_at: now,
+                share: leading.window.enter(now, write_bytes),
                 resends: Backoff::default(),
             };
             out.push(Effect::Event(Event::Proposed { ballot, slot, bytes: proposal.batch.len() }));
@@ -505,7 +389,6 @@ impl Proposer {
             }
             let counting = self.peers.learners.iter().copied().filter(|&it| proposal.counts(it));
             proposal.tell(counting, ToLearner::Proposed, ballot, slot, out);
-            leading.in_flight_bytes += proposal.batch.len();
             let displaced = leading.in_flight.insert(slot, proposal);
             assert!(displaced.is_none(), "one batch per slot and ballot");
         }
@@ -566,7 +449,8 @@ impl Proposer {
         }
         let mut begins = None;
         if let Some(chosen) = leading.in_flight.remove(&vote.slot) {
-            leading.in_flight_bytes -= chosen.batch.len();
+            leading.window.measure(now, chosen.share);
+            leading.window.leave(chosen.share);
             begins = Some(&chosen.batch).filter(|_| leading.is_sealed).and_then(Batch::sealed);
             leading.await_delivery(vote.slot, chosen);
         }

@@ -5,7 +5,7 @@
 //! `spares` are the acceptors that get phase-2 requests a little later. `stuck` tells learners
 //! what is chosen if they do not see the votes. `quota` sets the size of the store of keys.
 //! `file` keeps the log's record of the configuration file. `stalls` avoids needless elections.
-//! `calls` changes the table of machines.
+//! `calls` changes the table of machines. `submissions` fills the `queue`.
 
 mod accept;
 mod calls;
@@ -21,6 +21,7 @@ mod space;
 mod spares;
 mod stalls;
 mod stuck;
+mod submissions;
 #[cfg(test)]
 mod tests;
 
@@ -433,7 +434,7 @@ impl Proposer {
             Phase::Forming(formation) => Some(formation.ask_at),
             Phase::Following { ask_at } => Some(*ask_at),
             Phase::Asking { until, repeat_at, .. } => Some(repeat_at.unwrap_or(*until).min(*until)),
-            Phase::Preparing(preparing) => Some(preparing.deadline()),
+            Phase::Preparing(preparing) => Some(preparing.deadline(self.config.settings.heartbeat)),
             Phase::Leading(leading) => Some(leading.deadline(self.spare_delays())),
             Phase::Left => None,
         }
@@ -503,7 +504,7 @@ impl Proposer {
                 return;
             }
             if session.is_by_hand() {
-                self.on_tick(now, &commands);
+                self.on_tick(now, (from, number), commands);
             } else {
                 self.on_submit(now, (from, number), commands, out);
             }

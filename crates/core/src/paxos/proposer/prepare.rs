@@ -5,13 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::types::{
-    AcceptorId, Ballot, Batch, Bug, Epoch, FormatVersion, Instant, Quorum, Slot, Tally, planted,
+    AcceptorId, Backoff, Ballot, Batch, Bug, Epoch, FormatVersion, Instant, Quorum, Slot, Tally,
+    planted,
 };
 
 use super::accept::Leading;
-use super::{Effect, Event, Phase, Proposer};
+use super::{Effect, Event, Phase, Proposer, ProposerSettings};
 use crate::paxos::message::{Accepted, Outbound, ToAcceptor, ToWitness};
 use crate::paxos::state_machine::Jump;
+
+/// Phase 1 first waits for so many election timeouts.
+const TIMEOUTS: u32 = 4;
 
 /// One page of a promise.
 #[derive(Debug)]
@@ -45,11 +49,13 @@ pub(super) struct Preparing {
     resend_at: Instant,
     give_up_at: Instant,
     heartbeat_at: Instant,
+    /// How often it has gone on waiting, because only the disks were silent.
+    extensions: Backoff<3>,
 }
 
 impl Preparing {
-    pub(super) fn deadline(&self) -> Instant {
-        self.resend_at.min(self.give_up_at)
+    pub(super) fn deadline(&self, heartbeat: Duration) -> Instant {
+        self.resend_at.min(self.give_up_at).min(self.heartbeat_at.max(self.began_at + heartbeat))
     }
 
     /// Makes sure that the next resend, the end of phase 1 and the next heartbeat are no later than
@@ -78,6 +84,11 @@ impl Preparing {
             let prepare = ToAcceptor::Prepare { ballot: self.ballot, from_slot };
             out.push(Effect::Send(Outbound::Acceptor(acceptor, prepare)));
         }
+    }
+
+    fn announce(&self, out: &mut Vec<Effect>) {
+        let heartbeat = |&to| Outbound::Witness(to, ToWitness::Heartbeat { ballot: self.ballot });
+        out.extend(self.asked.iter().map(heartbeat).map(Effect::Send));
     }
 
     fn take(&mut self, acceptor: AcceptorId, page: PromisePage) {
@@ -207,6 +218,7 @@ impl Proposer {
             resend_at: now + self.config.settings.resend,
             give_up_at: now + self.timeout(),
             heartbeat_at: now,
+            extensions: Backoff::default(),
         };
         out.push(Effect::Event(Event::Prepares { ballot, from_slot }));
         for &acceptor in &preparing.asked {
@@ -215,14 +227,32 @@ impl Proposer {
         self.phase = Phase::Preparing(preparing);
     }
 
+    /// Witnesses answer without a disk. While a quorum of them does, the promises are probably being
+    /// written, and a new ballot would only wait behind them.
     pub(super) fn tick_preparing(&mut self, now: Instant, out: &mut Vec<Effect>) {
+        let ProposerSettings { heartbeat, timeout, resend, .. } = self.config.settings;
+        let missing = self.missing(now);
+        let is_answered =
+            self.is_phase1(&self.candidates().difference(&missing).copied().collect());
         let Phase::Preparing(preparing) = &mut self.phase else { return };
+        let (age, may_wait) = (now.since(preparing.began_at), !planted(Bug::KeepShortPhase1));
         if now >= preparing.give_up_at {
-            self.follow(now, out);
-        } else if now >= preparing.resend_at {
-            preparing.resend_at = now + self.config.settings.resend;
+            if !is_answered || !may_wait || preparing.extensions.is_longest() {
+                return self.follow(now, out);
+            }
+            preparing.extensions.grow();
+            preparing.give_up_at = now + preparing.extensions.wait(timeout * TIMEOUTS);
+        }
+        if now >= preparing.resend_at {
+            preparing.resend_at = now + preparing.extensions.wait(resend);
             for &acceptor in &preparing.asked {
                 preparing.resend_to(acceptor, out);
+            }
+        }
+        if age >= heartbeat && now >= preparing.heartbeat_at {
+            preparing.heartbeat_at = now + heartbeat;
+            if (is_answered || age < timeout) && may_wait && !planted(Bug::SucceedInSilence) {
+                preparing.announce(out);
             }
         }
     }
@@ -271,10 +301,7 @@ impl Proposer {
             return;
         }
         preparing.heartbeat_at = now + self.config.settings.heartbeat;
-        for &acceptor in &preparing.asked {
-            let heartbeat = ToWitness::Heartbeat { ballot: preparing.ballot };
-            out.push(Effect::Send(Outbound::Witness(acceptor, heartbeat)));
-        }
+        preparing.announce(out);
     }
 
     /// The time of day, in milliseconds since 1970.
@@ -285,7 +312,7 @@ impl Proposer {
 
     /// How long phase 1 may continue without a new answer.
     fn timeout(&mut self) -> Duration {
-        self.config.settings.timeout * 4 + self.jitter(self.config.settings.timeout)
+        self.config.settings.timeout * TIMEOUTS + self.jitter(self.config.settings.timeout)
     }
 
     pub(super) fn lead(&mut self, now: Instant, out: &mut Vec<Effect>) {

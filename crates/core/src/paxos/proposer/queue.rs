@@ -1,4 +1,7 @@
 //! The leader's queue: commands that wait for a slot. Each command is in it only once.
+//!
+//! Ticks and renewals share a lane, first in, first out, which passes the writes. So the time of
+//! the leases never runs ahead of a renewal that has arrived.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -6,7 +9,9 @@ use bytes::Bytes;
 
 use super::ProposerSettings;
 use crate::paxos::codec::command::BatchBuilder;
+use crate::paxos::codec::urgent::is_urgent;
 use crate::paxos::message::Submission;
+use crate::paxos::window::Window;
 use crate::types::{Batch, CommandId, NodeId};
 
 /// The message that contained a command: its gateway, and the gateway's number for the message.
@@ -15,25 +20,34 @@ pub(super) type Source = (NodeId, u64);
 /// A command and the message that contained it.
 pub(super) type Owner = (Source, CommandId);
 
-#[derive(Debug)]
-struct Waiting {
-    owner: Owner,
-    command: Bytes,
-}
-
-/// A queue with a limit on its commands and on their bytes.
+/// A queue with a limit on the commands and on the bytes of each lane.
 #[derive(Debug)]
 pub(super) struct Queue {
-    waiting: VecDeque<Waiting>,
+    urgent: Lane,
+    writes: Lane,
     ids: BTreeSet<CommandId>,
-    bytes: usize,
     commands_max: usize,
     bytes_max: usize,
 }
 
+#[derive(Debug, Default)]
+struct Lane {
+    waiting: VecDeque<(Owner, Bytes)>,
+    bytes: usize,
+}
+
+/// The commands of one slot.
+pub(super) struct Taken {
+    pub(super) batch: Batch,
+    pub(super) owners: Vec<Owner>,
+    /// The bytes that count in the window.
+    pub(super) write_bytes: usize,
+}
+
 impl Queue {
     pub(super) fn new(commands_max: usize, bytes_max: usize) -> Self {
-        Self { waiting: VecDeque::new(), ids: BTreeSet::new(), bytes: 0, commands_max, bytes_max }
+        let (urgent, writes, ids) = Default::default();
+        Self { urgent, writes, ids, commands_max, bytes_max }
     }
 
     /// Changes the limits. Commands that are already in the queue stay.
@@ -43,96 +57,122 @@ impl Queue {
     }
 
     pub(super) fn len(&self) -> usize {
-        self.waiting.len()
+        self.urgent.waiting.len() + self.writes.waiting.len()
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.waiting.is_empty()
+        self.len() == 0
     }
 
     /// Whether another slot should open now, although `in_flight` slots are in flight. This needs
-    /// enough bytes for each of them, a full batch, or a full queue.
+    /// enough bytes for each of them, a full batch, or a full queue. While the `window` holds the
+    /// writes back, an urgent command is enough.
     ///
     /// A slot costs about the same for one command as for forty, and acceptors sync one slot after
-    /// the other, so a small second slot mostly waits for their disks. Where a round trip takes
-    /// much longer than a sync, `batch_bytes_min: 1` is better. Safety does not depend on this.
+    /// the other, so a small second slot mostly waits for their disks.
     /// Holding a slot back on a timer saves CPU time too, but needs a finer timer than the runtime
     /// has, and only adds latency on a machine with CPUs to spare.
-    pub(super) fn is_worth_a_slot(&self, settings: &ProposerSettings, in_flight: usize) -> bool {
+    pub(super) fn is_worth_a_slot(
+        &self,
+        settings: &ProposerSettings,
+        in_flight: usize,
+        window: &Window,
+    ) -> bool {
+        if self.writes.next_bytes().is_some_and(|bytes| !window.has_room_for(bytes)) {
+            return !self.urgent.waiting.is_empty();
+        }
         let bytes_min = settings
             .batch_bytes_min
             .saturating_mul(in_flight)
             .min(settings.batch_bytes_max)
             .min(self.bytes_max / 2);
         let commands_max = settings.batch_commands_max.min(self.commands_max);
-        !self.is_empty() && (self.bytes >= bytes_min || self.len() >= commands_max)
+        !self.is_empty() && (self.bytes() >= bytes_min || self.len() >= commands_max)
     }
 
     pub(super) fn contains(&self, id: CommandId) -> bool {
         self.ids.contains(&id)
     }
 
-    /// Adds a command. Returns it if the queue is full.
+    /// Adds a command. Returns it if its lane is full.
     pub(super) fn push(&mut self, owner: Owner, command: Bytes) -> Result<(), Owner> {
-        let fits = self.waiting.len() < self.commands_max
-            && (self.bytes + command.len() <= self.bytes_max || self.waiting.is_empty());
+        let is_urgent = owner.1.session.is_by_hand() || is_urgent(&command);
+        let lane = if is_urgent { &mut self.urgent } else { &mut self.writes };
+        let fits = lane.waiting.len() < self.commands_max
+            && (lane.bytes + command.len() <= self.bytes_max || lane.waiting.is_empty());
         if !fits {
             return Err(owner);
         }
-        self.bytes += command.len();
+        lane.bytes += command.len();
         self.ids.insert(owner.1);
-        self.waiting.push_back(Waiting { owner, command });
+        lane.waiting.push_back((owner, command));
         Ok(())
     }
 
-    /// Takes the next batch from the queue. It contains at least one command, and respects the
-    /// limits otherwise.
+    /// Takes the next batch: urgent commands, and then the writes that fit into `window`. Only its
+    /// first command may exceed the limits.
     pub(super) fn take_batch(
         &mut self,
-        bytes_max: usize,
-        commands_max: usize,
-    ) -> (Batch, Vec<Owner>) {
-        let takes_all = self.waiting.len() <= commands_max && self.bytes <= bytes_max;
-        let (commands, bytes) = if takes_all { (self.waiting.len(), self.bytes) } else { (0, 0) };
+        (bytes_max, commands_max): (usize, usize),
+        window: &Window,
+    ) -> Taken {
+        let takes_all = self.len() <= commands_max && self.bytes() <= bytes_max.min(window.room());
+        let (commands, bytes) = if takes_all { (self.len(), self.bytes()) } else { (0, 0) };
         let mut builder = BatchBuilder::with_capacity(commands, bytes);
         let mut owners = Vec::with_capacity(commands);
-        while let Some(next) = self.waiting.front() {
-            let is_full =
-                builder.len() + next.command.len() > bytes_max || owners.len() >= commands_max;
-            if is_full && !owners.is_empty() {
-                break;
+        let mut take = |lane: &mut Lane, room: usize| {
+            let mut taken = 0;
+            while let Some(next) = lane.next_bytes().filter(|next| taken + next <= room)
+                && (owners.is_empty()
+                    || builder.len() + next <= bytes_max && owners.len() < commands_max)
+                && let Some((owner, command)) = lane.pop()
+            {
+                builder.push(&command);
+                self.ids.remove(&owner.1);
+                owners.push(owner);
+                taken += next;
             }
-            builder.push(&next.command);
-            self.bytes -= next.command.len();
-            self.ids.remove(&next.owner.1);
-            owners.push(next.owner);
-            self.waiting.pop_front();
-        }
-        (builder.finish(), owners)
+            taken
+        };
+        take(&mut self.urgent, usize::MAX);
+        let first = self.writes.next_bytes().filter(|bytes| window.has_room_for(*bytes));
+        let write_bytes = take(&mut self.writes, window.room().max(first.unwrap_or(0)));
+        Taken { batch: builder.finish(), owners, write_bytes }
     }
 
     /// Takes the first command out of the queue.
     pub(super) fn pop(&mut self) -> Option<(Source, Submission)> {
-        let Waiting { owner: (source, id), command } = self.waiting.pop_front()?;
-        self.bytes -= command.len();
+        let ((source, id), command) = self.urgent.pop().or_else(|| self.writes.pop())?;
         self.ids.remove(&id);
         Some((source, Submission { id, command }))
     }
 
     /// Empties the queue. Returns the commands' ids, grouped by message.
     pub(super) fn drain(&mut self) -> BTreeMap<Source, Vec<CommandId>> {
-        self.ids.clear();
-        self.bytes = 0;
-        by_source(self.waiting.drain(..).map(|waiting| waiting.owner))
+        by_source(std::iter::from_fn(|| self.pop()).map(|(source, it)| (source, it.id)))
+    }
+
+    const fn bytes(&self) -> usize {
+        self.urgent.bytes + self.writes.bytes
     }
 }
 
-/// Groups the commands' ids by message.
+impl Lane {
+    fn next_bytes(&self) -> Option<usize> {
+        self.waiting.front().map(|(_, command)| command.len())
+    }
+
+    fn pop(&mut self) -> Option<(Owner, Bytes)> {
+        self.waiting.pop_front().inspect(|(_, command)| self.bytes -= command.len())
+    }
+}
+
+/// Groups the ids of the gateways' commands by message. Learners wait for no answer.
 pub(super) fn by_source(
     owners: impl IntoIterator<Item = Owner>,
 ) -> BTreeMap<Source, Vec<CommandId>> {
     let mut sorted: BTreeMap<Source, Vec<CommandId>> = BTreeMap::new();
-    for (source, id) in owners {
+    for (source, id) in owners.into_iter().filter(|(_, id)| !id.session.is_by_hand()) {
         sorted.entry(source).or_default().push(id);
     }
     sorted

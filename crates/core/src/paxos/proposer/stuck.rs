@@ -9,8 +9,8 @@ use std::time::Duration;
 use crate::types::{Bug, Instant, LearnerId, Slot, planted};
 
 use super::Effect;
-use super::accept::IN_FLIGHT_BYTES_MAX;
 use crate::paxos::message::{Accepted, Outbound, ToLearner};
+use crate::paxos::window;
 
 /// A learner counts as stuck for this many election timeouts after it has asked. Meanwhile it may
 /// get each value twice. If its links are still cut after that, it asks again.
@@ -66,7 +66,7 @@ impl StuckLearners {
                 out.push(Effect::Send(Outbound::Learner(learner, message)));
             }
             bytes += accepted.batch.len();
-            if bytes >= IN_FLIGHT_BYTES_MAX {
+            if bytes >= window::BYTES_MAX {
                 return;
             }
         }

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::accept::IN_FLIGHT_BYTES_MAX;
 use super::stuck::{FOUND_SLOTS_MAX, SLOW_TIMEOUTS, STUCK_TIMEOUTS};
 use super::{Effect, Input, Peers, Proposer, ProposerConfig, ProposerSettings};
 use crate::kv::{Request as KeysRequest, Tick};
@@ -15,6 +14,7 @@ use crate::paxos::message::{
     Accepted, Envelope, Identity, JournalPressure, Message, Outbound, Refusal, RejectReason, Space,
     Submission, ToAcceptor, ToGateway, ToLearner, ToProposer, ToWitness, Vote,
 };
+use crate::paxos::window::{self, Window};
 use crate::paxos::witness::Witness;
 use crate::types::{
     AcceptorId, Ballot, Batch, Command, CommandId, Epoch, EpochDigest, EpochId, FormatVersion,
@@ -784,7 +784,7 @@ fn few_slots_are_in_flight_if_their_batches_are_large() {
     let mut lab = Lab::leading();
     let settings = ProposerSettings { queue_bytes_max: 1 << 30, ..config(1).settings };
     lab.step(Input::Settings(settings));
-    let long = "1".repeat(IN_FLIGHT_BYTES_MAX / 2);
+    let long = "1".repeat(Window::default().room() / 5 * 2);
     for number in 1..=4 {
         lab.submit(number, &[write(1, number, &[&long])]);
     }
@@ -1273,7 +1273,7 @@ fn without_an_acceptor_a_learner_gets_a_new_phase_1_at_once() {
 
 #[test]
 fn a_learner_that_sees_too_few_votes_is_told_what_phase_1_finds_chosen() {
-    let large = "x".repeat(IN_FLIGHT_BYTES_MAX / 2);
+    let large = "x".repeat(window::BYTES_MAX / 2);
     let many = u64::try_from(FOUND_SLOTS_MAX).unwrap();
     for (value, found, told) in [("x", 2, 2), ("x", many + 1, many), (large.as_str(), 3, 2)] {
         let mut lab = Lab::following();

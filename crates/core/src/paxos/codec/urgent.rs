@@ -1,0 +1,78 @@
+//! Recognises the encoded commands that leases depend on. They pass the writes.
+
+use bytes::Bytes;
+
+use super::command::{HEAD_BYTES, KEYS, OPEN, PASS_BYTES, TICK, WITH_PASS};
+use crate::kv::Request;
+use crate::types::{Bug, Operation, planted};
+
+/// The numbers of these among the requests to the keys.
+const RENEW: u8 = 4;
+const WITHIN: u8 = 10;
+
+impl Operation {
+    pub(in crate::paxos) fn is_renewal(&self) -> bool {
+        if let Self::WithPass { operation, .. } = self {
+            return operation.is_renewal();
+        }
+        matches!(self, Self::Keys { request } if is_renewal(request, request))
+    }
+}
+
+/// Whether a gateway's command renews a lease, or opens the session that a renewal needs.
+pub(in crate::paxos) fn is_urgent(command: &Bytes) -> bool {
+    let has_pass = command.get(HEAD_BYTES) == Some(&WITH_PASS);
+    match command.get(HEAD_BYTES + if has_pass { PASS_BYTES } else { 0 }..) {
+        Some([OPEN]) => true,
+        Some([KEYS, request @ ..]) => is_renewal(command, request),
+        _ => false,
+    }
+}
+
+/// If a learner's command is a tick, the number of the tick that it follows.
+pub(in crate::paxos) fn tick_after(command: &Bytes) -> Option<u64> {
+    let [KEYS, TICK, ..] = command.get(HEAD_BYTES..)? else { return None };
+    let request = Request::decode(command.slice(HEAD_BYTES + 1..));
+    if let Ok(Request::Tick(tick)) = request { Some(tick.after) } else { None }
+}
+
+/// `request` is a part of `bytes`. Only one that ends like a renewal is decoded.
+fn is_renewal(bytes: &Bytes, request: &[u8]) -> bool {
+    match request {
+        _ if planted(Bug::RenewBehindWrites) => false,
+        [RENEW, ..] => true,
+        [WITHIN, .., RENEW, _, _, _, _, _, _, _, _] => matches!(
+            Request::decode(bytes.slice_ref(request)),
+            Ok(Request::Within(_, inner)) if matches!(*inner, Request::Renew(_))
+        ),
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kv::{KeyRange, LeaseId, Op, Put, Txn};
+    use crate::paxos::fixture::node;
+    use crate::types::{Command, CommandId, Pass, Sequence, SessionId};
+
+    #[test]
+    fn renewals_of_all_callers_are_urgent_and_a_put_that_ends_like_one_is_not() {
+        let within = |it| Request::Within(vec![KeyRange::prefix("a".into())], Box::new(it));
+        let renewal = Request::Renew(LeaseId::new(7).unwrap());
+        let or_else = vec![Op::Put(Put::new("a", vec![RENEW; 20]))];
+        let put = Request::Txn(Txn { compares: Vec::new(), then: Vec::new(), or_else });
+        for (request, wanted) in
+            [(renewal.clone(), true), (within(renewal), true), (within(put), false)]
+        {
+            let plain = Operation::Keys { request: request.to_bytes() };
+            let passed = Operation::WithPass { pass: Pass::File, operation: plain.clone().into() };
+            for operation in [plain, passed] {
+                assert_eq!(operation.is_renewal(), wanted);
+                let id = CommandId { session: SessionId::first_of([1; 16]), sequence: Sequence(1) };
+                let command = Command { id, lowest_open: id.sequence, origin: node(1), operation };
+                assert_eq!(is_urgent(&command.to_bytes()), wanted);
+            }
+        }
+    }
+}

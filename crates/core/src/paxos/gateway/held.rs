@@ -1,0 +1,45 @@
+//! Holds writes back while the gateway's window is full. Renewals and cancellations pass them.
+
+use super::{Effect, Gateway, Outcome, Purpose, RejectReason, Session, WriteResult};
+use crate::types::{Bug, Instant, Sequence, planted};
+
+impl Gateway {
+    /// Whether it is too late for a first attempt. It would hardly be answered before `deadline`,
+    /// and then the gateway could no longer say that the command was certainly not applied.
+    pub(super) fn is_too_late(&self, now: Instant, deadline: Instant) -> bool {
+        deadline.since(now) < self.config.settings.retry / 4
+    }
+
+    /// The first waiting write, if there is room for it now. Refuses those that could not finish in
+    /// time. Otherwise an overloaded link would carry only writes whose callers give up.
+    pub(super) fn next_held(&mut self, now: Instant, out: &mut Vec<Effect>) -> Option<Sequence> {
+        loop {
+            let &first = self.held.first().filter(|_| self.state == Session::Open)?;
+            let request = self.open.get(&first).filter(|it| self.window.has_room_for(it.bytes))?;
+            let Purpose::Caller { deadline } = request.purpose else { return Some(first) };
+            let needed = self.window.time_with(request.bytes) * 3 / 2;
+            if !self.is_too_late(now + needed, deadline) || planted(Bug::SendTooLate) {
+                return Some(first);
+            }
+            assert!(request.outstanding.is_empty(), "a write that is held back was never sent");
+            let reason = Some(RejectReason::Busy);
+            self.finish(first, WriteResult { reason, ..WriteResult::of(Outcome::NotApplied) }, out);
+        }
+    }
+
+    /// Whether a command may be sent. If not, it waits. Writes that already wait go first.
+    pub(super) fn admit(&mut self, now: Instant, sequence: Sequence) -> bool {
+        let Some(request) = self.open.get_mut(&sequence) else { return false };
+        if request.bytes > 0 && request.share.is_none() {
+            let is_next = self.held.first().is_none_or(|&first| sequence <= first);
+            if !is_next || !self.window.has_room_for(request.bytes) {
+                self.held.insert(sequence);
+                return false;
+            }
+            self.held.remove(&sequence);
+            request.share = Some(self.window.enter(now, request.bytes));
+        }
+        request.arrives_by = now + self.window.timeout();
+        true
+    }
+}
