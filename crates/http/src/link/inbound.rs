@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{Instrument as _, Span, debug, info, warn};
 
-use super::trunk::{self, Caller, Inlet, Listener};
+use super::trunk::{self, Caller, Checks, Inlet, Listener};
 use super::twins::{Claimant, KNOWS_TWINS, Twins};
 use super::{
     CALLED, Identity, LinkEvent, LinkId, Listed, NodeNames, PROTOCOL, VERSION, bare, codec, field,
@@ -239,10 +239,11 @@ impl<D: Deliver> InboundLinks<D> {
         *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("upgrade"));
         response.headers_mut().insert(UPGRADE, PROTOCOL);
-        let is_offered = request.headers().get(trunk::HEADER) == Some(&trunk::VERSION);
-        let trunks = self.config.listed.trunks.clone().filter(|_| is_offered);
-        if trunks.is_some() {
-            response.headers_mut().insert(trunk::HEADER, trunk::VERSION);
+        let needed = if caller.secured.is_some() { Checks::Silence } else { Checks::All };
+        let checks = Checks::read(request.headers()).map(|offered| offered.min(needed));
+        let trunks = self.config.listed.trunks.clone().zip(checks);
+        if let Some((_, checks)) = trunks {
+            checks.write(response.headers_mut());
         }
         let (upgrade, links) = (hyper::upgrade::on(request), Arc::clone(self));
         let link = async move {

@@ -42,7 +42,7 @@ use tokio::sync::watch;
 use tokio_util::bytes::Bytes;
 use tokio_util::codec::LengthDelimitedCodec;
 #[doc(hidden)]
-pub use trunk::Trunks;
+pub use trunk::{Trunks, damaged_records};
 pub use twins::{CalledFrom, Claimant, Twin, Twins, Unwelcome};
 
 use super::address::Address;

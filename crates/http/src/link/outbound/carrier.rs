@@ -37,9 +37,9 @@ impl Carrier {
         budget: &Arc<MemoryBudget>,
     ) -> Result<Self, DialError> {
         let own = async || {
-            let (stream, peer, is_trunk) = dial(node, address, config, twins).await?;
-            if is_trunk {
-                return Ok(Self::Shared(Trunk::start(stream, peer, budget)?));
+            let (stream, peer, checks) = dial(node, address, config, twins).await?;
+            if let Some(checks) = checks {
+                return Ok(Self::Shared(Trunk::start(stream, peer, checks, budget)?));
             }
             let (secured, socket) = (stream.secured(), LinkSocket::new(stream)?);
             let connection = Connection::new(socket, config.queue_frames_max, budget, peer.format);

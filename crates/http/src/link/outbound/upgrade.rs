@@ -17,8 +17,9 @@ use super::LinksConfig;
 use crate::address::Address;
 use crate::body::collect;
 use crate::link::connection::End;
+use crate::link::trunk::Checks;
 use crate::link::twins::{IS_TWIN, KNOWS_TWINS, Twins};
-use crate::link::{CALLED, Identity, IdentityError, PROTOCOL, bare, notice_silence, trunk};
+use crate::link::{CALLED, Identity, IdentityError, PROTOCOL, bare, notice_silence};
 use crate::stream::Stream;
 use crate::tls::why_refused;
 
@@ -73,21 +74,21 @@ impl From<hyper::Error> for DialError {
     }
 }
 
-/// Opens a link to `address`, and checks that `node` answers there. Also returns whether the
-/// connection is a trunk.
+/// Opens a link to `address`, and checks that `node` answers there. If the connection is a trunk,
+/// also returns its checks.
 pub(in crate::link) async fn dial(
     node: NodeId,
     address: &Address,
     config: &LinksConfig,
     twins: &Twins,
-) -> Result<(Stream, Identity, bool), DialError> {
+) -> Result<(Stream, Identity, Option<Checks>), DialError> {
     if twins.is_twin_itself() && who_is_at(node, address, config).await?.format < KNOWS_TWINS {
         return Err(DialError::LeftAlone);
     }
     let mut request = request(address, config)?;
     request.headers_mut().extend(link_headers(node, config, twins)?);
     if config.listed.trunks.is_some() {
-        request.headers_mut().insert(trunk::HEADER, trunk::VERSION);
+        Checks::All.write(request.headers_mut());
     }
     call(node, address, config, |mut sender| async move {
         let answer = sender.send_request(request).await?;
@@ -95,12 +96,12 @@ pub(in crate::link) async fn dial(
             return Err(refusal(answer).await);
         }
         let peer = identify(node, &answer, config)?;
-        let is_trunk = answer.headers().get(trunk::HEADER) == Some(&trunk::VERSION);
+        let checks = Checks::read(answer.headers());
         let (stream, early) = bare(hyper::upgrade::on(answer).await?, TokioIo::into_inner)?;
         if !early.is_empty() {
             return Err(DialError::Connect(io::Error::other(End::SentData)));
         }
-        Ok((stream, peer, is_trunk))
+        Ok((stream, peer, checks))
     })
     .await
 }

@@ -10,9 +10,11 @@
 //! ```
 //!
 //! `record` is the encoding, and `outbox` decides what goes next. `sender` and `receiver` are the
-//! two ends of a connection.
+//! two ends of a connection. They agree on their `checks`, and `pulse` notices silence.
 
+mod checks;
 mod outbox;
+mod pulse;
 mod receiver;
 mod record;
 mod sender;
@@ -23,17 +25,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
-use hyper::header::{HeaderName, HeaderValue};
 use paxosd_core::paxos::codec::frame::Parts;
 use paxosd_core::types::NodeId;
 
+pub(super) use self::checks::Checks;
+pub use self::checks::damaged_records;
 pub(super) use self::receiver::{Caller, Inlet, Listener, receive};
 pub(super) use self::sender::{Outlet, Status, Trunk};
 use crate::address::Address;
-
-/// With this header, the dialler offers a trunk, and the listener takes it.
-pub(super) const HEADER: HeaderName = HeaderName::from_static("paxos-trunk");
-pub(super) const VERSION: HeaderValue = HeaderValue::from_static("1");
 
 /// A link begins no frame while its receiver has not taken so many bytes.
 const WINDOW_BYTES: usize = 4 << 20;

@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use paxosd_core::paxos::codec::frame::{Parts, is_heartbeat};
 
-use super::record::{BODY_BYTES_MAX, Recent, kind, number, put, put_head};
-use super::{WINDOW_BYTES, cost};
+use super::record::{BODY_BYTES_MAX, Recent, kind, number};
+use super::{Checks, WINDOW_BYTES, cost};
 use crate::budget::{MemoryBudget, OwnedPermit};
 use crate::link::connection::has_room;
 
@@ -23,6 +23,7 @@ const HALVINGS_MAX: u32 = 5;
 
 #[derive(Debug, Default)]
 pub(super) struct Outbox {
+    checks: Checks,
     queues: BTreeMap<u32, Queue>,
     /// The links with waiting frames, in the order of their turns.
     waiting: VecDeque<u32>,
@@ -52,19 +53,27 @@ struct Long {
 }
 
 impl Outbox {
+    pub(super) fn new(checks: Checks) -> Self {
+        Self { checks, ..Self::default() }
+    }
+
+    pub(super) fn say_alive(&mut self) {
+        self.checks.put(&mut self.urgent, kind::ALIVE, 0, &[]);
+    }
+
     /// Adds a link. All but the first tell the receiver their `headers`.
     pub(super) fn open(&mut self, link: u32, headers: Option<&[u8]>, budget: &Arc<MemoryBudget>) {
         let queue = Queue { frames: VecDeque::new(), permit: budget.empty_permit(), in_window: 0 };
         self.queues.insert(link, queue);
         if let Some(headers) = headers {
-            put(&mut self.urgent, kind::OPEN, link, &[headers]);
+            self.checks.put(&mut self.urgent, kind::OPEN, link, &[headers]);
         }
     }
 
     /// Ends a link, and drops its waiting frames.
     pub(super) fn close(&mut self, link: u32) {
         if self.queues.remove(&link).is_some() {
-            put(&mut self.urgent, kind::CLOSE, link, &[]);
+            self.checks.put(&mut self.urgent, kind::CLOSE, link, &[]);
         }
     }
 
@@ -74,7 +83,7 @@ impl Outbox {
         let Some(queue) = self.queues.get_mut(&link) else { return false };
         if (is_busy || queue.permit.bytes() > SHARE_BYTES) && is_heartbeat(&frame.head) {
             queue.in_window += cost(&frame);
-            put(&mut self.urgent, kind::FRAME, link, &[&frame.head]);
+            self.checks.put(&mut self.urgent, kind::FRAME, link, &[&frame.head]);
             return true;
         }
         if queue.frames.len() >= frames_max || !has_room(&queue.permit, frame.bytes()) {
@@ -132,7 +141,7 @@ impl Outbox {
         let piece_bytes = self.piece_bytes();
         let Some(Long { link, rest, .. }) = &mut self.long else { return Bytes::new() };
         let piece = rest.split_to(rest.len().min(piece_bytes));
-        put_head(out, kind::MORE, *link, piece.len());
+        self.checks.put_head(out, kind::MORE, *link, &[&piece]);
         if let Some(Long { link, frame, .. }) = self.long.take_if(|it| it.rest.is_empty()) {
             self.recent.add(&frame);
             // The next long frame is that of another link.
@@ -152,16 +161,16 @@ impl Outbox {
                 return true;
             }
             if let Some((position, head)) = self.recent.find(frame) {
-                put(out, kind::REPEAT, link, &[&number(position), head]);
+                self.checks.put(out, kind::REPEAT, link, &[&number(position), head]);
             } else if frame.bytes() <= SHARE_BYTES {
-                put(out, kind::FRAME, link, &[&frame.head, &frame.shared]);
+                self.checks.put(out, kind::FRAME, link, &[&frame.head, &frame.shared]);
                 self.recent.add(frame);
             } else if self.long.is_none() {
-                put(out, kind::BEGIN, link, &[&number(frame.bytes())]);
+                self.checks.put(out, kind::BEGIN, link, &[&number(frame.bytes())]);
                 let rest = if frame.shared.is_empty() {
                     frame.head.clone()
                 } else {
-                    put(out, kind::MORE, link, &[&frame.head]);
+                    self.checks.put(out, kind::MORE, link, &[&frame.head]);
                     frame.shared.clone()
                 };
                 self.long = Some(Long { link, frame: frame.clone(), rest });

@@ -13,8 +13,9 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf};
 use tokio::sync::Notify;
 use tracing::{debug, warn};
 
-use super::record::{Assembler, BODY_BYTES_MAX, Record, invalid, kind, number, put};
-use super::{Progress, Trunks, WINDOW_BYTES, cost, lock};
+use super::pulse::Pulse;
+use super::record::{Assembler, BODY_BYTES_MAX, Record, invalid, kind, number};
+use super::{Checks, Progress, Trunks, WINDOW_BYTES, cost, lock};
 use crate::access::SeparatePort;
 use crate::link::{CALLED, CalledFrom, InboundConfig, field};
 use crate::poll_on_wake::PollOnWake;
@@ -66,7 +67,7 @@ impl Caller {
 pub(in crate::link) struct Inlet {
     link: u32,
     arrived: Arc<Mailbox<Arrived>>,
-    replies: Arc<Mailbox<BytesMut>>,
+    replies: Arc<Replies>,
     /// The cost of the frames that were taken since the last credit.
     taken: usize,
 }
@@ -75,6 +76,14 @@ pub(in crate::link) struct Inlet {
 struct Mailbox<T> {
     content: Mutex<T>,
     changed: Notify,
+}
+
+/// The records for the dialler.
+#[derive(Default)]
+struct Replies {
+    checks: Checks,
+    records: Mailbox<BytesMut>,
+    pulse: Pulse,
 }
 
 #[derive(Default)]
@@ -89,7 +98,7 @@ struct Receiver {
     caller: Caller,
     assembler: Assembler,
     links: BTreeMap<u32, Arc<Mailbox<Arrived>>>,
-    replies: Arc<Mailbox<BytesMut>>,
+    replies: Arc<Replies>,
     progress: Arc<Progress>,
     /// What may wait for a link: its window, and the frame that fills it, with a margin.
     cost_max: usize,
@@ -98,7 +107,7 @@ struct Receiver {
 /// Reads an upgraded connection as a trunk, and returns its first link.
 pub(in crate::link) fn receive(
     (stream, early): (Stream, Bytes),
-    trunks: Arc<Trunks>,
+    (trunks, checks): (Arc<Trunks>, Checks),
     caller: Caller,
     config: &InboundConfig,
 ) -> Inlet {
@@ -110,7 +119,7 @@ pub(in crate::link) fn receive(
         caller,
         assembler: Assembler::new(config.frame_bytes_max),
         links: BTreeMap::new(),
-        replies: Arc::default(),
+        replies: Arc::new(Replies { checks, ..Replies::default() }),
         progress,
         cost_max: 2 * WINDOW_BYTES + config.frame_bytes_max,
     };
@@ -119,8 +128,10 @@ pub(in crate::link) fn receive(
     tokio::spawn(async move {
         let (reading, writing) = tokio::io::split(stream);
         let others = PollOnWake::new(async {
+            let say_alive = || replies.send(kind::ALIVE, 0, &[]);
             tokio::select! {
-                ended = reply(writing, &replies) => ended,
+                ended = replies.write(writing) => ended,
+                silent = replies.pulse.until_silent(checks, say_alive) => Err(silent),
                 outdated = tls.outdates(secured.as_ref()) => Err(io::Error::other(outdated)),
             }
         });
@@ -131,7 +142,7 @@ pub(in crate::link) fn receive(
         };
         match ended {
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                warn!(%error, "the inbound links of a peer are cut");
+                warn!(%error, from = ?receiver.caller.from, "the inbound links of a peer are cut");
             }
             Ok(()) | Err(_) => debug!(?ended, "an inbound trunk has ended"),
         }
@@ -140,12 +151,19 @@ pub(in crate::link) fn receive(
     first
 }
 
-async fn reply(mut stream: WriteHalf<Stream>, replies: &Mailbox<BytesMut>) -> io::Result<()> {
-    loop {
-        replies.changed.notified().await;
-        let records = lock(&replies.content).split();
-        stream.write_all(&records).await?;
-        stream.flush().await?;
+impl Replies {
+    fn send(&self, kind: u8, link: u32, body: &[u8]) {
+        self.records.change(|out| self.checks.put(out, kind, link, &[body]));
+    }
+
+    async fn write(&self, mut stream: WriteHalf<Stream>) -> io::Result<()> {
+        loop {
+            self.records.changed.notified().await;
+            let records = lock(&self.records.content).split();
+            stream.write_all(&records).await?;
+            stream.flush().await?;
+            self.pulse.on_write();
+        }
     }
 }
 
@@ -153,9 +171,12 @@ impl Receiver {
     async fn read(&mut self, mut stream: ReadHalf<Stream>, mut buffer: BytesMut) -> io::Result<()> {
         // When the long frame began that is arriving.
         let mut began = None;
+        let checks = self.replies.checks;
         loop {
-            while let Some(Record { kind, link, body }) = Record::take(&mut buffer)? {
+            self.replies.pulse.on_read();
+            while let Some(Record { kind, link, body }) = checks.take(&mut buffer)? {
                 match kind {
+                    kind::ALIVE => {}
                     kind::OPEN => self.open(link, &body)?,
                     kind::CLOSE => self.close(link),
                     _ => match self.assembler.add(kind, body)? {
@@ -171,11 +192,12 @@ impl Receiver {
             }
             if let Some(began) = began {
                 *lock(&self.progress) = Some((began, Instant::now()));
-                if let Some(mut rest) = self.assembler.rest_of_piece(&mut buffer) {
+                if let Some(mut rest) = self.assembler.rest_of_piece(checks, &mut buffer) {
                     while rest.has_remaining_mut() {
                         if stream.read_buf(&mut rest).await? == 0 {
                             return Ok(());
                         }
+                        self.replies.pulse.on_read();
                         *lock(&self.progress) = Some((began, Instant::now()));
                     }
                     continue;
@@ -195,7 +217,7 @@ impl Receiver {
     fn open(&mut self, link: u32, json: &[u8]) -> io::Result<()> {
         let texts: HashMap<String, String> = serde_json::from_slice(json)?;
         let headers = HeaderMap::try_from(&texts).map_err(io::Error::other)?;
-        let is_flooding = lock(&self.replies.content).len() > WINDOW_BYTES;
+        let is_flooding = lock(&self.replies.records.content).len() > WINDOW_BYTES;
         if is_flooding || self.links.len() >= LINKS_MAX || self.links.contains_key(&link) {
             return Err(invalid("the peer opens too many links"));
         }
@@ -213,7 +235,7 @@ impl Receiver {
                 }
             }
         };
-        self.replies.change(|out| put(out, answer, link, &[]));
+        self.replies.send(answer, link, &[]);
         Ok(())
     }
 
@@ -250,7 +272,7 @@ impl Inlet {
     pub(in crate::link) async fn next(&mut self) -> Option<Vec<Parts>> {
         if self.taken >= WINDOW_BYTES / 4 {
             let credit = number(std::mem::take(&mut self.taken));
-            self.replies.change(|out| put(out, kind::CREDIT, self.link, &[&credit]));
+            self.replies.send(kind::CREDIT, self.link, &credit);
         }
         loop {
             {
@@ -272,7 +294,7 @@ impl Drop for Inlet {
         let ended = Arrived { has_ended: true, ..Arrived::default() };
         // A dialler that has stopped would answer with a reset, which discards its last frames.
         if !std::mem::replace(&mut *lock(&self.arrived.content), ended).has_ended {
-            self.replies.change(|out| put(out, kind::CLOSE, self.link, &[]));
+            self.replies.send(kind::CLOSE, self.link, &[]);
         }
     }
 }

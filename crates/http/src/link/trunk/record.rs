@@ -1,16 +1,21 @@
 //! The records of a trunk, and how frames are put together from them.
 //!
 //! A record is its kind (8 bits), its link and the length of its body (32 bits each, little
-//! endian), and the body.
+//! endian), and the body. With [`Checks::All`], two checksums stand before the body. One byte
+//! covers the length, so that nobody waits for bytes that never come. A CRC-32C covers everything.
 
 use std::collections::VecDeque;
 use std::io;
 
 use bytes::buf::Limit;
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use crc32c::crc32c_append;
 use paxosd_core::paxos::codec::frame::Parts;
 
+use super::checks::{Checks, damaged};
+
 const HEAD_BYTES: usize = 9;
+const CHECKSUM_BYTES: usize = 5;
 pub(super) const BODY_BYTES_MAX: usize = 128 << 10;
 
 /// Both ends remember the payloads from this length on, up to these limits, and the newest one.
@@ -37,6 +42,8 @@ pub(super) mod kind {
     pub(crate) const MORE: u8 = 8;
     /// The position of a recent payload, and the frame up to that payload.
     pub(crate) const REPEAT: u8 = 9;
+    /// Either end has nothing else to say.
+    pub(crate) const ALIVE: u8 = 10;
 }
 
 #[derive(Debug)]
@@ -46,41 +53,78 @@ pub(super) struct Record {
     pub(super) body: Bytes,
 }
 
-impl Record {
+/// A record up to its body.
+#[derive(Debug, Clone, Copy)]
+struct Head {
+    kind: u8,
+    link: u32,
+    length: usize,
+    checksum: Option<u32>,
+}
+
+impl Head {
+    fn verify(self, body: &[u8]) -> io::Result<()> {
+        let is_right = |it| it == checksum(self.kind, self.link, &[body]);
+        if self.checksum.is_none_or(is_right) { Ok(()) } else { Err(damaged()) }
+    }
+}
+
+impl Checks {
     /// Takes the first record out of `buffer`, if all of it is there.
-    pub(super) fn take(buffer: &mut BytesMut) -> io::Result<Option<Self>> {
-        let Some((kind, link, length)) = head(buffer)? else { return Ok(None) };
-        if buffer.len() < HEAD_BYTES + length {
-            return Ok(None);
+    pub(super) fn take(self, buffer: &mut BytesMut) -> io::Result<Option<Record>> {
+        let is_whole = |head: &Head| buffer.len() >= self.head_bytes() + head.length;
+        let Some(head) = self.head(buffer)?.filter(is_whole) else { return Ok(None) };
+        buffer.advance(self.head_bytes());
+        let body = buffer.split_to(head.length).freeze();
+        head.verify(&body)?;
+        Ok(Some(Record { kind: head.kind, link: head.link, body }))
+    }
+
+    /// Appends a record whose body has these `parts`.
+    pub(super) fn put(self, out: &mut BytesMut, kind: u8, link: u32, parts: &[&[u8]]) {
+        self.put_head(out, kind, link, parts);
+        for part in parts {
+            out.put_slice(part);
         }
-        buffer.advance(HEAD_BYTES);
-        Ok(Some(Self { kind, link, body: buffer.split_to(length).freeze() }))
+    }
+
+    /// The same up to the body.
+    pub(super) fn put_head(self, out: &mut BytesMut, kind: u8, link: u32, parts: &[&[u8]]) {
+        let length = parts.iter().map(|part| part.len()).sum();
+        out.put_u8(kind);
+        out.put_u32_le(link);
+        out.put_slice(&number(length));
+        if self == Self::All {
+            out.put_u8(parity(length));
+            out.put_u32_le(checksum(kind, link, parts));
+        }
+    }
+
+    fn head(self, buffer: &[u8]) -> io::Result<Option<Head>> {
+        let Some(mut head) = buffer.get(..self.head_bytes()) else { return Ok(None) };
+        let (kind, link, length) = (head.get_u8(), head.get_u32_le(), take_number(&mut head)?);
+        if head.try_get_u8().is_ok_and(|it| it != parity(length)) {
+            return Err(damaged());
+        }
+        if length > BODY_BYTES_MAX {
+            return Err(invalid("a record is too long"));
+        }
+        Ok(Some(Head { kind, link, length, checksum: head.try_get_u32_le().ok() }))
+    }
+
+    fn head_bytes(self) -> usize {
+        HEAD_BYTES + if self == Self::All { CHECKSUM_BYTES } else { 0 }
     }
 }
 
-/// The kind, the link and the body's length of the first record in `buffer`.
-fn head(buffer: &[u8]) -> io::Result<Option<(u8, u32, usize)>> {
-    let Some(mut head) = buffer.get(..HEAD_BYTES) else { return Ok(None) };
-    let (kind, link, length) = (head.get_u8(), head.get_u32_le(), take_number(&mut head)?);
-    if length > BODY_BYTES_MAX {
-        return Err(invalid("a record is too long"));
-    }
-    Ok(Some((kind, link, length)))
+fn parity(length: usize) -> u8 {
+    number(length).into_iter().fold(u8::MAX, |sum, byte| sum ^ byte)
 }
 
-/// Appends a record up to its body, which has this `length`.
-pub(super) fn put_head(out: &mut BytesMut, kind: u8, link: u32, length: usize) {
-    out.put_u8(kind);
-    out.put_u32_le(link);
-    out.put_slice(&number(length));
-}
-
-/// Appends a record whose body has these `parts`.
-pub(super) fn put(out: &mut BytesMut, kind: u8, link: u32, parts: &[&[u8]]) {
-    put_head(out, kind, link, parts.iter().map(|part| part.len()).sum());
-    for part in parts {
-        out.put_slice(part);
-    }
+/// The kind and the link are its first value, which saves a pass over them.
+fn checksum(kind: u8, link: u32, parts: &[&[u8]]) -> u32 {
+    let first = link.rotate_left(8) ^ u32::from(kind);
+    parts.iter().filter(|it| !it.is_empty()).fold(first, |sum, part| crc32c_append(sum, part))
 }
 
 pub(super) fn number(value: usize) -> [u8; 4] {
@@ -135,15 +179,20 @@ pub(super) struct Assembler {
     recent: Recent,
     /// The beginning of a long frame, and its whole length.
     long: Option<(Vec<u8>, usize)>,
+    /// The piece that is read straight into that frame.
+    unverified: Option<Head>,
 }
 
 impl Assembler {
     pub(super) fn new(frame_bytes_max: usize) -> Self {
-        Self { frame_bytes_max, recent: Recent::default(), long: None }
+        Self { frame_bytes_max, recent: Recent::default(), long: None, unverified: None }
     }
 
     /// The frame that a record completes, if any.
     pub(super) fn add(&mut self, kind: u8, mut body: Bytes) -> io::Result<Option<Parts>> {
+        if let Some((piece, (frame, _))) = self.unverified.take().zip(self.long.as_ref()) {
+            piece.verify(frame.split_at(frame.len() - piece.length).1)?;
+        }
         let frame = match (kind, &mut self.long) {
             (kind::FRAME, _) => body,
             (kind::BEGIN, None) => {
@@ -173,15 +222,21 @@ impl Assembler {
 
     /// If `buffer` has only the beginning of a piece, returns the place for its other bytes in the
     /// frame. The caller must fill that. The piece stays in `buffer`, with an empty body.
-    pub(super) fn rest_of_piece(&mut self, buffer: &mut BytesMut) -> Option<Limit<&mut Vec<u8>>> {
+    pub(super) fn rest_of_piece(
+        &mut self,
+        checks: Checks,
+        buffer: &mut BytesMut,
+    ) -> Option<Limit<&mut Vec<u8>>> {
         let (frame, frame_bytes) = self.long.as_mut()?;
-        let Ok(Some((kind::MORE, link, length))) = head(buffer) else { return None };
-        let (_, arrived) = buffer.split_at(HEAD_BYTES);
+        let head @ Head { link, length, .. } =
+            checks.head(buffer).ok()?.filter(|it| it.kind == kind::MORE)?;
+        let (_, arrived) = buffer.split_at(checks.head_bytes());
         let fits = frame.len() + length <= *frame_bytes;
         let missing = length.checked_sub(arrived.len()).filter(|_| fits)?;
         frame.extend_from_slice(arrived);
         buffer.clear();
-        put(buffer, kind::MORE, link, &[]);
+        checks.put(buffer, kind::MORE, link, &[]);
+        self.unverified = Some(head);
         Some(frame.limit(missing))
     }
 

@@ -15,9 +15,10 @@ use socket2::SockRef;
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, watch};
 
-use super::lock;
 use super::outbox::Outbox;
+use super::pulse::Pulse;
 use super::record::{BODY_BYTES_MAX, Record, invalid, kind, take_number};
+use super::{Checks, lock};
 use crate::budget::MemoryBudget;
 use crate::link::socket::LinkSocket;
 use crate::link::{Identity, SILENCE_MAX, SendError};
@@ -38,6 +39,7 @@ pub(in crate::link) struct Trunk {
     socket: LinkSocket,
     state: Mutex<State>,
     wake: Notify,
+    pulse: Pulse,
     /// The node that has answered the upgrade. Its neighbours have its incarnation and format.
     pub(in crate::link) peer: Identity,
     pub(in crate::link) secured: Option<Secured>,
@@ -77,16 +79,18 @@ impl Trunk {
     pub(in crate::link) fn start(
         stream: Stream,
         peer: Identity,
+        checks: Checks,
         budget: &Arc<MemoryBudget>,
     ) -> io::Result<Outlet> {
         limit_unsent(stream.tcp(), BODY_BYTES_MAX)?;
-        let (outbox, unwritten) = (Outbox::default(), Some(BytesMut::new().chain(Bytes::new())));
+        let (outbox, unwritten) = (Outbox::new(checks), Some(BytesMut::new().chain(Bytes::new())));
         let state = Mutex::new(State { outbox, unwritten, links: BTreeMap::new(), next_link: 0 });
         let (secured, socket) = (stream.secured(), LinkSocket::new(stream)?);
-        let trunk = Arc::new(Self { socket, state, wake: Notify::new(), peer, secured });
+        let (wake, pulse) = Default::default();
+        let trunk = Arc::new(Self { socket, state, wake, pulse, peer, secured });
         let outlet = trunk.add(&mut lock(&trunk.state), None, budget);
         // The task belongs to no node, and ends when all have dropped their links.
-        tokio::spawn(trunk.run());
+        tokio::spawn(trunk.run(checks));
         Ok(outlet)
     }
 
@@ -145,11 +149,22 @@ impl Trunk {
         Outlet { trunk: self.clone(), link, status }
     }
 
-    async fn run(self: Arc<Self>) {
+    async fn run(self: Arc<Self>, checks: Checks) {
+        let silence = self.pulse.until_silent(checks, || {
+            lock(&self.state).outbox.say_alive();
+            self.write_now();
+        });
+        let others = PollOnWake::new(async {
+            tokio::select! {
+                biased;
+                ended = self.read(checks) => ended,
+                silent = silence => Err(silent),
+            }
+        });
         let ended = tokio::select! {
             biased;
             ended = self.write() => ended,
-            ended = PollOnWake::new(self.read()) => ended,
+            ended = others => ended,
         };
         self.cut(&ended.map_or_else(|error| error.to_string(), |()| CLOSED.to_owned()));
     }
@@ -192,6 +207,7 @@ impl Trunk {
                 return self.socket.try_flush().map(|()| false);
             }
             drop(state);
+            self.pulse.on_write();
             let written = self.socket.try_write_both(bytes.first_ref(), bytes.last_ref());
             let written = written.map(|count| bytes.advance(count));
             state = lock(&self.state);
@@ -202,7 +218,7 @@ impl Trunk {
     }
 
     /// Takes the listener's records until it closes the connection.
-    async fn read(&self) -> io::Result<()> {
+    async fn read(&self, checks: Checks) -> io::Result<()> {
         let (mut buffer, mut piece) = (BytesMut::new(), [0; 512]);
         loop {
             match self.socket.try_read(&mut piece) {
@@ -213,7 +229,8 @@ impl Trunk {
                 }
                 Err(error) => return Err(error),
             }
-            while let Some(record) = Record::take(&mut buffer)? {
+            while let Some(record) = checks.take(&mut buffer)? {
+                self.pulse.on_read();
                 lock(&self.state).on_record(record)?;
                 self.wake.notify_one();
             }
@@ -231,6 +248,7 @@ impl State {
         let Some(known) = self.links.get_mut(&link) else { return Ok(()) };
         match kind {
             kind::OPENED => drop(known.status.send_replace(Status::Open)),
+            kind::ALIVE => {}
             kind::LATER => self.end(link, Status::Later),
             kind::CLOSE => self.end(link, Status::Ended(CLOSED.to_owned())),
             kind::CREDIT => {

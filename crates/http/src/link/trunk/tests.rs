@@ -9,8 +9,8 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::outbox::Outbox;
-use super::record::{Assembler, Record, kind, number, put_head};
-use super::{WINDOW_BYTES, cost};
+use super::record::{Assembler, Record, kind, number};
+use super::{Checks, WINDOW_BYTES, cost};
 use crate::budget::Budgets;
 
 const ACCEPT: u8 = 0x14;
@@ -27,7 +27,7 @@ fn a_batch_crosses_once_for_an_acceptor_a_learner_and_a_resend() {
         }
         wire.drain();
         assert_eq!(wire.received, wire.sent);
-        assert!(wire.bytes < length + 200, "{} bytes", wire.bytes);
+        assert!(wire.bytes < length + 250, "{} bytes", wire.bytes);
     }
 }
 
@@ -85,8 +85,28 @@ fn a_link_that_ends_within_a_frame_disturbs_no_other() {
 fn a_piece_beyond_the_end_of_its_frame_gets_no_place() {
     let (mut assembler, mut buffer) = (Assembler::new(MIB), BytesMut::new());
     assembler.add(kind::BEGIN, number(10).to_vec().into()).unwrap();
-    put_head(&mut buffer, kind::MORE, 0, 11);
-    assert!(assembler.rest_of_piece(&mut buffer).is_none());
+    Checks::All.put_head(&mut buffer, kind::MORE, 0, &[&[0; 11]]);
+    assert!(assembler.rest_of_piece(Checks::All, &mut buffer).is_none());
+}
+
+#[test]
+fn each_flipped_bit_is_noticed_without_further_bytes() {
+    let mut sound = BytesMut::new();
+    Checks::All.put(&mut sound, kind::MORE, 3, &[b"pay ", b"1000"]);
+    for bit in 0..8 * sound.len() {
+        let mut record = sound.clone();
+        record[bit / 8] ^= 1 << (bit % 8);
+        assert!(Checks::All.take(&mut record.clone()).is_err(), "bit {bit}");
+
+        let (mut assembler, late) = (Assembler::new(MIB), record.split_off(sound.len() - 5));
+        assembler.add(kind::BEGIN, number(8).to_vec().into()).unwrap();
+        match assembler.rest_of_piece(Checks::All, &mut record) {
+            Some(mut rest) => rest.put_slice(&late),
+            None => record.put_slice(&late),
+        }
+        let taken = Checks::All.take(&mut record).map(Option::unwrap);
+        assert!(taken.and_then(|it| assembler.add(it.kind, it.body)).is_err(), "bit {bit}");
+    }
 }
 
 proptest! {
@@ -139,7 +159,7 @@ struct Wire {
 impl Wire {
     fn new() -> Self {
         let (mut outbox, budget) =
-            (Outbox::default(), Budgets::of_process().outbound_frames.create());
+            (Outbox::new(Checks::All), Budgets::of_process().outbound_frames.create());
         (0..3).for_each(|link| outbox.open(link, None, &budget));
         let (sent, received) = Default::default();
         Self { outbox, assembler: Assembler::new(2 * MIB), stalled: None, sent, received, bytes: 0 }
@@ -162,7 +182,7 @@ impl Wire {
         let (early, late) = piece.split_at(piece.len().min(self.bytes % 200_000));
         out.put_slice(early);
         self.receive(&mut out);
-        if let Some(mut rest) = self.assembler.rest_of_piece(&mut out) {
+        if let Some(mut rest) = self.assembler.rest_of_piece(Checks::All, &mut out) {
             assert_eq!(rest.remaining_mut(), late.len());
             rest.put_slice(late);
         }
@@ -172,7 +192,7 @@ impl Wire {
     }
 
     fn receive(&mut self, buffer: &mut BytesMut) {
-        while let Some(Record { kind, link, body }) = Record::take(buffer).unwrap() {
+        while let Some(Record { kind, link, body }) = Checks::All.take(buffer).unwrap() {
             if kind != kind::CLOSE
                 && let Some(frame) = self.assembler.add(kind, body).unwrap()
             {
