@@ -55,7 +55,7 @@ impl Address {
 
 /// Each address but the last gets a share of `after`. If one never answers, as happens with IPv6
 /// where a router drops it, there must be time left for the next.
-async fn connect(addresses: &[SocketAddr], after: Duration) -> io::Result<TcpStream> {
+pub(crate) async fn connect(addresses: &[SocketAddr], after: Duration) -> io::Result<TcpStream> {
     let Some((last, others)) = addresses.split_last() else {
         return Err(io::ErrorKind::AddrNotAvailable.into());
     };

@@ -28,6 +28,8 @@ mod poll_on_wake;
 mod pretty;
 pub mod problem;
 pub mod query;
+#[doc(hidden)]
+pub mod resolver;
 pub mod routes;
 pub mod server;
 mod shared_ports;

@@ -1,6 +1,9 @@
 //! Opens the connections of the client's pool.
 
+use std::convert::Infallible;
+use std::future::{Ready, ready};
 use std::io;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -8,10 +11,12 @@ use std::time::Duration;
 
 use hyper::Uri;
 use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::client::legacy::connect::dns::Name;
 use hyper_util::rt::TokioIo;
 use tower_service::Service;
 
 use crate::Address;
+use crate::resolver::RESOLVER;
 use crate::stream::Stream;
 use crate::tls::Tls;
 
@@ -21,11 +26,9 @@ pub(super) type Alias = Arc<dyn Fn(&Address) -> Option<Address> + Send + Sync>;
 /// Opens connections, with TLS if there are certificates.
 #[derive(Clone)]
 pub(super) struct Connector {
-    pub(super) tcp: HttpConnector,
     pub(super) tls: Tls,
     pub(super) alias: Alias,
-    /// The timeout for connecting and the TLS handshake together. Without TLS, only `tcp` has a
-    /// timeout.
+    /// The timeout for connecting. The TLS handshake gets as much again, and the lookup any time.
     pub(super) timeout: Duration,
 }
 
@@ -34,29 +37,53 @@ impl Service<Uri> for Connector {
     type Error = io::Error;
     type Future = Pin<Box<dyn Future<Output = io::Result<TokioIo<Stream>>> + Send>>;
 
-    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.tcp.poll_ready(cx).map_err(io::Error::other)
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        let Self { tcp, tls, alias, timeout } = self.clone();
+        let Self { tls, alias, timeout } = self.clone();
         Box::pin(async move {
             let host = uri.host().unwrap_or_default();
             let host = host.trim_start_matches('[').trim_end_matches(']');
-            let other = uri.port_u16().and_then(|port| alias(&Address::new(host, port)));
-            let dialled = other.and_then(|it| format!("http://{it}").parse::<Uri>().ok());
-            let dialled = dialled.unwrap_or_else(|| uri.clone());
+            let named = Address::new(host, uri.port_u16().unwrap_or_default());
+            let to = alias(&named).unwrap_or(named);
+            let found = RESOLVER.resolve(&to.host, to.port).await?;
+            let mut tcp = HttpConnector::new_with_resolver(Resolved(found));
+            tcp.set_nodelay(true);
+            tcp.set_connect_timeout(Some(timeout));
+            let dialled: Uri = format!("http://{to}").parse().map_err(io::Error::other)?;
             let dial = async || {
                 let stream = tcp.clone().call(dialled.clone()).await;
                 stream.map(TokioIo::into_inner).map_err(io::Error::other)
             };
             let opening = tls.connect(host, dial);
             let opened = if tls.now().is_some() {
-                tokio::time::timeout(timeout, opening).await.map_err(|_| io::ErrorKind::TimedOut)?
+                tokio::time::timeout(2 * timeout, opening)
+                    .await
+                    .map_err(|_| io::ErrorKind::TimedOut)?
             } else {
                 opening.await
             };
             opened.map(TokioIo::new)
         })
+    }
+}
+
+/// Gives hyper the addresses that a name has.
+#[derive(Clone)]
+struct Resolved(Vec<SocketAddr>);
+
+impl Service<Name> for Resolved {
+    type Response = std::vec::IntoIter<SocketAddr>;
+    type Error = Infallible;
+    type Future = Ready<Result<Self::Response, Infallible>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, _: Name) -> Self::Future {
+        ready(Ok(self.0.clone().into_iter()))
     }
 }

@@ -19,7 +19,7 @@ use hyper::header::{
 };
 use hyper::http::uri::{PathAndQuery, Scheme, Uri};
 use hyper::{Method, Request, Response, StatusCode};
-use hyper_util::client::legacy::connect::{HttpConnector, HttpInfo};
+use hyper_util::client::legacy::connect::HttpInfo;
 use hyper_util::client::legacy::{Client, ResponseFuture};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use serde::Deserialize;
@@ -104,22 +104,13 @@ impl HttpClient {
     #[doc(hidden)]
     #[must_use]
     pub fn with_alias(limits: &ClientLimits, tls: Tls, alias: Alias) -> Self {
-        let mut connector = HttpConnector::new();
-        connector.set_nodelay(true);
-        connector.enforce_http(false);
-        connector.set_connect_timeout(Some(limits.connect_timeout));
         let pool = Client::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(limits.idle_timeout)
             .pool_max_idle_per_host(limits.idle_per_node_max)
             // A slow caller may hold as much of an answer that is passed on.
             .http1_max_buf_size(64 << 10)
-            .build(Connector {
-                tcp: connector,
-                alias,
-                tls: tls.clone(),
-                timeout: 2 * limits.connect_timeout,
-            });
+            .build(Connector { alias, tls: tls.clone(), timeout: limits.connect_timeout });
         Self {
             pool,
             tls,

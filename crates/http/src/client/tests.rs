@@ -61,7 +61,6 @@ async fn without_tls_a_name_may_take_long_to_look_up() {
     let server = Server::start(Responder(async |_| Response::new(Body::full("")))).await;
     let mut connector = Connector {
         alias: Arc::new(|_| None),
-        tcp: HttpConnector::new(),
         tls: Tls::default(),
         // Any look-up takes longer.
         timeout: Duration::ZERO,

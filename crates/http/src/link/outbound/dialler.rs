@@ -76,14 +76,16 @@ impl Dialler {
             backoff.grow();
             let pause_max = backoff.wait(self.config.retry_min).min(self.config.retry_max);
             let pause = self.pause(pause_max) + if is_twin { TWIN_PAUSE } else { Duration::ZERO };
-            let called_back =
-                async { tokio::join!(sleep(self.config.retry_min), self.is_back.notified()) };
+            let called_back = async {
+                tokio::join!(sleep(self.config.retry_min), self.is_back.notified());
+            };
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
                 changed = self.address.changed() => if changed.is_err() { return },
                 () = sleep(pause) => {}
-                _ = called_back, if has_failed && !is_twin => {}
+                // It may have a new address, which only the next lookup finds.
+                () = called_back, if has_failed && !is_twin => backoff = Backoff::default(),
             }
         }
     }

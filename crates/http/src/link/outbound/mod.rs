@@ -50,7 +50,7 @@ pub struct LinksConfig {
     pub queue_frames_max: usize,
     /// Bytes of the longest frame.
     pub frame_bytes_max: usize,
-    /// How long resolving, connecting and upgrading may take together.
+    /// How long connecting and upgrading may take together.
     pub connect_timeout: Duration,
     /// The shortest pause before a peer is dialled again.
     pub retry_min: Duration,

@@ -1,6 +1,7 @@
 //! Opens a link with an HTTP upgrade, and checks who answers.
 
 use std::io;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,12 +15,13 @@ use paxosd_core::types::NodeId;
 use tokio::time::timeout;
 
 use super::LinksConfig;
-use crate::address::Address;
+use crate::address::{self, Address};
 use crate::body::collect;
 use crate::link::connection::End;
 use crate::link::trunk::Checks;
 use crate::link::twins::{IS_TWIN, KNOWS_TWINS, Twins};
 use crate::link::{CALLED, Identity, IdentityError, PROTOCOL, bare, notice_silence};
+use crate::resolver::RESOLVER;
 use crate::stream::Stream;
 use crate::tls::why_refused;
 
@@ -148,8 +150,11 @@ async fn call<T, F: Future<Output = Result<T, DialError>>>(
     exchange: impl FnOnce(SendRequest<Empty<Bytes>>) -> F,
 ) -> Result<T, DialError> {
     let after = config.connect_timeout;
+    // A slow name server must not use up the time of the dial.
+    let (address, _) = config.listed.locate(address);
+    let found = RESOLVER.resolve(&address.host, address.port).await?;
     let call = async {
-        let stream = connect(node, address, config).await?;
+        let stream = connect(node, (&address, &found), config).await?;
         let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
         // Both must run together, because the connection moves the bytes that the exchange waits
         // for. The connection's own error adds nothing to that of the exchange.
@@ -160,12 +165,11 @@ async fn call<T, F: Future<Output = Result<T, DialError>>>(
 
 async fn connect(
     node: NodeId,
-    address: &Address,
+    (address, found): (&Address, &[SocketAddr]),
     config: &LinksConfig,
 ) -> Result<Stream, DialError> {
-    let (address, _) = config.listed.locate(address);
     let dial = async || {
-        let stream = address.connect(config.connect_timeout).await?;
+        let stream = address::connect(found, config.connect_timeout).await?;
         stream.set_nodelay(true)?;
         notice_silence(&stream)?;
         Ok(stream)
