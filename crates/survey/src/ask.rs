@@ -131,6 +131,12 @@ pub(super) struct State {
     pub(super) join_marker: Option<String>,
     /// Whether an epoch has removed its machine.
     pub(super) is_removed: Option<bool>,
+    /// The hosts whose lookups take seconds there.
+    pub(super) slow_names: Vec<String>,
+    /// How long ago its process last received damaged bytes.
+    pub(super) link_damage_age_s: Option<u64>,
+    /// The time of the quicker one of its last two syncs, if they are recent.
+    pub(super) sync_ms: u64,
     /// The second processes that the node refuses.
     pub(super) twins: Vec<Twin>,
     /// The health checks and the metrics. Older nodes do not send them here.

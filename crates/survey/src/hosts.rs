@@ -1,41 +1,96 @@
-//! Finds the silent nodes whose host does not resolve. It would not help to restart them.
+//! Finds the silent nodes whose host resolves slowly, or not at all. It would not help to restart
+//! them.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
-use paxosd_http::Address;
+use paxosd_http::resolver::RESOLVER;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::ask::AskedNode;
+use super::ask::{AskedNode, Silence};
 use super::cluster::Finding;
 use super::{Kind, TIMEOUT};
 
-/// A finding about all such `nodes`, if there are any.
-pub(super) async fn unresolved(nodes: &[AskedNode]) -> Option<Finding> {
-    let silent = || nodes.iter().filter(|it| it.is_silent() && it.target.has_address());
-    let mut lookups = JoinSet::new();
-    for host in silent().map(|it| it.target.ask_at.host.clone()).collect::<BTreeSet<_>>() {
-        lookups.spawn(async move {
-            let found = timeout(TIMEOUT, Address::new(&host, 0).resolve()).await;
-            (!matches!(found, Ok(Ok(_)))).then_some(host)
-        });
+/// The system gives each name server 5 s. This is enough for the second one.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(6);
+
+/// What the DNS says about the hosts of silent nodes.
+#[derive(Debug, Default)]
+pub(super) struct Lookups {
+    failed: BTreeSet<String>,
+    /// These have resolved, but too late for the survey.
+    late: BTreeSet<String>,
+}
+
+impl Lookups {
+    pub(super) async fn of(nodes: &[AskedNode]) -> Self {
+        let silent = nodes.iter().filter(|it| it.is_silent() && it.target.has_address());
+        let (mut lookups, known) = (JoinSet::new(), RESOLVER.slow_names());
+        for host in silent.map(|it| it.target.ask_at.host.clone()).collect::<BTreeSet<_>>() {
+            let wait = if known.contains(&host) { TIMEOUT } else { LOOKUP_TIMEOUT };
+            lookups.spawn(async move {
+                (matches!(timeout(wait, RESOLVER.resolve(&host, 0)).await, Ok(Ok(_))), host)
+            });
+        }
+        let (results, mut found) = (lookups.join_all().await, Self::default());
+        for (has_resolved, host) in results {
+            if !has_resolved {
+                found.failed.insert(host);
+            } else if !known.contains(&host) && RESOLVER.slow_names().contains(&host) {
+                found.late.insert(host);
+            }
+        }
+        found
     }
-    let mut hosts: Vec<String> = lookups.join_all().await.into_iter().flatten().collect();
-    hosts.sort();
-    let text = match hosts.as_slice() {
-        [] => return None,
-        [host] => format!("The host {host} does not resolve."),
-        _ => format!("The hosts {} do not resolve.", hosts.join(", ")),
-    };
-    let theirs = silent().filter(|it| hosts.contains(&it.target.ask_at.host));
-    Some(Finding {
+
+    /// Whether the nodes should be asked again.
+    pub(super) fn were_late(&self) -> bool {
+        !self.late.is_empty()
+    }
+
+    /// A node that could not be called does not count as hung.
+    pub(super) fn excuse(&self, mut nodes: Vec<AskedNode>) -> Vec<AskedNode> {
+        for node in nodes.iter_mut().filter(|it| self.failed.contains(&it.target.ask_at.host)) {
+            if matches!(node.answer, Err(Silence::Mute)) {
+                node.answer = Err(Silence::Down);
+            }
+        }
+        nodes
+    }
+
+    pub(super) fn finding(&self, nodes: &[AskedNode]) -> Option<Finding> {
+        let text = match self.failed.len() {
+            0 => return slow(&self.late, nodes),
+            1 => format!("The host {} does not resolve.", joined(&self.failed)),
+            _ => format!("The hosts {} do not resolve.", joined(&self.failed)),
+        };
+        let advice = "Check `host` in the configuration, and the DNS. On Kubernetes, a host needs \
+                      its Service and the right cluster domain. In Docker, its container must run.";
+        Some(about(&self.failed, nodes, text, advice))
+    }
+}
+
+/// The finding about `hosts` whose lookups are slow, if there are any.
+pub(super) fn slow(hosts: &BTreeSet<String>, nodes: &[AskedNode]) -> Option<Finding> {
+    let text = format!("The DNS needs seconds for {}.", joined(hosts));
+    let advice = "Check the name servers in /etc/resolv.conf. Let the nodes run meanwhile: they \
+                  remember the addresses.";
+    (!hosts.is_empty()).then(|| about(hosts, nodes, text, advice))
+}
+
+fn about(hosts: &BTreeSet<String>, nodes: &[AskedNode], text: String, advice: &str) -> Finding {
+    let theirs = nodes.iter().filter(|it| hosts.contains(&it.target.ask_at.host));
+    Finding {
         kind: Kind::HostUnresolved.word().to_owned(),
         severity: Kind::HostUnresolved.severity(),
         nodes: theirs.map(|it| it.target.name.clone()).collect(),
         text,
-        advice: "Check `host` in the configuration, and the DNS. On Kubernetes, a host needs its \
-                 Service and the right cluster domain. In Docker, its container must run."
-            .to_owned(),
+        advice: advice.to_owned(),
         value: None,
-    })
+    }
+}
+
+fn joined(hosts: &BTreeSet<String>) -> String {
+    hosts.iter().map(String::as_str).collect::<Vec<_>>().join(", ")
 }

@@ -40,22 +40,30 @@ impl Surveyor {
 
     /// Asks all nodes of `plan` at once.
     pub async fn look(&mut self, plan: &Plan) -> Cluster {
-        let seen = self.ask_all(plan).await;
-        let unresolved = hosts::unresolved(&seen).await;
+        let mut seen = self.ask_within(plan, super::TIMEOUT).await;
+        let lookups = hosts::Lookups::of(&seen).await;
+        if lookups.were_late() {
+            seen = self.ask_within(plan, super::TIMEOUT).await;
+        }
+        let unresolved = lookups.finding(&seen);
+        let seen = self.unless_all_are_mute(plan, lookups.excuse(seen)).await;
         let (mut cluster, is_new) = self.judge(plan, seen);
         if is_new {
             // A node that was busy for a moment is no problem. A second survey shows that.
             sleep(SECOND_LOOK).await;
-            let seen = self.ask_all(plan).await;
+            let seen = lookups.excuse(self.ask_within(plan, super::TIMEOUT).await);
+            let seen = self.unless_all_are_mute(plan, seen).await;
             cluster = self.judge(plan, seen).0;
         }
-        cluster.findings.extend(unresolved);
+        if let Some(unresolved) = unresolved {
+            cluster.findings.retain(|it| it.kind != unresolved.kind);
+            cluster.findings.push(unresolved);
+        }
         cluster.findings.sort_by_key(|finding| finding.severity);
         cluster
     }
 
-    async fn ask_all(&self, plan: &Plan) -> Vec<AskedNode> {
-        let nodes = self.ask_within(plan, super::TIMEOUT).await;
+    async fn unless_all_are_mute(&self, plan: &Plan, nodes: Vec<AskedNode>) -> Vec<AskedNode> {
         // This computer or its network is more likely slow than that all nodes hang. And the
         // advice would be to restart them.
         let is_mute = |seen: &AskedNode| matches!(seen.answer, Err(Silence::Mute));
@@ -265,6 +273,12 @@ mod tests {
         surveyor.ask_all(&plan).await;
         sleep(Duration::from_secs(1)).await;
         assert!(!surveyor.ask_all(&plan).await[1].is_silent());
+    }
+
+    impl Surveyor {
+        async fn ask_all(&self, plan: &Plan) -> Vec<AskedNode> {
+            self.unless_all_are_mute(plan, self.ask_within(plan, crate::TIMEOUT).await).await
+        }
     }
 
     fn surveyor() -> Surveyor {

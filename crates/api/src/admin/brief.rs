@@ -9,6 +9,8 @@ use paxosd_core::paxos::log_file::ValueAt;
 use paxosd_core::paxos::machines::ServiceRefusal;
 use paxosd_core::types::{AcceptorId, Ballot, FormatVersion, Index, NodeId, Role};
 use paxosd_http::body::json as json_answer;
+use paxosd_http::link::damaged_records;
+use paxosd_http::resolver::RESOLVER;
 use paxosd_http::{Body, Problem, Query};
 use paxosd_node::acceptor::AcceptorState;
 use paxosd_node::capacity::capacity;
@@ -103,7 +105,7 @@ impl AdminService {
             let state = state.with("twins", &self.shared.links.twins().all());
             let state = state.with("capacity", &capacity(&self.shared, &self.roles).await);
             let state = state.with("files", &*self.shared.disk.report());
-            let state = state.with("limits", &self.limits());
+            let state = self.with_delays(state).with("limits", &self.limits());
             let ends_s = self.shared.access.certificate_ends_s();
             self.shared.metrics.gauges().certificate_ends.set(ends_s);
             if query.flag("typed", false)? {
@@ -125,6 +127,14 @@ impl AdminService {
         let lines: Vec<_> = events.iter().map(Entry::line).collect();
         let body = state.with("name", &self.shared.me.name).with("events", &lines);
         Ok(Some(json_answer(StatusCode::OK, &body)))
+    }
+
+    /// Adds what the node has noticed about its disk and its network.
+    fn with_delays(&self, state: Fields) -> Fields {
+        state
+            .with("sync_ms", &self.shared.metrics.sync_time().as_millis())
+            .with("slow_names", &RESOLVER.slow_names())
+            .with("link_damage_age_s", &damaged_records().map(|(_, age)| age.as_secs()))
     }
 
     /// How much the callers use of what they share.

@@ -153,7 +153,7 @@ export const FINDINGS = {
         "Copie o arquivo de tokens mais recente para todas as máquinas.",
     ],
     link_down: (nodes) => [
-        `Há nós sem ligação com ${all(nodes)}. Ela pode fazer falta quando uma máquina falhar.`,
+        `Há nós sem ligação com ${all(nodes)}, ou a ligação corrompe dados.`,
         "Verifique a rede e os firewalls entre eles, e dê o mesmo arquivo a todos os nós.",
     ],
     no_spare_machine: (nodes) => [
@@ -220,7 +220,7 @@ export const FINDINGS = {
         "O nó se repara sozinho. Se isto durar, `paxosd why` diz o que fazer.",
     ],
     host_unresolved: (nodes) => [
-        `O DNS não resolve o endereço de ${all(nodes)}.`,
+        `O DNS não resolve o endereço de ${all(nodes)}, ou demora segundos.`,
         "Verifique `host` na configuração, e o DNS. `paxosd why` mostra o nome.",
     ],
     disk_failing: (nodes) => [

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
 use prometheus_client::encoding::{EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
@@ -57,5 +58,23 @@ impl EncodeMetric for Durations {
 
     fn metric_type(&self) -> MetricType {
         MetricType::Histogram
+    }
+}
+
+/// The times of the last two syncs, and when the last one ended. Clones share them.
+#[derive(Debug, Clone, Default)]
+pub(super) struct LastSyncs(Arc<Mutex<(Duration, Duration, Option<Instant>)>>);
+
+impl LastSyncs {
+    const RECENT: Duration = Duration::from_secs(20);
+
+    pub(super) fn observe(&self, took: Duration) {
+        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        *last = (last.1, took, Some(Instant::now()));
+    }
+
+    pub(super) fn quicker(&self) -> Duration {
+        let (first, second, at) = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        at.filter(|it| it.elapsed() < Self::RECENT).map_or(Duration::ZERO, |_| first.min(second))
     }
 }

@@ -8,6 +8,7 @@ mod durations;
 mod etcd;
 mod files;
 mod grpc;
+mod network;
 mod process;
 mod watches;
 
@@ -32,7 +33,7 @@ use tokio::sync::watch;
 pub use self::archive::ArchiveMetrics;
 #[doc(hidden)]
 pub use self::capacity::CapacityGauges;
-use self::durations::Durations;
+use self::durations::{Durations, LastSyncs};
 #[doc(hidden)]
 pub use self::etcd::etcd_text;
 #[doc(hidden)]
@@ -89,6 +90,7 @@ pub struct Metrics {
     read: Durations,
     journal_turn: Durations,
     disk_sync: Durations,
+    last_syncs: LastSyncs,
     turn_records: Histogram,
     dropped: Counter,
     repeated_changes: Counter,
@@ -187,6 +189,7 @@ impl Metrics {
             read: Durations::new(),
             journal_turn: Durations::new(),
             disk_sync: Durations::new(),
+            last_syncs: LastSyncs::default(),
             turn_records: Histogram::new(exponential_buckets(1.0, 4.0, 8)),
             dropped: Counter::default(),
             repeated_changes: Counter::default(),
@@ -266,6 +269,7 @@ impl Metrics {
         metrics.gauges.register(&mut registry);
         metrics.capacity.register(&mut registry);
         metrics.files.register(&mut registry);
+        registry.register_collector(Box::new(network::NetworkMetrics));
         LazyLock::force(&process::STARTED_S);
         Self { registry: Arc::new(registry), ..metrics }
     }
@@ -301,8 +305,18 @@ impl Metrics {
 
     /// Returns a function that records the time of each sync of a journal.
     pub fn sync_observer(&self) -> impl Fn(Duration) + Send + 'static {
-        let disk_sync = self.disk_sync.clone();
-        move |took| disk_sync.observe(took.as_secs_f64())
+        let (all, last) = (self.disk_sync.clone(), self.last_syncs.clone());
+        move |took| {
+            all.observe(took.as_secs_f64());
+            last.observe(took);
+        }
+    }
+
+    /// The time of the quicker one of the last two syncs, if they are recent.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn sync_time(&self) -> Duration {
+        self.last_syncs.quicker()
     }
 
     #[doc(hidden)]

@@ -7,7 +7,7 @@
 //! - `setup`: configuration files, versions, restarts. `space`: the store and the disks.
 //! - `credentials`: tokens, keys and certificates. `twins`: two processes with one id.
 //! - `edits`: the members do not have an edit of the file yet.
-//! - `joining`: new machines do not find their cluster.
+//! - `joining`: new machines do not find their cluster. `network`: slow names, damaged bytes.
 //! - `limits`: callers nearly use up connections or watches. `archive`: it is too old.
 //! - `promise`: what must be so before anybody says "All is well".
 //! - `words`: names and reasons as parts of sentences.
@@ -21,6 +21,7 @@ mod edits;
 mod joining;
 mod limits;
 mod machines;
+mod network;
 mod nodes;
 mod promise;
 mod setup;
@@ -231,6 +232,7 @@ impl Picture<'_> {
         self.pending_edit(&mut found);
         self.waiting_members(&mut found);
         self.promise(&mut found);
+        self.network(&mut found);
         self.removed_machines(&mut found);
         self.outdated_view(&mut found);
         found

@@ -244,9 +244,13 @@ impl Picture<'_> {
             }
         }
         for seen in self.members() {
-            let Some(progress) = self.progress.get(&seen.target.id) else { continue };
-            let median = progress.syncs.quantile_ms(0.5).unwrap_or(0.0);
-            if median >= SYNC_MS_MAX && progress.syncs.count() >= SYNCS_MIN {
+            let syncs = self.progress.get(&seen.target.id).map(|it| &it.syncs);
+            let median =
+                syncs.filter(|it| it.count() >= SYNCS_MIN).and_then(|it| it.quantile_ms(0.5));
+            // A very slow disk finishes too few syncs between two surveys.
+            let last =
+                seen.state().map(|it| precise(it.sync_ms)).filter(|ms| *ms >= 2.0 * SYNC_MS_MAX);
+            if let Some(median) = median.or(last).filter(|ms| *ms >= SYNC_MS_MAX) {
                 let ms = format!("{median:.0}");
                 let text = format!("The disk of {} needs {ms} ms for a sync.", seen.target.name);
                 let advice = "Every write waits for the disks of a majority. Find out what else \
