@@ -23,13 +23,26 @@ impl Position {
         Some(Self { history: page.history.clone(), ..last })
     }
 
+    /// Whether it is the last value before `index`.
+    pub(crate) const fn precedes(&self, index: u64) -> bool {
+        self.index + 1 == index
+    }
+
     /// Checks that `history` has this value too.
     pub(crate) async fn check(&mut self, client: &Client, history: Option<&String>) -> Result<()> {
         if history.is_none_or(|it| self.history.as_ref() == Some(it)) {
             return Ok(());
         }
-        let call = client.read_call(Some(self.index)).option("limit", Some(1));
-        let page: Result<Response<ValuesPage>> = client.call(call.stale(client.is_stale)).await;
+        let mut index = self.index;
+        let page = loop {
+            let call = client.read_call(Some(index)).option("limit", Some(1));
+            let page: Result<Response<ValuesPage>> = client.call(call.stale(client.is_stale)).await;
+            // The reader may have stepped over a gap since it read the value.
+            match page.as_ref().err().and_then(Error::skipped) {
+                Some(gap) if (2..=index).contains(&gap.start) => index = gap.start - 1,
+                Some(_) | None => break page,
+            }
+        };
         match page {
             Ok(page) if page.history.as_ref() != history => {
                 return Err(Error::new(
@@ -40,14 +53,15 @@ impl Position {
             Ok(page) if page.last_request_id.as_ref() == Some(&self.request_id) => {}
             Err(error) if error.kind() != ErrorKind::Gone => return Err(error),
             // Retention has deleted the value, and nothing says that there was a restore.
-            Err(error) if self.history.is_none() && error.skipped().is_none() => {}
+            Err(error)
+                if self.history.is_none() && index == self.index && error.skipped().is_none() => {}
             Ok(_) | Err(_) => {
                 let message =
                     format!("the list lacks the value that was read at index {}", self.index);
                 return Err(Error::new(ErrorKind::ListReplaced, message));
             }
         }
-        self.history = history.cloned();
+        (self.index, self.history) = (index, history.cloned());
         Ok(())
     }
 }

@@ -130,6 +130,10 @@ impl Values {
     /// After a restore, it fails with [`ErrorKind::ListReplaced`] if the list lacks a value that
     /// was read. Otherwise it goes on, perhaps at a far higher index.
     pub async fn next_page(&mut self) -> Result<Option<Response<ValuesPage>>> {
+        if self.follows && self.position.is_none() && self.newest.is_none() && self.next > 1 {
+            // A restore may come before the first value. An error comes again below.
+            self.last_index().await.ok();
+        }
         let Some(page) = self.page().await? else { return Ok(None) };
         if page.first_index != self.next {
             let message = format!("the answer does not begin at index {}", self.next);
@@ -162,15 +166,24 @@ impl Values {
     /// Goes on with the newest `count` values.
     #[doc(hidden)]
     pub async fn skip_to_last(&mut self, count: u64) -> Result<()> {
-        let newest = loop {
-            match self.client.last_index().await {
+        let page = loop {
+            match self.client.read(None, Some(1)).await {
                 Err(it) if self.follows && it.is_temporary() => self.outage.note(&self.client, &it),
-                newest => break newest?,
+                page => break page?,
             };
             sleep(PAUSE).await;
         };
         self.outage.end(&self.client);
+        let newest = page.delivered_index;
         (self.newest, self.next) = (Some(newest), newest.saturating_sub(count) + 1);
+        self.position = Position::after(&page).filter(|it| it.precedes(self.next));
+        // Skipped indices do not count.
+        while (2..=newest).contains(&self.next) {
+            let page: Result<Response<ValuesPage>> = self.client.call(self.call(1)).await;
+            let gap = page.err().and_then(|it| it.skipped()).filter(|it| it.contains(&self.next));
+            let Some(gap) = gap else { break };
+            self.next = gap.start.saturating_sub(gap.end - self.next).max(1);
+        }
         Ok(())
     }
 
@@ -196,8 +209,8 @@ impl Values {
                 self.outage.end(&self.client);
                 return page.map(Some);
             };
-            if let Some(gap) = error.skipped().filter(|it| it.start == self.next) {
-                (self.next, self.end) = (gap.end, self.end.saturating_add(gap.end - gap.start));
+            if let Some(gap) = error.skipped().filter(|it| self.stands_before(it)) {
+                (self.next, self.end) = (gap.end, self.end.saturating_add(gap.end - self.next));
                 continue;
             }
             // The cluster may be configured to return fewer values at once.
@@ -212,6 +225,12 @@ impl Values {
                 sleep_until(began + PAUSE).await;
             }
         }
+    }
+
+    /// Whether it has read all values before `gap`, and no other. A second restore widens a gap.
+    fn stands_before(&self, gap: &Range<u64>) -> bool {
+        let has_stepped_in = self.position.as_ref().is_some_and(|it| it.precedes(gap.start));
+        gap.contains(&self.next) && (gap.start == self.next || has_stepped_in)
     }
 
     /// Lets a response pass only if its list has what was read so far.

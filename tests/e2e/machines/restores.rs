@@ -7,6 +7,7 @@ use std::time::Duration;
 use paxosd_client::{Client, ErrorKind, Values};
 use serde_json::json;
 use testkit::documents::{commands, read};
+use tokio::time::timeout;
 
 use super::aged::{self, ARCHIVE, MACHINES, calling, sh, shows_key, start_archiver};
 use super::archive::shell;
@@ -174,10 +175,21 @@ fn readers_go_on_after_a_restore_unless_it_took_values_from_them() {
         sh(&group.site, &format!("{at}; paxosd send same"));
         let lost = next(&mut late).unwrap().last_request_id.clone().unwrap();
 
-        let said = begin_on_first(
-            &mut group,
-            &format!("paxosd restore saved {skip} --config member.yaml --name NAME"),
-        );
+        let mut waiting = client.values(1).follow();
+        runtime.block_on(waiting.skip_to_last(0)).unwrap();
+
+        let restore = format!("paxosd restore saved {skip} --config member.yaml --name NAME");
+        if !skip.is_empty() {
+            // The first reader steps over the gap of a restore that is then repeated.
+            begin_on_first(&mut group, &restore);
+            group.start_all();
+            while early.next_index() == 2 {
+                runtime.block_on(timeout(Duration::from_secs(1), early.next_page())).unwrap_err();
+            }
+            assert_eq!(sh(&group.site, &format!("{at}; paxosd read --limit 5")), "\"saved\"\n");
+        }
+        let resumed = client.values(early.next_index()).after_request(&saved);
+        let said = begin_on_first(&mut group, &restore);
         assert_eq!(said.contains("are used again"), skip.is_empty(), "{said}");
         group.start_all();
         group.wait_until_healthy();
@@ -186,12 +198,15 @@ fn readers_go_on_after_a_restore_unless_it_took_values_from_them() {
             &format!("{at}; paxosd send same; paxosd send new; paxosd read --from 2"),
         );
         assert!(read.ends_with("\"same\"\n\"new\"\n"), "{read}");
-        for mut reader in [early, client.values(2).after_request(&saved)] {
+        for mut reader in [early, resumed, client.values(2).after_request(&saved)] {
             assert_eq!(json!(next(&mut reader).unwrap().values), json!(["same", "new"]));
         }
-        for mut reader in [late, client.values(3).after_request(&lost)] {
+        for mut reader in [late, waiting, client.values(3).after_request(&lost)] {
             assert_eq!(next(&mut reader).err(), Some(ErrorKind::ListReplaced));
         }
+        let history = raw::get(port, "/read").json()["history"].clone();
+        let watch = raw::call(port, "HEAD", "/watch", &[], b"");
+        assert_eq!(json!(watch.header("paxos-history")), history);
         if !skip.is_empty() {
             let gone = raw::get(port, "/watch?from=3").problem(410, "Value deleted");
             assert_eq!(gone["skipped"]["first_index"], 2);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::body::Incoming;
-use hyper::header::CONTENT_TYPE;
+use hyper::header::{CONTENT_TYPE, HeaderName};
 use hyper::{Request, Response, StatusCode};
 use paxosd_core::paxos::message::Reading;
 use paxosd_core::types::Index;
@@ -17,6 +17,9 @@ use tokio::time::sleep;
 use super::ValuesService;
 use crate::request::first_event;
 use crate::response::{HttpResult, abort_unless};
+
+/// Names the history of the list in which a watch runs.
+const HISTORY: HeaderName = HeaderName::from_static("paxos-history");
 
 /// Chunks between the task that writes an answer and its connection. One piece is made at a time,
 /// so it holds no more.
@@ -92,7 +95,10 @@ impl ValuesService {
             gone.run_until_cancelled(events).await;
             abort_unless(!text.is_inside_value(), to);
         });
-        Ok(sse::stream(body))
+        let mut response = sse::stream(body);
+        let history = self.learner.history().and_then(|it| it.to_string().try_into().ok());
+        response.headers_mut().extend(history.map(|it| (HISTORY, it)));
+        Ok(response)
     }
 
     /// The index after the newest value, as a quorum confirms it.
