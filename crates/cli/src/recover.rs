@@ -20,11 +20,10 @@ const RENAME: &str = "change `cluster.name` in the configuration of all machines
                       node can join the new cluster";
 
 /// With etcd's flags, the name of the cluster follows from those of its first members.
-const RENAME_MEMBERS: &str = "move the old directories away, and give the members new names in \
---name and --initial-cluster. Then, on one of them:
-    paxosd etcd FLAGS --print-config > cluster.yaml
-    paxosd recover OLD-DIR --config cluster.yaml --name NAME
-  Line 2 of cluster.yaml has the NAME. Start all members with the state `new`.";
+const RENAME_MEMBERS: &str = "move the old directories away, and give the members new names:
+    paxosd init --restore NEW-NAME=PEER-URL,...
+  That prints their flags. In place of its restore, run:
+    paxosd recover OLD-DIR --skip-to auto --config member.yaml --name NAME";
 
 /// Says what is left, asks, and begins the new cluster.
 pub(super) fn recover(args: &RecoverArgs, env: &Env) -> Result<(), Failure> {

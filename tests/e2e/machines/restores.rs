@@ -85,11 +85,16 @@ fn a_drill_leaves_the_running_cluster_its_files_and_its_archive_alone() {
     add(&mut site, "127.0.0.12 --add", "machine2");
     site.wait_for_members(&[1, 2]);
     start_archiver(&site, "true").stop();
+    let urls = r#"s|host: "127.0.0.12"|&, client_urls: ["https://real.test:1"]|"#;
+    sh(&site, &format!("sed -i '{urls}' {ADMIN_FILE}"));
     let files = "find paxosd-cluster archive -type f | sort | xargs cksum";
     let before = sh(&site, files);
     let refused = text(&site.run("init --restore --drill 127.0.0.21 127.0.0.12"));
     assert!(refused.contains("is the host of machine2"), "{refused}");
-    site.ok("init --restore --drill 127.0.0.21 127.0.0.22");
+    let key = "paxosd-cluster/admin/tls/ca.key";
+    sh(&site, &format!("mv {key} .; ! paxosd init --restore a b; mv ca.key {key}"));
+    assert!(site.ok("init --restore --drill 127.0.0.21 127.0.0.22").contains("will work: admin."));
+    sh(&site, "grep https://127.0.0.22:1 paxosd-cluster-drill/admin/cluster.yaml");
     let first = "paxosd-cluster-drill/machine1";
     sh(&site, &format!("cp archiver/* {first}; cd {first}; {}", shown("archive", "sh -ac")));
     for name in ["machine1", "machine2"] {
@@ -99,7 +104,8 @@ fn a_drill_leaves_the_running_cluster_its_files_and_its_archive_alone() {
             &mut site.command(&there, &format!("run --name {name}")),
         );
     }
-    let drill = ". paxosd-cluster-drill/admin/env";
+    let real = format!("export PAXOSD_ENDPOINTS=https://127.0.0.11:{}", site.port);
+    let drill = &format!("{real}; . paxosd-cluster-drill/admin/env");
     site.wait("it has the key", || text(&site.run_after(drill, "keys get hello")) == "world");
     sh(&site, &format!("{drill}; paxosd keys put hello drill --timeout-ms 60000"));
     let archiver = format!("{drill}; exec paxosd archive run {ARCHIVE}");
@@ -153,6 +159,17 @@ fn a_dead_archiver_is_missed_by_later_members_until_it_is_retired() {
     group.stop_all();
     group.start_all();
     group.why("All is well.");
+
+    // Nobody starts an archiver for the restored cluster.
+    let [new] = Member::all(&mut group.site, "m", "http");
+    group.stop_all();
+    group.members = vec![new];
+    sh(&group.site, "mv b.etcd m1.etcd");
+    begin_on_first(&mut group, &shown("archive", "--config member.yaml"));
+    let line = format!("etcd {}", group.members[0].flags);
+    group.site.spawn("m1", &mut group.site.command("export PAXOSD__BACKUP__MAX_AGE_S=1", &line));
+    let fails = || group.site.run_after(&calling(&group), &check).status.code() == Some(1);
+    group.site.wait("the check fails", fails);
 }
 
 #[test]
@@ -190,6 +207,7 @@ fn readers_go_on_after_a_restore_unless_it_took_values_from_them() {
         }
         let resumed = client.values(early.next_index()).after_request(&saved);
         let said = begin_on_first(&mut group, &restore);
+        assert!(said.contains("The old token brings back"), "{said}");
         assert_eq!(said.contains("are used again"), skip.is_empty(), "{said}");
         group.start_all();
         group.wait_until_healthy();

@@ -39,6 +39,11 @@ pub(super) fn check(
     let (id, end) = (extract.epoch.id().founded.0, extract.log.slot().get());
     if let Some(cluster) = running.filter(|it| id_of(it) == Some(id)) {
         check_age(cluster, end)?;
+    } else if let Some(restored) = running.filter(|it| it.cluster == extract.epoch.cluster)
+        && moment.cluster.is_none()
+    {
+        // The archive has only its predecessor.
+        check_age(restored, 0)?;
     }
     match cluster.map(|it| remembered(&it?, id, &archive.url)) {
         Some(Ok((slot, place))) if slot > end => {

@@ -40,7 +40,7 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 const CA_DAYS: u32 = 10 * 365;
 
 pub(super) const CA_FILE: &str = "ca.crt";
-const CA_KEY_FILE: &str = "ca.key";
+pub(crate) const CA_KEY_FILE: &str = "ca.key";
 
 /// Makes a certificate for each node or for some callers, and a CA if there is none yet.
 pub(super) fn certs(args: &CertsArgs, env: &Env) -> Result<(), Failure> {

@@ -1,6 +1,6 @@
 //! The text of the configuration that `paxosd init` writes, and its later edits.
 
-use paxosd_config::{Config, Env, MachineConfig};
+use paxosd_config::{Config, Env, MachineConfig, Url};
 use paxosd_core::types::machines::Machine;
 
 use super::numbers::Ids;
@@ -77,8 +77,9 @@ pub(super) fn restored(
         section = if line.starts_with(char::is_alphabetic) { line } else { section };
         let place =
             machine_in(line).and_then(|its| old.machines.iter().position(|it| it.name == its.name));
-        let new = match place.and_then(|it| hosts.get(it)) {
-            Some(host) => with_value(line, "host:", host),
+        let new = match place.and_then(|it| hosts.get(it).zip(old.machines.get(it))) {
+            Some((host, its)) if *host == its.host => None,
+            Some((host, its)) => moved(line, its, host),
             None => name
                 .filter(|_| section.starts_with("cluster:"))
                 .and_then(|it| with_value(line, "name:", it)),
@@ -92,6 +93,24 @@ pub(super) fn restored(
             .hint("it needs `cluster.name`, and each machine in one line"));
     }
     Ok(new)
+}
+
+/// The `line` of `machine` on another `host`. Its URLs follow, or they would lead to the old one.
+fn moved(line: &str, machine: &MachineConfig, host: &str) -> Option<String> {
+    let MachineConfig { client_urls, listen_urls, peer_listen_urls, monitor_listen_urls, .. } =
+        machine;
+    let mut line = with_value(line, "host:", host)?;
+    for text in
+        [client_urls, listen_urls, peer_listen_urls, monitor_listen_urls].into_iter().flatten()
+    {
+        let url: Url = text.parse().ok()?;
+        let is_local =
+            url.is_everywhere() || ["localhost", "127.0.0.1", "::1"].contains(&&*url.host);
+        if url.host == machine.host || !is_local {
+            line = line.replace(text, &Url { host: host.to_owned(), ..url }.to_string());
+        }
+    }
+    Some(line)
 }
 
 /// `line` with another `value` after `key`, if it has that key.

@@ -148,7 +148,8 @@ fn create_admin(dir: &Path, admin: &Path) -> Result<(), Failure> {
 fn write_env(admin: &Path) -> Result<(), Failure> {
     let full = path::absolute(admin).map_err(|it| Failure::io("find the directory", &it))?;
     let export = |(name, file)| format!("export PAXOSD_{name}={}\n", for_shell(&full.join(file)));
-    certs::write(admin, "env", &VARIABLES.map(export).concat())
+    // The endpoints would win over the file, and lead a drill to the real cluster.
+    certs::write(admin, "env", &(VARIABLES.map(export).concat() + "unset PAXOSD_ENDPOINTS\n"))
 }
 
 /// Writes what one machine needs into `dir`. It gets no key but its own.

@@ -9,8 +9,8 @@ use paxosd_config::{Config, MachineConfig};
 use paxosd_core::backup::archive::DRILL;
 
 use super::{
-    CONFIG, ENABLE, ETC, InitArgs, JOINS, create_dir, create_machine, file, for_shell, load,
-    write_env,
+    CONFIG, ENABLE, ETC, InitArgs, JOINS, TOKENS, create_dir, create_machine, file, for_shell,
+    load, write_env,
 };
 use crate::etcd::new_flags;
 use crate::exit::{Exit, Failure};
@@ -24,6 +24,11 @@ pub(crate) fn prepare(args: &InitArgs, is_drill: bool) -> Result<(), Failure> {
     let old = load(&args.dir)
         .map_err(|it| it.also_hint("with etcd's flags, list each member as NAME=PEER_URL"))?;
     check_hosts(&old, &args.hosts, is_drill)?;
+    let key = args.dir.join("admin/tls").join(certs::CA_KEY_FILE);
+    if !key.exists() {
+        return Err(Failure::new(Exit::Refused, format!("{} is missing", key.display()))
+            .hint("put the key of the cluster's CA there"));
+    }
     let name = is_drill.then(|| format!("{}{DRILL}", old.cluster.name));
     let config = file::restored(CONFIG, &old, &args.hosts, name.as_deref())?;
     let dir = if is_drill { copy_for_drill(&args.dir)? } else { args.dir.clone() };
@@ -40,6 +45,7 @@ pub(crate) fn prepare(args: &InitArgs, is_drill: bool) -> Result<(), Failure> {
         certs::write(&own, &Config::join_marker_name(&machine.name), JOINS)?;
         more.iter().try_for_each(|(name, text)| certs::write(&own, name, text))?;
     }
+    output::line(&callers(&admin)?)?;
     output::line(&next_steps(&dir, &config.machines))
 }
 
@@ -112,6 +118,20 @@ fn further_files(admin: &Path, config: &Config) -> Result<Vec<(String, String)>,
         }
     }
     Ok(files)
+}
+
+/// Names the callers of `admin`, because one may have been removed only on the machines.
+fn callers(admin: &Path) -> Result<String, Failure> {
+    let path = admin.join(TOKENS);
+    let text = fs::read_to_string(&path).map_err(|it| Failure::io("read the tokens", &it))?;
+    let list: serde_yaml::Value = serde_yaml::from_str(&text).unwrap_or_default();
+    let entries = list.as_sequence().into_iter().flatten();
+    let names: Vec<&str> = entries.filter_map(|it| it.get("name")?.as_str()).collect();
+    Ok(format!(
+        "These tokens will work: {}.\nIf one was revoked, delete it in admin/{TOKENS}, and run \
+         this again.\n",
+        output::printable(&names.join(", "))
+    ))
 }
 
 fn next_steps(dir: &Path, machines: &[MachineConfig]) -> String {

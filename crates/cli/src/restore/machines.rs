@@ -1,28 +1,38 @@
 //! Compares the configuration of a restore with the newest members that the data knows.
 
 use paxosd_config::Config;
+use paxosd_core::backup::archive::DRILL;
 use paxosd_core::types::machines::Machine;
 use paxosd_core::types::{AcceptorId, Epoch, Role};
 
 use crate::output::printable;
 
+/// Each member has flags of its own, and the data does not tell whether the token is a new one.
+const FLAGS: &str = "note: all members need the same --initial-cluster, and a new
+  --initial-cluster-token. The old token brings back the nodes' first key.
+  Flags from `paxosd init --restore` have both.";
+
 /// A warning if the machines, or their secrets, may be those of an earlier day.
 pub(super) fn warning(config: &Config, has_flags: bool, epoch: &Epoch) -> Option<String> {
+    other_machines(config, has_flags, epoch).or_else(|| has_flags.then(|| FLAGS.to_owned()))
+}
+
+fn other_machines(config: &Config, has_flags: bool, epoch: &Epoch) -> Option<String> {
     let Some(table) = &epoch.machines else { return other_acceptors(config, epoch) };
     let saved: Vec<&Machine> =
         table.entries.iter().filter(|it| it.has_started).map(|it| &it.machine).collect();
-    let found = differences(&saved, &config.lines().unwrap_or_default());
-    let text = found.map(|it| format!("the data knows other machines. The configuration {it}"));
+    let found = differences(&saved, &config.lines().unwrap_or_default())?;
+    let text = format!("the data knows other machines. The configuration {found}");
+    if config.cluster.name.ends_with(DRILL) {
+        return Some(format!("warning: {}", printable(&text)));
+    }
     if !has_flags {
         return Some(format!(
             "warning: {}\n  hint: unless you mean that, correct paxosd-cluster/admin/cluster.yaml, \
              run `paxosd init --restore`, and install its files",
-            printable(&text?)
+            printable(&text)
         ));
     }
-    // Each member has a list of its own, and only this one can be checked.
-    let text =
-        text.unwrap_or_else(|| "calls have changed the members since their start".to_owned());
     let list =
         saved.iter().map(|it| format!("{}={}", it.etcd_name(), config.peer_url(&it.address)));
     Some(format!(
