@@ -37,6 +37,7 @@ pub mod process;
 pub mod procfs;
 mod proxy;
 pub mod queries;
+pub mod relay;
 pub mod secured;
 pub mod turns;
 

@@ -4,15 +4,17 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle, sleep};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use testkit::http::Http;
+use testkit::relay::{Filter, Relay};
 
 use super::etcd_flags::{CERTIFY, shell};
 use super::logins::must;
 use super::member::Member;
 use super::site::Site;
+use crate::raw;
 use crate::rights::base64;
 
 /// A cluster and its operator, who calls the first member.
@@ -35,6 +37,37 @@ impl Group {
             member.start(&mut site, "");
         }
         Self::running(site, members.into(), scheme)
+    }
+
+    /// Three members that reach each other only through relays.
+    pub(super) fn behind(
+        filter: impl Fn(&mut Vec<u8>, Instant) -> Duration + Send + Sync + 'static,
+    ) -> (Self, [Relay; 3]) {
+        let filter: Filter = Arc::new(filter);
+        let mut site = Site::new();
+        let mut members = Member::all::<3>(&mut site, "m", "http");
+        let ports = members.each_ref().map(|it| it.peer_port);
+        let relays =
+            ports.map(|it| Relay::start(([127, 0, 0, 1], it).into(), filter.clone()).unwrap());
+        for member in &mut members {
+            let mut told = member.flags.split_off(member.flags.find("--initial").unwrap());
+            for (port, relay) in ports.iter().zip(&relays) {
+                told = told.replace(&format!("127.0.0.1:{port}"), &relay.address().to_string());
+            }
+            member.flags += &told;
+            member.start(&mut site, "");
+        }
+        (Self::running(site, members.into(), "http"), relays)
+    }
+
+    /// The place of the member that leads.
+    pub(super) fn leader(&self) -> usize {
+        let leads = |member: &Member| {
+            let status = raw::post(member.port, "/v3/maintenance/status", "{}").json();
+            status["leader"] == status["header"]["member_id"]
+        };
+        let turns = self.members.iter().cycle().inspect(|_| sleep(Duration::from_millis(20)));
+        turns.take(3000).position(leads).unwrap() % self.members.len()
     }
 
     pub(super) fn running(site: Site, members: Vec<Member>, scheme: &'static str) -> Self {

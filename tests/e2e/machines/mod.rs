@@ -19,6 +19,7 @@ mod replacing;
 mod restores;
 mod serving;
 mod site;
+mod slow;
 mod starts;
 mod stored;
 mod stored_table;

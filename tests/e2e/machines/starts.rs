@@ -1,7 +1,6 @@
 //! Members with etcd's flags start after accidents, and with lists that are no longer right.
 
 use std::fs;
-use std::process::Command;
 
 use serde_json::json;
 
@@ -10,6 +9,7 @@ use super::etcd_restore::{restore, save};
 use super::group::Group;
 use super::member::Member;
 use super::site::{Site, text};
+use super::slow::in_namespaces;
 use crate::released;
 
 /// The first member's name comes into DNS only when it is ready. Then it adds a second one.
@@ -60,12 +60,7 @@ fn members_that_all_wait_to_join_do_not_quote_each_other() {
 #[test]
 #[ignore = "needs unshare -rn, ip and etcdctl"]
 fn a_member_whose_name_resolves_only_later_serves_and_grows() {
-    let site = Site::new();
-    let mut command = Command::new("timeout");
-    command.args(["-s", "KILL", "120", "unshare", "-rnmp", "--kill-child", "--mount-proc"]);
-    command.args(["sh", "-ec", LATE_NAME]).current_dir(site.path("")).env("no_proxy", "*");
-    let output = command.env("PAXOSD", env!("CARGO_BIN_EXE_paxosd")).output().unwrap();
-    assert_eq!(output.stdout.trim_ascii(), b"kept", "{}", text(&output));
+    assert_eq!(in_namespaces(LATE_NAME).trim(), "kept");
 }
 
 /// kubespray names the members by their places in its inventory.
