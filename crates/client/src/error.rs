@@ -96,7 +96,9 @@ impl Error {
     }
 
     /// The skipped indices that a read has met.
-    pub(crate) fn skipped(&self) -> Option<Range<u64>> {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn skipped(&self) -> Option<Range<u64>> {
         let skipped = self.problem()?.skipped?;
         Some(skipped.first_index..skipped.last_index.saturating_add(1)).filter(|it| !it.is_empty())
     }

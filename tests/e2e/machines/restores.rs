@@ -42,7 +42,7 @@ fn an_aged_cluster_of_init_comes_back_with_todays_machines_and_tokens() {
         );
     }
 
-    let restore = shown("archive", "sh -ac").replace("machine1", "machine2");
+    let restore = shown("archive", "sh -ac").replace("NAME", "machine2");
     reinstall(&mut site, &format!("cp ../archiver/* .; {restore}"));
     start_archiver(&site, "true").stop();
     assert!(!sh(&site, &shown("archive", "archive check")).contains("warning"));
@@ -56,7 +56,6 @@ fn an_aged_cluster_of_init_comes_back_with_todays_machines_and_tokens() {
 fn an_aged_cluster_with_flags_comes_back_with_todays_members_and_a_new_key() {
     let (mut group, archiver) = aged::of_flags();
     undo_and_back_up(&group.site, &calling(&group));
-    archiver.stop();
     let restore = shown("archive", "--config member.yaml");
     let said = begin_on_first(&mut group, &restore);
     assert!(said.contains("lacks c, d; it also lists m1"), "{said}");
@@ -77,6 +76,11 @@ fn an_aged_cluster_with_flags_comes_back_with_todays_members_and_a_new_key() {
         let shows = |file| shows_key(&group.site, file, group.members[1].peer_port);
         assert_eq!(["revoked", "b.etcd/node.key"].map(shows), [403, 200]);
     }
+    // It has followed the machines into their new clusters.
+    group.site.wait("a new chain", || {
+        text(&group.site.run(&format!("archive check {ARCHIVE}"))).contains("several clusters")
+    });
+    drop(archiver);
 }
 
 #[test]
@@ -96,7 +100,13 @@ fn a_drill_leaves_the_running_cluster_its_files_and_its_archive_alone() {
     assert!(site.ok("init --restore --drill 127.0.0.21 127.0.0.22").contains("will work: admin."));
     sh(&site, "grep https://127.0.0.22:1 paxosd-cluster-drill/admin/cluster.yaml");
     let first = "paxosd-cluster-drill/machine1";
-    sh(&site, &format!("cp archiver/* {first}; cd {first}; {}", shown("archive", "sh -ac")));
+    sh(
+        &site,
+        &format!(
+            "cp archiver/* {first}; cd {first}; {}",
+            shown("archive", "sh -ac").replace("NAME", "machine1")
+        ),
+    );
     for name in ["machine1", "machine2"] {
         let there = format!("cd paxosd-cluster-drill/{name}");
         site.spawn(

@@ -34,7 +34,10 @@ impl Failure {
 
 /// The failure of a command that has `--stale`.
 pub(crate) fn of_read(error: Error) -> Failure {
-    Failure::from(error).offering(&[STALE, TIMEOUT])
+    let (gap, failure) = (error.skipped(), Failure::from(error).offering(&[STALE, TIMEOUT]));
+    let Some(gap) = gap else { return failure };
+    failure
+        .also_hint(&format!("the restore has lost what you had read from index {} on", gap.start))
 }
 
 /// The `hint` of this `node`. `None` if it names an option: see [`Failure::offering`].

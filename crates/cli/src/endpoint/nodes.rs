@@ -98,6 +98,11 @@ impl Nodes {
                 let reports = Answers::collect(&client, listed, |it| it.can_write).await.reports;
                 found.filter(|_| reports.iter().any(|(_, it)| it.can_write))
             }
+            // A restore gives the same machines another cluster.
+            None if found.is_none() => {
+                let any = |it: &Node| Endpoint { cluster: None, ..it.api.clone() };
+                discover::nodes_at(self.with_role(Role::Client).map(any).collect(), env).await.ok()
+            }
             Some(_) | None => found,
         }
     }

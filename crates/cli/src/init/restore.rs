@@ -16,6 +16,9 @@ use crate::etcd::new_flags;
 use crate::exit::{Exit, Failure};
 use crate::{certs, output, token};
 
+/// Keeps the configuration from before the last change of the hosts.
+const BEFORE: &str = "before.yaml";
+
 /// Writes the files, and prints the next commands.
 pub(crate) fn prepare(args: &InitArgs, is_drill: bool) -> Result<(), Failure> {
     if args.hosts.iter().any(|it| it.contains('=')) {
@@ -33,6 +36,12 @@ pub(crate) fn prepare(args: &InitArgs, is_drill: bool) -> Result<(), Failure> {
     let config = file::restored(CONFIG, &old, &args.hosts, name.as_deref())?;
     let dir = if is_drill { copy_for_drill(&args.dir)? } else { args.dir.clone() };
     let admin = dir.join("admin");
+    if !is_drill && config.machines != old.machines {
+        certs::write(&admin, BEFORE, old.text())?;
+        output::line(&format!(
+            "The machines have other hosts now. admin/{BEFORE} has the old ones."
+        ))?;
+    }
     // First, so that the copy for a drill never leads to the real cluster.
     certs::write(&admin, CONFIG, config.text())?;
     write_env(&admin)?;
@@ -106,6 +115,7 @@ fn further_files(admin: &Path, config: &Config) -> Result<Vec<(String, String)>,
     };
     if let Some(name) = name_of(&config.api.node_key_file) {
         certs::write(admin, &name, &format!("{}\n", token::secret()))?;
+        output::line(&format!("{name} is new, so all machines need the files of this run."))?;
     }
     let mut files = Vec::new();
     for path in [&config.api.node_key_file, &config.tls.client_ca_file] {
@@ -140,15 +150,18 @@ fn next_steps(dir: &Path, machines: &[MachineConfig]) -> String {
             "{} has today's files. With them, no machine forms an empty cluster.",
             dir.display()
         ),
-        "Where paxosd has run before, stop it, and move its data away.".to_owned(),
+        "First stop paxosd on ALL these hosts, and move its data away. A cluster that\nstill runs \
+         would take the empty machines back."
+            .to_owned(),
     ];
     for (place, MachineConfig { name, host, .. }) in machines.iter().enumerate() {
         lines.push(format!("\nCopy {} to {host}, and run there:", for_shell(&dir.join(name))));
         lines.push(format!("  sudo install -o paxosd -m 400 -t {ETC} {name}/*"));
         let restore = format!("paxosd restore BACKUP --skip-to auto --name {name}");
         lines.extend((place == 0).then(|| format!("  sudo -u paxosd {restore}")));
-        lines.push(format!("  {} paxosd@{name}", ENABLE.join(" ")));
     }
+    lines.push("\nWhen all are ready, start each on its host, and then any archiver:".to_owned());
+    lines.extend(machines.iter().map(|it| format!("  {} paxosd@{}", ENABLE.join(" "), it.name)));
     let env = for_shell(&dir.join("admin/env"));
     lines.push(format!("\nThen, on this machine:\n  . {env}\n  paxosd status"));
     lines.join("\n")

@@ -8,7 +8,7 @@ use paxosd_core::types::{AcceptorId, Epoch, Role};
 use crate::output::printable;
 
 /// Each member has flags of its own, and the data does not tell whether the token is a new one.
-const FLAGS: &str = "note: all members need the same --initial-cluster, and a new
+pub(super) const FLAGS: &str = "note: all members need the same --initial-cluster, and a new
   --initial-cluster-token. The old token brings back the nodes' first key.
   Flags from `paxosd init --restore` have both.";
 

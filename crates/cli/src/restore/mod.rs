@@ -40,7 +40,11 @@ pub(super) fn restore(args: &RestoreArgs, env: &Env) -> Result<(), Failure> {
         .hint("options such as --at and --key-file need s3://BUCKET/PATH or a directory"));
     }
     if etcd::is_snapshot(&args.file) {
-        return etcd::restore(&args.file, &founder);
+        etcd::restore(&args.file, &founder)?;
+        if founder.has_flags() {
+            output::complain(machines::FLAGS);
+        }
+        return Ok(());
     }
     let broken = |error: BackupError| match unusable(&args.file, &error) {
         failure if matches!(error, BackupError::Foreign) => {

@@ -342,6 +342,8 @@ impl Picture<'_> {
                 let reason = seen.reason().unwrap_or_default();
                 format!("{name} has not caught up: {}.", reason.trim_start_matches("caught-up: "))
             }
+            // Only a restore that skips indices makes so high a number.
+            _ if behind >= 1 << 40 => format!("{name} does not have the restored data yet."),
             _ => format!("{name} is {} values behind.", grouped(behind)),
         };
         let advice = if seen.state().is_some_and(|state| state.files.is_full) {
