@@ -15,6 +15,7 @@ mod table;
 use std::fs;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::{Parser, ValueEnum};
@@ -41,7 +42,7 @@ struct Args {
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum Part {
-    /// Messages, syncs and bytes in the simulator
+    /// Messages, syncs, bytes and delays in the simulator
     Simulator,
     /// Compiled functions of each crate in the quick build
     Functions,
@@ -98,7 +99,9 @@ fn run(part: Part, args: &Args) -> Result<bool> {
 }
 
 fn simulate() -> Result<Table> {
-    let mut table = Table::new("Sums of all nodes, from `cargo costs simulator`.");
+    let mut table = Table::new(
+        "Sums of all nodes, and median times by round trip, from `cargo costs simulator`.",
+    );
     for (layout, nodes) in [(Layout::TenNodes, "10 nodes"), (Layout::ThreeMachines, "3 machines")] {
         for (scenario, counts) in sim::costs::measure(layout) {
             for (unit, count) in [
@@ -108,6 +111,19 @@ fn simulate() -> Result<Table> {
                 ("bytes written", counts.bytes_written),
             ] {
                 table.add(&format!("{nodes}, {scenario}: {unit}"), count.try_into()?);
+            }
+        }
+    }
+    for (layout, nodes, ms) in [
+        (Layout::ThreeMachines, "3 machines", 2),
+        (Layout::ThreeMachines, "3 machines", 40),
+        (Layout::FiveMachines, "5 machines", 40),
+        (Layout::TenNodes, "10 nodes", 40),
+    ] {
+        for (call, times) in sim::distance::measure(layout, Duration::from_millis(ms)) {
+            for (place, time) in ["leader", "other"].into_iter().zip(times) {
+                let name = format!("{nodes}, {ms} ms, {call} at {place}: µs");
+                table.add(&name, time.as_micros().try_into()?);
             }
         }
     }

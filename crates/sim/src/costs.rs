@@ -63,6 +63,8 @@ pub enum Layout {
     TenNodes,
     /// Three processes with all four roles.
     ThreeMachines,
+    /// Five such processes.
+    FiveMachines,
 }
 
 /// Runs all scenarios, and returns their names and counts. All but the idle minute leave out what
@@ -118,14 +120,9 @@ fn get(world: &mut World, calls: u64) {
 }
 
 pub(crate) fn send(world: &mut World, calls: u64, pad_bytes: usize) {
-    let (before, pad) = (world.oracle.answered().get(), "0".repeat(pad_bytes - 80));
-    for number in 0..calls {
-        let id = OperationId(world.workload.draw(node(CLIENTS)));
-        let values =
-            vec![Bytes::from(format!("{{\"op\":{},\"pad\":\"{pad}{number:080}\"}}", id.0))];
-        world.oracle.on_submit(id, None, values.clone());
-        let deadline = world.now + SETTLE;
-        world.give(node(CLIENTS), Arrival::Submit { id, values, key: None, deadline });
+    let before = world.oracle.answered().get();
+    for _ in 0..calls {
+        world.append(node(CLIENTS), pad_bytes);
         world.run_for(PAUSE);
     }
     world.run_for(SETTLE);
@@ -191,6 +188,13 @@ impl World {
         self.run_for(PAUSE);
     }
 
+    pub(crate) fn append(&mut self, gateway: NodeId, pad_bytes: usize) {
+        let (id, pad) = (OperationId(self.workload.draw(gateway)), "0".repeat(pad_bytes));
+        let values = vec![Bytes::from(format!("{{\"op\":{},\"pad\":\"{pad}\"}}", id.0))];
+        self.oracle.on_submit(id, None, values.clone());
+        self.give(gateway, Arrival::Submit { id, values, key: None, deadline: self.now + SETTLE });
+    }
+
     /// Gives a request to `gateway`, with the default timeout.
     pub(crate) fn ask(&mut self, gateway: NodeId, request: &Request) -> OperationId {
         let id = OperationId(self.workload.draw(gateway));
@@ -226,11 +230,12 @@ impl World {
 /// The defaults of `config/cluster.yaml`, on a quick network with quick disks.
 fn calm_options(layout: Layout, drawn: Options) -> Options {
     let (ms, us, never) = (Duration::from_millis, Duration::from_micros, 60 * MINUTE);
-    let shares_processes = layout == Layout::ThreeMachines;
-    let learners = if shares_processes { 3 } else { 2 };
+    let shares_processes = layout != Layout::TenNodes;
+    let voters = if layout == Layout::FiveMachines { 5 } else { 3 };
+    let learners = if shares_processes { voters } else { 2 };
     Options {
-        proposers: 3,
-        acceptors: 3,
+        proposers: voters,
+        acceptors: voters,
         learners,
         clients: learners,
         shares_processes,

@@ -64,6 +64,9 @@ impl World {
         let mut rng = self.rngs.of(Of::Strike(number));
         let pause = self.options.fault_pause.mul_f64(rng.random_range(0.1..1.9));
         self.schedule(pause, Happening::Strike);
+        if self.options.changes_delays && number % 5 == 1 {
+            self.options.change_delays(&mut rng);
+        }
         let nth = rng.random_range(0..self.options.faults.len().max(1));
         let drawn = self.options.faults.iter().nth(nth).copied();
         let is_change = self.options.changes_members && number.is_multiple_of(3);

@@ -36,6 +36,7 @@ mod bulk;
 pub mod costs;
 mod detours;
 pub mod disk;
+pub mod distance;
 mod faults;
 mod fleet;
 mod formats;

@@ -27,6 +27,12 @@ impl Options {
     pub(crate) fn is_in_memory(&self, route: Route) -> bool {
         self.shares_processes && place_in_role(route.from) == place_in_role(route.to)
     }
+
+    /// How much longer a message takes because one of its ends is on the far machine.
+    pub(crate) fn extra_delay(&self, Route { from, to }: Route) -> Duration {
+        let crosses = |far| (place_in_role(from) == far) != (place_in_role(to) == far);
+        self.far_machine.filter(|(far, _)| crosses(*far)).map_or(Duration::ZERO, |(_, it)| it)
+    }
 }
 
 impl World {

@@ -163,7 +163,7 @@ impl Network {
         let mut fate = if copies == 2 { Fate::Doubles } else { Fate::Travels };
         let flights = (0..copies).map(|_| {
             let (span, is_late) = stray(options, &mut rng);
-            let at = now + span;
+            let at = now + span + options.extra_delay(route);
             if fate == Fate::Travels && (is_late || at <= link.last_arrival) {
                 fate = Fate::Strays;
             }
@@ -303,6 +303,7 @@ impl Link {
         rng: &mut SimRng,
     ) -> Flight {
         let span = if options.is_in_memory(id.route) { IN_MEMORY } else { latency(options, rng) };
+        let span = span + options.extra_delay(id.route);
         let mut at = (now + span).max(self.last_arrival + Duration::from_nanos(1));
         if let Some(rate) = options.bandwidth.filter(|_| !options.is_in_memory(id.route)) {
             let frame = frame::encode(&envelope);

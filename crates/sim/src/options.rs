@@ -170,6 +170,10 @@ pub(crate) struct Options {
     pub(crate) edits_file: bool,
     /// Bytes that a link carries in a second, if it has a limit.
     pub(crate) bandwidth: Option<u64>,
+    /// The place of a machine whose messages take so much longer, in both directions.
+    pub(crate) far_machine: Option<(u64, Duration)>,
+    /// Whether the delays change while faults strike.
+    pub(crate) changes_delays: bool,
 }
 
 fn millis(rng: &mut SimRng, range: RangeInclusive<u64>) -> Duration {
@@ -272,6 +276,8 @@ impl Options {
             restored: rng.random_bool(0.2).then(|| rng.random_range(1..=60)),
             edits_file: changes_members && rng.random_bool(0.5),
             bandwidth: None,
+            far_machine: None,
+            changes_delays: false,
         }
         .slowed(rng)
     }
@@ -285,6 +291,22 @@ impl Options {
             let sync = micros(rng, 1_200..=120_000);
             self.sync = sync / 2..=sync;
         }
+        if rng.random_ratio(1, 4) {
+            // Only the defaults adapt.
+            (self.spare_delay, self.batch_bytes_min) = (Duration::from_millis(5), 16 << 10);
+            self.changes_delays = true;
+        }
         self
+    }
+
+    /// Moves the machines: all together, all apart, or one away from the others.
+    pub(crate) fn change_delays(&mut self, rng: &mut SimRng) {
+        let (near, far) = (micros(rng, 50..=300), micros(rng, 500..=20_000));
+        let (usual, far_machine) = match rng.random_range(0..3) {
+            0 => (near, None),
+            1 => (far, None),
+            _ => (near, Some((rng.random_range(0..3), far))),
+        };
+        (self.latency, self.far_machine) = (usual..=usual * 3 / 2, far_machine);
     }
 }

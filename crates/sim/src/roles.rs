@@ -52,7 +52,7 @@ impl World {
                 format_max: self.programs.get(&me.node()).copied().unwrap_or_default(),
             },
         };
-        let mut proposer = Proposer::new(config, self.now, seed);
+        let mut proposer = Proposer::new(config, self.now, seed).adapting();
         if options.edits_file {
             proposer.set_file(self.listing_of(me.node()));
         }

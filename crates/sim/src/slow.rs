@@ -169,9 +169,9 @@ pub(crate) fn leases_expire_on_time() {
 }
 
 impl World {
-    /// The place of the leader among the three proposers.
+    /// The place of the leader among the proposers.
     pub(crate) fn leading_machine(&self) -> Option<u64> {
-        (0..3).find(|it| self.leads(node(PROPOSERS + it)))
+        (0..self.options.proposers).find(|it| self.leads(node(PROPOSERS + it)))
     }
 
     fn harm_volumes(&self, learner: u64, harm: Harm, place: impl Fn(usize) -> usize) {
@@ -183,7 +183,7 @@ impl World {
         }
     }
 
-    fn lose_machine_of(&mut self, learner: u64) {
+    pub(crate) fn lose_machine_of(&mut self, learner: u64) {
         for id in self.neighbours(node(learner)).into_iter().chain([node(learner)]) {
             self.lose(id);
         }

@@ -226,13 +226,25 @@ impl World {
         }
     }
 
-    fn read(&mut self, learner: NodeId, token: u64, is_probe: bool, rng: &mut SimRng) {
+    /// A read that arrives at its learner in this moment.
+    pub(crate) fn read_now(&mut self, learner: NodeId) -> OperationId {
+        let token = self.workload.draw(learner);
+        self.note_read(learner, token, false);
+        self.on_read(learner, token);
+        OperationId(token)
+    }
+
+    fn note_read(&mut self, learner: NodeId, token: u64, is_probe: bool) {
         let floor = self.oracle.answered();
         let keys_floor = self.keys.as_ref().map_or(Revision::FIRST, KvCallers::answered);
         self.workload.reads.insert(token, Read { floor, keys_floor, learner, is_probe });
         self.trace.note(self.now, Some(learner), (Kind::Reads, &[token]), || {
             format!("will read {token}")
         });
+    }
+
+    fn read(&mut self, learner: NodeId, token: u64, is_probe: bool, rng: &mut SimRng) {
+        self.note_read(learner, token, is_probe);
         let after = rng.random_range(self.options.latency.clone());
         self.schedule(after, Happening::Read { learner, token });
         if !is_probe {
@@ -273,6 +285,7 @@ impl World {
             self.on_keys_read(read.keys_floor, keys);
         }
         self.counters.reads += 1;
+        self.note_answer(OperationId(token), true);
         if read.is_probe {
             self.workload.probes_open = self.workload.probes_open.saturating_sub(1);
         }

@@ -34,6 +34,7 @@ mod fixture;
 pub mod gateway;
 pub mod journal;
 pub mod learner;
+mod least;
 pub mod log_file;
 #[doc(hidden)]
 pub mod machines;

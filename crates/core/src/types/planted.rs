@@ -591,6 +591,18 @@ bugs! {
     SendTooLate,
     /// Phase 1 is given up while slow disks write the promises.
     KeepShortPhase1,
+    /// Far from its quorum, a leader still sends one slot at a time, to one counting learner.
+    IgnoreDistance,
+    /// A near acceptor stays a spare while a far one gets each write at once.
+    WaitForFarAcceptor,
+    /// A round trip near the limit switches the leader's mode back and forth.
+    FlapWithDistance,
+    /// Far from its quorum, a learner still runs one round of reads at a time.
+    ReadInTurn,
+    /// A round also answers the reads that arrived after it began.
+    CountOlderRound,
+    /// A drill may write into the archive of the real cluster.
+    ArchiveTheDrill,
 }
 
 /// Whether `bug` is planted. In this build, no bug ever is.

@@ -35,7 +35,7 @@ use super::{
 use crate::disk::{Disk, SimStorage, part_of};
 use crate::kv::progress_does_not_fall_at_a_failover;
 use crate::rng::{Of, SimRng};
-use crate::{bulk, fleet, slow};
+use crate::{bulk, distance, fleet, slow};
 
 /// A case, and the bug that it shows.
 #[derive(Debug, Clone, Copy)]
@@ -287,12 +287,21 @@ pub const CASES: &[Case] = &[
     Case { bug: Bug::CallOutageDamage, play: archive::stores::throttling_is_no_damage },
     Case { bug: Bug::MixHistories, play: archive::stores::two_histories_need_a_choice },
     Case { bug: Bug::TryOneChain, play: archive::stores::the_furthest_chain_is_advised },
+    Case { bug: Bug::ArchiveTheDrill, play: archive::stores::a_drill_is_kept_out },
     Case { bug: Bug::TickAtOnce, play: bulk::puts_finish_beside_ticks_on_slow_disks },
     Case { bug: Bug::KeepEveryTick, play: slow::slow_disks_write_each_tick_once },
     Case { bug: Bug::RenewBehindWrites, play: bulk::leases_outlast_bulk_writes },
     Case { bug: Bug::IgnoreThroughput, play: bulk::leases_outlast_bulk_writes },
     Case { bug: Bug::SendTooLate, play: bulk::leases_outlast_bulk_writes },
     Case { bug: Bug::KeepShortPhase1, play: slow::a_leader_is_elected_on_slow_disks },
+    Case { bug: Bug::IgnoreDistance, play: distance::each_call_takes_one_round_trip },
+    Case { bug: Bug::WaitForFarAcceptor, play: distance::near_machines_do_not_wait_for_a_far_one },
+    Case {
+        bug: Bug::FlapWithDistance,
+        play: distance::a_round_trip_near_the_limit_changes_nothing,
+    },
+    Case { bug: Bug::ReadInTurn, play: distance::each_call_takes_one_round_trip },
+    Case { bug: Bug::CountOlderRound, play: distance::overlapping_reads_see_all_confirmed_writes },
 ];
 
 /// The bytes of a segment in which two large values have no room together.

@@ -6,7 +6,7 @@ use super::objects::{BASE, Download, next_part};
 use super::replay::next_slots;
 use super::{Bucket, Catalog, Head};
 use crate::backup::{Contents, MAGIC};
-use crate::types::{Epoch, Operation};
+use crate::types::{Bug, Epoch, Operation, planted};
 
 /// Ends the name of a cluster that only tries a restore.
 pub const DRILL: &str = "-drill";
@@ -35,15 +35,18 @@ impl Catalog {
     pub fn original_of(&self, own: &Head) -> Option<&Head> {
         let mut ends = self.spans.iter().flat_map(|it| &it.last);
         let is_new = self.spans.iter().all(|it| it.chain.cluster != own.tip.cluster);
-        ends.find(|other| is_new && is_copy(own, other))
+        ends.find(|other| is_new && is_copy(own, other) && !planted(Bug::ArchiveTheDrill))
     }
 }
 
 /// A drill says so. Any other copy was restored later, and its original has written on since.
 fn is_copy(own: &Head, other: &Head) -> bool {
+    // With etcd's flags, the name follows from the first members, so a restore may change it.
+    let are_namesakes =
+        own.name == other.name || [own, other].iter().all(|it| it.name.starts_with("etcd-"));
     let has_written_on = own.jumped_ms < other.at_ms && own.at_ms < other.at_ms + RUNNING_MS;
     own.name.ends_with(DRILL) && own.name != other.name
-        || own.name == other.name && own.jumped_ms > other.jumped_ms && has_written_on
+        || are_namesakes && own.jumped_ms > other.jumped_ms && has_written_on
 }
 
 fn epoch_of_base(base: &mut impl Read) -> Option<Epoch> {
@@ -83,6 +86,7 @@ mod tests {
         assert!(
             is_copy(&head("a-drill", 5000, 5001), &old) && is_copy(&head("a", 900, 1010), &old)
         );
+        assert!(is_copy(&head("etcd-2", 900, 1010), &head("etcd-1", 0, 1000)));
         // After a disaster, after a move, and two clusters that only share the archive.
         for own in [("a", 1005, 1010), ("a", 900, 1200), ("a", 0, 1010), ("b", 900, 1010)] {
             assert!(!is_copy(&head(own.0, own.1, own.2), &old), "{own:?}");

@@ -1,16 +1,18 @@
 //! Linearizable reads: each includes all writes confirmed before it, and none needs the leader.
 //! The learner asks a quorum of acceptors for their highest vote, delivers every slot through the
 //! highest answer, and then answers the reads. Reads that arrive during a round share the next one.
+//! If the quorum is far, that one does not wait for the end of the last.
 //!
 //! A learner that began with an empty directory makes one such read for itself. Until a read is
 //! answered it has not caught up, and must not answer stale reads either.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use crate::types::{AcceptorId, Bug, Index, Instant, Slot, Tally, planted};
 
 use super::{Effect, Learner, Outbound, ToAcceptor};
+use crate::paxos::least::{FAR, Least};
 use crate::paxos::state_machine::Jump;
 
 /// A round that begins within this time of the last one asks only the quorum that answered then. It
@@ -19,6 +21,12 @@ const QUORUM_TIMEOUT: Duration = Duration::from_millis(5);
 
 /// One round of so many asks all acceptors at once, to find the quickest ones again.
 const ASK_ALL_EVERY: u64 = 16;
+
+/// So many rounds begin within one round trip to a far quorum, at most.
+const OVERLAP_MAX: u32 = 16;
+
+/// The most rounds that wait for their answers.
+const ROUNDS_MAX: usize = 32;
 
 /// The number that the host uses for a waiting read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -33,6 +41,7 @@ struct Round {
     tokens: BTreeSet<ReadToken>,
     answers: Tally,
     highest: Slot,
+    began_at: Instant,
     resend_at: Instant,
 }
 
@@ -43,7 +52,9 @@ pub(super) struct Reads {
     /// Reads that arrived during a round. They need the next one, because this one may have asked
     /// the acceptors before they arrived.
     next_round: BTreeSet<ReadToken>,
-    round: Option<Round>,
+    /// The oldest first. Each also counts for the reads of all before it.
+    rounds: VecDeque<Round>,
+    round_time: Least,
     /// Who answered the last round, and when.
     last_quorum: Option<(Tally, Instant)>,
     /// Reads that wait until a slot is delivered.
@@ -57,7 +68,8 @@ impl Reads {
         Self {
             nonce,
             next_round: BTreeSet::new(),
-            round: None,
+            rounds: VecDeque::new(),
+            round_time: Least::default(),
             last_quorum: None,
             until_delivered: BTreeMap::new(),
             caught_up_at: Some(Slot::ZERO),
@@ -65,7 +77,7 @@ impl Reads {
     }
 
     pub(super) fn wait(&mut self, token: ReadToken) {
-        match &mut self.round {
+        match self.rounds.back_mut() {
             Some(round) if planted(Bug::ReadJoinsRound) => round.tokens.insert(token),
             Some(_) | None => self.next_round.insert(token),
         };
@@ -75,7 +87,7 @@ impl Reads {
     /// the new one, so all reads wait for a new round.
     pub(super) fn restart(&mut self) {
         self.last_quorum = None;
-        self.next_round.extend(self.round.take().into_iter().flat_map(|round| round.tokens));
+        self.next_round.extend(self.rounds.drain(..).flat_map(|round| round.tokens));
         if !planted(Bug::AnswerAtSeal) {
             let waiting = std::mem::take(&mut self.until_delivered);
             self.next_round.extend(waiting.into_values().flatten());
@@ -84,7 +96,7 @@ impl Reads {
 
     pub(super) fn forget(&mut self, token: ReadToken) {
         self.next_round.remove(&token);
-        if let Some(round) = &mut self.round {
+        for round in &mut self.rounds {
             round.tokens.remove(&token);
         }
         self.until_delivered.retain(|_, tokens| {
@@ -95,20 +107,30 @@ impl Reads {
 
     pub(super) fn waiting(&self) -> usize {
         self.next_round.len()
-            + self.round.as_ref().map_or(0, |round| round.tokens.len())
+            + self.rounds.iter().map(|round| round.tokens.len()).sum::<usize>()
             + self.until_delivered.values().map(BTreeSet::len).sum::<usize>()
             - usize::from(self.caught_up_at.is_none())
     }
 
     /// Repeats the question no later than at `resend_at`.
     pub(super) fn shorten_waits(&mut self, resend_at: Instant) {
-        if let Some(round) = &mut self.round {
+        for round in &mut self.rounds {
             round.resend_at = round.resend_at.min(resend_at);
         }
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
-        self.round.as_ref().map(|round| round.resend_at)
+        let resend_at = self.rounds.back()?.resend_at;
+        Some(self.next_round_at().map_or(resend_at, |at| at.min(resend_at)))
+    }
+
+    /// When the waiting reads get their round, unless they must wait for the end of another.
+    fn next_round_at(&self) -> Option<Instant> {
+        self.next_round.first()?;
+        let Some(last) = self.rounds.back() else { return Some(Instant::default()) };
+        let time = self.round_time.certain();
+        let overlaps = time >= FAR && self.rounds.len() < ROUNDS_MAX && !planted(Bug::ReadInTurn);
+        overlaps.then(|| last.began_at + time / OVERLAP_MAX)
     }
 
     /// Answers the reads that wait for `slot` or an earlier one.
@@ -154,13 +176,9 @@ impl Learner {
         self.reads.caught_up_at.is_some_and(|slot| slot <= self.durable)
     }
 
-    /// Starts a round for the waiting reads, unless there is one already or the epoch is not known
-    /// yet.
+    /// Starts a round for the waiting reads, if it is time and the epoch is known.
     pub(super) fn start_round(&mut self, now: Instant, out: &mut Vec<Effect>) {
-        let can_start = self.membership.is_some()
-            && self.reads.round.is_none()
-            && !self.reads.next_round.is_empty();
-        if !can_start {
+        if self.membership.is_none() || self.reads.next_round_at().is_none_or(|at| now < at) {
             return;
         }
         if planted(Bug::ReadWithoutRound) {
@@ -174,6 +192,7 @@ impl Learner {
             self.reads.last_quorum.take().filter(|(_, at)| now.since(*at) < QUORUM_TIMEOUT);
         let quorum = recent
             .map(|(quorum, _)| quorum)
+            .filter(|_| self.reads.round_time.certain() < FAR)
             .filter(|_| !self.reads.nonce.is_multiple_of(ASK_ALL_EVERY));
         let resend = self.config.settings.resend;
         let round = Round {
@@ -181,24 +200,22 @@ impl Learner {
             tokens: std::mem::take(&mut self.reads.next_round),
             answers: Tally::default(),
             highest: Slot::ZERO,
+            began_at: now,
             resend_at: now + quorum.map_or(resend, |_| resend.min(QUORUM_TIMEOUT)),
         };
         let is_asked = |acceptor| quorum.is_none_or(|quorum| quorum.contains(acceptor));
         self.ask_highest_votes(round.nonce, is_asked, out);
-        self.reads.round = Some(round);
+        self.reads.rounds.push_back(round);
     }
 
     pub(super) fn tick_round(&mut self, now: Instant, out: &mut Vec<Effect>) {
-        match self.reads.round.take() {
-            None => {}
-            Some(round) if round.tokens.is_empty() => {}
-            Some(mut round) => {
-                if now >= round.resend_at {
-                    round.resend_at = now + self.config.settings.resend;
-                    self.ask_highest_votes(round.nonce, |it| !round.answers.contains(it), out);
-                }
-                self.reads.round = Some(round);
-            }
+        if self.reads.rounds.iter().all(|round| round.tokens.is_empty()) {
+            self.reads.rounds.clear();
+        }
+        if let Some(round) = self.reads.rounds.back_mut().filter(|it| now >= it.resend_at) {
+            round.resend_at = now + self.config.settings.resend;
+            let Round { nonce, answers, .. } = *round;
+            self.ask_highest_votes(nonce, |it| !answers.contains(it), out);
         }
         self.start_round(now, out);
     }
@@ -212,22 +229,26 @@ impl Learner {
         out: &mut Vec<Effect>,
     ) {
         let Some(membership) = &self.membership else { return };
-        let Some(round) = &mut self.reads.round else { return };
-        if round.nonce != nonce || !round.answers.insert(acceptor) {
+        let mut rounds = self.reads.rounds.iter_mut().enumerate();
+        let Some((place, round)) = rounds.find(|(_, it)| it.nonce == nonce) else { return };
+        if !round.answers.insert(acceptor) {
             return;
         }
         round.highest = round.highest.max(slot).max(Jump::slot_for_reads(membership.epoch()));
         if !membership.quorum().is_phase1(&round.answers) && !planted(Bug::ReadFromOne) {
             return;
         }
-        let Some(round) = self.reads.round.take() else { return };
-        self.catch_up.aim(round.highest);
-        let until = if planted(Bug::ReadUndelivered) { Slot::ZERO } else { round.highest };
-        self.reads.until_delivered.entry(until).or_default().extend(round.tokens);
+        let Round { highest, answers, began_at, .. } = *round;
+        self.reads.round_time.add(now.since(began_at));
+        self.catch_up.aim(highest);
+        let until = if planted(Bug::ReadUndelivered) { Slot::ZERO } else { highest };
+        let ended = if planted(Bug::CountOlderRound) { self.reads.rounds.len() } else { place + 1 };
+        let waiting = self.reads.until_delivered.entry(until).or_default();
+        self.reads.rounds.drain(..ended).for_each(|round| waiting.extend(round.tokens));
         if let Some(log) = &self.log {
             self.reads.release(log.slot(), log.index(), out);
         }
-        self.reads.last_quorum = Some((round.answers, now));
+        self.reads.last_quorum = Some((answers, now));
         self.start_round(now, out);
     }
 

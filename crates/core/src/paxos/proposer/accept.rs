@@ -17,6 +17,10 @@ use crate::paxos::message::{
 };
 use crate::paxos::window::{self, Share, Window};
 
+/// With so much on its way, a leader is busy.
+const BUSY_COMMANDS: usize = 32;
+const BUSY_BYTES: usize = 64 << 10;
+
 #[derive(Debug)]
 struct InFlight {
     batch: Batch,
@@ -162,6 +166,12 @@ impl Leading {
 
     pub(super) fn in_flight(&self) -> usize {
         self.in_flight.len() + self.open.len()
+    }
+
+    /// Whether the load may keep the CPUs busy, with so many commands `queued`.
+    pub(super) fn is_busy(&self, queued: usize) -> bool {
+        let commands: usize = self.in_flight.values().map(|it| it.owners.len()).sum();
+        commands + queued >= BUSY_COMMANDS || self.window.bytes() >= BUSY_BYTES
     }
 
     /// The lowest slot that is not known to be chosen.
@@ -337,6 +347,7 @@ impl Proposer {
     /// Proposes batches until the window is full: first the values that phase 1 found, then
     /// commands from the queue.
     pub(super) fn propose(&mut self, now: Instant, out: &mut Vec<Effect>) {
+        let (is_far, overlaps) = (self.is_quorum_far(), self.overlaps_slots());
         let spare_delay = self.spare_delays().open;
         let Some(membership) = &self.membership else { return };
         let Phase::Leading(leading) = &mut self.phase else { return };
@@ -345,6 +356,7 @@ impl Proposer {
         let (settings, limits) =
             (&self.config.settings, (bytes_max, self.config.settings.batch_commands_max));
         while leading.in_flight.len() < settings.window_slots {
+            let ahead = if overlaps { 0 } else { leading.in_flight.len() };
             let (slot, taken) = if let Some(open) = leading.open.first_entry() {
                 if leading.window.bytes() >= window::BYTES_MAX {
                     return;
@@ -352,7 +364,7 @@ impl Proposer {
                 let (slot, batch) = open.remove_entry();
                 (slot, Taken { write_bytes: batch.len(), batch, owners: Vec::new() })
             } else if leading.is_closed()
-                || !self.queue.is_worth_a_slot(settings, leading.in_flight.len(), &leading.window)
+                || !self.queue.is_worth_a_slot(settings, ahead, &leading.window)
             {
                 return;
             } else {
@@ -369,7 +381,10 @@ impl Proposer {
                 votes: Tally::default(),
                 voters: 0,
                 owners,
-                learner: self.peers.counting_learner(membership.epoch(), &self.up),
+                learner: self
+                    .peers
+                    .counting_learner(membership.epoch(), &self.up)
+                    .filter(|_| !is_far),
                 sent_at: now,
                 share: leading.window.enter(now, write_bytes),
                 resends: Backoff::default(),
@@ -415,7 +430,7 @@ impl Proposer {
     /// How much later the spares get a request. It is never more than a heartbeat.
     pub(super) fn spare_delays(&self) -> Delays {
         let heartbeat = self.config.settings.heartbeat;
-        let open = self.config.settings.spare_delay.min(heartbeat);
+        let open = self.spare_delay().min(heartbeat);
         Delays { open, chosen: heartbeat.min(open * CHOSEN_DELAYS) }
     }
 
@@ -443,6 +458,9 @@ impl Proposer {
         leading.last_chosen = (vote.slot, now);
         leading.confirmed = leading.confirmed.max(vote.slot);
         let (votes, since) = (proposal.votes, proposal.sent_at);
+        if let Some(distance) = &mut self.distance {
+            distance.slot_time.add(now.since(since));
+        }
         if !spare_delay.is_zero() && leading.spares.is_front_late(&votes, since, now, spare_delay) {
             leading.spares.tell(membership.quorum(), out);
             leading.spares.choose(membership.quorum(), |acceptor| votes.contains(acceptor));

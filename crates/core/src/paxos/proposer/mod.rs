@@ -5,11 +5,13 @@
 //! `spares` are the acceptors that get phase-2 requests a little later. `stuck` tells learners
 //! what is chosen if they do not see the votes. `quota` sets the size of the store of keys.
 //! `file` keeps the log's record of the configuration file. `stalls` avoids needless elections.
-//! `calls` changes the table of machines. `submissions` fills the `queue`.
+//! `calls` changes the table of machines. `submissions` fills the `queue`. `distance` adapts
+//! phase 2 to the round trips.
 
 mod accept;
 mod calls;
 mod change;
+mod distance;
 mod election;
 mod file;
 mod format;
@@ -41,6 +43,7 @@ use crate::types::{
 use self::accept::Leading;
 pub use self::calls::Calling;
 pub use self::change::{ChangeMembers, ChangeRefusal, ChangeStatus, Members};
+use self::distance::Distance;
 pub use self::election::HandOverRefusal;
 use self::file::Files;
 use self::format::Formats;
@@ -197,6 +200,7 @@ pub enum Effect {
 }
 
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "a proposer has only one")]
 enum Phase {
     /// The epoch is not known yet.
     Forming(Formation),
@@ -255,6 +259,7 @@ pub struct Proposer {
     lost_leader_at: Option<Instant>,
     deposed_at: Option<Instant>,
     stalls: Stalls,
+    distance: Option<Distance>,
     heard: BTreeMap<AcceptorId, Instant>,
     queue: Queue,
     /// Requests to the keys that wait a moment, until their format version is in force.
@@ -369,6 +374,7 @@ impl Proposer {
             lost_leader_at: None,
             deposed_at: None,
             stalls: Stalls::default(),
+            distance: None,
             heard: BTreeMap::new(),
             submitted: BTreeMap::new(),
             nonce,
@@ -409,6 +415,7 @@ impl Proposer {
 
     /// Ends a round of inputs. Proposes the queued commands, in one batch if possible.
     pub fn flush(&mut self, now: Instant, out: &mut Vec<Effect>) {
+        self.probe(now, out);
         self.advance_change(now, out);
         self.admit_early(now, out);
         self.propose(now, out);
@@ -570,6 +577,7 @@ impl Proposer {
             }
             ToProposer::LeaderAlive { acceptor, nonce, led, promised } => {
                 self.hear(acceptor, now);
+                self.on_echo(now, acceptor, nonce);
                 self.on_led(now, acceptor, nonce, led, promised, out);
             }
             ToProposer::HeartbeatAck { acceptor, ballot, pressure } => {

@@ -2,7 +2,7 @@
 //! history.
 
 use bytes::Bytes;
-use paxosd_core::backup::archive::{ArchiveError, Target};
+use paxosd_core::backup::archive::{ArchiveError, Catalog, DRILL, Target};
 use paxosd_core::types::Slot;
 use rand::RngExt as _;
 
@@ -87,6 +87,17 @@ pub(in crate::model) fn two_histories_need_a_choice() {
         }
         assert!(ends.contains(&lost) && ends.contains(&world.cluster.log), "a history is lost");
     }
+}
+
+pub(in crate::model) fn a_drill_is_kept_out() {
+    let mut world = World::new(1);
+    world.write_chain(2);
+    let catalog = Catalog::read(&world.bucket).expect("the bucket works");
+    let mut head = catalog.spans.iter().find_map(|it| it.last.clone()).expect("it has a chain");
+    head.tip.cluster ^= 1;
+    assert!(catalog.original_of(&head).is_none(), "a restored cluster gets no archive");
+    head.name.push_str(DRILL);
+    assert!(catalog.original_of(&head).is_some(), "a drill writes into the real archive");
 }
 
 pub(in crate::model) fn the_furthest_chain_is_advised() {
