@@ -34,7 +34,7 @@ use crate::plan::tables::{
 };
 use crate::reports::{chart, document, list};
 use crate::results::{Results, write_json};
-use crate::runs::{failover, growth, kubernetes, members, rounds, store};
+use crate::runs::{distance, failover, growth, kubernetes, members, rounds, store};
 use crate::systems::programs::root;
 
 /// The document that the figures go into.
@@ -63,6 +63,11 @@ fn run(options: &Options) -> Result<()> {
         let target = Target::of(options, "members")?;
         let changes = members::measure(options, runs)?;
         return target.show(&reports::members::markdown(&changes), &changes);
+    }
+    if !options.distance.is_empty() {
+        let target = Target::of(options, "distance")?;
+        let measured = distance::measure(options)?;
+        return target.show(&reports::distance::markdown(&measured), &measured);
     }
     if options.keys {
         return keys(options);

@@ -1,10 +1,16 @@
 //! The command line.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{ArgGroup, Parser};
 
 use crate::plan::system::Product;
+
+fn round_trip(text: &str) -> Result<Duration, &'static str> {
+    let ms = text.parse::<f64>().ok().filter(|it| (0.0..=1000.0).contains(it));
+    ms.map(|it| Duration::from_secs_f64(it / 1000.0)).ok_or("write a number from 0 to 1000")
+}
 
 /// Loads paxosd, etcd and ZooKeeper in turn on this machine, and sets their figures side by side.
 #[derive(Debug, Parser)]
@@ -67,6 +73,27 @@ pub(crate) struct Options {
         conflicts_with_all = ["cells", "rounds", "seconds", "failover", "from"]
     )]
     pub(crate) members: Option<u32>,
+    /// Measures instead puts and gets with these round trips between the machines, in milliseconds.
+    #[arg(
+        long,
+        value_name = "MS,MS",
+        value_delimiter = ',',
+        value_parser = round_trip,
+        conflicts_with_all = [
+            "cells", "baseline", "failover", "members", "grown", "keys", "kubernetes", "large",
+            "ten", "three", "from"
+        ]
+    )]
+    pub(crate) distance: Vec<Duration>,
+    /// With --distance: how much longer each sync takes.
+    #[arg(long, value_name = "MS", default_value_t = 2, requires = "distance")]
+    pub(crate) sync_ms: u64,
+    /// With --distance: the size of a value.
+    #[arg(long, value_name = "BYTES", default_value_t = 128, requires = "distance")]
+    pub(crate) put_bytes: usize,
+    /// With --distance: how many lone puts each machine gets.
+    #[arg(long, value_name = "PUTS", default_value_t = 15, requires = "distance")]
+    pub(crate) lone_puts: usize,
     /// Measures instead what paxosd does at its beginning and with so many values: latencies,
     /// memory, disk, restarts, and a learner that starts from nothing.
     #[arg(

@@ -2,6 +2,7 @@
 
 pub(crate) mod baseline;
 pub(crate) mod chart;
+pub(crate) mod distance;
 pub(crate) mod document;
 pub(crate) mod failover;
 pub(crate) mod growth;

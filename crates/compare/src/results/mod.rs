@@ -1,5 +1,6 @@
 //! What was measured, as the file of results keeps it, and what the rounds come to together.
 
+pub(crate) mod distance;
 pub(crate) mod failover;
 pub(crate) mod growth;
 pub(crate) mod kubernetes;

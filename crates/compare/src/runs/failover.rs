@@ -89,7 +89,7 @@ async fn happen(cluster: &Cluster, event: Event) -> Result<u32> {
     Ok(leader)
 }
 
-fn send(signal: Signal, process: u32) -> Result<()> {
+pub(super) fn send(signal: Signal, process: u32) -> Result<()> {
     let pid = i32::try_from(process).ok().and_then(Pid::from_raw);
     let pid = pid.with_context(|| format!("{process} is no process"))?;
     kill_process(pid, signal).with_context(|| format!("send a signal to process {process}"))

@@ -1,5 +1,6 @@
 //! The measurements. Each starts systems, puts loads on them, and collects the results.
 
+pub(crate) mod distance;
 pub(crate) mod failover;
 pub(crate) mod growth;
 pub(crate) mod kubernetes;

@@ -1,5 +1,6 @@
 //! The systems: how each is found, started with its nodes on this machine, asked, and stopped.
 
+pub(crate) mod distant;
 mod etcd;
 pub(crate) mod kubernetes;
 mod machines;

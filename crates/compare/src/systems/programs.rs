@@ -48,6 +48,9 @@ impl Programs {
         let mut programs = Self { baseline: baseline.transpose()?, ..Self::default() };
         let mut missing = Missing::default();
         missing.look("setpriv", SETPRIV_PACKAGES);
+        if !options.distance.is_empty() {
+            missing.look("strace", "strace");
+        }
         for product in products {
             match product {
                 Product::Paxosd => match find_paxosd(options.paxosd.as_deref()) {

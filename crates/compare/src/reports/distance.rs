@@ -1,0 +1,55 @@
+//! The latency between distant machines, as a table.
+
+use std::collections::BTreeSet;
+
+use super::text::{Markdown, bewares, environment, or_dash};
+use crate::plan::tables::PAIR;
+use crate::results::Spread;
+use crate::results::distance::{Call, Distances};
+use crate::units::{as_f64, ms};
+
+const ROWS: [(Call, &str); 5] = [
+    (Call::LonePut, "lone put"),
+    (Call::SteadyPut, "200 puts a second"),
+    (Call::SteadyGet, "get beside those"),
+    (Call::CrowdedPut, "put of 24 callers"),
+    (Call::Pause, "pause when the leader hangs"),
+];
+
+/// All of it, as Markdown.
+pub(crate) fn markdown(measured: &Distances) -> String {
+    let Distances { conditions, sync_ms, samples } = measured;
+    let mut table = Markdown::new(["round trip", "call", "at", "paxosd", "etcd", "ratio"]);
+    for round_trip_us in samples.iter().map(|it| it.round_trip_us).collect::<BTreeSet<_>>() {
+        for ((call, title), (place, at)) in
+            ROWS.into_iter().flat_map(|row| [(row, (0, "a follower")), (row, (1, "the leader"))])
+        {
+            let [ours, theirs] = PAIR.map(|system| {
+                let its = samples
+                    .iter()
+                    .filter(|it| (it.round_trip_us, it.system) == (round_trip_us, system));
+                let times = its.filter_map(|it| *it.medians_us.get(&call)?.get(place)?);
+                Spread::of(times.collect()).map(|it| it.median)
+            });
+            if ours.or(theirs).is_some() {
+                table.row([
+                    format!("{} ms", as_f64(round_trip_us) / 1000.0),
+                    title.to_owned(),
+                    at.to_owned(),
+                    or_dash(ours, ms),
+                    or_dash(theirs, ms),
+                    or_dash(ours.zip(theirs), |(ours, theirs)| format!("**{:.2}**", ours / theirs)),
+                ]);
+            }
+        }
+    }
+    format!(
+        "Measured on {} by `cargo compare --distance` ({}). Three members run with etcd's flags \
+         and default settings. Proxies delay their bytes, and each sync takes {sync_ms} ms more. \
+         The times are medians, and a lower ratio is better.{}\n\n{}",
+        conditions.date,
+        environment(conditions),
+        bewares(&conditions.machine),
+        table.text,
+    )
+}
