@@ -1,12 +1,20 @@
 //! `paxosd status`: prints the state of all nodes, and which one is the leader.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 use paxosd_config::Env;
+use paxosd_survey::Cluster;
+use serde::Deserialize;
 
 use super::args::{StatusArgs, StatusFormat};
 use super::endpoint::Nodes;
 use super::exit::{Exit, Failure};
 use super::survey::{check_writes, headline, records, remarks, state_of, strangers, table};
 use super::{machines, output};
+
+/// How long the leader may take to tell its round trips.
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Prints the state of all nodes. The exit code says whether the cluster takes writes.
 pub(super) async fn status(args: StatusArgs, env: &Env) -> Result<(), Failure> {
@@ -19,7 +27,8 @@ pub(super) async fn status(args: StatusArgs, env: &Env) -> Result<(), Failure> {
             let is_by_node = args.nodes || cluster.machines.is_empty();
             let table = if is_by_node { table } else { machines::table };
             output::line(&format!("{headline}\n\n{}", table(&cluster, colour, width)))?;
-            for remark in strangers(&cluster).into_iter().chain(remarks(&cluster)) {
+            let distance = round_trips(&nodes, &cluster).await;
+            for remark in distance.into_iter().chain(strangers(&cluster)).chain(remarks(&cluster)) {
                 output::line(&output::wrapped(&remark, width))?;
             }
         }
@@ -36,4 +45,23 @@ pub(super) async fn status(args: StatusArgs, env: &Env) -> Result<(), Failure> {
         StatusFormat::Lines => output::bytes(records(&cluster).as_bytes())?,
     }
     check_writes(&cluster)
+}
+
+/// A line with the round trips of the leader, if one takes a millisecond or more.
+async fn round_trips(nodes: &Nodes, cluster: &Cluster) -> Option<String> {
+    #[derive(Deserialize)]
+    struct State {
+        round_trips_us: BTreeMap<String, u32>,
+    }
+
+    let at = &nodes.named(&cluster.leader.as_ref()?.name).ok()?.monitor;
+    let path = at.path("/view-logs?limit=0&brief=true&typed=true");
+    let reply = nodes.client.get(&at.address, &path, TIMEOUT).await.ok()?;
+    let times = serde_json::from_slice::<State>(&reply.body).ok()?.round_trips_us;
+    let shown = times.iter().map(|(name, us)| {
+        let machine = cluster.machines.iter().find(|it| it.nodes.contains(name));
+        format!("{} {:.1} ms", machine.map_or(name, |it| &it.name), f64::from(*us) / 1000.0)
+    });
+    let line = format!("Round trips from the leader: {}.", shown.collect::<Vec<_>>().join(", "));
+    times.values().any(|us| *us >= 1000).then(|| output::printable(&line).into_owned())
 }

@@ -131,6 +131,8 @@ pub(super) struct State {
     pub(super) join_marker: Option<String>,
     /// Whether an epoch has removed its machine.
     pub(super) is_removed: Option<bool>,
+    /// From a proposer to each acceptor that it reaches.
+    pub(super) round_trips_us: BTreeMap<String, u64>,
     /// The hosts whose lookups take seconds there.
     pub(super) slow_names: Vec<String>,
     /// How long ago its process last received damaged bytes.

@@ -140,6 +140,17 @@ fn links_that_die_behind_a_proxy_are_dialled_again() {
     assert!(["m1", "m2", "m3"].iter().any(|it| group.site.log(it).contains("the peer is silent")));
 }
 
+#[test]
+fn status_and_the_metrics_show_the_round_trips() {
+    let (group, _relays) = Group::behind(|_, _| Duration::from_millis(10));
+    let url = group.url(group.members[0].port);
+    group.site.wait_for(&format!("status --url {url}"), "Round trips from the leader: m1 ");
+    group.site.wait_until(&format!("get proposer1 /metrics --url {url}"), |text| {
+        let name = "paxosd_round_trip_seconds{to=\"acceptor2\"} ";
+        text.lines().find_map(|it| it.strip_prefix(name)?.parse().ok()) >= Some(0.02)
+    });
+}
+
 fn wait_for_a_put(group: &Group) {
     let put = || group.members[0].server(&group.site).ask("/v3/kv/put", &json!({ "key": "YQ==" }));
     group.site.wait("a put works", || put()["error"].is_null());

@@ -133,6 +133,7 @@ impl AdminService {
     fn with_delays(&self, state: Fields) -> Fields {
         state
             .with("sync_ms", &self.shared.metrics.sync_time().as_millis())
+            .with("round_trips_us", &self.shared.metrics.round_trips().micros())
             .with("slow_names", &RESOLVER.slow_names())
             .with("link_damage_age_s", &damaged_records().map(|(_, age)| age.as_secs()))
     }

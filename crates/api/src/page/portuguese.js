@@ -219,6 +219,10 @@ export const FINDINGS = {
         `${all(nodes)} encontrou arquivos danificados.`,
         "O nó se repara sozinho. Se isto durar, `paxosd why` diz o que fazer.",
     ],
+    leader_far: (nodes, value) => [
+        `O líder ${all(nodes)} está a ${value} ms de um quórum. Outro nó está bem mais perto.`,
+        "`paxosd why` mostra o comando que troca o líder.",
+    ],
     host_unresolved: (nodes) => [
         `O DNS não resolve o endereço de ${all(nodes)}, ou demora segundos.`,
         "Verifique `host` na configuração, e o DNS. `paxosd why` mostra o nome.",

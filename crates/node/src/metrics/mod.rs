@@ -40,6 +40,8 @@ pub use self::etcd::etcd_text;
 pub use self::files::FileMetrics;
 #[doc(hidden)]
 pub use self::grpc::{CountedCall, GrpcMetrics};
+#[doc(hidden)]
+pub use self::network::RoundTrips;
 pub use self::watches::WatchMetrics;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -91,6 +93,7 @@ pub struct Metrics {
     journal_turn: Durations,
     disk_sync: Durations,
     last_syncs: LastSyncs,
+    round_trips: RoundTrips,
     turn_records: Histogram,
     dropped: Counter,
     repeated_changes: Counter,
@@ -190,6 +193,7 @@ impl Metrics {
             journal_turn: Durations::new(),
             disk_sync: Durations::new(),
             last_syncs: LastSyncs::default(),
+            round_trips: RoundTrips::default(),
             turn_records: Histogram::new(exponential_buckets(1.0, 4.0, 8)),
             dropped: Counter::default(),
             repeated_changes: Counter::default(),
@@ -269,7 +273,7 @@ impl Metrics {
         metrics.gauges.register(&mut registry);
         metrics.capacity.register(&mut registry);
         metrics.files.register(&mut registry);
-        registry.register_collector(Box::new(network::NetworkMetrics));
+        registry.register_collector(Box::new(network::NetworkMetrics(metrics.round_trips.clone())));
         LazyLock::force(&process::STARTED_S);
         Self { registry: Arc::new(registry), ..metrics }
     }
@@ -310,6 +314,12 @@ impl Metrics {
             all.observe(took.as_secs_f64());
             last.observe(took);
         }
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn round_trips(&self) -> &RoundTrips {
+        &self.round_trips
     }
 
     /// The time of the quicker one of the last two syncs, if they are recent.

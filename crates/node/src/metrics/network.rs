@@ -1,6 +1,8 @@
 //! Metrics about the network between the nodes. They are read when somebody asks.
 
+use std::collections::BTreeMap;
 use std::fmt;
+use std::time::Duration;
 
 use paxosd_http::link::damaged_records;
 use paxosd_http::resolver::RESOLVER;
@@ -8,9 +10,26 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
+use tokio::sync::watch;
 
 #[derive(Debug)]
-pub(super) struct NetworkMetrics;
+pub(super) struct NetworkMetrics(pub(super) RoundTrips);
+
+/// The round trips from a proposer to the acceptors, by their names. Clones share them.
+#[derive(Debug, Clone, Default)]
+pub struct RoundTrips(watch::Sender<BTreeMap<String, Duration>>);
+
+impl RoundTrips {
+    pub(crate) fn set(&self, all: impl Iterator<Item = (String, Duration)>) {
+        self.0.send_replace(all.collect());
+    }
+
+    /// In microseconds.
+    #[must_use]
+    pub fn micros(&self) -> BTreeMap<String, u128> {
+        self.0.borrow().iter().map(|(name, time)| (name.clone(), time.as_micros())).collect()
+    }
+}
 
 impl Collector for NetworkMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
@@ -20,6 +39,12 @@ impl Collector for NetworkMetrics {
         let damaged = ConstCounter::new(damaged_records().map_or(0, |(count, _)| count));
         put("link_checksum_errors", "Damaged records that this process has received.", &damaged)?;
         let slow = ConstGauge::new(i64::try_from(RESOLVER.slow_names().len()).unwrap_or(i64::MAX));
-        put("slow_names", "Host names whose lookups take seconds.", &slow)
+        put("slow_names", "Host names whose lookups take seconds.", &slow)?;
+        let (name, help) = ("round_trip_seconds", "The least recent round trip to an acceptor.");
+        let mut family = encoder.encode_descriptor(name, help, None, slow.metric_type())?;
+        self.0.0.borrow().iter().try_for_each(|(to, time)| {
+            ConstGauge::new(time.as_secs_f64())
+                .encode(family.encode_family(&[("to", to.as_str())])?)
+        })
     }
 }

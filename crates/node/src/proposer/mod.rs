@@ -16,7 +16,7 @@ use paxosd_core::paxos::proposer::{
     ProposerConfig, ProposerSettings, ProposerStatus,
 };
 use paxosd_core::types::{
-    Epoch, EpochId, FormatVersion, Incarnation, Instant, LearnerId, ProposerId, Role,
+    AcceptorId, Epoch, EpochId, FormatVersion, Incarnation, Instant, LearnerId, ProposerId, Role,
 };
 use tokio::sync::{mpsc, oneshot};
 
@@ -153,7 +153,8 @@ pub fn start(shared: &Arc<Shared>, inbox: mpsc::Receiver<Input<ToProposer, Call>
         settings: settings_of(&config),
     };
     let mut proposer = Proposer::new(proposer_config, now, shared.random_seed())
-        .with_command_bytes_max(config.command_bytes_max());
+        .with_command_bytes_max(config.command_bytes_max())
+        .adapting();
     proposer.set_file(config.listing());
     let task = Task {
         shared: shared.clone(),
@@ -240,6 +241,15 @@ impl Task {
                 self.proposer.step(now, proposer::Input::LinkDown(node), &mut self.out);
             }
             Input::Call(Call::Status(reply)) => {
+                // Whoever reports them asks for the status first.
+                let config = self.shared.config();
+                let named = |(id, time): (AcceptorId, _)| {
+                    Some((config.node(id.node())?.name.clone(), time))
+                };
+                self.shared
+                    .metrics
+                    .round_trips()
+                    .set(self.proposer.round_trips().filter_map(named));
                 super::answer(reply, self.proposer.status(now));
             }
             Input::Call(Call::Members(reply)) => {

@@ -5,16 +5,48 @@ use std::collections::BTreeSet;
 use super::words::{all_of, argument};
 use super::{Findings, Kind, Picture, finding};
 use crate::ask::{AskedNode, State};
-use crate::cluster::Finding;
+use crate::cluster::{Finding, Severity};
 use crate::hosts;
 
 /// For how long damaged bytes are worth a warning.
 const DAMAGE_RECENT_S: u64 = 600;
 
+/// It is no [`Kind`], because a new variant would break programs that match all of them.
+const LEADER_FAR: &str = "leader_far";
+
+/// A smaller gain is not worth another leader.
+const GAIN_MS_MIN: u64 = 5;
+
 impl Picture<'_> {
     pub(super) fn network(&self, found: &mut Findings) {
         found.certain.extend(self.slow_names());
         found.certain.extend(self.damaged_bytes());
+        found.doubtful.extend(self.far_leader());
+    }
+
+    /// Another proposer is much nearer to a quorum.
+    fn far_leader(&self) -> Option<Finding> {
+        let to_quorum_ms = |node: &AskedNode| {
+            let mut times: Vec<u64> = node.state()?.round_trips_us.values().copied().collect();
+            times.sort_unstable();
+            Some(times.get(self.quorum.need.checked_sub(1)?)? / 1000)
+        };
+        let leader = self.nodes.iter().find(|it| Some(it.target.id) == self.leader)?;
+        let others = self.nodes.iter().filter(|it| it.is_healthy());
+        let (best, near_ms) =
+            others.filter_map(|it| Some((it, to_quorum_ms(it)?))).min_by_key(|it| it.1)?;
+        let far_ms = to_quorum_ms(leader).filter(|ms| *ms >= 2 * near_ms + GAIN_MS_MIN)?;
+        let (far, near) = (&leader.target.name, &best.target.name);
+        Some(Finding {
+            kind: LEADER_FAR.to_owned(),
+            severity: Severity::Info,
+            nodes: vec![far.clone()],
+            text: format!(
+                "The leader {far} is {far_ms} ms from a quorum, and {near} only {near_ms} ms."
+            ),
+            advice: format!("For quicker writes, run `paxosd members lead {}`.", argument(best)),
+            value: Some(far_ms),
+        })
     }
 
     fn slow_names(&self) -> Option<Finding> {

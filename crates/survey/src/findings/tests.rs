@@ -533,3 +533,17 @@ fn nobody_is_told_to_add_an_acceptor_that_an_edit_has_just_removed() {
     let advice = only(&nodes).advice;
     assert!(advice.starts_with("If you have removed acceptor3, stop acceptor3. Otherwise `paxosd"));
 }
+
+#[test]
+fn a_leader_far_from_the_others_should_hand_over() {
+    let measured = |nodes, name, ms: [u64; 3]| {
+        let times = (1..).zip(ms).map(|(at, ms)| (format!("acceptor{at}"), 1000 * ms));
+        with(nodes, name, |it| {
+            it.answer.as_mut().unwrap().state.round_trips_us = times.clone().collect()
+        })
+    };
+    let far = measured(healthy(), "proposer1", [0, 40, 41]);
+    assert_eq!(found(&measured(far.clone(), "proposer2", [40, 0, 30])), []);
+    let finding = only(&measured(far, "proposer2", [40, 0, 1]));
+    assert!(finding.value == Some(40) && finding.advice.contains("lead proposer2"), "{finding:?}");
+}
