@@ -127,6 +127,7 @@ impl Load {
             left.into_iter().eq((0..clients).map(lease)),
             "the wrong leases are left: {self:?}"
         );
+        assert!(recovers(&mut world), "a quick cluster still refuses puts: {self:?}");
         assert_eq!(world.oracle.violation(), None, "{self:?}");
         puts
     }
@@ -156,6 +157,16 @@ impl Caller {
         }
         false
     }
+}
+
+/// Whether a burst of puts succeeds, once links and disks have been quick for a while.
+fn recovers(world: &mut World) -> bool {
+    (world.options.bandwidth, world.options.sync) = (None, BULK.sync..=BULK.sync);
+    world.run_for(PERIOD * 2);
+    let put = Request::Txn(Txn::of(vec![Op::Put(Put::new("bulk", vec![b'x'; 20_000]))]));
+    let asked = [(); 60].map(|()| world.ask(node(CLIENTS + 1), &put));
+    world.run_for(Duration::from_secs(1));
+    asked.into_iter().all(|id| world.take_answer(id).is_some_and(|(_, is_applied)| is_applied))
 }
 
 fn lease(number: u64) -> LeaseId {

@@ -21,6 +21,9 @@ const REGIONS: Duration = Duration::from_millis(40);
 /// The leader notices another distance within this time.
 const ADAPT: Duration = Duration::from_secs(8);
 
+/// A learner needs so many reads for that.
+const ROUNDS: u32 = 32;
+
 /// The median time of each kind of call, at the leader's machine and at another one. A sync takes
 /// 2 ms. A get counts from its learner on.
 ///
@@ -81,6 +84,7 @@ pub(crate) fn overlapping_reads_see_all_confirmed_writes() {
     let leader = world.leading_machine().expect("the cluster works");
     let far = (leader + 1) % 3;
     world.options.far_machine = Some((far, REGIONS));
+    world.adapt();
     for _ in 0..500 {
         world.append(node(CLIENTS + leader), 80);
         world.run_for(Duration::from_millis(7));
@@ -93,7 +97,14 @@ pub(crate) fn overlapping_reads_see_all_confirmed_writes() {
 impl World {
     fn set_round_trip(&mut self, span: Duration) {
         (self.options.latency, self.options.sync) = (span / 2..=span / 2, SYNC..=SYNC);
-        self.run_for(ADAPT);
+        self.adapt();
+    }
+
+    fn adapt(&mut self) {
+        for _ in 0..ROUNDS {
+            self.learners().into_iter().for_each(|it| _ = self.read_now(it.node()));
+            self.run_for(ADAPT / ROUNDS);
+        }
     }
 
     /// So many callers put at the machine `place`, each as soon as it has its last answer.

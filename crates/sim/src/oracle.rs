@@ -627,8 +627,9 @@ impl Oracle {
         outcomes: &[(CommandId, Outcome)],
     ) {
         // The requests of learners have no outcome.
-        let commands = delivered.batch.commands().filter(|it| {
-            !matches!(it, Ok(it) if it.id.session.is_by_hand() && matches!(it.operation, Operation::Keys { .. }))
+        let commands = delivered.batch.commands().filter(|command| {
+            let by_hand = command.as_ref().ok().filter(|it| it.id.session.is_by_hand());
+            !by_hand.is_some_and(|it| matches!(it.operation, Operation::Keys { .. }))
         });
         for (command, &(name, outcome)) in commands.zip(outcomes) {
             let ballot = Some(delivered.ballot);

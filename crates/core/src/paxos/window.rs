@@ -25,7 +25,7 @@ const FIRST_BYTES: usize = 2 * BYTES_MIN;
 /// The largest window without a recent measurement.
 const UNMEASURED_BYTES: usize = 1 << 20;
 
-/// How long a measurement is recent.
+/// How long a measurement counts, at least.
 const RECENT: Duration = Duration::from_secs(2);
 
 /// A measurement vouches for this many times its bytes. Links let short bursts pass quickly.
@@ -52,11 +52,11 @@ pub(super) struct Window {
     bytes: usize,
     limit: usize,
     /// When the last write was answered, or the first one was sent after a pause.
-    progress_at: Instant,
+    progress_at: Option<Instant>,
     /// How long small writes take.
     latency: Duration,
-    /// The last backlog: its bytes, how long it took, and when it ended.
-    measured: (usize, Duration, Instant),
+    /// The last backlog: its bytes, how long it took, and until when that counts.
+    measured: Option<(usize, Duration, Instant)>,
 }
 
 /// The share of one write in a window.
@@ -69,8 +69,7 @@ pub(super) struct Share {
 
 impl Default for Window {
     fn default() -> Self {
-        let (progress_at, latency) = Default::default();
-        let measured = (BYTES_MAX, latency, progress_at);
+        let (progress_at, latency, measured) = Default::default();
         Self { bytes: 0, limit: FIRST_BYTES, progress_at, latency, measured }
     }
 }
@@ -93,30 +92,31 @@ impl Window {
 
     /// A write of this size is sent for the first time.
     pub(super) fn enter(&mut self, now: Instant, bytes: usize) -> Share {
-        if self.bytes == 0 {
-            self.progress_at = now;
-        }
-        if now.since(self.measured.2) > RECENT {
+        let since = self.progress_at.filter(|_| self.bytes > 0).unwrap_or(now);
+        self.progress_at = Some(since);
+        if self.measured.take_if(|(.., until)| *until < now).is_some() {
             self.limit = self.limit.min(UNMEASURED_BYTES);
         }
         self.bytes += bytes;
-        Share { bytes, backlog: Some((self.bytes.max(SMALL_BYTES), self.progress_at)) }
+        Share { bytes, backlog: Some((self.bytes.max(SMALL_BYTES), since)) }
     }
 
     /// The write with `share` has its answer.
     pub(super) fn measure(&mut self, now: Instant, share: Share) {
-        self.progress_at = now;
+        self.progress_at = Some(now);
         let Some((bytes, since)) = share.backlog else { return };
         let took = now.since(since);
         if bytes <= BYTES_MIN {
-            self.latency = took.min(self.latency * 2 + LATENCY_STEP).min(LATENCY_MAX);
+            // If the smallest window is slow too, a still smaller one would not help.
+            let most = if self.limit == BYTES_MIN { took } else { self.latency * 2 + LATENCY_STEP };
+            self.latency = took.min(most).min(LATENCY_MAX);
         }
         if bytes > SMALL_BYTES {
             let fitting =
                 bytes.saturating_mul(millis(BACKLOG + self.latency)) / millis(took).max(1);
             let proven = UNMEASURED_BYTES.max(bytes * GROWTH_MAX);
             self.limit = fitting.min(proven).clamp(BYTES_MIN, BYTES_MAX);
-            self.measured = (bytes, took, now);
+            self.measured = Some((bytes, took, now + RECENT.max(took * 2)));
         }
     }
 
@@ -125,9 +125,16 @@ impl Window {
         self.bytes -= share.bytes;
     }
 
+    /// The writes with these `shares` have lost their leader or their link. The time of that outage
+    /// says nothing about the throughput.
+    pub(super) fn interrupt<'s>(&mut self, shares: impl Iterator<Item = &'s mut Share>) {
+        self.progress_at = None;
+        shares.for_each(|it| it.backlog = None);
+    }
+
     /// How long the backlog will take with so many `more` bytes, as far as that was measured.
     pub(super) fn time_with(&self, more: usize) -> Duration {
-        let (bytes, took, _) = self.measured;
+        let Some((bytes, took, _)) = self.measured else { return Duration::ZERO };
         let percent = (self.bytes + more).min(bytes) * 100 / bytes;
         took * u32::try_from(percent).unwrap_or(100) / 100
     }
@@ -143,13 +150,6 @@ impl Window {
             return usual;
         }
         usual.max(BACKLOG_TIMEOUT_MAX.min(self.time_with(0) * 2))
-    }
-}
-
-impl Share {
-    /// The write has lost its leader or its link, so its time will say nothing.
-    pub(super) const fn interrupt(&mut self) {
-        self.backlog = None;
     }
 }
 
@@ -176,7 +176,19 @@ mod tests {
         assert_eq!(settle(|bytes| bytes / 1000), BYTES_MAX);
         assert!((499_000..501_000).contains(&settle(|bytes| bytes * 2)));
         assert_eq!(settle(|_| 1_600_000), BYTES_MAX);
-        window.enter(now + RECENT * 2, 0);
+        window.enter(now + RECENT * 3, 0);
         assert_eq!(window.room(), UNMEASURED_BYTES, "the link may have changed meanwhile");
+        assert_eq!(window.time_with(BYTES_MAX), Duration::ZERO);
+    }
+
+    #[test]
+    fn an_outage_is_no_measurement() {
+        let (mut window, end) = (Window::default(), Instant::default() + 15 * RECENT);
+        let mut before = window.enter(Instant::default(), BYTES_MIN);
+        window.interrupt([&mut before].into_iter());
+        for share in [before, window.enter(end, BYTES_MIN)] {
+            window.measure(end, share);
+            assert_eq!(window.time_with(0), Duration::ZERO);
+        }
     }
 }

@@ -779,7 +779,7 @@ impl Gateway {
     }
 
     fn send_all(&mut self) {
-        self.open.values_mut().flat_map(|it| &mut it.share).for_each(Share::interrupt);
+        self.window.interrupt(self.open.values_mut().flat_map(|it| &mut it.share));
         let sendable = |request: &Request| request.purpose != Purpose::Unknown;
         let all = self.open.iter().filter(|(_, request)| sendable(request)).map(|(&it, _)| it);
         self.unsent.extend(all);

@@ -798,7 +798,10 @@ fn a_large_write_that_was_never_sent_is_certainly_not_applied() {
     let told = done(&lab.pass(TIMEOUT));
     assert!(told.contains(&(sent_one, unknown(None))), "{told:?}");
     assert!(told.contains(&(held, not_applied(Some(RejectReason::Busy)))));
-    let next = lab.write_now(&long);
+    // Its bytes may still be on their way, until its cancellation is answered.
+    let cancellation = sent(&lab.seen).last().unwrap().commands.last().unwrap().id;
+    assert!(sent(&lab.write_now("1")).is_empty());
+    let next = lab.notify(cancellation, Outcome::TargetNotApplied);
     assert!(operations(&next).iter().any(|it| matches!(it, Operation::Write { .. })));
 }
 
@@ -808,17 +811,19 @@ fn a_waiting_large_write_is_not_sent_just_before_its_deadline() {
     let long = "1".repeat(lab.gateway.window.room());
     let (first, held) = (lab.write(&long), lab.write(&long));
     lab.pass(TIMEOUT - RETRY / 8);
-    assert!(sent(&lab.notify(first, applied(1))).is_empty());
-    let told = done(&lab.pass(RETRY));
-    assert_eq!(told, [(held, not_applied(Some(RejectReason::Busy)))]);
+    let effects = lab.notify(first, applied(1));
+    assert!(sent(&effects).is_empty());
+    assert_eq!(done(&effects)[1..], [(held, not_applied(Some(RejectReason::Busy)))]);
 }
 
 #[test]
 fn a_large_write_is_sent_again_less_and_less_often() {
     let mut lab = Lab::open();
-    lab.write(&"1".repeat(LARGE_BYTES + 1));
-    lab.pass(8 * RETRY);
-    assert_eq!(sent(&lab.seen).len(), 4);
+    let long = values(&[&"1".repeat(LARGE_BYTES + 1)]);
+    lab.gateway.submit(at(0), long, None, at(100 * RETRY)).unwrap();
+    lab.flush();
+    let [early, late] = [(); 2].map(|()| sent(&lab.pass(32 * RETRY)).len());
+    assert!(early > late && late == 2, "{early} and {late}");
 }
 
 #[test]

@@ -41,7 +41,9 @@ struct Round {
     tokens: BTreeSet<ReadToken>,
     answers: Tally,
     highest: Slot,
+    /// When it began, and the last slot that was delivered then.
     began_at: Instant,
+    delivered: Slot,
     resend_at: Instant,
 }
 
@@ -86,7 +88,7 @@ impl Reads {
     /// The learner has left its epoch. Answers of the old acceptors do not cover what is written in
     /// the new one, so all reads wait for a new round.
     pub(super) fn restart(&mut self) {
-        self.last_quorum = None;
+        (self.last_quorum, self.round_time) = Default::default();
         self.next_round.extend(self.rounds.drain(..).flat_map(|round| round.tokens));
         if !planted(Bug::AnswerAtSeal) {
             let waiting = std::mem::take(&mut self.until_delivered);
@@ -201,6 +203,7 @@ impl Learner {
             answers: Tally::default(),
             highest: Slot::ZERO,
             began_at: now,
+            delivered: self.delivered_slot(),
             resend_at: now + quorum.map_or(resend, |_| resend.min(QUORUM_TIMEOUT)),
         };
         let is_asked = |acceptor| quorum.is_none_or(|quorum| quorum.contains(acceptor));
@@ -238,8 +241,11 @@ impl Learner {
         if !membership.quorum().is_phase1(&round.answers) && !planted(Bug::ReadFromOne) {
             return;
         }
-        let Round { highest, answers, began_at, .. } = *round;
-        self.reads.round_time.add(now.since(began_at));
+        let Round { highest, answers, began_at, delivered, .. } = *round;
+        // Beside writes, acceptors answer only after a sync. That makes no near quorum a far one.
+        if highest <= delivered || self.reads.round_time.so_far().is_none_or(|it| it >= FAR) {
+            self.reads.round_time.add(now.since(began_at));
+        }
         self.catch_up.aim(highest);
         let until = if planted(Bug::ReadUndelivered) { Slot::ZERO } else { highest };
         let ended = if planted(Bug::CountOlderRound) { self.reads.rounds.len() } else { place + 1 };

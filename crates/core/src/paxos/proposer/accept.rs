@@ -348,14 +348,14 @@ impl Proposer {
     /// commands from the queue.
     pub(super) fn propose(&mut self, now: Instant, out: &mut Vec<Effect>) {
         let (is_far, overlaps) = (self.is_quorum_far(), self.overlaps_slots());
-        let spare_delay = self.spare_delays().open;
+        let (spare_delay, slots_max) = (self.spare_delays().open, self.window_slots());
         let Some(membership) = &self.membership else { return };
         let Phase::Leading(leading) = &mut self.phase else { return };
         let fits = if planted(Bug::OverfillBatch) { usize::MAX } else { self.command_bytes_max };
         let bytes_max = self.config.settings.batch_bytes_max.min(fits);
         let (settings, limits) =
             (&self.config.settings, (bytes_max, self.config.settings.batch_commands_max));
-        while leading.in_flight.len() < settings.window_slots {
+        while leading.in_flight.len() < slots_max {
             let ahead = if overlaps { 0 } else { leading.in_flight.len() };
             let (slot, taken) = if let Some(open) = leading.open.first_entry() {
                 if leading.window.bytes() >= window::BYTES_MAX {
@@ -375,16 +375,14 @@ impl Proposer {
             let Taken { batch, owners, write_bytes } = taken;
             leading.ids.extend(owners.iter().map(|&(_, id)| id));
             let ballot = leading.ballot;
+            let learner = self.peers.counting_learner(membership.epoch(), &self.up);
             let proposal = InFlight {
                 digest: batch.digest(),
                 batch,
                 votes: Tally::default(),
                 voters: 0,
                 owners,
-                learner: self
-                    .peers
-                    .counting_learner(membership.epoch(), &self.up)
-                    .filter(|_| !is_far),
+                learner: learner.filter(|_| !is_far),
                 sent_at: now,
                 share: leading.window.enter(now, write_bytes),
                 resends: Backoff::default(),
@@ -458,7 +456,7 @@ impl Proposer {
         leading.last_chosen = (vote.slot, now);
         leading.confirmed = leading.confirmed.max(vote.slot);
         let (votes, since) = (proposal.votes, proposal.sent_at);
-        if let Some(distance) = &mut self.distance {
+        if let Some(distance) = self.distance.as_mut().filter(|_| !leading.is_busy(0)) {
             distance.slot_time.add(now.since(since));
         }
         if !spare_delay.is_zero() && leading.spares.is_front_late(&votes, since, now, spare_delay) {

@@ -1,4 +1,4 @@
-//! Measures the round trips to the acceptors, and decides where saving messages costs too much time.
+//! Measures the round trips to the acceptors, and decides where saving messages costs time.
 //!
 //! A probe is the question whether a leader lives, which a witness answers without its disk. Safety
 //! does not depend on any of this: it only changes when messages go, and to whom.
@@ -14,9 +14,13 @@ use crate::types::{AcceptorId, Bug, Instant, planted};
 /// The time between two probes, unless the last one was surprisingly slow.
 const PERIOD: Duration = Duration::from_secs(5);
 
-/// The defaults of the two settings that adapt. Any other value is the operator's choice.
+/// The defaults of the settings that adapt. Any other value is the operator's choice.
 const USUAL_SPARE_DELAY: Duration = Duration::from_millis(5);
 const USUAL_BATCH_BYTES_MIN: usize = 16 << 10;
+const USUAL_WINDOW_SLOTS: usize = 8;
+
+/// Far from its quorum, a leader may have a slot in flight for each millisecond, up to so many.
+const WINDOW_SLOTS_MAX: u8 = 32;
 
 /// A round trip matters if a slot takes at most so many times as long.
 const SLOT_ROUND_TRIPS_MAX: u32 = 4;
@@ -27,8 +31,10 @@ pub(super) struct Distance {
     paths: BTreeMap<AcceptorId, Path>,
     /// When the next probe of any path is due.
     probe_at: Instant,
-    /// The time from a proposal to its quorum: a round trip and a sync.
+    /// The time from a proposal to its quorum without load: a round trip and a sync.
     pub(super) slot_time: Least,
+    /// The round trip to the nearest quorum.
+    to_quorum: Duration,
     /// Whether any acceptor is far, and whether each quorum has a far one.
     is_any_far: bool,
     is_quorum_far: bool,
@@ -79,6 +85,17 @@ impl Proposer {
         self.is_quorum_far() && self.config.settings.batch_bytes_min == USUAL_BATCH_BYTES_MIN
     }
 
+    /// How many slots may be in flight.
+    pub(super) fn window_slots(&self) -> usize {
+        match (self.config.settings.window_slots, &self.distance) {
+            (USUAL_WINDOW_SLOTS, Some(distance)) if self.overlaps_slots() => {
+                let ms = u8::try_from(distance.to_quorum.as_millis()).unwrap_or(u8::MAX);
+                USUAL_WINDOW_SLOTS.max(ms.min(WINDOW_SLOTS_MAX).into())
+            }
+            (chosen, _) => chosen,
+        }
+    }
+
     /// Sends the probes that are due. Heartbeats wake each proposer, so this needs no timer.
     pub(super) fn probe(&mut self, now: Instant, out: &mut Vec<Effect>) {
         let Some(distance) = self.distance.as_mut().filter(|it| it.probe_at <= now) else { return };
@@ -112,7 +129,8 @@ impl Proposer {
         // Under load, a probe waits for CPUs. Then more messages would only add to the load.
         if !is_busy || path.round_trip.so_far().is_none_or(|it| it >= FAR) {
             path.round_trip.add(took);
-            if took >= FAR.max(path.round_trip.certain() * 2) {
+            let known = path.round_trip.certain();
+            if took >= FAR && (known < FAR || took >= known * 2) {
                 path.probe_at = now;
             }
         }
@@ -133,7 +151,9 @@ impl Proposer {
             *is_far = counted.is_some_and(|it| it >= FAR && it * SLOT_ROUND_TRIPS_MAX >= slot_time);
         };
         judge(&mut distance.is_any_far, times.last());
-        judge(&mut distance.is_quorum_far, times.get(membership.quorum().phase2() - 1));
+        let to_quorum = times.get(membership.quorum().phase2() - 1);
+        judge(&mut distance.is_quorum_far, to_quorum);
+        distance.to_quorum = to_quorum.copied().unwrap_or_default();
     }
 
     fn paths(&self) -> impl Iterator<Item = (AcceptorId, Least)> {

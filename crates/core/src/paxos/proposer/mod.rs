@@ -441,7 +441,7 @@ impl Proposer {
             Phase::Forming(formation) => Some(formation.ask_at),
             Phase::Following { ask_at } => Some(*ask_at),
             Phase::Asking { until, repeat_at, .. } => Some(repeat_at.unwrap_or(*until).min(*until)),
-            Phase::Preparing(preparing) => Some(preparing.deadline(self.config.settings.heartbeat)),
+            Phase::Preparing(preparing) => Some(preparing.deadline()),
             Phase::Leading(leading) => Some(leading.deadline(self.spare_delays())),
             Phase::Left => None,
         }

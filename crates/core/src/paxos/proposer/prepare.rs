@@ -49,13 +49,15 @@ pub(super) struct Preparing {
     resend_at: Instant,
     give_up_at: Instant,
     heartbeat_at: Instant,
+    /// When to see again whether the witnesses answer.
+    look_at: Instant,
     /// How often it has gone on waiting, because only the disks were silent.
     extensions: Backoff<3>,
 }
 
 impl Preparing {
-    pub(super) fn deadline(&self, heartbeat: Duration) -> Instant {
-        self.resend_at.min(self.give_up_at).min(self.heartbeat_at.max(self.began_at + heartbeat))
+    pub(super) fn deadline(&self) -> Instant {
+        self.resend_at.min(self.give_up_at).min(self.look_at)
     }
 
     /// Makes sure that the next resend, the end of phase 1 and the next heartbeat are no later than
@@ -69,6 +71,7 @@ impl Preparing {
         self.resend_at = self.resend_at.min(resend_at);
         self.give_up_at = self.give_up_at.min(give_up_at);
         self.heartbeat_at = self.heartbeat_at.min(heartbeat_at);
+        self.look_at = self.look_at.min(heartbeat_at);
     }
 
     fn wanted_from(&self, acceptor: AcceptorId) -> Option<Slot> {
@@ -86,7 +89,12 @@ impl Preparing {
         }
     }
 
-    fn announce(&self, out: &mut Vec<Effect>) {
+    /// Sends the witnesses a heartbeat, at most one in each `period`.
+    fn announce(&mut self, now: Instant, period: Duration, out: &mut Vec<Effect>) {
+        if now < self.heartbeat_at {
+            return;
+        }
+        self.heartbeat_at = now + period;
         let heartbeat = |&to| Outbound::Witness(to, ToWitness::Heartbeat { ballot: self.ballot });
         out.extend(self.asked.iter().map(heartbeat).map(Effect::Send));
     }
@@ -218,6 +226,7 @@ impl Proposer {
             resend_at: now + self.config.settings.resend,
             give_up_at: now + self.timeout(),
             heartbeat_at: now,
+            look_at: now + self.config.settings.heartbeat,
             extensions: Backoff::default(),
         };
         out.push(Effect::Event(Event::Prepares { ballot, from_slot }));
@@ -227,8 +236,8 @@ impl Proposer {
         self.phase = Phase::Preparing(preparing);
     }
 
-    /// Witnesses answer without a disk. While a quorum of them does, the promises are probably being
-    /// written, and a new ballot would only wait behind them.
+    /// Witnesses answer without a disk. While a quorum of them does, the promises are probably
+    /// being written, and a new ballot would only wait behind them.
     pub(super) fn tick_preparing(&mut self, now: Instant, out: &mut Vec<Effect>) {
         let ProposerSettings { heartbeat, timeout, resend, .. } = self.config.settings;
         let missing = self.missing(now);
@@ -249,10 +258,10 @@ impl Proposer {
                 preparing.resend_to(acceptor, out);
             }
         }
-        if age >= heartbeat && now >= preparing.heartbeat_at {
-            preparing.heartbeat_at = now + heartbeat;
+        if now >= preparing.look_at {
+            preparing.look_at = now + heartbeat;
             if (is_answered || age < timeout) && may_wait && !planted(Bug::SucceedInSilence) {
-                preparing.announce(out);
+                preparing.announce(now, heartbeat, out);
             }
         }
     }
@@ -297,11 +306,7 @@ impl Proposer {
         let give_up_at = now + self.timeout();
         let Phase::Preparing(preparing) = &mut self.phase else { return };
         preparing.give_up_at = give_up_at;
-        if now < preparing.heartbeat_at {
-            return;
-        }
-        preparing.heartbeat_at = now + self.config.settings.heartbeat;
-        preparing.announce(out);
+        preparing.announce(now, self.config.settings.heartbeat, out);
     }
 
     /// The time of day, in milliseconds since 1970.

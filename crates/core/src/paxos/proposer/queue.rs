@@ -25,6 +25,8 @@ pub(super) type Owner = (Source, CommandId);
 pub(super) struct Queue {
     urgent: Lane,
     writes: Lane,
+    /// Whether urgent commands have left no room for the first write in the last batch.
+    is_write_due: bool,
     ids: BTreeSet<CommandId>,
     commands_max: usize,
     bytes_max: usize,
@@ -47,7 +49,7 @@ pub(super) struct Taken {
 impl Queue {
     pub(super) fn new(commands_max: usize, bytes_max: usize) -> Self {
         let (urgent, writes, ids) = Default::default();
-        Self { urgent, writes, ids, commands_max, bytes_max }
+        Self { urgent, writes, is_write_due: false, ids, commands_max, bytes_max }
     }
 
     /// Changes the limits. Commands that are already in the queue stay.
@@ -110,7 +112,7 @@ impl Queue {
     }
 
     /// Takes the next batch: urgent commands, and then the writes that fit into `window`. Only its
-    /// first command may exceed the limits.
+    /// first command may exceed the limits. If one batch cannot have both lanes, they take turns.
     pub(super) fn take_batch(
         &mut self,
         (bytes_max, commands_max): (usize, usize),
@@ -134,9 +136,12 @@ impl Queue {
             }
             taken
         };
-        take(&mut self.urgent, usize::MAX);
         let first = self.writes.next_bytes().filter(|bytes| window.has_room_for(*bytes));
+        if first.is_none() || !self.is_write_due {
+            take(&mut self.urgent, usize::MAX);
+        }
         let write_bytes = take(&mut self.writes, window.room().max(first.unwrap_or(0)));
+        self.is_write_due = first.is_some() && write_bytes == 0;
         Taken { batch: builder.finish(), owners, write_bytes }
     }
 
@@ -176,4 +181,23 @@ pub(super) fn by_source(
         sorted.entry(source).or_default().push(id);
     }
     sorted
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::paxos::fixture::node;
+    use crate::types::{Sequence, SessionId};
+
+    #[test]
+    fn urgent_commands_do_not_starve_a_write_that_fills_a_batch() {
+        let owner = |session, it| ((node(1), it), CommandId { session, sequence: Sequence(it) });
+        let mut queue = Queue::new(10, 1000);
+        queue.push(owner(SessionId::first_of([1; 16]), 1), vec![0; 100].into()).unwrap();
+        let written = [1, 2, 3].map(|number| {
+            queue.push(owner(SessionId::by_hand(1), number), vec![0].into()).unwrap();
+            queue.take_batch((100, 10), &Window::default()).write_bytes
+        });
+        assert_eq!((written, queue.len()), ([0, 100, 0], 0));
+    }
 }

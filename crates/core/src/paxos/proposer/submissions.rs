@@ -72,7 +72,7 @@ impl Proposer {
     }
 
     /// A learner proposes that time has passed, or that history is old. Nobody waits for the
-    /// outcome, so a command that finds no place is dropped. The learner proposes another one later.
+    /// outcome, so a command that finds no place is dropped. The learner proposes another later.
     pub(super) fn on_tick(&mut self, now: Instant, source: Source, commands: Vec<Submission>) {
         if !self.reads_keys() || self.refuses_commands(now).is_some() {
             return;

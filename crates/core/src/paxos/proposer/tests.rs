@@ -789,11 +789,9 @@ fn few_slots_are_in_flight_if_their_batches_are_large() {
         lab.submit(number, &[write(1, number, &[&long])]);
     }
     assert_eq!((lab.status().in_flight, lab.status().queued), (2, 2));
+    // The window grows, because this slot was quick.
     lab.choose(1);
-    assert_eq!((lab.status().in_flight, lab.status().queued), (2, 1));
-    lab.choose(2);
-    lab.choose(3);
-    assert_eq!((lab.status().in_flight, lab.status().queued), (1, 0));
+    assert_eq!((lab.status().in_flight, lab.status().queued), (3, 0));
 }
 
 #[test]
@@ -1367,8 +1365,8 @@ fn phase_1_continues_while_pages_arrive_and_sends_heartbeats() {
         let before = lab.seen.len();
         lab.tell(page(4, ballot, number, &[(number, ballot_of_old(), "x")], Some(number + 1)));
         let heartbeat = Outbound::Witness(acceptor(4), ToWitness::Heartbeat { ballot });
-        assert!(lab.seen[before..].contains(&Effect::Send(heartbeat)));
         lab.pass(TIMEOUT / 2);
+        assert!(lab.seen[before..].contains(&Effect::Send(heartbeat)));
     }
     assert!(lab.status().in_election);
     assert_eq!(lab.ballot(), ballot);
