@@ -19,6 +19,8 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(6);
 #[derive(Debug, Default)]
 pub(super) struct Lookups {
     failed: BTreeSet<String>,
+    /// Their lookups still run.
+    hanging: BTreeSet<String>,
     /// These have resolved, but too late for the survey.
     late: BTreeSet<String>,
 }
@@ -29,17 +31,19 @@ impl Lookups {
         let (mut lookups, known) = (JoinSet::new(), RESOLVER.slow_names());
         for host in silent.map(|it| it.target.ask_at.host.clone()).collect::<BTreeSet<_>>() {
             let wait = if known.contains(&host) { TIMEOUT } else { LOOKUP_TIMEOUT };
-            lookups.spawn(async move {
-                (matches!(timeout(wait, RESOLVER.resolve(&host, 0)).await, Ok(Ok(_))), host)
-            });
+            lookups.spawn(async move { (timeout(wait, RESOLVER.resolve(&host, 0)).await, host) });
         }
         let (results, mut found) = (lookups.join_all().await, Self::default());
-        for (has_resolved, host) in results {
-            if !has_resolved {
-                found.failed.insert(host);
-            } else if !known.contains(&host) && RESOLVER.slow_names().contains(&host) {
-                found.late.insert(host);
-            }
+        let slow = RESOLVER.slow_names();
+        for (result, host) in results {
+            match result {
+                Err(_) => found.hanging.insert(host),
+                Ok(Err(_)) => found.failed.insert(host),
+                Ok(Ok(_)) if slow.contains(&host) && !known.contains(&host) => {
+                    found.late.insert(host)
+                }
+                Ok(Ok(_)) => continue,
+            };
         }
         found
     }
@@ -51,7 +55,8 @@ impl Lookups {
 
     /// A node that could not be called does not count as hung.
     pub(super) fn excuse(&self, mut nodes: Vec<AskedNode>) -> Vec<AskedNode> {
-        for node in nodes.iter_mut().filter(|it| self.failed.contains(&it.target.ask_at.host)) {
+        let uncalled = &self.failed | &self.hanging;
+        for node in nodes.iter_mut().filter(|it| uncalled.contains(&it.target.ask_at.host)) {
             if matches!(node.answer, Err(Silence::Mute)) {
                 node.answer = Err(Silence::Down);
             }
@@ -61,7 +66,7 @@ impl Lookups {
 
     pub(super) fn finding(&self, nodes: &[AskedNode]) -> Option<Finding> {
         let text = match self.failed.len() {
-            0 => return slow(&self.late, nodes),
+            0 => return slow(&(&self.late | &self.hanging), nodes),
             1 => format!("The host {} does not resolve.", joined(&self.failed)),
             _ => format!("The hosts {} do not resolve.", joined(&self.failed)),
         };

@@ -232,9 +232,9 @@ fn readers_go_on_after_a_restore_unless_it_took_values_from_them() {
         for mut reader in [late, waiting, client.values(3).after_request(&lost)] {
             assert_eq!(next(&mut reader).err(), Some(ErrorKind::ListReplaced));
         }
-        let history = raw::get(port, "/read").json()["history"].clone();
+        let history = runtime.block_on(client.read(None, None)).unwrap().history.clone().unwrap();
         let watch = raw::call(port, "HEAD", "/watch", &[], b"");
-        assert_eq!(json!(watch.header("paxos-history")), history);
+        assert_eq!(watch.header("paxos-history"), Some(&*history));
         if !skip.is_empty() {
             let gone = raw::get(port, "/watch?from=3").problem(410, "Value deleted");
             assert_eq!(gone["skipped"]["first_index"], 2);

@@ -10,9 +10,9 @@ use crate::token;
 pub(crate) fn new_flags(list: &str, is_drill: bool) -> Result<String, Failure> {
     let token = token::secret();
     let mut lines = vec![
-        "Give each member an empty --data-dir, and these flags in place of the old ones.\nThe token \
-         is a secret. Keep the other flags, but on another host, change\n--advertise-client-urls \
-         and the URLs at which it listens."
+        "Give each member an empty --data-dir, and these flags in place of the old ones.\n\
+         The token is a secret. Keep the other flags. But on another host, change\n\
+         --advertise-client-urls, the certificates, and the URLs at which it listens."
             .to_owned(),
     ];
     let mut members: Vec<(&str, Url)> = Vec::new();

@@ -576,7 +576,10 @@ mod tests {
         // The text of `/metrics` leaves out a metric with labels until it has a value.
         let registries = format!("{:?} {:?}", metrics.registry, process::measured());
         let names = registries.split("Descriptor { name: \"").skip(1);
-        let in_code = names.filter_map(|rest| rest.split('"').next()).map(stem);
+        let in_code = names.filter_map(|rest| rest.split('"').next());
+        let text = metrics.text();
+        let collected = text.split("# TYPE paxosd_").skip(1).filter_map(|it| it.split(' ').next());
+        let in_code = in_code.chain(collected).map(stem);
 
         let page = read(PAGE);
         let rows = rows(&page, &["metric"]);
