@@ -65,6 +65,8 @@ pub(super) struct Share {
     bytes: usize,
     /// The bytes up to its end, and since when they have been on their way.
     backlog: Option<(usize, Instant)>,
+    /// Whether it has entered the smallest window.
+    is_of_smallest: bool,
 }
 
 impl Default for Window {
@@ -98,7 +100,8 @@ impl Window {
             self.limit = self.limit.min(UNMEASURED_BYTES);
         }
         self.bytes += bytes;
-        Share { bytes, backlog: Some((self.bytes.max(SMALL_BYTES), since)) }
+        let backlog = Some((self.bytes.max(SMALL_BYTES), since));
+        Share { bytes, backlog, is_of_smallest: self.limit == BYTES_MIN }
     }
 
     /// The write with `share` has its answer.
@@ -106,11 +109,16 @@ impl Window {
         self.progress_at = Some(now);
         let Some((bytes, since)) = share.backlog else { return };
         let took = now.since(since);
-        if bytes <= BYTES_MIN {
+        let most = if share.is_of_smallest && bytes <= BYTES_MIN {
             // If the smallest window is slow too, a still smaller one would not help.
-            let most = if self.limit == BYTES_MIN { took } else { self.latency * 2 + LATENCY_STEP };
-            self.latency = took.min(most).min(LATENCY_MAX);
-        }
+            took
+        } else if bytes <= SMALL_BYTES && self.bytes <= BYTES_MIN {
+            self.latency * 2 + LATENCY_STEP
+        } else {
+            // It has waited for other writes, also for later ones in the same message.
+            self.latency
+        };
+        self.latency = took.min(most).min(LATENCY_MAX);
         if bytes > SMALL_BYTES {
             let fitting =
                 bytes.saturating_mul(millis(BACKLOG + self.latency)) / millis(took).max(1);
@@ -137,6 +145,11 @@ impl Window {
         let Some((bytes, took, _)) = self.measured else { return Duration::ZERO };
         let percent = (self.bytes + more).min(bytes) * 100 / bytes;
         took * u32::try_from(percent).unwrap_or(100) / 100
+    }
+
+    /// For how long the writes in flight have had no answer.
+    pub(super) fn silence(&self, now: Instant) -> Duration {
+        self.progress_at.map_or(Duration::ZERO, |at| now.since(at))
     }
 
     /// The silence that the backlog and slow disks can explain. A broken link does not wait for it.
@@ -179,6 +192,16 @@ mod tests {
         window.enter(now + RECENT * 3, 0);
         assert_eq!(window.room(), UNMEASURED_BYTES, "the link may have changed meanwhile");
         assert_eq!(window.time_with(BYTES_MAX), Duration::ZERO);
+    }
+
+    #[test]
+    fn the_first_writes_of_a_long_message_do_not_look_like_slow_syncs() {
+        let (mut window, now) = (Window::default(), Instant::default());
+        for share in [FIRST_BYTES / 8; 8].map(|bytes| window.enter(now, bytes)) {
+            window.measure(now + BACKLOG * 2, share);
+            window.leave(share);
+        }
+        assert_eq!(window.room(), FIRST_BYTES / 2);
     }
 
     #[test]
