@@ -53,6 +53,29 @@ pub(crate) fn each_call_takes_one_round_trip() {
     }
 }
 
+pub(crate) fn a_value_crosses_to_each_machine_once() {
+    const BYTES: usize = 100_000;
+    let mut world = World::calm(Layout::ThreeMachines);
+    world.set_round_trip(REGIONS);
+    let leader = world.leading_machine().expect("the cluster works");
+    let counts = world.count(|world| {
+        world.append(node(CLIENTS + leader), BYTES);
+        world.run_for(10 * REGIONS);
+    });
+    assert_eq!(counts.bytes_sent / BYTES, 2, "a value crosses the network too often");
+}
+
+/// A round trip takes longer than the election timeout.
+pub(crate) fn continents_elect_a_leader() {
+    let mut world = World::calm(Layout::ThreeMachines);
+    world.set_round_trip(10 * REGIONS);
+    world.run_for(ADAPT);
+    world.lose_machine_of(LEARNERS + world.leading_machine().expect("a far cluster has a leader"));
+    world.run_for(ADAPT);
+    let leader = world.leading_machine().expect("a far cluster elects another leader");
+    assert!(world.in_turn(leader, 1) < 11 * REGIONS, "a far cluster does not keep its leader");
+}
+
 /// The far machine has taken the place of the near one, while that restarted.
 pub(crate) fn near_machines_do_not_wait_for_a_far_one() {
     let mut world = World::calm(Layout::ThreeMachines);

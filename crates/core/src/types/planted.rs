@@ -603,6 +603,10 @@ bugs! {
     CountOlderRound,
     /// A drill may write into the archive of the real cluster.
     ArchiveTheDrill,
+    /// A learner fetches a value that it has, while the votes are on their way.
+    FetchOwnValue,
+    /// A proposer gives up on answers that need a long round trip.
+    ElectOnlyNearby,
 }
 
 /// Whether `bug` is planted. In this build, no bug ever is.

@@ -300,6 +300,8 @@ pub const CASES: &[Case] = &[
         bug: Bug::FlapWithDistance,
         play: distance::a_round_trip_near_the_limit_changes_nothing,
     },
+    Case { bug: Bug::FetchOwnValue, play: distance::a_value_crosses_to_each_machine_once },
+    Case { bug: Bug::ElectOnlyNearby, play: distance::continents_elect_a_leader },
     Case { bug: Bug::ReadInTurn, play: distance::each_call_takes_one_round_trip },
     Case { bug: Bug::CountOlderRound, play: distance::overlapping_reads_see_all_confirmed_writes },
 ];

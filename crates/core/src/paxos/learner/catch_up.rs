@@ -18,6 +18,9 @@ const WAIT_FACTOR_MAX: u32 = 8;
 /// After so many fetches, each kind of source was asked.
 const FETCHES_PER_ROUND: usize = 4;
 
+/// Votes that the leader awaits too may take so many times the wait for a page.
+const VOTES_RESENDS: u32 = 2;
+
 /// After each page of a long lag, the learner pauses for this many times as long as the page took.
 /// So both learners have most of their time for new writes.
 const PAUSE_FACTOR: u32 = 15;
@@ -351,6 +354,15 @@ impl Learner {
             && next_page.is_none()
     }
 
+    /// Whether it has the next value, and the leader still waits for the votes too. A fetch would
+    /// bring that value again from each acceptor.
+    fn awaits_only_votes(&self) -> bool {
+        let next = self.delivered_slot().next();
+        self.catch_up.unchosen.is_some_and(|it| it <= next)
+            && self.leader.is_some_and(|ballot| self.votes.has_value(next, ballot))
+            && !planted(Bug::FetchOwnValue)
+    }
+
     pub(super) fn tick_catch_up(&mut self, now: Instant, out: &mut Vec<Effect>) {
         let Some(target) = self.lag_through() else { return };
         if let Some((at, learner)) = self.catch_up.pace.next_page
@@ -366,7 +378,9 @@ impl Learner {
             && (self.catch_up.is_stranded || !is_arriving);
         if now >= self.catch_up.fetch_at {
             self.catch_up.fetch_at = now + self.config.settings.gap;
-            if (stuck >= self.config.settings.gap || self.lacks_inherited()) && !is_arriving {
+            let LearnerSettings { gap, resend, .. } = self.config.settings;
+            let wait = if self.awaits_only_votes() { resend * VOTES_RESENDS } else { gap };
+            if (stuck >= wait || self.lacks_inherited()) && !is_arriving {
                 self.fetch(now, out);
             }
             self.catch_up.inherited = Slot::ZERO;

@@ -57,6 +57,11 @@ impl Votes {
         self.add_bytes(bytes);
     }
 
+    /// Whether it has the value that `ballot` has proposed for `slot`.
+    pub(super) fn has_value(&self, slot: Slot, ballot: Ballot) -> bool {
+        self.slots.get(&slot).and_then(|it| it.get(&ballot)).is_some_and(|it| it.batch.is_some())
+    }
+
     /// Takes the chosen batch of `slot`, and forgets everything else about the slot. Returns `None`
     /// if no quorum is known for it yet, or if its value has not arrived.
     pub(super) fn take_chosen(&mut self, slot: Slot, quorum: &Quorum) -> Option<(Ballot, Batch)> {

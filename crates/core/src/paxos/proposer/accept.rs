@@ -527,7 +527,7 @@ impl Proposer {
 
     pub(super) fn tick_leading(&mut self, now: Instant, out: &mut Vec<Effect>) {
         self.finish_draining(now, out);
-        let timeout = self.election_timeout(now);
+        let timeout = self.election_timeout(now) + self.allowance();
         let Some(membership) = &self.membership else { return };
         let Phase::Leading(leading) = &mut self.phase else { return };
         if now < leading.heartbeat_at {

@@ -25,6 +25,9 @@ const WINDOW_SLOTS_MAX: u8 = 32;
 /// A round trip matters if a slot takes at most so many times as long.
 const SLOT_ROUND_TRIPS_MAX: u32 = 4;
 
+/// A longer round trip needs a longer timeout in the configuration.
+const ALLOWANCE_MAX: Duration = Duration::from_secs(1);
+
 /// What a proposer knows about its distance from the acceptors.
 #[derive(Debug, Default)]
 pub(super) struct Distance {
@@ -71,6 +74,12 @@ impl Proposer {
         self.distance.as_ref().is_some_and(|it| it.is_quorum_far) && !planted(Bug::IgnoreDistance)
     }
 
+    /// How much longer than its timeout a proposer waits for the answers of a quorum.
+    pub(super) fn allowance(&self) -> Duration {
+        let distance = self.distance.as_ref().filter(|_| !planted(Bug::ElectOnlyNearby));
+        distance.map_or(Duration::ZERO, |it| it.to_quorum.min(ALLOWANCE_MAX))
+    }
+
     /// With a far acceptor, all are asked at once. So no near one is a spare.
     pub(super) fn spare_delay(&self) -> Duration {
         let is_far = self.distance.as_ref().is_some_and(|it| it.is_any_far);
@@ -104,9 +113,13 @@ impl Proposer {
         };
         distance.paths.retain(|id, _| acceptors.contains(id));
         distance.probe_at = now + self.config.settings.heartbeat / 2;
-        for &id in acceptors.iter().filter(|it| self.up.contains(&it.node())) {
-            let path = distance.paths.entry(id).or_default();
-            if path.probe_at <= now {
+        for &id in acceptors {
+            // A machine that starts is busy, and would seem far.
+            let probe_at = now + PERIOD / 10;
+            let path = distance.paths.entry(id).or_insert(Path { probe_at, ..Path::default() });
+            if !self.up.contains(&id.node()) {
+                path.probe_at = probe_at;
+            } else if path.probe_at <= now {
                 self.nonce += 1;
                 // An acceptor that is starting answers nothing.
                 let wait = if path.round_trip.so_far().is_some() { PERIOD } else { PERIOD / 4 };

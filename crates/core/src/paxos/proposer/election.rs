@@ -137,8 +137,8 @@ impl Proposer {
             out.push(Effect::Send(Outbound::Witness(acceptor, ToWitness::IsLeaderAlive { nonce })));
         }
         out.push(Effect::Event(Event::Asks));
-        let until =
-            now + self.config.settings.timeout / 2 + self.jitter(self.config.settings.timeout / 2);
+        let half = self.config.settings.timeout / 2;
+        let until = now + self.allowance() + half + self.jitter(half);
         self.phase = Phase::Asking { nonce, unled: Tally::default(), until, repeat_at: None };
     }
 
