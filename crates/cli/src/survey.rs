@@ -22,6 +22,16 @@ pub(super) const SILENT: [&str; 2] = ["down", "no answer"];
 ///
 /// Fails if the nodes refuse the caller, because then nothing is known about the cluster.
 pub(super) async fn state_of(nodes: &Nodes, env: &Env) -> Result<Cluster, Failure> {
+    let mut cluster = told_or_seen(nodes, env).await?;
+    // Nodes whose links stand look up no names.
+    if !has(&cluster, Kind::HostUnresolved) {
+        cluster.findings.extend(paxosd_survey::own_slow_lookups());
+        cluster.findings.sort_by_key(|finding| finding.severity);
+    }
+    Ok(cluster)
+}
+
+async fn told_or_seen(nodes: &Nodes, env: &Env) -> Result<Cluster, Failure> {
     let (told, mut plan) = match &nodes.source {
         Source::File(config) => {
             let (told, mut plan) = (told(nodes, config, env).await?, plan_of(config, env));

@@ -10,6 +10,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use dns_lookup::{AddrInfoHints, LookupErrorKind, SockType, getaddrinfo};
+use futures_util::future::select_ok;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -21,6 +22,9 @@ const HANGS: Duration = Duration::from_millis(500);
 
 /// A lookup that takes so long has waited for a dead name server.
 const SLOW: Duration = Duration::from_secs(2);
+
+/// The system gives each name server 5 s. This is enough for the second one.
+pub const LOOKUP_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// For how long a slow lookup is reported.
 const REPORTED: Duration = Duration::from_secs(30);
@@ -88,6 +92,15 @@ impl Resolver {
             address.set_port(port);
         }
         Ok(found)
+    }
+
+    /// Waits for the first of `hosts` that resolves. A command does so before its deadline begins.
+    pub async fn await_any(&self, hosts: &[&str]) {
+        let lookups: Vec<_> = hosts.iter().map(|host| Box::pin(self.resolve(host, 0))).collect();
+        if !lookups.is_empty() {
+            // The call that follows reports the failures.
+            drop(timeout(LOOKUP_TIMEOUT, select_ok(lookups)).await);
+        }
     }
 
     /// The names whose lookups are slow now.

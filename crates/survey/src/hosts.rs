@@ -2,18 +2,14 @@
 //! them.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
-use paxosd_http::resolver::RESOLVER;
+use paxosd_http::resolver::{LOOKUP_TIMEOUT, RESOLVER};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::ask::{AskedNode, Silence};
-use super::cluster::Finding;
+use super::cluster::{Finding, Severity};
 use super::{Kind, TIMEOUT};
-
-/// The system gives each name server 5 s. This is enough for the second one.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// What the DNS says about the hosts of silent nodes.
 #[derive(Debug, Default)]
@@ -64,6 +60,15 @@ impl Lookups {
         nodes
     }
 
+    /// If no node could be called, nothing is known about the cluster. This says so.
+    pub(super) fn only_finding(&self, nodes: &[AskedNode]) -> Option<Finding> {
+        let uncalled = &self.failed | &self.hanging;
+        let is_blind = nodes.iter().all(|it| uncalled.contains(&it.target.ask_at.host));
+        let mut finding = self.finding(nodes).filter(|_| is_blind)?;
+        finding.text.push_str(" So no node could be asked, and the cluster may well work.");
+        Some(Finding { severity: Severity::Error, ..finding })
+    }
+
     pub(super) fn finding(&self, nodes: &[AskedNode]) -> Option<Finding> {
         let text = match self.failed.len() {
             0 => return slow(&(&self.late | &self.hanging), nodes),
@@ -74,6 +79,12 @@ impl Lookups {
                       its Service and the right cluster domain. In Docker, its container must run.";
         Some(about(&self.failed, nodes, text, advice))
     }
+}
+
+/// The finding about the slow lookups of this process, if there are any.
+#[must_use]
+pub fn own_slow_lookups() -> Option<Finding> {
+    slow(&RESOLVER.slow_names().into_iter().collect(), &[])
 }
 
 /// The finding about `hosts` whose lookups are slow, if there are any.

@@ -51,6 +51,8 @@ pub use edit::PendingEdit;
 #[doc(hidden)]
 pub use entrances::closed_entrance;
 pub use findings::Kind;
+#[doc(hidden)]
+pub use hosts::own_slow_lookups;
 pub use live::{Live, Source};
 #[doc(hidden)]
 pub use logins::{FailingLogins, Opening};

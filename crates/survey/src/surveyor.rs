@@ -45,7 +45,7 @@ impl Surveyor {
         if lookups.were_late() {
             seen = self.ask_within(plan, super::TIMEOUT).await;
         }
-        let unresolved = lookups.finding(&seen);
+        let (only, unresolved) = (lookups.only_finding(&seen), lookups.finding(&seen));
         let seen = self.unless_all_are_mute(plan, lookups.excuse(seen)).await;
         let (mut cluster, is_new) = self.judge(plan, seen);
         if is_new {
@@ -55,7 +55,9 @@ impl Surveyor {
             let seen = self.unless_all_are_mute(plan, seen).await;
             cluster = self.judge(plan, seen).0;
         }
-        if let Some(unresolved) = unresolved {
+        if let Some(only) = only {
+            cluster.findings = vec![only];
+        } else if let Some(unresolved) = unresolved {
             cluster.findings.retain(|it| it.kind != unresolved.kind);
             cluster.findings.push(unresolved);
         }

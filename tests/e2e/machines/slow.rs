@@ -48,9 +48,13 @@ for n in 1 2 3; do put $n; done
 
 const DEAD_NAME_SERVER: &str = r#"
 nft 'table ip test { chain in { type filter hook input priority 0; udp dport 53 drop; }; }'
+"$PAXOSD" keys put a 2 --url http://m1.test:6001 --timeout-ms 2000
+"$PAXOSD" why --url http://m1.test:6001 | grep 'The DNS needs seconds' >&2
 kill $!; wait $! || :
 start 3; put 3
 "$PAXOSD" why --config cluster.yaml || :
+echo 'hosts: files' >nsswitch.conf; : >hosts
+"$PAXOSD" status --config cluster.yaml || :
 "#;
 
 /// All links between the machines share 40 Mbit/s.
@@ -108,6 +112,7 @@ fn holders_keep_their_leases_beside_bulk_writes() {
 fn a_machine_comes_back_while_each_lookup_takes_seconds() {
     let said = with_machines(DEAD_NAME_SERVER);
     assert!(said.contains("The DNS needs seconds") && !said.contains("Restart"), "{said}");
+    assert!(said.contains("no node could be asked") && !said.contains("Start"), "{said}");
 }
 
 #[test]

@@ -8,7 +8,7 @@ use paxosd_client::{Error, ErrorKind};
 use paxosd_http::HttpClient;
 use paxosd_survey::Cluster;
 
-use super::Endpoint;
+use super::{Endpoint, await_names};
 use crate::ask::client_of;
 use crate::exit::{Exit, Failure};
 use crate::join::WAITS_BECAUSE;
@@ -41,6 +41,7 @@ impl Answers {
         endpoints: Vec<Endpoint>,
         is_sufficient: impl Fn(&Cluster) -> bool,
     ) -> Self {
+        await_names(&endpoints).await;
         let mut answers = Self::default();
         let Ok(client) = client_of(client, &endpoints, TIMEOUT) else { return answers };
         let (mut turns, call) =

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use hyper::header::HeaderValue;
 use paxosd_config::Env;
 use paxosd_core::types::{EpochDigest, NodeId, Role};
+use paxosd_http::resolver::RESOLVER;
 use paxosd_http::{Address, ClientError, ClusterId, HttpClient, Reply};
 use paxosd_survey::Cluster;
 use serde::Deserialize;
@@ -99,8 +100,9 @@ struct Route {
 impl Route {
     async fn endpoint(self) -> Endpoint {
         let (address, url) = (&self.listed.address, self.url);
+        let lookup = || timeout(TIMEOUT, RESOLVER.resolve(&address.host, address.port));
         let is_hidden = is_loopback(address) && !is_loopback(&url.address)
-            || !timeout(TIMEOUT, address.resolve()).await.is_ok_and(|found| found.is_ok());
+            || !lookup().await.is_ok_and(|found| found.is_ok());
         // The URL of a client may be a load balancer, which leads to another client next time.
         if self.is_asked && (is_hidden || !self.is_client) {
             let has_prefix = url.prefix.ends_with(&self.listed.prefix);

@@ -18,6 +18,7 @@ use std::str::FromStr;
 
 use paxosd_config::{Config, Entrance, Env, MachineConfig, NodeConfig, variable};
 use paxosd_core::types::Role;
+use paxosd_http::resolver::RESOLVER;
 use paxosd_http::{Address, ClusterId};
 
 pub(super) use self::ask::{Answers, refusal};
@@ -270,6 +271,7 @@ pub(super) async fn find_gateways(
 ) -> Result<Gateways, Failure> {
     let Some(name) = &args.node else {
         let (endpoints, config) = clients(args, env)?;
+        await_names(&endpoints).await;
         return Ok(Gateways { endpoints, role: Role::Client, config });
     };
     let nodes = Nodes::find(&args.urls, args.config.as_deref(), env).await?;
@@ -282,11 +284,18 @@ pub(super) async fn find_gateways(
         return Err(Failure::new(Exit::Usage, message));
     }
     let endpoints = vec![node.api.clone()];
+    await_names(&endpoints).await;
     let config = match nodes.source {
         Source::File(config) => Some(*config),
         Source::Report(_) | Source::Gossip(_) => None,
     };
     Ok(Gateways { endpoints, role, config })
+}
+
+/// A slow name server must not use up the time of a call.
+async fn await_names(endpoints: &[Endpoint]) {
+    let hosts: Vec<&str> = endpoints.iter().map(|it| it.address.host.as_str()).collect();
+    RESOLVER.await_any(&hosts).await;
 }
 
 fn clients(args: &GatewayArgs, env: &Env) -> Result<(Vec<Endpoint>, Option<Config>), Failure> {
