@@ -134,6 +134,7 @@ impl AdminService {
         state
             .with("sync_ms", &self.shared.metrics.sync_time().as_millis())
             .with("round_trips_us", &self.shared.metrics.round_trips().micros())
+            .with("backlog_ms", &self.shared.metrics.backlog().borrow().map(|it| it.as_millis()))
             .with("slow_names", &RESOLVER.slow_names())
             .with("link_damage_age_s", &damaged_records().map(|(_, age)| age.as_secs()))
     }

@@ -219,6 +219,10 @@ export const FINDINGS = {
         `${all(nodes)} encontrou arquivos danificados.`,
         "O nó se repara sozinho. Se isto durar, `paxosd why` diz o que fazer.",
     ],
+    writes_wait: (nodes, value) => [
+        `Há uma fila de escritas em ${all(nodes)}. As que estão a caminho levam ${value} ms.`,
+        "A rede ou os discos não dão conta. Escreva menos, ou use valores menores.",
+    ],
     leader_far: (nodes, value) => [
         `O líder ${all(nodes)} está a ${value} ms de um quórum. Outro nó está bem mais perto.`,
         "`paxosd why` mostra o comando que troca o líder.",

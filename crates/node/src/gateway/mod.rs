@@ -410,6 +410,7 @@ impl Task {
                 self.responses.restore(older, kept);
             }
             Call::Status(reply) => {
+                self.shared.metrics.backlog().send_replace(self.gateway.backlog(now));
                 let status =
                     TaskStatus { gateway: self.gateway.status(), responses: self.responses.len() };
                 super::answer(reply, status);

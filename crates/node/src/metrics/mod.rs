@@ -94,6 +94,7 @@ pub struct Metrics {
     disk_sync: Durations,
     last_syncs: LastSyncs,
     round_trips: RoundTrips,
+    backlog: watch::Sender<Option<Duration>>,
     turn_records: Histogram,
     dropped: Counter,
     repeated_changes: Counter,
@@ -194,6 +195,7 @@ impl Metrics {
             disk_sync: Durations::new(),
             last_syncs: LastSyncs::default(),
             round_trips: RoundTrips::default(),
+            backlog: watch::Sender::default(),
             turn_records: Histogram::new(exponential_buckets(1.0, 4.0, 8)),
             dropped: Counter::default(),
             repeated_changes: Counter::default(),
@@ -320,6 +322,13 @@ impl Metrics {
     #[must_use]
     pub const fn round_trips(&self) -> &RoundTrips {
         &self.round_trips
+    }
+
+    /// The time of the writes in flight, if others waited for them at the gateway's last status.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn backlog(&self) -> &watch::Sender<Option<Duration>> {
+        &self.backlog
     }
 
     /// The time of the quicker one of the last two syncs, if they are recent.

@@ -11,8 +11,12 @@ use crate::hosts;
 /// For how long damaged bytes are worth a warning.
 const DAMAGE_RECENT_S: u64 = 600;
 
-/// It is no [`Kind`], because a new variant would break programs that match all of them.
+/// These are no [`Kind`], because a new variant would break programs that match all of them.
 const LEADER_FAR: &str = "leader_far";
+const WRITES_WAIT: &str = "writes_wait";
+
+/// Behind such a backlog, calls with the default timeout begin to fail.
+const BACKLOG_MS_MIN: u64 = 2000;
 
 /// A smaller gain is not worth another leader.
 const GAIN_MS_MIN: u64 = 5;
@@ -22,6 +26,23 @@ impl Picture<'_> {
         found.certain.extend(self.slow_names());
         found.certain.extend(self.damaged_bytes());
         found.doubtful.extend(self.far_leader());
+        found.doubtful.extend(self.waiting_writes());
+    }
+
+    fn waiting_writes(&self) -> Option<Finding> {
+        let backlogs = self.nodes.iter().filter_map(|it| Some((it.state()?.backlog_ms?, it)));
+        let (ms, node) = backlogs.max_by_key(|it| it.0)?;
+        let name = &node.target.name;
+        (self.leader.is_some() && ms >= BACKLOG_MS_MIN).then(|| Finding {
+            kind: WRITES_WAIT.to_owned(),
+            severity: Severity::Warning,
+            nodes: vec![name.clone()],
+            text: format!("Writes queue at {name}, and those on their way take {ms} ms."),
+            advice: "Callers write more than the links or disks carry. Write less or smaller \
+                     values. If the leader changes too, raise `election.timeout_ms`."
+                .to_owned(),
+            value: Some(ms),
+        })
     }
 
     /// Another proposer is much nearer to a quorum.

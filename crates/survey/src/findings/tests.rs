@@ -539,11 +539,20 @@ fn a_leader_far_from_the_others_should_hand_over() {
     let measured = |nodes, name, ms: [u64; 3]| {
         let times = (1..).zip(ms).map(|(at, ms)| (format!("acceptor{at}"), 1000 * ms));
         with(nodes, name, |it| {
-            it.answer.as_mut().unwrap().state.round_trips_us = times.clone().collect()
+            it.answer.as_mut().unwrap().state.round_trips_us = times.clone().collect();
         })
     };
     let far = measured(healthy(), "proposer1", [0, 40, 41]);
     assert_eq!(found(&measured(far.clone(), "proposer2", [40, 0, 30])), []);
     let finding = only(&measured(far, "proposer2", [40, 0, 1]));
     assert!(finding.value == Some(40) && finding.advice.contains("lead proposer2"), "{finding:?}");
+}
+
+#[test]
+fn writes_that_queue_for_seconds_are_not_well() {
+    let waiting = |ms| {
+        with(healthy(), "client1", |it| it.answer.as_mut().unwrap().state.backlog_ms = Some(ms))
+    };
+    assert_eq!(found(&waiting(1000)), []);
+    assert!(only(&waiting(3000)).text.starts_with("Writes queue at client1"));
 }

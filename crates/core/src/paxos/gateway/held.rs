@@ -1,9 +1,18 @@
 //! Holds writes back while the gateway's window is full. Renewals and cancellations pass them.
 
+use std::time::Duration;
+
 use super::{Effect, Gateway, Outcome, Purpose, RejectReason, Session, WriteResult};
 use crate::types::{Bug, Instant, Sequence, planted};
 
 impl Gateway {
+    /// How long the writes in flight take at least, if others wait for them.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn backlog(&self, now: Instant) -> Option<Duration> {
+        self.held.first().map(|_| self.window.time_with(0).max(self.window.silence(now)))
+    }
+
     /// Whether it is too late for a first attempt. It would hardly be answered before `deadline`,
     /// and then the gateway could no longer say that the command was certainly not applied.
     pub(super) fn is_too_late(&self, now: Instant, deadline: Instant) -> bool {
