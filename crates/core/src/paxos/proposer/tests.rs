@@ -1363,9 +1363,9 @@ fn phase_1_continues_while_pages_arrive_and_sends_heartbeats() {
     let ballot = lab.ballot();
     for number in 1..=50 {
         let before = lab.seen.len();
+        lab.pass(TIMEOUT / 2);
         lab.tell(page(4, ballot, number, &[(number, ballot_of_old(), "x")], Some(number + 1)));
         let heartbeat = Outbound::Witness(acceptor(4), ToWitness::Heartbeat { ballot });
-        lab.pass(TIMEOUT / 2);
         assert!(lab.seen[before..].contains(&Effect::Send(heartbeat)));
     }
     assert!(lab.status().in_election);
