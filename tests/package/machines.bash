@@ -112,7 +112,7 @@ for machine in machine{4..6}; do
 done
 restore=$(grep '^sudo .* paxosd restore ' docs/operate/archive.md)
 is_shown "$restore"
-on machine4 "${restore/machine1/machine4}" >/dev/null
+on machine4 "${restore/NAME/machine4}" >/dev/null
 for machine in machine{4..6}; do on "$machine" "systemctl start paxosd@$machine"; done
 says 'paxosd keys get hello' archive
 say "the unit of the archiver has stored what a restore brings back"

@@ -78,7 +78,7 @@ fn a_deleted_prefix_and_a_lost_site_come_back_as_the_manual_says() {
     drop(archiver);
     destroy_and_install(&mut site, &format!("{files} 127.0.0.21 127.0.0.22 127.0.0.23"));
     let restore = restore.replace("sudo -u paxosd", "").replace("/etc/paxosd", "machine1");
-    run(&site, &["cp archiver/* machine1".to_owned(), restore]);
+    run(&site, &["cp archiver/* machine1".to_owned(), restore.replace("NAME", "machine1")]);
     site.start(&MACHINES);
     site.wait_for("why", "All is well.");
     assert_eq!(site.ok("keys get orders/2"), "paid");
