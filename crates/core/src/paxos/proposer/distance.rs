@@ -49,6 +49,24 @@ struct Path {
     /// The nonce of the probe that has no answer yet, and when it was sent.
     open: Option<(u64, Instant)>,
     probe_at: Instant,
+    /// How many extra probes have followed a surprisingly slow one, and when they may again.
+    rechecks: u32,
+    recheck_from: Instant,
+}
+
+impl Path {
+    /// Each recheck in vain costs a period without any. So jitter at most doubles the probes.
+    fn add(&mut self, now: Instant, took: Duration) {
+        let surprises = |known: Duration| took >= FAR && (known < FAR || took >= known * 2);
+        let rechecks = std::mem::take(&mut self.rechecks);
+        if !surprises(self.round_trip.certain()) {
+            self.recheck_from = self.recheck_from.max(now + PERIOD * rechecks);
+        }
+        self.round_trip.add(took);
+        if surprises(self.round_trip.certain()) && now >= self.recheck_from {
+            (self.probe_at, self.rechecks) = (now, rechecks + 1);
+        }
+    }
 }
 
 impl Proposer {
@@ -141,11 +159,7 @@ impl Proposer {
         path.probe_at = sent_at + PERIOD;
         // Under load, a probe waits for CPUs. Then more messages would only add to the load.
         if !is_busy || path.round_trip.so_far().is_none_or(|it| it >= FAR) {
-            path.round_trip.add(took);
-            let known = path.round_trip.certain();
-            if took >= FAR && (known < FAR || took >= known * 2) {
-                path.probe_at = now;
-            }
+            path.add(now, took);
         }
         self.judge_distance();
     }
@@ -172,5 +186,21 @@ impl Proposer {
     fn paths(&self) -> impl Iterator<Item = (AcceptorId, Least)> {
         let paths = self.distance.iter().flat_map(|it| &it.paths);
         paths.filter(|(id, _)| self.up.contains(&id.node())).map(|(id, it)| (*id, it.round_trip))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn jitter_at_most_doubles_the_probes() {
+        let mut path = Path::default();
+        for number in 0..1000 {
+            let now = path.probe_at;
+            path.probe_at = now + PERIOD;
+            path.add(now, if number % 10 == 0 { FAR / 2 } else { FAR * 2 });
+        }
+        assert!(path.probe_at >= Instant::default() + PERIOD * 490);
     }
 }
