@@ -397,6 +397,8 @@ async fn followed_values_come_once_each_and_nodes_that_are_away_are_waited_for()
     };
     let pages = [page(7, "7", 7), page(7, "7", 7), page(8, "8", 8), page(9, "9", 9)];
     let node = StandIn::start(&[
+        // It asks for the newest index, and whether a restore has skipped it.
+        (200, &pages[0]),
         (200, &pages[0]),
         (200, &pages[1]),
         (503, r#"{"detail":"no learner answers"}"#),
@@ -412,7 +414,7 @@ async fn followed_values_come_once_each_and_nodes_that_are_away_are_waited_for()
     assert!(told.starts_with("paxosd: no learner answers (503 "), "{told}");
     assert!(told.contains("\n  waiting for a node that answers\npaxosd: a node answers"), "{told}");
     let paths: Vec<String> = node.heard().into_iter().map(|heard| heard.path).collect();
-    assert!(paths[5].contains("from=9&") && paths[5].contains("&after=9&"), "{paths:?}");
+    assert!(paths[6].contains("from=9&") && paths[6].contains("&after=9&"), "{paths:?}");
 }
 
 #[tokio::test]
@@ -420,9 +422,8 @@ async fn followed_values_of_a_log_that_begins_again_are_an_error() {
     let page = |newest: u64| {
         format!(r#"{{"values":[1],"first_index":{newest},"delivered_index":{newest}}}"#)
     };
-    let pages = [page(7), page(7), page(2)];
-    let node =
-        StandIn::start(&[(200, &pages[0]), (200, &pages[1]), (503, "{}"), (200, &pages[2])]).await;
+    let (old, new) = (&*page(7), &*page(2));
+    let node = StandIn::start(&[(200, old), (200, old), (200, old), (503, "{}"), (200, new)]).await;
     let output = paxosd(&["read", "--follow", "--limit", "1", "--url", &node.url()]).await;
     assert_eq!((code(&output), out(&output)), (1, "1\n"));
     assert!(err(&output).contains("the newest value has index 2, but"), "{}", err(&output));
