@@ -8,6 +8,7 @@ use std::process::Command;
 use anyhow::{Context as _, Result, ensure};
 
 const WRAPPER: &str = r#"#!/bin/sh
+export LD_PRELOAD="$0.so"
 exec valgrind --tool=callgrind --callgrind-out-file="$0.out.%p" --vgdb-prefix="$0.pipe" \
     "$0.binary" "$@"
 "#;
@@ -28,6 +29,11 @@ impl Callgrind {
     pub(crate) fn around(binary: &Path, dir: &Path) -> Result<Self> {
         let script = dir.join("callgrind");
         symlink(binary, script.with_extension("binary"))?;
+        let [source, clock] = ["c", "so"].map(|it| script.with_extension(it));
+        fs::write(&source, include_str!("coarse_clock.c"))?;
+        output_of(
+            Command::new("cc").args(["-O2", "-shared", "-fPIC", "-o"]).args([clock, source]),
+        )?;
         fs::write(&script, WRAPPER)?;
         fs::set_permissions(&script, Permissions::from_mode(0o755))?;
         Ok(Self { script })
