@@ -1,0 +1,288 @@
+//! Which directed case shows which planted bug.
+
+use paxosd_core::types::Bug;
+
+use super::{
+    addresses, archive, directed, files, journals, lags, renewals, repairs, restores, rollbacks,
+    stalls, upgrades, users,
+};
+use crate::kv::progress_does_not_fall_at_a_failover;
+use crate::{bulk, distance, fleet, slow};
+
+/// A case, and the bug that it shows.
+#[derive(Debug, Clone, Copy)]
+pub struct Case {
+    /// Without the rule, the code has this bug.
+    pub bug: Bug,
+    /// Plays the case.
+    pub play: fn(),
+}
+
+/// All cases.
+pub const CASES: &[Case] = &[
+    Case {
+        bug: Bug::ExtrasBeforeFormat,
+        play: upgrades::a_transaction_with_extras_waits_for_its_format,
+    },
+    Case { bug: Bug::AgeByTxnValues, play: renewals::a_deputy_keeps_the_sessions_of_its_learner },
+    Case {
+        bug: Bug::ForgetReceipts,
+        play: repairs::transfers_outlast_retention_a_repair_and_a_restart,
+    },
+    Case { bug: Bug::DropTxnValues, play: archive::at_any_moment_the_list_leads_to_the_balances },
+    Case {
+        bug: Bug::PromoteBehind,
+        play: fleet::a_machine_that_is_behind_gets_no_vote_and_blocks_nothing,
+    },
+    Case { bug: Bug::ListOverData, play: fleet::members_start_with_a_list_that_is_too_short },
+    Case { bug: Bug::ForgetJoining, play: fleet::an_interrupted_join_forms_no_cluster },
+    Case { bug: Bug::StartAtAnyAddress, play: fleet::a_directory_does_not_start_as_another_member },
+    Case {
+        bug: Bug::ServeSecondCluster,
+        play: fleet::a_second_cluster_ends_when_the_first_reaches_it,
+    },
+    Case { bug: Bug::OldLineEvicts, play: fleet::an_old_file_evicts_nobody },
+    Case { bug: Bug::ApplyHalfAnEdit, play: fleet::an_old_file_evicts_nobody },
+    Case { bug: Bug::MoveByShiftedName, play: fleet::shifted_names_move_nobody },
+    Case { bug: Bug::HideOpenMove, play: fleet::a_machine_joins_during_a_move },
+    Case { bug: Bug::JoinFromOldTable, play: fleet::a_deposed_leader_answers_no_call },
+    Case { bug: Bug::TableFromOneFile, play: fleet::the_first_table_needs_most_files },
+    Case { bug: Bug::EpochFromStranger, play: fleet::the_table_of_another_cluster_is_ignored },
+    Case {
+        bug: Bug::AdmitByNodeId,
+        play: fleet::a_removed_machine_stays_out_when_its_ids_are_used_again,
+    },
+    Case {
+        bug: Bug::LeaveSleeperAlone,
+        play: fleet::a_machine_that_slept_finds_a_cluster_of_strangers,
+    },
+    Case {
+        bug: Bug::SkipUntrimmedSegment,
+        play: journals::damage_in_a_closed_segment_is_harmless_only_if_that_is_trimmed,
+    },
+    Case { bug: Bug::KeepVoidVotes, play: directed::void_votes_do_not_enter_the_next_epoch },
+    Case {
+        bug: Bug::RestoreOldVotes,
+        play: directed::void_votes_do_not_come_back_from_the_journal,
+    },
+    Case { bug: Bug::VoteOnOldCopy, play: directed::an_old_copy_of_a_directory_does_not_vote },
+    Case {
+        bug: Bug::ReleaseWithFirstPart,
+        play: directed::a_commit_in_parts_releases_nothing_too_early,
+    },
+    Case { bug: Bug::DeleteFetched, play: directed::a_snapshot_stays_while_it_is_fetched },
+    Case { bug: Bug::FillAboveSeal, play: directed::nothing_is_proposed_above_a_seal },
+    Case { bug: Bug::ProposeVoidSeal, play: directed::a_seal_below_a_later_leaders_value_is_void },
+    Case { bug: Bug::ProposeTrimmedSeal, play: directed::a_seal_in_a_trimmed_slot_is_over },
+    Case { bug: Bug::PrepareBelowSeal, play: directed::phase_1_begins_after_the_seal },
+    Case { bug: Bug::RestAfterHandOver, play: directed::a_leader_that_hands_over_can_lead_again },
+    Case { bug: Bug::LeadInSilence, play: directed::a_new_leader_settles_the_members },
+    Case { bug: Bug::KeepUncountedVotes, play: directed::votes_count_only_in_their_own_epoch },
+    Case { bug: Bug::AnswerAtSeal, play: directed::a_read_that_waits_for_the_seal_asks_again },
+    Case {
+        bug: Bug::FormWithoutLearners,
+        play: directed::a_cluster_is_formed_after_the_learners_answered,
+    },
+    Case {
+        bug: Bug::FollowWithoutMajority,
+        play: files::an_old_file_of_one_proposer_changes_nothing,
+    },
+    Case { bug: Bug::CountOldFile, play: files::late_gossip_does_not_bring_an_old_file_back },
+    Case { bug: Bug::FormWhileJoining, play: directed::a_machine_that_joins_forms_no_cluster },
+    Case { bug: Bug::CallFormerNode, play: addresses::a_former_node_is_not_called_at_its_address },
+    Case {
+        bug: Bug::AdmitRemoved,
+        play: addresses::a_machine_is_out_when_it_is_neither_listed_nor_a_member,
+    },
+    Case {
+        bug: Bug::ShutOutMember,
+        play: addresses::a_machine_is_out_when_it_is_neither_listed_nor_a_member,
+    },
+    Case {
+        bug: Bug::ShareBackupEarly,
+        play: restores::a_backup_is_passed_on_only_with_a_stored_epoch,
+    },
+    Case { bug: Bug::DisownRestored, play: restores::only_damage_excuses_a_later_epoch },
+    Case { bug: Bug::FormAtEachAnswer, play: directed::refusals_to_form_cause_no_more_requests },
+    Case { bug: Bug::FormBesideRestored, play: directed::a_restored_log_is_not_left_out },
+    Case { bug: Bug::ReportReceived, play: directed::a_snapshot_counts_when_it_is_on_disk },
+    Case { bug: Bug::ProgressFalls, play: progress_does_not_fall_at_a_failover },
+    Case { bug: Bug::FrameInValue, play: repairs::a_value_is_never_taken_for_a_batch },
+    Case { bug: Bug::ZerosEndSegment, play: repairs::a_read_does_not_skip_a_lost_write },
+    Case { bug: Bug::TidyWithoutStart, play: repairs::volumes_survive_a_lost_start },
+    Case { bug: Bug::RetrySameSender, play: slow::senders_hear_of_their_damaged_volumes },
+    Case { bug: Bug::RetrySameSender, play: repairs::a_damaged_snapshot_is_written_again },
+    Case { bug: Bug::DeleteBeforeRepair, play: repairs::three_damaged_copies_repair_each_other },
+    Case {
+        bug: Bug::DurableWhileDamaged,
+        play: repairs::a_learner_without_its_checkpoint_is_no_copy,
+    },
+    Case { bug: Bug::MinorityWins, play: repairs::only_the_learner_that_differs_begins_again },
+    Case { bug: Bug::BlameAcceptors, play: stalls::a_stall_of_all_machines_causes_no_election },
+    Case { bug: Bug::BlameLeader, play: stalls::a_stall_of_all_machines_causes_no_election },
+    Case { bug: Bug::KeepShortTimeout, play: stalls::a_needless_election_is_not_repeated },
+    Case { bug: Bug::StartTogether, play: stalls::proposers_that_start_together_do_not_compete },
+    Case { bug: Bug::SucceedTogether, play: stalls::one_proposer_succeeds_a_killed_leader_at_once },
+    Case { bug: Bug::AskOnce, play: stalls::one_proposer_succeeds_a_killed_leader_at_once },
+    Case {
+        bug: Bug::AwaitOldLeader,
+        play: lags::the_slots_of_a_replaced_leader_are_fetched_at_once,
+    },
+    Case {
+        bug: Bug::AskLearnerLate,
+        play: stalls::a_learner_is_asked_for_its_epoch_when_its_link_is_up,
+    },
+    Case { bug: Bug::AddOldAnswers, play: stalls::links_that_break_in_turn_keep_the_leader },
+    Case {
+        bug: Bug::SucceedInSilence,
+        play: stalls::one_proposer_succeeds_a_killed_leader_at_once,
+    },
+    Case { bug: Bug::ForgetLeaderAtStart, play: stalls::machines_that_restart_keep_their_leader },
+    Case { bug: Bug::ReuseBallot, play: stalls::a_refused_leader_takes_a_new_ballot },
+    Case { bug: Bug::FightRival, play: stalls::a_new_leader_yields_to_a_rival },
+    Case { bug: Bug::FightFarRival, play: stalls::a_new_leader_yields_to_a_rival },
+    Case {
+        bug: Bug::FetchUnchosen,
+        play: lags::votes_are_not_fetched_for_ever_while_a_quorum_is_missing,
+    },
+    Case {
+        bug: Bug::FetchDespiteOffer,
+        play: lags::another_learner_is_asked_after_the_offer_of_a_snapshot,
+    },
+    Case {
+        bug: Bug::TakeOffersForEver,
+        play: lags::the_acceptors_are_asked_after_a_snapshot_was_put_off,
+    },
+    Case {
+        bug: Bug::GossipStorm,
+        play: addresses::a_silent_machine_does_not_multiply_the_gossip_of_the_others,
+    },
+    Case {
+        bug: Bug::RepeatPhase1AtOnce,
+        play: stalls::a_slow_phase_1_is_repeated_only_after_a_pause,
+    },
+    Case {
+        bug: Bug::LeadBesideSuccessor,
+        play: stalls::a_leader_that_is_cut_from_its_successor_steps_down,
+    },
+    Case { bug: Bug::RenewRevoked, play: renewals::a_deputy_answers_as_its_learner_will },
+    Case { bug: Bug::RenewExpired, play: renewals::a_deputy_answers_as_its_learner_will },
+    Case { bug: Bug::RenewShared, play: renewals::a_deputy_answers_as_its_learner_will },
+    Case {
+        bug: Bug::LargeTxnBeforeFormat,
+        play: upgrades::a_large_transaction_waits_for_its_format,
+    },
+    Case { bug: Bug::ChangeClusterId, play: upgrades::only_a_new_store_gets_an_id_of_its_own },
+    Case { bug: Bug::ApplyOldVersion, play: users::no_call_is_judged_by_an_old_table },
+    Case { bug: Bug::ReadWithOldTable, play: users::no_call_is_judged_by_an_old_table },
+    Case { bug: Bug::RefuseWithOldTable, play: users::no_call_is_judged_by_an_old_table },
+    Case { bug: Bug::NoTableIsOpen, play: users::no_call_is_judged_by_an_old_table },
+    Case { bug: Bug::SnapshotWithoutUsers, play: users::no_call_is_judged_by_an_old_table },
+    Case { bug: Bug::LoginSurvivesPassword, play: users::no_call_is_judged_by_an_old_table },
+    Case { bug: Bug::PreviousWithoutRead, play: users::no_call_is_judged_by_an_old_table },
+    Case { bug: Bug::KeepOldPass, play: users::no_call_is_judged_by_an_old_table },
+    Case { bug: Bug::ReviveLogin, play: users::no_call_is_judged_by_an_old_table },
+    Case { bug: Bug::ProlongOnlyHere, play: users::no_call_is_judged_by_an_old_table },
+    Case { bug: Bug::ProlongBeforeFormat, play: users::no_call_is_judged_by_an_old_table },
+    Case { bug: Bug::TakeOlderTable, play: users::no_call_is_judged_by_an_old_table },
+    Case {
+        bug: Bug::AdvanceBeforeStored,
+        play: archive::every_extract_is_true_and_what_was_reported_stays,
+    },
+    Case {
+        bug: Bug::CompleteBeforeBase,
+        play: archive::every_extract_is_true_and_what_was_reported_stays,
+    },
+    Case {
+        bug: Bug::ReuseObjectName,
+        play: archive::every_extract_is_true_and_what_was_reported_stays,
+    },
+    Case { bug: Bug::SkipHole, play: archive::a_missing_object_is_an_error },
+    Case {
+        bug: Bug::JoinOtherHistory,
+        play: archive::every_extract_is_true_and_what_was_reported_stays,
+    },
+    Case { bug: Bug::FollowAfterBase, play: archive::a_slow_base_loses_no_slots },
+    Case {
+        bug: Bug::ExpireOtherCluster,
+        play: archive::retention_keeps_two_complete_chains_and_other_clusters,
+    },
+    Case {
+        bug: Bug::CountIncompleteChain,
+        play: archive::retention_keeps_two_complete_chains_and_other_clusters,
+    },
+    Case {
+        bug: Bug::StopOneCommandLate,
+        play: archive::every_extract_is_true_and_what_was_reported_stays,
+    },
+    Case {
+        bug: Bug::ForgetHighestRevision,
+        play: archive::revisions_rise_with_each_restore_and_stay_short,
+    },
+    Case {
+        bug: Bug::ForgetJumpedTime,
+        play: archive::revisions_rise_with_each_restore_and_stay_short,
+    },
+    Case {
+        bug: Bug::StayMuteAfterRollback,
+        play: rollbacks::a_gateway_is_heard_after_many_lost_messages,
+    },
+    Case {
+        bug: Bug::ResendAfterRollback,
+        play: rollbacks::a_write_in_the_snapshot_is_not_applied_again,
+    },
+    Case { bug: Bug::ConfirmInDispute, play: repairs::learners_in_a_dispute_confirm_nothing },
+    Case {
+        bug: Bug::StoredWithHoles,
+        play: repairs::holes_delay_only_the_removal_of_a_learner_that_can_fill_them,
+    },
+    Case {
+        bug: Bug::UnreadableIsEnd,
+        play: journals::a_bad_sector_is_harmless_only_beyond_a_readable_end,
+    },
+    Case { bug: Bug::RenameInDoubt, play: rollbacks::a_write_in_doubt_gets_no_second_name },
+    Case {
+        bug: Bug::DropJournalBeforeSeal,
+        play: journals::the_old_journal_stays_until_the_new_one_has_an_epoch,
+    },
+    Case {
+        bug: Bug::ForgetStandby,
+        play: journals::an_acceptor_votes_as_the_identity_that_its_newest_epoch_names,
+    },
+    Case { bug: Bug::AdoptForOldEpoch, play: journals::old_news_costs_no_journal },
+    Case { bug: Bug::HideTrimmedVotes, play: journals::a_stuck_learner_gets_trimmed_votes },
+    Case { bug: Bug::LeaveStateAside, play: repairs::a_lone_learner_outlasts_read_errors },
+    Case { bug: Bug::DropAsideEarly, play: repairs::a_lone_learner_outlasts_read_errors },
+    Case { bug: Bug::CopyWholeList, play: repairs::a_repair_needs_little_space },
+    Case { bug: Bug::KeepOlderState, play: repairs::an_older_snapshot_hides_no_newer_state },
+    Case { bug: Bug::AskWhileArriving, play: slow::a_learner_catches_up_over_a_slow_link },
+    Case { bug: Bug::FetchFromAll, play: slow::a_learner_catches_up_over_a_slow_link },
+    Case { bug: Bug::ResendBehindBacklog, play: slow::a_backlog_of_proposals_is_sent_once },
+    Case { bug: Bug::KeepShortDrain, play: slow::the_members_change_on_slow_disks },
+    Case { bug: Bug::TickSlowlyAlways, play: slow::leases_expire_on_time },
+    Case { bug: Bug::SendOldestSnapshot, play: slow::a_wiped_learner_gets_the_current_state_once },
+    Case { bug: Bug::AskValuesWhileArriving, play: slow::lost_values_cross_a_slow_link_once },
+    Case { bug: Bug::ResolveLongLag, play: lags::the_leader_is_the_last_source_of_a_long_lag },
+    Case { bug: Bug::MoveRefusedValues, play: archive::a_repeated_write_is_kept_once },
+    Case { bug: Bug::ListChainOnce, play: archive::stores::what_is_reported_can_be_restored },
+    Case { bug: Bug::CallOutageDamage, play: archive::stores::throttling_is_no_damage },
+    Case { bug: Bug::MixHistories, play: archive::stores::two_histories_need_a_choice },
+    Case { bug: Bug::TryOneChain, play: archive::stores::the_furthest_chain_is_advised },
+    Case { bug: Bug::ArchiveTheDrill, play: archive::stores::a_drill_is_kept_out },
+    Case { bug: Bug::TickAtOnce, play: bulk::puts_finish_beside_ticks_on_slow_disks },
+    Case { bug: Bug::KeepEveryTick, play: slow::slow_disks_write_each_tick_once },
+    Case { bug: Bug::RenewBehindWrites, play: bulk::leases_outlast_bulk_writes },
+    Case { bug: Bug::IgnoreThroughput, play: bulk::leases_outlast_bulk_writes },
+    Case { bug: Bug::SendTooLate, play: bulk::leases_outlast_bulk_writes },
+    Case { bug: Bug::KeepShortPhase1, play: slow::a_leader_is_elected_on_slow_disks },
+    Case { bug: Bug::IgnoreDistance, play: distance::each_call_takes_one_round_trip },
+    Case { bug: Bug::WaitForFarAcceptor, play: distance::near_machines_do_not_wait_for_a_far_one },
+    Case {
+        bug: Bug::FlapWithDistance,
+        play: distance::a_round_trip_near_the_limit_changes_nothing,
+    },
+    Case { bug: Bug::FetchOwnValue, play: distance::a_value_crosses_to_each_machine_once },
+    Case { bug: Bug::ElectOnlyNearby, play: distance::continents_elect_a_leader },
+    Case { bug: Bug::ReadInTurn, play: distance::each_call_takes_one_round_trip },
+    Case { bug: Bug::CountOlderRound, play: distance::overlapping_reads_see_all_confirmed_writes },
+];
