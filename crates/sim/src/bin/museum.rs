@@ -102,6 +102,7 @@ fn show(arguments: &Arguments) -> Result<bool, Error> {
         write(path, &document(&exhibits, seeds, took))?;
     }
     let is_killed = |it: &Exhibit| it.kill.as_ref().is_some_and(Kill::is_its_own);
+    exhibits.iter().filter(|it| !is_killed(it)).for_each(tell);
     Ok(exhibits.iter().all(is_killed) && controls.failures.is_empty())
 }
 
