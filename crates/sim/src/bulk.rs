@@ -89,6 +89,17 @@ pub(crate) fn puts_finish_beside_ticks_on_slow_disks() {
     Load { sync: Duration::from_millis(700), writers: 1, value_bytes: 10, ..BULK }.play();
 }
 
+pub(crate) fn a_gateway_full_of_writes_takes_renewals() {
+    let mut world = World::calm(Layout::TenNodes);
+    world.call(&Request::Grant(Grant { lease: lease(0), ttl: TTL }));
+    let put = Request::Txn(Txn::of(vec![Op::Put(Put::new("bulk", ""))]));
+    let [.., put] = [(); 100].map(|()| world.ask(node(CLIENTS), &put));
+    let [first, .., last] = [(); 100].map(|()| world.ask(node(CLIENTS), &Request::Renew(lease(0))));
+    world.run_for(PERIOD);
+    let applied = [put, first, last].map(|id| world.take_answer(id).is_some_and(|(_, it)| it));
+    assert!(applied == [false, true, false], "renewals have no room, or no limit");
+}
+
 impl Load {
     /// Returns how many puts were confirmed in the last period.
     fn play(self) -> usize {

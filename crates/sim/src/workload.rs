@@ -309,6 +309,7 @@ impl World {
 
     /// A gateway took no operation: too many are open.
     pub(crate) fn on_turned(&mut self, id: OperationId) {
+        self.note_answer(id, false);
         self.end(id);
     }
 

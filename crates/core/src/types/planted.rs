@@ -607,6 +607,8 @@ bugs! {
     FetchOwnValue,
     /// A proposer gives up on answers that need a long round trip.
     ElectOnlyNearby,
+    /// A gateway that is full of writes refuses renewals too.
+    CrowdOutRenewals,
 }
 
 /// Whether `bug` is planted. In this build, no bug ever is.

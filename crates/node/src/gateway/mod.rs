@@ -427,7 +427,7 @@ impl Task {
     ) -> Result<CommandId, TooManyInFlight> {
         let most = self.config.client.in_flight_bytes_max;
         let is_full = self.open_bytes > 0 && self.open_bytes + bytes > most;
-        if is_full && !self.gateway.refuses_writes() {
+        if is_full && !operation.is_renewal() && !self.gateway.refuses_writes() {
             return Err(TooManyInFlight::Bytes(self.open_bytes));
         }
         Ok(self.gateway.accept(now, operation, now + timeout)?)

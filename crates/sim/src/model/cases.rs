@@ -285,4 +285,5 @@ pub const CASES: &[Case] = &[
     Case { bug: Bug::ElectOnlyNearby, play: distance::continents_elect_a_leader },
     Case { bug: Bug::ReadInTurn, play: distance::each_call_takes_one_round_trip },
     Case { bug: Bug::CountOlderRound, play: distance::overlapping_reads_see_all_confirmed_writes },
+    Case { bug: Bug::CrowdOutRenewals, play: bulk::a_gateway_full_of_writes_takes_renewals },
 ];

@@ -11,7 +11,10 @@ const RENEW: u8 = 4;
 const WITHIN: u8 = 10;
 
 impl Operation {
-    pub(in crate::paxos) fn is_renewal(&self) -> bool {
+    /// Whether it renews a lease.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_renewal(&self) -> bool {
         if let Self::WithPass { operation, .. } = self {
             return operation.is_renewal();
         }

@@ -310,8 +310,11 @@ impl Gateway {
         if self.refuses_writes() && !matches!(operation, Operation::Cancel { .. }) {
             return Ok(self.refuse(now));
         }
-        if self.open.len() >= self.config.settings.in_flight_max {
-            return Err(InFlightError(self.config.settings.in_flight_max));
+        let (open, most) = (self.open.len(), self.config.settings.in_flight_max);
+        // Renewals have as much room again, so that waiting writes cost nobody a lease.
+        let has_own_room = || operation.is_renewal() && !planted(Bug::CrowdOutRenewals);
+        if open >= most && (open / 2 >= most || !has_own_room()) {
+            return Err(InFlightError(most));
         }
         Ok(self.add(now, operation, Purpose::Caller { deadline }))
     }
