@@ -10,10 +10,6 @@ use super::messages::{
     PutResponse, RangeResponse, ResponseHeader, ResponseOp, TxnResponse, WatchResponse,
 };
 
-/// The term in every answer. Some clients leave a server whose term is lower than that of another
-/// one. Here any server has the newest state or says that it cannot answer, so all have the same.
-const TERM: u64 = 1;
-
 /// The server that answers, as its clients see it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Member {
@@ -24,12 +20,19 @@ pub struct Member {
 }
 
 impl Member {
-    /// The header of an answer that has seen everything through `revision`.
+    /// The header of an answer that has seen everything through `revision`, in the first term.
     #[must_use]
     pub fn header(self, revision: Revision) -> Option<ResponseHeader> {
+        self.header_in(1, revision)
+    }
+
+    /// The same in any term.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn header_in(self, raft_term: u64, revision: Revision) -> Option<ResponseHeader> {
         let Self { cluster_id, member_id } = self;
         let revision = long(revision.get());
-        Some(ResponseHeader { cluster_id, member_id, revision, raft_term: TERM })
+        Some(ResponseHeader { cluster_id, member_id, revision, raft_term })
     }
 }
 

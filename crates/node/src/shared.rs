@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use paxosd_config::{Config, NodeConfig};
 use paxosd_core::paxos::message::{Outbound, ToGateway, ToProposer};
+use paxosd_core::reads::KnownTerms;
 use paxosd_core::types::{Ballot, Epoch, EpochId, Instant, LearnerId, NodeId};
 use paxosd_http::link::Links;
 use paxosd_http::{Address, ClusterId, HttpClient};
@@ -94,6 +95,9 @@ pub struct Shared {
     pub(super) leader: watch::Sender<Option<SeenLeader>>,
     /// Whether the gateway is cut off.
     pub(super) cut_off: watch::Sender<bool>,
+    /// The terms that learners have announced to this client node.
+    #[doc(hidden)]
+    pub terms: watch::Sender<KnownTerms>,
     /// The newest epoch that this node has been in. Surveys read its members.
     #[doc(hidden)]
     pub epoch: watch::Sender<Option<Epoch>>,

@@ -149,6 +149,7 @@ impl PreparedNode {
             local: OnceLock::new(),
             leader: watch::Sender::new(None),
             cut_off: watch::Sender::new(false),
+            terms: watch::Sender::default(),
             epoch: watch::Sender::new(None),
             rng: Mutex::new(rng),
         });

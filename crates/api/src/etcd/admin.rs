@@ -18,7 +18,7 @@ impl Etcd {
         let found = self.look_up(Lookup::Size, false).await?;
         let LookupContent::Size(keys, history) = found.content else { return Err(unexpected()) };
         let long = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
-        let header = self.member().header(found.revision);
+        let header = self.header_of_read(found.revision);
         let summary = self.service.kv.summary().await.unwrap_or_default();
         let leader = self.leading_member();
         Ok(StatusResponse {
@@ -42,7 +42,7 @@ impl Etcd {
         if request.action == AlarmAction::Activate {
             return Err(Error::unimplemented("alarms"));
         }
-        let header = self.member().header(self.revision().await?);
+        let header = self.header(self.revision().await?);
         Ok(AlarmResponse { header, alarms: Vec::new() })
     }
 
@@ -54,7 +54,7 @@ impl Etcd {
         let hash = u32::try_from(hash).map_err(|_| unexpected())?;
         let long = |revision: Revision| i64::try_from(revision.get()).unwrap_or(i64::MAX);
         Ok(HashKVResponse {
-            header: self.member().header(found.revision),
+            header: self.header_of_read(found.revision),
             hash,
             compact_revision: long(found.compacted),
             hash_revision: at.map_or(long(found.revision), |at| long(Revision::new(at))),

@@ -31,10 +31,10 @@ impl Etcd {
         let guard = self.service.users.confirmed().await?;
         if let Some(edit) = self.edit_of(rpc, format, body).await? {
             let revision = self.service.users.edit(&self.caller, edit).await?;
-            return Ok(format.answer(&EditResponse { header: self.member().header(revision) }));
+            return Ok(format.answer(&EditResponse { header: self.header(revision) }));
         }
         let table = guard.table().ok_or_else(unexpected)?;
-        let header = self.member().header(self.revision().await?);
+        let header = self.header(self.revision().await?);
         Ok(match rpc {
             Rpc::UserGet => {
                 let roles = self.roles_of(table, &format.read::<NameRequest>(body)?.name)?;

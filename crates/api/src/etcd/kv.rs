@@ -20,7 +20,7 @@ impl Etcd {
         self.check_rights(wants_previous, true)?;
         self.check_length(request.encoded_len())?;
         let (answer, after) = self.apply(Op::Put(request.try_into()?)).await?;
-        let header = self.member().header(after);
+        let header = self.header(after);
         match answer {
             Some(OpAnswer::Put(previous)) => Ok(PutResponse { header, ..previous.into() }),
             // It was written, and there is nothing more to say.
@@ -36,7 +36,7 @@ impl Etcd {
         self.check_rights(request.prev_kv, true)?;
         let (answer, after) = self.apply(Op::Delete(request.into())).await?;
         let Some(OpAnswer::Delete(answer)) = answer else { return Err(Error::timed_out()) };
-        Ok(DeleteRangeResponse { header: self.member().header(after), ..answer.into() })
+        Ok(DeleteRangeResponse { header: self.header(after), ..answer.into() })
     }
 
     /// Applies one operation. Returns its answer, unless that was lost, and the revision after it.
@@ -69,7 +69,7 @@ impl Etcd {
                 Changed { .. } => return Err(Error::timed_out()),
             }
         };
-        let header = self.member().header(after);
+        let header = if is_linearizable { self.header(after) } else { self.header_of_read(after) };
         Ok(TxnResponse { header, ..TxnResponse::new(answer, before) })
     }
 
@@ -79,7 +79,7 @@ impl Etcd {
     ) -> Result<CompactionResponse, Error> {
         let to = Revision::new(u64::try_from(request.revision).unwrap_or(0));
         let changed = self.change(Change::Compact(to)).await?;
-        Ok(CompactionResponse { header: self.member().header(changed.after) })
+        Ok(CompactionResponse { header: self.header(changed.after) })
     }
 }
 

@@ -31,7 +31,7 @@ impl Etcd {
         let ttl = u64::try_from(request.TTL.max(TTL_MIN)).unwrap_or_default();
         let changed = self.change(Change::Grant(Grant { lease, ttl })).await?;
         let Some(Answer::Lease(ttl)) = changed.answer else { return Err(Error::timed_out()) };
-        let header = self.member().header(changed.after);
+        let header = self.header(changed.after);
         let ttl = self.told(ttl, begin)?;
         Ok(LeaseGrantResponse { header, ID: lease.get(), TTL: ttl, error: String::new() })
     }
@@ -59,7 +59,7 @@ impl Etcd {
     ) -> Result<LeaseRevokeResponse, Error> {
         let lease = LeaseId::new(request.ID).ok_or(Refusal::LeaseNotFound)?;
         let changed = self.change(Change::Revoke(lease)).await?;
-        Ok(LeaseRevokeResponse { header: self.member().header(changed.after) })
+        Ok(LeaseRevokeResponse { header: self.header(changed.after) })
     }
 
     pub(super) async fn time_to_live(
@@ -75,7 +75,7 @@ impl Etcd {
                 (found.revision, status)
             }
         };
-        let (header, id) = (self.member().header(revision), request.ID);
+        let (header, id) = (self.header(revision), request.ID);
         let Some(status) = status else {
             // This is how etcd reports an expired lease.
             let ended = LeaseTimeToLiveResponse { header, ID: id, TTL: -1, ..Default::default() };
@@ -100,7 +100,7 @@ impl Etcd {
     pub(super) async fn leases(&self, format: Format) -> Result<Response<Body>, Error> {
         let found = self.look_up(Lookup::Leases, true).await?;
         let LookupContent::Leases(leases) = found.content else { return Err(unexpected()) };
-        let header = self.member().header(found.revision);
+        let header = self.header(found.revision);
         answer_with(is_short(leases.iter().map(size_of_val)), move || {
             let leases = leases.into_iter().map(|lease| LeaseStatus { ID: lease.get() }).collect();
             format.answer(&LeaseLeasesResponse { header, leases })

@@ -105,12 +105,12 @@ impl Etcd {
         // Its bytes count as memory for requests, and the caller may wait for long.
         drop(request);
         let (waiter, now) = self.take_turn(&name, lease, None).await?;
-        Ok(LockResponse { header: self.member().header(now), key: waiter.key.clone() })
+        Ok(LockResponse { header: self.header(now), key: waiter.key.clone() })
     }
 
     pub(super) async fn unlock(&self, request: UnlockRequest) -> Result<UnlockResponse, Error> {
         let changed = self.change(Change::Txn(Txn::of(vec![delete(request.key)]))).await?;
-        Ok(UnlockResponse { header: self.member().header(changed.after) })
+        Ok(UnlockResponse { header: self.header(changed.after) })
     }
 
     pub(super) async fn campaign(
@@ -124,7 +124,7 @@ impl Etcd {
         let (waiter, now) = self.take_turn(&name, lease, Some(value)).await?;
         let (rev, lease) = (long(waiter.since), waiter.lease.get());
         let leader = Some(LeaderKey { name, key: waiter.key.clone(), rev, lease });
-        Ok(CampaignResponse { header: self.member().header(now), leader })
+        Ok(CampaignResponse { header: self.header(now), leader })
     }
 
     pub(super) async fn proclaim(
@@ -139,20 +139,20 @@ impl Etcd {
         if !has_led {
             return Err(Error::new(Code::Unknown, "election: not leader"));
         }
-        Ok(ProclaimResponse { header: self.member().header(now) })
+        Ok(ProclaimResponse { header: self.header(now) })
     }
 
     pub(super) async fn resign(&self, request: ResignRequest) -> Result<ResignResponse, Error> {
         let leader = request.leader.ok_or_else(no_leader_field)?;
         let since = Revision::new(u64::try_from(leader.rev).unwrap_or(0));
         let (_, now) = self.change_waiter(leader.key.clone(), since, delete(leader.key)).await?;
-        Ok(ResignResponse { header: self.member().header(now) })
+        Ok(ResignResponse { header: self.header(now) })
     }
 
     pub(super) async fn leader(&self, request: &LeaderRequest) -> Result<LeaderResponse, Error> {
         let (leader, now) = self.first_of(first_in(&request.name)).await?;
         let leader = leader.ok_or_else(|| Error::new(Code::Unknown, "election: no leader"))?;
-        Ok(LeaderResponse { header: self.member().header(now), kv: Some(KeyValue::from(&leader)) })
+        Ok(LeaderResponse { header: self.header(now), kv: Some(KeyValue::from(&leader)) })
     }
 
     /// Tells who leads, and again whenever that or the leader's value changes.
@@ -210,7 +210,7 @@ impl Etcd {
     ) {
         if first.is_some() && first != *told {
             let kv = first.as_ref().map(KeyValue::from);
-            answers.send(&LeaderResponse { header: self.member().header(at), kv }).await;
+            answers.send(&LeaderResponse { header: self.header(at), kv }).await;
         }
         *told = first;
     }

@@ -49,7 +49,7 @@ impl Etcd {
             access.login_failures.add(is_user.then_some(request.name), address, Instant::now());
             return Err(Refusal::WrongPassword.into());
         };
-        Ok(AuthenticateResponse { header: self.member().header(Revision::ZERO), token })
+        Ok(AuthenticateResponse { header: self.header(Revision::ZERO), token })
     }
 
     pub(super) async fn auth_status(&self) -> Result<AuthStatusResponse, Error> {
@@ -67,7 +67,7 @@ impl Etcd {
         let enabled =
             if guard.users.is_some() { guard.users_in_force().is_some() } else { guard.is_on() };
         Ok(AuthStatusResponse {
-            header: self.member().header(Revision::ZERO),
+            header: self.header(Revision::ZERO),
             enabled,
             authRevision: guard.table().map_or(0, |table| table.version) + 1,
         })

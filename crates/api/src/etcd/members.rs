@@ -36,7 +36,7 @@ impl Etcd {
         if let Some(listed) = Box::pin(self.newest_table()).await {
             return listed;
         }
-        let header = self.member().header(self.revision().await?);
+        let header = self.header(self.revision().await?);
         let view = self.service.gossip.ask(Call::View).await.ok_or_else(stopped)?;
         let shared = &self.service.shared;
         let config = shared.config();
@@ -102,7 +102,7 @@ impl Etcd {
         let members = epoch.table().entries.iter().chain(leaving).map(member).collect();
         // A member that has just removed itself may reach no learner.
         let revision = self.service.kv.revision(false, LIST_TIMEOUT).await.unwrap_or_default();
-        Ok(MemberListResponse { header: self.member().header(revision), members })
+        Ok(MemberListResponse { header: self.header(revision), members })
     }
 
     /// Whether this member waits for its promotion.

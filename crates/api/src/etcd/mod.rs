@@ -34,7 +34,7 @@ use hyper::{Request, Response, StatusCode, Version};
 use paxosd_config::Config;
 use paxosd_core::kv::{KeyRange, Lookup, LookupResult, OutOfScope, Request as Change, Scope};
 use paxosd_core::types::Revision;
-use paxosd_etcd::messages::DefragmentResponse;
+use paxosd_etcd::messages::{DefragmentResponse, ResponseHeader};
 use paxosd_etcd::{Code, Error, Member, Rpc};
 use paxosd_http::access::Admission;
 use paxosd_http::body::json_bytes;
@@ -364,6 +364,16 @@ impl Etcd {
             self.service.shared.access.audit_refusal(Origin::current(), "call", text);
         }
         result
+    }
+
+    /// The header of an answer that cannot show stale keys.
+    fn header(&self, revision: Revision) -> Option<ResponseHeader> {
+        self.member().header_in(self.service.shared.terms.borrow().newest(), revision)
+    }
+
+    /// The header of what a learner at `revision` has answered.
+    fn header_of_read(&self, revision: Revision) -> Option<ResponseHeader> {
+        self.member().header_in(self.service.shared.terms.borrow().at(revision), revision)
     }
 
     /// Who answers.

@@ -78,10 +78,8 @@ impl Etcd {
         terms: Terms,
     ) -> Result<Response<Body>, Error> {
         match self.read_range(request).await? {
-            RangeRead::Whole(revision, answer) => Ok(format.answer(&RangeResponse {
-                header: self.member().header(revision),
-                ..answer.into()
-            })),
+            RangeRead::Whole(revision, answer) => Ok(format
+                .answer(&RangeResponse { header: self.header_of_read(revision), ..answer.into() })),
             // In a box, so that short reads need not carry its memory.
             RangeRead::Parts(parts) => Box::pin(self.long_range(parts, format, terms)).await,
         }
@@ -100,12 +98,12 @@ impl Etcd {
                     (revision, stream_whole(answer, &mut answers).await)
                 }
                 RangeRead::Parts(mut parts) => {
-                    let header = self.member().header(parts.extent.revision);
+                    let header = self.header_of_read(parts.extent.revision);
                     let end = RangeResponse { header, ..totals(&parts.extent) };
                     return stream_parts(&mut parts, end, format, &mut answers).await;
                 }
             };
-            let header = self.member().header(revision);
+            let header = self.header_of_read(revision);
             answers.send(&streamed(RangeResponse { header, ..last })).await;
             Ok(())
         };
@@ -135,7 +133,7 @@ impl Etcd {
         format: Format,
         terms: Terms,
     ) -> Result<Response<Body>, Error> {
-        let header = self.member().header(parts.extent.revision);
+        let header = self.header_of_read(parts.extent.revision);
         if format == Format::Json && parts.extent.bytes <= WHOLE_JSON_BYTES_MAX {
             let mut all = Vec::new();
             while parts.begin().await?.is_some() {

@@ -120,7 +120,7 @@ impl Etcd {
             Some(Answer::Lease(ttl)) => self.told(ttl, begin)?,
             Some(_) | None => return Err(Error::timed_out()),
         };
-        let header = self.member().header(changed.after);
+        let header = self.header(changed.after);
         Ok(LeaseKeepAliveResponse { header, ID: id, TTL: ttl })
     }
 
@@ -130,7 +130,7 @@ impl Etcd {
     }
 
     async fn ended(&self, id: i64) -> Renewed {
-        let header = self.member().header(self.revision().await?);
+        let header = self.header(self.revision().await?);
         Ok(LeaseKeepAliveResponse { header, ID: id, TTL: 0 })
     }
 }

@@ -52,7 +52,6 @@ enum Unanswered {
 
 struct Stream {
     etcd: Etcd,
-    member: Member,
     watches: WatchStream,
     writer: WatchWriter,
     /// Present if the caller sees where chunks end.
@@ -81,7 +80,6 @@ impl Etcd {
         let closing = self.service.shared.closing.clone();
         let served = async {
             let stream = Stream {
-                member: self.member(),
                 watches: self.service.kv.open_watches(needs_leader)?,
                 etcd: self,
                 writer: WatchWriter::new(answers.format() == Format::Json),
@@ -312,7 +310,7 @@ impl Stream {
     }
 
     fn head(&self, watch_id: i64, revision: Revision) -> WatchResponse {
-        WatchResponse { header: self.member.header(revision), watch_id, ..WatchResponse::default() }
+        WatchResponse { header: self.etcd.header(revision), watch_id, ..WatchResponse::default() }
     }
 }
 

@@ -13,8 +13,11 @@
 
 mod cursor;
 mod search;
+mod terms;
 
 pub use self::cursor::{Aborted, Cursor, Need};
 pub use self::search::{
     Attempt, Candidate, HEDGE, PROBE_INTERVAL, Read, Reply, Route, Search, Step, in_order,
 };
+#[doc(hidden)]
+pub use self::terms::KnownTerms;

@@ -72,6 +72,9 @@ impl FormatVersion {
     /// The version in which the table keeps the old address of a machine that moves.
     pub const OPEN_MOVES: Self = Self(10);
 
+    /// The version in which the log counts its leaders.
+    pub const TERMS: Self = Self(10);
+
     /// The highest version that this program reads and writes.
     pub const NEWEST: Self = Self(10);
 

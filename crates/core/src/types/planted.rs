@@ -609,6 +609,14 @@ bugs! {
     ElectOnlyNearby,
     /// A gateway that is full of writes refuses renewals too.
     CrowdOutRenewals,
+    /// A new leader goes on in the term of the old one.
+    KeepTerm,
+    /// A snapshot lacks the term.
+    ForgetTerm,
+    /// The answer of a stale learner gets the term that another learner has announced.
+    BorrowTerm,
+    /// A restored cluster goes on with the term of its backup.
+    RepeatTerms,
 }
 
 /// Whether `bug` is planted. In this build, no bug ever is.

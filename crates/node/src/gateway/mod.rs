@@ -15,9 +15,12 @@ use paxosd_config::Config;
 use paxosd_core::paxos::gateway::{
     self, Effect, Gateway, GatewayConfig, GatewaySettings, GatewayStatus, WriteResult,
 };
-use paxosd_core::paxos::message::{Outbound, Subject, ToGateway, ToLearner};
+use paxosd_core::paxos::message::{Outbound, ReadPage, Subject, ToGateway, ToLearner};
 use paxosd_core::paxos::state_machine::Outcome;
-use paxosd_core::types::{CommandId, IdempotencyKey, Index, Instant, LearnerId, Operation, Pass};
+use paxosd_core::reads::KnownTerms;
+use paxosd_core::types::{
+    CommandId, IdempotencyKey, Index, Instant, LearnerId, NodeId, Operation, Pass,
+};
 use tokio::sync::{mpsc, oneshot};
 
 use self::questions::Questions;
@@ -52,7 +55,7 @@ pub enum Call {
         reply: oneshot::Sender<Result<WriteReply, TooManyInFlight>>,
     },
     /// Ask this learner. The reply is the body of a
-    /// [`ReadPage`](paxosd_core::paxos::message::ReadPage), or `None` if the read must use HTTP.
+    /// [`ReadPage`], or `None` if the read must use HTTP.
     Read(LearnerId, Subject, oneshot::Sender<Option<Bytes>>),
     /// What became of this request?
     Request(CommandId, oneshot::Sender<Result<Option<WriteResult>, NeverSent>>),
@@ -318,7 +321,7 @@ impl Task {
                     }
                     if let ToGateway::Pages { pages, .. } = message {
                         for page in pages {
-                            self.questions.on_page(page);
+                            self.on_page(from, page);
                         }
                         continue;
                     }
@@ -348,6 +351,13 @@ impl Task {
             }
             Input::Call(call) => self.on_call(now, call, None),
         }
+    }
+
+    fn on_page(&mut self, learner: NodeId, page: ReadPage) {
+        let Some(term) = KnownTerms::announced(&page) else { return self.questions.on_page(page) };
+        let neighbours = &self.shared.neighbours;
+        let serves_reads = neighbours.has(learner) || neighbours.learner().is_none();
+        self.shared.terms.send_modify(|terms| terms.hear(term, serves_reads));
     }
 
     fn on_call(&mut self, now: Instant, call: Call, pass: Option<Pass>) {

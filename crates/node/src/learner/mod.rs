@@ -17,6 +17,7 @@ mod opening;
 mod read;
 mod repair;
 mod start;
+mod term;
 mod transfer;
 mod unwritten;
 mod watches;
@@ -34,7 +35,7 @@ use paxosd_core::paxos::learner::{self, Effect, Learner, ReadQueue};
 use paxosd_core::paxos::log_file::{CheckpointSchedule, Entry, LogStart, Mark, Marks, StateStream};
 pub use paxosd_core::paxos::log_file::{FoundCommand, Search};
 use paxosd_core::paxos::message::{Outbound, ToLearner};
-use paxosd_core::paxos::state_machine::{Gaps, StateMachine};
+use paxosd_core::paxos::state_machine::{Gaps, StateMachine, Term};
 use paxosd_core::types::{EpochId, FormatVersion, Index, Instant, LearnerId, Slot};
 use paxosd_core::watch::hub;
 use paxosd_storage::{Contents, Reader, Snapshots};
@@ -111,6 +112,8 @@ struct Task {
     lent_streams: BTreeMap<LearnerId, oneshot::Receiver<Box<StateStream>>>,
     /// The highest slot that is expected to take long.
     long_slot: Slot,
+    /// The term that all client nodes were told, and until when that is enough.
+    announced: Option<(Term, Instant)>,
 }
 
 impl Task {
@@ -178,6 +181,7 @@ impl Task {
     ) -> Option<()> {
         loop {
             self.learner.flush(now, &mut self.out);
+            self.announce_term(now);
             self.perform().await;
             self.do_duties().await;
             if let Some(why) = self.reopening.take() {
@@ -208,6 +212,7 @@ impl Task {
         let learners: BTreeSet<LearnerId> = directory.learners();
         let (proposers, acceptors) = (directory.proposers(), directory.acceptors());
         drop(directory);
+        self.announced = None;
         let input = learner::Input::Peers { learners, proposers, acceptors };
         self.learner.step(self.shared.clock.now(), input, &mut self.out);
     }
@@ -230,6 +235,7 @@ impl Task {
                 }
             }
             Input::LinkUp(node) => {
+                self.announced = None;
                 self.learner.step(now, learner::Input::LinkUp(node), &mut self.out);
             }
             Input::LinkDown(_) => {}

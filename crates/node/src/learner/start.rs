@@ -70,6 +70,7 @@ pub fn start(
         reading_for: BTreeSet::new(),
         lent_streams: BTreeMap::new(),
         long_slot: Slot::ZERO,
+        announced: None,
     };
     task.begin(marks);
     let handle = task.handle(sender.clone());

@@ -4,7 +4,7 @@ use paxosd_core::types::Bug;
 
 use super::{
     addresses, archive, directed, files, journals, lags, renewals, repairs, restores, rollbacks,
-    stalls, upgrades, users,
+    stalls, terms, upgrades, users,
 };
 use crate::kv::progress_does_not_fall_at_a_failover;
 use crate::{bulk, distance, fleet, slow};
@@ -286,4 +286,8 @@ pub const CASES: &[Case] = &[
     Case { bug: Bug::ReadInTurn, play: distance::each_call_takes_one_round_trip },
     Case { bug: Bug::CountOlderRound, play: distance::overlapping_reads_see_all_confirmed_writes },
     Case { bug: Bug::CrowdOutRenewals, play: bulk::a_gateway_full_of_writes_takes_renewals },
+    Case { bug: Bug::KeepTerm, play: terms::a_stale_state_has_a_lower_term },
+    Case { bug: Bug::ForgetTerm, play: terms::a_stale_state_has_a_lower_term },
+    Case { bug: Bug::BorrowTerm, play: terms::a_stale_state_has_a_lower_term },
+    Case { bug: Bug::RepeatTerms, play: terms::each_restore_begins_with_a_higher_term },
 ];

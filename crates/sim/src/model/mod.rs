@@ -31,6 +31,7 @@ mod repairs;
 mod restores;
 mod rollbacks;
 mod stalls;
+mod terms;
 mod upgrades;
 mod users;
 

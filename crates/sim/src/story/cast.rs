@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use paxosd_core::paxos::message::{Accepted, Message, ToAcceptor, ToLearner, ToProposer};
+use paxosd_core::paxos::state_machine::Term;
 use paxosd_core::types::{Ballot, Batch, BatchDigest, CommandId, NodeId, Operation, Role};
 
 use crate::report::{Report, role_of};
@@ -90,6 +91,7 @@ impl Cast {
             Operation::Open => "opens a session".to_owned(),
             Operation::Write { .. } => self.numbered("write", command.id),
             Operation::Cancel { target } => self.numbered("cancels", target),
+            Operation::RaiseFormat { .. } if Term::is_begun_by(&command) => "begins a term".into(),
             Operation::RaiseFormat { version } => format!("begins format version {version}"),
             Operation::Seal { epoch } => format!("the seal that begins epoch {}", epoch.number()),
             Operation::RecordFile { record } => format!("record {} of the file", record.number),

@@ -8,6 +8,7 @@ use std::ops::RangeInclusive;
 
 use super::head::{Anchor, Head, Tip};
 use crate::paxos::log_file::StoredEntry;
+use crate::paxos::state_machine::Term;
 use crate::types::{Bug, Slot, planted};
 
 /// A learner's log on disk.
@@ -62,7 +63,8 @@ fn anchor(log: &impl StoredLog, mut last: Slot) -> io::Result<Option<Anchor>> {
     while found.is_none() && last > log.deleted() {
         let before = Slot::new(last.get().saturating_sub(count)).max(log.deleted());
         log.scan(before.next()..=last, |entry| {
-            if !entry.batch.is_noop() {
+            // Like a no-op, the start of a term can be the same in two histories.
+            if entry.batch.commands().any(|it| !it.is_ok_and(|it| Term::is_begun_by(&it))) {
                 found = Some((entry.slot, entry.batch.digest()));
             }
         })?;

@@ -115,6 +115,9 @@ pub(in crate::paxos) struct LogBytes {
     /// The idempotency keys of transactions.
     #[prost(bytes = "bytes", tag = "15")]
     pub(in crate::paxos) receipts: Bytes,
+    /// The term. From format version 10 on.
+    #[prost(uint64, repeated, tag = "16")]
+    pub(in crate::paxos) term: Vec<u64>,
 }
 
 /// The keys, as programs of format version 5 wrote them.

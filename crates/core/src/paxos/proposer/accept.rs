@@ -559,6 +559,7 @@ impl Proposer {
         }
         leading.resend_overdue(now, self.config.settings.resend, out);
         self.raise_format();
+        self.begin_term(now);
         self.resize();
         self.readmit(now, out);
         self.promote(now);

@@ -9,6 +9,7 @@ use crate::types::{
 };
 
 use super::{Effect, Phase, Proposer};
+use crate::paxos::state_machine::Term;
 
 /// How long a new leader expects nodes without a link to appear. Links are dialled more often.
 pub(super) const LINKS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -22,23 +23,51 @@ pub(super) struct Formats {
     pub(super) in_force: Option<FormatVersion>,
     /// The version that this leader has proposed since it was elected.
     proposed: FormatVersion,
+    /// Whether this leader has proposed its term.
+    has_term: bool,
 }
 
 impl Formats {
     /// The proposer leads from now on. What it proposed as an earlier leader may not be chosen.
     pub(super) fn on_elected(&mut self) {
         self.proposed = FormatVersion::default();
+        self.has_term = false;
     }
 }
 
 impl Proposer {
     /// A learner has said which version is in force. The first requests to the keys of a new
     /// cluster wait for the next one, so it is proposed at once.
-    pub(super) fn on_format(&mut self, format: Option<FormatVersion>) {
+    pub(super) fn on_format(&mut self, now: Instant, format: Option<FormatVersion>) {
         if format > self.formats.in_force {
             self.formats.in_force = format;
             self.raise_format();
+            self.begin_term(now);
         }
+    }
+
+    /// A leader proposes its term as soon as it knows that the log counts terms. Returns whether
+    /// it has done so now.
+    pub(super) fn begin_term(&mut self, now: Instant) -> bool {
+        if self.formats.has_term || self.formats.in_force < Some(FormatVersion::TERMS) {
+            return false;
+        }
+        let clock_ms = self.clock_ms(now);
+        let (Phase::Leading(leading), Some(membership)) = (&mut self.phase, &self.membership)
+        else {
+            return false;
+        };
+        let epoch = membership.epoch();
+        // The first term is that of the leader that has put the format in force.
+        let has_first = self.formats.proposed >= FormatVersion::TERMS
+            && Term::first_slot_after_restore(epoch).is_none();
+        let is_silent = planted(Bug::KeepTerm) || planted(Bug::LeadInSilence);
+        if has_first || leading.is_draining() || leading.is_closed() || is_silent {
+            return false;
+        }
+        leading.propose_alone(Term::batch(self.config.me.node(), epoch, clock_ms));
+        self.formats.has_term = true;
+        true
     }
 
     /// Whether requests to the keys may be proposed.

@@ -597,7 +597,7 @@ impl Proposer {
             ToProposer::Delivered { slot, format, quota, file, .. } => {
                 self.quotas.on_report(slot, quota);
                 self.files.on_report(slot, file);
-                self.on_format(format);
+                self.on_format(now, format);
                 self.record_first_file();
                 self.on_delivered(slot);
             }

@@ -310,7 +310,7 @@ impl Proposer {
     }
 
     /// The time of day, in milliseconds since 1970.
-    fn clock_ms(&self, now: Instant) -> u64 {
+    pub(super) fn clock_ms(&self, now: Instant) -> u64 {
         let passed_ms = u64::try_from(now.since(Instant::default()).as_millis()).unwrap_or(0);
         self.config.clock_ms_at_zero.saturating_add(passed_ms)
     }
@@ -356,17 +356,19 @@ impl Proposer {
             let pause_max = self.config.settings.timeout * super::stuck::SLOW_TIMEOUTS;
             leading.settled_until = now + pause_max.min(took * 2);
         }
+        self.phase = Phase::Leading(leading);
+        self.formats.on_elected();
         // An earlier leader may have proposed a seal that no acceptor of this quorum has seen. When
         // a slot of this leader is chosen, that seal is void, and the nodes that it would have
         // added are not needed.
         if !is_sealed
             && self.formats.in_force >= Some(FormatVersion::MEMBERS)
             && !planted(Bug::LeadInSilence)
+            && !self.begin_term(now)
+            && let Phase::Leading(leading) = &mut self.phase
         {
             leading.propose_noop();
         }
-        self.phase = Phase::Leading(leading);
-        self.formats.on_elected();
         self.quotas.on_elected();
         self.files.on_elected(next_slot.previous());
         self.record_first_file();

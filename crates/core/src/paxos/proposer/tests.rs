@@ -2098,7 +2098,8 @@ fn a_new_leader_lets_requests_to_the_keys_wait_until_it_knows_the_format_version
             file: None,
         });
     }
-    assert_eq!(lab.proposals(), [(6, Batch::of(&[command]))]);
+    // Its term comes first.
+    assert_eq!(lab.proposals()[1..], [(7, Batch::of(&[command]))]);
     assert_eq!(to_client(&lab.seen), []);
 }
 

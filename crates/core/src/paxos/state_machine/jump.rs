@@ -98,6 +98,11 @@ impl Jump {
         is_right.then(|| (clock_ms - CLOCK_MS_MIN) * REVISIONS_PER_MS)
     }
 
+    /// The seconds that jumps have counted at `clock_ms`, unless the clock is wrong.
+    pub(super) fn seconds_at(clock_ms: u64) -> Option<u64> {
+        Some(Self::index_at(clock_ms)? / REVISIONS_PER_MS / 1000)
+    }
+
     /// Whether a jump after `from`, at the time `clock_ms`, can end above [`Self::SHORT_END`].
     #[must_use]
     pub fn may_be_long(from: Revision, clock_ms: u64) -> bool {

@@ -15,6 +15,7 @@ mod list;
 mod outcome;
 mod receipts;
 mod sessions;
+mod term;
 #[cfg(test)]
 mod tests;
 
@@ -38,6 +39,8 @@ pub use self::outcome::Outcome;
 use self::receipts::Receipts;
 use self::sessions::Sessions;
 pub(super) use self::sessions::{Session, Touch};
+#[doc(hidden)]
+pub use self::term::Term;
 
 use super::codec::command::DecodeError;
 use super::codec::snapshot::{self, LogBytes, Snapshot, StoreBytes};
@@ -147,6 +150,7 @@ pub struct StateMachine {
     format: FormatVersion,
     /// The last record of the configuration file.
     file: Option<FileRecord>,
+    term: Term,
 }
 
 impl StateMachine {
@@ -167,6 +171,7 @@ impl StateMachine {
             jumped_ms: 0,
             format: FormatVersion::FIRST,
             file: None,
+            term: Term::FIRST,
         }
     }
 
@@ -325,6 +330,9 @@ impl StateMachine {
                     return Err(UnreadableSlot::Format { slot, version });
                 }
                 self.raise_format(version);
+                if Term::is_begun_by(&command) {
+                    self.begin_term(slot, &command);
+                }
                 skipped.push(position);
                 continue;
             }
@@ -416,6 +424,7 @@ impl StateMachine {
             file: self.file.map(file_record_bytes),
             txn_values: self.txn_values,
             receipts: self.receipts.to_bytes(),
+            term: self.term.to_numbers(),
             keys_hash: match self.keys_hash {
                 0 => Bytes::new(),
                 hash => Bytes::copy_from_slice(&hash.to_le_bytes()),
@@ -452,6 +461,7 @@ impl StateMachine {
         }
         log.txn_values = Some(snapshot.txn_values).filter(|it| *it <= log.count())?;
         log.receipts = Receipts::restore(&snapshot.receipts)?;
+        log.term = Term::of_numbers(&snapshot.term)?;
         Some(log)
     }
 

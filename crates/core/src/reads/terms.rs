@@ -1,0 +1,61 @@
+//! Tells a client node the term of the state that has answered, by the revision of the answer.
+//!
+//! Learners announce each term with the revision at its start, before any answer in that term.
+
+use std::collections::BTreeMap;
+
+use bytes::{Buf as _, Bytes};
+
+use crate::paxos::message::ReadPage;
+use crate::paxos::state_machine::Term;
+use crate::types::{Bug, Revision, planted};
+
+/// An announcement is the page for a question that nobody has asked, so older programs drop it.
+const NO_QUESTION: u64 = 0;
+
+/// An answer from before so many terms gets the first term.
+const TERMS_MAX: usize = 16;
+
+/// The newest terms, each with the lowest revision of an answer in it.
+#[derive(Debug, Clone, Default)]
+pub struct KnownTerms(BTreeMap<u64, Revision>);
+
+impl KnownTerms {
+    /// The page with which a learner announces `term`.
+    #[must_use]
+    pub fn announcement(term: Term) -> ReadPage {
+        let body = [term.number, term.revision.get()].map(u64::to_le_bytes);
+        ReadPage { number: NO_QUESTION, body: Some(Bytes::copy_from_slice(body.as_flattened())) }
+    }
+
+    /// The term and the revision that `page` announces, if it is an announcement.
+    #[must_use]
+    pub fn announced(page: &ReadPage) -> Option<(u64, Revision)> {
+        let mut body = page.body.as_deref().filter(|_| page.number == NO_QUESTION)?;
+        Some((body.try_get_u64_le().ok()?, Revision::new(body.try_get_u64_le().ok()?)))
+    }
+
+    /// Notes an announcement. A learner that has stopped just before the term has its first
+    /// revision too, so that one counts only on the word of the learner that `serves_reads` here.
+    pub fn hear(&mut self, (term, revision): (u64, Revision), serves_reads: bool) {
+        let counts = serves_reads || planted(Bug::BorrowTerm);
+        let from = if counts { revision } else { revision.next() };
+        self.0.entry(term).and_modify(|known| *known = from.min(*known)).or_insert(from);
+        if self.0.len() > TERMS_MAX {
+            self.0.pop_first();
+        }
+    }
+
+    /// The term of an answer at `revision`.
+    #[must_use]
+    pub fn at(&self, revision: Revision) -> u64 {
+        let begun = self.0.iter().rfind(|(_, from)| **from <= revision);
+        begun.map_or(Term::FIRST.number, |(term, _)| *term)
+    }
+
+    /// The term of an answer that cannot be stale.
+    #[must_use]
+    pub fn newest(&self) -> u64 {
+        self.at(Revision::new(u64::MAX))
+    }
+}
