@@ -18,6 +18,7 @@ use paxosd_node::client::{confirm_users, log_demands_users};
 use tokio::sync::watch;
 use tracing::info;
 
+use super::etcd::{Format, demands_leader};
 use super::request::{is_linearizable, timeout_of};
 use super::routes::{ADMINISTER, Endpoint};
 use super::{audit, options};
@@ -149,7 +150,15 @@ async fn confirm(
     let login = shared.access.guard().unknown_login(request);
     let timeout = timeout_of(&shared.config(), Query::of(request.uri()));
     let patience = timeout.unwrap_or(Duration::MAX).min(shared.client_timeout());
-    confirm_users(shared, login, patience).await.map_err(Problem::from)?;
+    let mut confirmed = confirm_users(shared, login, patience).await;
+    if confirmed.is_err()
+        && matches!(route, (_, Endpoint::Etcd(_)))
+        && !demands_leader(Format::of(request.headers()), request.headers())
+        && shared.wait_out_break().await
+    {
+        confirmed = confirm_users(shared, login, patience).await;
+    }
+    confirmed.map_err(Problem::from)?;
     let guard = guards.borrow_and_update().clone();
     decide(shared, &guard, route, request).await
 }

@@ -10,6 +10,7 @@ pub mod advertised;
 mod archive_reports;
 #[doc(hidden)]
 pub mod audit;
+mod breaks;
 #[doc(hidden)]
 pub mod capacity;
 pub mod client;
@@ -55,6 +56,8 @@ mod wakeups;
 use tokio::sync::oneshot;
 use tracing::debug;
 
+#[doc(hidden)]
+pub use self::breaks::Break;
 #[doc(hidden)]
 pub use self::disk::Disk;
 pub use self::failure::Failure;

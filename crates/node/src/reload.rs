@@ -70,7 +70,7 @@ pub fn start(shared: &Arc<Shared>, reloads: Reloads) {
         Watcher { shared: shared.clone(), reloads, judged, machines, waits_for: None, refusal };
     let stop = shared.stop.clone();
     shared.tracker.spawn(async move {
-        stop.run_until_cancelled(async { tokio::join!(watcher.run(), serving) }).await;
+        Box::pin(stop.run_until_cancelled(async { tokio::join!(watcher.run(), serving) })).await;
     });
 }
 

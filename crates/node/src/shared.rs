@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::access::Access;
+use super::breaks::Break;
 use super::clock::Clock;
 use super::disk::Disk;
 use super::inbox::{Input, Received};
@@ -94,7 +95,7 @@ pub struct Shared {
     pub(super) local: OnceLock<Local>,
     pub(super) leader: watch::Sender<Option<SeenLeader>>,
     /// Whether the gateway is cut off.
-    pub(super) cut_off: watch::Sender<bool>,
+    pub(super) cut_off: watch::Sender<Break>,
     /// The terms that learners have announced to this client node.
     #[doc(hidden)]
     pub terms: watch::Sender<KnownTerms>,
@@ -278,13 +279,12 @@ impl Shared {
     /// It then refuses new writes. Never true for acceptors and learners, which have no gateway.
     #[must_use]
     pub fn is_cut_off(&self) -> bool {
-        *self.cut_off.borrow()
+        self.is_in_break(Break::Short)
     }
 
     /// Returns as soon as this node is cut off, and at once if it is already. Cancel-safe.
     pub async fn until_cut_off(&self) {
-        // The sender is part of `self`, so the channel stays open.
-        drop(self.cut_off.subscribe().wait_for(|&is_cut_off| is_cut_off).await);
+        self.until_break(Break::Short).await;
     }
 
     /// The result of a linearizable read, or `None` if this node is cut off and the read does not
@@ -307,9 +307,8 @@ impl Shared {
     }
 
     /// Publishes a change of what the gateway has decided.
-    pub(super) fn set_cut_off(&self, is_cut_off: bool) {
-        self.cut_off.send_replace(is_cut_off);
-        if is_cut_off {
+    pub(super) fn set_cut_off(&self, length: Break) {
+        if self.cut_off.send_replace(length) == Break::None {
             let text = "this node reaches no leader, and refuses writes until it does";
             // Before the first leader, the cluster is probably starting.
             if self.leader_seen().is_some() {
@@ -318,7 +317,7 @@ impl Shared {
                 info!("{text}");
             }
             self.ring.note("cut-off", None, text.to_owned());
-        } else {
+        } else if length == Break::None {
             let text = "this node reaches a leader";
             info!("{text}");
             self.ring.note("cut-off-ended", None, text.to_owned());

@@ -148,7 +148,7 @@ impl PreparedNode {
             names: known_names,
             local: OnceLock::new(),
             leader: watch::Sender::new(None),
-            cut_off: watch::Sender::new(false),
+            cut_off: watch::Sender::default(),
             terms: watch::Sender::default(),
             epoch: watch::Sender::new(None),
             rng: Mutex::new(rng),

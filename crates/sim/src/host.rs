@@ -325,7 +325,7 @@ pub(crate) fn start_proposer(
 pub(crate) struct ClientHost {
     /// How far its clock is behind, since its machine returned to a snapshot.
     pub(crate) behind: Duration,
-    gateway: Gateway,
+    pub(crate) gateway: Gateway,
 }
 
 impl ClientHost {

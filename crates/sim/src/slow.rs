@@ -8,14 +8,27 @@ use paxosd_core::paxos::proposer::Members;
 
 use crate::costs::{Layout, grant, node, put, send};
 use crate::disk::{Harm, SimStorage};
-use crate::host::Arrival;
-use crate::report::{LEARNERS, PROPOSERS};
+use crate::host::{Arrival, Host};
+use crate::report::{CLIENTS, LEARNERS, PROPOSERS};
 use crate::world::World;
 
 /// 20 Mbit/s.
 const BANDWIDTH: u64 = 2_500_000;
 
 const SECOND: Duration = Duration::from_secs(1);
+
+pub(crate) fn a_break_is_short_for_five_seconds() {
+    let mut world = World::calm(Layout::TenNodes);
+    (0..3).for_each(|place| world.lose(node(PROPOSERS + place)));
+    let seen = [4500, 1000].map(|ms| {
+        world.run_for(Duration::from_millis(ms));
+        let host = world.nodes.get(&node(CLIENTS)).and_then(|it| it.host.as_ref());
+        let Some(Host::Client(client)) = host else { panic!("the client node runs") };
+        let gateway = &client.gateway;
+        (gateway.is_cut_off(), gateway.is_break_long())
+    });
+    assert!(seen == [(true, false), (true, true)], "a gateway misjudges its break");
+}
 
 pub(crate) fn a_learner_catches_up_over_a_slow_link() {
     for layout in [Layout::TenNodes, Layout::ThreeMachines] {

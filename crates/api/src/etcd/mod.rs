@@ -58,6 +58,7 @@ pub(super) use self::error::{refused, revoked};
 pub(super) use self::format::Format;
 use self::format::{Answers, Requests};
 pub(super) use self::object::object_in;
+pub(super) use self::terms::demands_leader;
 use self::terms::{Terms, is_write};
 use super::users::UsersService;
 
@@ -111,6 +112,7 @@ pub(super) struct EtcdService {
 
 impl EtcdService {
     pub(super) fn new(shared: Arc<Shared>, kv: KvClient, gossip: GossipHandle) -> Self {
+        let kv = kv.patient();
         let users = UsersService::new(shared.clone(), kv.clone());
         Self {
             member_id: members::id_of(&shared, shared.me.id),
@@ -146,7 +148,7 @@ impl EtcdService {
         let answer = tokio::select! {
             biased;
             answer = etcd.call(rpc, format, terms, &mut counted, request) => answer,
-            error = terms.broken(&self.kv) => Err(error),
+            error = terms.broken(&self.shared) => Err(error),
         };
         let answer = answer.map_err(|error| terms.explain(error));
         counted.end(answer.as_ref().err());
@@ -176,7 +178,7 @@ impl Etcd {
         if rpc == Rpc::Unknown {
             return Err(Error::unimplemented("this call"));
         }
-        terms.check(&self.service.kv)?;
+        terms.check(&self.service.shared)?;
         if !self.service.cluster_id.initialized()
             && !matches!(rpc, Rpc::HealthCheck | Rpc::HealthWatch)
         {
@@ -343,7 +345,7 @@ impl Etcd {
         let stream = async move {
             let error = tokio::select! {
                 biased;
-                error = PollOnWake::new(terms.broken(&service.kv)) => error,
+                error = PollOnWake::new(terms.broken(&service.shared)) => error,
                 () = stream => return,
             };
             ending.end(Err(error)).await;

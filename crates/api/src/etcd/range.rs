@@ -153,7 +153,7 @@ impl Etcd {
         let send = async move {
             let sent = tokio::select! {
                 biased;
-                error = PollOnWake::new(terms.broken(&service.kv)) => Err(error),
+                error = PollOnWake::new(terms.broken(&service.shared)) => Err(error),
                 sent = send_parts(parts, around, format, &mut to) => sent,
             };
             end(to, format, sent).await;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use hyper::header::{HeaderMap, HeaderName};
 use paxosd_etcd::{Code, Error, Rpc};
 use paxosd_http::grpc;
-use paxosd_node::client::KvClient;
+use paxosd_node::{Break, Shared};
 use tokio::time::{Instant, sleep_until};
 
 use super::admin::NO_LEADER;
@@ -41,20 +41,24 @@ impl Terms {
         let timeout =
             headers.get(grpc::TIMEOUT).map(|it| grpc::parse_timeout(it).ok_or_else(malformed));
         let deadline = timeout.transpose()?.and_then(|it| Instant::now().checked_add(it));
-        let is_set = |name| headers.get(name).is_some_and(|it| it != "false");
+        Ok(Self { rpc, deadline, needs_leader: demands_leader(format, headers) })
+    }
+
+    /// The break that ends the call, whatever it waits for.
+    fn fatal_break(&self) -> Option<Break> {
+        if self.needs_leader {
+            return Some(Break::Short);
+        }
         // A lease expires while its holder waits here. It must renew it at another node.
-        let needs_leader = rpc == Rpc::LeaseKeepAlive
-            || is_set(HAS_LEADER)
-            || format == Format::Json && is_set(HAS_LEADER_IN_JSON);
-        Ok(Self { rpc, deadline, needs_leader })
+        (self.rpc == Rpc::LeaseKeepAlive).then_some(Break::Long)
     }
 
     /// Checks whether the call may begin.
     ///
     /// # Errors
     /// When it may not. Nothing was changed then.
-    pub(super) fn check(&self, kv: &KvClient) -> Result<(), Error> {
-        if self.needs_leader && kv.is_cut_off() {
+    pub(super) fn check(&self, shared: &Shared) -> Result<(), Error> {
+        if self.fatal_break().is_some_and(|it| shared.is_in_break(it)) {
             return Err(Error::unavailable(NO_LEADER));
         }
         if self.time_left().is_some_and(|left| left.is_zero()) {
@@ -69,22 +73,22 @@ impl Terms {
     }
 
     /// Completes when the call must end, with the reason.
-    pub(super) async fn broken(&self, kv: &KvClient) -> Error {
+    pub(super) async fn broken(&self, shared: &Shared) -> Error {
         let late = async {
             match self.deadline {
                 Some(deadline) => sleep_until(deadline).await,
                 None => pending().await,
             }
         };
-        if !self.needs_leader {
+        let Some(fatal) = self.fatal_break() else {
             late.await;
             return deadline_exceeded();
-        }
+        };
         tokio::select! {
             biased;
             () = late => deadline_exceeded(),
             // Callers take "no leader" to mean that nothing was written, and nobody knows that.
-            () = kv.until_cut_off() => {
+            () = shared.until_break(fatal) => {
                 Error::unavailable(if is_write(self.rpc) { CONNECTION_LOST } else { NO_LEADER })
             }
         }
@@ -104,6 +108,12 @@ impl Terms {
             repeatable(error)
         }
     }
+}
+
+/// Whether a call with these `headers` must not wait at a node without a leader.
+pub(crate) fn demands_leader(format: Format, headers: &HeaderMap) -> bool {
+    let is_set = |name| headers.get(name).is_some_and(|it| it != "false");
+    is_set(HAS_LEADER) || format == Format::Json && is_set(HAS_LEADER_IN_JSON)
 }
 
 /// Whether the call is a single write, which could do harm if its caller sends it again.

@@ -44,13 +44,22 @@ pub struct Read {
     pub floor: Revision,
     /// A learner that was slow or has failed. It is the last of the reachable ones.
     pub slow: Option<LearnerId>,
+    /// Whether its node counts as cut off only in a long break.
+    pub is_patient: bool,
 }
 
 impl Read {
     /// A read that takes any answer.
     #[must_use]
     pub const fn new(routes: &'static [Route], is_linearizable: bool, timeout: Duration) -> Self {
-        Self { routes, timeout, is_linearizable, floor: Revision::ZERO, slow: None }
+        Self {
+            routes,
+            timeout,
+            is_linearizable,
+            floor: Revision::ZERO,
+            slow: None,
+            is_patient: false,
+        }
     }
 }
 

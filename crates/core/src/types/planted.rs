@@ -617,6 +617,8 @@ bugs! {
     BorrowTerm,
     /// A restored cluster goes on with the term of its backup.
     RepeatTerms,
+    /// Calls of etcd's API fail as soon as their node is cut off.
+    FailInShortBreak,
 }
 
 /// Whether `bug` is planted. In this build, no bug ever is.

@@ -8,6 +8,7 @@ use paxosd_core::paxos::state_machine::Outcome;
 use paxosd_core::reads::{Read, Route};
 use paxosd_core::types::{Pass, Revision};
 use paxosd_http::access::Admission;
+use tokio::time::{Instant, timeout_at};
 
 use super::kv::{may_lift, post_to};
 use super::search::search;
@@ -121,10 +122,11 @@ impl KvClient {
         timeout: Duration,
     ) -> Result<Changed, CallError> {
         check_change(&self.shared.config(), &request)?;
-        let asked = self
-            .gateway
-            .ask(|reply| Call::Keys { request: request.clone(), timeout, reply }.with_pass(pass));
-        let WriteReply { id, answer } = asked.await.ok_or(CallError::Stopping)??;
+        let mut reply = self.send(&request, pass, timeout).await?;
+        if self.is_patient && is_not_applied(&reply) {
+            reply = Box::pin(self.send_after_break(reply, &request, pass, timeout)).await?;
+        }
+        let WriteReply { id, answer } = reply;
         let result = answer.ok_or(CallError::Stopping)?;
         if let Some(why) = if_unknown
             && result.outcome == Outcome::KeysRefused(Refusal::Malformed)
@@ -165,6 +167,31 @@ impl KvClient {
             return Ok(Changed { answer, before: newest, after: newest });
         }
         Ok(Changed { answer, before, after })
+    }
+
+    async fn send(
+        &self,
+        request: &Bytes,
+        pass: Option<Pass>,
+        timeout: Duration,
+    ) -> Result<WriteReply, CallError> {
+        let call = |reply| Call::Keys { request: request.clone(), timeout, reply }.with_pass(pass);
+        Ok(self.gateway.ask(call).await.ok_or(CallError::Stopping)??)
+    }
+
+    /// Sends a `refused` request again, if this node is in a break that ends in time.
+    async fn send_after_break(
+        &self,
+        refused: WriteReply,
+        request: &Bytes,
+        pass: Option<Pass>,
+        timeout: Duration,
+    ) -> Result<WriteReply, CallError> {
+        let deadline = Instant::now() + timeout;
+        if timeout_at(deadline, self.shared.wait_out_break()).await != Ok(true) {
+            return Ok(refused);
+        }
+        self.send(request, pass, deadline - Instant::now()).await
     }
 
     /// Asks a learner for the answer to an encoded request that was applied after the revision
@@ -221,6 +248,10 @@ fn why_unknown(change: &Change) -> Option<Rejection> {
     } else {
         matches!(change, Change::LargeTxn(..)).then_some(Rejection::NoLargeTxns)
     }
+}
+
+fn is_not_applied(reply: &WriteReply) -> bool {
+    reply.answer.as_ref().is_some_and(|it| it.outcome == Outcome::NotApplied)
 }
 
 const fn lacks_format(error: Option<&CallError>) -> bool {

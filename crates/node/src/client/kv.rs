@@ -38,6 +38,7 @@ pub struct KvClient {
     pub(super) gateway: GatewayHandle,
     pub(super) learners: LearnerClient,
     pub(super) feed: Feed,
+    pub(super) is_patient: bool,
 }
 
 impl KvClient {
@@ -45,7 +46,14 @@ impl KvClient {
     #[must_use]
     pub fn new(shared: Arc<Shared>, gateway: GatewayHandle, feed: Feed) -> Self {
         let learners = LearnerClient::new(shared.clone(), gateway.clone());
-        Self { shared, gateway, learners, feed }
+        Self { shared, gateway, learners, feed, is_patient: false }
+    }
+
+    /// The same client, whose calls wait out a short break.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn patient(self) -> Self {
+        Self { is_patient: true, ..self }
     }
 
     /// The rights of `caller` during one request.
@@ -146,6 +154,7 @@ impl KvClient {
     pub(super) fn read(&self, is_linearizable: bool, has_keys: bool, timeout: Duration) -> Read {
         let mut read =
             Read::new(&[Route::Link, Route::Local, Route::Http], is_linearizable, timeout);
+        read.is_patient = self.is_patient && is_linearizable;
         if has_keys && !is_linearizable {
             read.floor = self.feed.answered();
         }

@@ -16,7 +16,7 @@ use serde_json::Value;
 use tokio::time::sleep_until;
 
 use super::CallError;
-use crate::Shared;
+use crate::{Break, Shared};
 
 /// A linearizable read of an index that no list reaches. Its timeout lets a learner name the
 /// missing acceptors before this node gives up.
@@ -68,8 +68,9 @@ pub(super) async fn search<T, R, F: Future<Output = Tried<T, R>>>(
     let mut search = Search::new(now, read, candidates(shared));
     let (mut last, mut strangers, quorum) = (None, Vec::new(), OnceLock::new());
     let (mut running, mut probe) = (None::<FuturesUnordered<_>>, None);
+    let fatal = if read.is_patient { Break::Long } else { Break::Short };
     let error = loop {
-        let is_cut_off = shared.is_cut_off();
+        let is_cut_off = shared.is_in_break(fatal);
         let ended = match search.step(now, is_cut_off) {
             Step::Ask(asked) if asked.route != Route::Http => Some((asked, attempt(asked).await)),
             Step::Ask(asked) => {
@@ -90,7 +91,7 @@ pub(super) async fn search<T, R, F: Future<Output = Tried<T, R>>>(
                     None
                 }
                 () = or_never(until.map(|at| sleep_until(shared.clock.to_tokio(at)))) => None,
-                () = shared.until_cut_off(), if !is_cut_off => None,
+                () = shared.until_break(fatal), if !is_cut_off => None,
             },
             Step::Unanswered => break None,
             Step::Lagging => break Some(CallError::LookupFailed(Some(LAGGING.to_owned()))),

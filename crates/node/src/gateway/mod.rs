@@ -26,6 +26,7 @@ use tokio::sync::{mpsc, oneshot};
 use self::questions::Questions;
 use self::responses::{Responses, appended};
 use super::Shared;
+use super::breaks::Break;
 use super::inbox::{Input, Received};
 use super::wakeups::{Wakeup, Wakeups};
 
@@ -205,7 +206,7 @@ struct Task {
     /// Messages to send at the end of the turn.
     sends: Vec<Outbound>,
     /// What the rest of the node was told last.
-    is_cut_off: bool,
+    cut_off: Break,
 }
 
 /// Memory that a value takes besides its bytes. It counts because one request can have ten thousand
@@ -234,7 +235,7 @@ pub fn start(shared: &Arc<Shared>, inbox: mpsc::Receiver<Input<ToGateway, Call>>
         reporter: None,
         questions: Questions::new(shared.random_u64()),
         sends: Vec::new(),
-        is_cut_off: false,
+        cut_off: Break::None,
     };
     shared.tracker.spawn(task.run(inbox));
 }
@@ -273,9 +274,9 @@ impl Task {
                 self.gateway.tick(now, &mut self.out);
             }
             self.gateway.flush(now, &mut self.out);
-            if self.gateway.is_cut_off() != self.is_cut_off {
-                self.is_cut_off = !self.is_cut_off;
-                self.shared.set_cut_off(self.is_cut_off);
+            if Break::of(&self.gateway) != self.cut_off {
+                self.cut_off = Break::of(&self.gateway);
+                self.shared.set_cut_off(self.cut_off);
             }
             self.perform();
             self.ask_questions();

@@ -290,4 +290,5 @@ pub const CASES: &[Case] = &[
     Case { bug: Bug::ForgetTerm, play: terms::a_stale_state_has_a_lower_term },
     Case { bug: Bug::BorrowTerm, play: terms::a_stale_state_has_a_lower_term },
     Case { bug: Bug::RepeatTerms, play: terms::each_restore_begins_with_a_higher_term },
+    Case { bug: Bug::FailInShortBreak, play: slow::a_break_is_short_for_five_seconds },
 ];

@@ -15,6 +15,9 @@ const TIMEOUTS: u32 = 3;
 /// The shortest silence that cuts a gateway off.
 const SILENCE_MIN: Duration = Duration::from_millis(1_500);
 
+/// Clients of etcd expect their calls to wait out a shorter break.
+const LONG_BREAK: Duration = Duration::from_secs(5);
+
 /// The silence is counted in this many checks. If the process stands still, that is one check: the
 /// heartbeats may already wait in its sockets.
 const CHECKS: u32 = 6;
@@ -63,6 +66,14 @@ impl Gateway {
     #[must_use]
     pub fn is_cut_off(&self) -> bool {
         self.silence.checks >= CHECKS
+    }
+
+    /// Whether it has been cut off for so long that no caller waits any more.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_break_long(&self) -> bool {
+        let Silence { interval, checks, .. } = self.silence;
+        self.is_cut_off() && (interval * checks >= LONG_BREAK || planted(Bug::FailInShortBreak))
     }
 
     /// Whether a new write is answered at once with "not applied", so that its caller can try
