@@ -207,6 +207,7 @@ events:
   # write_bytes: 1572864        # the largest write; up to 32 MiB, and limits.request_bytes
   # login_s: 86400              # how long the token of a login is valid
   # prolong_logins: false       # that time begins again at each use
+  # history_revisions: 1000     # the history ends after so many; by default no count ends it
   # metrics: false              # /metrics has etcd's names too
   # quorum_health: false        # /health and /readyz of a client answer 503 without a quorum
 

@@ -460,6 +460,9 @@ section! {
         /// Whether that time begins again at each use of the token.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         prolong_logins: bool = false, [flag], now;
+        /// After how many revisions the history of the keys ends, apart from its reserve.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        history_revisions: Option<u64> = None, [1..=1_000_000_000_000], now;
         /// Whether `/metrics` has etcd's names too.
         metrics: bool = false, [flag], now;
         /// Whether `/health` and `/readyz` of a client answer 503 without a quorum.

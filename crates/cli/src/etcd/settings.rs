@@ -14,6 +14,9 @@ const MIB: u64 = 1 << 20;
 /// The highest `keys.history_minutes`: ten years. The history then ends only by size.
 const FOR_EVER: u64 = 5_256_000;
 
+/// The highest `etcd.history_revisions`.
+const REVISIONS_MAX: u64 = 1_000_000_000_000;
+
 /// Settings in the order in which they are set. Those without a value are left out.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Document(Mapping);
@@ -70,7 +73,7 @@ pub(super) fn translate(
         document.set("election", "heartbeat_ms", heartbeat);
         document.set("election", "timeout_ms", timeout);
     }
-    document.set("keys", "history_minutes", history_minutes(flags)?);
+    translate_history(flags, document)?;
     translate_sizes(flags, dir, document)?;
     translate_log(flags, document)
 }
@@ -118,21 +121,29 @@ fn translate_log(flags: &Flags, document: &mut Document) -> Result<(), Failure> 
     Ok(())
 }
 
-fn history_minutes(flags: &mut Flags) -> Result<u64, Failure> {
+fn translate_history(flags: &mut Flags, document: &mut Document) -> Result<(), Failure> {
     const RETENTION: &str = "auto-compaction-retention";
     let retention = flags.text(RETENTION).unwrap_or("0");
     let hours = retention.parse::<u64>().map(|hours| hours.saturating_mul(3_600_000));
     let ms = hours.or_else(|_| Unit::Milliseconds.read(retention));
     let ms = ms.map_err(|_| flags.invalid(RETENTION, "a number, or a duration such as 30m"))?;
-    match flags.text("auto-compaction-mode").unwrap_or("periodic") {
-        "periodic" | "revision" if ms == 0 => Ok(FOR_EVER),
-        "periodic" => Ok(ms.div_ceil(60_000).min(FOR_EVER)),
-        "revision" => {
-            flags.warn("--auto-compaction-mode revision is ignored: the history ends by size");
-            Ok(FOR_EVER)
+    let is_count = retention.parse::<u64>().is_ok();
+    let minutes = match flags.text("auto-compaction-mode").unwrap_or("periodic") {
+        "periodic" | "revision" if ms == 0 => FOR_EVER,
+        "periodic" => ms.div_ceil(60_000).min(FOR_EVER),
+        "revision" if is_count => {
+            document.set("etcd", "history_revisions", within(flags, RETENTION, 1..=REVISIONS_MAX)?);
+            FOR_EVER
         }
-        _ => Err(flags.invalid("auto-compaction-mode", "periodic or revision")),
-    }
+        // etcd takes the nanoseconds for revisions, and so never compacts.
+        "revision" => {
+            flags.warn(format!("--{RETENTION} is ignored: the mode `revision` needs a number"));
+            FOR_EVER
+        }
+        _ => return Err(flags.invalid("auto-compaction-mode", "periodic or revision")),
+    };
+    document.set("keys", "history_minutes", minutes);
+    Ok(())
 }
 
 /// How long a login lasts, if a flag limits that.

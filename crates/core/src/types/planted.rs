@@ -619,6 +619,8 @@ bugs! {
     RepeatTerms,
     /// Calls of etcd's API fail as soon as their node is cut off.
     FailInShortBreak,
+    /// No number of revisions ends the history.
+    KeepAllRevisions,
 }
 
 /// Whether `bug` is planted. In this build, no bug ever is.

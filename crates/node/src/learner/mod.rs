@@ -202,6 +202,7 @@ impl Task {
     }
 
     fn set_settings(&mut self, config: &Config) {
+        self.learner.keep_revisions(config.etcd.history_revisions.unwrap_or(0));
         let input = learner::Input::Settings(settings_of(config));
         self.learner.step(self.shared.clock.now(), input, &mut self.out);
     }

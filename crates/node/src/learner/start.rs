@@ -96,6 +96,7 @@ impl Task {
     /// Shows the readers a learner that was just loaded, and whose log has these `marks`.
     pub(super) fn begin(&mut self, marks: Vec<Mark>) {
         self.learner.offer_current_state(self.message_bytes_max());
+        self.learner.keep_revisions(self.shared.config().etcd.history_revisions.unwrap_or(0));
         self.epoch = self.learner.epoch();
         (self.marks, self.tail) =
             (Marks::default(), Tail::after(self.learner.status().delivered_index));

@@ -3,8 +3,8 @@
 use paxosd_core::types::Bug;
 
 use super::{
-    addresses, archive, directed, files, journals, lags, renewals, repairs, restores, rollbacks,
-    stalls, terms, upgrades, users,
+    addresses, archive, compactions, directed, files, journals, lags, renewals, repairs, restores,
+    rollbacks, stalls, terms, upgrades, users,
 };
 use crate::kv::progress_does_not_fall_at_a_failover;
 use crate::{bulk, distance, fleet, slow};
@@ -291,4 +291,8 @@ pub const CASES: &[Case] = &[
     Case { bug: Bug::BorrowTerm, play: terms::a_stale_state_has_a_lower_term },
     Case { bug: Bug::RepeatTerms, play: terms::each_restore_begins_with_a_higher_term },
     Case { bug: Bug::FailInShortBreak, play: slow::a_break_is_short_for_five_seconds },
+    Case {
+        bug: Bug::KeepAllRevisions,
+        play: compactions::a_learner_proposes_to_drop_the_revisions_beyond_its_count,
+    },
 ];

@@ -19,6 +19,7 @@ mod archive;
 mod cases;
 mod catalogue;
 mod cluster;
+mod compactions;
 pub mod directed;
 mod files;
 mod ground;

@@ -14,6 +14,9 @@ use super::{Effect, Learner};
 /// The age of revisions is known to one of so many parts of the time for which they are kept.
 const MARKS: u32 = 64;
 
+/// The time between two compactions by the number of revisions.
+const COUNT_PAUSE: Duration = Duration::from_secs(10);
+
 /// How many steps of freeing the learner does at once. They take a few milliseconds at most.
 const FREE_STEPS: u64 = 2_048;
 
@@ -29,6 +32,9 @@ pub(super) struct History {
     propose_at: Instant,
     /// When to free memory next. Absent while there is nothing to free.
     free_at: Option<Instant>,
+    /// How many revisions are kept, unless it is 0, and when to count them next.
+    revisions_max: u64,
+    count_at: Instant,
 }
 
 impl History {
@@ -53,12 +59,22 @@ impl History {
         while self.marks.get(1).is_some_and(is_old) {
             self.marks.pop_front();
         }
-        let (_, old) = *self.marks.front().filter(|mark| is_old(mark))?;
+        let by_age = self.marks.front().filter(|mark| is_old(mark)).map(|(_, old)| *old);
+        let counts = self.revisions_max > 0 && now >= self.count_at;
+        let by_count = keys.revision().get().checked_sub(self.revisions_max).filter(|_| counts);
+        let old =
+            by_age.max(by_count.filter(|_| !planted(Bug::KeepAllRevisions)).map(Revision::new))?;
         (old > keys.compacted() && keys.reserved_from() > keys.compacted()).then_some(old)
     }
 }
 
 impl Learner {
+    /// Lets the history end after so many `revisions` too. With 0, only age and size count.
+    #[doc(hidden)]
+    pub const fn keep_revisions(&mut self, revisions: u64) {
+        self.history.revisions_max = revisions;
+    }
+
     /// Proposes to compact old history, if there is any.
     pub(super) fn expire_history(&mut self, now: Instant, out: &mut Vec<Effect>) {
         let Some(log) = &self.log else { return };
@@ -68,6 +84,7 @@ impl Learner {
             return;
         }
         self.history.propose_at = now + self.config.settings.fill_after;
+        self.history.count_at = now + COUNT_PAUSE;
         let route = (self.config.me.node(), leader.proposer);
         out.push(Effect::Send(self.ticks.submit(route, &Request::Expire(old))));
     }
