@@ -24,7 +24,8 @@ impl Etcd {
         Ok(StatusResponse {
             version: self.service.shared.config().client.etcd_version.clone(),
             dbSize: long(EMPTY_BYTES + keys + history),
-            dbSizeInUse: long(EMPTY_BYTES + keys),
+            // Any difference would make jobs defragment, which frees nothing here.
+            dbSizeInUse: long(EMPTY_BYTES + keys + history),
             leader: leader.unwrap_or(0),
             isLearner: self.is_learner(),
             raftIndex: summary.seen_slot,

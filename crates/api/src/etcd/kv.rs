@@ -1,7 +1,7 @@
 //! Writes of keys, transactions and compaction.
 
 use paxosd_core::kv::{
-    Answer, Lookup, LookupContent, Op, OpAnswer, Request as Change, Txn, TxnAnswer,
+    Answer, Lookup, LookupContent, Op, OpAnswer, Refusal, Request as Change, Txn, TxnAnswer,
 };
 use paxosd_core::types::Revision;
 use paxosd_etcd::Error;
@@ -78,8 +78,15 @@ impl Etcd {
         request: &CompactionRequest,
     ) -> Result<CompactionResponse, Error> {
         let to = Revision::new(u64::try_from(request.revision).unwrap_or(0));
-        let changed = self.change(Change::Compact(to)).await?;
-        Ok(CompactionResponse { header: self.header(changed.after) })
+        let revision = match self.change(Change::Compact(to)).await {
+            // A new etcd counts as compacted at -1, and this store at 0.
+            Err(error) if request.revision == 0 && error == Refusal::Compacted.into() => {
+                let found = self.look_up(Lookup::Size, true).await?;
+                (found.compacted == Revision::ZERO).then_some(found.revision).ok_or(error)?
+            }
+            changed => changed?.after,
+        };
+        Ok(CompactionResponse { header: self.header(revision) })
     }
 }
 

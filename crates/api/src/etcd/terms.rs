@@ -100,7 +100,7 @@ impl Terms {
         let is_late = self.time_left().is_some_and(|left| left.is_zero());
         if is_late && error.code == Code::Unavailable {
             deadline_exceeded()
-        } else if is_write(self.rpc) || error.text == NO_LEADER {
+        } else if is_write(self.rpc) || self.needs_leader && error.text == NO_LEADER {
             error
         } else if self.rpc == Rpc::Authenticate {
             repeatable_login(error)

@@ -23,20 +23,26 @@ impl From<CallError> for Error {
             CallError::TooManyWatches | CallError::RangeAborted => {
                 Self::unavailable(error.to_string())
             }
-            CallError::Unknown { .. } | CallError::RepeatedWithoutDetails(_) => Self::timed_out(),
-            CallError::Stopping
-            | CallError::NotApplied { .. }
+            // Clients retry by these texts.
+            CallError::Stopping => Self::unavailable("etcdserver: server stopped"),
+            CallError::NotApplied {
+                why: Rejection::NoLeader(_) | Rejection::NoQuorum(_) | Rejection::NoProposer,
+                ..
+            } => Self::unavailable("etcdserver: no leader"),
+            CallError::Unknown { .. }
+            | CallError::RepeatedWithoutDetails(_)
             | CallError::NoLearners
-            | CallError::OtherCluster(_)
             | CallError::LookupFailed(_)
-            | CallError::UnreadableAnswer
             | CallError::CutOff(_)
-            | CallError::NotServing(_)
             | CallError::NotCaughtUp
             | CallError::ReadTimedOut(_)
-            | CallError::NotDelivered { .. }
+            | CallError::NotDelivered { .. } => Self::timed_out(),
+            CallError::NotApplied { .. }
+            | CallError::OtherCluster(_)
+            | CallError::UnreadableAnswer
+            | CallError::NotServing(_)
             | CallError::LogUnreadable(_) => {
-                // Older versions begin the text with this number too.
+                // etcd has no text for these, and older versions begin theirs with this number.
                 Self::unavailable(format!("503 {error}"))
             }
             // Only the list has these.
