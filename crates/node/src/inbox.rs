@@ -209,6 +209,12 @@ impl Deliver for Inboxes {
         _link: LinkId,
         frames: Vec<Parts>,
     ) -> Result<(), BadFrame> {
+        if let Some(node) = self.node.upgrade()
+            && let Some(traffic) = node.neighbours.traffic.get()
+        {
+            let bytes: usize = frames.iter().map(Parts::bytes).sum();
+            traffic.count(from, |it| it.received_bytes += bytes);
+        }
         let mut sorted = Sorted::default();
         for frame in frames {
             let bytes = frame.bytes();

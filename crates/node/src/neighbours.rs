@@ -19,7 +19,7 @@ use super::gossip::GossipHandle;
 use super::inbox::Inboxes;
 use super::learner::LearnerHandle;
 use super::life::SharedLife;
-use super::metrics::Metrics;
+use super::metrics::{Metrics, Traffic};
 use super::polled::Polled;
 use super::reload::FileText;
 use super::roster::{self, SharedRoster};
@@ -33,6 +33,10 @@ pub struct Neighbours {
     learner: OnceLock<(LearnerId, LearnerHandle)>,
     /// The acceptor that started first, with its metrics.
     pub(super) acceptor: OnceLock<(AcceptorHandle, Metrics)>,
+    /// The metrics of the learner that started first.
+    pub(super) learner_metrics: OnceLock<Metrics>,
+    /// Counted from the first scrape on, so that other clusters do not pay for it.
+    pub(super) traffic: OnceLock<Traffic>,
     gossips: BTreeMap<NodeId, OnceLock<(GossipHandle, ClusterId)>>,
     /// By the numbers of the machines.
     machines: Mutex<BTreeMap<u64, (SharedRoster, SharedLife)>>,
@@ -63,6 +67,8 @@ impl Neighbours {
             machines: Mutex::default(),
             learner: OnceLock::new(),
             acceptor: OnceLock::new(),
+            learner_metrics: OnceLock::new(),
+            traffic: OnceLock::new(),
             gossips,
         }
     }

@@ -86,6 +86,7 @@ pub(super) fn start_roles(shared: &Arc<Shared>) -> anyhow::Result<(Roles, Inboxe
             let (sender, inbox) = mpsc::channel(inputs_max);
             let learner = learner::start(shared, &sender, inbox)?;
             shared.neighbours.add_learner(LearnerId(shared.me.id), &learner);
+            shared.neighbours.learner_metrics.get_or_init(|| shared.metrics.clone());
             inboxes.learner = Some(sender);
             roles.learner = Some(learner);
         }

@@ -142,6 +142,14 @@ impl Shared {
         self.names.of(&self.config(), &self.peers.known(), node)
     }
 
+    /// The id in etcd's API of the member with the client node `client`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn member_id(&self, client: NodeId) -> u64 {
+        let listed = self.roster().and_then(|it| Some(it.table().of_node(client)?.id.0));
+        listed.unwrap_or(client.get().into())
+    }
+
     /// The ids of those `nodes` that the configuration does not list, by their names. Other nodes
     /// may not know these names.
     #[doc(hidden)]

@@ -15,7 +15,7 @@ use paxosd_http::budget::hold;
 use paxosd_http::grpc::GRPC;
 use paxosd_http::sse::unbuffered;
 use paxosd_http::{Body, grpc};
-use paxosd_node::metrics::CountedCall;
+use paxosd_node::metrics::{CountedCall, GRPC_RECEIVED, GRPC_SENT};
 use prost::Message;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -73,8 +73,9 @@ impl Format {
         match self {
             Self::Json => json_bytes(StatusCode::OK, line(message)),
             Self::Grpc => {
-                let mut response =
-                    Response::new(Body::with_trailers(frame(message), grpc::success()));
+                let bytes = frame(message);
+                GRPC_SENT.add(bytes.len());
+                let mut response = Response::new(Body::with_trailers(bytes, grpc::success()));
                 response.headers_mut().insert(CONTENT_TYPE, GRPC);
                 response
             }
@@ -157,6 +158,7 @@ impl<T: Message + Default + DeserializeOwned> Requests<T> {
             match body.frame().await {
                 Some(Ok(frame)) => {
                     if let Ok(data) = frame.into_data() {
+                        GRPC_RECEIVED.add(data.len());
                         self.frames.add(&data);
                     }
                 }
@@ -229,6 +231,9 @@ impl Answers {
     pub(super) async fn send_encoded(&mut self, bytes: Bytes) {
         let mut sending = self.to.lock().await;
         let Some(Sending { to, has_ended_line, .. }) = &mut *sending else { return };
+        if self.format == Format::Grpc {
+            GRPC_SENT.add(bytes.len());
+        }
         let ends_line = bytes.ends_with(b"\n");
         drop(to.send_data(bytes).await);
         *has_ended_line = ends_line;

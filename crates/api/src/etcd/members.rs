@@ -9,7 +9,6 @@ use paxosd_etcd::messages::{
 };
 use paxosd_etcd::{Code, Error};
 use paxosd_http::{Address, Caller};
-use paxosd_node::Shared;
 use paxosd_node::advertised::listed_urls;
 use paxosd_node::audit::Origin;
 use paxosd_node::client::reason;
@@ -126,7 +125,7 @@ impl Etcd {
     /// The member whose machine leads. Without machines it is the proposer, which is no member.
     pub(super) fn leading_member(&self) -> Option<u64> {
         let leader = self.service.shared.leader_node()?;
-        Some(id_of(&self.service.shared, self.beside(leader, Role::Client).unwrap_or(leader)))
+        Some(self.service.shared.member_id(self.beside(leader, Role::Client).unwrap_or(leader)))
     }
 
     /// Asks the leader to hand over, and waits until this node has heard of it.
@@ -193,10 +192,4 @@ impl Etcd {
         let machine = config.machine_of(&config.node(node)?.name)?;
         Some(config.named(&machine.node_name(role))?.id)
     }
-}
-
-/// The id of the member with the client node `client`.
-pub(super) fn id_of(shared: &Shared, client: NodeId) -> u64 {
-    let listed = shared.roster().and_then(|it| Some(it.table().of_node(client)?.id.0));
-    listed.unwrap_or(client.get().into())
 }

@@ -115,7 +115,7 @@ impl EtcdService {
         let kv = kv.patient();
         let users = UsersService::new(shared.clone(), kv.clone());
         Self {
-            member_id: members::id_of(&shared, shared.me.id),
+            member_id: shared.member_id(shared.me.id),
             first_read: first_read(&shared),
             last_urls: advertised::remember(&shared, gossip.clone()),
             shared,

@@ -16,6 +16,7 @@ use paxosd_http::body::{BodyError, BodySender, JSON};
 use paxosd_http::budget::{Budgets, hold};
 use paxosd_http::{Body, PollOnWake, grpc};
 use paxosd_node::client::{CallError, Parts, RangeRead, permit_for};
+use paxosd_node::metrics::GRPC_SENT;
 use paxosd_node::readiness::lasting_voter_fault;
 use prost::Message as _;
 
@@ -177,6 +178,7 @@ async fn send_parts(
         Format::Grpc => {
             while parts.begin().await?.is_some() {
                 while let Some(chunk) = parts.chunk().await? {
+                    GRPC_SENT.add(chunk.len());
                     drop(to.send_data(chunk).await);
                 }
             }

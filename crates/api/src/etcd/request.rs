@@ -11,6 +11,7 @@ use paxosd_http::body::{check_json, read};
 use paxosd_http::budget::Permit;
 use paxosd_http::{BodyLimit, grpc};
 use paxosd_node::client::etcd_error::error_of;
+use paxosd_node::metrics::GRPC_RECEIVED;
 use tokio::task::spawn_blocking;
 
 use super::lease::stopped;
@@ -48,6 +49,7 @@ impl Etcd {
         };
         let mut body = body.map_err(|problem| error_of(&problem))?;
         if format == Format::Grpc {
+            GRPC_RECEIVED.add(body.len());
             let packed = Packed::first_in(body, message_bytes_max.min(bytes_max))?;
             if is_write && let Some(turn) = pace::turn(packed.unpacked_bytes.unwrap_or(0)).await? {
                 let unpacked = spawn_blocking(move || Ok((packed.unpack()?, Some(turn))));

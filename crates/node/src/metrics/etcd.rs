@@ -7,7 +7,7 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 
-use super::ResultLabels;
+use super::{ResultLabels, Traffic};
 use crate::{Roles, Shared};
 
 /// The outcomes of writes that the cluster has not decided for their callers.
@@ -29,6 +29,11 @@ pub async fn etcd_text(shared: &Shared, roles: &Roles) -> String {
         let syncs = of_acceptor.disk_sync.clone();
         registry.register("etcd_disk_wal_fsync_duration_seconds", "Syncs of the journal", syncs);
     }
+    if let Some(of_learner) = shared.neighbours.learner_metrics.get() {
+        let syncs = of_learner.disk_sync.clone();
+        registry.register("etcd_disk_backend_commit_duration_seconds", "Syncs of the log", syncs);
+    }
+    shared.neighbours.traffic.get_or_init(Traffic::default).register(shared, &mut registry);
     metrics.grpc.register(&mut registry);
     let mut text = String::new();
     if encode_registry(&mut text, &registry).is_ok() { text } else { String::new() }

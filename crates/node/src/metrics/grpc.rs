@@ -1,9 +1,10 @@
 //! Counts the calls of gRPC, with the names and labels that etcd's dashboard reads.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 use paxosd_etcd::{Error, Rpc};
-use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
@@ -17,6 +18,31 @@ const CODES: [&str; 17] = [
     "PermissionDenied", "ResourceExhausted", "FailedPrecondition", "Aborted", "OutOfRange",
     "Unimplemented", "Internal", "Unavailable", "DataLoss", "Unauthenticated",
 ];
+
+/// These calls have series before their first use, so that no sum and no rate is empty.
+const USUAL: [Rpc; 6] =
+    [Rpc::Range, Rpc::Put, Rpc::DeleteRange, Rpc::Txn, Rpc::Watch, Rpc::LeaseKeepAlive];
+
+/// The messages that this process has received from callers.
+pub static GRPC_RECEIVED: GrpcBytes = GrpcBytes(AtomicUsize::new(0));
+
+/// The messages that it has sent to them.
+pub static GRPC_SENT: GrpcBytes = GrpcBytes(AtomicUsize::new(0));
+
+/// Counts the bytes of messages.
+#[derive(Debug)]
+pub struct GrpcBytes(AtomicUsize);
+
+impl GrpcBytes {
+    /// Counts so many more.
+    pub fn add(&self, bytes: usize) {
+        self.0.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    fn counter(&self) -> ConstCounter {
+        ConstCounter::new(self.0.load(Ordering::Relaxed).try_into().unwrap_or(u64::MAX))
+    }
+}
 
 /// Counts the calls of gRPC, and their times.
 #[derive(Debug, Clone)]
@@ -47,6 +73,15 @@ impl GrpcMetrics {
     }
 
     pub(super) fn register(&self, registry: &mut Registry) {
+        for labels @ [method, service, kind] in USUAL.map(labels) {
+            drop(self.started.get_or_create(&labels));
+            for code in ["OK", "Unavailable", "DeadlineExceeded", "ResourceExhausted"] {
+                drop(self.handled.get_or_create(&[("grpc_code", code), method, service, kind]));
+            }
+        }
+        let network = registry.sub_registry_with_prefix("etcd_network_client_grpc");
+        network.register("received_bytes", "Messages from callers", GRPC_RECEIVED.counter());
+        network.register("sent_bytes", "Messages to callers", GRPC_SENT.counter());
         registry.register("grpc_server_started", "Calls that were let in", self.started.clone());
         registry.register("grpc_server_handled", "Calls by their end", self.handled.clone());
         registry.register("grpc_server_handling_seconds", "Time of a call", self.seconds.clone());

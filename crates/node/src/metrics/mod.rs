@@ -10,6 +10,7 @@ mod files;
 mod grpc;
 mod network;
 mod process;
+mod traffic;
 mod watches;
 
 use std::fmt::Write as _;
@@ -39,9 +40,10 @@ pub use self::etcd::etcd_text;
 #[doc(hidden)]
 pub use self::files::FileMetrics;
 #[doc(hidden)]
-pub use self::grpc::{CountedCall, GrpcMetrics};
+pub use self::grpc::{CountedCall, GRPC_RECEIVED, GRPC_SENT, GrpcBytes, GrpcMetrics};
 #[doc(hidden)]
 pub use self::network::RoundTrips;
+pub(crate) use self::traffic::Traffic;
 pub use self::watches::WatchMetrics;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]

@@ -189,7 +189,13 @@ impl Peers {
             debug!(%to, "message dropped: the node needs a newer version of paxosd to read it");
             return None;
         }
-        Some(Parts::of(envelope))
+        let frame = Parts::of(envelope);
+        match self.neighbours.traffic.get() {
+            Some(all) if self.links.is_up(to) => all.count(to, |it| it.sent_bytes += frame.bytes()),
+            Some(all) => all.count(to, |it| it.failures += 1),
+            None => {}
+        }
+        Some(frame)
     }
 
     /// Whether the program of `node` is too old to read something of this format version.

@@ -219,6 +219,11 @@ impl Task {
             }
             self.proposer.flush(now, &mut self.out);
             self.perform();
+            if let Some(traffic) = self.shared.neighbours.traffic.get() {
+                for (to, took) in self.proposer.take_probes() {
+                    traffic.on_round_trip(&self.shared, to.node(), took);
+                }
+            }
         }
     }
 

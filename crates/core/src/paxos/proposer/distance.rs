@@ -46,6 +46,8 @@ pub(super) struct Distance {
 #[derive(Debug, Default)]
 struct Path {
     round_trip: Least,
+    /// The time of the last probe, until the metrics have it.
+    unreported: Option<Duration>,
     /// The nonce of the probe that has no answer yet, and when it was sent.
     open: Option<(u64, Instant)>,
     probe_at: Instant,
@@ -83,6 +85,13 @@ impl Proposer {
         // A few slow probes may only show a busy start.
         let known = |least: Least| least.so_far().filter(|it| *it < FAR || *it == least.certain());
         self.paths().filter_map(move |(id, least)| Some((id, known(least)?)))
+    }
+
+    /// The times of the probes that were answered since the last call.
+    #[doc(hidden)]
+    pub fn take_probes(&mut self) -> impl Iterator<Item = (AcceptorId, Duration)> {
+        let paths = self.distance.iter_mut().flat_map(|it| &mut it.paths);
+        paths.filter_map(|(id, it)| Some((*id, it.unreported.take()?)))
     }
 
     /// Whether slots overlap, and each learner counts the votes.
@@ -156,7 +165,7 @@ impl Proposer {
         };
         let Some((_, sent_at)) = path.open.take_if(|(its, _)| *its == nonce) else { return };
         let took = now.since(sent_at);
-        path.probe_at = sent_at + PERIOD;
+        (path.probe_at, path.unreported) = (sent_at + PERIOD, Some(took));
         // Under load, a probe waits for CPUs. Then more messages would only add to the load.
         if !is_busy || path.round_trip.so_far().is_none_or(|it| it >= FAR) {
             path.add(now, took);

@@ -1,0 +1,83 @@
+//! Counts the traffic of a process with the other members, under etcd's names.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use paxosd_core::types::{NodeId, Role};
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
+use prometheus_client::registry::Registry;
+
+use crate::Shared;
+
+/// By the id of a member.
+type ByMember<M> = Family<[(&'static str, String); 1], M>;
+
+/// What a process has exchanged with one node of another.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Counts {
+    pub(crate) sent_bytes: usize,
+    pub(crate) received_bytes: usize,
+    pub(crate) failures: usize,
+}
+
+/// The messages of the protocol, without gossip and calls over HTTP.
+#[derive(Debug)]
+pub(crate) struct Traffic {
+    /// Locked only to count.
+    by_node: Mutex<BTreeMap<NodeId, Counts>>,
+    round_trips: ByMember<Histogram>,
+}
+
+impl Default for Traffic {
+    fn default() -> Self {
+        let seconds: fn() -> Histogram = || Histogram::new(exponential_buckets(0.0001, 2.0, 16));
+        Self { by_node: Mutex::default(), round_trips: Family::new_with_constructor(seconds) }
+    }
+}
+
+impl Traffic {
+    pub(crate) fn count(&self, node: NodeId, add: impl FnOnce(&mut Counts)) {
+        add(self.by_node.lock().unwrap_or_else(PoisonError::into_inner).entry(node).or_default());
+    }
+
+    pub(crate) fn on_round_trip(&self, shared: &Shared, to: NodeId, took: Duration) {
+        if let Some(member) = member_of(shared, to) {
+            self.round_trips.get_or_create(&[("To", member)]).observe(took.as_secs_f64());
+        }
+    }
+
+    pub(super) fn register(&self, shared: &Shared, registry: &mut Registry) {
+        let registry = registry.sub_registry_with_prefix("etcd_network_peer");
+        let by_node = self.by_node.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let mut add = |name, help, label, count: fn(&Counts) -> usize| {
+            let family = ByMember::<Counter>::default();
+            for (node, counts) in &by_node {
+                if let (Some(id), Ok(count)) = (member_of(shared, *node), count(counts).try_into())
+                {
+                    family.get_or_create(&[(label, id)]).inc_by(count);
+                }
+            }
+            registry.register(name, help, family);
+        };
+        add("sent_bytes", "Messages to a member", "To", |it| it.sent_bytes);
+        add("received_bytes", "Messages from a member", "From", |it| it.received_bytes);
+        add("sent_failures", "Messages that found no link", "To", |it| it.failures);
+        registry.register(
+            "round_trip_time_seconds",
+            "Probes of a member",
+            self.round_trips.clone(),
+        );
+    }
+}
+
+/// The id that `etcdctl member list` shows for the machine of `node`, unless that is this one.
+fn member_of(shared: &Shared, node: NodeId) -> Option<String> {
+    let config = shared.config();
+    let machine = config.machine_of(&config.node(node)?.name);
+    let client = machine.and_then(|it| config.named(&it.node_name(Role::Client)));
+    let id = shared.member_id(client.map_or(node, |it| it.id));
+    (!shared.neighbours.has(node)).then(|| format!("{id:x}"))
+}
