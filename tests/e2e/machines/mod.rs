@@ -5,6 +5,7 @@ mod archive;
 mod busy;
 mod calls;
 mod certificates;
+mod differences;
 mod etcd_flags;
 mod etcd_restore;
 mod group;
