@@ -17,46 +17,42 @@ import tempfile
 import threading
 import time
 import urllib.request
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-PAXOSD = os.environ["PAXOSD_BIN"]
+from members import (
+    ENDPOINTS,
+    PATIENCE_S,
+    PAXOSD,
+    Members,
+    call,
+    cut_off,
+    etcdctl,
+    leading_host,
+    others,
+    say,
+    wait_until,
+)
+
+#: Whether to run three members and cut one off, or else the ten nodes.
+HAS_STALE_MEMBER = sys.argv[1:] == ["stale"]
+HOSTS = ENDPOINTS if HAS_STALE_MEMBER else ["127.0.0.1:6001", "127.0.0.1:6002"]
+
 PATRONI = os.environ["PATRONI"]
 AS_POSTGRES = ["setpriv", "--reuid=postgres", "--regid=postgres", "--init-groups"]
 
-#: How long things may take that should take seconds.
-PATIENCE_S = 90
-
 #: The strictest times that Patroni allows: a primary gives up if it cannot renew its lease for
-#: `retry_timeout`.
-TTL_S, LOOP_WAIT_S, RETRY_TIMEOUT_S = 20, 2, 3
+#: `retry_timeout`. Beside a stale member, each restart costs the quorum, so it gets its defaults.
+TTL_S, LOOP_WAIT_S, RETRY_TIMEOUT_S = (30, 2, 10) if HAS_STALE_MEMBER else (20, 2, 3)
 
 #: How long a node of paxosd stays away. A primary that notices it would give up by then.
 AWAY_S = LOOP_WAIT_S + 2 * RETRY_TIMEOUT_S
 
 #: Rows that are written between two faults.
 ROWS = 20
-
-
-def wait_until(what: str, is_done: Callable[[], bool]) -> float:
-    """Returns how many seconds it took."""
-    begin = time.monotonic()
-    while not is_done():
-        if time.monotonic() - begin > PATIENCE_S:
-            raise TimeoutError(f"not after {PATIENCE_S} s: {what}")
-        time.sleep(0.1)
-    return time.monotonic() - begin
-
-
-def say(text: str) -> None:
-    """Prints a line with the time."""
-    print(f"{time.monotonic() - BEGIN:6.1f} s  {text}", flush=True)
-
-
-BEGIN = time.monotonic()
 
 
 @dataclass
@@ -90,7 +86,7 @@ class Server:
             "scope": "demo",
             "name": self.name,
             "restapi": {"listen": f"127.0.0.1:{9000 + self.number}"},
-            "etcd3": {"hosts": "127.0.0.1:6001,127.0.0.1:6002"},
+            "etcd3": {"hosts": ",".join(HOSTS)},
             "bootstrap": {
                 "dcs": {
                     "ttl": TTL_S,
@@ -310,6 +306,39 @@ def kill_nodes(patroni: Patroni, writer: Writer, directory: Path) -> None:
         say(f"killed {node} for {AWAY_S} s: {now[0].name} is still the primary")
 
 
+def meet_a_stale_member(patroni: Patroni, writer: Writer, members: Members) -> None:
+    """A new primary stays, although a member that is cut off still names the old one."""
+    stale = leading_host()
+    old, _ = patroni.wait_for_primary()
+    cut_off(stale)
+    time.sleep(AWAY_S)
+
+    def has_switched() -> bool:
+        if old.is_writable() and old.has_successor():
+            call(f"127.0.0.1:{9000 + old.number}/switchover", {"leader": old.name})
+        return patroni.primary() not in (None, old)
+
+    wait_until("PostgreSQL has switched over", has_switched)
+    new, timeline = patroni.wait_for_primary()
+    say(f"cut {stale} off, and switched from {old.name} to {new.name}")
+    known = len(new.log.read_text())
+    # Patroni picks its next member by chance.
+    for host in others(stale) * 8:
+        members.kill(host)
+        members.start(host)
+        etcdctl([host], "endpoint", "health")
+        time.sleep(AWAY_S)
+        writer.wait_for_rows()
+        said = new.log.read_text()[known:]
+        assert "demot" not in said.lower(), f"{new.name} has stepped down:\n{said}"
+        assert patroni.wait_for_primary() == (new, timeline)
+        say(f"restarted {host}: {new.name} is still the primary")
+        if "Connected to Etcd node with term" in said:
+            say("it has left the stale member because of its term")
+            return
+    raise AssertionError("the primary has never met the stale member")
+
+
 def check_rows(patroni: Patroni, writer: Writer) -> None:
     """No confirmed row is missing, on any server."""
     confirmed = set(writer.confirmed)
@@ -330,7 +359,7 @@ def main() -> None:
     writer = Writer(patroni.servers)
     writing = threading.Thread(target=writer.run, daemon=True)
     try:
-        with paxosd(directory):
+        with closing(Members(directory)) if HAS_STALE_MEMBER else paxosd(directory) as members:
             say("paxosd runs")
             try:
                 for server in patroni.servers:
@@ -340,8 +369,11 @@ def main() -> None:
                 made = primary.ask("CREATE TABLE rows (number int PRIMARY KEY)")
                 assert made is not None, "the table cannot be created"
                 writing.start()
-                kill_the_primary(patroni, writer)
-                kill_nodes(patroni, writer, directory)
+                if members is not None:
+                    meet_a_stale_member(patroni, writer, members)
+                else:
+                    kill_the_primary(patroni, writer)
+                    kill_nodes(patroni, writer, directory)
                 writer.is_stopped = True
                 writing.join()
                 check_rows(patroni, writer)

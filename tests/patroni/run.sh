@@ -3,6 +3,7 @@
 # on a loopback network of its own, so all ports are free. Needs root, and PostgreSQL.
 #
 #   tests/patroni/run.sh     PAXOSD_BIN: the paxosd to test; default a built one
+#   tests/patroni/run.sh stale     on three members, of which one is cut off
 set -euo pipefail
 
 here=$(cd -- "$(dirname -- "${BASH_SOURCE[0]}")" && pwd)
@@ -17,7 +18,7 @@ die() {
 [[ $(id -u) -eq 0 ]] || die "only root can make a network and become the user postgres"
 id postgres >/dev/null 2>&1 || die "PostgreSQL is missing (Debian: apt-get install postgresql)"
 PAXOSD_BIN=$("$root/tests/built.sh")
-export PAXOSD_BIN PYTHONDONTWRITEBYTECODE=1
+export PAXOSD_BIN PYTHONPATH=$root/tests/python PYTHONDONTWRITEBYTECODE=1
 
 # The system's Python, because the user postgres may not read one in a home directory.
 venv=$target/patroni
