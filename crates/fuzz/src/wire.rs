@@ -48,7 +48,7 @@ fn check_record(bytes: &Bytes) {
 fn check_batch(batch: &Batch) {
     let commands: Result<Vec<Command>, _> = batch.commands().collect();
     let Ok(commands) = commands else { return };
-    assert_eq!(&Batch::of(&commands), batch, "a batch has one encoding");
+    assert_eq!(&Batch::stamped(&commands, batch.stamp_ms()), batch, "a batch has one encoding");
     let values: usize = commands.iter().map(Command::value_bytes).sum();
     assert!(values <= batch.len(), "values are a part of their batch");
 }

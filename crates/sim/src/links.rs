@@ -44,7 +44,8 @@ impl World {
             && let Some((ballot, slot, batch)) = proposal(message)
         {
             self.oracle.on_proposal(number(epoch), ballot, slot, batch);
-            if batch.len() > self.options.command_bytes_max() + size_of::<u32>() {
+            // Around its command, a batch has a length and the stamp.
+            if batch.len() > self.options.command_bytes_max() + 4 + 6 {
                 let detail = format!("slot {slot} has {} bytes", batch.len());
                 self.oracle.accuse("a batch fits into a message", detail);
             }

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use paxosd_core::kv::{Grant, LeaseId, Op, Put, Request, Txn};
+use paxosd_core::paxos::log_file::StoredEntry;
 use paxosd_core::paxos::proposer::Members;
 
 use crate::costs::{Layout, grant, node, put, send};
@@ -28,6 +29,24 @@ pub(crate) fn a_break_is_short_for_five_seconds() {
         (gateway.is_cut_off(), gateway.is_break_long())
     });
     assert!(seen == [(true, false), (true, true)], "a gateway misjudges its break");
+}
+
+pub(crate) fn a_late_learner_shows_the_same_times() {
+    let mut world = World::calm(Layout::TenNodes);
+    world.lose(node(LEARNERS + 1));
+    send(&mut world, 2, 1);
+    world.bring_back_lost();
+    world.run_for(5 * SECOND);
+    let [first, late] = [LEARNERS, LEARNERS + 1].map(|id| -> Vec<u64> {
+        world
+            .learner_host(id)
+            .list()
+            .iter()
+            .flat_map(StoredEntry::values)
+            .map(|it| it.at_ms)
+            .collect()
+    });
+    assert!(matches!(*first, [a, b] if a < b) && first == late, "learners show different times");
 }
 
 pub(crate) fn a_learner_catches_up_over_a_slow_link() {

@@ -75,6 +75,9 @@ impl FormatVersion {
     /// The version in which the log counts its leaders.
     pub const TERMS: Self = Self(10);
 
+    /// The version in which values of the list can have names, and have the leader's time.
+    pub const EVENTS: Self = Self(10);
+
     /// The highest version that this program reads and writes.
     pub const NEWEST: Self = Self(10);
 

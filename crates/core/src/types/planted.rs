@@ -621,6 +621,8 @@ bugs! {
     FailInShortBreak,
     /// No number of revisions ends the history.
     KeepAllRevisions,
+    /// Values lose the leader's time when they move into a volume or a backup.
+    DropStamp,
 }
 
 /// Whether `bug` is planted. In this build, no bug ever is.

@@ -215,6 +215,7 @@ impl Task {
             }
             let now = self.shared.clock.now();
             if self.proposer.deadline().is_some_and(|deadline| deadline <= now) {
+                self.proposer.set_clock(now, self.shared.clock.unix_ms());
                 self.proposer.tick(now, &mut self.out);
             }
             self.proposer.flush(now, &mut self.out);

@@ -450,9 +450,12 @@ impl LearnerHost {
 
     /// All values of the list that it can read.
     pub(crate) fn values(&self) -> Vec<bytes::Bytes> {
-        let all = (Index::FIRST, Index::new(u64::MAX));
-        let entries = self.search().values(all, usize::MAX, &self.files());
-        entries.iter().flat_map(StoredEntry::values).map(|it| it.value).collect()
+        self.list().iter().flat_map(StoredEntry::values).map(|it| it.value).collect()
+    }
+
+    /// The entries with those values, as volumes and backups have them.
+    pub(crate) fn list(&self) -> Vec<StoredEntry> {
+        self.search().values((Index::FIRST, Index::new(u64::MAX)), usize::MAX, &self.files())
     }
 
     fn search(&self) -> Search {

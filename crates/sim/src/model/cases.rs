@@ -295,4 +295,5 @@ pub const CASES: &[Case] = &[
         bug: Bug::KeepAllRevisions,
         play: compactions::a_learner_proposes_to_drop_the_revisions_beyond_its_count,
     },
+    Case { bug: Bug::DropStamp, play: slow::a_late_learner_shows_the_same_times },
 ];

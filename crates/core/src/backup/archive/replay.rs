@@ -180,8 +180,10 @@ impl<W: Write> Replay<W> {
     /// The next slot with only those commands that do not pass the target, if it has any.
     fn shortened(&self, entry: &StoredEntry) -> Option<StoredEntry> {
         let commands: Vec<Command> = entry.batch.commands().map_while(Result::ok).collect();
-        let first =
-            |count| StoredEntry { batch: Batch::of(commands.split_at(count).0), ..entry.clone() };
+        let first = |count| StoredEntry {
+            batch: Batch::stamped(commands.split_at(count).0, entry.batch.stamp_ms()),
+            ..entry.clone()
+        };
         let fits = |count: &usize| {
             let mut log = self.extract.log.clone();
             deliver(&mut log, &first(*count)).is_ok() && !self.target.is_passed(entry, &log)

@@ -63,12 +63,27 @@ const SEAL_WITH_MACHINES: u8 = 12;
 /// A pass stands before its operation: [`WITH_PASS`], and the user's number or 0.
 pub(super) const PASS_BYTES: usize = 1 + 8;
 
-/// The number of a tick among the requests to the keys.
+/// The numbers of these among the requests to the keys.
 pub(super) const TICK: u8 = 6;
+pub(super) const WITH_EXTRAS: u8 = 20;
 
 /// Where the operation's number stands in a batch: after the length of the first command, its id,
 /// the lowest open sequence and the origin.
 const OPERATION_AT: usize = 4 + 24 + 8 + 1;
+
+/// The leader's time follows the last command of a batch. No command is so short.
+const STAMP_BYTES: usize = 6;
+
+/// Whether an encoded command can add values to the list.
+pub(in crate::paxos) fn may_append(command: &[u8]) -> bool {
+    matches!(operation_of(command), Some([WRITE | WRITE_WITH_KEY, ..] | [KEYS, WITH_EXTRAS, ..]))
+}
+
+/// The operation of an encoded command, without its pass.
+fn operation_of(command: &[u8]) -> Option<&[u8]> {
+    let operation = command.get(HEAD_BYTES..)?;
+    operation.get(if let [WITH_PASS, ..] = operation { PASS_BYTES } else { 0 }..)
+}
 
 /// Whether an encoded command is a request to the keys, which older programs cannot read.
 pub(in crate::paxos) fn is_for_keys(command: &[u8]) -> bool {
@@ -163,11 +178,26 @@ impl Batch {
     /// Encodes `commands` as a batch.
     #[must_use]
     pub fn of(commands: &[Command]) -> Self {
+        Self::stamped(commands, None)
+    }
+
+    /// The same with a [stamp](Self::stamp_ms).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn stamped(commands: &[Command], stamp_ms: Option<u64>) -> Self {
         let mut builder = BatchBuilder::default();
         for command in commands {
             builder.push(&command.to_bytes());
         }
-        builder.finish()
+        builder.finish_at(stamp_ms)
+    }
+
+    /// The leader's time when it made the batch, in milliseconds since 1970. From format version 10
+    /// on, each batch that can append has one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn stamp_ms(&self) -> Option<u64> {
+        stamp_in(self.bytes().get(self.encoded().last().map_or(0, |last| last.at.end)..)?)
     }
 
     /// The seal that begins `epoch`: a command that stands alone in the last slot before it. Every
@@ -294,8 +324,7 @@ impl Encoded<'_> {
 
     /// The encoded operation, without its pass.
     fn operation(&self) -> Option<&[u8]> {
-        let operation = self.batch.get(self.at.clone())?.get(HEAD_BYTES..)?;
-        operation.get(if let [WITH_PASS, ..] = operation { PASS_BYTES } else { 0 }..)
+        operation_of(self.batch.get(self.at.clone())?)
     }
 }
 
@@ -306,7 +335,7 @@ pub struct BatchBuilder(BytesMut);
 impl BatchBuilder {
     /// A builder with room for so many `commands`, which have `bytes` together.
     pub(crate) fn with_capacity(commands: usize, bytes: usize) -> Self {
-        Self(BytesMut::with_capacity(4 * commands + bytes))
+        Self(BytesMut::with_capacity(4 * commands + bytes + STAMP_BYTES))
     }
 
     /// Appends one encoded command.
@@ -326,6 +355,14 @@ impl BatchBuilder {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    /// Returns the finished batch, with its [stamp](Batch::stamp_ms) if it has one.
+    pub(crate) fn finish_at(mut self, stamp_ms: Option<u64>) -> Batch {
+        if let Some(ms) = stamp_ms {
+            self.0.put_uint_le(ms, STAMP_BYTES);
+        }
+        self.finish()
     }
 
     /// Returns the finished batch.
@@ -413,12 +450,17 @@ fn put_length(out: &mut BytesMut, length: usize) {
 /// Where the next command of `batch` stands, and moves `at` behind it. After an error, nothing
 /// follows.
 fn next_command(batch: &[u8], at: &mut usize) -> Option<Result<Range<usize>, DecodeError>> {
-    let mut rest = batch.get(*at..).filter(|rest| !rest.is_empty())?;
+    let mut rest = batch.get(*at..).filter(|rest| !rest.is_empty() && rest.len() != STAMP_BYTES)?;
     let length = take_length(&mut rest).and_then(|length| need(rest, length).map(|()| length));
     let begin = batch.len() - rest.len();
     let part = length.map(|length| begin..begin + length);
     *at = part.as_ref().map_or(batch.len(), |part| part.end);
     Some(part)
+}
+
+/// The time in the `rest` of a batch, if that is only its stamp.
+fn stamp_in(mut rest: &[u8]) -> Option<u64> {
+    (rest.len() == STAMP_BYTES).then(|| rest.get_uint_le(STAMP_BYTES))
 }
 
 fn need(bytes: &[u8], count: usize) -> Result<(), DecodeError> {

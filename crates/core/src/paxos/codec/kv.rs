@@ -5,7 +5,7 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use super::command::DecodeError;
+use super::command::{DecodeError, WITH_EXTRAS};
 use crate::kv::{
     Answer, Attach, Beginning, Compare, Content, Delete, DeleteAnswer, Entry, Event, Events,
     Extras, Grant, Head, Key, KeyRange, LeaseId, LeaseState, LeaseStatus, Limits, Lookup,
@@ -117,8 +117,6 @@ impl Extras {
     /// Decodes the extras of a `request`, which is a part of `bytes`, but not its transaction.
     #[must_use]
     pub fn of_encoded(bytes: &Bytes, request: &[u8]) -> Option<Self> {
-        /// The number of [`Request::WithExtras`].
-        const WITH_EXTRAS: u8 = 20;
         let [WITH_EXTRAS, rest @ ..] = request else { return None };
         Input { bytes: bytes.slice_ref(rest), depth: 0 }.take().ok()
     }

@@ -26,7 +26,8 @@ pub struct ValueAt {
     pub slot: Slot,
     /// The ballot at which the slot was chosen.
     pub ballot: Ballot,
-    /// When this learner delivered it, in milliseconds since 1970.
+    /// When the leader proposed it, in milliseconds since 1970. Before format version 10, when this
+    /// learner delivered it.
     pub at_ms: u64,
 }
 
@@ -82,7 +83,7 @@ impl StoredEntry {
     #[must_use]
     pub fn values_in(&self, from: Index, until: Index) -> Vec<ValueAt> {
         let mut values = Vec::new();
-        let mut next = self.first_index;
+        let (mut next, mut time) = (self.first_index, None);
         for write in self.writes() {
             if next >= until {
                 break;
@@ -97,6 +98,7 @@ impl StoredEntry {
             for (index, value) in (first.get()..).map(Index::new).zip(written) {
                 if (from..until).contains(&index) {
                     let Self { slot, ballot, at_ms, .. } = *self;
+                    let at_ms = *time.get_or_insert_with(|| self.batch.stamp_ms().unwrap_or(at_ms));
                     values.push(ValueAt { index, value, id, origin, slot, ballot, at_ms });
                 }
             }
@@ -121,7 +123,8 @@ impl StoredEntry {
             batch.push(&command.to_bytes());
         }
         let last = self.first_index.plus(count).previous();
-        (!batch.is_empty()).then(|| (Self { batch: batch.finish(), ..all }, last))
+        let stamp_ms = || self.batch.stamp_ms().filter(|_| !planted(Bug::DropStamp));
+        (!batch.is_empty()).then(|| (Self { batch: batch.finish_at(stamp_ms()), ..all }, last))
     }
 
     /// The commands that have added values, in order.

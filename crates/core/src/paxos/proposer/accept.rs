@@ -347,7 +347,8 @@ impl Proposer {
     /// Proposes batches until the window is full: first the values that phase 1 found, then
     /// commands from the queue.
     pub(super) fn propose(&mut self, now: Instant, out: &mut Vec<Effect>) {
-        let (is_far, overlaps) = (self.is_quorum_far(), self.overlaps_slots());
+        let (is_far, overlaps, stamps) =
+            (self.is_quorum_far(), self.overlaps_slots(), self.stamps());
         let (spare_delay, slots_max) = (self.spare_delays().open, self.window_slots());
         let Some(membership) = &self.membership else { return };
         let Phase::Leading(leading) = &mut self.phase else { return };
@@ -370,7 +371,12 @@ impl Proposer {
             } else {
                 let slot = leading.next_slot;
                 leading.next_slot = slot.next();
-                (slot, self.queue.take_batch(limits, &leading.window))
+                let stamp_ms = || {
+                    stamps.then(|| {
+                        self.config.clock_ms(now).saturating_add_signed(self.clock_step_ms)
+                    })
+                };
+                (slot, self.queue.take_batch(limits, &leading.window, stamp_ms))
             };
             let Taken { batch, owners, write_bytes } = taken;
             leading.ids.extend(owners.iter().map(|&(_, id)| id));

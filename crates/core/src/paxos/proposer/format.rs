@@ -52,7 +52,7 @@ impl Proposer {
         if self.formats.has_term || self.formats.in_force < Some(FormatVersion::TERMS) {
             return false;
         }
-        let clock_ms = self.clock_ms(now);
+        let clock_ms = self.config.clock_ms(now);
         let (Phase::Leading(leading), Some(membership)) = (&mut self.phase, &self.membership)
         else {
             return false;
@@ -68,6 +68,13 @@ impl Proposer {
         leading.propose_alone(Term::batch(self.config.me.node(), epoch, clock_ms));
         self.formats.has_term = true;
         true
+    }
+
+    /// Whether new batches get the leader's time. Until a learner names the version in force, it is
+    /// enough that all nodes can read the time. Older programs would only ignore it.
+    pub(super) fn stamps(&self) -> bool {
+        let known = self.formats.in_force.or_else(|| self.readable_with(FormatVersion::FIRST));
+        known.unwrap_or_default().max(self.formats.proposed) >= FormatVersion::EVENTS
     }
 
     /// Whether requests to the keys may be proposed.

@@ -83,6 +83,17 @@ pub struct ProposerConfig {
     pub settings: ProposerSettings,
 }
 
+/// A smaller change of the time of day is ignored.
+const CLOCK_STEP_MS_MIN: u64 = 100;
+
+impl ProposerConfig {
+    /// The time of day, in milliseconds since 1970.
+    fn clock_ms(&self, now: Instant) -> u64 {
+        let passed_ms = u64::try_from(now.since(Instant::default()).as_millis()).unwrap_or(0);
+        self.clock_ms_at_zero.saturating_add(passed_ms)
+    }
+}
+
 /// Settings that can change while the proposer runs. They set waiting times and limits, and never
 /// affect safety.
 #[derive(Debug, Clone)]
@@ -266,6 +277,8 @@ pub struct Proposer {
     early: Queue,
     /// The longest command that messages and journals can take, in bytes.
     command_bytes_max: usize,
+    /// By how much the clock was set since the start. Stamps follow that, and ballots do not.
+    clock_step_ms: i64,
     /// The newest message of each gateway.
     submitted: BTreeMap<NodeId, (SessionId, u64)>,
     nonce: u64,
@@ -356,6 +369,7 @@ impl Proposer {
             queue: Queue::new(config.settings.queue_commands_max, config.settings.queue_bytes_max),
             early: Queue::new(config.settings.queue_commands_max, config.settings.queue_bytes_max),
             command_bytes_max: usize::MAX,
+            clock_step_ms: 0,
             config,
             rng,
             peers: Peers::default(),
@@ -394,6 +408,16 @@ impl Proposer {
     pub const fn with_command_bytes_max(mut self, bytes: usize) -> Self {
         self.command_bytes_max = bytes;
         self
+    }
+
+    /// Tells it the time of day. Somebody may have set the clock since the start.
+    #[doc(hidden)]
+    pub fn set_clock(&mut self, now: Instant, clock_ms: u64) {
+        let step_ms = clock_ms.wrapping_sub(self.config.clock_ms(now)).cast_signed();
+        // Rounding alone must not make the stamps fall.
+        if step_ms.abs_diff(self.clock_step_ms) > CLOCK_STEP_MS_MIN {
+            self.clock_step_ms = step_ms;
+        }
     }
 
     /// Handles one input, and appends what the host must do to `out`. When no more inputs wait,

@@ -202,7 +202,7 @@ struct Settled {
 impl Proposer {
     /// Starts phase 1 with a higher ballot than any seen so far.
     pub(super) fn prepare(&mut self, now: Instant, out: &mut Vec<Effect>) {
-        let clock_ms = if planted(Bug::ReuseBallot) { 0 } else { self.clock_ms(now) };
+        let clock_ms = if planted(Bug::ReuseBallot) { 0 } else { self.config.clock_ms(now) };
         self.highest_round = clock_ms.max(self.highest_round.saturating_add(1));
         assert!(self.highest_round <= Ballot::ROUND_MAX, "the ballot space is used up");
         let ballot = Ballot {
@@ -309,12 +309,6 @@ impl Proposer {
         preparing.announce(now, self.config.settings.heartbeat, out);
     }
 
-    /// The time of day, in milliseconds since 1970.
-    pub(super) fn clock_ms(&self, now: Instant) -> u64 {
-        let passed_ms = u64::try_from(now.since(Instant::default()).as_millis()).unwrap_or(0);
-        self.config.clock_ms_at_zero.saturating_add(passed_ms)
-    }
-
     /// How long phase 1 may continue without a new answer.
     fn timeout(&mut self) -> Duration {
         self.config.settings.timeout * TIMEOUTS + self.jitter(self.config.settings.timeout)
@@ -330,7 +324,7 @@ impl Proposer {
         // A restored cluster begins with a jump of the revisions, unless the slot has a value.
         let jump = Jump::of(membership.epoch()).filter(|_| !planted(Bug::LeadWithoutJump));
         if let Some((slot, jump)) = jump {
-            let batch = jump.batch(self.config.me.node(), self.clock_ms(now));
+            let batch = jump.batch(self.config.me.node(), self.config.clock_ms(now));
             let unvoted = (Accepted { slot, ballot, batch }, Tally::default());
             preparing.best.entry(slot).or_insert(unvoted);
         }

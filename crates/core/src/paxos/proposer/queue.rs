@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
 
 use super::ProposerSettings;
-use crate::paxos::codec::command::BatchBuilder;
+use crate::paxos::codec::command::{BatchBuilder, may_append};
 use crate::paxos::codec::urgent::is_urgent;
 use crate::paxos::message::Submission;
 use crate::paxos::window::Window;
@@ -117,11 +117,12 @@ impl Queue {
         &mut self,
         (bytes_max, commands_max): (usize, usize),
         window: &Window,
+        stamp_ms: impl FnOnce() -> Option<u64>,
     ) -> Taken {
         let takes_all = self.len() <= commands_max && self.bytes() <= bytes_max.min(window.room());
         let (commands, bytes) = if takes_all { (self.len(), self.bytes()) } else { (0, 0) };
         let mut builder = BatchBuilder::with_capacity(commands, bytes);
-        let mut owners = Vec::with_capacity(commands);
+        let (mut owners, mut appends) = (Vec::with_capacity(commands), false);
         let mut take = |lane: &mut Lane, room: usize| {
             let mut taken = 0;
             while let Some(next) = lane.next_bytes().filter(|next| taken + next <= room)
@@ -130,6 +131,7 @@ impl Queue {
                 && let Some((owner, command)) = lane.pop()
             {
                 builder.push(&command);
+                appends = appends || may_append(&command);
                 self.ids.remove(&owner.1);
                 owners.push(owner);
                 taken += next;
@@ -142,7 +144,7 @@ impl Queue {
         }
         let write_bytes = take(&mut self.writes, window.room().max(first.unwrap_or(0)));
         self.is_write_due = first.is_some() && write_bytes == 0;
-        Taken { batch: builder.finish(), owners, write_bytes }
+        Taken { batch: builder.finish_at(appends.then(stamp_ms).flatten()), owners, write_bytes }
     }
 
     /// Takes the first command out of the queue.
@@ -196,7 +198,7 @@ mod tests {
         queue.push(owner(SessionId::first_of([1; 16]), 1), vec![0; 100].into()).unwrap();
         let written = [1, 2, 3].map(|number| {
             queue.push(owner(SessionId::by_hand(1), number), vec![0].into()).unwrap();
-            queue.take_batch((100, 10), &Window::default()).write_bytes
+            queue.take_batch((100, 10), &Window::default(), || None).write_bytes
         });
         assert_eq!((written, queue.len()), ([0, 100, 0], 0));
     }
