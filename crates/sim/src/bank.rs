@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use paxosd_core::kv::{
-    Compare, Extras, KeyRange, Op, Put, Range, Relation, Request, Store, Target, Txn,
+    Compare, Extras, KeyRange, Named, Op, Put, Range, Relation, Request, Store, Target, Txn,
 };
+use paxosd_core::paxos::log_file::StoredEntry;
 use paxosd_core::types::{IdempotencyKey, Index};
 use rand::RngExt as _;
 
@@ -43,7 +44,8 @@ impl Transfer {
             then.push(Op::Put(Put::new(key, (old.unwrap_or(&0) + change).to_string())));
         }
         let or_else = vec![Op::Range(Range::of(KeyRange::prefix(PREFIX.into())))];
-        let event = format!("\"paid {number} {from} {to} {amount}\"").into();
+        let json = Bytes::from(format!("\"paid {number} {from} {to} {amount}\""));
+        let event = name_of(&json).and_then(|it| Named::join(&it, &json)).unwrap_or(json);
         Self { number, txn: Txn { compares, then, or_else }, last_index: None, event }
     }
 
@@ -79,6 +81,26 @@ pub(crate) fn replay(balances: &mut Balances, value: &[u8]) {
             *balances.entry(u8::try_from(account).unwrap_or(u8::MAX)).or_default() += change;
         }
     }
+}
+
+/// Checks that each filtered read of `entry` equals its whole list, filtered by hand.
+pub(crate) fn assert_filters(entry: &StoredEntry) {
+    let all = entry.values();
+    for prefix in ["", "bank/1", "bank/2/"] {
+        let names = KeyRange::prefix(prefix.into());
+        let read = entry.events_in(&names, (Index::ZERO, Index::new(u64::MAX)));
+        let by_hand = all.iter().filter_map(|it| {
+            let name = name_of(&it.value).filter(|it| it.starts_with(prefix.as_bytes()))?;
+            Some((Some(name), it.clone()))
+        });
+        assert!(read.filter(|(name, _)| name.is_some()).eq(by_hand), "a filtered read is wrong");
+    }
+}
+
+/// Each second event is named after the account that pays.
+fn name_of(event: &[u8]) -> Option<Bytes> {
+    let [number, from, ..] = *numbers(event)? else { return None };
+    (number % 2 == 0).then(|| format!("{PREFIX}{from}").into())
 }
 
 fn numbers(event: &[u8]) -> Option<Vec<i64>> {

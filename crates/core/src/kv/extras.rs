@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use super::{Request, Txn};
+use super::{Named, Request, Txn};
 use crate::types::xxh3::Hash64;
 use crate::types::{IdempotencyKey, Index, Revision};
 
@@ -11,7 +11,7 @@ use crate::types::{IdempotencyKey, Index, Revision};
 #[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Extras {
-    /// Appended to the list if all conditions hold. Each is a JSON text.
+    /// Appended to the list if all conditions hold. Each is a JSON text, or [`Named`].
     pub then: Vec<Bytes>,
     /// Appended otherwise.
     pub or_else: Vec<Bytes>,
@@ -66,6 +66,17 @@ impl Extras {
     #[must_use]
     pub const fn appends(&self) -> bool {
         !self.then.is_empty() || !self.or_else.is_empty()
+    }
+
+    /// The name of each value in both branches, or `None` for one without a name.
+    pub fn names(&self) -> impl Iterator<Item = Option<Bytes>> {
+        self.then.iter().chain(&self.or_else).map(|it| Some(Named::of(it)?.name))
+    }
+
+    /// Whether any value has a name. That needs format version 10.
+    #[must_use]
+    pub fn has_names(&self) -> bool {
+        self.names().any(|it| it.is_some())
     }
 
     /// Whether the transaction changes the list, or depends on it.

@@ -21,6 +21,7 @@ mod history;
 mod leases;
 mod long;
 mod lookup;
+mod named;
 mod overview;
 mod quota;
 mod renewals;
@@ -44,6 +45,8 @@ pub use self::extras::{Extras, Once, Receipt};
 use self::leases::Leases;
 pub use self::leases::{Tick, told_ttl};
 pub use self::lookup::{Lookup, LookupContent, LookupResult};
+#[doc(hidden)]
+pub use self::named::Named;
 pub use self::overview::{Child, LeaseSummary, LockSummary, Share};
 pub use self::quota::{NamedQuota, Quota, Usage};
 pub use self::request::{

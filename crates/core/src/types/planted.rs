@@ -623,6 +623,12 @@ bugs! {
     KeepAllRevisions,
     /// Values lose the leader's time when they move into a volume or a backup.
     DropStamp,
+    /// A value with a name is appended before its format version is in force.
+    NameBeforeFormat,
+    /// A read of the list shows the name as a part of the JSON.
+    ShowNameAsValue,
+    /// A filtered read returns the events of other prefixes too.
+    MatchAnyName,
 }
 
 /// Whether `bug` is planted. In this build, no bug ever is.

@@ -69,9 +69,11 @@ impl Judge {
         if !outcome.is_of_keys() && outcome != Outcome::KeyReused {
             return Ok(());
         }
+        let needed =
+            if extras.has_names() { FormatVersion::EVENTS } else { FormatVersion::TXN_EXTRAS };
         let expected = if let Some(known) = self.settled.get(&name) {
             *known
-        } else if self.log.format() < FormatVersion::TXN_EXTRAS {
+        } else if self.log.format() < needed {
             Outcome::KeysRefused(Refusal::Malformed)
         } else {
             self.apply_transfer(name, (request, extras), ticks)
@@ -116,6 +118,7 @@ impl Judge {
             format!("the log has {kept} keys, the model {remembered}")
         })?;
         let entry = StoredEntry::from(&Entry { delivered, at_ms: 0 });
+        bank::assert_filters(&entry);
         let values = entry.values();
         for it in &values {
             bank::replay(&mut ledger.replayed, &it.value);

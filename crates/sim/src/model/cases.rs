@@ -296,4 +296,16 @@ pub const CASES: &[Case] = &[
         play: compactions::a_learner_proposes_to_drop_the_revisions_beyond_its_count,
     },
     Case { bug: Bug::DropStamp, play: slow::a_late_learner_shows_the_same_times },
+    Case {
+        bug: Bug::NameBeforeFormat,
+        play: upgrades::a_transaction_with_extras_waits_for_its_format,
+    },
+    Case {
+        bug: Bug::ShowNameAsValue,
+        play: repairs::transfers_outlast_retention_a_repair_and_a_restart,
+    },
+    Case {
+        bug: Bug::MatchAnyName,
+        play: repairs::transfers_outlast_retention_a_repair_and_a_restart,
+    },
 ];

@@ -74,6 +74,7 @@ pub(super) fn transfers_outlast_retention_a_repair_and_a_restart() {
     for host in three.running.values() {
         let (values, mut replayed) = (host.values(), Balances::new());
         assert!(Some(&values) == before.as_ref(), "a retry appends again");
+        host.list().iter().for_each(bank::assert_filters);
         for value in &values {
             bank::replay(&mut replayed, value);
         }

@@ -1,4 +1,4 @@
-//! Directed cases for what format versions 8 and 9 change in the store of keys.
+//! Directed cases for what format versions 8 to 10 change in the store of keys.
 
 use paxosd_core::kv::{Op, Put, Request, Store, Txn, TxnLimits};
 use paxosd_core::paxos::learner::{Input, Learner};
@@ -25,14 +25,17 @@ pub(super) fn a_large_transaction_waits_for_its_format() {
 }
 
 pub(super) fn a_transaction_with_extras_waits_for_its_format() {
-    let request = Transfer::new(1, &Store::default(), &mut SimRng::of_seed(1)).request();
-    let sizes = |format| {
-        let write = Operation::Keys { request: request.to_bytes() };
-        let learner = after([raise(format), Operation::Open, write]);
-        learner.log().map(|log| (log.store().len(), log.count()))
-    };
-    assert!(sizes(8) == Some((0, 0)), "a learner applies what an older one refuses");
-    assert_eq!(sizes(9), Some((2, 1)));
+    // The second transfer has a name.
+    for (number, needed) in [(1, 9), (2, 10)] {
+        let request = Transfer::new(number, &Store::default(), &mut SimRng::of_seed(1)).request();
+        let sizes = |format| {
+            let write = Operation::Keys { request: request.to_bytes() };
+            let learner = after([raise(format), Operation::Open, write]);
+            learner.log().map(|log| (log.store().len(), log.count()))
+        };
+        assert!(sizes(needed - 1) == Some((0, 0)), "a learner applies what an older one refuses");
+        assert_eq!(sizes(needed), Some((2, 1)));
+    }
 }
 
 pub(super) fn only_a_new_store_gets_an_id_of_its_own() {

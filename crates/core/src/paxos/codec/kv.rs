@@ -18,6 +18,10 @@ use crate::types::{IdempotencyKey, Index, Revision};
 /// How deep transactions may lie inside each other. Their checks allow no more either.
 const DEPTH_MAX: u32 = 128;
 
+/// Follows values with names. Programs of format version 9 expect 0 or 1 there, and so refuse the
+/// request, as this one does in that format.
+const HAS_NAMES: u8 = 2;
+
 /// The bytes that are left, and how many transactions they are inside of.
 #[derive(Debug)]
 pub(super) struct Input {
@@ -251,7 +255,6 @@ structures! {
     LeaseState { id, ttl, ends_us, begins }
     Beginning { revision, compacted, limits, time_us, ticks, last_tick }
     Whole { beginning, leases, oldest, changes }
-    Extras { then, or_else, last_index, once }
     Once { key, digest }
     Receipt { succeeded, before, after, last_index, is_repeat }
 }
@@ -315,6 +318,31 @@ impl Coded for Txn {
         from.nested(|from| {
             Ok(Self { compares: from.take()?, then: from.take()?, or_else: from.take()? })
         })
+    }
+}
+
+impl Coded for Extras {
+    fn size(&self) -> usize {
+        let values = self.then.size() + self.or_else.size() + usize::from(self.has_names());
+        values + self.last_index.size() + self.once.size()
+    }
+
+    fn put(&self, out: &mut impl BufMut) {
+        self.then.put(out);
+        self.or_else.put(out);
+        if self.has_names() {
+            out.put_u8(HAS_NAMES);
+        }
+        self.last_index.put(out);
+        self.once.put(out);
+    }
+
+    fn take(from: &mut Input) -> Result<Self, DecodeError> {
+        let values = Self { then: from.take()?, or_else: from.take()?, ..Self::default() };
+        if values.has_names() && from.take::<u8>()? != HAS_NAMES {
+            return Err(DecodeError::Keys);
+        }
+        Ok(Self { last_index: from.take()?, once: from.take()?, ..values })
     }
 }
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::Entry;
-use crate::kv::Extras;
+use crate::kv::{Extras, KeyRange, Named};
 use crate::paxos::codec::command::{BatchBuilder, Encoded};
 use crate::paxos::codec::record::Record;
 use crate::paxos::state_machine::{Delivered, THEN_SKIPPED};
@@ -82,6 +82,32 @@ impl StoredEntry {
     /// want only the newest value, so the commands before it are not decoded.
     #[must_use]
     pub fn values_in(&self, from: Index, until: Index) -> Vec<ValueAt> {
+        let mut values = self.stored_in(from, until);
+        for it in values.iter_mut().filter(|_| !planted(Bug::ShowNameAsValue)) {
+            it.value = Named::json_of(std::mem::take(&mut it.value));
+        }
+        values
+    }
+
+    /// The same values. Each comes with its name if that is among `names`. A reader of these names
+    /// passes over the others.
+    #[doc(hidden)]
+    pub fn events_in(
+        &self,
+        names: &KeyRange,
+        (from, until): (Index, Index),
+    ) -> impl Iterator<Item = (Option<Bytes>, ValueAt)> {
+        let matches = |it: &Named| names.contains(&it.name) || planted(Bug::MatchAnyName);
+        self.stored_in(from, until).into_iter().map(move |value| {
+            match Named::of(&value.value).filter(matches) {
+                Some(Named { name, json }) => (Some(name), ValueAt { value: json, ..value }),
+                None => (None, ValueAt { value: Bytes::new(), ..value }),
+            }
+        })
+    }
+
+    /// The same values with their names in them, as the hash of the list covers them.
+    pub(in crate::paxos) fn stored_in(&self, from: Index, until: Index) -> Vec<ValueAt> {
         let mut values = Vec::new();
         let (mut next, mut time) = (self.first_index, None);
         for write in self.writes() {

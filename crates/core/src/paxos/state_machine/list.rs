@@ -69,7 +69,7 @@ impl ListCheck {
 
     /// Takes the values of the next entry.
     pub fn add(&mut self, entry: &StoredEntry) {
-        for value in entry.values() {
+        for value in entry.stored_in(Index::ZERO, Index::new(u64::MAX)) {
             let (_, next) = self.range.get_or_insert((value.index, value.index));
             self.is_in_order &= value.index == self.gaps.next_value(*next);
             *next = value.index.next();

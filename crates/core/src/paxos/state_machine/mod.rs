@@ -576,7 +576,10 @@ impl StateMachine {
         if let Request::Users(edit) = request {
             return self.format >= edit.format();
         }
-        if let Request::WithExtras(..) = request {
+        if let Request::WithExtras(extras, _) = request {
+            if extras.has_names() && !planted(Bug::NameBeforeFormat) {
+                return self.format >= FormatVersion::EVENTS;
+            }
             return self.format >= FormatVersion::TXN_EXTRAS || planted(Bug::ExtrasBeforeFormat);
         }
         let inner = if let Request::Within(_, inner) = request { inner } else { request };

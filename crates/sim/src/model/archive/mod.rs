@@ -121,6 +121,7 @@ pub(super) fn at_any_moment_the_list_leads_to_the_balances() {
         let (mut backup, mut replayed) =
             (Backup::open(&*file).expect("it is a backup"), Balances::new());
         while let Some(entries) = backup.values().expect("it is sound") {
+            entries.iter().for_each(bank::assert_filters);
             for value in entries.iter().flat_map(StoredEntry::values) {
                 bank::replay(&mut replayed, &value.value);
             }
