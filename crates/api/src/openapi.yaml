@@ -1428,3 +1428,9 @@ components:
         leader: {type: [integer, "null"]}
         quorum: {$ref: "#/components/schemas/Quorum"}
         repeated: {$ref: "#/components/schemas/Repeated"}
+        first:
+          description: What the first write with a reused idempotency key has done.
+          type: object
+          properties:
+            succeeded: {type: boolean}
+            revision: {$ref: "#/components/schemas/Count"}

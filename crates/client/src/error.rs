@@ -138,6 +138,13 @@ impl Error {
         self.0.idempotency_key.as_deref()
     }
 
+    /// If the idempotency key belongs to another transaction, whether the conditions of that one
+    /// held. Take a new key for the same work only after `Some(false)`.
+    #[must_use]
+    pub fn first_succeeded(&self) -> Option<bool> {
+        Some(self.problem()?.first?.succeeded)
+    }
+
     /// What the node advises.
     #[must_use]
     pub fn hint(&self) -> Option<&str> {

@@ -3,11 +3,11 @@
 use hyper::{Request, Uri};
 use paxosd_core::kv::{self, Answer, Extras, OpAnswer, Receipt, Txn};
 use paxosd_core::paxos::state_machine::Outcome;
-use paxosd_core::types::{IdempotencyKey, Revision};
+use paxosd_core::types::{CommandId, IdempotencyKey, Revision};
 use paxosd_http::access::{Admission, hash};
 use paxosd_http::{Caller, Problem, Query};
 use paxosd_node::client::{CallError, Changed, WantedExtras};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::KvService;
 use crate::list::{KEY_HEADER, key_of};
@@ -45,7 +45,12 @@ impl KvService {
             Box::new(WantedExtras { extras, is_optional })
         });
         let changed = self.kv.change_with(caller, kv::Request::Txn(txn), wanted, timeout).await;
-        let Changed { answer, before, after } = changed.map_err(problem)?;
+        let Changed { answer, before, after } = match changed {
+            Err(CallError::KeyReused(id)) => {
+                return Err(reused(id, Box::pin(self.kv.first_outcome(id)).await));
+            }
+            changed => changed?,
+        };
         let (receipt, answer) = match answer {
             Some(Answer::WithReceipt(receipt, answer)) => (Some(*receipt), answer),
             Some(Answer::Txn(answer)) => (None, Some(answer)),
@@ -121,17 +126,26 @@ fn idempotency_key<B>(
     Ok(digest.first_chunk().map(|half| IdempotencyKey(u128::from_le_bytes(*half))))
 }
 
-/// The usual hints are about the list, or about writes that are not safe to repeat.
-fn problem(error: CallError) -> Problem {
-    let is_reused = matches!(error, CallError::KeyReused(_));
-    let problem = Problem::from(error);
-    if !is_reused {
-        return problem;
-    }
-    problem.detail("this write was not applied, because its key belongs to another write").hint(
-        "a retry must repeat the first request, and its appended values byte for byte; a write \
-         with other conditions takes a new key",
-    )
+/// A caller that has restarted must learn whether its `first` attempt has done the work.
+fn reused(id: CommandId, first: Option<Receipt>) -> Problem {
+    let hint = match first.map(|it| it.succeeded) {
+        Some(true) => {
+            "the first write with this key has succeeded; if this one repeats it, the work is done"
+        }
+        Some(false) => {
+            "a condition of the first write with this key has failed, so only its `else` ran; \
+             try again with a new key"
+        }
+        None => {
+            "the first write with this key may have succeeded; read what it has changed before \
+             you use a new key"
+        }
+    };
+    let first = first.map(|it| json!({ "succeeded": it.succeeded, "revision": it.after.get() }));
+    let problem = Problem::from(CallError::KeyReused(id))
+        .detail("this write was not applied, because its key belongs to another write")
+        .hint(hint);
+    first.into_iter().fold(problem, |problem, first| problem.member("first", first))
 }
 
 #[cfg(test)]

@@ -23,6 +23,12 @@ pub(crate) struct Skipped {
     pub(crate) last_index: u64,
 }
 
+/// The outcome of the first write with a reused idempotency key.
+#[derive(Debug, Clone, Copy, Deserialize)]
+pub(crate) struct First {
+    pub(crate) succeeded: bool,
+}
+
 /// A problem document. A proxy may send some page instead; then only `http_status` is known.
 #[doc(hidden)]
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -45,6 +51,7 @@ pub struct Problem {
     pub(crate) skipped: Option<Skipped>,
     /// Present if the cluster remembers this outcome under the idempotency key.
     pub(crate) repeated: Option<bool>,
+    pub(crate) first: Option<First>,
     /// The format version that the call needs is not in force.
     needs_format: Option<u32>,
     error: Option<String>,

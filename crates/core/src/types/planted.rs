@@ -629,6 +629,8 @@ bugs! {
     ShowNameAsValue,
     /// A filtered read returns the events of other prefixes too.
     MatchAnyName,
+    /// The refusal of a reused idempotency key does not tell the first outcome.
+    HideFirstOutcome,
 }
 
 /// Whether `bug` is planted. In this build, no bug ever is.

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use paxosd_core::kv::{Answer, Extras, Refusal, Request as Change, TxnLimits};
+use paxosd_core::kv::{Answer, Extras, Receipt, Refusal, Request as Change, TxnLimits};
 use paxosd_core::paxos::state_machine::Outcome;
 use paxosd_core::reads::{Read, Route};
-use paxosd_core::types::{Pass, Revision};
+use paxosd_core::types::{CommandId, Pass, Revision};
 use paxosd_http::access::Admission;
 use tokio::time::{Instant, timeout_at};
 
@@ -111,6 +111,15 @@ impl KvClient {
             }
         }
         changed
+    }
+
+    /// What the first write with an idempotency key has done, after [`CallError::KeyReused`].
+    /// Older learners do not tell it.
+    #[doc(hidden)]
+    pub async fn first_outcome(&self, refused: CommandId) -> Option<Receipt> {
+        let result = self.gateway.ask(|reply| Call::Request(refused, reply)).await?.ok()??;
+        let Answer::WithReceipt(first, _) = Answer::decode(result.keys).ok()? else { return None };
+        Some(*first)
     }
 
     /// `if_unknown` says why the learners may not know this kind of request.

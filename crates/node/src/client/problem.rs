@@ -40,8 +40,9 @@ fn problem(error: CallError) -> Problem {
             .outcome(Outcome::KeyReused)
             .request_id(id.to_string())
             .hint(
-                "this key has appended a value already. A retry must repeat its text byte for \
-                 byte, with the fields in the same order; only a new value takes a new key",
+                "this key has appended a value already, perhaps for another caller: all callers \
+                 share these keys. A retry must repeat its text byte for byte, with the fields in \
+                 the same order; only a new value takes a new key",
             ),
         CallError::NotApplied { id, why } => not_applied(rejected(why)).request_id(id.to_string()),
         CallError::Unknown { id, quorum } => {

@@ -473,8 +473,11 @@ impl Task {
                 self.respond(id, &answer, open.values);
             }
         }
-        // The caller has the answer of the keys by now, and it may be long.
-        let answer = WriteResult { keys: Bytes::new(), ..answer };
+        // The caller has the answer of the keys by now, and it may be long. For a reused
+        // idempotency key, it is only the first outcome.
+        let is_kept = matches!(answer.outcome, Outcome::KeyReused);
+        let keys = if is_kept { Bytes::copy_from_slice(&answer.keys) } else { Bytes::new() };
+        let answer = WriteResult { keys, ..answer };
         self.settled.push_back((id, answer));
         while self.settled.len() > self.config.client.requests_kept {
             self.settled.pop_front();

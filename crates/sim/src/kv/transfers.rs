@@ -82,6 +82,16 @@ impl Judge {
         check(outcome == expected, "each transfer applies once", || {
             format!("{name} has the outcome {outcome:?}, but the model {expected:?}")
         })?;
+        if outcome == Outcome::KeyReused {
+            let first = bank::number_of(extras).and_then(|it| self.ledger.remembered.get(&it));
+            let first = first.filter(|it| it.request != *request);
+            let first = first.and_then(|it| self.ledger.answers.get(&it.command));
+            let told = first.map(|(it, _)| Receipt { is_repeat: true, ..*it });
+            let told = told.map(|it| Box::new(Answer::WithReceipt(it.into(), None)));
+            return check(delivery.answer == told, "a reused key tells its first outcome", || {
+                format!("{name} got {:?}, the model {told:?}", delivery.answer)
+            });
+        }
         self.on_receipt(name, delivery.answer.as_deref())
     }
 

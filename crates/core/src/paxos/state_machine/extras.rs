@@ -1,5 +1,6 @@
 //! Applies a transaction with extras: to the keys and to the list, or to neither.
 
+use super::receipts::Reused;
 use super::{Outcome, StateMachine};
 use crate::kv::{Answer, Changes, Extras, Receipt, Refusal, Request, TxnAnswer};
 use crate::types::{Bug, CommandId, Index, planted};
@@ -62,6 +63,13 @@ impl StateMachine {
         let branch = branch.filter(|it| self.store.recalls_quickly(it));
         let answer = branch.and_then(|it| self.store.recall(&it, receipt.before));
         Answer::WithReceipt(receipt.into(), answer.and_then(|it| it.of_branch(receipt.succeeded)))
+    }
+
+    /// The outcome of the transaction that has used the idempotency key of `request` first.
+    pub(super) fn first_outcome(&self, request: Option<&Request>) -> Option<Answer> {
+        let Request::WithExtras(extras, _) = request? else { return None };
+        let Reused(first) = self.receipts.known(extras.once?)?.err()?;
+        (!planted(Bug::HideFirstOutcome)).then(|| Answer::WithReceipt(first.into(), None))
     }
 
     /// How many values have come from writes to the list alone. A deputy can count only these.

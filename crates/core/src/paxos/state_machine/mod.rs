@@ -526,6 +526,7 @@ impl StateMachine {
                     self.sessions.receipt(command.id).map(|receipt| self.recall(txn, receipt))
                 }
                 (Outcome::Keys { before, .. }, Some(request)) => self.store.recall(request, before),
+                (Outcome::KeyReused, request) => self.first_outcome(request.as_ref()),
                 _ => None,
             };
             return deliver(outcome, answer);
@@ -550,6 +551,9 @@ impl StateMachine {
             Err(outcome) => *outcome,
         };
         self.sessions.settle(command.id, outcome, self.age());
+        if matches!(outcome, Outcome::KeyReused) {
+            return deliver(outcome, self.first_outcome(request.as_ref()));
+        }
         deliver(outcome, applied.ok())
     }
 

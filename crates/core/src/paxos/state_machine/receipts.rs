@@ -33,20 +33,19 @@ struct Kept {
     has_written: bool,
 }
 
-/// An idempotency key was used for another request.
+/// An idempotency key was used for another request, which had this outcome.
 #[derive(Debug)]
-pub(super) struct Reused;
+pub(super) struct Reused(pub(super) Receipt);
 
 impl Receipts {
     /// The outcome of the first transaction with this key, if it is remembered.
     pub(super) fn known(&self, once: Once) -> Option<Result<Receipt, Reused>> {
         let age = self.ages.get(&once.key).filter(|_| !planted(Bug::IgnoreTxnKey))?;
         let Kept { digest, before, last_index, succeeded, has_written, .. } = self.of_age(*age);
-        if digest != once.digest && !planted(Bug::KeyForAnyTxn) {
-            return Some(Err(Reused));
-        }
         let after = before.plus(has_written.into());
-        Some(Ok(Receipt { succeeded, before, after, last_index, is_repeat: true }))
+        let first = Receipt { succeeded, before, after, last_index, is_repeat: true };
+        let is_same = digest == once.digest || planted(Bug::KeyForAnyTxn);
+        Some(if is_same { Ok(first) } else { Err(Reused(first)) })
     }
 
     /// Counts a transaction that was applied, with a key or without.

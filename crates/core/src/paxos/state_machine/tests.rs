@@ -355,7 +355,9 @@ fn a_receipt_outlives_the_history_and_is_aged_by_transactions_alone() {
     story.deliver(&[put(1, 9, "a", "2"), put(1, 10, "a", "3")]);
     story.deliver(&[request(1, 11, &Request::Compact(revision(4)))]);
     assert_eq!(story.receipt(&order(2, 1, 7, "a")), Ok(Receipt { is_repeat: true, ..first }));
-    assert_eq!(story.receipt(&order(2, 2, 7, "b")), Err(Outcome::KeyReused));
+    let reused = story.deliver_one(&order(2, 2, 7, "b"));
+    let told = Answer::WithReceipt(Receipt { is_repeat: true, ..first }.into(), None);
+    assert_eq!((reused.outcome, reused.answer.as_deref()), (Outcome::KeyReused, Some(&told)));
     assert_eq!((story.log.index(), story.log.store().revision()), (index(8), revision(4)));
     story.deliver(&[put(1, 12, "a", "4")]);
     assert_eq!(story.log.receipt_count(), 0);
