@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use hyper::Request;
 use hyper::body::{Body as _, Incoming};
+use hyper::{Method, Request};
 use paxosd_config::Config;
 use paxosd_core::paxos::state_machine::Outcome;
 use paxosd_http::Problem;
@@ -22,7 +22,11 @@ pub(super) const BYTES_MIN: usize = r#","if":1"#.len();
 
 /// Checks the fields of `body`, if that is a JSON object.
 pub(super) fn refuse_in(body: &[u8]) -> Result<(), Problem> {
-    let found = serde_json::Deserializer::from_slice(body).deserialize_map(FirstCondition);
+    refuse(body, FirstCondition { except: &DESCRIPTIONS })
+}
+
+fn refuse(body: &[u8], wanted: FirstCondition) -> Result<(), Problem> {
+    let found = serde_json::Deserializer::from_slice(body).deserialize_map(wanted);
     let Ok(Some(name)) = found else { return Ok(()) };
     Err(Problem::bad_request("Unsupported option")
         .detail(format!("this call has no field `{name}`, and would not obey it"))
@@ -39,21 +43,25 @@ pub(super) async fn refuse_in_unused(
     if request.body().is_end_stream() {
         return Ok(());
     }
-    refuse_in(&Box::pin(any_body(config, request)).await?)
+    // A deletion has no value that a revision could describe.
+    let except = if request.method() == Method::DELETE { &[][..] } else { &DESCRIPTIONS };
+    refuse(&Box::pin(any_body(config, request)).await?, FirstCondition { except })
 }
 
-fn is_condition(name: &str) -> bool {
+fn is_condition(name: &str, except: &[&str]) -> bool {
     // The response repeats the name.
     if name.len() > 64 {
         return false;
     }
     let folded = name.to_ascii_lowercase().replace(['_', '-'], "");
     let mut names = CONDITION.split(' ').chain(["condition", "conditions"]);
-    names.any(|it| it == folded) && !DESCRIPTIONS.contains(&&*folded)
+    names.any(|it| it == folded) && !except.contains(&&*folded)
 }
 
 /// Keeps only one name, however many fields there are.
-struct FirstCondition;
+struct FirstCondition {
+    except: &'static [&'static str],
+}
 
 impl<'de> Visitor<'de> for FirstCondition {
     type Value = Option<String>;
@@ -65,7 +73,7 @@ impl<'de> Visitor<'de> for FirstCondition {
     fn visit_map<M: MapAccess<'de>>(self, mut fields: M) -> Result<Self::Value, M::Error> {
         let mut first = None;
         while let Some((name, value)) = fields.next_entry::<String, &RawValue>()? {
-            if !matches!(value.get(), "null" | "[]") && is_condition(&name) {
+            if !matches!(value.get(), "null" | "[]") && is_condition(&name, self.except) {
                 first.get_or_insert(name);
             }
         }
