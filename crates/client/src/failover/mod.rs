@@ -40,6 +40,8 @@ struct Choice {
     /// Whether any node has ever answered.
     has_answered: bool,
     support: once::Support,
+    /// How long calls have waited before their callers dropped them, since the last answer.
+    waited: Duration,
 }
 
 impl Preferred {
@@ -49,7 +51,7 @@ impl Preferred {
 
     fn on_answer(&self, node: usize, effect: Effect) {
         let mut choice = self.choice();
-        choice.has_answered = true;
+        (choice.has_answered, choice.waited) = (true, Duration::ZERO);
         if choice.node != node || effect == Effect::Write {
             *choice =
                 Choice { node, wrote_at: (effect == Effect::Write).then(Instant::now), ..*choice };

@@ -41,6 +41,14 @@ impl<'c> Turns<'c> {
 
     /// The next node that has answered or failed. `None` if all have.
     pub async fn next(&mut self, call: &Call) -> Option<(usize, Result<Answer>)> {
+        let first = self.client.preferred_node();
+        let mut waiting = Waiting { client: self.client, first, since: Some(Instant::now()) };
+        let ended = self.wait(call).await;
+        waiting.since.take();
+        ended
+    }
+
+    async fn wait(&mut self, call: &Call) -> Option<(usize, Result<Answer>)> {
         loop {
             self.ask_one_more(call);
             let Some(hedge) = self.hedge.filter(|_| !self.rest.is_empty()) else {
@@ -67,5 +75,26 @@ impl<'c> Turns<'c> {
         let left = self.timeout.saturating_sub(spent.unwrap_or_default());
         let (client, call) = (self.client, call.clone());
         self.open.push(Box::pin(async move { (node, client.attempt(node, &call, left).await) }));
+    }
+}
+
+/// A call that its caller may drop before it asks a second node, as in `select!`. The client adds
+/// these times up, so that such calls leave a node that hangs too.
+struct Waiting<'c> {
+    client: &'c Client,
+    first: usize,
+    since: Option<Instant>,
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        let mut choice = self.client.preferred.choice();
+        let Some(since) = self.since.filter(|_| choice.node == self.first) else { return };
+        choice.waited += since.elapsed();
+        if choice.waited >= HEDGE {
+            choice.waited = Duration::ZERO;
+            drop(choice);
+            self.client.avoid(self.first);
+        }
     }
 }

@@ -26,6 +26,23 @@ fn a_request_that_is_safe_to_repeat_passes_nodes_that_fail_in_any_way() {
 }
 
 #[test]
+fn calls_that_are_dropped_early_leave_a_node_that_hangs() {
+    for script in [[Hangs, Works, Works], [Closed, Hangs, Works], [Hangs, Hangs, Works]] {
+        in_virtual_time(async {
+            let cluster = Cluster::new(1);
+            cluster.state().script = script.into();
+            cluster.state().list.push((String::new(), 1.into()));
+            let (mut values, mut drops) = (cluster.client(3).values(1).follow(), 0);
+            while timeout(Duration::from_millis(500), values.next_page()).await.is_err() {
+                drops += 1;
+                assert!(drops < 8, "{script:?}");
+            }
+            assert_eq!(values.next_index(), 2);
+        });
+    }
+}
+
+#[test]
 fn a_doubt_about_a_write_outlasts_what_later_nodes_say() {
     for first in [Hangs, Breaks, Late] {
         for second in [Busy, Refuses] {
