@@ -6,6 +6,7 @@ use clap::Args;
 use paxosd_client::internal::{Action, TxnBody};
 use paxosd_client::{Error, OpResult, Txn, TxnResult};
 use paxosd_config::Env;
+use serde_json::Value;
 
 use super::args::GatewayArgs;
 use super::ask::connect;
@@ -65,7 +66,20 @@ fn read(given: String) -> Result<TxnBody, Failure> {
     if !text.starts_with('{') {
         return Err(wrong("it must be a JSON object".to_owned()));
     }
-    serde_json::from_str(text).map_err(|error| wrong(error.to_string()))
+    let body = serde_json::from_str(text).map_err(|error| wrong(error.to_string()))?;
+    warn_of_nulls(text);
+    Ok(body)
+}
+
+/// A script that has failed to find a revision writes `null`, and loses that condition.
+fn warn_of_nulls(text: &str) {
+    let txn: Value = serde_json::from_str(text).unwrap_or_default();
+    let conditions = txn.get("if").and_then(Value::as_array).into_iter().flatten();
+    for (name, _) in conditions.filter_map(Value::as_object).flatten().filter(|it| it.1.is_null()) {
+        output::complain(&format!(
+            "warning: `{name}` of a condition is null, so it is not checked"
+        ));
+    }
 }
 
 fn explain(error: Error) -> Failure {
