@@ -510,6 +510,28 @@ paths:
         "200": {$ref: "#/components/responses/UsersChanged"}
         "404": {$ref: "#/components/responses/NotFound"}
         default: {$ref: "#/components/responses/Problem"}
+  /users/{id}/token:
+    post:
+      operationId: rotateToken
+      summary: Give a user a second token, or end its old one
+      tags: [cluster]
+      parameters:
+        - {name: id, in: path, required: true, description: Its name., schema: {type: string}}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              additionalProperties: false
+              oneOf: [{required: [sha256]}, {required: [finish]}]
+              properties:
+                sha256: {type: string, pattern: "^[0-9a-fA-F]{64}$"}
+                finish: {const: true}
+      responses:
+        "200": {$ref: "#/components/responses/UsersChanged"}
+        "404": {$ref: "#/components/responses/NotFound"}
+        default: {$ref: "#/components/responses/Problem"}
   /leases:
     post:
       operationId: grantLease

@@ -271,7 +271,7 @@ fn rules_of<B>(endpoint: Endpoint, request: &Request<B>) -> Option<&'static Rule
             &HISTORY
         }
         Endpoint::Overview(_) | Endpoint::ReadOverview(_) => &OVERVIEW,
-        Endpoint::AddUser | Endpoint::RevokeUser => &CHANGE_USER,
+        Endpoint::AddUser | Endpoint::RevokeUser | Endpoint::RotateToken => &CHANGE_USER,
         Endpoint::Send | Endpoint::Propose => &APPEND,
         Endpoint::Read | Endpoint::GetValues => &READ_LIST,
         Endpoint::Watch | Endpoint::ForwardWatch => &WATCH_LIST,

@@ -264,6 +264,9 @@ impl Services {
                 conditions::refuse_in_unused(&self.shared.config(), &mut request).await?;
                 of(self.users.as_ref()).revoke(admission, param).await
             }),
+            Endpoint::RotateToken => {
+                Box::pin(of(self.users.as_ref()).rotate(admission, param, request))
+            }
             Endpoint::ObeysUsers => Box::pin(users::obeys(&self.shared)),
             Endpoint::EtcdVersion => Box::pin(ready(Ok(etcd::version(&self.shared.config())))),
             Endpoint::Etcd(rpc) => boxed(move || async move {

@@ -8,7 +8,7 @@ use hyper::{Request, StatusCode};
 use paxosd_config::NodeConfig;
 use paxosd_core::kv::users::{Edit, Table, User};
 use paxosd_core::kv::{Refusal, Request as Change};
-use paxosd_core::types::Revision;
+use paxosd_core::types::{Revision, Role};
 use paxosd_http::access::{Admission, Entry, Tokens, rights_of};
 use paxosd_http::body::{json as json_answer, parse_json};
 use paxosd_http::{Address, Guard, HttpClient, Problem, Right};
@@ -16,6 +16,7 @@ use paxosd_node::Shared;
 use paxosd_node::access::Access;
 use paxosd_node::client::{CallError, KvClient, confirm_users};
 use percent_encoding::percent_decode_str;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::admission::PATIENCE;
@@ -31,6 +32,14 @@ const PREFIXES_MAX: usize = 1000;
 pub(super) struct UsersService {
     shared: Arc<Shared>,
     kv: KvClient,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Rotation {
+    sha256: Option<String>,
+    #[serde(default)]
+    finish: bool,
 }
 
 /// Why the users cannot be read or changed.
@@ -106,16 +115,79 @@ impl UsersService {
     /// `DELETE /users/{id}`.
     pub(super) async fn revoke(&self, caller: &Admission, name: &str) -> HttpResult {
         let name = percent_decode_str(name).decode_utf8_lossy();
-        let missing = || {
-            if self.is_in_file(&name) {
-                return in_file(&name).hint("delete its line in that file, on all machines");
-            }
-            Problem::not_found("this name")
-                .detail(format!("there is no user `{name}`"))
-                .hint("`paxosd users list` shows the users")
-        };
+        let missing = || self.missing(&name, "delete its line");
         let edited = self.edit(caller, Edit::DeleteUser(name.to_string())).await;
         self.answer(edited, (Refusal::UserNotFound, missing))
+    }
+
+    /// `POST /users/{id}/token`: begins or finishes the rotation of a token.
+    pub(super) async fn rotate(
+        &self,
+        caller: &Admission,
+        name: &str,
+        mut request: Request<Incoming>,
+    ) -> HttpResult {
+        let name = percent_decode_str(name).decode_utf8_lossy();
+        let Rotation { sha256, finish } =
+            parse_json(&json_body(&self.shared.config(), &mut request).await?)?;
+        let new = match (sha256.as_deref().map(Entry::parse_hash), finish) {
+            (Some(new @ Some(_)), false) => new,
+            (None, true) => None,
+            _ => {
+                let why = "send either the `sha256` of the new token, or `finish`";
+                return Err(Problem::bad_request("Bad user").detail(why));
+            }
+        };
+        let edited = if new.is_some() && self.has_older_client().await {
+            Err(UsersError::OldFormat)
+        } else {
+            self.edit(caller, Edit::Rotate(name.to_string(), new)).await
+        };
+        let why = match edited {
+            Err(UsersError::OldFormat) => {
+                "two tokens need format version 10: start and upgrade all nodes, and check \
+                 cluster.format_max"
+            }
+            Err(UsersError::Call(CallError::Refused(Refusal::InvalidUsers))) => {
+                "this user has a password or a certificate, and no token"
+            }
+            edited => {
+                let missing = || self.missing(&name, "change its sha256");
+                return self.answer(edited, (Refusal::UserNotFound, missing));
+            }
+        };
+        Err(Problem::conflict("Not possible").detail(why))
+    }
+
+    /// The format in force does not wait for client nodes, and an older one cannot read a user with
+    /// two tokens.
+    async fn has_older_client(&self) -> bool {
+        let ask = async |to: Address| {
+            let reply = self.shared.http.get(&to, "/peer/users", 2 * PATIENCE).await.ok()?;
+            let said: Value = serde_json::from_slice(&reply.body).ok()?;
+            Some(reply.status == StatusCode::OK && said.get("rotates_tokens").is_none())
+        };
+        let asked: Vec<_> = self
+            .shared
+            .peers
+            .known()
+            .with_role(Role::Client)
+            .map(|it| ask(it.address.clone()))
+            .collect();
+        let are_older = join_all(asked).await;
+        // On a machine, the client has the version of its learner.
+        are_older.contains(&Some(true))
+            || are_older.contains(&None) && self.shared.config().machines.is_empty()
+    }
+
+    /// The error for a name that no user has. In the token file, one can `act` instead.
+    fn missing(&self, name: &str, act: &str) -> Problem {
+        if self.is_in_file(name) {
+            return in_file(name).hint(format!("{act} in that file, on all machines"));
+        }
+        Problem::not_found("this name")
+            .detail(format!("there is no user `{name}`"))
+            .hint("`paxosd users list` shows the users")
     }
 
     /// The guard, with every change of the users that was answered before.
@@ -199,7 +271,7 @@ pub(super) async fn obeys(shared: &Shared) -> HttpResult {
     check_on(&shared.access)?;
     // Then the callers of the file have their passes in time.
     confirm_users(shared, None, PATIENCE).await.ok();
-    Ok(json_answer(StatusCode::OK, &json!({ "obeys_users": true })))
+    Ok(json_answer(StatusCode::OK, &json!({ "obeys_users": true, "rotates_tokens": true })))
 }
 
 const fn check_on(access: &Access) -> Result<(), UsersError> {

@@ -1,4 +1,4 @@
-//! `paxosd users`: adds, lists and revokes the users in the log.
+//! `paxosd users`: adds, lists and revokes the users in the log, and rotates their tokens.
 
 use hyper::Method;
 use paxosd_client::internal::{Call, Effect};
@@ -41,6 +41,9 @@ pub(super) async fn users(args: UsersArgs, env: &Env) -> Result<(), Failure> {
     match args.order {
         UsersCommand::Add(user) => add(&user, env).await,
         UsersCommand::List(gateways) => list(&gateways, env).await,
+        UsersCommand::Rotate { name, finish, gateways } => {
+            rotate(&name, finish, &gateways, env).await
+        }
         UsersCommand::Revoke { name, gateways } => {
             let path = format!("/users/{}", utf8_percent_encode(&name, NON_ALPHANUMERIC));
             let doubt = doubting("the user is revoked", "it is safe to try again");
@@ -85,6 +88,25 @@ async fn add(user: &NewUser, env: &Env) -> Result<(), Failure> {
         Format::Text => token.unwrap_or_else(|| format!("ok: {} is added", user.name)),
     })
     .map_err(|failure| failure.hint("the user is added; revoke it, and add it again"))
+}
+
+async fn rotate(name: &str, finish: bool, to: &GatewayArgs, env: &Env) -> Result<(), Failure> {
+    let token = (!finish).then(secret);
+    let body = json!({ "sha256": token.as_deref().map(Entry::hash_of), "finish": finish });
+    let path = format!("/users/{}/token", utf8_percent_encode(name, NON_ALPHANUMERIC));
+    let done =
+        connect(to, env).await?.call::<Answer>(Call::post(Effect::Write, &path, &body)?).await;
+    match done.map_err(doubting("the token has changed", "run the same command again")) {
+        Err(failure) if to.output == Format::Json => return output::raw(Err(failure)),
+        reply => reply?.warn(),
+    }
+    if !finish {
+        output::complain("the old token works until you run this command with --finish");
+    }
+    output::line(&match to.output {
+        Format::Json => json!({ "ok": true, "token": token }).to_string(),
+        Format::Text => token.unwrap_or_else(|| "ok: only the newest token works".to_owned()),
+    })
 }
 
 async fn list(gateways: &GatewayArgs, env: &Env) -> Result<(), Failure> {

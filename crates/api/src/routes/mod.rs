@@ -87,6 +87,7 @@ pub(super) enum Endpoint {
     Users,
     AddUser,
     RevokeUser,
+    RotateToken,
     ObeysUsers,
     EtcdVersion,
     Etcd(Rpc),
@@ -228,6 +229,7 @@ const fn own_routes(role: Role) -> &'static [Route] {
             (Method::GET, "/users", ADMINISTER, Endpoint::Users),
             (Method::POST, "/users", ADMINISTER, Endpoint::AddUser),
             (Method::DELETE, "/users/{id}", ADMINISTER, Endpoint::RevokeUser),
+            (Method::POST, "/users/{id}/token", ADMINISTER, Endpoint::RotateToken),
         ],
     }
 }
@@ -310,7 +312,11 @@ impl Endpoint {
             | Self::GrantLease
             | Self::RenewLease
             | Self::RevokeLease => "/leases",
-            Self::Users | Self::AddUser | Self::RevokeUser | Self::ObeysUsers => "/users",
+            Self::Users
+            | Self::AddUser
+            | Self::RevokeUser
+            | Self::RotateToken
+            | Self::ObeysUsers => "/users",
             Self::EtcdVersion => "/version",
             Self::Etcd(rpc) => rpc.path(),
         }

@@ -111,6 +111,7 @@ const DECISIONS: &[(&str, &str)] = &[
     ("GET /users", "administer"),
     ("POST /users", "administer"),
     ("DELETE /users/{id}", "administer"),
+    ("POST /users/{id}/token", "administer"),
     ("GET /peer/users", "node"),
     ("GET /version", "tls"),
     ("POST /v3/kv/range", "read prefix"),

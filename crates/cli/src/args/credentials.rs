@@ -26,6 +26,21 @@ pub(crate) enum UsersCommand {
     /// Print the users with their permissions.
     #[command(after_help = example!("paxosd users list"))]
     List(GatewayArgs),
+    /// Print a new token for a user. The old one works until you finish.
+    #[command(after_help = example!(
+        "paxosd users rotate orders > new.token"
+        "paxosd users rotate orders --finish    # once all callers have it"
+    ))]
+    Rotate {
+        /// The name of the user.
+        #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
+        name: String,
+        /// End the old token.
+        #[arg(long)]
+        finish: bool,
+        #[command(flatten)]
+        gateways: GatewayArgs,
+    },
     /// Delete a user. Its token, password or certificate stops working on all nodes.
     #[command(after_help = example!("paxosd users revoke orders"))]
     Revoke {

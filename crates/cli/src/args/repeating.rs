@@ -13,6 +13,9 @@ pub(super) fn advice(line: &str) -> Option<&'static str> {
         }
         ("leases", "grant") => "Safe: it makes another lease, and an unused one expires.",
         ("users", "add") => "Revoke the user first, if `paxosd users list` shows it.",
+        ("users", "rotate") => {
+            "Safe with --finish. Otherwise it ends the token that it printed last."
+        }
         ("keys", "compact") | ("leases" | "users", "revoke") => {
             "Safe. It may be refused if the first run has worked."
         }

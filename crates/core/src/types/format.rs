@@ -78,6 +78,9 @@ impl FormatVersion {
     /// The version in which values of the list can have names, and have the leader's time.
     pub const EVENTS: Self = Self(10);
 
+    /// The version in which a user can have two tokens.
+    pub const ROTATIONS: Self = Self(10);
+
     /// The highest version that this program reads and writes.
     pub const NEWEST: Self = Self(10);
 

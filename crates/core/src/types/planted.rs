@@ -631,6 +631,10 @@ bugs! {
     MatchAnyName,
     /// The refusal of a reused idempotency key does not tell the first outcome.
     HideFirstOutcome,
+    /// A user gets a second token before all learners can store one.
+    RotateBeforeFormat,
+    /// A node that lags can still write with a token that a rotation has ended.
+    KeepOldToken,
 }
 
 /// Whether `bug` is planted. In this build, no bug ever is.

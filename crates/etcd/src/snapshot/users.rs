@@ -59,6 +59,8 @@ pub(super) fn buckets(table: &Table) -> [(&'static str, Vec<Pair>); 3] {
 fn credential_of(stored: &StoredUser) -> Credential {
     if let Ok(hash) = (*stored.token).try_into() {
         Credential::Token(hash)
+    } else if let (&[old, new], []) = stored.token.as_chunks() {
+        Credential::Tokens(old, new)
     } else if !stored.common_name.is_empty() {
         Credential::Certificate(stored.common_name.clone())
     } else if stored.options.as_ref().is_some_and(|options| options.no_password) {
@@ -79,6 +81,7 @@ fn stored_user(name: &str, user: &User) -> StoredUser {
     match user.credential.clone() {
         Credential::Password(hash) => stored.password = hash,
         Credential::Token(hash) => stored.token = Bytes::copy_from_slice(&hash),
+        Credential::Tokens(old, new) => stored.token = [old, new].concat().into(),
         Credential::Certificate(common_name) => stored.common_name = common_name,
         Credential::NoPassword | _ => {}
     }

@@ -242,6 +242,13 @@ impl Entry {
         Ok(Edit::AddCaller(self.name, token.unwrap_or(certificate), role))
     }
 
+    /// Reads what [`Self::hash_of`] writes.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn parse_hash(sha256: &str) -> Option<Hash> {
+        from_hex(sha256)
+    }
+
     /// A hash that does not depend on how the entry is written.
     fn meaning(mut self) -> Hash {
         self.may.sort_unstable();

@@ -58,9 +58,7 @@ impl Users {
         let mut index = Index::default();
         for (name, User { credential, generation, .. }) in &replica.table()?.users {
             index.accounts.insert(*generation, (name.clone(), OnceLock::new()));
-            if let Credential::Token(hash) = credential {
-                index.by_token.insert(*hash, *generation);
-            }
+            index.by_token.extend(credential.tokens().into_iter().map(|it| (it, *generation)));
             let common_name = credential.common_name(name);
             index.by_common_name.extend(common_name.map(|it| (it.to_owned(), *generation)));
         }

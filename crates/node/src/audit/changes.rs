@@ -102,6 +102,8 @@ fn edit_of(edit: &Edit) -> Option<String> {
         Edit::AddCaller(name, _, role) => format!("add {} to {}", user(name), rights_of(role)),
         Edit::DeleteUser(name) => format!("delete {}", user(name)),
         Edit::SetPassword(name, _) => format!("change the password of {}", user(name)),
+        Edit::Rotate(name, Some(_)) => format!("give a second token to {}", user(name)),
+        Edit::Rotate(name, None) => format!("end the old token of {}", user(name)),
         Edit::GrantRole(to, name) => format!("grant {} to {}", role(name), user(to)),
         Edit::RevokeRole(from, name) => format!("revoke {} from {}", role(name), user(from)),
         Edit::AddRole(name) => format!("add {}", role(name)),

@@ -308,4 +308,12 @@ pub const CASES: &[Case] = &[
         bug: Bug::MatchAnyName,
         play: repairs::transfers_outlast_retention_a_repair_and_a_restart,
     },
+    Case {
+        bug: Bug::RotateBeforeFormat,
+        play: upgrades::an_old_token_works_until_its_rotation_is_finished,
+    },
+    Case {
+        bug: Bug::KeepOldToken,
+        play: upgrades::an_old_token_works_until_its_rotation_is_finished,
+    },
 ];

@@ -1,5 +1,6 @@
 //! Directed cases for what format versions 8 to 10 change in the store of keys.
 
+use paxosd_core::kv::users::{Credential, Edit};
 use paxosd_core::kv::{Op, Put, Request, Store, Txn, TxnLimits};
 use paxosd_core::paxos::learner::{Input, Learner};
 use paxosd_core::paxos::message::{Accepted, ToLearner};
@@ -36,6 +37,23 @@ pub(super) fn a_transaction_with_extras_waits_for_its_format() {
         assert!(sizes(needed - 1) == Some((0, 0)), "a learner applies what an older one refuses");
         assert_eq!(sizes(needed), Some((2, 1)));
     }
+}
+
+pub(super) fn an_old_token_works_until_its_rotation_is_finished() {
+    let [old, new] = [[1; 32], [2; 32]];
+    let rotate = |to| Edit::Rotate("a".into(), to);
+    let edits =
+        [Edit::AddUser("a".into(), Credential::Token(old)), rotate(Some(new)), rotate(None)];
+    let edits = edits.map(|it| Operation::Keys { request: Request::Users(it.into()).to_bytes() });
+    let [early, during, finished] = [(9, 3), (10, 2), (10, 3)].map(|(format, count)| {
+        let first = [raise(format), Operation::Open].into_iter();
+        let learner = after(first.chain(edits.iter().take(count).cloned()));
+        let user = learner.log().and_then(|it| it.store().users().users.get("a"));
+        user.map(|it| (it.credential.tokens(), it.pass())).expect("the user was added")
+    });
+    assert!(early.0 == [old], "a learner applies what an older one refuses");
+    assert_eq!(during, (vec![old, new], early.1));
+    assert!(finished.0 == [new] && finished.1 != early.1, "the pass of an ended token is valid");
 }
 
 pub(super) fn only_a_new_store_gets_an_id_of_its_own() {

@@ -52,11 +52,17 @@ pub enum Edit {
         /// When they expire at the earliest.
         expires_ms: u64,
     },
+    /// Gives a user this second token, in place of any earlier second one. With `None`, only the
+    /// second one stays. Repeating it changes nothing. It needs format version 10.
+    Rotate(String, Option<TokenHash>),
 }
 
 impl Edit {
     /// The first format version that has it.
     pub(crate) fn format(&self) -> FormatVersion {
+        if matches!(self, Self::Rotate(..)) && !planted(Bug::RotateBeforeFormat) {
+            return FormatVersion::ROTATIONS;
+        }
         let is_new = matches!(self, Self::Prolong { .. }) && !planted(Bug::ProlongBeforeFormat);
         if is_new { FormatVersion::PROLONGED_LOGINS } else { FormatVersion::USERS }
     }
@@ -102,6 +108,7 @@ impl Draft<'_> {
             Edit::AddCaller(name, credential, role) => self.add_caller(name, credential, role),
             Edit::DeleteUser(name) => self.delete_user(name),
             Edit::SetPassword(name, hash) => self.set_password(name, hash),
+            Edit::Rotate(name, new) => self.rotate(name, *new),
             Edit::GrantRole(name, role) => {
                 self.user(name)?.roles.insert(role.clone());
                 let exists = role == ROOT || self.table.roles.contains_key(role);
@@ -169,11 +176,31 @@ impl Draft<'_> {
         match &mut user.credential {
             Credential::Password(old) => old.clone_from(hash),
             Credential::NoPassword => {}
-            Credential::Token(_) | Credential::Certificate(_) => return Err(Refusal::InvalidUsers),
+            Credential::Token(_) | Credential::Tokens(..) | Credential::Certificate(_) => {
+                return Err(Refusal::InvalidUsers);
+            }
         }
         user.pass = number;
         if !planted(Bug::LoginSurvivesPassword) {
             user.generation = number;
+        }
+        Ok(())
+    }
+
+    fn rotate(&mut self, name: &str, new: Option<TokenHash>) -> Edited {
+        let known = self.user(name)?.credential.tokens();
+        let (&first, &last) = known.first().zip(known.last()).ok_or(Refusal::InvalidUsers)?;
+        self.user(name)?.credential = match new {
+            Some(new) if new == last => return Ok(()),
+            Some(new) if self.index.is_taken(name, &Credential::Token(new)) => {
+                return Err(Refusal::UserExists);
+            }
+            Some(new) => Credential::Tokens(first, new),
+            None => Credential::Token(last),
+        };
+        // Of two tokens, one has ended now.
+        if first != last && !planted(Bug::KeepOldToken) {
+            self.user(name)?.pass = self.next_number();
         }
         Ok(())
     }

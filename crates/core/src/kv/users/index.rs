@@ -42,7 +42,7 @@ impl Index {
 
     /// Whether the token or the certificate of a new user stands for another one already.
     pub(super) fn is_taken(&self, name: &str, credential: &Credential) -> bool {
-        self.facts.contains(&proof_of(name, credential))
+        proofs_of(name, credential).any(|it| self.facts.contains(&it))
     }
 
     pub(super) fn replace(&mut self, name: &str, old: Option<&User>, new: Option<&User>) {
@@ -53,13 +53,12 @@ impl Index {
     }
 }
 
-fn facts_of(name: &str, user: &User) -> [Fact; 3] {
-    [Fact::Pass(user.pass), Fact::Generation(user.generation), proof_of(name, &user.credential)]
+fn facts_of(name: &str, user: &User) -> impl Iterator<Item = Fact> {
+    proofs_of(name, &user.credential)
+        .chain([Fact::Pass(user.pass), Fact::Generation(user.generation)])
 }
 
-fn proof_of(name: &str, credential: &Credential) -> Fact {
-    if let Credential::Token(hash) = credential {
-        return Fact::Token(*hash);
-    }
-    Fact::CommonName(credential.common_name(name).unwrap_or_default().to_owned())
+fn proofs_of(name: &str, credential: &Credential) -> impl Iterator<Item = Fact> {
+    let common_name = credential.common_name(name).map(|it| Fact::CommonName(it.to_owned()));
+    credential.tokens().into_iter().map(Fact::Token).chain(common_name)
 }

@@ -57,6 +57,8 @@ pub enum Credential {
     Token(TokenHash),
     /// The common name of its certificate.
     Certificate(String),
+    /// The hashes of its old and its new token, during a rotation.
+    Tokens(TokenHash, TokenHash),
 }
 
 /// What the users with a role may do.
@@ -154,7 +156,18 @@ impl Credential {
         match self {
             Self::Password(_) | Self::NoPassword => Some(name),
             Self::Certificate(common_name) => Some(common_name),
-            Self::Token(_) => None,
+            Self::Token(_) | Self::Tokens(..) => None,
+        }
+    }
+
+    /// The hashes of its tokens, the old one first.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn tokens(&self) -> Vec<TokenHash> {
+        match *self {
+            Self::Token(hash) => vec![hash],
+            Self::Tokens(old, new) => vec![old, new],
+            Self::Password(_) | Self::NoPassword | Self::Certificate(_) => Vec::new(),
         }
     }
 
@@ -164,6 +177,7 @@ impl Credential {
         match self {
             Self::Password(_) => "password",
             Self::Token(_) => "token",
+            Self::Tokens(..) => "two tokens",
             Self::NoPassword | Self::Certificate(_) => "certificate",
         }
     }

@@ -28,14 +28,17 @@ structures! {
 
 alternatives! {
     Pass { 1 = File, 2 = User(number) }
-    Credential { 1 = Password(hash), 2 = NoPassword, 3 = Token(hash), 4 = Certificate(name) }
+    Credential {
+        1 = Password(hash), 2 = NoPassword, 3 = Token(hash), 4 = Certificate(name),
+        5 = Tokens(old, new)
+    }
     Edit {
         1 = Enable(is_enabled), 2 = AddUser(name, credential),
         3 = AddCaller(name, credential, role),
         4 = DeleteUser(name), 5 = SetPassword(name, hash), 6 = GrantRole(name, role),
         7 = RevokeRole(name, role), 8 = AddRole(name), 9 = DeleteRole(name),
         10 = Permit(name, permission), 11 = Forbid(name, keys), 12 = LogIn { login, now_ms },
-        13 = ForgetLogins, 14 = Prolong { tokens, now_ms, expires_ms }
+        13 = ForgetLogins, 14 = Prolong { tokens, now_ms, expires_ms }, 15 = Rotate(name, new)
     }
 }
 
