@@ -1367,7 +1367,10 @@ components:
           type: object
           required: [value]
           additionalProperties: false
-          properties: {value: {not: {type: "null"}}}
+          properties:
+            key: {type: string, minLength: 1, description: Its name for /events. It creates no key.}
+            key_base64: {type: string, contentEncoding: base64}
+            value: {not: {type: "null"}}
         put:
           description: It needs a key and a value.
           type: object

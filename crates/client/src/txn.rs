@@ -171,10 +171,23 @@ impl Op {
 
     /// Appends `value` to the list, as JSON. Fails if it cannot be encoded.
     pub fn append(value: &(impl Serialize + ?Sized)) -> Result<Self> {
+        Self::append_as((None, None), value)
+    }
+
+    /// The same with a name, by which [`Client::events`] finds it. It needs the right to write the
+    /// key `name`, but creates no key.
+    pub fn event(name: impl AsRef<[u8]>, value: &(impl Serialize + ?Sized)) -> Result<Self> {
+        Self::append_as(to_fields(name.as_ref()), value)
+    }
+
+    fn append_as(
+        (key, key_base64): (Option<String>, Option<String>),
+        value: &(impl Serialize + ?Sized),
+    ) -> Result<Self> {
         let value = to_raw_value(value).map_err(|error| {
             Error::new(ErrorKind::InvalidInput, format!("cannot encode the value: {error}"))
         })?;
-        Ok(Self(Action::Append(AppendBody { value })))
+        Ok(Self(Action::Append(AppendBody { key, key_base64, value })))
     }
 
     fn write(key: &[u8], value: &[u8], lease: Option<i64>) -> Self {

@@ -3,10 +3,11 @@
 use hyper::{Request, Uri};
 use paxosd_core::kv::{self, Answer, Extras, OpAnswer, Receipt, Txn};
 use paxosd_core::paxos::state_machine::Outcome;
-use paxosd_core::types::{CommandId, IdempotencyKey, Revision};
+use paxosd_core::types::{CommandId, FormatVersion, IdempotencyKey, Revision};
 use paxosd_http::access::{Admission, hash};
 use paxosd_http::{Caller, Problem, Query};
-use paxosd_node::client::{CallError, Changed, WantedExtras};
+use paxosd_node::client::problem::RETRY;
+use paxosd_node::client::{CallError, Changed, Rejection, WantedExtras};
 use serde_json::{Value, json};
 
 use super::KvService;
@@ -39,6 +40,7 @@ impl KvService {
     ) -> Result<Applied, Problem> {
         let timeout = timeout_of(&self.settings.config(), Query::of(request.uri()))?;
         let key = idempotency_key(&caller.caller, request)?;
+        let has_names = extras.has_names();
         let wanted = (key.is_some() || extras.uses_list()).then(|| {
             let is_optional = !extras.uses_list() && !is_once(request.uri());
             let extras = key.into_iter().fold(extras, |extras, key| extras.once(key, &txn));
@@ -48,6 +50,9 @@ impl KvService {
         let Changed { answer, before, after } = match changed {
             Err(CallError::KeyReused(id)) => {
                 return Err(reused(id, Box::pin(self.kv.first_outcome(id)).await));
+            }
+            Err(CallError::NotApplied { why: Rejection::NoExtras, .. }) if has_names => {
+                return Err(too_early_for_names());
             }
             changed => changed?,
         };
@@ -124,6 +129,14 @@ fn idempotency_key<B>(
     let text = key.as_deref().unwrap_or(header.as_bytes());
     let digest = hash(&[&[kind], &hash(name.as_bytes())[..], text].concat());
     Ok(digest.first_chunk().map(|half| IdempotencyKey(u128::from_le_bytes(*half))))
+}
+
+fn too_early_for_names() -> Problem {
+    Problem::unavailable("Not all nodes know this transaction yet", RETRY)
+        .detail("an append with a `key` needs format version 10")
+        .outcome(Outcome::NotApplied)
+        .member("needs_format", FormatVersion::EVENTS.get())
+        .hint("start and upgrade all nodes, and check cluster.format_max")
 }
 
 /// A caller that has restarted must learn whether its `first` attempt has done the work.

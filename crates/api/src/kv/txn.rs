@@ -11,11 +11,11 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
-use paxosd_client::internal::{Action, ConditionBody, PutBody, Selection, TxnBody};
+use paxosd_client::internal::{Action, AppendBody, ConditionBody, PutBody, Selection, TxnBody};
 use paxosd_config::Limits;
 use paxosd_core::kv::{
-    Attach, Compare, Delete, DeleteAnswer, Extras, KeyRange, LeaseId, Lookup, LookupContent, Op,
-    OpAnswer, Put, Range, RangeAnswer, Relation, Target, Txn, TxnAnswer,
+    Attach, Compare, Delete, DeleteAnswer, Extras, KeyRange, LeaseId, Lookup, LookupContent, Named,
+    Op, OpAnswer, Put, Range, RangeAnswer, Relation, Target, Txn, TxnAnswer,
 };
 use paxosd_core::types::{Index, Revision};
 use paxosd_http::access::Admission;
@@ -55,7 +55,6 @@ impl KvService {
         let last_index = applied.receipt.map_or(Index::ZERO, |it| it.last_index);
         let mut body =
             kinds.describe(succeeded, applied.answers.as_deref(), (applied.after, last_index));
-        // A caller with prefixes may not know how long the list is.
         if let (Value::Object(fields), true) = (&mut body, uses_list) {
             fields.insert("last_index".to_owned(), last_index.get().into());
         }
@@ -113,7 +112,18 @@ fn parse(limits: &Limits, body: &[u8]) -> Result<Parsed, Problem> {
 fn values_of(limits: &Limits, actions: &[Action]) -> Result<Vec<Bytes>, Problem> {
     let values: Vec<_> = actions.iter().filter_map(Action::appended).collect();
     check_values(limits, &values)?;
-    Ok(values.iter().map(|it| Bytes::copy_from_slice(it.get().as_bytes())).collect())
+    let appends =
+        actions.iter().filter_map(|it| if let Action::Append(it) = it { Some(it) } else { None });
+    appends.map(stored).collect()
+}
+
+fn stored(AppendBody { key, key_base64, value }: &AppendBody) -> Result<Bytes, Problem> {
+    let json = value.get().as_bytes();
+    let Some(name) = bytes("key", key.clone(), key_base64.clone())? else {
+        return Ok(Bytes::copy_from_slice(json));
+    };
+    let why = || format!("the `key` of an append must have 1 to {} bytes", Named::NAME_BYTES_MAX);
+    Named::join(&name, json).ok_or_else(|| bad(&why()))
 }
 
 fn compares_of(condition: ConditionBody) -> Result<Vec<Compare>, Problem> {
@@ -287,6 +297,8 @@ mod tests {
             (json!({ "then": [{ "put": { "key": "a" } }] }), "`value` is missing"),
             (json!({ "then": [{ "put": { "key": "a", "value_base64": "?" } }] }), "value_base64"),
             (json!({ "than": [] }), "than"),
+            (json!({ "then": [{ "append": { "key": "", "value": 1 } }] }), "1 to 1024 bytes"),
+            (json!({ "then": [{ "append": { "key": null, "value": 1 } }] }), "null"),
             (json!({ "then": [{ "append": {} }] }), "`value`"),
             (json!({ "then": [{ "append": { "value": null } }] }), "Value required"),
             (json!({ "if": [{ "key": "a", "exists": true, "last_index": null }] }), "null"),

@@ -16,6 +16,9 @@ const ETCD_ERRORS: [(&str, ErrorKind); 4] = [
     ("etcdserver: mvcc: required revision has been compacted", ErrorKind::Gone),
 ];
 
+/// The format version that has brought idempotency keys to writes of keys.
+const ONCE_FORMAT: u32 = 9;
+
 /// Indices that a restore has left without values.
 #[derive(Debug, Clone, Copy, Deserialize)]
 pub(crate) struct Skipped {
@@ -88,7 +91,9 @@ impl Problem {
     /// Whether a call below `/once` has met an older cluster, or a proxy that does not pass it on.
     pub(crate) fn lacks_once(&self) -> bool {
         let is_of_proxy = self.status.is_none() && matches!(self.http_status.as_u16(), 403..=405);
-        self.needs_format.is_some() || matches!(self.status, Some(404 | 405)) || is_of_proxy
+        self.needs_format == Some(ONCE_FORMAT)
+            || matches!(self.status, Some(404 | 405))
+            || is_of_proxy
     }
 
     pub(crate) fn into_error(self, node: &dyn Transport, is_for_leader: bool) -> Error {

@@ -43,9 +43,11 @@ pub struct ConditionBody {
     pub last_index: Option<u64>,
 }
 
-/// A script that has failed to find the index must not append without its condition.
-fn not_null<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
-    u64::deserialize(from).map(Some)
+/// A script that has failed to find the index or the name must not append without it.
+fn not_null<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    from: D,
+) -> Result<Option<T>, D::Error> {
+    T::deserialize(from).map(Some)
 }
 
 impl ConditionBody {
@@ -71,7 +73,7 @@ impl Action {
     /// Its value for the list.
     #[must_use]
     pub fn appended(&self) -> Option<&RawValue> {
-        if let Self::Append(AppendBody { value }) = self { Some(value) } else { None }
+        if let Self::Append(AppendBody { value, .. }) = self { Some(value) } else { None }
     }
 }
 
@@ -80,6 +82,10 @@ impl Action {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "an object with a `value`")]
 pub struct AppendBody {
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    pub key_base64: Option<String>,
     pub value: Box<RawValue>,
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use paxosd_core::kv::{Extras, OutOfScope, Scope};
+use paxosd_core::kv::{Extras, KeyRange, OutOfScope, Scope};
 use paxosd_core::types::Pass;
 
 use super::proof::Proof;
@@ -80,16 +80,20 @@ impl Admission {
     /// Checks what a transaction does with the list.
     #[doc(hidden)]
     pub fn check_list(&self, extras: &Extras) -> Result<(), Problem> {
-        let verb = if extras.appends() && !self.may_append {
-            "append to"
+        for name in extras.names().flatten() {
+            let checked = self.scope.check_write(&KeyRange::One(name));
+            checked.map_err(|why| out_of_scope(&self.scope, why))?;
+        }
+        let (what, hint) = if !self.may_append && extras.names().any(|it| it.is_none()) {
+            ("append to the list without a name", "give the append a `key` within your prefixes")
         } else if extras.last_index.is_some() && !self.may_read_list {
-            "read"
+            ("read the list", "use a condition on the `version` of a key")
         } else {
             return Ok(());
         };
         Err(Problem::forbidden("Not allowed")
-            .detail(format!("a caller that is limited to prefixes of keys may not {verb} the list"))
-            .hint("use a caller without prefixes, or keep the events in keys"))
+            .detail(format!("a caller that is limited to prefixes of keys may not {what}"))
+            .hint(hint))
     }
 
     #[doc(hidden)]

@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use paxosd_core::kv::{Answer, Extras};
+use paxosd_core::kv::{Answer, Extras, Named};
 use paxosd_core::paxos::gateway::WriteResult;
 use paxosd_core::paxos::state_machine::Outcome;
 use paxosd_core::types::Index;
@@ -28,7 +28,7 @@ pub(super) fn appended(result: &WriteResult, sent: Vec<Bytes>) -> Option<(Index,
     let values = extras.values(receipt.succeeded);
     let first = values.iter().fold(receipt.last_index.next(), |index, _| index.previous());
     // Copies, because a slice would hold the whole request.
-    let copies = values.iter().map(|it| Bytes::copy_from_slice(it));
+    let copies = values.iter().map(|it| Bytes::copy_from_slice(&Named::json_of(it.clone())));
     (!receipt.is_repeat).then(|| (first, copies.collect()))
 }
 
