@@ -101,7 +101,7 @@ const fn check_of(endpoint: Endpoint) -> Check {
             | Rpc::LeaseLeases | Rpc::Hash | Rpc::HashKv
         ) => Check::Pass,
         E::Read | E::GetValues | E::Keys | E::Key | E::Overview(_) | E::ReadOverview(_)
-        | E::Backup => Check::ConfirmUnlessStale,
+        | E::Backup | E::Events => Check::ConfirmUnlessStale,
         E::Metrics | E::ViewLogs | E::Cluster | E::ClusterEvents | E::Page | E::PageFile
         | E::Caller | E::Members | E::Files | E::Request | E::GossipNodes | E::Gossip | E::Peer
         | E::ObeysUsers | E::StoreSummary | E::TakeEpoch

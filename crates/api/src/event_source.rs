@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use hyper::header::{ACCEPT, CACHE_CONTROL};
 use hyper::{Request, Response, StatusCode};
-use paxosd_http::{Body, sse};
+use paxosd_http::{Body, Query, sse};
 
 use super::request::first_event;
 
@@ -12,10 +12,11 @@ use super::request::first_event;
 /// error, or it would take itself for open, and miss events.
 pub(super) fn resumes<B>(request: &Request<B>) -> bool {
     let has = |name, value| request.headers().get(name).is_some_and(|it| it == value);
-    matches!(request.uri().path(), "/watch" | "/watch/keys")
+    let has_cursor = || Query::of(request.uri()).get("cursor").is_some();
+    matches!(request.uri().path(), "/watch" | "/watch/keys" | "/events")
         && has(ACCEPT, "text/event-stream")
         && has(CACHE_CONTROL, "no-cache")
-        && matches!(first_event(request), Ok(Some(_)))
+        && (matches!(first_event(request), Ok(Some(_))) || has_cursor())
 }
 
 /// Replaces an error that may pass with a stream that ends at once.

@@ -761,6 +761,55 @@ paths:
           content: {text/event-stream: {schema: {$ref: "#/components/schemas/ValueEvent"}}}
         "410": {$ref: "#/components/responses/Gone"}
         default: {$ref: "#/components/responses/Problem"}
+  /events:
+    get:
+      operationId: readEvents
+      summary: Read or follow the values of the list by their names
+      tags: [list, endless]
+      parameters:
+        - $ref: "#/components/parameters/prefix"
+        - {name: key, in: query, description: Only this name., schema: {type: string}}
+        - name: from
+          in: query
+          description: The first index. By default the oldest one, and for a stream the next one.
+          schema: {$ref: "#/components/schemas/Count"}
+        - {name: cursor, in: query, description: That of the last page., schema: {type: string}}
+        - name: wait_ms
+          in: query
+          description: How long a page waits for an event, up to 50 s.
+          schema: {$ref: "#/components/schemas/Count"}
+        - {name: stream, in: query, description: Server-sent events., schema: {type: boolean}}
+        - {name: values, in: query, schema: {type: boolean, default: true}}
+        - $ref: "#/components/parameters/limit"
+        - $ref: "#/components/parameters/consistency"
+        - $ref: "#/components/parameters/timeout"
+        - $ref: "#/components/parameters/lastEventId"
+      responses:
+        "200":
+          description: A page can be empty before the end of the list. Continue with its `cursor`.
+          content:
+            text/event-stream: {}
+            application/json:
+              schema:
+                type: object
+                required: [events, next_index, delivered_index, cursor]
+                properties:
+                  events:
+                    type: array
+                    items:
+                      type: object
+                      required: [index, time]
+                      properties:
+                        index: {$ref: "#/components/schemas/Count"}
+                        key: {type: string}
+                        key_base64: {type: string, contentEncoding: base64}
+                        time: {type: string, format: date-time}
+                        value: {}
+                  next_index: {$ref: "#/components/schemas/Count"}
+                  delivered_index: {$ref: "#/components/schemas/Count"}
+                  cursor: {type: string}
+        "410": {$ref: "#/components/responses/Gone"}
+        default: {$ref: "#/components/responses/Problem"}
   /get-responses:
     get:
       operationId: getResponses

@@ -48,6 +48,7 @@ const USE_LEASE: &str = "create a lease with POST /leases and {\"ttl\": SECONDS}
 const USE_TXN: &str = "put conditions, prefixes and leases into the body of POST /txn";
 const USE_WATCH: &str = "GET /watch/keys waits for changes";
 const USE_PAGES: &str = "choose keys with prefix=TEXT, after=KEY, limit=N and folders=true";
+const USE_NAMES: &str = "choose events with key=NAME or prefix=TEXT, and from=INDEX or cursor=";
 const USE_VERSIONS: &str = "choose versions with key=KEY, before=REVISION and limit=N";
 
 /// What a call does with its options.
@@ -228,6 +229,18 @@ const WATCH_LIST: Rules = Rules {
     ],
 };
 
+const EVENTS: Rules = Rules {
+    takes: &["key", "prefix", "from", "cursor", "limit"],
+    refuses: &[
+        (PART, USE_NAMES),
+        (MANY, USE_NAMES),
+        ("name names fromindex nextindex lasteventid", USE_NAMES),
+        (ORDER, "events come in the order of the list"),
+        (PAST, "the list has indices, not revisions; write from=INDEX"),
+        (WAIT, "wait_ms=N waits for an event, and stream=true follows them"),
+    ],
+};
+
 /// Checks the options and the conditional headers of a call. Its query must be canonical.
 ///
 /// # Errors
@@ -275,6 +288,7 @@ fn rules_of<B>(endpoint: Endpoint, request: &Request<B>) -> Option<&'static Rule
         Endpoint::Send | Endpoint::Propose => &APPEND,
         Endpoint::Read | Endpoint::GetValues => &READ_LIST,
         Endpoint::Watch | Endpoint::ForwardWatch => &WATCH_LIST,
+        Endpoint::Events => &EVENTS,
         _ => return None,
     })
 }

@@ -7,6 +7,7 @@ use hyper::Request;
 use hyper::body::Incoming;
 use hyper::header::{CONTENT_ENCODING, HeaderMap, HeaderValue};
 use paxosd_config::{Config, Unit};
+use paxosd_core::kv::KeyRange;
 use paxosd_core::types::{CommandId, ParseCommandIdError};
 use paxosd_http::body::{parse_json, read, read_json};
 use paxosd_http::{BodyLimit, Problem, Query, sse};
@@ -119,6 +120,17 @@ pub(super) fn millis(query: Query<'_>, name: &str) -> Result<Option<u64>, Proble
             .detail(format!("{name}={}: {why}", query.get(name).unwrap_or_default()))
             .hint(format!("write milliseconds, or {}", unit.example()))
     })
+}
+
+/// The keys that `?key=` or `?prefix=` chooses. Without both, all keys.
+pub(super) fn key_or_prefix(query: Query<'_>) -> Result<KeyRange, Problem> {
+    match (query.bytes("key"), query.bytes("prefix")) {
+        (Some(key), None) if !key.is_empty() => Ok(KeyRange::One(key)),
+        (None, prefix) => Ok(KeyRange::prefix(prefix.unwrap_or_default())),
+        (Some(_), _) => Err(Problem::bad_request("Bad query")
+            .detail("`key` is empty, or there is `prefix` beside it")
+            .hint("write key=KEY or prefix=TEXT, or neither to watch all keys")),
+    }
 }
 
 /// The id at which a stream of events begins: after `Last-Event-ID`, or else at `?from=`.

@@ -17,7 +17,7 @@ use paxosd_node::{Settings, Shared, Streams};
 use super::admin::{AdminService, ArchiveService, LiveCluster, MembersService};
 use super::etcd::EtcdService;
 use super::kv::{KvService, StoreService, caller};
-use super::list::{ListService, ValuesService};
+use super::list::{ListService, ValuesService, while_allowed};
 use super::manual::BallotService;
 use super::response::HttpResult;
 use super::routes::Endpoint;
@@ -175,6 +175,13 @@ impl Services {
             Endpoint::Watch => {
                 Box::pin(async move { of(self.values.as_ref()).watch(&request).await })
             }
+            Endpoint::Events => Box::pin(async move {
+                let events = match &self.values {
+                    Some(own) => own.events(scope, &request).await,
+                    None => of(self.list.as_ref()).events(scope, &request).await,
+                };
+                while_allowed(&self.shared, (admission, &request), events?).await
+            }),
             Endpoint::Outcome => Box::pin(of(self.values.as_ref()).outcome(param)),
             Endpoint::Deliveries => {
                 Box::pin(async move { of(self.values.as_ref()).deliveries(param, &request).await })

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use hyper::Request;
 use hyper::body::Incoming;
-use paxosd_core::kv::{KeyRange, Scope, Watch};
+use paxosd_core::kv::{Scope, Watch};
 use paxosd_core::types::Revision;
 use paxosd_core::watch::client::Notice;
 use paxosd_http::body::BodySender;
@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 
 use super::event_text::EventText;
 use super::{KvService, allowed};
-use crate::request::{first_event, millis, timeout_of};
+use crate::request::{first_event, key_or_prefix, millis, timeout_of};
 use crate::response::{HttpResult, abort_unless};
 
 /// Chunks of text that wait for their reader.
@@ -37,15 +37,7 @@ impl KvService {
         request: &Request<Incoming>,
     ) -> HttpResult {
         let query = Query::of(request.uri());
-        let keys = match (query.bytes("key"), query.bytes("prefix")) {
-            (Some(key), None) if !key.is_empty() => KeyRange::One(key),
-            (None, prefix) => KeyRange::prefix(prefix.unwrap_or_default()),
-            (Some(_), _) => {
-                return Err(Problem::bad_request("Bad query")
-                    .detail("`key` is empty, or there is `prefix` beside it")
-                    .hint("write key=KEY or prefix=TEXT, or neither to watch all keys"));
-            }
-        };
+        let keys = key_or_prefix(query)?;
         allowed(scope, |it| it.check_read(&keys))?;
         let from = first_event(request)?.map(Revision::new);
         let timeout = timeout_of(&self.settings.config(), query)?;

@@ -1,10 +1,12 @@
 //! The list of values over HTTP. Client nodes and proposers take writes, and learners serve reads.
 
+mod events;
 mod legacy;
 mod lines;
 mod outcome;
 mod reads;
 mod responses;
+mod rights;
 mod send;
 mod stream;
 mod values;
@@ -16,6 +18,7 @@ use paxosd_node::proposer::ProposerHandle;
 use paxosd_node::{Settings, Streams};
 
 pub(super) use self::responses::ResponseBody;
+pub(super) use self::rights::while_allowed;
 pub(super) use self::values::{ValueBody, raw, read_query};
 pub use self::write::Write;
 pub(super) use self::write::{KEY_HEADER, check_value, check_values, key_of, render_values};

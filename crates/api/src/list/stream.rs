@@ -11,8 +11,8 @@ use paxosd_core::types::Index;
 use paxosd_http::body::{BodySender, JSON, json_bytes};
 use paxosd_http::{Body, Problem, sse};
 use paxosd_node::client::problem::RETRY;
-use paxosd_node::learner::{Caller, Plan, Text};
-use tokio::time::sleep;
+use paxosd_node::learner::{Caller, Plan, Selection, Text};
+use tokio::time::{Instant, sleep};
 
 use super::ValuesService;
 use crate::request::first_event;
@@ -30,8 +30,14 @@ const CHUNKS_MAX: usize = 1;
 const OPENED_WITHIN: Duration = Duration::from_secs(2);
 
 /// After this time without a value, a watch asks again. Then it outlasts an election.
-const CONFIRM_AFTER: Duration = Duration::from_secs(3);
+pub(super) const CONFIRM_AFTER: Duration = Duration::from_secs(3);
 const CONFIRMED_WITHIN: Duration = Duration::from_secs(5);
+
+/// A stream that passes over values of other names tells its position at most this often.
+const POSITION_PAUSE: Duration = Duration::from_secs(1);
+
+/// After values of other names, a waiting reader lets some more gather.
+pub(super) const GATHER: Duration = Duration::from_millis(10);
 
 impl ValuesService {
     /// Answers with `text`, which begins where `plan` says. A long answer that gets no memory
@@ -47,11 +53,28 @@ impl ValuesService {
         }
         // The answer may take long, and the plan holds values.
         drop(plan);
+        let first = self.first_piece(&mut text, timeout).await?;
+        Ok(self.respond_from(first, text))
+    }
+
+    pub(super) async fn first_piece(
+        &self,
+        text: &mut Text,
+        timeout: Duration,
+    ) -> Result<(Caller, Bytes), Problem> {
         let caller = self.learner.serving()?.room.caller();
-        let first = tokio::time::timeout(timeout, self.learner.piece(&caller, &mut text));
-        let first = first.await.map_err(|_| no_memory())??;
+        let first = tokio::time::timeout(timeout, self.learner.piece(&caller, text)).await;
+        Ok((caller, first.map_err(|_| no_memory())??))
+    }
+
+    /// Answers with the first piece of `text`, and then with its rest.
+    pub(super) fn respond_from(
+        &self,
+        (caller, first): (Caller, Bytes),
+        mut text: Text,
+    ) -> Response<Body> {
         if text.is_whole() {
-            return Ok(in_one_piece(first));
+            return in_one_piece(first);
         }
         let (mut to, gone, body) = Body::channel(CHUNKS_MAX);
         let service = self.clone();
@@ -64,14 +87,21 @@ impl ValuesService {
             gone.run_until_cancelled(rest).await;
             abort_unless(text.is_whole(), to);
         });
-        Ok(response(body))
+        response(body)
     }
 
     /// Streams values as they are delivered.
     pub(crate) async fn watch(&self, request: &Request<Incoming>) -> HttpResult {
-        let learner = self.learner.serving_for(false)?;
-        let (wanted, next) =
-            (first_event(request)?.map(Index::new), learner.delivered.borrow().next());
+        self.stream(first_event(request)?.map(Index::new), None).await
+    }
+
+    /// Streams all values, or only some `events`.
+    pub(super) async fn stream(
+        &self,
+        wanted: Option<Index>,
+        events: Option<Selection>,
+    ) -> HttpResult {
+        let next = self.learner.serving_for(false)?.delivered.borrow().next();
         let from = match wanted {
             Some(from) if from < next => from.max(Index::FIRST),
             // It has nothing to send. If it is cut off, another learner should take the watch.
@@ -83,7 +113,7 @@ impl ValuesService {
         self.learner.check_kept(from).await.map_err(|it| self.explain(it))?;
         // Without data it is no event, but a browser continues after it.
         let position = wanted.is_none().then(|| format!("id: {}\n\n", from.get() - 1));
-        let mut text = Text::events(from);
+        let mut text = Text::events(from).selecting(events);
         let (mut to, gone, body) = Body::channel(CHUNKS_MAX);
         let service = self.clone();
         self.streams.tracker.spawn(async move {
@@ -111,14 +141,32 @@ impl ValuesService {
     async fn send_events(&self, text: &mut Text, to: &mut BodySender) {
         let Ok(learner) = self.learner.serving() else { return };
         let (caller, mut delivered) = (learner.room.caller(), learner.delivered.clone());
+        let (mut position_at, mut untold) = (Instant::now(), None);
         loop {
             text.extend(delivered.borrow_and_update().next());
-            if !self.send_rest(&caller, text, to).await {
-                return;
+            while !text.is_whole() {
+                let found = text.found();
+                let Ok(piece) = self.learner.piece(&caller, text).await else { return };
+                untold = None;
+                if found.is_some() && found == text.found() {
+                    if Instant::now() < position_at && text.is_whole() {
+                        // A copy, because the next piece waits for this one.
+                        untold = Some(Bytes::copy_from_slice(&piece));
+                        sleep(GATHER).await;
+                        continue;
+                    }
+                    position_at = Instant::now() + POSITION_PAUSE;
+                }
+                if to.send_data(piece).await.is_err() {
+                    return;
+                }
             }
             let sent = tokio::select! {
                 changed = delivered.changed() => if changed.is_ok() { Ok(()) } else { return },
                 () = self.until_unconfirmed() => return,
+                () = sleep(POSITION_PAUSE), if untold.is_some() => {
+                    to.send_data(untold.take().unwrap_or_default()).await
+                }
                 () = sleep(sse::HEARTBEAT) => to.send_data(sse::HEARTBEAT_TEXT).await,
             };
             if sent.is_err() {

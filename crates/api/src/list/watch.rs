@@ -22,16 +22,25 @@ impl ListService {
     pub(crate) async fn watch(&self, request: &Request<Incoming>) -> HttpResult {
         let from = first_event(request)?;
         let timeout = timeout_of(&self.settings.config(), Query::of(request.uri()))?;
-        if let Some((id, learner)) = self.learners.local()
-            && let Ok(response) =
-                ValuesService::new(self.settings.clone(), self.streams.clone(), learner)
-                    .watch(request)
-                    .await
+        if let Some((name, local)) = self.local_values()
+            && let Ok(response) = local.watch(request).await
         {
-            return Ok(served_by(self.settings.name_of(id.node()), response));
+            return Ok(served_by(name, response));
         }
         let path = from.map_or_else(|| "/watch".to_owned(), |from| format!("/watch?from={from}"));
-        let (learner, mut response) = self.learners.open_stream(&path, timeout).await?;
+        self.relay(&path, timeout).await
+    }
+
+    /// The learner of this process with its name, if there is one.
+    pub(super) fn local_values(&self) -> Option<(String, ValuesService)> {
+        let (id, learner) = self.learners.local()?;
+        let service = ValuesService::new(self.settings.clone(), self.streams.clone(), learner);
+        Some((self.settings.name_of(id.node()), service))
+    }
+
+    /// Passes on the stream that a learner has at `path`.
+    pub(super) async fn relay(&self, path: &str, timeout: Duration) -> HttpResult {
+        let (learner, mut response) = self.learners.open_stream(path, timeout).await?;
         if response.status().is_success() {
             let (to, gone, body) = Body::channel(1);
             let events = std::mem::replace(response.body_mut(), body);

@@ -64,6 +64,7 @@ const DECISIONS: &[(&str, &str)] = &[
     ("GET /get-values", "read"),
     ("GET /values/{index}", "read"),
     ("GET /watch", "read"),
+    ("GET /events", "read prefix"),
     ("GET /requests/{id}", "read write prefix"),
     ("GET /deliveries/{client}", "read"),
     ("GET /backup", "read backup administer"),

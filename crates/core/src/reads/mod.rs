@@ -11,10 +11,13 @@
 //! 4. On a node that is cut off, a linearizable read ends as soon as a probe finds no quorum.
 //! 5. A long answer continues at the same revision, with the same byte.
 
+mod bookmark;
 mod cursor;
 mod search;
 mod terms;
 
+#[doc(hidden)]
+pub use self::bookmark::Bookmark;
 pub use self::cursor::{Aborted, Cursor, Need};
 pub use self::search::{
     Attempt, Candidate, HEDGE, PROBE_INTERVAL, Read, Reply, Route, Search, Step, in_order,

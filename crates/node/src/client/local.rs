@@ -106,7 +106,16 @@ impl LocalLearner {
     #[doc(hidden)]
     #[must_use]
     pub fn gap_around(&self, index: Index) -> Option<paxosd_core::paxos::state_machine::Gap> {
-        self.handle.gaps.borrow().around(index)
+        let gaps = self.handle.gaps.borrow();
+        let mut gap = gaps.around(index)?;
+        // Two restores without a value between them leave two gaps that touch.
+        while let Some(earlier) = gaps.around(gap.from.previous()) {
+            gap.from = earlier.from;
+        }
+        while let Some(later) = gaps.around(gap.until) {
+            gap.until = later.until;
+        }
+        Some(gap)
     }
 
     /// Checks that the values from index `from` on are still kept.

@@ -50,6 +50,8 @@ use self::catching_up::Marker;
 pub use self::handle::WATCHES_MAX;
 pub use self::handle::{Asker, Call, LearnerHandle, Start, TooManyReads};
 use self::log_writer::{LogWrite, LogWriter, Reopening};
+#[doc(hidden)]
+pub use self::read::Selection;
 pub use self::read::{Caller, Missing, Origin, PieceBudget, Plan, Text, ValueSource, Wanted};
 use self::read::{Pages, Tail};
 use self::start::settings_of;

@@ -27,7 +27,7 @@ pub use self::pieces::{Caller, PieceBudget};
 pub(super) use self::tail::Tail;
 #[cfg(test)]
 pub(super) use self::tail::tests::entry_of;
-pub use self::text::{Origin, Text};
+pub use self::text::{Origin, Selection, Text};
 use super::{Call, LearnerHandle};
 use crate::inbox::Input;
 
@@ -79,7 +79,9 @@ impl Plan {
     /// The values, if they make a short `text` and memory holds them all.
     #[must_use]
     pub fn short(&self, text: &Text) -> Option<Vec<ValueAt>> {
-        let ValueSource::Memory(entries) = &self.place else { return None };
+        let (ValueSource::Memory(entries), false) = (&self.place, text.has_filter()) else {
+            return None;
+        };
         let (mut values, mut bytes) = (Vec::new(), 0);
         for value in entries.iter().flat_map(|entry| entry.values_in(self.from, self.until)) {
             bytes += text.bytes_of(value.value.len());
@@ -134,6 +136,7 @@ impl LearnerHandle {
                         break;
                     }
                 }
+                text.end_piece(from, &mut piece);
                 // Without progress nobody may ask for ever.
                 (!piece.is_empty()).then(|| Some(Ok(share.hold(piece))))
             }
@@ -145,6 +148,7 @@ impl LearnerHandle {
                     learner.scan_values(mark, |entry| {
                         rest.write_entry(&entry, &mut piece, share.bytes()) && rest.rest().0 < until
                     })?;
+                    rest.end_piece(from, &mut piece);
                     Ok((share.hold(piece), rest))
                 });
                 Some(read.await?.transpose().map(|read| match read {

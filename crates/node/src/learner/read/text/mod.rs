@@ -1,6 +1,8 @@
 //! Formats the values of a read as JSON or as server-sent events, piece by piece.
 //! A piece may end inside a value, so a long value needs no more memory than many short ones.
 
+mod events;
+
 use std::io::Write as _;
 
 use bytes::Bytes;
@@ -8,6 +10,8 @@ use paxosd_core::paxos::log_file::{StoredEntry, ValueAt};
 use paxosd_core::types::{CommandId, EpochDigest, Index};
 use serde::Serialize;
 
+use self::events::Filter;
+pub use self::events::Selection;
 use super::Plan;
 use crate::clock::date_time;
 
@@ -31,6 +35,8 @@ pub struct Text {
     /// The cluster that a page names, and the write of its last value.
     history: Option<EpochDigest>,
     last: Option<CommandId>,
+    /// Present if only values with certain names are wanted.
+    filter: Option<Box<Filter>>,
 }
 
 /// How each value is written.
@@ -111,7 +117,17 @@ impl Text {
     }
 
     const fn of(form: Form, next: Index, until: Index) -> Self {
-        Self { form, head: None, tail: None, next, written: 0, until, history: None, last: None }
+        Self {
+            form,
+            head: None,
+            tail: None,
+            next,
+            written: 0,
+            until,
+            history: None,
+            last: None,
+            filter: None,
+        }
     }
 
     /// Has the text go on to the value before `until`.
@@ -160,7 +176,12 @@ impl Text {
         piece: &mut Vec<u8>,
         bytes_max: usize,
     ) -> bool {
-        self.write(entry.values_in(self.next, self.until), piece, bytes_max)
+        let Some(mut filter) = self.filter.take() else {
+            return self.write(entry.values_in(self.next, self.until), piece, bytes_max);
+        };
+        let has_room = self.write_events(&mut filter, entry, (piece, bytes_max));
+        self.filter = Some(filter);
+        has_room
     }
 
     /// Goes on with `values`, which are in order, until `piece` has about `bytes_max` bytes.
@@ -207,7 +228,21 @@ impl Text {
             }
             self.write_before(value, piece);
         }
-        let rest = value.value.get(self.written..).unwrap_or_default();
+        if !self.write_json(&value.value, piece, bytes_max) {
+            return false;
+        }
+        self.write_after(value, piece);
+        self.pass(value);
+        true
+    }
+
+    fn pass(&mut self, value: &ValueAt) {
+        (self.next, self.written, self.last) = (value.index.next(), 0, Some(value.id));
+    }
+
+    /// Goes on with the text of a value. Whether it is written to its end.
+    fn write_json(&mut self, json: &[u8], piece: &mut Vec<u8>, bytes_max: usize) -> bool {
+        let rest = json.get(self.written..).unwrap_or_default();
         let bytes_left = bytes_max.saturating_sub(piece.len());
         self.written += if self.form == Form::Event {
             write_lines(rest, piece, bytes_left)
@@ -216,13 +251,7 @@ impl Text {
             piece.extend_from_slice(part);
             part.len()
         };
-        if self.written < value.value.len() {
-            return false;
-        }
-        self.write_after(value, piece);
-        (self.written, self.last) = (0, Some(value.id));
-        self.next = value.index.next();
-        true
+        self.written == json.len()
     }
 
     fn write_before(&self, value: &ValueAt, piece: &mut Vec<u8>) {

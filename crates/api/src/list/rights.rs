@@ -1,0 +1,58 @@
+//! Confirms a user's rights before events leave the node.
+//!
+//! A node's copy of the users can be a second old. That would give a stream or a long wait the
+//! events that were appended after its right had ended.
+
+use std::sync::Arc;
+
+use http_body_util::BodyExt as _;
+use hyper::header::CONTENT_TYPE;
+use hyper::{Method, Request, Response};
+use paxosd_http::access::Admission;
+use paxosd_http::body::JSON;
+use paxosd_http::{Body, Problem, Query};
+use paxosd_node::Shared;
+use paxosd_node::client::confirm_users;
+
+use crate::request::is_linearizable;
+use crate::response::{HttpResult, abort_unless};
+use crate::revocation;
+
+/// Passes `response` on as long as the `caller` has its rights.
+pub(crate) async fn while_allowed<B>(
+    shared: &Arc<Shared>,
+    (caller, request): (&Admission, &Request<B>),
+    mut response: Response<Body>,
+) -> HttpResult {
+    if caller.user_pass.is_none() || !response.status().is_success() {
+        return Ok(response);
+    }
+    if response.headers().get(CONTENT_TYPE) == Some(&JSON) {
+        // As with keys, a stale read goes by the node's copy.
+        if is_linearizable(Query::of(request.uri()))? {
+            confirm(shared, caller).await?;
+        }
+        return Ok(response);
+    }
+    let (mut to, gone, body) = Body::channel(1);
+    let mut events = std::mem::replace(response.body_mut(), body);
+    let (node, caller) = (shared.clone(), caller.clone());
+    shared.tracker.spawn(gone.run_until_cancelled_owned(async move {
+        let pass_on = async {
+            while let Some(frame) = events.frame().await {
+                confirm(&node, &caller).await.ok()?;
+                to.send(frame.ok()?).await.ok()?;
+            }
+            Some(())
+        };
+        abort_unless(pass_on.await.is_some(), to);
+    }));
+    Ok(response)
+}
+
+/// Readers that ask at the same time share one lookup.
+async fn confirm(shared: &Shared, caller: &Admission) -> Result<(), Problem> {
+    confirm_users(shared, None, shared.client_timeout()).await?;
+    let is_allowed = shared.access.guard().still_allows(caller);
+    if is_allowed { Ok(()) } else { Err(revocation::problem(&Method::GET)) }
+}

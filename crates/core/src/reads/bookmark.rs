@@ -1,0 +1,50 @@
+//! Where a reader of events stands. Callers know it as the `cursor` of a page.
+//!
+//! A reader with a prefix cannot look at the last value that it has passed. So its bookmark has a
+//! digest of that write, and a learner checks it after a restore.
+
+use std::fmt;
+use std::str::FromStr;
+
+use crate::types::xxh3::xxh3_64;
+use crate::types::{CommandId, EpochDigest, Index};
+
+/// A place in one history of the list.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Bookmark {
+    /// The first index that the reader has not passed.
+    pub next: Index,
+    /// Each restore begins another one.
+    pub history: EpochDigest,
+    /// The [digest](Self::digest) of the last value before `next`, or 0 if the list has none.
+    pub last: u64,
+}
+
+impl Bookmark {
+    /// Stands for the `write` of a value, which may be that of another team.
+    #[must_use]
+    pub fn digest(write: CommandId) -> u64 {
+        xxh3_64(&[&write.session.0.as_bytes()[..], &write.sequence.0.to_le_bytes()].concat())
+    }
+}
+
+impl fmt::Display for Bookmark {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{:016x}{:016x}", self.next, self.history.0, self.last)
+    }
+}
+
+impl FromStr for Bookmark {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let parse = || {
+            let (next, rest) = text.split_once('-').filter(|(_, rest)| rest.len() == 32)?;
+            let [history, last] = <[_; 2]>::from(rest.split_at_checked(16)?)
+                .map(|it| u64::from_str_radix(it, 16).ok());
+            let next = Index::new(next.parse().ok().filter(|it| *it > 0)?);
+            Some(Self { next, history: EpochDigest(history?), last: last? })
+        };
+        parse().ok_or("it is not the cursor of a page")
+    }
+}
