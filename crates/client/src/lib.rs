@@ -1,4 +1,4 @@
-//! The client of paxosd: the list, keys, transactions, watches, leases and locks.
+//! The client of paxosd: the list, events, keys, transactions, watches, leases and locks.
 //!
 //! ```no_run
 //! # #[cfg(feature = "reqwest")]
@@ -21,7 +21,9 @@ mod client;
 mod clock;
 #[cfg(feature = "reqwest")]
 mod connect;
+mod consumer;
 mod error;
+mod events;
 mod failover;
 mod keys;
 mod lease;
@@ -41,7 +43,9 @@ mod wire;
 pub use self::client::{Client, Notice, Response};
 #[cfg(feature = "reqwest")]
 pub use self::connect::Builder;
+pub use self::consumer::{Consumer, EventBatch};
 pub use self::error::{Error, ErrorKind, Outcome, Result};
+pub use self::events::Events;
 pub use self::keys::{Delete, Put};
 pub use self::lease::Lease;
 pub use self::lock::{Lock, LockRequest};
@@ -49,6 +53,7 @@ pub use self::pages::Keys;
 pub use self::txn::{Condition, Op, Txn};
 pub use self::values::Values;
 pub use self::watch::Watch;
+pub use self::wire::events::{Event, EventsPage};
 pub use self::wire::keys::{Change, ChangeKind, Changes, Entry, History, KeysPage, Written};
 pub use self::wire::leases::{Granted, LeaseStatus};
 pub use self::wire::list::{Appended, AppendedAll, ValuesPage};

@@ -31,8 +31,8 @@ const OUTAGE_MAX: Duration = Duration::from_secs(30);
 
 /// How long to wait for a new value before asking again, whatever the timeout is. Shorter times
 /// would load the nodes, and longer ones would wait for a node that has vanished.
-const POLL_MIN: Duration = Duration::from_secs(1);
-const POLL_MAX: Duration = Duration::from_secs(10);
+pub(crate) const POLL_MIN: Duration = Duration::from_secs(1);
+pub(crate) const POLL_MAX: Duration = Duration::from_secs(10);
 
 impl Client {
     /// The values of the list from the index `from` on. The first value has the index 1.

@@ -1,5 +1,6 @@
 //! The bodies of requests and responses, and how bytes travel in URLs and in JSON.
 
+pub(crate) mod events;
 pub(crate) mod keys;
 pub(crate) mod leases;
 pub(crate) mod list;

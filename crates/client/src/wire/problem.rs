@@ -52,6 +52,8 @@ pub struct Problem {
     /// The history of that list, and the skipped indices around the wanted one.
     pub(crate) history: Option<String>,
     pub(crate) skipped: Option<Skipped>,
+    /// The cursor has passed values that the list no longer has.
+    replaced: bool,
     /// Present if the cluster remembers this outcome under the idempotency key.
     pub(crate) repeated: Option<bool>,
     pub(crate) first: Option<First>,
@@ -120,6 +122,7 @@ impl Problem {
             _ if self.outcome.as_deref() == Some("unknown") => ErrorKind::Unavailable,
             401 | 403 => ErrorKind::Denied,
             404 if is_from_node && !self.no_route => ErrorKind::NotFound,
+            410 if self.replaced => ErrorKind::ListReplaced,
             410 if is_from_node => ErrorKind::Gone,
             412 if is_from_node => ErrorKind::ConditionFailed,
             413 if is_from_node => ErrorKind::RequestTooLarge,
