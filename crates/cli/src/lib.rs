@@ -122,6 +122,7 @@ fn dispatch(verb: Verb, has: impl Fn(&str) -> bool, env: &Env) -> Result<(), Fai
         Verb::Read(args) => wait_for(read::read(args, env)),
         Verb::Keys(args) => wait_for(keys::keys(args, env)),
         Verb::Txn(args) => wait_for(txn::txn(args, env)),
+        Verb::Events(args) => wait_for(read::events::events(args, env)),
         Verb::Lock(args) => wait_for(lock::lock(args, env)),
         Verb::Leases(args) => wait_for(leases::leases(args, env)),
         Verb::Locks(args) => wait_for(locks::locks(&args, env)),

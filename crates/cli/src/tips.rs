@@ -26,7 +26,7 @@ const VERBS: Words = &[
     (&["stop", "down"], "`paxosd dev stop` stops the cluster on this machine"),
     (&["kill"], "`paxosd dev kill NAME` kills a node of the cluster on this machine"),
     (&["leader", "nodes", "info", "ps"], "`paxosd status` shows all nodes and the leader"),
-    (&["events", "history"], "`paxosd logs` shows what the nodes did"),
+    (&["history"], "`paxosd logs` shows what the nodes did"),
     (&["version"], "`paxosd --version` prints the version"),
 ];
 

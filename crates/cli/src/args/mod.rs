@@ -42,6 +42,7 @@ pub use super::keys::HistoryArgs;
 pub use super::lock::{LockArgs, LockChildArgs};
 pub use super::manifests::ManifestsArgs;
 use super::manual::{CompletionsArgs, ManArgs};
+pub use super::read::events::EventsArgs;
 pub use super::txn::TxnArgs;
 
 /// The end of every `--help`.
@@ -172,6 +173,15 @@ pub enum Verb {
         "paxosd txn --key order-7 - < transaction.json"
     ))]
     Txn(TxnArgs),
+    /// Print the values of the list that have a name, with index and time.
+    ///
+    /// With --output json, each line is one response, with any number of events.
+    #[command(after_help = example!(
+        "paxosd events order/7 --exact"
+        "paxosd events order/ --follow"
+        "paxosd txn '{\"then\": [{\"append\": {\"key\": \"order/7\", \"value\": \"paid\"}}]}'"
+    ))]
+    Events(EventsArgs),
     /// Grant, list, renew and revoke leases, which let keys expire.
     #[command(after_help = example!(
         "paxosd leases grant 30                       # prints an id, such as 4711"

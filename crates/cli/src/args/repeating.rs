@@ -32,8 +32,8 @@ pub(super) fn advice(line: &str) -> Option<&'static str> {
         | ("leases" | "users", "list" | "show")
         | ("members", "")
         | (
-            "read" | "locks" | "logs" | "get" | "status" | "why" | "health" | "check" | "diff"
-            | "backup" | "archive" | "manifests" | "completions" | "man",
+            "read" | "events" | "locks" | "logs" | "get" | "status" | "why" | "health" | "check"
+            | "diff" | "backup" | "archive" | "manifests" | "completions" | "man",
             _,
         ) => "Safe: it changes nothing in the cluster.",
         ("members", _) => "Look at `paxosd members` first: the change may be done, or under way.",

@@ -2,6 +2,7 @@
 //!
 //! A single page is one request. `pages` reads everything that needs more than one.
 
+pub(super) mod events;
 mod pages;
 
 use paxosd_client::ValuesPage;

@@ -50,7 +50,7 @@ pub(super) async fn print(client: &Client, args: &ReadArgs) -> Result<(), Failur
     }
 }
 
-fn tell(notice: Notice<'_>) {
+pub(super) fn tell(notice: Notice<'_>) {
     if let Notice::Disconnected(error) = notice {
         output::complain(&format!("{error}\n  waiting for a node that answers"));
     } else {

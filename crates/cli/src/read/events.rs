@@ -1,0 +1,71 @@
+//! `paxosd events`: prints the values of the list by their names.
+
+use std::ffi::OsString;
+
+use clap::Args;
+use paxosd_client::Event;
+use paxosd_config::Env;
+
+use super::pages::tell;
+use crate::args::{Format, GatewayArgs};
+use crate::ask::connect;
+use crate::ask::hints::of_read;
+use crate::exit::Failure;
+use crate::keys::shown;
+use crate::output;
+
+/// Which events to print.
+#[derive(Debug, Args)]
+#[non_exhaustive]
+pub struct EventsArgs {
+    /// Only names that begin with this. Default: all names.
+    pub prefix: Option<OsString>,
+    /// Only the name that is exactly PREFIX.
+    #[arg(long, requires = "prefix")]
+    pub exact: bool,
+    /// Begin at this index of the list. Default: the oldest one.
+    #[arg(long, value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..))]
+    pub from: Option<u64>,
+    /// Go on with new events as they are written, until Ctrl-C.
+    #[arg(short, long)]
+    pub follow: bool,
+    /// Print what one learner has; this works without a quorum.
+    #[arg(long)]
+    pub stale: bool,
+    /// The nodes to ask.
+    #[command(flatten)]
+    pub gateways: GatewayArgs,
+}
+
+pub(crate) async fn events(args: EventsArgs, env: &Env) -> Result<(), Failure> {
+    let client = connect(&args.gateways, env).await?.with_stale_reads(args.stale).on_notice(tell);
+    let name = args.prefix.unwrap_or_default().into_encoded_bytes();
+    let mut events = if args.exact { client.events_of(name) } else { client.events(name) };
+    if let Some(from) = args.from {
+        events = events.from(from);
+    }
+    if args.follow {
+        events = events.follow();
+    }
+    let mut has_any = false;
+    while let Some(page) = events.next_page().await.map_err(of_read)? {
+        has_any |= !page.events.is_empty();
+        let is_read = match args.gateways.output {
+            Format::Text => {
+                output::bytes_if_read(page.events.iter().map(line).collect::<String>().as_bytes())?
+            }
+            Format::Json => output::data_if_read(page.json())?,
+        };
+        if !is_read {
+            break;
+        }
+    }
+    if !has_any && output::width().is_some() {
+        output::complain("there is no such event; `paxosd help events` shows how to append one");
+    }
+    Ok(())
+}
+
+fn line(Event { index, key, time, value, .. }: &Event) -> String {
+    format!("{index}\t{time}\t{}\t{}\n", shown(key), output::json_line(value.get()))
+}
