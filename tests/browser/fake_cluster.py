@@ -247,6 +247,8 @@ class Handler(BaseHTTPRequestHandler):
             self._json(HTTPStatus.OK, self.server.cluster.document())
         elif path == "/cluster/events":
             self._events()
+        elif path.startswith("/events?"):
+            self._json(HTTPStatus.OK, {"events": [], "next_index": 1 << 50})
         else:
             self._json(HTTPStatus.NOT_FOUND, {"ok": False, "error": "Not found"})
 

@@ -65,6 +65,14 @@ def test_the_page_of_the_cluster_leads_to_a_value_and_its_changes(
     expect(page.locator("#children code")).to_have_text(["port"])
 
 
+def test_the_name_of_a_value_is_shown_as_text(visit: Visit, store: Store, pictures: Path) -> None:
+    appends = [{"value": "plain"}, {"key": "orders/<b>17", "value": {"paid": 30}}]
+    page = visit(store.url, token=store.tokens["admin"])
+    store.call("POST", "txn", {"then": [{"append": it} for it in appends]})
+    expect(page.locator("#values .name")).to_have_text(["orders/<b>17"], timeout=PATIENCE_MS)
+    page.locator("#values").screenshot(path=pictures / "names.png")
+
+
 def test_other_ports_link_to_the_keys_of_a_healthy_client(visit: Visit, serve: Serve) -> None:
     server = serve()
     server.cluster.act("client1", "kill")

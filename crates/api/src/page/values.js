@@ -1,7 +1,8 @@
 // The form that sends a value, and the list of the newest values.
 
+import { field as bytesOf, toLine } from "./bytes.js";
 import { byId, element, keep, setText, visible } from "./dom.js";
-import { post, randomKey } from "./source.js";
+import { get, post, randomKey } from "./source.js";
 import { bytes, count, milliseconds, say } from "./words.js";
 
 const form = byId("send");
@@ -14,6 +15,9 @@ let path = null;
 
 /** The value that was sent last without a clear answer, and its key. */
 let open = null;
+
+/** Whether a question for names has no answer yet. */
+let isAsking = false;
 
 /** Lets the form send; `stored(slot)` hears of each value that was written. */
 export function start(stored) {
@@ -35,6 +39,22 @@ export function show(cluster) {
     const values = [...(cluster.values ?? [])].reverse();
     byId("values-none").hidden = values.length > 0;
     keep(byId("values"), values, (value) => `${value.index} ${value.request_id}`, makeValue, updateValue);
+    if (path === "send" && !cluster.controls) showNames();
+}
+
+/** Asks this client node for the names of the new rows. After a failure, the next survey asks again. */
+async function showNames() {
+    const rows = [...byId("values").querySelectorAll("[data-unasked]")];
+    if (isAsking || rows.length === 0) return;
+    isAsking = true;
+    const query = `from=${rows.at(-1).dataset.unasked}&limit=${rows.length}&values=false&consistency=stale`;
+    const page = await get(`events?${query}`).catch(() => null);
+    isAsking = false;
+    for (const row of rows.filter((it) => Number(it.dataset.unasked) < page?.next_index)) {
+        const event = page.events.find((it) => String(it.index) === row.dataset.unasked);
+        if (event) row.querySelector("code").prepend(element("bdi", "name", toLine(bytesOf(event, "key"), 60)));
+        delete row.dataset.unasked;
+    }
 }
 
 async function send(stored) {
@@ -79,7 +99,9 @@ function makeValue(value) {
     const text = element("code", "", visible(value.text));
     const isCut = new TextEncoder().encode(value.text).length < value.bytes;
     const size = isCut ? element("span", "size") : null;
-    return element("li", "", element("span", "index"), text, size);
+    const row = element("li", "", element("span", "index"), text, size);
+    row.dataset.unasked = value.index;
+    return row;
 }
 
 function updateValue(row, value) {
