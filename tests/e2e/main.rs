@@ -23,6 +23,7 @@ mod diagnosis;
 mod disks;
 mod edits;
 mod etcd;
+mod events;
 mod failover;
 mod from_etcd;
 mod kv;

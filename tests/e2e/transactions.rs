@@ -155,6 +155,34 @@ fn a_retry_gets_results_that_no_message_between_nodes_can_hold() {
 }
 
 #[test]
+fn a_reused_idempotency_key_tells_its_first_outcome() {
+    let cluster = start();
+    let pay = |key, revision| {
+        let txn = json!({ "if": [{ "key": "a", "revision": revision }], "then": [put("a", "1")] });
+        keyed(&cluster, 1, "POST /once/txn", key, &txn.to_string()).json
+    };
+    for (key, succeeded) in [("paid", true), ("outdated", false)] {
+        assert_eq!(pay(key, 0)["succeeded"], succeeded);
+        let again = pay(key, 2);
+        assert_eq!(again["first"], json!({ "succeeded": succeeded, "revision": 2 }), "{again}");
+        assert_eq!(again["hint"].as_str().unwrap().contains("new key"), !succeeded);
+    }
+}
+
+#[test]
+fn no_condition_is_dropped_in_silence() {
+    let cluster = start();
+    ok(&cluster, "keys put a 1");
+    for call in ["DELETE /keys/a", "DELETE /keys?prefix=a"] {
+        assert_eq!(keyed(&cluster, 1, call, "k", r#"{"revision": 1}"#).status, 400, "{call}");
+    }
+    let txn = json!({ "if": [{ "key": "a", "exists": true, "revision": null }] });
+    let output = command(&cluster, &format!("txn {txn}")).output().unwrap();
+    let warns = String::from_utf8_lossy(&output.stderr).contains("`revision` of a condition");
+    assert!(output.status.success() && warns, "{output:?}");
+}
+
+#[test]
 fn before_format_9_an_append_is_refused_and_the_header_is_ignored() {
     let cluster = start_with(|config| config.cluster.format_max = 8);
     let refused = refuses_appends(&cluster);

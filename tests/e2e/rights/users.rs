@@ -243,7 +243,7 @@ fn write_large_key(cluster: &Cluster) {
     assert_eq!(ask(port, TOKEN, "PUT /keys/large", &value).status, 200);
 }
 
-fn with_users(config: &mut Config) {
+pub(super) fn with_users(config: &mut Config) {
     ask_for_tokens(config);
     config.api.users = true;
 }
