@@ -103,6 +103,25 @@ def worker() -> None:
     assert value("total") == str(sum(range(1000)))
 
 
+def outbox() -> None:
+    """A relay that is killed again and again delivers all orders, in their order."""
+
+    def deliver(name: str, order: int) -> None:
+        page["call"]("POST", "/send", {"value": order}, {"Idempotency-Key": name})
+
+    for order in range(30):
+        relay = start("relay", "mail", deliver)
+        for _ in range(2):
+            page["place_order"](order, order)
+        time.sleep(order / 1000)
+        relay.kill()
+    start("relay", "mail", deliver)
+    until("all are delivered", lambda: (value("orders/relays/mail") or "").startswith("1062-"))
+    events = {it["index"] for it in page["call"]("GET", "/events")[1]["events"]}
+    values = page["call"]("GET", "/read", options={"from": 1002})[1]["values"]
+    assert [it for at, it in enumerate(values, 1002) if at not in events] == list(range(30))
+
+
 def main() -> None:
     """Fail if a recipe does not hold, or takes more than two minutes."""
     signal.signal(signal.SIGALRM, lambda *_: sys.exit("the recipes took too long"))
@@ -113,6 +132,7 @@ def main() -> None:
         registry()
         election()
         worker()
+        outbox()
     finally:
         for process in FORK.active_children():
             process.kill()

@@ -224,6 +224,12 @@ start_old_etcd() {
     sh -c '. ./held; sh write.sh' | grep '"succeeded":false'
 }
 
+@test "the cron job of the page about locks runs once" {
+    ./run.sh 3>&-
+    sed -n '/^paxosd lock report/,/date/p' "$ROOT/docs/use/locks.md" >job.sh
+    [ "$(for _ in 1 2 3; do sh job.sh; done | grep -c 'the report of')" = 1 ]
+}
+
 @test "the example in Python prints what its page says" {
     ./run.sh 3>&-
     "$ROOT/tests/examples.sh" python 1600
