@@ -18,7 +18,7 @@ impl Etcd {
         let found = self.look_up(Lookup::Size, false).await?;
         let LookupContent::Size(keys, history) = found.content else { return Err(unexpected()) };
         let long = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
-        let header = self.header_of_read(found.revision);
+        let header = self.header_of_read(true, found.revision);
         let summary = self.service.kv.summary().await.unwrap_or_default();
         let leader = self.leading_member();
         Ok(StatusResponse {
@@ -55,7 +55,7 @@ impl Etcd {
         let hash = u32::try_from(hash).map_err(|_| unexpected())?;
         let long = |revision: Revision| i64::try_from(revision.get()).unwrap_or(i64::MAX);
         Ok(HashKVResponse {
-            header: self.header_of_read(found.revision),
+            header: self.header_of_read(true, found.revision),
             hash,
             compact_revision: long(found.compacted),
             hash_revision: at.map_or(long(found.revision), |at| long(Revision::new(at))),

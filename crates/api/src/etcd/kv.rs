@@ -69,7 +69,7 @@ impl Etcd {
                 Changed { .. } => return Err(Error::timed_out()),
             }
         };
-        let header = if is_linearizable { self.header(after) } else { self.header_of_read(after) };
+        let header = self.header_of_read(!is_linearizable, after);
         Ok(TxnResponse { header, ..TxnResponse::new(answer, before) })
     }
 

@@ -374,7 +374,10 @@ impl Etcd {
     }
 
     /// The header of what a learner at `revision` has answered.
-    fn header_of_read(&self, revision: Revision) -> Option<ResponseHeader> {
+    fn header_of_read(&self, may_lag: bool, revision: Revision) -> Option<ResponseHeader> {
+        if !may_lag {
+            return self.header(revision);
+        }
         self.member().header_in(self.service.shared.terms.borrow().at(revision), revision)
     }
 

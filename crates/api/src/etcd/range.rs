@@ -78,11 +78,16 @@ impl Etcd {
         format: Format,
         terms: Terms,
     ) -> Result<Response<Body>, Error> {
+        let may_lag = request.serializable;
         match self.read_range(request).await? {
-            RangeRead::Whole(revision, answer) => Ok(format
-                .answer(&RangeResponse { header: self.header_of_read(revision), ..answer.into() })),
+            RangeRead::Whole(revision, answer) => Ok(format.answer(&RangeResponse {
+                header: self.header_of_read(may_lag, revision),
+                ..answer.into()
+            })),
             // In a box, so that short reads need not carry its memory.
-            RangeRead::Parts(parts) => Box::pin(self.long_range(parts, format, terms)).await,
+            RangeRead::Parts(parts) => {
+                Box::pin(self.long_range(parts, may_lag, format, terms)).await
+            }
         }
     }
 
@@ -93,18 +98,19 @@ impl Etcd {
         format: Format,
         mut answers: Answers,
     ) {
+        let may_lag = request.serializable;
         let sent = async {
             let (revision, last) = match self.read_range(request).await? {
                 RangeRead::Whole(revision, answer) => {
                     (revision, stream_whole(answer, &mut answers).await)
                 }
                 RangeRead::Parts(mut parts) => {
-                    let header = self.header_of_read(parts.extent.revision);
+                    let header = self.header_of_read(may_lag, parts.extent.revision);
                     let end = RangeResponse { header, ..totals(&parts.extent) };
                     return stream_parts(&mut parts, end, format, &mut answers).await;
                 }
             };
-            let header = self.header_of_read(revision);
+            let header = self.header_of_read(may_lag, revision);
             answers.send(&streamed(RangeResponse { header, ..last })).await;
             Ok(())
         };
@@ -131,10 +137,11 @@ impl Etcd {
     async fn long_range(
         &self,
         mut parts: Box<Parts>,
+        may_lag: bool,
         format: Format,
         terms: Terms,
     ) -> Result<Response<Body>, Error> {
-        let header = self.header_of_read(parts.extent.revision);
+        let header = self.header_of_read(may_lag, parts.extent.revision);
         if format == Format::Json && parts.extent.bytes <= WHOLE_JSON_BYTES_MAX {
             let mut all = Vec::new();
             while parts.begin().await?.is_some() {

@@ -48,13 +48,14 @@ pub use self::ranges::range_of;
 pub use self::ranges::{Parts, RangeRead};
 #[doc(hidden)]
 pub use self::rights::Rights;
+pub(crate) use self::search::first_learner;
 #[doc(hidden)]
 pub use self::sizes::node_call_bytes_max;
 #[doc(hidden)]
 pub use self::summary::StoreSummary;
 pub(super) use self::users::follow_users;
 #[doc(hidden)]
-pub use self::users::{confirm_users, log_demands_users};
+pub use self::users::{confirm_users, confirm_users_patiently, log_demands_users};
 pub use self::watches::Feed;
 pub(crate) use self::watches::Shares;
 #[doc(hidden)]

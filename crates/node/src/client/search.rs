@@ -139,6 +139,12 @@ pub(super) fn learners(shared: &Shared) -> Vec<(LearnerId, Address)> {
     ids.filter_map(|id| Some((id, address_of::<()>(shared, id).ok()?))).collect()
 }
 
+/// The learner that this node asks first.
+pub(crate) fn first_learner(shared: &Shared) -> Option<LearnerId> {
+    let local = shared.neighbours.learner().map(|(id, _)| *id);
+    local.or_else(|| Some(candidates(shared).first()?.id()))
+}
+
 fn candidates(shared: &Shared) -> Vec<Candidate> {
     let candidate =
         |id| Candidate::new(LearnerId(id), shared.peers.is_up(id), shared.neighbours.has(id));

@@ -27,6 +27,7 @@ use self::questions::Questions;
 use self::responses::{Responses, appended};
 use super::Shared;
 use super::breaks::Break;
+use super::client::first_learner;
 use super::inbox::{Input, Received};
 use super::wakeups::{Wakeup, Wakeups};
 
@@ -356,8 +357,7 @@ impl Task {
 
     fn on_page(&mut self, learner: NodeId, page: ReadPage) {
         let Some(term) = KnownTerms::announced(&page) else { return self.questions.on_page(page) };
-        let neighbours = &self.shared.neighbours;
-        let serves_reads = neighbours.has(learner) || neighbours.learner().is_none();
+        let serves_reads = first_learner(&self.shared) == Some(LearnerId(learner));
         self.shared.terms.send_modify(|terms| terms.hear(term, serves_reads));
     }
 

@@ -2,6 +2,7 @@
 //! accept them.
 
 use paxosd_core::paxos::message::ToGateway;
+use paxosd_core::reads::KnownTerms;
 use paxosd_core::types::{EpochId, Role};
 
 use super::Task;
@@ -24,6 +25,8 @@ impl Task {
                 let follows = self.shared.me.role == Role::Client && self.shared.leader().is_none();
                 if is_foreign && !follows {
                     return false;
+                } else if is_foreign {
+                    self.shared.terms.send_replace(KnownTerms::default());
                 }
                 // A client stores nothing on disk, so it learns the epoch from the leader. A
                 // proposer learns it from the acceptors.

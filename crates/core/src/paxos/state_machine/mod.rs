@@ -329,8 +329,10 @@ impl StateMachine {
                 if version > FormatVersion::NEWEST {
                     return Err(UnreadableSlot::Format { slot, version });
                 }
+                // A new leader may have heard of an older format from a learner that lags.
+                let is_needless = self.format.min(version) >= FormatVersion::TERMS;
                 self.raise_format(version);
-                if Term::is_begun_by(&command) {
+                if Term::is_begun_by(&command) || is_needless && command.id.session.is_by_hand() {
                     self.begin_term(slot, &command);
                 }
                 skipped.push(position);
