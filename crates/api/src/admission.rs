@@ -14,7 +14,7 @@ use paxosd_http::body::is_ndjson;
 use paxosd_http::{Caller, Guard, Needs, Problem, Query, link};
 use paxosd_node::Shared;
 use paxosd_node::client::problem::refused;
-use paxosd_node::client::{confirm_users, log_demands_users};
+use paxosd_node::client::{CallError, confirm_users, confirm_users_patiently, log_demands_users};
 use tokio::sync::watch;
 use tracing::info;
 
@@ -135,7 +135,7 @@ async fn reconsider(
     let confirmed = confirm_users(shared, guard.unknown_login(request), PATIENCE).await;
     let guard = guards.borrow_and_update().clone();
     if guard.table().is_none() || guard.unknown_login(request).is_some() {
-        confirmed.map_err(Problem::from)?;
+        confirmed.map_err(|it| unconfirmed(shared, it, route, request))?;
     }
     decide(shared, &guard, route, request).await
 }
@@ -150,17 +150,26 @@ async fn confirm(
     let login = shared.access.guard().unknown_login(request);
     let timeout = timeout_of(&shared.config(), Query::of(request.uri()));
     let patience = timeout.unwrap_or(Duration::MAX).min(shared.client_timeout());
-    let mut confirmed = confirm_users(shared, login, patience).await;
-    if confirmed.is_err()
-        && matches!(route, (_, Endpoint::Etcd(_)))
-        && !demands_leader(Format::of(request.headers()), request.headers())
-        && shared.wait_out_break().await
-    {
-        confirmed = confirm_users(shared, login, patience).await;
-    }
-    confirmed.map_err(Problem::from)?;
+    let waits = matches!(route, (_, Endpoint::Etcd(_)))
+        && !demands_leader(Format::of(request.headers()), request.headers());
+    let confirmed = confirm_users_patiently(shared, (login, patience), waits).await;
+    confirmed.map_err(|it| unconfirmed(shared, it, route, request))?;
     let guard = guards.borrow_and_update().clone();
     decide(shared, &guard, route, request).await
+}
+
+/// Clients of etcd decide by its texts whether to try again, and where.
+fn unconfirmed(
+    shared: &Shared,
+    error: CallError,
+    (_, endpoint): (Needs, Endpoint),
+    request: &Request<Incoming>,
+) -> Problem {
+    let Endpoint::Etcd(_) = endpoint else { return error.into() };
+    let demands =
+        shared.is_cut_off() && demands_leader(Format::of(request.headers()), request.headers());
+    let text = if demands { "etcdserver: no leader" } else { "etcdserver: request timed out" };
+    Problem::from(error).detail(text)
 }
 
 /// Asks `guard` for the last time.

@@ -193,7 +193,7 @@ impl UsersService {
     /// The guard, with every change of the users that was answered before.
     pub(super) async fn confirmed(&self) -> Result<Arc<Guard>, UsersError> {
         check_on(&self.shared.access)?;
-        confirm_users(&self.shared, None, self.shared.client_timeout()).await?;
+        self.kv.confirm_users().await?;
         Ok(self.shared.access.guard())
     }
 

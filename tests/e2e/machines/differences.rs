@@ -4,15 +4,17 @@ use std::thread::{scope, sleep};
 use std::time::Duration;
 
 use paxosd_etcd::messages::{PutRequest, PutResponse};
+use rustix::process::Signal;
 use serde_json::{Value, json};
 use testkit::grpc::blocking::Connection;
 use testkit::network::Network;
 
+use super::group::Group;
 use super::logins::must;
 use super::member::Member;
 use super::site::Site;
-use crate::Cluster;
 use crate::rights::base64;
+use crate::{Cluster, raw};
 
 #[test]
 fn a_stale_member_shows_a_lower_term_and_each_other_one_the_same() {
@@ -44,34 +46,35 @@ fn a_client_node_without_a_learner_knows_the_term_after_its_restart() {
 
 #[test]
 fn calls_wait_out_a_short_break_and_fail_in_a_long_one_with_the_texts_of_etcd() {
-    let (cluster, mut network): (Cluster, _) = Network::three_machines();
-    put(&cluster, "client1", "old");
-    let lease = ask(&cluster, "client1", "lease/grant", &json!({ "TTL": 600 }))["ID"].take();
-    let key = json!({ "key": base64("k") });
-    let calls =
-        [("kv/put", &key), ("lease/keepalive", &json!({ "ID": lease })), ("kv/range", &key)];
-    let alone = &cluster.client(1);
+    let Group { site, members, .. } = &Group::of::<3>("http");
+    let (port, key) = (members[0].port, json!({ "key": base64("k") }));
+    let lease = must(&members[0].serving(site), "lease/grant", &json!({ "TTL": 2 }));
+    let calls = [
+        ("kv/put", &key),
+        ("lease/keepalive", &json!({ "ID": lease["ID"] })),
+        ("kv/range", &key),
+        ("auth/user/list", &json!({})),
+    ];
     let errors = |meanwhile: &dyn Fn()| {
-        let is_cut_off = || alone.text("/metrics").unwrap().contains("paxosd_cut_off 1");
-        cluster.poll("it is cut off", || is_cut_off().then_some(()));
+        site.signal("m2", Signal::STOP);
+        site.signal("m3", Signal::STOP);
+        site.wait("it is cut off", || raw::get(port, "/metrics").body.contains("paxosd_cut_off 1"));
         scope(|threads| {
-            let begin =
-                |(call, body)| threads.spawn(move || alone.post(&format!("/v3/{call}"), body));
-            let open = calls.map(begin);
+            let open = calls.map(|(call, body)| {
+                threads.spawn(move || raw::post(port, &format!("/v3/{call}"), &body.to_string()))
+            });
             meanwhile();
-            open.map(|it| it.join().unwrap().unwrap().json["error"].take())
+            open.map(|it| it.join().unwrap().json()["error"].take())
         })
     };
-    cluster.pause("client2");
-    cluster.pause("client3");
     let resume = || {
-        sleep(Duration::from_millis(900));
-        cluster.resume("client2");
-        cluster.resume("client3");
+        // That uses up the TTL.
+        sleep(Duration::from_millis(1400));
+        site.signal("m2", Signal::CONT);
+        site.signal("m3", Signal::CONT);
     };
-    assert_eq!(errors(&resume), [const { Value::Null }; 3]);
-    network.cut_off("client1");
-    let texts = ["no leader", "no leader", "request timed out"];
+    assert_eq!(errors(&resume), [const { Value::Null }; 4]);
+    let texts = ["no leader", "no leader", "request timed out", "request timed out"];
     assert_eq!(errors(&|| ()), texts.map(|it| format!("etcdserver: {it}")));
 }
 
@@ -121,7 +124,7 @@ fn the_series_for_the_network_and_the_commits_count() {
     ] {
         counts(&cluster, name);
     }
-    cluster.kill9(if leader == "client1" { "client2" } else { "client1" });
+    cluster.kill9(&cluster.process_of(if leader == "client1" { "client2" } else { "client1" }));
     counts(&cluster, "etcd_network_peer_sent_failures_total{To=");
 }
 

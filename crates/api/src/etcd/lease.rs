@@ -13,6 +13,7 @@ use paxosd_etcd::messages::{
     LeaseRevokeResponse, LeaseStatus, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
 use paxosd_http::Body;
+use paxosd_node::client::Changed;
 
 use super::format::Format;
 use super::{Etcd, unexpected};
@@ -30,9 +31,10 @@ impl Etcd {
         let lease = LeaseId::new(request.ID).unwrap_or_else(|| self.new_lease());
         let ttl = u64::try_from(request.TTL.max(TTL_MIN)).unwrap_or_default();
         let changed = self.change(Change::Grant(Grant { lease, ttl })).await?;
-        let Some(Answer::Lease(ttl)) = changed.answer else { return Err(Error::timed_out()) };
         let header = self.header(changed.after);
-        let ttl = self.told(ttl, begin)?;
+        let ttl = Some(self.ttl_after(lease, &changed, begin).await?)
+            .filter(|it| *it > 0)
+            .ok_or_else(Error::timed_out)?;
         Ok(LeaseGrantResponse { header, ID: lease.get(), TTL: ttl, error: String::new() })
     }
 
@@ -46,11 +48,27 @@ impl Etcd {
         }
     }
 
-    /// The TTL to report to the holder of a lease, whose request arrived at `begin`.
-    pub(super) fn told(&self, ttl: u64, begin: Duration) -> Result<i64, Error> {
+    /// The TTL to report to the holder of a lease, whose request arrived at `begin`. If a break has
+    /// used it all up, the lease is renewed once more.
+    pub(super) async fn ttl_after(
+        &self,
+        lease: LeaseId,
+        changed: &Changed,
+        begin: Duration,
+    ) -> Result<i64, Error> {
+        if let Some(ttl) = self.told(changed, begin) {
+            return Ok(ttl);
+        }
+        let begin = self.service.shared.clock.uptime();
+        let renewed = Box::pin(self.change(Change::Renew(lease))).await?;
+        self.told(&renewed, begin).ok_or_else(Error::timed_out)
+    }
+
+    fn told(&self, changed: &Changed, begin: Duration) -> Option<i64> {
+        let Some(Answer::Lease(ttl)) = changed.answer else { return None };
         let elapsed = self.service.shared.clock.uptime().saturating_sub(begin);
-        let ttl = told_ttl(ttl, elapsed).ok_or_else(Error::timed_out)?;
-        Ok(i64::try_from(ttl).unwrap_or(i64::MAX))
+        let ttl = if ttl == 0 { 0 } else { told_ttl(ttl, elapsed)? };
+        Some(i64::try_from(ttl).unwrap_or(i64::MAX))
     }
 
     pub(super) async fn revoke(

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use hyper::Response;
-use paxosd_core::kv::{Answer, LeaseId, Request as Change};
+use paxosd_core::kv::{LeaseId, Request as Change};
 use paxosd_etcd::messages::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 use paxosd_etcd::{Code, Error};
 use paxosd_http::Body;
@@ -115,11 +115,7 @@ impl Etcd {
         self.service.shared.access.use_login_of(&self.caller);
         let Some(lease) = LeaseId::new(id) else { return self.ended(id).await };
         let changed = self.change(Change::Renew(lease)).await?;
-        let ttl = match changed.answer {
-            Some(Answer::Lease(0)) => 0,
-            Some(Answer::Lease(ttl)) => self.told(ttl, begin)?,
-            Some(_) | None => return Err(Error::timed_out()),
-        };
+        let ttl = self.ttl_after(lease, &changed, begin).await?;
         let header = self.header(changed.after);
         Ok(LeaseKeepAliveResponse { header, ID: id, TTL: ttl })
     }

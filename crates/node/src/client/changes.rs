@@ -14,8 +14,12 @@ use super::kv::{may_lift, post_to};
 use super::search::search;
 use super::sizes::check_change;
 use super::{CallError, KvClient, Rejection, Rights};
+use crate::Break;
 use crate::audit::{Line, refused_by_change};
 use crate::gateway::{Call, WriteReply};
+
+/// No break is waited out for longer, so any timeout fits the clock.
+const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// A change that was applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -131,11 +135,21 @@ impl KvClient {
         timeout: Duration,
     ) -> Result<Changed, CallError> {
         check_change(&self.shared.config(), &request)?;
-        let mut reply = self.send(&request, pass, timeout).await?;
-        if self.is_patient && is_not_applied(&reply) {
-            reply = Box::pin(self.send_after_break(reply, &request, pass, timeout)).await?;
-        }
-        let WriteReply { id, answer } = reply;
+        let (mut left, deadline) = (timeout, Instant::now() + timeout.min(DAY));
+        let WriteReply { id, answer } = loop {
+            if self.waits() {
+                Box::pin(timeout_at(deadline, self.shared.wait_out_break())).await.ok();
+                left = deadline - Instant::now();
+            }
+            let call = |reply| {
+                Call::Keys { request: request.clone(), timeout: left, reply }.with_pass(pass)
+            };
+            let reply = self.gateway.ask(call).await.ok_or(CallError::Stopping)??;
+            // The break may have begun on the way to the gateway.
+            if !is_not_applied(&reply) || !self.waits() || Instant::now() >= deadline {
+                break reply;
+            }
+        };
         let result = answer.ok_or(CallError::Stopping)?;
         if let Some(why) = if_unknown
             && result.outcome == Outcome::KeysRefused(Refusal::Malformed)
@@ -178,29 +192,11 @@ impl KvClient {
         Ok(Changed { answer, before, after })
     }
 
-    async fn send(
-        &self,
-        request: &Bytes,
-        pass: Option<Pass>,
-        timeout: Duration,
-    ) -> Result<WriteReply, CallError> {
-        let call = |reply| Call::Keys { request: request.clone(), timeout, reply }.with_pass(pass);
-        Ok(self.gateway.ask(call).await.ok_or(CallError::Stopping)??)
-    }
-
-    /// Sends a `refused` request again, if this node is in a break that ends in time.
-    async fn send_after_break(
-        &self,
-        refused: WriteReply,
-        request: &Bytes,
-        pass: Option<Pass>,
-        timeout: Duration,
-    ) -> Result<WriteReply, CallError> {
-        let deadline = Instant::now() + timeout;
-        if timeout_at(deadline, self.shared.wait_out_break()).await != Ok(true) {
-            return Ok(refused);
-        }
-        self.send(request, pass, deadline - Instant::now()).await
+    /// Whether the gateway would refuse a write now that should wait. Before its first leader, it
+    /// keeps writes itself.
+    fn waits(&self) -> bool {
+        let is_short = || self.is_cut_off() && !self.shared.is_in_break(Break::Long);
+        self.is_patient && is_short() && self.shared.leader_seen().is_some()
     }
 
     /// Asks a learner for the answer to an encoded request that was applied after the revision

@@ -100,7 +100,9 @@ pub fn error_of(problem: &Problem) -> Error {
         StatusCode::PAYLOAD_TOO_LARGE => Error::too_large(),
         StatusCode::TOO_MANY_REQUESTS => too_many_requests(),
         StatusCode::GATEWAY_TIMEOUT | StatusCode::REQUEST_TIMEOUT => Error::timed_out(),
-        status if status.is_server_error() => Error::unavailable(text()),
+        status if status.is_server_error() => {
+            Error::unavailable(text().replace("503 etcd", "etcd"))
+        }
         _ => Error::invalid(text()),
     }
 }

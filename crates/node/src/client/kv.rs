@@ -17,7 +17,7 @@ use super::learners::{GRACE, post};
 use super::messages::STREAM;
 use super::search::{Miss, Tried, Unanswered, address_of, search, served_if};
 use super::sizes::check_lookup;
-use super::{CallError, Feed, LearnerClient, Rights};
+use super::{CallError, Feed, LearnerClient, Rights, confirm_users_patiently};
 use crate::Shared;
 use crate::audit::refused_by_lookup;
 use crate::gateway::GatewayHandle;
@@ -60,7 +60,16 @@ impl KvClient {
     #[doc(hidden)]
     #[must_use]
     pub fn rights<'a>(&'a self, caller: &'a Admission) -> Rights<'a> {
-        Rights::of(&self.shared, caller)
+        let mut rights = Rights::of(&self.shared, caller);
+        rights.is_patient = self.is_patient;
+        rights
+    }
+
+    /// See [`confirm_users`](super::confirm_users).
+    #[doc(hidden)]
+    pub async fn confirm_users(&self) -> Result<(), CallError> {
+        let asked = (None, self.shared.client_timeout());
+        confirm_users_patiently(&self.shared, asked, self.is_patient).await
     }
 
     /// See [`Shared::is_cut_off`].

@@ -6,7 +6,7 @@ use paxosd_core::kv::{Extras, OutOfScope, Refusal, Scope};
 use paxosd_core::types::Pass;
 use paxosd_http::access::{Admission, Denial, out_of_scope};
 
-use super::{CallError, confirm_users};
+use super::{CallError, confirm_users_patiently};
 use crate::Shared;
 use crate::audit::Origin;
 
@@ -18,11 +18,19 @@ pub struct Rights<'a> {
     /// What the guard has decided since.
     renewed: Option<Box<Admission>>,
     attempts: Attempts,
+    /// Whether the call waits out a short break.
+    pub(super) is_patient: bool,
 }
 
 impl<'a> Rights<'a> {
     pub(crate) fn of(shared: &'a Shared, admission: &'a Admission) -> Self {
-        Self { shared, first: admission, renewed: None, attempts: Attempts::default() }
+        Self {
+            shared,
+            first: admission,
+            renewed: None,
+            attempts: Attempts::default(),
+            is_patient: false,
+        }
     }
 
     pub(super) fn scope(&self) -> &Scope {
@@ -114,8 +122,8 @@ impl<'a> Rights<'a> {
     }
 
     async fn renew(&mut self) -> Result<(), CallError> {
-        confirm_users(self.shared, self.first.unknown_login(), self.shared.client_timeout())
-            .await?;
+        let asked = (self.first.unknown_login(), self.shared.client_timeout());
+        Box::pin(confirm_users_patiently(self.shared, asked, self.is_patient)).await?;
         if self.depends_on_users() {
             let renewed = self.shared.access.guard().readmit(self.first);
             self.renewed = Some(Box::new(renewed.map_err(|denial| self.denied(denial))?));

@@ -56,6 +56,20 @@ pub async fn confirm_users(
     confirmed.ok_or_else(|| CallError::LookupFailed(Some(UNCONFIRMED.to_owned())))
 }
 
+/// The same for a caller that may wait out a short break.
+#[doc(hidden)]
+pub async fn confirm_users_patiently(
+    shared: &Shared,
+    (login, patience): (Option<TokenHash>, Duration),
+    waits: bool,
+) -> Result<(), CallError> {
+    let confirmed = confirm_users(shared, login, patience).await;
+    if confirmed.is_err() && waits && Box::pin(shared.wait_out_break()).await {
+        return confirm_users(shared, login, patience).await;
+    }
+    confirmed
+}
+
 /// Whether this process has a learner by whose log the users are enabled.
 pub fn log_demands_users(shared: &Shared) -> bool {
     shared.neighbours.learner().is_some_and(|(_, learner)| *learner.demands_users.borrow())
