@@ -31,12 +31,7 @@ impl Client {
     /// ```
     pub fn consume(&self, name: impl AsRef<[u8]>, prefix: impl AsRef<[u8]>) -> Consumer {
         let [name, prefix] = [name.as_ref(), prefix.as_ref()].map(Bytes::copy_from_slice);
-        Consumer {
-            client: self.with_stale_reads(false).with_own_choice(),
-            name,
-            prefix,
-            reader: None,
-        }
+        Consumer { client: self.with_stale_reads(false), name, prefix, reader: None }
     }
 }
 

@@ -68,7 +68,8 @@ impl Events {
     /// Does not end with the newest event, but waits for more, also while no node answers.
     pub fn follow(self) -> Self {
         let client = self.client.with_timeout(self.client.timeout.clamp(POLL_MIN, POLL_MAX));
-        Self { client, follows: true, ..self }
+        // Its waits look like a node that hangs, and must not send other calls elsewhere.
+        Self { client: client.with_own_choice(), follows: true, ..self }
     }
 
     pub(crate) fn page_limit(self, events_max: usize) -> Self {

@@ -108,7 +108,8 @@ impl Values {
     /// It fails with [`ErrorKind::ListReplaced`] if the list lacks the value before the next one.
     pub fn follow(self) -> Self {
         let client = self.client.with_timeout(self.client.timeout.clamp(POLL_MIN, POLL_MAX));
-        Self { client, follows: true, ..self }
+        // Its waits look like a node that hangs, and must not send other calls elsewhere.
+        Self { client: client.with_own_choice(), follows: true, ..self }
     }
 
     /// Continues an earlier reader, whose last page had this [`ValuesPage::last_request_id`] and
