@@ -133,6 +133,15 @@ fn of_two_consumers_only_one_commits_an_event() {
 }
 
 #[test]
+fn a_page_in_json_is_one_line() {
+    let cluster = start();
+    ok(&cluster, "txn {\"then\":[{\"append\":{\"key\":\"a\",\"value\":[1,\n2]}}]}");
+    for line in ["events --output json", "read --all --output json"] {
+        assert_eq!(ok(&cluster, line).lines().count(), 1, "{line}");
+    }
+}
+
+#[test]
 fn before_format_10_a_name_is_refused() {
     assert_eq!(refusal(&start_with(|config| config.cluster.format_max = 9))["needs_format"], 10);
 }

@@ -101,7 +101,10 @@ async fn rotate(name: &str, finish: bool, to: &GatewayArgs, env: &Env) -> Result
         reply => reply?.warn(),
     }
     if !finish {
-        output::complain("the old token works until you run this command with --finish");
+        output::complain(
+            "the old token works until you run this command with --finish;\nwithout --finish, \
+             another run ends this new token",
+        );
     }
     output::line(&match to.output {
         Format::Json => json!({ "ok": true, "token": token }).to_string(),

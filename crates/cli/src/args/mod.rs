@@ -169,7 +169,7 @@ pub enum Verb {
     #[command(after_help = example!(
         "paxosd txn '{\"if\": [{\"key\": \"order/7\", \"exists\": false}],"
         "  \"then\": [{\"put\": {\"key\": \"order/7\", \"value\": \"paid\"}},"
-        "           {\"append\": {\"value\": {\"paid\": 7}}}]}'"
+        "           {\"append\": {\"key\": \"order/7\", \"value\": {\"paid\": 7}}}]}'"
         "paxosd txn --key order-7 - < transaction.json"
     ))]
     Txn(TxnArgs),

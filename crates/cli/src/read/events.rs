@@ -3,10 +3,10 @@
 use std::ffi::OsString;
 
 use clap::Args;
-use paxosd_client::Event;
+use paxosd_client::{ErrorKind, Event};
 use paxosd_config::Env;
 
-use super::pages::tell;
+use super::pages::{on_one_line, tell};
 use crate::args::{Format, GatewayArgs};
 use crate::ask::connect;
 use crate::ask::hints::of_read;
@@ -40,25 +40,30 @@ pub struct EventsArgs {
 pub(crate) async fn events(args: EventsArgs, env: &Env) -> Result<(), Failure> {
     let client = connect(&args.gateways, env).await?.with_stale_reads(args.stale).on_notice(tell);
     let name = args.prefix.unwrap_or_default().into_encoded_bytes();
-    let mut events = if args.exact { client.events_of(name) } else { client.events(name) };
-    if let Some(from) = args.from {
-        events = events.from(from);
-    }
-    if args.follow {
-        events = events.follow();
+    let from_oldest = || {
+        let events = if args.exact { client.events_of(&name) } else { client.events(&name) };
+        if args.follow { events.follow() } else { events }
+    };
+    let mut events = from_oldest().from(args.from.unwrap_or(1));
+    let mut next = events.next_page().await;
+    if args.from.is_none() && next.as_ref().is_err_and(|it| it.kind() == ErrorKind::Gone) {
+        output::complain("the oldest values of the list are deleted, so events may be missing");
+        events = from_oldest();
+        next = events.next_page().await;
     }
     let mut has_any = false;
-    while let Some(page) = events.next_page().await.map_err(of_read)? {
+    while let Some(page) = next.map_err(of_read)? {
         has_any |= !page.events.is_empty();
         let is_read = match args.gateways.output {
             Format::Text => {
                 output::bytes_if_read(page.events.iter().map(line).collect::<String>().as_bytes())?
             }
-            Format::Json => output::data_if_read(page.json())?,
+            Format::Json => output::data_if_read(&on_one_line(page.json()))?,
         };
         if !is_read {
             break;
         }
+        next = events.next_page().await;
     }
     if !has_any && output::width().is_some() {
         output::complain("there is no such event; `paxosd help events` shows how to append one");

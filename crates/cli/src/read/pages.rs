@@ -42,7 +42,7 @@ pub(super) async fn print(client: &Client, args: &ReadArgs) -> Result<(), Failur
         has_begun = true;
         let is_read = match args.gateways.output {
             Format::Text => output::bytes_if_read(lines(&page, args.numbered)?.as_bytes())?,
-            Format::Json => output::data_if_read(&[page.json().trim_ascii_end(), b"\n"].concat())?,
+            Format::Json => output::data_if_read(&on_one_line(page.json()))?,
         };
         if !is_read {
             return Ok(());
@@ -56,4 +56,10 @@ pub(super) fn tell(notice: Notice<'_>) {
     } else {
         output::complain("a node answers again");
     }
+}
+
+/// A value keeps the line breaks between its tokens, and JSON has no others.
+pub(super) fn on_one_line(json: &[u8]) -> Vec<u8> {
+    let flat = |byte: &u8| if matches!(byte, b'\n' | b'\r') { b' ' } else { *byte };
+    json.trim_ascii_end().iter().map(flat).chain([b'\n']).collect()
 }
