@@ -316,4 +316,5 @@ pub const CASES: &[Case] = &[
         bug: Bug::KeepOldToken,
         play: upgrades::an_old_token_works_until_its_rotation_is_finished,
     },
+    Case { bug: Bug::ReopenSession, play: rollbacks::a_late_opening_revives_no_session },
 ];

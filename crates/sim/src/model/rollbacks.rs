@@ -50,6 +50,23 @@ pub(super) fn a_write_in_doubt_gets_no_second_name() {
     assert!(small.run_with(out) == [Outcome::Forgotten], "a write may be applied twice");
 }
 
+/// The first attempt to open a session is chosen late, when the log has forgotten that session.
+pub(super) fn a_late_opening_revives_no_session() {
+    let (mut small, mut late) = (Small::unopened(), Vec::new());
+    small.gateway.flush(small.now, &mut late);
+    small.now = small.now + Duration::from_secs(2);
+    small.gateway.tick(small.now, &mut Vec::new());
+    small.run();
+    small.submit();
+    let mut write = Vec::new();
+    small.gateway.flush(small.now, &mut write);
+    assert!(matches!(small.run_with(write.clone())[..], [Outcome::Applied { .. }]));
+    (small.log, small.proposer) = (StateMachine::new(ground::epoch().limits), born(0, 2));
+    small.run_with(late);
+    small.run_with(write);
+    assert!(small.log.count() == 0, "a write is applied twice");
+}
+
 /// A gateway and a log. The proposer does not lead: the log gets each message that it takes.
 struct Small {
     now: Instant,
@@ -60,6 +77,12 @@ struct Small {
 
 impl Small {
     fn new() -> Self {
+        let mut small = Self::unopened();
+        small.run();
+        small
+    }
+
+    fn unopened() -> Self {
         let retry = Duration::from_secs(1);
         let settings = GatewaySettings { retry, in_flight_max: 9, message_bytes_max: 999 };
         let (config, now) = (GatewayConfig { me: ground::gateway(), settings }, ground::NOW);
@@ -67,7 +90,6 @@ impl Small {
         let log = StateMachine::new(ground::epoch().limits);
         let mut small = Self { now, gateway, proposer: born(0, 1), log };
         small.tell(ToGateway::Leading { ballot: ballot(1) }, &mut Vec::new());
-        small.run();
         small
     }
 
