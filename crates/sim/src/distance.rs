@@ -90,6 +90,19 @@ pub(crate) fn near_machines_do_not_wait_for_a_far_one() {
     assert!(world.in_turn(leader, 1) < before * 2, "a write waits for the far machine");
 }
 
+/// The leader loses its near follower.
+pub(crate) fn reads_adapt_while_writes_flow() {
+    let mut world = World::calm(Layout::ThreeMachines);
+    let leader = world.leading_machine().expect("the cluster works");
+    world.options.far_machine = Some(((leader + 2) % 3, REGIONS / 2));
+    world.adapt();
+    world.lose_machine_of(LEARNERS + (leader + 1) % 3);
+    world.run_for(ADAPT);
+    world.at_random(leader);
+    let [put, get] = world.at_random(leader);
+    assert!(get < put * 5 / 4, "a get takes {get:?} beside puts of {put:?}");
+}
+
 pub(crate) fn a_round_trip_near_the_limit_changes_nothing() {
     let mut world = World::calm(Layout::ThreeMachines);
     let leader = node(PROPOSERS + world.leading_machine().expect("the cluster works"));

@@ -635,6 +635,8 @@ bugs! {
     RotateBeforeFormat,
     /// A node that lags can still write with a token that a rotation has ended.
     KeepOldToken,
+    /// While writes flow, a learner does not notice that its quorum has become far.
+    StayNearBesideWrites,
 }
 
 /// Whether `bug` is planted. In this build, no bug ever is.

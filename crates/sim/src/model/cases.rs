@@ -317,4 +317,5 @@ pub const CASES: &[Case] = &[
         play: upgrades::an_old_token_works_until_its_rotation_is_finished,
     },
     Case { bug: Bug::ReopenSession, play: rollbacks::a_late_opening_revives_no_session },
+    Case { bug: Bug::StayNearBesideWrites, play: distance::reads_adapt_while_writes_flow },
 ];

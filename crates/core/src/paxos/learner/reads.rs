@@ -28,6 +28,10 @@ const OVERLAP_MAX: u32 = 16;
 /// The most rounds that wait for their answers.
 const ROUNDS_MAX: usize = 32;
 
+/// After so many rounds in a row that take so long, they count although they may have met a sync.
+const SLOW_ROUNDS: u8 = 16;
+const SLOW_ROUND: Duration = FAR.saturating_mul(10);
+
 /// The number that the host uses for a waiting read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReadToken(pub u64);
@@ -57,6 +61,7 @@ pub(super) struct Reads {
     /// The oldest first. Each also counts for the reads of all before it.
     rounds: VecDeque<Round>,
     round_time: Least,
+    slow_rounds: u8,
     /// Who answered the last round, and when.
     last_quorum: Option<(Tally, Instant)>,
     /// Reads that wait until a slot is delivered.
@@ -72,6 +77,7 @@ impl Reads {
             next_round: BTreeSet::new(),
             rounds: VecDeque::new(),
             round_time: Least::default(),
+            slow_rounds: 0,
             last_quorum: None,
             until_delivered: BTreeMap::new(),
             caught_up_at: Some(Slot::ZERO),
@@ -133,6 +139,16 @@ impl Reads {
         let time = self.round_time.certain();
         let overlaps = time >= FAR && self.rounds.len() < ROUNDS_MAX && !planted(Bug::ReadInTurn);
         overlaps.then(|| last.began_at + time / OVERLAP_MAX)
+    }
+
+    /// Beside writes, acceptors answer only after a sync. That makes no near quorum a far one,
+    /// unless it stays slow: the near acceptor may be gone, and the writes may never pause.
+    fn measure(&mut self, took: Duration, is_beside_writes: bool) {
+        self.slow_rounds = if took >= SLOW_ROUND { self.slow_rounds.saturating_add(1) } else { 0 };
+        let stays_slow = self.slow_rounds > SLOW_ROUNDS && !planted(Bug::StayNearBesideWrites);
+        if !is_beside_writes || stays_slow || self.round_time.so_far().is_none_or(|it| it >= FAR) {
+            self.round_time.add(took);
+        }
     }
 
     /// Answers the reads that wait for `slot` or an earlier one.
@@ -242,10 +258,7 @@ impl Learner {
             return;
         }
         let Round { highest, answers, began_at, delivered, .. } = *round;
-        // Beside writes, acceptors answer only after a sync. That makes no near quorum a far one.
-        if highest <= delivered || self.reads.round_time.so_far().is_none_or(|it| it >= FAR) {
-            self.reads.round_time.add(now.since(began_at));
-        }
+        self.reads.measure(now.since(began_at), highest > delivered);
         self.catch_up.aim(highest);
         let until = if planted(Bug::ReadUndelivered) { Slot::ZERO } else { highest };
         let ended = if planted(Bug::CountOlderRound) { self.reads.rounds.len() } else { place + 1 };
