@@ -637,6 +637,8 @@ bugs! {
     KeepOldToken,
     /// While writes flow, a learner does not notice that its quorum has become far.
     StayNearBesideWrites,
+    /// A proposer that has waited in vain for a disk asks again before the others can.
+    HoldElectionAgain,
 }
 
 /// Whether `bug` is planted. In this build, no bug ever is.

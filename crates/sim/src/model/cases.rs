@@ -318,4 +318,8 @@ pub const CASES: &[Case] = &[
     },
     Case { bug: Bug::ReopenSession, play: rollbacks::a_late_opening_revives_no_session },
     Case { bug: Bug::StayNearBesideWrites, play: distance::reads_adapt_while_writes_flow },
+    Case {
+        bug: Bug::HoldElectionAgain,
+        play: directed::a_candidate_without_promises_lets_others_go_first,
+    },
 ];

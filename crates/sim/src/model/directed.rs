@@ -15,7 +15,7 @@ use paxosd_core::paxos::event::Event;
 use paxosd_core::paxos::learner::{self, Learner, LearnerConfig, LearnerSettings, ReadToken};
 use paxosd_core::paxos::log_file::{Entry, LogFile, Retention, Transfer};
 use paxosd_core::paxos::message::{
-    Accepted, Outbound, SnapshotPart, ToAcceptor, ToLearner, ToProposer, Vote,
+    Accepted, JournalPressure, Outbound, SnapshotPart, ToAcceptor, ToLearner, ToProposer, Vote,
 };
 use paxosd_core::paxos::proposer::{Effect, Input, Peers, Proposer, ProposerSettings};
 use paxosd_core::paxos::state_machine::StateMachine;
@@ -296,6 +296,31 @@ pub(super) fn a_restored_log_is_not_left_out() {
     };
     let formed = out.iter().find_map(seal_of);
     assert_eq!(formed, Some(Slot::new(5)), "the cluster begins without the restored log");
+}
+
+/// The witnesses answer, but the promises never come.
+pub(super) fn a_candidate_without_promises_lets_others_go_first() {
+    let (timeout, step) = (Duration::from_millis(300), Duration::from_millis(50));
+    let Candidate { mut proposer, epoch, prepared: (ballot, _), .. } = Candidate::new();
+    let settings = ProposerSettings {
+        timeout,
+        heartbeat: step,
+        resend: timeout,
+        ..ground::proposer_config(0, 1).settings
+    };
+    let (mut now, out) = (NOW, &mut Vec::new());
+    proposer.step(now, Input::Settings(settings), out);
+    while proposer.status(now).in_election {
+        now = now + step;
+        for acceptor in (0..ground::ACCEPTORS).map(ground::acceptor) {
+            let (from, pressure) = (acceptor.node(), JournalPressure::default());
+            let message = ToProposer::HeartbeatAck { acceptor, ballot, pressure };
+            proposer.step(now, Input::LinkUp(from), out);
+            proposer.step(now, Input::Received { from, epoch: Some(epoch), message }, out);
+        }
+        proposer.tick(now, out);
+    }
+    assert!(proposer.deadline() > Some(now + timeout * 2), "one candidate blocks all others");
 }
 
 /// No node can read its files for a while, so none knows of the cluster.

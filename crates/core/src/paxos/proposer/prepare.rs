@@ -247,7 +247,16 @@ impl Proposer {
         let (age, may_wait) = (now.since(preparing.began_at), !planted(Bug::KeepShortPhase1));
         if now >= preparing.give_up_at {
             if !is_answered || !may_wait || preparing.extensions.is_longest() {
-                return self.follow(now, out);
+                let has_waited = preparing.extensions.is_longest();
+                self.follow(now, out);
+                // One of its acceptors hangs. Another proposer may reach a quorum without it.
+                if has_waited
+                    && !planted(Bug::HoldElectionAgain)
+                    && let Phase::Following { ask_at } = &mut self.phase
+                {
+                    *ask_at = *ask_at + timeout * TIMEOUTS;
+                }
+                return;
             }
             preparing.extensions.grow();
             preparing.give_up_at = now + preparing.extensions.wait(timeout * TIMEOUTS);
