@@ -37,7 +37,7 @@ const TIME_PER_BYTE: Duration = Duration::from_micros(8);
 /// The longest timeout without a measurement. A caller still gets two more attempts.
 const TIMEOUT_MAX: Duration = Duration::from_secs(2);
 
-/// The longest timeout behind a measured backlog.
+/// The longest timeout behind a measured backlog, or a large write. A copy would wait behind it.
 const BACKLOG_TIMEOUT_MAX: Duration = Duration::from_secs(10);
 
 /// The longest latency that counts. Callers give up at little more than twice this.
@@ -158,7 +158,9 @@ impl Window {
             return Duration::ZERO;
         }
         let guess = TIME_PER_BYTE * u32::try_from(self.bytes).unwrap_or(u32::MAX);
-        let usual = TIMEOUT_MAX.min(guess).max(self.latency * 2);
+        let is_large = self.measured.is_none() && self.bytes > UNMEASURED_BYTES / 2;
+        let most = if is_large { BACKLOG_TIMEOUT_MAX } else { TIMEOUT_MAX };
+        let usual = most.min(guess).max(self.latency * 2);
         if self.bytes <= SMALL_BYTES {
             return usual;
         }
@@ -202,6 +204,13 @@ mod tests {
             window.leave(share);
         }
         assert_eq!(window.room(), FIRST_BYTES / 2);
+    }
+
+    #[test]
+    fn a_large_first_write_gets_the_time_of_a_slow_link() {
+        let mut window = Window::default();
+        window.enter(Instant::default(), 1_500_000);
+        assert!(window.timeout() > Duration::from_millis(2 * 2400), "two hops at 5 Mbit/s");
     }
 
     #[test]
