@@ -40,7 +40,12 @@ impl World {
         if !self.is_up(id) {
             return self.schedule(STALLED, Happening::DetoursDue(id, life));
         }
+        let is_arriving =
+            self.options.bandwidth.is_some() && self.network.arriving_for(id, self.now).is_some();
         let due = self.with_detours(id, |detours, now, out| {
+            if is_arriving {
+                detours.on_arriving(now);
+            }
             detours.tick(now, out);
             detours.deadline()
         });

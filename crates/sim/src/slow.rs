@@ -4,8 +4,11 @@
 use std::time::Duration;
 
 use paxosd_core::kv::{Grant, LeaseId, Op, Put, Request, Txn};
+use paxosd_core::paxos::detours::{Detours, Hops};
 use paxosd_core::paxos::log_file::StoredEntry;
+use paxosd_core::paxos::message::{Envelope, Message, ToGateway};
 use paxosd_core::paxos::proposer::Members;
+use paxosd_core::types::{Ballot, Incarnation, Instant, ProposerId, Role};
 
 use crate::costs::{Layout, grant, node, put, send};
 use crate::disk::{Harm, SimStorage};
@@ -136,6 +139,23 @@ pub(crate) fn a_backlog_of_proposals_is_sent_once() {
     };
     let (quick, slow) = (bytes_sent(|_| {}), bytes_sent(World::slow_links));
     assert!(slow < quick * 5 / 4, "writes flood a slow link: {slow} bytes in place of {quick}");
+}
+
+/// The bytes may come from another node than the leader, so they count only for a while.
+pub(crate) fn a_full_link_is_no_cut_one() {
+    let (leader, start, out) = (node(PROPOSERS), Instant::default(), &mut Hops::new());
+    let mut detours = Detours::new(node(CLIENTS), Role::Client, start, SECOND);
+    detours.set_peers([(leader, Role::Proposer)]);
+    detours.on_link(start, leader, true, out);
+    let ballot = Ballot { round: 1, proposer: ProposerId(leader), incarnation: Incarnation(1) };
+    let heartbeat = Message::Gateway(ToGateway::Leading { ballot });
+    detours.receive(start, Envelope::new(leader, None, heartbeat), out);
+    let seeks_after = (1..20).find(|&seconds| {
+        detours.on_arriving(start + seconds * SECOND);
+        detours.tick(start + seconds * SECOND, out);
+        !out.is_empty()
+    });
+    assert!(seeks_after == Some(10), "a node takes a full link for a cut one");
 }
 
 pub(crate) fn the_members_change_on_slow_disks() {

@@ -639,6 +639,8 @@ bugs! {
     StayNearBesideWrites,
     /// A proposer that has waited in vain for a disk asks again before the others can.
     HoldElectionAgain,
+    /// A node looks for a detour while heartbeats only wait behind long messages.
+    DetourOnFullLink,
 }
 
 /// Whether `bug` is planted. In this build, no bug ever is.

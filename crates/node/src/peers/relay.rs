@@ -101,8 +101,12 @@ async fn run(shared: Arc<Shared>) {
             }
             Wakeup::Inputs | Wakeup::Time => {}
         }
+        let is_arriving = shared.neighbours.trunks.arriving_for().is_some();
         let (deadline, own) = shared.peers.with_detours(|detours, now, out| {
             if detours.deadline().is_some_and(|deadline| deadline <= now) {
+                if is_arriving {
+                    detours.on_arriving(now);
+                }
                 detours.tick(now, out);
             }
             let own = detours.routes().find(|&(node, _)| Some(node) == detours.leader());

@@ -322,4 +322,5 @@ pub const CASES: &[Case] = &[
         bug: Bug::HoldElectionAgain,
         play: directed::a_candidate_without_promises_lets_others_go_first,
     },
+    Case { bug: Bug::DetourOnFullLink, play: slow::a_full_link_is_no_cut_one },
 ];

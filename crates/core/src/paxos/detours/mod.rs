@@ -26,6 +26,9 @@ use crate::types::{Ballot, Bug, Instant, NodeId, Role, planted};
 /// A leader uses a detour for this many timeouts after the node has asked for it.
 const ROUTE_TIMEOUTS: u32 = 3;
 
+/// Arriving bytes explain the lack of heartbeats for at most so many timeouts.
+const ARRIVING_TIMEOUTS: u32 = 10;
+
 /// Messages to send over links, each with the node at the other end.
 pub type Hops = Vec<(NodeId, Envelope)>;
 
@@ -175,6 +178,17 @@ impl Detours {
             ToRelay::Route { .. } | ToRelay::Carry { .. } => {}
         }
         None
+    }
+
+    /// A long message is arriving at this process. Heartbeats may wait behind it, and a detour
+    /// would only add copies to a full link. Call this before [`Detours::tick`].
+    #[doc(hidden)]
+    pub fn on_arriving(&mut self, now: Instant) {
+        let waits = self.way == Way::Direct && !planted(Bug::DetourOnFullLink);
+        if let Some((_, at)) = self.heard.filter(|_| waits) {
+            let until = (now + self.timeout).min(at + self.timeout * ARRIVING_TIMEOUTS);
+            self.check_at = self.check_at.max(until);
+        }
     }
 
     /// Handles everything that is due at `now`.
