@@ -32,9 +32,9 @@ impl Etcd {
         let ttl = u64::try_from(request.TTL.max(TTL_MIN)).unwrap_or_default();
         let changed = self.change(Change::Grant(Grant { lease, ttl })).await?;
         let header = self.header(changed.after);
-        let ttl = Some(self.ttl_after(lease, &changed, begin).await?)
-            .filter(|it| *it > 0)
-            .ok_or_else(Error::timed_out)?;
+        // The lease exists now, so no error may say that nothing was written.
+        let ttl = self.ttl_after(lease, &changed, begin).await.ok();
+        let ttl = ttl.filter(|it| *it > 0).ok_or_else(Error::timed_out)?;
         Ok(LeaseGrantResponse { header, ID: lease.get(), TTL: ttl, error: String::new() })
     }
 
