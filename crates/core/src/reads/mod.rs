@@ -23,4 +23,4 @@ pub use self::search::{
     Attempt, Candidate, HEDGE, PROBE_INTERVAL, Read, Reply, Route, Search, Step, in_order,
 };
 #[doc(hidden)]
-pub use self::terms::KnownTerms;
+pub use self::terms::{Announcer, KnownTerms};

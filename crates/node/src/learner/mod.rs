@@ -35,7 +35,8 @@ use paxosd_core::paxos::learner::{self, Effect, Learner, ReadQueue};
 use paxosd_core::paxos::log_file::{CheckpointSchedule, Entry, LogStart, Mark, Marks, StateStream};
 pub use paxosd_core::paxos::log_file::{FoundCommand, Search};
 use paxosd_core::paxos::message::{Outbound, ToLearner};
-use paxosd_core::paxos::state_machine::{Gaps, StateMachine, Term};
+use paxosd_core::paxos::state_machine::{Gaps, StateMachine};
+use paxosd_core::reads::Announcer;
 use paxosd_core::types::{EpochId, FormatVersion, Index, Instant, LearnerId, Slot};
 use paxosd_core::watch::hub;
 use paxosd_storage::{Contents, Reader, Snapshots};
@@ -114,8 +115,7 @@ struct Task {
     lent_streams: BTreeMap<LearnerId, oneshot::Receiver<Box<StateStream>>>,
     /// The highest slot that is expected to take long.
     long_slot: Slot,
-    /// The term that all client nodes were told, and until when that is enough.
-    announced: Option<(Term, Instant)>,
+    announcer: Announcer,
 }
 
 impl Task {
@@ -215,7 +215,7 @@ impl Task {
         let learners: BTreeSet<LearnerId> = directory.learners();
         let (proposers, acceptors) = (directory.proposers(), directory.acceptors());
         drop(directory);
-        self.announced = None;
+        self.announcer = Announcer::default();
         let input = learner::Input::Peers { learners, proposers, acceptors };
         self.learner.step(self.shared.clock.now(), input, &mut self.out);
     }
@@ -238,7 +238,7 @@ impl Task {
                 }
             }
             Input::LinkUp(node) => {
-                self.announced = None;
+                self.announcer = Announcer::default();
                 self.learner.step(now, learner::Input::LinkUp(node), &mut self.out);
             }
             Input::LinkDown(_) => {}

@@ -8,6 +8,7 @@ use paxosd_config::Config;
 use paxosd_core::paxos::learner::{LearnerSettings, ReadQueue};
 use paxosd_core::paxos::log_file::{Mark, Marks};
 use paxosd_core::paxos::message::ToLearner;
+use paxosd_core::reads::Announcer;
 use paxosd_core::types::{Index, Slot};
 use tokio::sync::{Semaphore, mpsc, watch};
 
@@ -70,7 +71,7 @@ pub fn start(
         reading_for: BTreeSet::new(),
         lent_streams: BTreeMap::new(),
         long_slot: Slot::ZERO,
-        announced: None,
+        announcer: Announcer::default(),
     };
     task.begin(marks);
     let handle = task.handle(sender.clone());
