@@ -133,7 +133,7 @@ pub(super) struct State {
     pub(super) is_removed: Option<bool>,
     /// From a proposer to each acceptor that it reaches.
     pub(super) round_trips_us: BTreeMap<String, u64>,
-    /// How long its writes in flight take, if others wait for them.
+    /// How long its writes in flight take, if others wait long for them, or have just failed.
     pub(super) backlog_ms: Option<u64>,
     /// The hosts whose lookups take seconds there.
     pub(super) slow_names: Vec<String>,

@@ -15,9 +15,6 @@ const DAMAGE_RECENT_S: u64 = 600;
 const LEADER_FAR: &str = "leader_far";
 const WRITES_WAIT: &str = "writes_wait";
 
-/// Behind such a backlog, calls with the default timeout begin to fail.
-const BACKLOG_MS_MIN: u64 = 2000;
-
 /// A smaller gain is not worth another leader.
 const GAIN_MS_MIN: u64 = 5;
 
@@ -33,7 +30,7 @@ impl Picture<'_> {
         let backlogs = self.nodes.iter().filter_map(|it| Some((it.state()?.backlog_ms?, it)));
         let (ms, node) = backlogs.max_by_key(|it| it.0)?;
         let name = &node.target.name;
-        (self.leader.is_some() && ms >= BACKLOG_MS_MIN).then(|| Finding {
+        self.leader.is_some().then(|| Finding {
             kind: WRITES_WAIT.to_owned(),
             severity: Severity::Warning,
             nodes: vec![name.clone()],

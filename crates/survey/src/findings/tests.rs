@@ -553,6 +553,5 @@ fn writes_that_queue_for_seconds_are_not_well() {
     let waiting = |ms| {
         with(healthy(), "client1", |it| it.answer.as_mut().unwrap().state.backlog_ms = Some(ms))
     };
-    assert_eq!(found(&waiting(1000)), []);
     assert!(only(&waiting(3000)).text.starts_with("Writes queue at client1"));
 }

@@ -5,12 +5,32 @@ use std::time::Duration;
 use super::{Effect, Gateway, Outcome, Purpose, RejectReason, Session, WriteResult};
 use crate::types::{Bug, Instant, Sequence, planted};
 
+/// Behind such a backlog, calls with the default timeout begin to fail.
+const LONG_BACKLOG: Duration = Duration::from_secs(2);
+
+/// For how long a write that has waited in vain is worth a report.
+const RECENT: Duration = Duration::from_secs(10);
+
 impl Gateway {
-    /// How long the writes in flight take at least, if others wait for them.
+    /// How long the writes in flight take at least, if others wait long for them, or have just
+    /// waited in vain.
     #[doc(hidden)]
     #[must_use]
     pub fn backlog(&self, now: Instant) -> Option<Duration> {
-        self.held.first().map(|_| self.window.time_with(0).max(self.window.silence(now)))
+        let present = self.held.first().map(|_| self.backlog_time(now));
+        let recent = self.overload.filter(|(at, _)| now.since(*at) < RECENT);
+        present.filter(|it| *it >= LONG_BACKLOG).or(recent.map(|(_, time)| time))
+    }
+
+    /// Call this before a write fails. Refusals empty the queue, so its length would not show them.
+    pub(super) fn note_overload(&mut self, now: Instant, sequence: Sequence) {
+        if self.held.contains(&sequence) && !self.is_cut_off() {
+            self.overload = Some((now, self.backlog_time(now)));
+        }
+    }
+
+    fn backlog_time(&self, now: Instant) -> Duration {
+        self.window.time_with(0).max(self.window.silence(now))
     }
 
     /// Whether it is too late for a first attempt. It would hardly be answered before `deadline`,
@@ -31,6 +51,7 @@ impl Gateway {
                 return Some(first);
             }
             assert!(request.outstanding.is_empty(), "a write that is held back was never sent");
+            self.note_overload(now, first);
             let reason = Some(RejectReason::Busy);
             self.finish(first, WriteResult { reason, ..WriteResult::of(Outcome::NotApplied) }, out);
         }

@@ -194,6 +194,8 @@ pub struct Gateway {
     held: BTreeSet<Sequence>,
     /// The values that were sent and are not answered yet.
     window: Window,
+    /// When a write last waited for the window in vain, and the time of the backlog then.
+    overload: Option<(Instant, Duration)>,
     /// The next timeout of each command.
     timers: BTreeSet<(Instant, Sequence)>,
     last_reason: Option<RejectReason>,
@@ -248,6 +250,7 @@ impl Gateway {
             unsent: BTreeSet::new(),
             held: BTreeSet::new(),
             window: Window::default(),
+            overload: None,
             timers: BTreeSet::new(),
             last_reason: None,
             renewals: Backoff::default(),
@@ -349,6 +352,7 @@ impl Gateway {
             let Some(request) = self.open.get(&sequence) else { continue };
             match request.purpose {
                 Purpose::Caller { deadline } if deadline <= now => {
+                    self.note_overload(now, sequence);
                     self.give_up(now, sequence, out);
                 }
                 Purpose::Caller { deadline }

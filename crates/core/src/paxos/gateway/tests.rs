@@ -771,6 +771,20 @@ fn a_lower_limit_keeps_open_commands_and_refuses_new_ones() {
 // Large values.
 
 #[test]
+fn writes_that_have_waited_in_vain_are_reported_for_a_while() {
+    let mut lab = Lab::open();
+    let long = "1".repeat(lab.gateway.window.room());
+    let [_, _] = [(); 2].map(|()| lab.write(&long));
+    assert_eq!(lab.gateway.backlog(at(lab.now)), None);
+    while !lab.gateway.held.is_empty() {
+        lab.lead(6, 2);
+        lab.pass(100);
+    }
+    assert!(lab.gateway.backlog(at(lab.now)).is_some());
+    assert_eq!(lab.gateway.backlog(at(lab.now + 10_000)), None);
+}
+
+#[test]
 fn large_writes_are_sent_when_those_before_them_are_answered() {
     let mut lab = Lab::open();
     let long = "1".repeat(lab.gateway.window.room() / 8 * 3);
