@@ -139,7 +139,7 @@ pub(super) struct State {
     pub(super) slow_names: Vec<String>,
     /// How long ago its process last received damaged bytes.
     pub(super) link_damage_age_s: Option<u64>,
-    /// The time of the quicker one of its last two syncs, if they are recent.
+    /// The age of a sync that hangs, or the time of the quicker one of its last two.
     pub(super) sync_ms: u64,
     /// The second processes that the node refuses.
     pub(super) twins: Vec<Twin>,

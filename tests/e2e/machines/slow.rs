@@ -94,6 +94,9 @@ fn slow_disks_stop_neither_puts_beside_a_lease_nor_an_election() {
     (0..6).for_each(|_| group.members[0].put(&group.site));
     group.why("ms for a sync");
 
+    fs::write(group.site.path("delay"), "9000").unwrap();
+    group.why("Writes time out, because a sync takes");
+
     fs::write(group.site.path("delay"), "1600").unwrap();
     let leader = group.members.remove(group.leader());
     group.site.kill(&leader.name);

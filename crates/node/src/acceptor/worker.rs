@@ -69,6 +69,7 @@ impl Worker {
                 self.shared.ring.expect(&request.message);
             }
             let started = std::time::Instant::now();
+            self.shared.metrics.begin_journal_turn(started);
             let answers;
             (durable, answers) = durable.turn(
                 turn.into_iter().map(|(caller, request)| ((caller, request.from), request)),

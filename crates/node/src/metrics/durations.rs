@@ -61,20 +61,38 @@ impl EncodeMetric for Durations {
     }
 }
 
-/// The times of the last two syncs, and when the last one ended. Clones share them.
+/// The times of the last two syncs, and of one that hangs. Clones share them.
 #[derive(Debug, Clone, Default)]
-pub(super) struct LastSyncs(Arc<Mutex<(Duration, Duration, Option<Instant>)>>);
+pub(super) struct LastSyncs(Arc<Mutex<Syncs>>);
+
+#[derive(Debug, Default)]
+struct Syncs {
+    took: [Duration; 2],
+    ended_at: Option<Instant>,
+    /// When the journal's turn began that has not ended yet.
+    running_since: Option<Instant>,
+}
 
 impl LastSyncs {
     const RECENT: Duration = Duration::from_secs(20);
 
+    /// A single sync that takes less may be an exception.
+    const HANGING: Duration = Duration::from_secs(2);
+
     pub(super) fn observe(&self, took: Duration) {
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        *last = (last.1, took, Some(Instant::now()));
+        (last.took, last.ended_at) = ([last.took[1], took], Some(Instant::now()));
     }
 
-    pub(super) fn quicker(&self) -> Duration {
-        let (first, second, at) = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        at.filter(|it| it.elapsed() < Self::RECENT).map_or(Duration::ZERO, |_| first.min(second))
+    pub(super) fn set_running(&self, since: Option<Instant>) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).running_since = since;
+    }
+
+    /// The age of a sync that hangs, or else the quicker one of the last two, if they are recent.
+    pub(super) fn time(&self) -> Duration {
+        let last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let hanging = last.running_since.map(|it| it.elapsed()).filter(|it| *it >= Self::HANGING);
+        let recent = last.ended_at.filter(|it| it.elapsed() < Self::RECENT);
+        hanging.max(recent.map(|_| last.took[0].min(last.took[1]))).unwrap_or_default()
     }
 }

@@ -305,8 +305,13 @@ impl Metrics {
         self.read.observe(took.as_secs_f64());
     }
 
+    pub(crate) fn begin_journal_turn(&self, at: std::time::Instant) {
+        self.last_syncs.set_running(Some(at));
+    }
+
     /// Records a journal turn.
     pub fn journal_turn(&self, took: Duration, records: usize) {
+        self.last_syncs.set_running(None);
         self.journal_turn.observe(took.as_secs_f64());
         self.turn_records.observe(f64::from(u32::try_from(records).unwrap_or(u32::MAX)));
     }
@@ -333,11 +338,11 @@ impl Metrics {
         &self.backlog
     }
 
-    /// The time of the quicker one of the last two syncs, if they are recent.
+    /// How long a sync takes at present.
     #[doc(hidden)]
     #[must_use]
     pub fn sync_time(&self) -> Duration {
-        self.last_syncs.quicker()
+        self.last_syncs.time()
     }
 
     #[doc(hidden)]

@@ -243,7 +243,7 @@ impl Picture<'_> {
                 found.doubtful.push(self.behind(seen));
             }
         }
-        for seen in self.members() {
+        for seen in self.members().filter(|_| self.disks_hang().is_none()) {
             let syncs = self.progress.get(&seen.target.id).map(|it| &it.syncs);
             let median =
                 syncs.filter(|it| it.count() >= SYNCS_MIN).and_then(|it| it.quantile_ms(0.5));

@@ -555,3 +555,13 @@ fn writes_that_queue_for_seconds_are_not_well() {
     };
     assert!(only(&waiting(3000)).text.starts_with("Writes queue at client1"));
 }
+
+#[test]
+fn syncs_that_hang_are_an_error_if_each_quorum_needs_one() {
+    let hang =
+        |nodes, name| with(nodes, name, |it| it.answer.as_mut().unwrap().state.sync_ms = 8000);
+    let one = hang(healthy(), "acceptor1");
+    assert!(can_write(&one) && only(&one).severity == Severity::Warning);
+    let two = hang(one, "acceptor2");
+    assert!(!can_write(&two) && only(&two).severity == Severity::Error);
+}

@@ -7,7 +7,7 @@ use paxosd_core::types::Role;
 use super::words::{all_of, because, names, verb};
 use super::{Findings, Kind, Picture, finding};
 use crate::ask::{ACCESS, AskedNode, Silence};
-use crate::cluster::Finding;
+use crate::cluster::{Finding, Severity};
 
 /// What is said about unhealthy acceptors.
 const NO_VOTE: (&str, &str) = ("does not vote", "do not vote");
@@ -18,6 +18,9 @@ const NO_SERVICE: (&str, &str) = ("does not serve", "do not serve");
 /// From this percentage on, a growing journal is worth a warning.
 const FILLING_PERCENT: u64 = 50;
 
+/// A call with the default timeout does not outlast such a sync.
+const HUNG_SYNC_MS: u64 = 5000;
+
 impl Picture<'_> {
     /// Whether a write would succeed.
     pub(crate) fn can_write(&self) -> bool {
@@ -26,6 +29,7 @@ impl Picture<'_> {
             && self.has_quorum()
             && !self.are_journals_full()
             && !self.are_disks_full()
+            && self.disks_hang().is_none()
             && is_learned
     }
 
@@ -57,10 +61,24 @@ impl Picture<'_> {
         if self.has_quorum() && self.are_journals_full() {
             found.certain.push(self.journals_full());
         }
+        found.certain.extend(self.disks_hang());
         let consequence = "Writes are not confirmed, and nothing can be read.";
         found.certain.extend(self.nobody_serves(Role::Learner, Kind::NoLearner, consequence));
         let consequence = "Programs that call a client cannot write or read.";
         found.certain.extend(self.nobody_serves(Role::Client, Kind::NoClient, consequence));
+    }
+
+    /// The finding if each quorum needs an acceptor whose sync does not end.
+    pub(super) fn disks_hang(&self) -> Option<Finding> {
+        let sync_ms = |seen: &AskedNode| seen.state().map_or(0, |it| it.sync_ms);
+        let voting = self.members().filter(|seen| seen.is_healthy());
+        let hung: Vec<_> = voting.filter(|seen| sync_ms(seen) >= HUNG_SYNC_MS).collect();
+        let ms = hung.iter().map(|seen| sync_ms(seen)).min()?;
+        let stops = self.has_quorum() && self.quorum.have < self.quorum.need + hung.len();
+        let text = format!("Writes time out, because a sync takes {ms} ms on {}.", all_of(&hung));
+        let advice = "Check these disks and the kernel's log. Writes go on when a sync ends.";
+        let found = finding(Kind::SlowDisk, &hung, text, advice).with_value(ms);
+        stops.then_some(Finding { severity: Severity::Error, ..found })
     }
 
     fn missing(&self) -> Vec<&AskedNode> {
