@@ -46,13 +46,13 @@ impl Surveyor {
             seen = self.ask_within(plan, super::TIMEOUT).await;
         }
         let (only, unresolved) = (lookups.only_finding(&seen), lookups.finding(&seen));
-        let seen = self.unless_all_are_mute(plan, lookups.excuse(seen)).await;
+        let seen = self.unless_network_is_slow(plan, lookups.excuse(seen)).await;
         let (mut cluster, is_new) = self.judge(plan, seen);
         if is_new {
             // A node that was busy for a moment is no problem. A second survey shows that.
             sleep(SECOND_LOOK).await;
             let seen = lookups.excuse(self.ask_within(plan, super::TIMEOUT).await);
-            let seen = self.unless_all_are_mute(plan, seen).await;
+            let seen = self.unless_network_is_slow(plan, seen).await;
             cluster = self.judge(plan, seen).0;
         }
         if let Some(only) = only {
@@ -65,14 +65,8 @@ impl Surveyor {
         cluster
     }
 
-    async fn unless_all_are_mute(&self, plan: &Plan, nodes: Vec<AskedNode>) -> Vec<AskedNode> {
-        // This computer or its network is more likely slow than that all nodes hang. And the
-        // advice would be to restart them.
-        let is_mute = |seen: &AskedNode| matches!(seen.answer, Err(Silence::Mute));
-        if nodes.iter().all(AskedNode::is_silent) && nodes.iter().any(is_mute) {
-            return self.ask_within(plan, LONG_TIMEOUT).await;
-        }
-        nodes
+    async fn unless_network_is_slow(&self, plan: &Plan, nodes: Vec<AskedNode>) -> Vec<AskedNode> {
+        if may_be_too_far(&nodes) { self.ask_within(plan, LONG_TIMEOUT).await } else { nodes }
     }
 
     async fn ask_within(&self, plan: &Plan, timeout: Duration) -> Vec<AskedNode> {
@@ -136,6 +130,16 @@ impl Surveyor {
         self.before = answered.collect();
         (cluster, needs_another_look)
     }
+}
+
+/// Whether the network may explain why nodes have not answered. The advice would be to restart
+/// them. That all nodes hang is unlikely, and a first request with TLS takes three round trips.
+fn may_be_too_far(nodes: &[AskedNode]) -> bool {
+    let round_trips = nodes.iter().filter_map(AskedNode::state).map(|it| &it.round_trips_us);
+    let is_far = |us: &u64| Duration::from_micros(*us) >= super::TIMEOUT / 4;
+    nodes.iter().any(|seen| matches!(seen.answer, Err(Silence::Mute)))
+        && (nodes.iter().all(AskedNode::is_silent)
+            || round_trips.flat_map(BTreeMap::values).any(is_far))
 }
 
 /// Whether two findings are about the same problem.
@@ -207,7 +211,19 @@ fn shown(seen: &AskedNode, progress: &BTreeMap<NodeId, Progress>) -> Node {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixture::{nodes_with_handshakes_of, plan, seen};
+    use crate::fixture::{healthy, nodes_with_handshakes_of, plan, seen, with};
+
+    #[test]
+    fn a_mute_node_gets_more_time_only_in_a_far_cluster() {
+        for (us, is_far) in [(40_000, false), (600_000, true)] {
+            let nodes = with(healthy(), "proposer1", |it| {
+                it.answer.as_mut().unwrap().state.round_trips_us.insert("acceptor3".into(), us);
+            });
+            assert!(!may_be_too_far(&nodes));
+            let nodes = with(nodes, "acceptor3", |it| it.answer = Err(Silence::Mute));
+            assert_eq!(may_be_too_far(&nodes), is_far);
+        }
+    }
 
     #[test]
     fn of_two_leaders_the_one_that_is_followed_counts() {
@@ -279,7 +295,7 @@ mod tests {
 
     impl Surveyor {
         async fn ask_all(&self, plan: &Plan) -> Vec<AskedNode> {
-            self.unless_all_are_mute(plan, self.ask_within(plan, crate::TIMEOUT).await).await
+            self.unless_network_is_slow(plan, self.ask_within(plan, crate::TIMEOUT).await).await
         }
     }
 
