@@ -9,6 +9,7 @@ use std::time::Duration;
 use super::archive::{run, shell};
 use super::group::Group;
 use super::init_calls::{ADMIN_FILE, PROGRAM, add, cluster_of, launch};
+use super::member::Member;
 use super::site::Site;
 use crate::archive::tools::Running;
 use crate::raw;
@@ -47,15 +48,19 @@ pub(super) fn of_init() -> (Site, Running) {
     (site, archiver)
 }
 
-/// `revoked` has the first key of the nodes. The members are `b`, `c` and `d`.
+/// `revoked` has the first key of the nodes, `fired` a revoked token, and `today` a valid one. The
+/// members are `b`, `c` and `d`.
 pub(super) fn of_flags() -> (Group, Running) {
     let mut group = Group::of::<1>("http");
     let archiver = start_archiver(&group.site, &calling(&group));
     group.grow(&["b", "c"]);
     sleep(LOOKS_AROUND);
     group.remove(0);
-    // Otherwise its successor would get the address that the archiver knows.
-    group.free.clear();
+    // A drill gets the address that the archiver was given.
+    let (port, peer_port) = group.free.pop().unwrap();
+    let line = format!("etcd {}", Member::at("drill".into(), ("http", port, peer_port), "").flags);
+    let mut drill = group.site.command("export PAXOSD__CLUSTER__NAME=etcd-drill", &line);
+    group.site.spawn("drill", &mut drill);
     group.grow(&["d"]);
     sh(&group.site, "cp b.etcd/node.key revoked; paxosd token | tee ?.etcd/node.key");
     let is_revoked = |it| shows_key(&group.site, "revoked", it) == 403;
@@ -63,6 +68,8 @@ pub(super) fn of_flags() -> (Group, Running) {
         .site
         .wait("the key is replaced", || group.members.iter().all(|it| is_revoked(it.peer_port)));
     group.wait_until_healthy();
+    let users = "for it in fired today; do paxosd users add $it --may read >$it; done";
+    sh(&group.site, &format!("{}; {users}; paxosd users revoke fired", calling(&group)));
     (group, archiver)
 }
 

@@ -13,6 +13,7 @@ use super::aged::{self, ARCHIVE, MACHINES, calling, sh, shows_key, start_archive
 use super::archive::shell;
 use super::group::Group;
 use super::init_calls::{ADMIN_FILE, PROGRAM, add, cluster_of, launch};
+use super::logins::must;
 use super::member::Member;
 use super::site::{Site, text};
 use crate::archive::tools::Running;
@@ -43,13 +44,14 @@ fn an_aged_cluster_of_init_comes_back_with_todays_machines_and_tokens() {
     }
 
     let restore = shown("archive", "sh -ac").replace("NAME", "machine2");
-    reinstall(&mut site, &format!("cp ../archiver/* .; {restore}"));
+    reinstall(&mut site, "", &format!("cp ../archiver/* .; {restore}"));
     start_archiver(&site, "true").stop();
     assert!(!sh(&site, &shown("archive", "archive check")).contains("warning"));
 
     sh(&site, &format!("sed -i 's/\"paxos\"/paxos-2/' {ADMIN_FILE}"));
     let recover = shown("backup", "paxosd recover").replace("/var/lib/paxosd", "..");
-    reinstall(&mut site, &format!("{} --yes", recover.replace("learner1", "machine2")));
+    let hosts = "127.0.0.22 127.0.0.23 127.0.0.24";
+    reinstall(&mut site, hosts, &format!("{} --yes", recover.replace("learner1", "machine2")));
 }
 
 #[test]
@@ -81,6 +83,13 @@ fn an_aged_cluster_with_flags_comes_back_with_todays_members_and_a_new_key() {
         text(&group.site.run(&format!("archive check {ARCHIVE}"))).contains("several clusters")
     });
     drop(archiver);
+
+    let (server, root) = (group.members[0].serving(&group.site), "root");
+    must(&server, "auth/user/add", &json!({ "name": root, "password": "secret" }));
+    must(&server, "auth/user/grant", &json!({ "user": root, "role": root }));
+    must(&server, "auth/enable", &json!({}));
+    let shows = |file| shows_key(&group.site, file, group.members[0].port);
+    group.site.wait("only today's token works", || ["fired", "today"].map(shows) == [401, 200]);
 }
 
 #[test]
@@ -264,15 +273,18 @@ fn undo_and_back_up(site: &Site, before: &str) {
     sh(&shown("backup", "paxosd backup"));
 }
 
-/// Gives all machines new files and empty disks, and lets the first one `begin` their cluster.
-fn reinstall(site: &mut Site, begin: &str) {
+/// Gives all machines new files, empty disks and perhaps other `hosts`, and lets the first one
+/// `begin` their cluster.
+fn reinstall(site: &mut Site, hosts: &str, begin: &str) {
     for name in MACHINES {
         site.kill(name);
     }
     let prepare = shown("archive", "paxosd init --restore");
     sh(site, "rm -rf old; mv machine2/data old; rm -r machine[34]/data");
-    let said =
-        sh(site, &format!("{prepare}; cp -r paxosd-cluster/machine[2-4] .; cd machine2; {begin}"));
+    let said = sh(
+        site,
+        &format!("{prepare} {hosts}; cp -r paxosd-cluster/machine[2-4] .; cd machine2; {begin}"),
+    );
     assert!(!said.contains("warning"), "{said}");
     fs::copy(site.path(ADMIN_FILE), site.path("cluster.yaml")).unwrap();
     for name in MACHINES {

@@ -153,9 +153,7 @@ impl Host<'_> {
                 return Ok(());
             }
         };
-        if self.archiver.chain().is_none()
-            && let Err(error) = check_owner(&self.archive, &base.head)
-        {
+        if let Err(error) = check_owner(&self.archive, &base.head) {
             return self.on_base(&base.chain, Err(error));
         }
         if self.baseless.is_none() {

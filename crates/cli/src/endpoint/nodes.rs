@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use paxosd_config::{Config, Env, NodeConfig};
+use paxosd_core::backup::archive::DRILL;
 use paxosd_core::types::{NodeId, Role};
 use paxosd_http::{Address, HttpClient};
 use paxosd_survey::Cluster;
@@ -76,9 +77,15 @@ impl Nodes {
         flag: Option<&Path>,
         env: &Env,
     ) -> Option<Self> {
+        // A drill may run at the address of a former machine.
         let found = Self::find(urls, flag, env).await.ok();
+        let found = found.filter(|it| !it.is_drill() || self.is_drill());
+        let is_same =
+            |new: &Cluster| !matches!(&self.source, Source::Report(old) if old.epoch != new.epoch);
         let (client, is_file) = match found.as_ref().map(|it| (&it.source, &it.client)) {
-            Some((Source::Report(report), _)) if report.can_write => return found,
+            Some((Source::Report(report), _)) if report.can_write && is_same(report) => {
+                return found;
+            }
             Some((Source::File(it), _)) if it.machines.is_empty() || it.callers.separate => {
                 return found;
             }
@@ -105,6 +112,15 @@ impl Nodes {
             }
             Some(_) | None => found,
         }
+    }
+
+    fn is_drill(&self) -> bool {
+        match &self.source {
+            Source::File(config) => &config.cluster.name,
+            Source::Report(report) => &report.cluster,
+            Source::Gossip(name) => name,
+        }
+        .ends_with(DRILL)
     }
 
     fn of(config: Config, flag: Option<&Path>, env: &Env) -> Result<Self, Failure> {
