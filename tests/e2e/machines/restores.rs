@@ -31,6 +31,7 @@ fn an_aged_cluster_of_init_comes_back_with_todays_machines_and_tokens() {
     );
     site.wait_for("why", "All is well.");
     undo_and_back_up(&site, "true");
+    sh(&site, "paxosd users add fired --may read; paxosd users revoke fired");
     archiver.stop();
     for from in ["monday.backup".to_owned(), format!("{ARCHIVE} --revision 2")] {
         let said = sh(
@@ -41,6 +42,7 @@ fn an_aged_cluster_of_init_comes_back_with_todays_machines_and_tokens() {
             said.contains("lacks machine2, machine3, machine4; it also lists machine1"),
             "{said}"
         );
+        assert_eq!(said.contains("were changed: fired"), from.contains("--revision"), "{said}");
     }
 
     let restore = shown("archive", "sh -ac").replace("NAME", "machine2");
@@ -180,13 +182,18 @@ fn a_dead_archiver_is_missed_by_later_members_until_it_is_retired() {
     group.why("All is well.");
 
     // Nobody starts an archiver for the restored cluster.
-    let [new] = Member::all(&mut group.site, "m", "http");
+    let [new] = Member::all(&mut group.site, "new", "http");
     group.stop_all();
     group.members = vec![new];
-    sh(&group.site, "mv b.etcd m1.etcd");
-    begin_on_first(&mut group, &shown("archive", "--config member.yaml"));
+    sh(&group.site, "mv b.etcd new1.etcd");
+    let restore = shown("archive", "--config member.yaml");
+    begin_on_first(&mut group, &format!("! {}", restore.replace("$ARCHIVE", "mistyped")));
+    let refusal = group.refusal(&group.members[0], "");
+    assert!(refusal.contains("restore"), "{refusal}");
+    begin_on_first(&mut group, &restore);
+    assert!(group.site.path("new1.etcd/learner1/archives.json").exists(), "it expects an archiver");
     let line = format!("etcd {}", group.members[0].flags);
-    group.site.spawn("m1", &mut group.site.command("export PAXOSD__BACKUP__MAX_AGE_S=1", &line));
+    group.site.spawn("new1", &mut group.site.command("export PAXOSD__BACKUP__MAX_AGE_S=1", &line));
     let fails = || group.site.run_after(&calling(&group), &check).status.code() == Some(1);
     group.site.wait("the check fails", fails);
 }

@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 
 use paxosd_config::Env;
-use paxosd_core::backup::archive::Target;
+use paxosd_core::backup::archive::{DRILL, Target};
 use paxosd_core::types::Role;
 use paxosd_survey::cluster::{Finding, Severity};
 use paxosd_survey::{Cluster, Kind};
@@ -39,11 +39,10 @@ pub(super) fn check(
     let (id, end) = (extract.epoch.id().founded.0, extract.log.slot().get());
     if let Some(cluster) = running.filter(|it| id_of(it) == Some(id)) {
         check_age(cluster, end)?;
-    } else if let Some(restored) = running.filter(|it| it.cluster == extract.epoch.cluster)
+    } else if let Some(other) = running.filter(|it| may_be_successor(it, &extract.epoch.cluster))
         && moment.cluster.is_none()
     {
-        // The archive has only its predecessor.
-        check_age(restored, 0)?;
+        check_age(other, 0)?;
     }
     match cluster.map(|it| remembered(&it?, id, &archive.url)) {
         Some(Ok((slot, place))) if slot > end => {
@@ -61,6 +60,12 @@ pub(super) fn check(
         Some(Ok(_)) | None => {}
     }
     output::line("It can be restored.")
+}
+
+/// Whether `cluster` may be restored from the one that was `archived`, and needs the archive now.
+/// A recovery gives it another name, and so do other members with etcd's flags.
+fn may_be_successor(cluster: &Cluster, archived: &str) -> bool {
+    cluster.cluster == archived || cluster.archives.is_empty() && !cluster.cluster.ends_with(DRILL)
 }
 
 /// Fails or warns if the cluster has slots after the `end`, and misses its archiver.
@@ -94,7 +99,7 @@ async fn report(urls: &[Endpoint], config: Option<&Path>, env: &Env) -> Result<C
 /// The last slot that was reported for the archive at `url`, or else for any, and where that is.
 fn remembered(cluster: &Cluster, id: u64, url: &str) -> Result<(u64, String), String> {
     if id_of(cluster) != Some(id) {
-        return Err("another cluster answers".to_owned());
+        return Err("another cluster answers, and its writes are not in this replay".to_owned());
     }
     let (newest, own) =
         (cluster.archives.first(), cluster.archives.iter().find(|it| it.url == url));

@@ -24,8 +24,10 @@ use std::path::Path;
 
 use bytesize::ByteSize;
 use paxosd_config::Env;
-use paxosd_core::backup::archive::{ArchiveError, Catalog, Extract, Head, Span, Target};
-use paxosd_core::types::Epoch;
+use paxosd_core::backup::archive::{
+    ArchiveError, Catalog, Extract, Head, LaterChanges, Span, Target,
+};
+use paxosd_core::types::{Epoch, Slot};
 
 use self::args::{AccessArgs, Order};
 pub use self::args::{ArchiveArgs, MomentArgs};
@@ -84,16 +86,21 @@ pub(super) fn extract(
     Ok(extract)
 }
 
-/// The newest members of the cluster that was in `epoch` at the `moment`.
-pub(super) fn newest_epoch(url: &str, moment: &MomentArgs, epoch: &Epoch, env: &Env) -> Epoch {
+/// What the archive knows of the cluster that was in `epoch`, after the `slot` of the `moment`.
+pub(super) fn later_changes(
+    url: &str,
+    moment: &MomentArgs,
+    (epoch, slot): (&Epoch, Slot),
+    env: &Env,
+) -> LaterChanges {
     let read = || {
         let archive = Archive::open(url, &moment.access, false, env).ok()?;
         let catalog = catalog_of(&archive).ok()?;
-        showing("finding the newest members", Some(&archive.moved), || {
-            catalog.newest_epoch(&archive, epoch.id().founded.0)
-        })
+        Some(showing("finding later changes of members and users", Some(&archive.moved), || {
+            catalog.changes_after(&archive, epoch.id().founded.0, slot)
+        }))
     };
-    (moment.target() != Target::Newest).then(read).flatten().unwrap_or_else(|| epoch.clone())
+    (moment.target() != Target::Newest).then(read).flatten().unwrap_or_default()
 }
 
 /// Replays the archive, and says which point that has reached. Unless `moment` names a cluster, the

@@ -9,17 +9,19 @@ use std::path::PathBuf;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use paxosd_config::{Config, Env};
+use paxosd_core::backup::archive::DRILL;
 use paxosd_core::kv::Store;
 use paxosd_core::kv::users::Table;
 use paxosd_core::paxos::state_machine::Jump;
 use paxosd_core::types::{Epoch, Index, Revision, Role};
+use paxosd_node::metrics::ArchiveMetrics;
 use paxosd_storage::{
     Backup, BackupError, Continuation, Identity, RestoreError, begin_restore, check_target,
     restore_directory, roster,
 };
 
 pub(super) use self::etcd::import;
-use super::archive::{extract, is_archive, newest_epoch, showing};
+use super::archive::{extract, is_archive, later_changes, showing};
 use super::args::{FounderArgs, MomentArgs, RestoreArgs};
 use super::backup::{input, keys_in, unusable};
 use super::endpoint::{config_file, own_machine};
@@ -33,6 +35,10 @@ pub(super) fn restore(args: &RestoreArgs, env: &Env) -> Result<(), Failure> {
         return restore_archive(args, &founder, env);
     }
     if args.moment != MomentArgs::default() {
+        // The archive may be mistyped, or not mounted.
+        if !args.file.exists() {
+            founder.begin()?;
+        }
         return Err(Failure::new(
             Exit::Usage,
             format!("{} is not an archive", args.file.display()),
@@ -59,15 +65,27 @@ pub(super) fn restore(args: &RestoreArgs, env: &Env) -> Result<(), Failure> {
 }
 
 fn restore_archive(args: &RestoreArgs, founder: &Founder, env: &Env) -> Result<(), Failure> {
-    // A large archive takes long to replay.
-    founder.check(Index::ZERO)?;
-    // If it breaks off, the learner must not begin an empty cluster.
-    begin_restore(&founder.path).map_err(anyhow::Error::new)?;
-    let extract = extract(&args.file.to_string_lossy(), &args.moment, &founder.path, env)?;
+    founder.begin()?;
+    let url = args.file.to_string_lossy();
+    let extract = extract(&url, &args.moment, &founder.path, env)?;
     let broken = |error: BackupError| unusable(&args.file, &error);
-    let epoch = extract.epoch.clone();
+    let (epoch, slot) = (extract.epoch.clone(), extract.log.slot());
     founder.begin_with(extract.into_backup().map_err(broken)?, broken)?;
-    founder.advise(&newest_epoch(&args.file.to_string_lossy(), &args.moment, &epoch, env))
+    if !founder.identity.cluster.ends_with(DRILL) {
+        ArchiveMetrics::expect_archiver(&founder.path, founder.settings.1);
+    }
+    let later = later_changes(&url, &args.moment, (&epoch, slot), env);
+    if !later.users.is_empty() {
+        let names = Vec::from_iter(later.users).join(", ");
+        output::complain(&format!(
+            "warning: after that moment, these users or roles were changed: {}\n  hint: their old \
+             tokens, passwords and permissions work again, and newer ones do not. After the \
+             start, repeat those changes with `paxosd users revoke NAME` or \
+             `paxosd users rotate NAME`",
+            output::printable(&names)
+        ));
+    }
+    founder.advise(later.epoch.as_ref().unwrap_or(&epoch))
 }
 
 /// The learner with which a new cluster begins.
@@ -121,6 +139,12 @@ impl Founder {
     pub(super) fn check(&self, newest: Index) -> Result<(), Failure> {
         check_target(&self.path, newest, self.continuation.skip_to)
             .map_err(|error| refused(error, |error| Failure::from(anyhow::Error::new(error))))
+    }
+
+    /// Comes before a long step. If that fails, the learner must not begin an empty cluster.
+    fn begin(&self) -> Result<(), Failure> {
+        self.check(Index::ZERO)?;
+        Ok(begin_restore(&self.path).map_err(anyhow::Error::new)?)
     }
 
     /// The index of the first value that the new cluster gets, if the newest one has `newest`.

@@ -52,6 +52,16 @@ impl ArchiveMetrics {
         *lock(&self.file) = Some(dir.join(FILE));
     }
 
+    /// The learner in `dir` was restored from an archive, which has all its writes so far.
+    /// Without this first report, nobody would miss an archiver that never starts.
+    #[doc(hidden)]
+    pub fn expect_archiver(dir: &Path, now_ms: u64) {
+        let metrics = Self::default();
+        metrics.keep_in(dir);
+        metrics.on_report_of("", Slot::ZERO, 0, now_ms);
+        metrics.save();
+    }
+
     /// Writes the file, unless another thread does. This blocks.
     pub fn save(&self) {
         let Ok(file) = self.file.try_lock() else { return };

@@ -1,12 +1,14 @@
-//! What the end of an archive says about its clusters: their members, and whether they still run.
+//! What the end of an archive says about its clusters: their members, users, and whether they run.
 
+use std::collections::BTreeSet;
 use std::io::{self, Read};
 
 use super::objects::{BASE, Download, next_part};
 use super::replay::next_slots;
-use super::{Bucket, Catalog, Head};
+use super::{Bucket, Catalog, Head, Span};
 use crate::backup::{Contents, MAGIC};
-use crate::types::{Bug, Epoch, Operation, planted};
+use crate::kv::Request;
+use crate::types::{Bug, Epoch, Operation, Slot, planted};
 
 /// Ends the name of a cluster that only tries a restore.
 pub const DRILL: &str = "-drill";
@@ -14,18 +16,35 @@ pub const DRILL: &str = "-drill";
 /// A cluster that has written so recently still runs.
 const RUNNING_MS: u64 = 120_000;
 
+/// What a restore to an earlier moment takes back, besides the data.
+#[doc(hidden)]
+#[derive(Debug, Default)]
+pub struct LaterChanges {
+    /// The last epoch.
+    pub epoch: Option<Epoch>,
+    /// The users and roles that have lost or changed a secret or a permission.
+    pub users: BTreeSet<String>,
+}
+
 impl Catalog {
-    /// The last epoch of `cluster`, as far as its newest chain can be read. It replays nothing.
+    /// The changes of `cluster` after `slot`, as far as its chains can be read. It replays nothing.
     #[doc(hidden)]
-    pub fn newest_epoch(&self, bucket: &impl Bucket, cluster: u64) -> Option<Epoch> {
+    pub fn changes_after(&self, bucket: &impl Bucket, cluster: u64, slot: Slot) -> LaterChanges {
+        let end = |span: &Span| span.last.as_ref().map(|head| head.tip.slot);
         let own = self.spans.iter().filter(|it| it.chain.cluster == cluster && it.first.is_some());
-        let chain = &own.max_by_key(|it| it.last.as_ref().map(|head| head.tip.slot))?.chain;
-        let increments = chain.objects.iter().filter(|(place, _)| place.response != BASE);
-        let mut responses = chain.responses().map(|last| Download::new(bucket, &chain.name, last));
-        let mut epoch = epoch_of_base(&mut responses.next()?)?;
-        bucket.fetch_ahead(increments.map(|(it, size)| (it.name_in(&chain.name), *size)).collect());
-        responses.try_for_each(|mut it| follow_seals(&mut it, &mut epoch)).ok();
-        Some(epoch)
+        let mut later: Vec<_> = own.filter(|it| end(it) > Some(slot)).collect();
+        later.sort_by_key(|it| end(it));
+        let mut changes = LaterChanges::default();
+        for Span { chain, .. } in later {
+            let increments = chain.objects.iter().filter(|(place, _)| place.response != BASE);
+            let mut responses = chain.responses().map(|it| Download::new(bucket, &chain.name, it));
+            let base = responses.next().and_then(|mut it| epoch_of_base(&mut it));
+            changes.epoch = base.or(changes.epoch);
+            let names = increments.map(|(it, size)| (it.name_in(&chain.name), *size));
+            bucket.fetch_ahead(names.collect());
+            responses.try_for_each(|mut it| changes.follow(&mut it, slot)).ok();
+        }
+        changes
     }
 
     /// The end of another cluster to which this archive belongs, if the cluster of `own` is only a
@@ -55,16 +74,26 @@ fn epoch_of_base(base: &mut impl Read) -> Option<Epoch> {
     Some(Contents::decode(next_part(base).ok()?.1)?.epoch)
 }
 
-fn follow_seals(increment: &mut impl Read, newest: &mut Epoch) -> io::Result<()> {
-    Head::read(increment)?;
-    while let Some(entries) = next_slots(increment)? {
-        for command in entries.iter().flat_map(|it| it.batch.commands().map_while(Result::ok)) {
-            if let Operation::Seal { epoch } = command.operation {
-                *newest = epoch;
+impl LaterChanges {
+    fn follow(&mut self, increment: &mut impl Read, after: Slot) -> io::Result<()> {
+        Head::read(increment)?;
+        while let Some(entries) = next_slots(increment)? {
+            for entry in &entries {
+                for command in entry.batch.commands().map_while(Result::ok) {
+                    let (_, operation) = command.operation.split();
+                    if let Operation::Seal { epoch } = operation {
+                        self.epoch = Some(epoch);
+                    } else if let Operation::Keys { request } = operation
+                        && entry.slot > after
+                        && let Ok(Request::Users(edit)) = Request::decode(request)
+                    {
+                        self.users.extend(edit.restricts().cloned());
+                    }
+                }
             }
         }
+        Ok(())
     }
-    Ok(())
 }
 
 #[cfg(test)]

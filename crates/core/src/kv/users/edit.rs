@@ -58,6 +58,27 @@ pub enum Edit {
 }
 
 impl Edit {
+    /// The user or role from which it may take a secret or a permission.
+    pub(crate) const fn restricts(&self) -> Option<&String> {
+        match self {
+            Self::DeleteUser(name)
+            | Self::SetPassword(name, _)
+            | Self::Rotate(name, _)
+            | Self::RevokeRole(name, _)
+            | Self::DeleteRole(name)
+            | Self::Permit(name, _)
+            | Self::Forbid(name, _) => Some(name),
+            Self::Enable(_)
+            | Self::AddUser(..)
+            | Self::AddCaller(..)
+            | Self::GrantRole(..)
+            | Self::AddRole(_)
+            | Self::LogIn { .. }
+            | Self::ForgetLogins
+            | Self::Prolong { .. } => None,
+        }
+    }
+
     /// The first format version that has it.
     pub(crate) fn format(&self) -> FormatVersion {
         if matches!(self, Self::Rotate(..)) && !planted(Bug::RotateBeforeFormat) {
