@@ -227,4 +227,16 @@ fn users_move_from_etcd_and_back_with_their_passwords() {
     let again = Etcd::restored(&dir.join("paxosd.db"));
     check(again.port(), "ann:señha");
     check(again.port(), "bob:new");
+
+    admin(&cluster, "users rotate app");
+    run(port, "--user root:r snapshot save rotating.db");
+    let kept = tempfile::NamedTempFile::new().unwrap().into_temp_path();
+    std::fs::copy(dir.join("rotating.db"), &kept).unwrap();
+    drop((again, etcd, cluster));
+    let old = prepare(|config| {
+        with_only_users(config);
+        config.cluster.format_max = 9;
+    });
+    let refused = crate::backup::paxosd(&old, "restore", &kept, &["--name", "learner1"]);
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("two tokens"), "{refused:?}");
 }

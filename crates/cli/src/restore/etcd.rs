@@ -91,6 +91,12 @@ fn read(file: &Path, founder: &Founder, warn: &mut dyn FnMut(String)) -> Result<
         let message = "a cluster that begins with the users of an etcd needs format version 8";
         return Err(Failure::new(Exit::Refused, message).hint("remove cluster.format_max"));
     }
+    if config.cluster.format_max < u64::from(FormatVersion::ROTATIONS.get())
+        && users.users.values().any(|it| it.credential.tokens().len() > 1)
+    {
+        let message = "a user with two tokens needs format version 10";
+        return Err(Failure::new(Exit::Refused, message).hint("remove cluster.format_max"));
+    }
     let hint = "without api.users, the users and roles are left out";
     store.with_users(users).map_err(|error| failure(file, &error).hint(hint))
 }
