@@ -28,10 +28,15 @@ impl Position {
         self.index + 1 == index
     }
 
-    /// Checks that `history` has this value too.
-    pub(crate) async fn check(&mut self, client: &Client, history: Option<&String>) -> Result<()> {
+    /// Checks that `history` has this value too. If the history has changed, returns the index
+    /// after the value.
+    pub(crate) async fn check(
+        &mut self,
+        client: &Client,
+        history: Option<&String>,
+    ) -> Result<Option<u64>> {
         if history.is_none_or(|it| self.history.as_ref() == Some(it)) {
-            return Ok(());
+            return Ok(None);
         }
         let mut index = self.index;
         let page = loop {
@@ -61,7 +66,7 @@ impl Position {
                 return Err(Error::new(ErrorKind::ListReplaced, message));
             }
         }
-        (self.index, self.history) = (index, history.cloned());
-        Ok(())
+        self.index = index;
+        Ok(std::mem::replace(&mut self.history, history.cloned()).map(|_| index + 1))
     }
 }

@@ -243,8 +243,13 @@ impl Values {
             Ok(page) => page.history.as_ref(),
             Err(error) => error.problem().and_then(|it| it.history.as_ref()),
         };
-        if let Some(position) = &mut self.position {
-            position.check(&self.client, history).await?;
+        if let Some(position) = &mut self.position
+            && let Some(next) = position.check(&self.client, history).await?
+            && next < self.next
+        {
+            // It has stepped over a gap, where this history may have values.
+            (self.next, self.end) = (next, self.end - (self.next - next));
+            return Err(Error::new(ErrorKind::Unavailable, "the list has another history"));
         }
         page
     }

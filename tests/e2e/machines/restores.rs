@@ -222,16 +222,16 @@ fn readers_go_on_after_a_restore_unless_it_took_values_from_them() {
         runtime.block_on(waiting.skip_to_last(0)).unwrap();
 
         let restore = format!("paxosd restore saved {skip} --config member.yaml --name NAME");
-        if !skip.is_empty() {
-            // The first reader steps over the gap of a restore that is then repeated.
-            begin_on_first(&mut group, &restore);
-            group.start_all();
-            while early.next_index() == 2 {
-                runtime.block_on(timeout(Duration::from_secs(1), early.next_page())).unwrap_err();
-            }
-            assert_eq!(sh(&group.site, &format!("{at}; paxosd read --limit 5")), "\"saved\"\n");
+        // The first reader steps over the gap of a restore that is then repeated, or not.
+        let gap = if skip.is_empty() { "--skip-to 3" } else { "" };
+        begin_on_first(&mut group, &format!("{restore} {gap}"));
+        group.start_all();
+        while early.next_index() == 2 {
+            runtime.block_on(timeout(Duration::from_secs(1), early.next_page())).unwrap_err();
         }
-        let resumed = client.values(early.next_index()).after_request(&saved);
+        assert_eq!(sh(&group.site, &format!("{at}; paxosd read --limit 5")), "\"saved\"\n");
+        let stood_at = if skip.is_empty() { 2 } else { early.next_index() };
+        let resumed = client.values(stood_at).after_request(&saved);
         let said = begin_on_first(&mut group, &restore);
         assert!(said.contains("The old token brings back"), "{said}");
         assert_eq!(said.contains("are used again"), skip.is_empty(), "{said}");
