@@ -96,6 +96,8 @@ fn a_cursor_goes_on_after_a_restore_unless_it_has_passed_lost_values() {
         let after = |it: &Value| page(&new, &format!("cursor={}", it["cursor"].as_str().unwrap()));
         assert_eq!(after(&kept)["events"][0]["key"], "a/new");
         assert_eq!(after(&lost)["replaced"], true);
+        let resumed = page(&new, &format!("from=4&cursor={}", lost["cursor"].as_str().unwrap()));
+        assert_eq!(resumed["replaced"], true);
         let all = read_all(&new, "prefix=a/");
         assert_eq!((all.len(), &all[0]), (2, &kept["events"][0]));
     }

@@ -46,11 +46,9 @@ impl Asked {
         let accepts = request.headers().get(ACCEPT).is_some_and(|it| it == "text/event-stream");
         let (is_stream, cursor) = (query.flag("stream", accepts)?, query.parse("cursor")?);
         let (reading, timeout) = read_query(config, query)?;
-        let bad = |why| Err(Problem::bad_request("Bad query").detail(why));
-        if cursor.is_some() && reading.from.is_some() {
-            return bad("`from` and `cursor` exclude each other");
-        } else if is_stream && query.get("limit").is_some() {
-            return bad("a stream has no end, so it takes no `limit`");
+        if is_stream && query.get("limit").is_some() {
+            let why = "a stream has no end, so it takes no `limit`";
+            return Err(Problem::bad_request("Bad query").detail(why));
         }
         let limit = reading.limit.try_into().ok().filter(|_| !is_stream).unwrap_or(usize::MAX);
         let from = first_event(request)?.map(|it| Index::new(it).max(Index::FIRST));
@@ -58,7 +56,7 @@ impl Asked {
             wanted: Selection { names, limit, has_values: query.flag("values", true)? },
             is_stream,
             from,
-            cursor: cursor.filter(|_| from.is_none()),
+            cursor,
             is_linearizable: reading.linearizable,
             deadline: Instant::now()
                 + Duration::from_millis(millis(query, "wait_ms")?.unwrap_or(0)).min(WAIT_MAX),
@@ -128,26 +126,41 @@ impl ValuesService {
         let end = self.learner.plan(newest, within).await?.delivered.next();
         let history = self.learner.history().ok_or(CallError::NotCaughtUp)?;
         let oldest = *self.learner.serving()?.oldest.borrow();
-        let next = asked.cursor.map(|it| it.next).or(asked.from).unwrap_or(oldest);
+        let next = asked.from.or(asked.cursor.map(|it| it.next)).unwrap_or(oldest);
         let mut start = Bookmark { next, history, last: 0 };
-        start.last = match asked.cursor {
-            Some(cursor) if cursor.history == history => cursor.last,
-            Some(_) => self.digest_before(start, asked.timeout).await?,
+        match asked.cursor.filter(|it| it.history != history) {
+            // The read says that its values are deleted.
+            Some(_) if next < oldest => return Ok(start),
+            // A stream that has resumed often may be far beyond its cursor.
+            Some(cursor) if asked.from.is_some() && cursor.next <= oldest => {}
+            Some(cursor) => self.check(cursor, Bookmark { next: end, ..start }, asked).await?,
+            None => {}
+        }
+        start.last = match asked.cursor.filter(|_| asked.from.is_none()) {
+            Some(cursor) => cursor.last,
             // The reader may begin here because the value before is damaged.
             None => self.digest_before(start, asked.timeout).await.unwrap_or(0),
         };
-        if asked
-            .cursor
-            .is_some_and(|it| it.last != start.last || it.history != history && next > end)
-        {
-            return Err(Problem::gone("The list was replaced")
-                .detail("a restore has lost values that this cursor has passed")
-                .member("replaced", true)
-                .hint("read again from an earlier index, with from=INDEX"));
-        }
         let gap =
             self.learner.gap_around(next).filter(|it| asked.from.is_none() || it.from == next);
         Ok(Bookmark { next: gap.map_or(next, |it| it.until), ..start })
+    }
+
+    /// Fails unless the list, which has this `end`, has all that a `cursor` of another history has
+    /// passed.
+    async fn check(&self, cursor: Bookmark, end: Bookmark, asked: &Asked) -> Result<(), Problem> {
+        let last = self.digest_before(Bookmark { next: cursor.next, ..end }, asked.timeout).await?;
+        let detail = match last {
+            _ if last == cursor.last && cursor.next <= end.next => return Ok(()),
+            0 if cursor.next <= end.next => {
+                "after a restore, the list does not have the last value that this cursor has passed"
+            }
+            _ => "a restore has lost values that this cursor has passed",
+        };
+        Err(Problem::gone("The list was replaced")
+            .detail(detail)
+            .member("replaced", true)
+            .hint("go on with from=INDEX; without it, reading begins at the oldest value"))
     }
 
     /// The digest of the last value before `start`, or 0 if the list does not have it.
@@ -187,10 +200,11 @@ impl ValuesService {
             sleep(GATHER).await;
             let grown = async { delivered.wait_for(|it| *it >= start.next).await.is_ok() };
             // A quiet list looks like one that this learner no longer hears of.
+            let quiet = sleep_until(deadline.min(Instant::now() + CONFIRM_AFTER));
             confirms = tokio::select! {
                 has_grown = grown => !has_grown,
                 () = closing.cancelled() => false,
-                () = sleep_until(deadline.min(Instant::now() + CONFIRM_AFTER)) => asked.is_linearizable,
+                () = quiet => asked.is_linearizable,
             };
         }
     }
