@@ -5,6 +5,7 @@ Usage: recipes.py URL...
 
 from __future__ import annotations
 
+import json
 import multiprocessing
 import os
 import random
@@ -115,8 +116,12 @@ def outbox() -> None:
             page["place_order"](order, order)
         time.sleep(order / 1000)
         relay.kill()
+    # As if a restore had lost what the relay has read last.
+    position = "orders/relays/mail"
+    lost = [{"cursor": f"9999-{1:032x}"}, json.loads(value(position) or "[{}]")[0]]
+    page["call"]("POST", "/txn", {"then": [{"put": {"key": position, "value": json.dumps(lost)}}]})
     start("relay", "mail", deliver)
-    until("all are delivered", lambda: (value("orders/relays/mail") or "").startswith("1062-"))
+    until("all are delivered", lambda: (value(position) or "").startswith('[{"cursor": "1062-'))
     events = {it["index"] for it in page["call"]("GET", "/events")[1]["events"]}
     values = page["call"]("GET", "/read", options={"from": 1002})[1]["values"]
     assert [it for at, it in enumerate(values, 1002) if at not in events] == list(range(30))
