@@ -92,7 +92,7 @@ impl Learner {
         self.audit.round = Some(Round { slot, index: log.index(), own, answers });
         self.audit.next_round_at = now + self.config.settings.report * REPORTS_A_ROUND;
         // The repeated reports then leave in the same write as these questions.
-        self.reports_until_repeat = 1;
+        self.reports.repeat_next();
     }
 
     /// Answers the questions about slots that are delivered by now.

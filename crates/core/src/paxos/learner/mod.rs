@@ -47,13 +47,13 @@ use crate::types::{
 
 use self::audit::Audit;
 use self::catch_up::CatchUp;
-use self::hashes::note_checkpoint;
+use self::hashes::Hashes;
 use self::history::History;
 use self::holds::Holds;
 use self::offers::Offers;
 use self::reads::Reads;
 use self::repair::Mending;
-use self::reports::REPORTS_A_REPEAT;
+use self::reports::Reports;
 use self::snapshots::Arriving;
 use self::tally::Votes;
 use self::ticks::Ticks;
@@ -239,8 +239,6 @@ pub struct Learner {
     /// Whether a message of an epoch has come before this learner knew one.
     has_heard_of_epoch: bool,
     herald: Herald,
-    /// The requests of leaders to say when a slot is on disk: nonce, slot and leaving learners.
-    awaited: BTreeMap<ProposerId, (u64, Slot, BTreeSet<LearnerId>)>,
     /// The log. Absent until the epoch is known, because the epoch limits its memory.
     log: Option<StateMachine>,
     /// What was restored from a backup, until this learner knows the first epoch: that epoch,
@@ -266,17 +264,8 @@ pub struct Learner {
     has_parts_on_disk: bool,
     holds: Holds,
     offers: Offers,
-    reported: Slot,
-    /// The delivered slot that the proposers were told, and the leader at that time.
-    told: Option<(Slot, Option<Ballot>)>,
-    reports_until_repeat: u32,
-    report_at: Instant,
-    /// The indices and state hashes at the newest checkpoints, by the position of the log.
-    checkpoints: BTreeMap<Index, (Index, u128)>,
-    /// The last checkpoint that was sent to the other learners.
-    shared: Index,
-    /// Hashes from other learners for positions that this one has not reached yet.
-    foreign: BTreeMap<Index, (LearnerId, u128)>,
+    reports: Reports,
+    hashes: Hashes,
     diverged: bool,
     leader: Option<Ballot>,
     audit: Audit,
@@ -350,7 +339,6 @@ impl Learner {
             discovery: Discovery::default(),
             has_heard_of_epoch: false,
             herald: Herald::default(),
-            awaited: BTreeMap::new(),
             log: None,
             restored: None,
             origin: Origin::Any,
@@ -363,13 +351,8 @@ impl Learner {
             has_parts_on_disk: false,
             holds: Holds::default(),
             offers: Offers::default(),
-            reported: Slot::ZERO,
-            told: None,
-            reports_until_repeat: REPORTS_A_REPEAT,
-            report_at: now,
-            checkpoints: BTreeMap::new(),
-            shared: Index::ZERO,
-            foreign: BTreeMap::new(),
+            reports: Reports::new(now),
+            hashes: Hashes::default(),
             diverged: false,
             leader: None,
             audit: Audit::default(),
@@ -411,7 +394,7 @@ impl Learner {
                 self.learners = learners;
                 self.learners.remove(&self.config.me);
                 self.proposers = proposers;
-                self.told = None;
+                self.reports.on_peers();
             }
             Input::Settings(settings) => self.on_settings(now, settings),
             Input::Durable(slot) => {
@@ -449,8 +432,7 @@ impl Learner {
 
     /// Handles everything that is due at `now`. Call [`Learner::flush`] afterwards.
     pub fn tick(&mut self, now: Instant, out: &mut Vec<Effect>) {
-        if now >= self.report_at {
-            self.report_at = now + self.config.settings.report;
+        if self.reports.begin_if_due(now, self.config.settings.report) {
             self.tick_audit(now, out);
             self.report(out);
             self.expire_history(now, out);
@@ -468,7 +450,7 @@ impl Learner {
     /// When to call [`Learner::tick`] next.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
-        let mut at = self.report_at;
+        let mut at = self.reports.deadline();
         if let Some(round) = self.reads.deadline() {
             at = at.min(round);
         }
@@ -542,13 +524,13 @@ impl Learner {
         assert!(self.membership.is_none() || self.log.is_some(), "a learner in an epoch has a log");
         assert!(self.membership.is_none() || self.restored.is_none(), "an epoch ends a restore");
         assert!(self.durable <= delivered, "only delivered slots are on disk");
-        assert!(self.reported <= self.durable, "only durable slots are reported");
+        assert!(self.reports.slot() <= self.durable, "only durable slots are reported");
         assert!(self.deleted.0 <= delivered, "only delivered slots are deleted");
     }
 
     /// Applies new settings. Waits that would now be too long are shortened.
     fn on_settings(&mut self, now: Instant, settings: LearnerSettings) {
-        self.report_at = self.report_at.min(now + settings.report);
+        self.reports.hasten(now + settings.report);
         self.reads.shorten_waits(now + settings.resend);
         self.catch_up.shorten_waits(now, &settings);
         self.config.settings = settings;
@@ -606,7 +588,7 @@ impl Learner {
             | ToLearner::Questions { .. } => {}
             ToLearner::AwaitStored { nonce, slot, leaving } => {
                 self.catch_up.aim(slot);
-                self.awaited.insert(ProposerId(from), (nonce, slot, leaving));
+                self.reports.await_stored(ProposerId(from), nonce, slot, leaving);
                 self.report_stored(out);
             }
             ToLearner::Vote(vote) => {
@@ -699,7 +681,7 @@ impl Learner {
         {
             self.enter(next, out);
             self.start_round(now, out);
-            self.report_at = now;
+            self.reports.hasten(now);
         }
     }
 
@@ -740,9 +722,8 @@ impl Learner {
         }
         self.catch_up.on_epoch(next.epoch().seal());
         self.reads.restart();
-        self.awaited.clear();
+        self.reports.on_epoch();
         self.memory = Memory::default();
-        (self.reported, self.told) = (Slot::ZERO, None);
         self.membership = Some(next);
     }
 
@@ -828,10 +809,10 @@ impl Learner {
         assert!(log.format() >= format, "the format version only rises");
         if log.format() > format {
             // Requests wait at the leader for this.
-            self.report_at = now;
+            self.reports.hasten(now);
         }
         let every = self.config.settings.checkpoint_indices;
-        note_checkpoint(&mut self.checkpoints, every, before, log);
+        self.hashes.note(every, before, log);
         self.audit.note(log);
         self.offers.count(&delivered);
         for delivery in &mut delivered.deliveries {

@@ -1,10 +1,83 @@
 //! Tells the acceptors and proposers how far a learner has got.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
 use super::{Effect, Learner, Outbound, StateMachine, ToAcceptor, ToProposer, ask};
-use crate::types::{Bug, FormatVersion, Role, Slot, planted};
+use crate::types::{
+    Ballot, Bug, FormatVersion, Instant, LearnerId, ProposerId, Role, Slot, planted,
+};
 
 /// After this many reports without progress, tell the acceptors and proposers again.
-pub(super) const REPORTS_A_REPEAT: u32 = 10;
+const REPORTS_A_REPEAT: u32 = 10;
+
+/// What the learner has reported, and what it still owes.
+#[derive(Debug)]
+pub(super) struct Reports {
+    due_at: Instant,
+    until_repeat: u32,
+    /// The durable slot that the acceptors were told.
+    slot: Slot,
+    /// The delivered slot that the proposers were told, and the leader at that time.
+    told: Option<(Slot, Option<Ballot>)>,
+    /// The requests of leaders to say when a slot is on disk: nonce, slot and leaving learners.
+    awaited: BTreeMap<ProposerId, (u64, Slot, BTreeSet<LearnerId>)>,
+}
+
+impl Reports {
+    pub(super) fn new(now: Instant) -> Self {
+        let (until_repeat, awaited) = (REPORTS_A_REPEAT, BTreeMap::new());
+        Self { due_at: now, until_repeat, slot: Slot::ZERO, told: None, awaited }
+    }
+
+    pub(super) const fn deadline(&self) -> Instant {
+        self.due_at
+    }
+
+    pub(super) const fn slot(&self) -> Slot {
+        self.slot
+    }
+
+    /// Whether a report is due. Then the next one is due after `period`.
+    pub(super) fn begin_if_due(&mut self, now: Instant, period: Duration) -> bool {
+        let is_due = now >= self.due_at;
+        if is_due {
+            self.due_at = now + period;
+        }
+        is_due
+    }
+
+    /// The next report is due no later than `at`.
+    pub(super) fn hasten(&mut self, at: Instant) {
+        self.due_at = self.due_at.min(at);
+    }
+
+    /// The next report is sent even without progress.
+    pub(super) const fn repeat_next(&mut self) {
+        self.until_repeat = 1;
+    }
+
+    pub(super) fn await_stored(
+        &mut self,
+        leader: ProposerId,
+        nonce: u64,
+        slot: Slot,
+        leaving: BTreeSet<LearnerId>,
+    ) {
+        self.awaited.insert(leader, (nonce, slot, leaving));
+    }
+
+    /// There may be a proposer that has heard nothing yet.
+    pub(super) const fn on_peers(&mut self) {
+        self.told = None;
+    }
+
+    /// What was told or asked in the last epoch does not count in this one.
+    pub(super) fn on_epoch(&mut self) {
+        self.awaited.clear();
+        (self.slot, self.told) = (Slot::ZERO, None);
+    }
+}
 
 impl Learner {
     /// The last slot with which this learner could restart, in a state that nobody doubts.
@@ -16,7 +89,7 @@ impl Learner {
     /// Tells the leaders that asked for it that a slot is on disk.
     pub(super) fn report_stored(&mut self, out: &mut Vec<Effect>) {
         let (learner, durable) = (self.config.me, self.safe_slot());
-        self.awaited.retain(|&proposer, &mut (nonce, slot, ref leaving)| {
+        self.reports.awaited.retain(|&proposer, &mut (nonce, slot, ref leaving)| {
             let is_stored = slot <= durable && !leaving.iter().any(|it| self.mending.needs(*it));
             if is_stored {
                 let stored = ToProposer::Stored { learner, nonce };
@@ -73,17 +146,17 @@ impl Learner {
         }
         // Repeat the report sometimes, even without progress. An acceptor whose journal has grown
         // may then be able to trim it.
-        self.reports_until_repeat = self.reports_until_repeat.saturating_sub(1);
-        let is_due = self.safe_slot() != self.reported || self.reports_until_repeat == 0;
+        self.reports.until_repeat = self.reports.until_repeat.saturating_sub(1);
+        let is_due = self.safe_slot() != self.reports.slot || self.reports.until_repeat == 0;
         if is_due {
-            self.reported = self.safe_slot();
-            self.reports_until_repeat = REPORTS_A_REPEAT;
+            self.reports.slot = self.safe_slot();
+            self.reports.until_repeat = REPORTS_A_REPEAT;
             for acceptor in self.acceptors() {
                 out.push(Effect::Send(Outbound::Acceptor(acceptor, self.durable_report())));
             }
         }
         let news = (self.delivered_slot(), self.leader);
-        if self.told.replace(news) == Some(news) && !is_due {
+        if self.reports.told.replace(news) == Some(news) && !is_due {
             return;
         }
         for &proposer in &self.proposers {

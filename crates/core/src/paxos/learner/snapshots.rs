@@ -182,7 +182,7 @@ impl Learner {
         if planted(Bug::ReportReceived) {
             self.durable = slot;
         }
-        self.checkpoints.clear();
+        self.hashes.forget_own();
         self.votes.forget_through(slot);
         self.catch_up.on_progress(now);
         self.reads.release(slot, index, out);
