@@ -294,6 +294,7 @@ impl ProposerHost {
             proposer.step(now, input, &mut effects);
         }
         proposer.flush(now, &mut effects);
+        proposer.check_invariants();
         let output = effects.into_iter().map(|effect| match effect {
             proposer::Effect::Send(outbound) => Output::Send(self.epoch, outbound),
             proposer::Effect::Event(event) => Output::Event(event),

@@ -69,6 +69,12 @@ pub(super) struct Share {
     is_of_smallest: bool,
 }
 
+impl Share {
+    pub(super) const fn bytes(self) -> usize {
+        self.bytes
+    }
+}
+
 impl Default for Window {
     fn default() -> Self {
         let (progress_at, latency, measured) = Default::default();

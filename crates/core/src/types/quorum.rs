@@ -132,6 +132,11 @@ impl Tally {
         self.0 & (1_u128 << acceptor.node().get()) != 0
     }
 
+    /// How many acceptors have answered, also those that do not count.
+    pub(crate) fn answers(self) -> usize {
+        self.0.count_ones().try_into().unwrap_or(usize::MAX)
+    }
+
     fn count(self, quorum: &Quorum) -> usize {
         quorum.acceptors.iter().filter(|&&acceptor| self.contains(acceptor)).count()
     }

@@ -299,6 +299,10 @@ impl LearnerHost {
 
     fn end_turn(&mut self, now: Instant, mut effects: Vec<learner::Effect>) -> Vec<Output> {
         self.learner.flush(now, &mut effects);
+        // A learner that cannot read a slot stops in the middle of its round.
+        if !effects.iter().any(|it| matches!(it, learner::Effect::Unreadable(_))) {
+            self.learner.check_invariants();
+        }
         let (mut out, mut ready) = (Vec::new(), Vec::new());
         let mut has_delivered = false;
         for effect in effects {

@@ -20,6 +20,7 @@ mod entries;
 mod hashes;
 mod history;
 mod holds;
+mod invariants;
 mod long;
 mod offers;
 mod read_queue;
@@ -516,16 +517,6 @@ impl Learner {
             reads_waiting: self.reads.waiting(),
             format: self.format(),
         }
-    }
-
-    /// What holds after each round of inputs, whatever other nodes have sent.
-    fn assert_invariants(&self) {
-        let delivered = self.delivered_slot();
-        assert!(self.membership.is_none() || self.log.is_some(), "a learner in an epoch has a log");
-        assert!(self.membership.is_none() || self.restored.is_none(), "an epoch ends a restore");
-        assert!(self.durable <= delivered, "only delivered slots are on disk");
-        assert!(self.reports.slot() <= self.durable, "only durable slots are reported");
-        assert!(self.deleted.0 <= delivered, "only delivered slots are deleted");
     }
 
     /// Applies new settings. Waits that would now be too long are shortened.

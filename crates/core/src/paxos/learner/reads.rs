@@ -120,6 +120,13 @@ impl Reads {
             - usize::from(self.caught_up_at.is_none())
     }
 
+    pub(super) fn check_invariants(&self, delivered: Slot) {
+        assert!(self.rounds.len() <= ROUNDS_MAX, "the rounds of reads are bounded");
+        assert!(self.rounds.iter().is_sorted_by_key(|it| it.nonce), "the oldest round is first");
+        let first = self.until_delivered.keys().next();
+        assert!(first.is_none_or(|it| *it > delivered), "no read waits for a delivered slot");
+    }
+
     /// Repeats the question no later than at `resend_at`.
     pub(super) fn shorten_waits(&mut self, resend_at: Instant) {
         for round in &mut self.rounds {

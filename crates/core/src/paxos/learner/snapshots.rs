@@ -46,6 +46,12 @@ pub(super) struct Arriving {
     parts: Vec<u8>,
 }
 
+impl Arriving {
+    pub(super) fn is_after(&self, slot: Slot) -> bool {
+        self.slot > slot
+    }
+}
+
 /// A snapshot of which all parts have arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Arrived {

@@ -102,6 +102,13 @@ impl Votes {
         }
     }
 
+    pub(super) fn check_invariants(&self, delivered: Slot) {
+        let first = self.slots.keys().next();
+        assert!(first.is_none_or(|it| *it > delivered), "a learner counts only open slots");
+        let batches = self.slots.values().flat_map(BTreeMap::values).flat_map(|it| &it.batch);
+        assert_eq!(batches.map(Batch::len).sum::<usize>(), self.bytes, "each kept value counts");
+    }
+
     /// Adds the size of a new value. If there is not enough room, drops the highest slots, because
     /// they are delivered last.
     fn add_bytes(&mut self, bytes: usize) {

@@ -70,6 +70,8 @@ pub(super) struct Leading {
     /// The last slot that a learner has delivered.
     delivered: Slot,
     acceptors: BTreeSet<AcceptorId>,
+    /// Those that have promised its ballot in phase 1.
+    promised: Tally,
     spares: Spares,
     heard: BTreeMap<AcceptorId, Instant>,
     pressure: BTreeMap<AcceptorId, JournalPressure>,
@@ -109,11 +111,27 @@ impl Leading {
             // A quorum has just answered in phase 1. The other acceptors get one timeout too.
             heard: acceptors.iter().map(|&acceptor| (acceptor, now)).collect(),
             acceptors,
+            promised: *promised,
             spares: Spares::new(quorum, promised, |acceptor| near.contains(&acceptor.node())),
             pressure: BTreeMap::new(),
             heartbeat_at: now,
             draining_until: None,
         }
+    }
+
+    pub(super) fn check_invariants(&self, quorum: &Quorum) {
+        assert!(quorum.is_phase1(&self.promised), "a quorum has promised a leader's ballot");
+        let is_used = |slot: &Slot| *slot < self.next_slot;
+        assert!(self.open.keys().next_back().is_none_or(is_used), "the next slot is not open");
+        for (slot, proposal) in &self.in_flight {
+            assert!(is_used(slot) && !self.open.contains_key(slot), "a slot is proposed once");
+            assert_eq!(proposal.votes.answers(), proposal.voters, "each vote counts once");
+            assert!(!quorum.is_phase2(&proposal.votes), "a chosen slot is not in flight");
+            let is_seal = self.is_sealed && proposal.batch.sealed().is_some();
+            assert!(!is_seal || slot.next() == self.next_slot, "nothing follows a seal");
+        }
+        let bytes: usize = self.in_flight.values().map(|it| it.share.bytes()).sum();
+        assert_eq!(bytes, self.window.bytes(), "the window has the slots in flight");
     }
 
     pub(super) fn deadline(&self, delays: Delays) -> Instant {

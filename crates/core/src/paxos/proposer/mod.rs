@@ -16,6 +16,7 @@ mod election;
 mod file;
 mod format;
 mod formation;
+mod invariants;
 mod prepare;
 mod queue;
 mod quota;

@@ -52,6 +52,11 @@ impl Queue {
         Self { urgent, writes, is_write_due: false, ids, commands_max, bytes_max }
     }
 
+    pub(super) fn check_invariants(&self) {
+        assert!(self.ids.len() <= self.len(), "a queue knows only the ids of its commands");
+        assert!(!self.is_empty() || self.bytes() == 0, "an empty queue has no bytes");
+    }
+
     /// Changes the limits. Commands that are already in the queue stay.
     pub(super) fn set_bounds(&mut self, commands_max: usize, bytes_max: usize) {
         self.commands_max = commands_max;
