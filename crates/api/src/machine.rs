@@ -2,7 +2,7 @@
 //! [`Entrance`] describes. The client listens, because it reads no disk and starts at once.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::body::Incoming;
@@ -10,6 +10,7 @@ use hyper::http::uri::PathAndQuery;
 use hyper::{Method, Request, Response, Uri};
 use paxosd_config::Entrance;
 use paxosd_core::types::Role;
+use paxosd_core::types::locks::RwLock;
 use paxosd_http::{Body, OfCluster, Problem, Service, Tls};
 use paxosd_node::Shared;
 use tracing::{Instrument as _, Span};
@@ -40,14 +41,14 @@ impl std::fmt::Debug for OtherRoles {
 
 impl OtherRoles {
     pub(super) fn add(&self, name: &str, node: NodeServices) {
-        let mut nodes = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut nodes = self.0.write();
         nodes.insert(name.to_owned(), Arc::new(node));
     }
 
     /// The node with `role` on the machine of `client`, if it serves.
     fn beside(&self, client: &Shared, role: Role) -> Option<Arc<NodeServices>> {
         let name = client.config().machine_of(&client.me.name)?.node_name(role);
-        self.0.read().unwrap_or_else(PoisonError::into_inner).get(&name).cloned()
+        self.0.read().get(&name).cloned()
     }
 
     /// The learner or the proposer beside `client`, if it serves this call to callers.

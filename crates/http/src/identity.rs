@@ -13,7 +13,7 @@
 //!
 //! A node also names its process in its calls, so that a [twin](link::Twins) is refused.
 
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hyper::body::Incoming;
@@ -21,6 +21,7 @@ use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use hyper::{Request, Response, StatusCode};
 use paxosd_core::paxos::state_machine::Outcome;
 use paxosd_core::types::EpochDigest;
+use paxosd_core::types::locks::{Mutex, RwLock};
 
 use super::body::Body;
 use super::link::{self, Twins};
@@ -125,18 +126,18 @@ impl ClusterId {
             known.as_ref().is_some_and(|(known, _)| *known == epoch)
         };
         // Said with every heartbeat of a leader, and news once.
-        if is_known(&self.epoch.read().unwrap_or_else(PoisonError::into_inner)) {
+        if is_known(&self.epoch.read()) {
             return;
         }
         let text = HeaderValue::try_from(epoch.to_string()).expect("hex digits fit a header");
-        *self.epoch.write().unwrap_or_else(PoisonError::into_inner) = Some((epoch, text));
+        *self.epoch.write() = Some((epoch, text));
     }
 
     /// The digest of the cluster's first epoch, once it is known.
     #[doc(hidden)]
     #[must_use]
     pub fn founded(&self) -> Option<EpochDigest> {
-        self.epoch.read().unwrap_or_else(PoisonError::into_inner).as_ref().map(|it| it.0)
+        self.epoch.read().as_ref().map(|it| it.0)
     }
 
     /// The same cluster for a port that other nodes do not call.
@@ -150,13 +151,13 @@ impl ClusterId {
     /// Without TLS, whoever reaches the node can cause that. So only its health depends on it.
     #[doc(hidden)]
     pub fn is_wanted_by_namesake(&self, time: Duration) -> bool {
-        let called_at = self.namesake_called_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let called_at = self.namesake_called_at.lock();
         called_at.is_some_and(|at| at.elapsed() < time)
     }
 
     /// The epoch as it is sent.
     fn epoch(&self) -> Option<HeaderValue> {
-        let epoch = self.epoch.read().unwrap_or_else(PoisonError::into_inner);
+        let epoch = self.epoch.read();
         epoch.as_ref().map(|(_, text)| text.clone())
     }
 
@@ -281,8 +282,7 @@ impl<S: Service> Service for OfCluster<S> {
                 let secured = request.extensions().get::<Secured>();
                 let has_certificate = secured.is_some_and(|it| it.certificate.is_some());
                 if other.epoch().is_some() && (has_certificate || self.tls().now().is_none()) {
-                    let called_at = self.cluster.namesake_called_at.lock();
-                    *called_at.unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+                    *self.cluster.namesake_called_at.lock() = Some(Instant::now());
                 }
                 misdirected(&other).into_response()
             }

@@ -6,11 +6,12 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 use std::time::{Duration, Instant};
 
 use dns_lookup::{AddrInfoHints, LookupErrorKind, SockType, getaddrinfo};
 use futures_util::future::select_ok;
+use paxosd_core::types::locks::Mutex;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -134,7 +135,7 @@ impl Resolver {
     }
 
     fn names(&self) -> MutexGuard<'_, BTreeMap<String, watch::Sender<Name>>> {
-        self.names.lock().unwrap_or_else(PoisonError::into_inner)
+        self.names.lock()
     }
 }
 

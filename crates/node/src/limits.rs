@@ -1,8 +1,9 @@
 //! How much callers use of the limits that they share.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
+use paxosd_core::types::locks::Mutex;
 use paxosd_http::ConnectionSlots;
 use paxosd_http::budget::Budgets;
 use paxosd_survey::limits::{Limited, Used};
@@ -25,13 +26,13 @@ impl Ports {
     pub fn add(&self, number: u16, slots: ConnectionSlots) -> Arc<AtomicUsize> {
         let connections_max = Arc::<AtomicUsize>::default();
         let port = OpenPort { number, slots, connections_max: connections_max.clone() };
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).push(port);
+        self.0.lock().push(port);
         connections_max
     }
 
     /// The use of each port.
     pub fn used(&self) -> Vec<Used> {
-        let ports = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let ports = self.0.lock();
         let used = |port: &OpenPort| Used {
             what: Limited::Connections { port: port.number },
             taken: port.slots.busy(),

@@ -4,10 +4,11 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use paxosd_config::Config;
 use paxosd_core::types::NodeId;
+use paxosd_core::types::locks::Mutex;
 use paxosd_http::access::is_name;
 
 use super::peers::Directory;
@@ -25,7 +26,7 @@ impl KnownNames {
         &self,
         names: impl Iterator<Item = (NodeId, &'n str)>,
     ) -> BTreeMap<NodeId, String> {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         for (node, name) in names.filter(|(_, name)| is_name(name)) {
             known.retain(|_, its| its != name);
             known.insert(node, name.to_owned());
@@ -38,7 +39,7 @@ impl KnownNames {
         if let Some(node) = config.node(node) {
             return node.name.clone();
         }
-        let known = self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&node).cloned();
+        let known = self.0.lock().get(&node).cloned();
         let name = known.or_else(|| config.usual_name(node));
         let name = name.or_else(|| own_host(config, directory, node));
         name.filter(|name| config.named(name).is_none()).unwrap_or_else(|| {

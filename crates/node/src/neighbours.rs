@@ -2,12 +2,13 @@
 //! a value is not copied.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock};
 
 use paxosd_config::{Config, NodeConfig};
 use paxosd_core::paxos::message::{
     Accepted, Envelope, Message, ToAcceptor, ToGateway, ToLearner, ToProposer, ToRelay,
 };
+use paxosd_core::types::locks::{Mutex, RwLock};
 use paxosd_core::types::{LearnerId, NodeId};
 use paxosd_http::link::{LinkEvent, Trunks};
 use paxosd_http::{ClusterId, SharedPool};
@@ -87,7 +88,7 @@ impl Neighbours {
             let life = SharedLife::of(roster.borrow().as_ref());
             (roster, life)
         };
-        let mut machines = self.machines.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut machines = self.machines.lock();
         machines.entry(machine.number()).or_insert_with(load).clone()
     }
 
@@ -112,7 +113,7 @@ impl Neighbours {
     /// Whether `node` takes messages.
     #[must_use]
     pub fn is_up(&self, node: NodeId) -> bool {
-        self.started.read().unwrap_or_else(PoisonError::into_inner).contains_key(&node)
+        self.started.read().contains_key(&node)
     }
 
     /// The learner of this process that started first. Gateways beside it read long answers from
@@ -149,7 +150,7 @@ impl Neighbours {
     ) {
         let me = Neighbour { inboxes, events };
         let others = {
-            let mut started = self.started.write().unwrap_or_else(PoisonError::into_inner);
+            let mut started = self.started.write();
             let others = started.clone();
             started.insert(node, me.clone());
             others
@@ -167,7 +168,7 @@ impl Neighbours {
     /// dropped, as on a link whose queue is full. Returns how many messages were dropped.
     #[must_use]
     pub fn send(&self, node: NodeId, messages: Vec<Envelope>) -> usize {
-        let started = self.started.read().unwrap_or_else(PoisonError::into_inner);
+        let started = self.started.read();
         let Some(neighbour) = started.get(&node) else { return messages.len() };
         let inboxes = neighbour.inboxes.clone();
         // An acceptor may answer at once, which leads here again.

@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use paxosd_config::{Config, NodeConfig};
 use paxosd_core::paxos::message::{Outbound, ToGateway, ToProposer};
 use paxosd_core::reads::KnownTerms;
+use paxosd_core::types::locks::Mutex;
 use paxosd_core::types::{Ballot, Epoch, EpochId, Instant, LearnerId, NodeId};
 use paxosd_http::link::Links;
 use paxosd_http::{Address, ClusterId, HttpClient};
@@ -342,14 +343,14 @@ impl Shared {
     /// 64 random bits.
     #[must_use]
     pub fn random_u64(&self) -> u64 {
-        self.rng.lock().unwrap_or_else(PoisonError::into_inner).next_u64()
+        self.rng.lock().next_u64()
     }
 
     /// A seed for another generator.
     #[must_use]
     pub fn random_seed(&self) -> [u8; 32] {
         let mut seed = [0; 32];
-        self.rng.lock().unwrap_or_else(PoisonError::into_inner).fill_bytes(&mut seed);
+        self.rng.lock().fill_bytes(&mut seed);
         seed
     }
 

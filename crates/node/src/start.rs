@@ -1,11 +1,12 @@
 //! Starts and stops one node, without its ports: its roles, gossip and links.
 
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::Context as _;
 use paxosd_config::{Config, MachineConfig, NodeConfig};
 use paxosd_core::paxos::codec::frame;
+use paxosd_core::types::locks::Mutex;
 use paxosd_core::types::{FormatVersion, Incarnation};
 use paxosd_http::link::{
     Identity, InboundConfig, InboundLinks, LinkEvent, Links, LinksConfig, Listed, NodeNames,

@@ -4,10 +4,10 @@ use std::io::{self, Read};
 use std::num::NonZero;
 use std::panic::resume_unwind;
 use std::sync::mpsc::{self, Receiver, SyncSender};
-use std::sync::{Mutex, PoisonError};
 use std::thread;
 
 use paxosd_core::paxos::log_file::{Field, Unreadable};
+use paxosd_core::types::locks::Mutex;
 
 use super::checkpoint::READ_BYTES;
 
@@ -43,7 +43,7 @@ pub(super) fn read_ahead(
         }
         io::Result::Ok(taken.is_ok())
     })?;
-    let mut source = source.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let mut source = source.into_inner();
     while source.read(&mut Vec::new(), READ_BYTES)? > 0 {}
     Ok((source.sum, is_taken))
 }
@@ -52,7 +52,7 @@ pub(super) fn read_ahead(
 fn decode(source: &Mutex<Source<impl Read>>, to_taker: &SyncSender<Coming>) -> io::Result<()> {
     loop {
         let (reply, coming) = mpsc::sync_channel(1);
-        let mut source = source.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut source = source.lock();
         let bytes = source.next_field()?;
         // The lock keeps the order.
         if bytes.is_empty() || to_taker.send(coming).is_err() {

@@ -6,9 +6,10 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 
 use paxosd_core::paxos::log_file::{Checkpoint, LogFile};
+use paxosd_core::types::locks::Mutex;
 use paxosd_core::types::{Role, StorageId};
 use rustix::fs::{FlockOperation, flock};
 use rustix::system::uname;
@@ -102,7 +103,7 @@ impl Directory {
 
     /// Keeps other threads from repairing the identity file, so that the storage id can change.
     pub(super) fn lock_storage_id(&self) -> MutexGuard<'_, StorageId> {
-        self.repaired_as.lock().unwrap_or_else(PoisonError::into_inner)
+        self.repaired_as.lock()
     }
 
     /// What checks the identity file on another thread, and writes it again if it is not sound. It
@@ -112,7 +113,7 @@ impl Directory {
         let (path, identity, storage) =
             (self.path.clone(), self.identity.clone(), self.repaired_as.clone());
         move || {
-            let storage = storage.lock().unwrap_or_else(PoisonError::into_inner);
+            let storage = storage.lock();
             match read_identity(&path, &identity) {
                 Err(error)
                     if error.is_damage() || matches!(error, DiskError::Unidentified { .. }) =>

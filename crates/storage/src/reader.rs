@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io;
 use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 
 use bytes::Bytes;
 use paxosd_core::paxos::journal::{
@@ -13,6 +13,7 @@ use paxosd_core::paxos::journal::{
 };
 use paxosd_core::paxos::log_file::{LogReader, Volume};
 use paxosd_core::paxos::scrub::FileId;
+use paxosd_core::types::locks::Mutex;
 use rustix::buffer::spare_capacity;
 use rustix::fs::{Advice, fadvise};
 use rustix::io::{pread, retry_on_intr};
@@ -87,7 +88,7 @@ impl Reader {
     /// The log has these volumes now.
     #[doc(hidden)]
     pub fn expect_volumes(&self, volumes: Arc<[Volume]>) {
-        *self.volumes.lock().unwrap_or_else(PoisonError::into_inner) = volumes;
+        *self.volumes.lock() = volumes;
     }
 
     /// Waits until reads have failed, and returns in which files. Cancel-safe.
@@ -148,7 +149,7 @@ impl Reader {
 
     fn lock_files(&self) -> MutexGuard<'_, BTreeMap<Generation, Arc<Open>>> {
         // The map stays usable even if another thread panicked.
-        self.files.lock().unwrap_or_else(PoisonError::into_inner)
+        self.files.lock()
     }
 }
 
@@ -166,7 +167,7 @@ impl LogReader for Reader {
     }
 
     fn volume_bytes(&self, number: u64) -> Option<u64> {
-        let volumes = self.volumes.lock().unwrap_or_else(PoisonError::into_inner);
+        let volumes = self.volumes.lock();
         volumes.iter().find(|volume| volume.number == number).map(|volume| volume.bytes)
     }
 

@@ -2,9 +2,9 @@
 
 use std::collections::VecDeque;
 use std::ops::Range;
-use std::sync::{Mutex, PoisonError};
 
 use bytes::{Bytes, BytesMut};
+use paxosd_core::types::locks::Mutex;
 use tokio::sync::watch;
 
 /// How many events are kept for new and slow readers.
@@ -64,7 +64,7 @@ impl Feed {
             (event.id, event.slot, start..text.len())
         });
         let index = index.collect();
-        let mut log = self.log.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut log = self.log.lock();
         log.batches.push_back(Batch { text: text.into(), events: index });
         log.events += events.len();
         while log.events > EVENTS_MAX
@@ -84,7 +84,7 @@ impl Feed {
     /// The text of all events after the id `seen`. If the reader has missed events, the rest of
     /// their slots is left out, because a slot must be complete.
     pub(super) fn after(&self, seen: u64) -> Vec<Bytes> {
-        let log = self.log.lock().unwrap_or_else(PoisonError::into_inner);
+        let log = self.log.lock();
         let whole_from = if seen < log.dropped_id { log.dropped_slot + 1 } else { 0 };
         let is_wanted = |(id, slot, _): &&(u64, Option<u64>, Range<usize>)| {
             *id > seen && slot.is_none_or(|slot| slot >= whole_from)

@@ -1,10 +1,11 @@
 //! Shares one survey per second, and one stream of events, among all callers of `/cluster`.
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::{Response, StatusCode};
+use paxosd_core::types::locks::Mutex;
 use paxosd_http::body::{BodySender, json_bytes, with_ok};
 use paxosd_http::{Body, HttpClient, sse};
 use tokio::sync::watch;
@@ -150,7 +151,7 @@ impl<S: Source> Live<S> {
 
     /// Returns the running stream, or starts one.
     fn stream(self: &Arc<Self>) -> Arc<Stream> {
-        let mut running = self.stream.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut running = self.stream.lock();
         if let Some(stream) = running.upgrade() {
             return stream;
         }
@@ -175,7 +176,7 @@ impl<S: Source> Live<S> {
             let begun = Instant::now();
             {
                 // While this is locked, no reader can join.
-                let mut running = self.stream.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut running = self.stream.lock();
                 // This task has one reference, and each reader has one.
                 if Arc::strong_count(stream) > 1 {
                     last_read = begun;

@@ -1,13 +1,14 @@
 //! Serves `GET /cluster` and `GET /cluster/events`: the whole cluster, as this node sees it.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::body::Incoming;
 use hyper::{Request, Response};
 use paxosd_config::{Config, MachineConfig, NodeConfig};
 use paxosd_core::gossip::{NodeStatus, State, View};
+use paxosd_core::types::locks::Mutex;
 use paxosd_core::types::{Instant, NodeId};
 use paxosd_http::{Address, Body, Query, sse};
 use paxosd_node::advertised::client_urls;
@@ -96,14 +97,14 @@ async fn remember(shared: &Shared, gossip: &GossipHandle, past: &Mutex<Past>) {
                 if leader.borrow().is_some_and(|it| it.is_continued) {
                     continue;
                 }
-                let mut past = past.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut past = past.lock();
                 note(&mut past.leader_changes, shared.clock.now());
             }
             () = sleep(POLL_INTERVAL) => {
                 let Some(view) = gossip.ask(Call::View).await else { return };
                 let heard = view.nodes.iter().filter(|node| node.age.is_some());
                 let lives = heard.map(|node| (node.member.id, node.incarnation));
-                past.lock().unwrap_or_else(PoisonError::into_inner).see(shared.clock.now(), lives);
+                past.lock().see(shared.clock.now(), lives);
             }
         }
     }
@@ -139,7 +140,7 @@ impl Source for Nodes {
                 |node: &NodeStatus| target(node, shared.name_of(node.member.id), config.scheme());
             plan.nodes.extend(others.map(named).map(|it| on_its_machine(it, &config, &shared.me)));
         }
-        let past = self.past.lock().unwrap_or_else(PoisonError::into_inner);
+        let past = self.past.lock();
         (plan.restarts, plan.leader_changes) = past.lately(shared.clock.now());
         plan
     }

@@ -14,7 +14,7 @@
 //!    A later call need not write if its node knows that this has happened.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -24,6 +24,7 @@ use paxosd_core::kv::{
     TxnAnswer, Watch, Window,
 };
 use paxosd_core::types::Revision;
+use paxosd_core::types::locks::Mutex;
 use paxosd_core::types::xxh3::xxh3_128;
 use paxosd_etcd::messages::{
     CampaignRequest, CampaignResponse, KeyValue, LeaderKey, LeaderRequest, LeaderResponse,
@@ -375,7 +376,7 @@ fn entry(key: &Bytes, lease: LeaseId, value: Option<Bytes>) -> Txn {
 }
 
 fn granted() -> MutexGuard<'static, BTreeMap<u128, Revision>> {
-    GRANTED.lock().unwrap_or_else(PoisonError::into_inner)
+    GRANTED.lock()
 }
 
 /// Reads the key of a queue that was created first.

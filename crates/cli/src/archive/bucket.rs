@@ -3,13 +3,14 @@
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use paxosd_config::Env;
 use paxosd_core::backup::archive::Bucket;
+use paxosd_core::types::locks::Mutex;
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 
@@ -105,7 +106,7 @@ impl Archive {
 
     /// The fetch of the object `name`, if that is the next expected one. Starts those after it.
     fn take_expected(&self, name: &str) -> Option<JoinHandle<io::Result<Bytes>>> {
-        let (mut ahead, mut bytes) = (self.ahead.lock().unwrap_or_else(PoisonError::into_inner), 0);
+        let (mut ahead, mut bytes) = (self.ahead.lock(), 0);
         ahead.front().filter(|next| next.name == name)?;
         for Expected { name, size, fetch } in ahead.iter_mut().take(AHEAD_MAX) {
             bytes = size.saturating_add(bytes);
@@ -166,7 +167,7 @@ impl Bucket for Archive {
     }
 
     fn fetch_ahead(&self, objects: Vec<(String, u64)>) {
-        let mut ahead = self.ahead.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ahead = self.ahead.lock();
         ahead.drain(..).filter_map(|it| it.fetch).for_each(|fetch| fetch.abort());
         ahead.extend(objects.into_iter().map(|(name, size)| Expected { name, size, fetch: None }));
     }

@@ -4,7 +4,6 @@
 use std::error::Error;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures_util::TryStreamExt as _;
@@ -16,6 +15,7 @@ use object_store::client::{
     ReqwestConnector,
 };
 use object_store::path::Path;
+use paxosd_core::types::locks::Mutex;
 use tokio::time::timeout;
 
 use crate::output::complain;
@@ -134,7 +134,7 @@ impl Transport {
     }
 
     fn warn(&self, why: &str) {
-        let mut warned_at = self.warned_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut warned_at = self.warned_at.lock();
         if warned_at.is_none_or(|at| at.elapsed() >= QUIET) {
             *warned_at = Some(Instant::now());
             complain(&format!("warning: a request to S3 has failed, and is repeated: {why}"));

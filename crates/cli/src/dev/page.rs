@@ -2,7 +2,7 @@
 //! serves it itself, so it works even if nodes are down.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use http_body_util::Full;
@@ -13,6 +13,7 @@ use paxosd_api::page;
 use paxosd_config::{Config, NodeConfig};
 use paxosd_core::paxos::state_machine::Outcome;
 use paxosd_core::types::Role;
+use paxosd_core::types::locks::Mutex;
 use paxosd_http::body::{JSON, check_json, json as json_answer, read_json};
 use paxosd_http::{
     Address, Body, BodyLimit, HttpClient, Needs, Problem, Query, Right, Router, ServerLimits,
@@ -61,7 +62,7 @@ impl Source for Nodes {
         let unix_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
         let mut plan = Plan::of(&self.config.borrow(), rfc3339(unix_ms));
         plan.controls = true;
-        let paused = self.paused.lock().unwrap_or_else(PoisonError::into_inner);
+        let paused = self.paused.lock();
         for target in &mut plan.nodes {
             target.is_paused = paused.contains(&target.name);
         }
@@ -228,7 +229,7 @@ impl PageServer {
         let key = request.headers().get(IDEMPOTENCY_KEY);
         let query = request.uri().query().map(|query| format!("?{query}")).unwrap_or_default();
         let after = Duration::from_millis(self.config.client.timeout_ms) + SEND_MARGIN;
-        let paused = self.paused.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let paused = self.paused.lock().clone();
         let answers = |node: &&NodeConfig| !paused.contains(&node.name);
         for node in self.config.with_role(Role::Client).filter(answers) {
             let mut request = Request::new(Full::new(body.clone()));

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -364,7 +363,7 @@ impl Supervisor {
     }
 
     fn set_paused(&self, name: &str, is_paused: bool) {
-        let mut paused = self.paused.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut paused = self.paused.lock();
         for node in process::find(&self.processes, name).into_iter().flat_map(|it| &it.nodes) {
             if is_paused {
                 paused.insert(node.name.clone());

@@ -8,6 +8,8 @@ mod epoch;
 mod format;
 mod listing;
 #[doc(hidden)]
+pub mod locks;
+#[doc(hidden)]
 pub mod machines;
 mod node;
 mod planted;

@@ -16,9 +16,10 @@ mod users;
 mod website;
 
 use std::fmt;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
+use paxosd_core::types::locks::RwLock;
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 use subtle::{Choice, ConstantTimeEq as _};
@@ -251,12 +252,12 @@ impl Bearer {
     /// Shows the first of `keys` from now on, or nothing.
     pub fn set(&self, keys: Option<&NodeKeys>) {
         let header = keys.map(|keys| keys.shown.clone());
-        *self.header.write().unwrap_or_else(PoisonError::into_inner) = header;
+        *self.header.write() = header;
     }
 
     /// Adds the header to a call.
     pub fn write(&self, headers: &mut HeaderMap) {
-        if let Some(header) = &*self.header.read().unwrap_or_else(PoisonError::into_inner) {
+        if let Some(header) = &*self.header.read() {
             headers.insert(AUTHORIZATION, header.clone());
         }
         if self.checks_users {

@@ -1,10 +1,11 @@
 //! A node's copy of the table of users, in the form that the guard needs.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, MutexGuard, OnceLock};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use paxosd_core::kv::users::{Credential, Fetched, KnownLogins, Replica, Table, User};
+use paxosd_core::types::locks::Mutex;
 use tokio::sync::Notify;
 
 use super::tokens::{Account, UserRights};
@@ -75,7 +76,7 @@ impl Users {
 
     #[doc(hidden)]
     pub fn logins(&self) -> MutexGuard<'_, KnownLogins> {
-        self.logins.lock().unwrap_or_else(PoisonError::into_inner)
+        self.logins.lock()
     }
 
     /// The generation of the user that has got `token` for its password, unless it has expired.

@@ -3,12 +3,13 @@
 //! `http_body_util` has one too, but it can lose the last frame when the writer runs on another
 //! thread: it looks for a frame, and then separately for the end.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use hyper::HeaderMap;
 use hyper::body::Frame;
+use paxosd_core::types::locks::Mutex;
 use tokio::sync::mpsc;
 
 use super::BodyError;
@@ -83,7 +84,7 @@ impl BodySender {
 
     /// Ends the body with `error`, after the frames that wait.
     pub fn abort(self, error: BodyError) {
-        *self.error.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
+        *self.error.lock() = Some(error);
     }
 }
 
@@ -95,7 +96,7 @@ impl BodyReceiver {
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         Poll::Ready(match ready!(self.frames.poll_recv(cx)) {
             Some(frame) => Some(Ok(frame)),
-            None => self.error.lock().unwrap_or_else(PoisonError::into_inner).take().map(Err),
+            None => self.error.lock().take().map(Err),
         })
     }
 }

@@ -1,12 +1,13 @@
 //! Lets somebody else than its writer end a streamed body.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use hyper::HeaderMap;
 use hyper::body::{Body as _, Frame};
+use paxosd_core::types::locks::Mutex;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{Body, BodyError, Kind};
@@ -53,7 +54,7 @@ impl Body {
 impl Interrupter {
     /// Ends the body with these trailers, or aborts it. Frames that wait are not sent.
     pub fn end(self, last: Result<HeaderMap, BodyError>) {
-        let before = std::mem::replace(&mut *lock(&self.0), State::Ended(Some(last)));
+        let before = std::mem::replace(&mut *self.0.lock(), State::Ended(Some(last)));
         if let State::Running(_, reader) = before {
             reader.wake();
         }
@@ -65,7 +66,7 @@ impl Interruptible {
         &self,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
-        match &mut *lock(&self.state) {
+        match &mut *self.state.lock() {
             State::Running(body, reader) => {
                 reader.clone_from(cx.waker());
                 Pin::new(body).poll_frame(cx)
@@ -78,12 +79,8 @@ impl Interruptible {
 impl Drop for Interruptible {
     /// The writer must not wait until the interrupter is dropped too.
     fn drop(&mut self) {
-        *lock(&self.state) = State::Ended(None);
+        *self.state.lock() = State::Ended(None);
     }
-}
-
-fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 
 use bytes::Bytes;
+use paxosd_core::types::locks::Mutex;
 use tokio::sync::oneshot;
 
 /// Limits the bytes that many callers or messages hold together. An unused budget grants a permit
@@ -182,7 +183,7 @@ impl MemoryBudget {
 
     fn lock(&self) -> MutexGuard<'_, Queue> {
         // No change of the queue can panic halfway.
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queue.lock()
     }
 }
 

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use paxosd_core::types::locks::Mutex;
 use tokio::time::Instant;
 
 /// The local and the remote address of a connection.
@@ -22,12 +22,12 @@ pub(super) struct Checked(Mutex<BTreeMap<Connection, Instant>>);
 
 impl Checked {
     pub(super) fn holds(&self, connection: Connection) -> bool {
-        let checked = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let checked = self.0.lock();
         checked.get(&connection).is_some_and(|at| at.elapsed() < CHECKED_FOR)
     }
 
     pub(super) fn add(&self, connection: Connection) {
-        let mut checked = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut checked = self.0.lock();
         checked.retain(|_, at| at.elapsed() < CHECKED_FOR);
         checked.insert(connection, Instant::now());
     }

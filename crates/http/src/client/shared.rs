@@ -1,11 +1,12 @@
 //! Lets the nodes of a process make their short calls over a few shared connections.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::StatusCode;
+use paxosd_core::types::locks::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
@@ -54,7 +55,7 @@ impl SharedPool {
     }
 
     fn with_line<T>(&self, address: &Address, work: impl FnOnce(&mut Line) -> T) -> T {
-        let mut lines = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lines = self.0.lock();
         lines.retain(|_, line| line.owner.is_some() || Arc::strong_count(&line.turns) > 1);
         let new = || Line { turns: Arc::new(Semaphore::new(CALLS_MAX)), owner: None };
         work(lines.entry(address.clone()).or_insert_with(new))

@@ -9,7 +9,7 @@ mod unread;
 use std::collections::HashSet;
 use std::convert::Infallible;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
 use hyper::body::{Body as _, Incoming};
@@ -19,6 +19,7 @@ use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper::{Method, Request};
 use hyper_util::rt::TokioTimer;
+use paxosd_core::types::locks::Mutex;
 use tokio::task;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -197,7 +198,7 @@ impl Http2 {
                 }
                 () = sleep(CHECK) => {
                     let stalled = unread.stalled(limits.stall_timeout);
-                    let mut running = lock(&running);
+                    let mut running = running.lock();
                     running.forget_ended();
                     running.cancel(&stalled);
                 }
@@ -270,7 +271,7 @@ where
     fn execute(&self, request: F) {
         let Some(running) = self.running.upgrade() else { return };
         let request = WINDOW.scope(self.window, request);
-        lock(&running).spawn(self.tracker.track_future(request).in_current_span());
+        running.lock().spawn(self.tracker.track_future(request).in_current_span());
     }
 }
 
@@ -306,8 +307,4 @@ impl Running {
             task.abort();
         }
     }
-}
-
-fn lock(running: &Mutex<Running>) -> MutexGuard<'_, Running> {
-    running.lock().unwrap_or_else(PoisonError::into_inner)
 }

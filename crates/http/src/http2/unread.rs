@@ -1,12 +1,13 @@
 //! Hands answers to an HTTP/2 connection in parts, and finds those that their callers do not read.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use hyper::body::{Body as HttpBody, Frame, SizeHint};
+use paxosd_core::types::locks::Mutex;
 use slab::Slab;
 use tokio::task;
 
@@ -42,7 +43,7 @@ impl Unread {
     }
 
     fn parts(&self) -> MutexGuard<'_, Slab<Part>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

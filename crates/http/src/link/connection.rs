@@ -3,9 +3,10 @@
 use std::collections::VecDeque;
 use std::io;
 use std::net::Shutdown;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use paxosd_core::types::locks::Mutex;
 use paxosd_core::types::{FormatVersion, NodeId};
 use socket2::SockRef;
 use tokio::sync::Notify;
@@ -85,7 +86,7 @@ impl Connection {
 
     fn lock(&self) -> MutexGuard<'_, Waiting> {
         // A panic while the lock is held ends the process.
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.lock()
     }
 
     /// Whether no more frames are taken.

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::{Bytes, BytesMut};
 use hyper::body::Incoming;
@@ -13,6 +13,7 @@ use hyper::upgrade::OnUpgrade;
 use hyper::{Request, Response, StatusCode, Version};
 use paxosd_core::paxos::codec::frame::Parts;
 use paxosd_core::types::NodeId;
+use paxosd_core::types::locks::Mutex;
 use tokio::io::AsyncReadExt;
 use tokio::sync::mpsc;
 use tokio_util::codec::Decoder;
@@ -404,8 +405,7 @@ impl<D: Deliver> InboundLinks<D> {
             replaced: CancellationToken::new(),
             ended: CancellationToken::new(),
         };
-        let older =
-            self.current.lock().unwrap_or_else(PoisonError::into_inner).insert(node, claim.clone());
+        let older = self.current.lock().insert(node, claim.clone());
         if let Some(older) = older {
             older.replaced.cancel();
             older.ended.cancelled().await;
@@ -414,7 +414,7 @@ impl<D: Deliver> InboundLinks<D> {
     }
 
     fn release(&self, node: NodeId, claim: &Claim) {
-        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.current.lock();
         if current.get(&node).is_some_and(|newest| newest.link == claim.link) {
             current.remove(&node);
         }

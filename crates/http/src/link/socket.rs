@@ -2,8 +2,8 @@
 //! waits.
 
 use std::io::{self, IoSlice, Read, Write};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use paxosd_core::types::locks::Mutex;
 use rustls::ClientConnection;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsStream;
@@ -74,7 +74,7 @@ impl LinkSocket {
             None if second.is_empty() => return self.tcp.try_write(first),
             None => return self.tcp.try_write_vectored(&parts),
         };
-        let mut tls = lock(tls);
+        let mut tls = tls.lock();
         self.push(&mut tls)?;
         let count =
             tls.writer().write_vectored(if second.is_empty() { &parts[..1] } else { &parts })?;
@@ -86,7 +86,7 @@ impl LinkSocket {
 
     /// Hands everything to the kernel, or returns `WouldBlock`.
     pub(super) fn try_flush(&self) -> io::Result<()> {
-        self.tls.as_ref().map_or(Ok(()), |tls| self.push(&mut lock(tls)))
+        self.tls.as_ref().map_or(Ok(()), |tls| self.push(&mut tls.lock()))
     }
 
     fn push(&self, tls: &mut ClientConnection) -> io::Result<()> {
@@ -98,20 +98,20 @@ impl LinkSocket {
 
     /// Whether encrypted bytes wait in memory.
     pub(super) fn has_unsent(&self) -> bool {
-        self.tls.as_ref().is_some_and(|tls| lock(tls).wants_write())
+        self.tls.as_ref().is_some_and(|tls| tls.lock().wants_write())
     }
 
     /// Tells the peer that no more will come.
     pub(super) fn say_end(&self) {
         if let Some(tls) = &self.tls {
-            lock(tls).send_close_notify();
+            tls.lock().send_close_notify();
         }
     }
 
     /// Reads what the peer has sent: the number of bytes, 0 at the end.
     pub(super) fn try_read(&self, buffer: &mut [u8]) -> io::Result<usize> {
         let Some(tls) = &self.tls else { return self.tcp.try_read(buffer) };
-        let mut tls = lock(tls);
+        let mut tls = tls.lock();
         loop {
             match tls.reader().read(buffer) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
@@ -123,9 +123,4 @@ impl LinkSocket {
             tls.process_new_packets().map_err(io::Error::other)?;
         }
     }
-}
-
-fn lock(tls: &Mutex<ClientConnection>) -> MutexGuard<'_, ClientConnection> {
-    // A panic while the lock is held ends the process.
-    tls.lock().unwrap_or_else(PoisonError::into_inner)
 }

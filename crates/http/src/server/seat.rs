@@ -6,14 +6,15 @@
 
 use std::fmt;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 
 use hyper::body::Incoming;
 use hyper::{Request, Response};
+use paxosd_core::types::locks::Mutex;
 
 use super::any_service::AnyService;
 use super::connection::too_many_connections;
-use super::slots::{Activity, ConnectionSlot, ConnectionSlots, lock};
+use super::slots::{Activity, ConnectionSlot, ConnectionSlots};
 use crate::{Body, Caller};
 
 tokio::task_local! {
@@ -91,7 +92,7 @@ impl Seat {
     }
 
     pub(crate) fn has_slot(&self) -> bool {
-        lock(&self.slot).is_some()
+        self.slot.lock().is_some()
     }
 
     /// Lets `service` answer a request of this connection.
@@ -108,7 +109,7 @@ impl Seat {
         if self.shared.is_none() {
             return self.has_slot();
         }
-        if !lock(&self.slot).as_ref().is_some_and(ConnectionSlot::is_counted) {
+        if !self.slot.lock().as_ref().is_some_and(ConnectionSlot::is_counted) {
             request.extensions_mut().insert(Claim(Arc::downgrade(self)));
         }
         true
@@ -121,7 +122,7 @@ impl Claim {
     pub fn refusal_of(&self, caller: Option<&Caller>) -> Option<Response<Body>> {
         let seat = self.0.upgrade()?;
         let holder = Holder::of(caller.unwrap_or(&Caller::Anybody), seat.from);
-        let (mut slot, most) = (lock(&seat.slot), seat.connections_max);
+        let (mut slot, most) = (seat.slot.lock(), seat.connections_max);
         if seat.is_above_limit && !slot.as_ref().is_some_and(ConnectionSlot::is_counted) {
             *slot = None;
             *slot = seat.shared.as_ref()?.take_reserved(most, &holder, seat.activity.clone());

@@ -6,12 +6,13 @@
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use hyper::body::{Body as HttpBody, Frame, SizeHint};
+use paxosd_core::types::locks::Mutex;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
@@ -102,7 +103,7 @@ impl ConnectionSlots {
         activity: Arc<Activity>,
         may: impl FnOnce(&Taken) -> bool,
     ) -> Option<ConnectionSlot> {
-        let mut taken = lock(&self.0);
+        let mut taken = self.0.lock();
         if !may(&taken) {
             return None;
         }
@@ -116,13 +117,13 @@ impl ConnectionSlots {
     /// How many connections have an open request. The others give way to new callers.
     #[must_use]
     pub fn busy(&self) -> usize {
-        lock(&self.0).activities.values().filter(|activity| activity.is_busy()).count()
+        self.0.lock().activities.values().filter(|activity| activity.is_busy()).count()
     }
 
     /// The caller with the most connections, and their number.
     #[must_use]
     pub fn largest_holder(&self) -> Option<(String, usize)> {
-        let taken = lock(&self.0);
+        let taken = self.0.lock();
         let (holder, count) = taken.holders.iter().max_by_key(|(_, count)| **count)?;
         Some((holder.to_string(), *count))
     }
@@ -134,12 +135,12 @@ impl ConnectionSlots {
     /// callers connect.
     pub(super) fn evict_idle(&self, most: usize) -> bool {
         let free = (most / FREE_PART).clamp(1, FREE_MAX).min(most / 2);
-        let taken = lock(&self.0);
+        let taken = self.0.lock();
         if taken.activities.len() + free <= most {
             return false;
         }
         // The states are copied, because the connections continue during the sort.
-        let states = taken.activities.values().map(|activity| (*lock(&activity.state), activity));
+        let states = taken.activities.values().map(|activity| (*activity.state.lock(), activity));
         let staying: Vec<_> = states.filter(|(state, _)| !state.is_evicted).collect();
         let excess = (staying.len() + free).saturating_sub(most);
         let mut waiting: Vec<_> = staying.iter().filter(|(state, _)| state.busy == 0).collect();
@@ -167,7 +168,7 @@ impl ConnectionSlot {
     /// Counts the connection for `holder`, unless it counts for somebody already.
     pub(super) fn count_for(&mut self, holder: Holder) {
         if self.holder.is_none() {
-            *lock(&self.slots.0).holders.entry(holder.clone()).or_default() += 1;
+            *self.slots.0.lock().holders.entry(holder.clone()).or_default() += 1;
             self.holder = Some(holder);
         }
     }
@@ -179,7 +180,7 @@ impl ConnectionSlot {
 
 impl Drop for ConnectionSlot {
     fn drop(&mut self) {
-        let mut taken = lock(&self.slots.0);
+        let mut taken = self.slots.0.lock();
         taken.activities.remove(&self.number);
         if let Some(holder) = self.holder.take()
             && let Some(count @ 2..) = taken.holders.remove(&holder)
@@ -197,7 +198,7 @@ impl Activity {
     }
 
     pub(crate) fn busy(self: &Arc<Self>) -> Busy {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.busy += 1;
         state.has_requested = true;
         // If the request arrived together with an earlier one, no read has renewed the state.
@@ -221,18 +222,18 @@ impl Activity {
 
     /// Whether the connection must end because another caller needs its slot.
     pub(super) fn is_evicted(&self) -> bool {
-        lock(&self.state).is_evicted
+        self.state.lock().is_evicted
     }
 
     /// Whether there is a request without a complete answer.
     pub(crate) fn is_busy(&self) -> bool {
-        lock(&self.state).busy > 0
+        self.state.lock().busy > 0
     }
 
     /// Completes when the connection has been idle for `timeout`, or is evicted.
     pub(crate) async fn unused(&self, timeout: Duration) {
         loop {
-            let State { busy, since, is_evicted, .. } = *lock(&self.state);
+            let State { busy, since, is_evicted, .. } = *self.state.lock();
             let left = timeout.saturating_sub(since.elapsed());
             if is_evicted || busy == 0 && left.is_zero() {
                 return;
@@ -247,7 +248,7 @@ impl Activity {
 
     /// Evicts the connection, unless anything has happened on it since it was in `state`.
     fn evict(&self, state: State) -> bool {
-        let mut now = lock(&self.state);
+        let mut now = self.state.lock();
         if *now != state {
             return false;
         }
@@ -259,13 +260,13 @@ impl Activity {
 
     #[cfg(test)]
     pub(super) fn evict_now(&self) {
-        let state = *lock(&self.state);
+        let state = *self.state.lock();
         assert!(self.evict(state));
     }
 
     /// Records that the caller is active. This undoes an eviction.
     pub(super) fn renew(&self) {
-        lock(&self.state).renew();
+        self.state.lock().renew();
     }
 }
 
@@ -278,15 +279,10 @@ impl State {
 
 impl Drop for Busy {
     fn drop(&mut self) {
-        let mut state = lock(&self.0.state);
+        let mut state = self.0.state.lock();
         state.busy -= 1;
         state.renew();
     }
-}
-
-/// Ignores poisoning: no update of a state can panic halfway.
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The body of an answer. Its connection is busy until the body is complete.
@@ -372,7 +368,7 @@ mod tests {
     }
 
     fn evicted(taken: &[ConnectionSlot]) -> Vec<usize> {
-        let is_evicted = |it: &usize| lock(&taken[*it].activity.state).is_evicted;
+        let is_evicted = |it: &usize| taken[*it].activity.state.lock().is_evicted;
         (0..taken.len()).filter(is_evicted).collect()
     }
 }

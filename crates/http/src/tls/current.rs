@@ -2,9 +2,10 @@
 
 use std::future::pending;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use paxosd_core::types::locks::Mutex;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -53,7 +54,7 @@ impl Tls {
     /// Expects the certificate of a host at another address, where that node listens.
     #[doc(hidden)]
     pub fn set_alias(&self, address_and_host: Option<(String, String)>) {
-        *self.alias.lock().unwrap_or_else(PoisonError::into_inner) = address_and_host;
+        *self.alias.lock() = address_and_host;
     }
 
     /// Completes when a connection must end because of what is known about the other side.
@@ -89,7 +90,7 @@ impl Tls {
         dial: impl Fn() -> F,
     ) -> io::Result<Stream> {
         let Some(certificates) = self.now() else { return dial().await.map(Stream::Plain) };
-        let alias = self.alias.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let alias = self.alias.lock().clone();
         let name = alias.as_ref().filter(|(address, _)| address == name).map_or(name, |it| &it.1);
         match certificates.connect(dial().await?, name).await {
             Err(error) if certificates.mode() == TlsMode::Optional && is_no_tls(&error) => {

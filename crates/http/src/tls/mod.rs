@@ -16,10 +16,11 @@ mod verifier;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hyper::http::uri::Scheme;
+use paxosd_core::types::locks::Mutex;
 use paxosd_core::types::xxh3::xxh3_64;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::client::{Resumption, WebPkiServerVerifier};
@@ -407,12 +408,12 @@ impl Certificates {
     /// The warnings that were written of late.
     #[cfg(test)]
     pub(super) fn warnings(&self) -> Vec<String> {
-        self.warned.lock().unwrap().keys().cloned().collect()
+        self.warned.lock().keys().cloned().collect()
     }
 
     /// Logs why somebody was refused. Many callers with the same mistake do not fill the log.
     pub fn warn(&self, text: &str) {
-        let mut warned = self.warned.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut warned = self.warned.lock();
         warned.retain(|_, at| at.elapsed() < QUIET);
         if warned.len() < WARNINGS_MAX && !warned.contains_key(text) {
             warned.insert(text.to_owned(), Instant::now());

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use paxosd_core::types::locks::Mutex;
 use paxosd_survey::FailingLogins;
 
 /// A series ends after so long without a failure.
@@ -23,7 +23,7 @@ pub struct LoginFailures(Mutex<BTreeMap<Option<String>, (FailingLogins, Instant)
 impl LoginFailures {
     /// Counts a wrong password.
     pub fn add(&self, user: Option<String>, address: Option<IpAddr>, now: Instant) {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         let before = all.get(&user).filter(|(_, last)| now - *last < GAP).map(|it| it.0.count);
         if before.is_none() {
             all.retain(|_, (_, last)| now - *last < GAP);
@@ -33,7 +33,7 @@ impl LoginFailures {
     }
 
     pub(super) fn report(&self, now: Instant) -> Vec<FailingLogins> {
-        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = self.0.lock();
         let long = all.values().filter(|(it, last)| it.count >= SERIES_MIN && now - *last < GAP);
         long.take(REPORTED_MAX).map(|it| it.0.clone()).collect()
     }

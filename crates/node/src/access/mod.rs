@@ -15,10 +15,11 @@ mod openings;
 mod passwords;
 mod users;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::{Arc, MutexGuard};
 use std::time::Instant;
 
 use paxosd_core::gossip::Admitted;
+use paxosd_core::types::locks::{Mutex, RwLock};
 use paxosd_http::access::{Tokens, UnlistedRights};
 use paxosd_http::tls::{Expiry, Renewal, is_not_valid_yet};
 use paxosd_http::{Bearer, Certificates, Guard, Tls};
@@ -173,20 +174,20 @@ impl Access {
     }
 
     fn refused_calls(&self) -> MutexGuard<'_, audit::Refusals> {
-        self.refused_calls.lock().unwrap_or_else(PoisonError::into_inner)
+        self.refused_calls.lock()
     }
 
     /// Notes why the files that a changed configuration names cannot be used, or that they can.
     pub(super) fn refuse_next(&self, why: Option<String>) {
-        self.refusals.write().unwrap_or_else(PoisonError::into_inner).next = why;
+        self.refusals.write().next = why;
     }
 
     fn refuse_current(&self, why: Option<String>) {
-        self.refusals.write().unwrap_or_else(PoisonError::into_inner).current = why;
+        self.refusals.write().current = why;
     }
 
     fn refusal(&self) -> Option<String> {
-        let refusals = self.refusals.read().unwrap_or_else(PoisonError::into_inner);
+        let refusals = self.refusals.read();
         refusals.current.clone().or_else(|| refusals.next.clone())
     }
 

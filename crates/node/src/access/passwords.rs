@@ -1,13 +1,14 @@
 //! Hashes and checks passwords, one at a time, so that logins never take more than one core.
 
 use std::collections::BTreeSet;
-use std::sync::{self, Arc, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use bcrypt::{HashParts, Version};
 use bytes::Bytes;
 use paxosd_core::kv::users::TokenHash;
+use paxosd_core::types::locks;
 use paxosd_http::access::hash;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::task::spawn_blocking;
@@ -56,11 +57,11 @@ pub struct Passwords {
 /// always waits. The name is part of a digest: otherwise all unknown users would share one, and a
 /// quick refusal would reveal that a name does not exist.
 #[derive(Debug, Default)]
-struct Refused(sync::Mutex<BTreeSet<TokenHash>>);
+struct Refused(locks::Mutex<BTreeSet<TokenHash>>);
 
 impl Refused {
     fn lock(&self) -> MutexGuard<'_, BTreeSet<TokenHash>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

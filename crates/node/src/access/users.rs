@@ -1,9 +1,10 @@
 //! Keeps a node's copy of the users, and the calls that wait until it is confirmed.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use paxosd_core::kv::users::{Fetched, TokenHash};
 use paxosd_core::types::Pass;
+use paxosd_core::types::locks::Mutex;
 use paxosd_http::access::Admission;
 use tokio::sync::{Notify, oneshot};
 
@@ -27,7 +28,7 @@ impl Confirmations {
     pub(crate) async fn next(&self, login: Option<TokenHash>) -> bool {
         let (reply, confirmed) = oneshot::channel();
         {
-            let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut waiting = self.waiting.lock();
             if waiting.len() == WAITING_MAX {
                 return false;
             }
@@ -39,14 +40,14 @@ impl Confirmations {
 
     /// Lets the next lookup fetch `login` too, unless many calls wait.
     fn look_up_later(&self, login: TokenHash) {
-        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut waiting = self.waiting.lock();
         if waiting.len() < WAITING_MAX / 16 {
             waiting.push((Some(login), oneshot::channel().0));
         }
     }
 
     pub(crate) fn take(&self) -> Vec<Waiting> {
-        std::mem::take(&mut self.waiting.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut self.waiting.lock())
     }
 }
 

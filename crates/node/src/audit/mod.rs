@@ -10,9 +10,10 @@ mod objects;
 mod refusals;
 
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use hyper::Method;
+use paxosd_core::types::locks::Mutex;
 use paxosd_http::Caller;
 use tokio::task::futures::TaskLocalFuture;
 use tracing::{field, info};
@@ -60,7 +61,7 @@ impl Origin {
     /// The same call, about `object` unless a handler has named one.
     #[must_use]
     pub fn or_about(self, object: Option<String>) -> Self {
-        Self { object: Some(Arc::new(self.replace_object(None).or(object).into())), ..self }
+        Self { object: Some(Arc::new(Mutex::new(self.replace_object(None).or(object)))), ..self }
     }
 
     /// Begins the line about an action of this call.
@@ -77,7 +78,7 @@ impl Origin {
     }
 
     fn replace_object(&self, new: Option<String>) -> Option<String> {
-        let mut object = self.object.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut object = self.object.as_ref()?.lock();
         std::mem::replace(&mut object, new)
     }
 

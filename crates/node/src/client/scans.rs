@@ -1,6 +1,5 @@
 //! The learner's side of a long range: a task scans a copy of the store, and encodes its parts.
 
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -94,7 +93,7 @@ impl LocalLearner {
         if !store.admits(pass) {
             return Err(CallError::Refused(Refusal::NotAdmitted));
         }
-        let counts = || self.handle.page_counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let counts = || self.handle.page_counts.lock();
         let known = counts().get(&store, &range);
         let with_values = range.content == Content::Whole;
         let is_quick = skipped == 0 && Scan::begins_quickly(&range, known);

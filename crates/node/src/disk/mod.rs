@@ -9,10 +9,11 @@ mod probe;
 mod scrub;
 mod space;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use paxosd_core::types::locks::Mutex;
 use paxosd_storage::{Directory, Identity, is_full};
 use paxosd_survey::files::FileReport;
 use tokio::sync::Notify;
@@ -38,7 +39,7 @@ pub struct Disk {
 impl Disk {
     /// Locks what is known about the node's files.
     pub fn report(&self) -> MutexGuard<'_, FileReport> {
-        self.report.lock().unwrap_or_else(PoisonError::into_inner)
+        self.report.lock()
     }
 
     /// Asks for a pass over all files that begins after this call, and makes no pauses.

@@ -1,6 +1,6 @@
 //! The learner as the rest of the node sees it: its handle, and the calls to its task.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use paxosd_core::backup::archive::Head;
@@ -10,6 +10,7 @@ use paxosd_core::paxos::learner::{Known, LearnerStatus};
 use paxosd_core::paxos::log_file::{Cut, Mark, Marks, Search, Volume};
 use paxosd_core::paxos::message::{Accepted, Reading, SnapshotPart, ToLearner};
 use paxosd_core::paxos::state_machine::Gaps;
+use paxosd_core::types::locks::Mutex;
 use paxosd_core::types::{AcceptorId, CommandId, Index, LearnerId, NodeId, Slot};
 use paxosd_core::watch::{ChannelId, ToHub};
 use paxosd_storage::{Contents, Reader, Snapshots};

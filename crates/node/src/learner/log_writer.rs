@@ -1,6 +1,6 @@
 //! Passes what a learner delivers to the thread of its log, and hears how far that has written.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -11,6 +11,7 @@ use paxosd_core::paxos::log_file::{
     Condition, Entry, LogFile, LogStart, Mark, StoredEntry, Supply, Transfer, Unpacked,
 };
 use paxosd_core::paxos::message::ToLearner;
+use paxosd_core::types::locks::Mutex;
 use paxosd_core::types::{Epoch, Slot};
 use paxosd_http::budget::{Budgets, MemoryBudget, OwnedPermit};
 use paxosd_storage::{Directory, Segments};
@@ -155,7 +156,7 @@ impl Progress {
 
     /// What is on disk, with the new marks.
     pub(super) fn take(&self) -> Kept {
-        let mut kept = lock(&self.kept);
+        let mut kept = self.kept.lock();
         Kept {
             marks: std::mem::take(&mut kept.marks),
             salvaged: std::mem::take(&mut kept.salvaged),
@@ -168,27 +169,23 @@ impl Progress {
     /// Whether the log is deleted at `mark`. This is true before the files disappear, so an error
     /// of a reader at another mark is a real one.
     pub(super) fn is_deleted(&self, mark: Mark) -> bool {
-        !lock(&self.kept).start.has(mark)
+        !self.kept.lock().start.has(mark)
     }
 
     /// The last deleted slot.
     pub(super) fn deleted(&self) -> Slot {
-        lock(&self.kept).start.cut.slot
+        self.kept.lock().start.cut.slot
     }
 
     /// Changes what is on disk, and wakes the learner's task.
     pub(super) fn update(&self, change: impl FnOnce(&mut Kept)) {
-        change(&mut lock(&self.kept));
+        change(&mut self.kept.lock());
         self.changed.notify_one();
     }
 
     pub(super) fn needs(&self) -> (Option<Slot>, u64) {
-        *lock(&self.needs)
+        *self.needs.lock()
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Writes what the learner delivers. Each call waits while the disk is behind, so the learner takes
@@ -234,7 +231,7 @@ impl LogWriter {
 
     /// Keeps the slots after `slot` for other learners, and the space for a checkpoint.
     pub(super) fn set_needs(&self, slot: Option<Slot>, keys_bytes: u64) {
-        *lock(&self.progress.needs) = (slot, keys_bytes);
+        *self.progress.needs.lock() = (slot, keys_bytes);
     }
 
     pub(super) async fn part(&self, offset: u64, bytes: Bytes) {

@@ -4,10 +4,11 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use paxosd_core::types::Slot;
+use paxosd_core::types::locks::Mutex;
 use paxosd_survey::cluster::{Archived, Destination};
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
@@ -43,13 +44,13 @@ impl ArchiveMetrics {
     /// Takes the reports that were saved in the learner's directory, and saves later ones there.
     pub(crate) fn keep_in(&self, dir: &Path) {
         let saved = fs::read(dir.join(FILE)).unwrap_or_default();
-        *lock(&self.reports) = serde_json::from_slice(&saved).unwrap_or_default();
-        if let Some(&(complete_ms, slot)) = lock(&self.reports).values().max() {
+        *self.reports.lock() = serde_json::from_slice(&saved).unwrap_or_default();
+        if let Some(&(complete_ms, slot)) = self.reports.lock().values().max() {
             self.on_report(Slot::new(slot), 0, complete_ms);
         }
         let retired = fs::read_to_string(dir.join(RETIRED_FILE)).unwrap_or_default();
         self.retire_through(retired.parse().unwrap_or(0));
-        *lock(&self.file) = Some(dir.join(FILE));
+        *self.file.lock() = Some(dir.join(FILE));
     }
 
     /// The learner in `dir` was restored from an archive, which has all its writes so far.
@@ -67,7 +68,7 @@ impl ArchiveMetrics {
         let Ok(file) = self.file.try_lock() else { return };
         let Some(file) = file.as_ref() else { return };
         let (beside, json) =
-            (file.with_extension("tmp"), serde_json::to_vec(&*lock(&self.reports)));
+            (file.with_extension("tmp"), serde_json::to_vec(&*self.reports.lock()));
         let write =
             |to: &Path, bytes| fs::write(&beside, bytes).and_then(|()| fs::rename(&beside, to));
         let retired = match self.retired_ms.load(Ordering::Relaxed) {
@@ -82,7 +83,7 @@ impl ArchiveMetrics {
     /// A report for the archive at `url`. Older archivers leave that empty.
     pub fn on_report_of(&self, url: &str, slot: Slot, age_ms: u64, now_ms: u64) {
         self.on_report(slot, age_ms, now_ms);
-        let mut reports = lock(&self.reports);
+        let mut reports = self.reports.lock();
         // The clock was ahead at these.
         reports.retain(|_, (complete_ms, _)| *complete_ms <= now_ms + 60_000);
         let known = reports.entry(url.chars().take(URL_CHARS_MAX).collect()).or_default();
@@ -100,7 +101,7 @@ impl ArchiveMetrics {
 
     /// For other learners: the time and the slot of the newest report, and the last retirement.
     pub(crate) fn summary(&self) -> [u64; 3] {
-        let (complete_ms, slot) = lock(&self.reports).values().max().copied().unwrap_or_default();
+        let (complete_ms, slot) = self.reports.lock().values().max().copied().unwrap_or_default();
         [complete_ms, slot, self.retired_ms.load(Ordering::Relaxed)]
     }
 
@@ -116,7 +117,7 @@ impl ArchiveMetrics {
     }
 
     fn retire_through(&self, at_ms: u64) {
-        let mut reports = lock(&self.reports);
+        let mut reports = self.reports.lock();
         if self.retired_ms.fetch_max(at_ms, Ordering::Relaxed) < at_ms {
             reports.retain(|_, (complete_ms, _)| *complete_ms > at_ms);
             let (complete_ms, slot) = reports.values().max().copied().unwrap_or_default();
@@ -132,7 +133,7 @@ impl ArchiveMetrics {
             let archived = Archived::new((now_ms / 1000).checked_sub(complete_ms / 1000)?, slot);
             (!url.is_empty()).then(|| archived.at(url.clone()))
         };
-        lock(&self.reports).iter().filter_map(named).collect()
+        self.reports.lock().iter().filter_map(named).collect()
     }
 
     /// A complete chain ends at `slot`, and has all that was confirmed `age_ms` before `now_ms`.
@@ -165,10 +166,6 @@ impl ArchiveMetrics {
             self.max_age_s.clone(),
         );
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

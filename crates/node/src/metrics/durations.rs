@@ -1,9 +1,10 @@
 //! A histogram of durations. Unlike that of the library, surveys can read it.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, Instant};
 
+use paxosd_core::types::locks::Mutex;
 use prometheus_client::encoding::{EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::histogram::exponential_buckets;
@@ -45,7 +46,7 @@ impl Durations {
     }
 
     fn counts(&self) -> MutexGuard<'_, Counts> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 
@@ -80,17 +81,17 @@ impl LastSyncs {
     const HANGING: Duration = Duration::from_secs(2);
 
     pub(super) fn observe(&self, took: Duration) {
-        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.0.lock();
         (last.took, last.ended_at) = ([last.took[1], took], Some(Instant::now()));
     }
 
     pub(super) fn set_running(&self, since: Option<Instant>) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).running_since = since;
+        self.0.lock().running_since = since;
     }
 
     /// The age of a sync that hangs, or else the quicker one of the last two, if they are recent.
     pub(super) fn time(&self) -> Duration {
-        let last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = self.0.lock();
         let hanging = last.running_since.map(|it| it.elapsed()).filter(|it| *it >= Self::HANGING);
         let recent = last.ended_at.filter(|it| it.elapsed() < Self::RECENT);
         hanging.max(recent.map(|_| last.took[0].min(last.took[1]))).unwrap_or_default()

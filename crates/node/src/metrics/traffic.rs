@@ -1,9 +1,9 @@
 //! Counts the traffic of a process with the other members, under etcd's names.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use paxosd_core::types::locks::Mutex;
 use paxosd_core::types::{NodeId, Role};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -40,7 +40,7 @@ impl Default for Traffic {
 
 impl Traffic {
     pub(crate) fn count(&self, node: NodeId, add: impl FnOnce(&mut Counts)) {
-        add(self.by_node.lock().unwrap_or_else(PoisonError::into_inner).entry(node).or_default());
+        add(self.by_node.lock().entry(node).or_default());
     }
 
     pub(crate) fn on_round_trip(&self, shared: &Shared, to: NodeId, took: Duration) {
@@ -51,7 +51,7 @@ impl Traffic {
 
     pub(super) fn register(&self, shared: &Shared, registry: &mut Registry) {
         let registry = registry.sub_registry_with_prefix("etcd_network_peer");
-        let by_node = self.by_node.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let by_node = self.by_node.lock().clone();
         let mut add = |name, help, label, count: fn(&Counts) -> usize| {
             let family = ByMember::<Counter>::default();
             for (node, counts) in &by_node {

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use paxosd_config::{Config, NodeConfig};
 use paxosd_core::paxos::detours::{Detours, Hops};
 use paxosd_core::paxos::message::Envelope;
+use paxosd_core::types::locks::Mutex;
 use paxosd_core::types::{Instant, NodeId};
 use tracing::{info, warn};
 
@@ -73,7 +74,7 @@ impl Relay {
     }
 
     fn lock(&self) -> MutexGuard<'_, Detours> {
-        self.detours.lock().unwrap_or_else(PoisonError::into_inner)
+        self.detours.lock()
     }
 }
 

@@ -5,12 +5,13 @@ mod ticks;
 mod written;
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use paxosd_config::Config;
 use paxosd_core::paxos::event::{Event, Names};
 use paxosd_core::paxos::message::ToAcceptor;
 use paxosd_core::paxos::state_machine::Delivered;
+use paxosd_core::types::locks::Mutex;
 use paxosd_core::types::{Ballot, Batch, NodeId, Slot};
 use tokio::sync::watch;
 use tracing::{info, trace};
@@ -179,12 +180,12 @@ impl Ring {
 
     /// The same with the names of further nodes.
     pub(super) fn set_names(&self, names: Names) {
-        self.inner.state.lock().unwrap_or_else(PoisonError::into_inner).names = Arc::new(names);
+        self.inner.state.lock().names = Arc::new(names);
     }
 
     /// Changes the size, and how many slots a second are kept.
     pub fn resize(&self, size: usize, slots_per_s_max: u64) {
-        let mut state = self.inner.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.inner.state.lock();
         let excess = state.entries.len().saturating_sub(size);
         state.entries.drain(..excess);
         state.size = size;
@@ -195,7 +196,7 @@ impl Ring {
     pub fn event(&self, event: Event) {
         if event.is_notable() {
             let names = {
-                let state = self.inner.state.lock().unwrap_or_else(PoisonError::into_inner);
+                let state = self.inner.state.lock();
                 Arc::clone(&state.names)
             };
             info!(kind = event.kind(), "{}", event.describe(&names));
@@ -224,7 +225,7 @@ impl Ring {
 
     fn hide_ticks(&self, slot: Slot, ballot: Ballot, batch: &Batch) {
         if batch.has_only_ticks() {
-            self.inner.state.lock().unwrap_or_else(PoisonError::into_inner).ticks.add(slot, ballot);
+            self.inner.state.lock().ticks.add(slot, ballot);
         }
     }
 
@@ -241,7 +242,7 @@ impl Ring {
     /// number of the last one.
     #[must_use]
     pub fn since(&self, since: u64, limit: usize) -> Vec<Entry> {
-        let state = self.inner.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = self.inner.state.lock();
         let first = state.entries.partition_point(|(seq, ..)| *seq <= since);
         state
             .entries
@@ -256,7 +257,7 @@ impl Ring {
     /// this start has that number, the reader saw it before the start and gets every event.
     #[must_use]
     pub fn seen(&self, last: u64) -> u64 {
-        let newest = self.inner.state.lock().unwrap_or_else(PoisonError::into_inner).seq;
+        let newest = self.inner.state.lock().seq;
         let seq = last.checked_sub(self.inner.run).unwrap_or(last);
         if seq <= newest { seq } else { 0 }
     }
@@ -264,7 +265,7 @@ impl Ring {
     /// The newest `limit` events, oldest first.
     #[must_use]
     pub fn newest(&self, limit: usize) -> Vec<Entry> {
-        let state = self.inner.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = self.inner.state.lock();
         let skip = state.entries.len().saturating_sub(limit);
         state.entries.iter().skip(skip).map(|kept| state.entry(self.inner.run, kept)).collect()
     }
@@ -277,7 +278,7 @@ impl Ring {
 
     fn push(&self, what: What) {
         let at_ms = self.clock.unix_ms();
-        let mut state = self.inner.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.inner.state.lock();
         if let What::Protocol(event, _) = &what
             && !event.is_notable()
             && let Some(slot) = event.slot()

@@ -1,7 +1,5 @@
 //! Selects events of some slots only, for pages that watch a busy cluster.
 
-use std::sync::PoisonError;
-
 use paxosd_core::types::Slot;
 
 use super::{Entry, Ring, What};
@@ -31,7 +29,7 @@ impl Ring {
             }
             What::Protocol(..) | What::Note { .. } => true,
         };
-        let state = self.inner.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = self.inner.state.lock();
         let entry = |kept| state.entry(self.inner.run, kept);
         let Some(since) = since else {
             let newest = state.entries.iter().rev().filter(is_shown).take(limit);

@@ -1,10 +1,11 @@
 //! A queue of log lines for a file, pipe or terminal that may be slow, or blocked for ever.
 
 use std::io::{self, ErrorKind, Write};
-use std::sync::{Arc, Condvar, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, LazyLock, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
+use paxosd_core::types::locks::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use tracing::warn;
 
@@ -104,7 +105,7 @@ impl Queue {
 
     fn lock(&self) -> MutexGuard<'_, State> {
         // Every change leaves whole lines, so a panic elsewhere does no harm.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -3,12 +3,13 @@
 
 use std::error::Error as _;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use paxosd_core::paxos::journal::{Generation, Position};
+use paxosd_core::types::locks::Mutex;
 
 use super::shelf::Shelf;
 use crate::DiskError;
@@ -61,7 +62,7 @@ impl Recycler {
             .spawn(move || {
                 // The inbox closes only after this, so a refused order finds the error.
                 let failure = carry_out(&inbox, &shelf, newest, &shared).err();
-                lock(&shared).failure = failure;
+                shared.lock().failure = failure;
             })
             .map_err(DiskError::io("start a thread for", &dir))?;
         Ok(Self { dir, exchange, orders: Some(orders), thread: Some(thread) })
@@ -77,12 +78,12 @@ impl Recycler {
     }
 
     pub(super) fn note_end(&self, end: Position) {
-        lock(&self.exchange).end = Some(end);
+        self.exchange.lock().end = Some(end);
     }
 
     /// Returns the error of the thread, if it has failed.
     pub(super) fn check(&self) -> Result<(), DiskError> {
-        lock(&self.exchange).failure.take().map_or(Ok(()), Err)
+        self.exchange.lock().failure.take().map_or(Ok(()), Err)
     }
 
     #[cfg(test)]
@@ -108,7 +109,7 @@ fn carry_out(
 ) -> Result<(), DiskError> {
     loop {
         let order = inbox.recv_timeout(NOTE_EVERY);
-        let end = lock(exchange).end;
+        let end = exchange.lock().end;
         newest.raise(end);
         match order {
             Err(RecvTimeoutError::Timeout) => {}
@@ -124,8 +125,4 @@ fn carry_out(
             Ok(Order::Retire(generation, may_reuse)) => shelf.retire(generation, may_reuse)?,
         }
     }
-}
-
-fn lock(exchange: &Mutex<Exchange>) -> MutexGuard<'_, Exchange> {
-    exchange.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -5,9 +5,10 @@ use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 
 use paxosd_core::paxos::journal::{Extent, Generation};
+use paxosd_core::types::locks::Mutex;
 use rustix::fs::{FallocateFlags, IFlags, fallocate, fstatfs, ioctl_getflags, ioctl_setflags};
 
 use super::{BTRFS, END, END_BYTES, SPARE, SPARES_MAX, check_space, extent, names, path_of};
@@ -103,7 +104,7 @@ impl Shelf {
     }
 
     fn lock_spares(&self) -> MutexGuard<'_, Spares> {
-        self.spares.lock().unwrap_or_else(PoisonError::into_inner)
+        self.spares.lock()
     }
 
     /// Without the node's whole directory, its lock is gone too, and the node must end.

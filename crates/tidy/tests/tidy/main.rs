@@ -159,6 +159,15 @@ fn unwrap_lives_in_tests() {
 }
 
 #[test]
+fn the_daemon_has_one_kind_of_mutex() {
+    // The client needs no other crate here, and the log's queue waits on a condition variable.
+    let own = ["types/locks.rs", "telemetry/queue.rs"];
+    none(&in_shipped_code(&["PoisonError"], |file| {
+        !file.name.starts_with("crates/client/") && !own.iter().any(|it| file.name.ends_with(it))
+    }));
+}
+
+#[test]
 fn every_channel_is_bounded() {
     none(&in_shipped_code(&["unbounded_channel", "mpsc::unbounded", "mpsc::channel()"], |_| true));
 }

@@ -8,12 +8,13 @@ mod upgrade;
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use paxosd_core::paxos::codec::frame::Parts;
+use paxosd_core::types::locks::RwLock;
 use paxosd_core::types::{FormatVersion, NodeId};
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
@@ -112,11 +113,11 @@ struct Queue(Arc<RwLock<Option<Arc<Carrier>>>>);
 
 impl Queue {
     fn set(&self, connection: Option<Arc<Carrier>>) {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = connection;
+        *self.0.write() = connection;
     }
 
     fn get(&self) -> Option<Arc<Carrier>> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.read().clone()
     }
 
     fn is_open(&self) -> bool {
@@ -152,7 +153,7 @@ impl Links {
     /// dialled, that starts over with the new address. A link that is up stays, until another
     /// process calls as `node`. Must run inside a tokio runtime.
     pub fn set_address(&self, node: NodeId, address: Address) {
-        let mut peers = self.peers.write().unwrap_or_else(PoisonError::into_inner);
+        let mut peers = self.peers.write();
         if let Some(peer) = peers.get(&node) {
             peer.address.send_if_modified(|current| {
                 let is_new = *current != address;
@@ -191,14 +192,14 @@ impl Links {
     /// `node` has called, so it is dialled without a long pause.
     #[doc(hidden)]
     pub fn call_back(&self, node: NodeId) {
-        if let Some(peer) = self.peers.read().unwrap_or_else(PoisonError::into_inner).get(&node) {
+        if let Some(peer) = self.peers.read().get(&node) {
             peer.is_back.notify_one();
         }
     }
 
     /// Ends the link to `node`, and does not dial it again.
     pub fn remove(&self, node: NodeId) {
-        let removed = self.peers.write().unwrap_or_else(PoisonError::into_inner).remove(&node);
+        let removed = self.peers.write().remove(&node);
         if let Some(peer) = removed {
             peer.queue.set(None);
             peer.stop.cancel();
@@ -261,7 +262,7 @@ impl Links {
     }
 
     fn connection(&self, node: NodeId) -> Result<Arc<Carrier>, SendError> {
-        let peers = self.peers.read().unwrap_or_else(PoisonError::into_inner);
+        let peers = self.peers.read();
         let peer = peers.get(&node).ok_or(SendError::Unknown(node))?;
         peer.queue.get().ok_or(SendError::Down(node))
     }
@@ -281,7 +282,7 @@ impl Links {
     /// Whether there is a link to paxosd 0.2.0 or older.
     #[doc(hidden)]
     pub fn has_peers_without_trunks(&self) -> bool {
-        let peers = self.peers.read().unwrap_or_else(PoisonError::into_inner);
+        let peers = self.peers.read();
         peers.values().filter_map(|peer| peer.queue.get()).any(|it| it.trunk().is_none())
     }
 
@@ -294,7 +295,7 @@ impl Links {
     /// Whether there is a link to `node` that takes frames.
     #[must_use]
     pub fn is_up(&self, node: NodeId) -> bool {
-        let peers = self.peers.read().unwrap_or_else(PoisonError::into_inner);
+        let peers = self.peers.read();
         peers.get(&node).is_some_and(|peer| peer.queue.is_open())
     }
 }

@@ -1,12 +1,10 @@
 //! What the two ends of a trunk check, and how they agree on it.
 
 use std::io;
-use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
-
-use super::lock;
+use paxosd_core::types::locks::Mutex;
 
 /// With this header, the dialler offers a trunk, and the listener takes it.
 const TRUNK: HeaderName = HeaderName::from_static("paxos-trunk");
@@ -54,12 +52,12 @@ impl Checks {
 /// How many damaged records this process has received, and how long ago the last one came.
 #[must_use]
 pub fn damaged_records() -> Option<(u64, Duration)> {
-    lock(&DAMAGED).map(|(count, at)| (count, at.elapsed()))
+    DAMAGED.lock().map(|(count, at)| (count, at.elapsed()))
 }
 
 /// Counts a damaged record, and returns the error that ends its trunk.
 pub(super) fn damaged() -> io::Error {
-    let mut damaged = lock(&DAMAGED);
+    let mut damaged = DAMAGED.lock();
     *damaged = Some((damaged.map_or(1, |(count, _)| count + 1), Instant::now()));
     super::record::invalid("a checksum is wrong, so the network has changed some bytes")
 }

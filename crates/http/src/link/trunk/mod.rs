@@ -22,11 +22,12 @@ mod sender;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use paxosd_core::paxos::codec::frame::Parts;
 use paxosd_core::types::NodeId;
+use paxosd_core::types::locks::Mutex;
 
 pub(super) use self::checks::Checks;
 pub use self::checks::damaged_records;
@@ -73,8 +74,8 @@ impl Trunks {
 
     /// For how long the oldest frame has been arriving that is not complete yet.
     pub fn arriving_for(&self) -> Option<Duration> {
-        let arrivals = lock(&self.arrivals);
-        let frames = arrivals.iter().filter_map(|it| *lock(&*it.upgrade()?));
+        let arrivals = self.arrivals.lock();
+        let frames = arrivals.iter().filter_map(|it| *it.upgrade()?.lock());
         let moving = frames.filter(|(_, last)| last.elapsed() < ARRIVAL_TIMEOUT);
         moving.map(|(began, _)| began.elapsed()).max()
     }
@@ -84,7 +85,7 @@ impl Trunks {
             Arc::strong_count(route) > 1
                 || route.try_lock().is_ok_and(|it| it.trunk.strong_count() > 0)
         };
-        let mut routes = lock(&self.routes);
+        let mut routes = self.routes.lock();
         routes.retain(|_, route| is_in_use(route));
         routes.entry(address).or_default().clone()
     }
@@ -99,9 +100,4 @@ impl Trunks {
 /// What a frame counts in the window: about the memory that it takes while it waits.
 const fn cost(frame: &Parts) -> usize {
     frame.bytes() + 64
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // A panic while the lock is held ends the process.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

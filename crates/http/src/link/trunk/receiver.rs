@@ -2,20 +2,21 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use hyper::{HeaderMap, Request};
 use paxosd_core::paxos::codec::frame::Parts;
 use paxosd_core::types::NodeId;
+use paxosd_core::types::locks::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf};
 use tokio::sync::Notify;
 use tracing::{debug, warn};
 
 use super::pulse::Pulse;
 use super::record::{Assembler, BODY_BYTES_MAX, Record, invalid, kind, number};
-use super::{Checks, Progress, Trunks, WINDOW_BYTES, cost, lock};
+use super::{Checks, Progress, Trunks, WINDOW_BYTES, cost};
 use crate::access::SeparatePort;
 use crate::link::{CALLED, CalledFrom, InboundConfig, field};
 use crate::poll_on_wake::PollOnWake;
@@ -112,8 +113,8 @@ pub(in crate::link) fn receive(
     config: &InboundConfig,
 ) -> Inlet {
     let (progress, tls, secured) = (Arc::default(), config.tls.clone(), caller.secured.clone());
-    lock(&trunks.arrivals).retain(|it| it.strong_count() > 0);
-    lock(&trunks.arrivals).push(Arc::downgrade(&progress));
+    trunks.arrivals.lock().retain(|it| it.strong_count() > 0);
+    trunks.arrivals.lock().push(Arc::downgrade(&progress));
     let mut receiver = Receiver {
         trunks,
         caller,
@@ -159,7 +160,7 @@ impl Replies {
     async fn write(&self, mut stream: WriteHalf<Stream>) -> io::Result<()> {
         loop {
             self.records.changed.notified().await;
-            let records = lock(&self.records.content).split();
+            let records = self.records.content.lock().split();
             stream.write_all(&records).await?;
             stream.flush().await?;
             self.pulse.on_write();
@@ -182,7 +183,7 @@ impl Receiver {
                     _ => match self.assembler.add(kind, body)? {
                         Some(frame) => {
                             if kind == kind::MORE {
-                                (began, *lock(&self.progress)) = (None, None);
+                                (began, *self.progress.lock()) = (None, None);
                             }
                             self.pass_on(link, frame)?;
                         }
@@ -191,14 +192,14 @@ impl Receiver {
                 }
             }
             if let Some(began) = began {
-                *lock(&self.progress) = Some((began, Instant::now()));
+                *self.progress.lock() = Some((began, Instant::now()));
                 if let Some(mut rest) = self.assembler.rest_of_piece(checks, &mut buffer) {
                     while rest.has_remaining_mut() {
                         if stream.read_buf(&mut rest).await? == 0 {
                             return Ok(());
                         }
                         self.replies.pulse.on_read();
-                        *lock(&self.progress) = Some((began, Instant::now()));
+                        *self.progress.lock() = Some((began, Instant::now()));
                     }
                     continue;
                 }
@@ -217,7 +218,7 @@ impl Receiver {
     fn open(&mut self, link: u32, json: &[u8]) -> io::Result<()> {
         let texts: HashMap<String, String> = serde_json::from_slice(json)?;
         let headers = HeaderMap::try_from(&texts).map_err(io::Error::other)?;
-        let is_flooding = lock(&self.replies.records.content).len() > WINDOW_BYTES;
+        let is_flooding = self.replies.records.content.lock().len() > WINDOW_BYTES;
         if is_flooding || self.links.len() >= LINKS_MAX || self.links.contains_key(&link) {
             return Err(invalid("the peer opens too many links"));
         }
@@ -276,7 +277,7 @@ impl Inlet {
         }
         loop {
             {
-                let mut arrived = lock(&self.arrived.content);
+                let mut arrived = self.arrived.content.lock();
                 if !arrived.frames.is_empty() {
                     self.taken += std::mem::take(&mut arrived.cost);
                     return Some(std::mem::take(&mut arrived.frames));
@@ -293,7 +294,7 @@ impl Drop for Inlet {
     fn drop(&mut self) {
         let ended = Arrived { has_ended: true, ..Arrived::default() };
         // A dialler that has stopped would answer with a reset, which discards its last frames.
-        if !std::mem::replace(&mut *lock(&self.arrived.content), ended).has_ended {
+        if !std::mem::replace(&mut *self.arrived.content.lock(), ended).has_ended {
             self.replies.send(kind::CLOSE, self.link, &[]);
         }
     }
@@ -301,7 +302,7 @@ impl Drop for Inlet {
 
 impl<T> Mailbox<T> {
     fn change<R>(&self, change: impl FnOnce(&mut T) -> R) -> R {
-        let result = change(&mut lock(&self.content));
+        let result = change(&mut self.content.lock());
         self.changed.notify_one();
         result
     }

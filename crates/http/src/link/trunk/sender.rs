@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::Shutdown;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::buf::Chain;
@@ -11,14 +11,15 @@ use bytes::{Buf as _, Bytes, BytesMut};
 use hyper::HeaderMap;
 use paxosd_core::paxos::codec::frame::Parts;
 use paxosd_core::types::NodeId;
+use paxosd_core::types::locks::Mutex;
 use socket2::SockRef;
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, watch};
 
+use super::Checks;
 use super::outbox::Outbox;
 use super::pulse::Pulse;
 use super::record::{BODY_BYTES_MAX, Record, invalid, kind, take_number};
-use super::{Checks, lock};
 use crate::budget::MemoryBudget;
 use crate::link::socket::LinkSocket;
 use crate::link::{Identity, SILENCE_MAX, SendError};
@@ -88,7 +89,7 @@ impl Trunk {
         let (secured, socket) = (stream.secured(), LinkSocket::new(stream)?);
         let (wake, pulse) = Default::default();
         let trunk = Arc::new(Self { socket, state, wake, pulse, peer, secured });
-        let outlet = trunk.add(&mut lock(&trunk.state), None, budget);
+        let outlet = trunk.add(&mut trunk.state.lock(), None, budget);
         // The task belongs to no node, and ends when all have dropped their links.
         tokio::spawn(trunk.run(checks));
         Ok(outlet)
@@ -103,18 +104,18 @@ impl Trunk {
         let texts =
             headers.iter().filter_map(|(name, it)| Some((name.as_str(), it.to_str().ok()?)));
         let json = serde_json::to_vec(&texts.collect::<BTreeMap<_, _>>()).ok()?;
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         self.wake.notify_one();
         (!state.links.is_empty()).then(|| self.add(&mut state, Some(&json), budget))
     }
 
     pub(in crate::link) fn is_open(&self) -> bool {
-        !lock(&self.state).links.is_empty()
+        !self.state.lock().links.is_empty()
     }
 
     /// Ends all its links.
     pub(in crate::link) fn cut(&self, why: &str) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         while let Some(&link) = state.links.keys().next() {
             state.end(link, Status::Ended(why.to_owned()));
         }
@@ -151,7 +152,7 @@ impl Trunk {
 
     async fn run(self: Arc<Self>, checks: Checks) {
         let silence = self.pulse.until_silent(checks, || {
-            lock(&self.state).outbox.say_alive();
+            self.state.lock().outbox.say_alive();
             self.write_now();
         });
         let others = PollOnWake::new(async {
@@ -190,13 +191,13 @@ impl Trunk {
     }
 
     fn on_wait(&self, wait: Duration) -> io::Result<()> {
-        let piece_bytes = lock(&self.state).outbox.on_wait(wait);
+        let piece_bytes = self.state.lock().outbox.on_wait(wait);
         piece_bytes.map_or(Ok(()), |bytes| limit_unsent(self.socket.tcp(), bytes))
     }
 
     /// Returns whether more may wait. If another thread writes, that one takes all that waits.
     fn try_write(&self) -> io::Result<bool> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         for _ in 0..WRITES_MAX {
             let Some(mut bytes) = state.unwritten.take() else { return Ok(false) };
             if !bytes.has_remaining() {
@@ -210,7 +211,7 @@ impl Trunk {
             self.pulse.on_write();
             let written = self.socket.try_write_both(bytes.first_ref(), bytes.last_ref());
             let written = written.map(|count| bytes.advance(count));
-            state = lock(&self.state);
+            state = self.state.lock();
             state.unwritten = Some(bytes);
             written?;
         }
@@ -231,7 +232,7 @@ impl Trunk {
             }
             while let Some(record) = checks.take(&mut buffer)? {
                 self.pulse.on_read();
-                lock(&self.state).on_record(record)?;
+                self.state.lock().on_record(record)?;
                 self.wake.notify_one();
             }
         }
@@ -276,7 +277,7 @@ impl Outlet {
         frame: Parts,
         frames_max: usize,
     ) -> Result<(), SendError> {
-        let state = &mut *lock(&self.trunk.state);
+        let state = &mut *self.trunk.state.lock();
         let link = state.links.get_mut(&self.link).ok_or(SendError::Down(to))?;
         if state.outbox.is_stalled(self.link)
             && link.stalled_since.get_or_insert_with(Instant::now).elapsed() > SILENCE_MAX
@@ -305,7 +306,7 @@ impl Outlet {
                 && state.unwritten.as_ref().is_some_and(|it| !it.has_remaining())
                 && !self.trunk.socket.has_unsent()
         };
-        while !self.is_closed() && !is_drained(&lock(&self.trunk.state)) {
+        while !self.is_closed() && !is_drained(&self.trunk.state.lock()) {
             tokio::time::sleep(DRAIN_POLL).await;
         }
     }
@@ -313,7 +314,7 @@ impl Outlet {
 
 impl Drop for Outlet {
     fn drop(&mut self) {
-        lock(&self.trunk.state).end(self.link, Status::Ended(String::new()));
+        self.trunk.state.lock().end(self.link, Status::Ended(String::new()));
         self.trunk.write_soon();
     }
 }

@@ -1,8 +1,9 @@
 //! Shares the memory for watches among the callers, so that none can shut the others out.
 
 use std::collections::BTreeMap;
-use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::{LazyLock, MutexGuard};
 
+use paxosd_core::types::locks::Mutex;
 use paxosd_http::Holder;
 use paxosd_http::budget::{Budgets, MemoryBudget, Permit};
 
@@ -55,7 +56,7 @@ impl Shares {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Holder, usize>> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+        self.held.lock()
     }
 }
 

@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
 use paxosd_core::kv::{Event, KeyRange, Refusal, Watch};
 use paxosd_core::types::Revision;
+use paxosd_core::types::locks::Mutex;
 use paxosd_core::watch::client::{Input, Notice};
 use paxosd_core::watch::{Assembler, Piece, StreamId, WatchId};
 use paxosd_http::Holder;
@@ -251,7 +252,7 @@ impl Queue {
     }
 
     fn lock(&self) -> MutexGuard<'_, QueueState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 
