@@ -67,11 +67,7 @@ pub(super) fn manifests(args: &ManifestsArgs, env: &Env) -> Result<(), Failure> 
         }
     }
     for (path, text) in files {
-        let new = path.with_extension("new");
-        fs::create_dir_all(path.with_file_name(""))
-            .and_then(|()| fs::write(&new, text))
-            .and_then(|()| fs::rename(&new, &path))
-            .map_err(|error| Failure::io(format!("write {}", path.display()), &error))?;
+        paxosd_storage::replace_file(&path, text.as_bytes()).map_err(anyhow::Error::new)?;
         output::line(&format!("wrote {}", path.display()))?;
     }
     Ok(())

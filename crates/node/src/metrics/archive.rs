@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use paxosd_core::types::Slot;
 use paxosd_core::types::locks::Mutex;
+use paxosd_storage::replace_file;
 use paxosd_survey::cluster::{Archived, Destination};
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
@@ -66,16 +67,14 @@ impl ArchiveMetrics {
     /// Writes the file, unless another thread does. This blocks.
     pub fn save(&self) {
         let Ok(file) = self.file.try_lock() else { return };
-        let Some(file) = file.as_ref() else { return };
-        let (beside, json) =
-            (file.with_extension("tmp"), serde_json::to_vec(&*self.reports.lock()));
-        let write =
-            |to: &Path, bytes| fs::write(&beside, bytes).and_then(|()| fs::rename(&beside, to));
+        // A directory that has vanished must not come back empty.
+        let Some(file) = file.as_ref().filter(|it| it.with_file_name("").is_dir()) else { return };
+        let json = serde_json::to_vec(&*self.reports.lock()).unwrap_or_default();
         let retired = match self.retired_ms.load(Ordering::Relaxed) {
             0 => Ok(()),
-            at_ms => write(&file.with_file_name(RETIRED_FILE), at_ms.to_string().into_bytes()),
+            at_ms => replace_file(&file.with_file_name(RETIRED_FILE), at_ms.to_string().as_bytes()),
         };
-        if let Err(error) = write(file, json.unwrap_or_default()).and(retired) {
+        if let Err(error) = replace_file(file, &json).and(retired) {
             tracing::debug!(%error, "cannot save the reports of archivers");
         }
     }
