@@ -83,7 +83,9 @@ fn tip(error: &Error, verb: &str) -> Option<String> {
         return found.map(|(_, tip)| (*tip).to_owned());
     }
     if kind == ErrorKind::MissingRequiredArgument && verb == "get" {
-        return Some("for example, `paxosd get client1 /health`".to_owned());
+        return Some(
+            "`paxosd keys get KEY` prints a key, and `get client1 /health` a route".into(),
+        );
     }
     if kind != ErrorKind::UnknownArgument {
         return None;
@@ -125,7 +127,7 @@ mod tests {
             (&["read", "5"], "tip: `paxosd read --limit 5`"),
             (&["health", "acceptor1"], "tip: `paxosd health --name acceptor1`"),
             (&["status", "acceptor1"], "tip: `paxosd logs acceptor1`"),
-            (&["get", "client1"], "tip: for example, `paxosd get client1 /health`"),
+            (&["get", "color"], "tip: `paxosd keys get KEY`"),
         ] {
             let told = told(args);
             assert!(told.contains(tip) && told.matches("tip:").count() == 1, "{args:?}: {told}");

@@ -13,6 +13,7 @@ mod cluster;
 mod credentials;
 mod daemon;
 mod data;
+mod groups;
 mod keys;
 mod repeating;
 mod units;
@@ -82,7 +83,6 @@ const HELP_COLUMNS_MAX: usize = 100;
     arg_required_else_help = true,
     disable_help_subcommand = true,
     max_term_width = HELP_COLUMNS_MAX,
-    help_template = "{about}\n{usage-heading} {usage}\n\n{all-args}{after-help}",
     after_help = example!(
         "paxosd dev                       # start ten nodes here; Ctrl-C stops them"
         "paxosd send hello; paxosd read   # in another terminal: write and read"
@@ -114,7 +114,9 @@ impl Cli {
     /// and the manual pages have all details and the exit codes.
     #[must_use]
     pub fn definition() -> Command {
-        with_exit_codes("", Self::command())
+        let root = with_exit_codes("", Self::command());
+        let template = groups::help_template(&root);
+        root.help_template(template)
     }
 }
 

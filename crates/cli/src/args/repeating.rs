@@ -30,12 +30,12 @@ pub(super) fn advice(line: &str) -> Option<&'static str> {
         ("keys" | "leases" | "users" | "archive" | "", "") => return None,
         ("keys", "get" | "list" | "watch" | "export" | "usage" | "history")
         | ("leases" | "users", "list" | "show")
-        | ("members", "")
         | (
             "read" | "events" | "locks" | "logs" | "get" | "status" | "why" | "health" | "check"
             | "diff" | "backup" | "archive" | "manifests" | "completions" | "man",
             _,
         ) => "Safe: it changes nothing in the cluster.",
+        ("members", "") => "Safe without a subcommand. For a change, see the help of that one.",
         ("members", _) => "Look at `paxosd members` first: the change may be done, or under way.",
         ("dev", _) => "It acts on the node again.",
         _ => return None,
