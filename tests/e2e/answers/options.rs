@@ -93,6 +93,7 @@ fn a_raw_value_is_a_download_and_never_a_page() {
         assert_eq!(answer.header("x-content-type-options"), Some("nosniff"));
         assert_eq!(answer.header("content-disposition"), Some("attachment"));
         assert_eq!(raw::get(port, "/keys/a.html?raw&pretty").body, "{}");
+        assert!(raw::get(port, "/keys/a.html?pretty").body.ends_with("\n}\n"));
         raw::get(port, "/keys/none?raw").problem(404, "Not found");
     }
 }

@@ -75,7 +75,7 @@ pub fn pretty(mut response: Response<Body>) -> Response<Body> {
         .get(CONTENT_TYPE)
         .is_some_and(|it| [JSON.as_bytes(), PROBLEM_JSON.as_bytes()].contains(&it.as_bytes()));
     if is_json && let Some(text) = take_whole(response.body_mut()) {
-        *response.body_mut() = Body::full(indented(&text));
+        *response.body_mut() = Body::full(Bytes::from([&indented(&text)[..], b"\n"].concat()));
     }
     response
 }
