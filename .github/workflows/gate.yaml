@@ -1,0 +1,21 @@
+# Runs the gate. All its steps are in .ci/run, so that they also run without GitHub.
+name: gate
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  workflow_call:
+
+permissions:
+  contents: read
+
+jobs:
+  gate:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # The tests of upgrades build released commits.
+      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run
