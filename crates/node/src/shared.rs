@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use paxosd_config::{Config, NodeConfig};
 use paxosd_core::paxos::message::{Outbound, ToGateway, ToProposer};
-use paxosd_core::reads::KnownTerms;
+use paxosd_core::paxos::terms::KnownTerms;
 use paxosd_core::types::locks::Mutex;
 use paxosd_core::types::{Ballot, Epoch, EpochId, Instant, LearnerId, NodeId};
 use paxosd_http::link::Links;

@@ -46,5 +46,7 @@ pub mod scrub;
 #[doc(hidden)]
 pub mod standby;
 pub mod state_machine;
+#[doc(hidden)]
+pub mod terms;
 mod window;
 pub mod witness;

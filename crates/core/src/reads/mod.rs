@@ -14,7 +14,6 @@
 mod bookmark;
 mod cursor;
 mod search;
-mod terms;
 
 #[doc(hidden)]
 pub use self::bookmark::Bookmark;
@@ -22,5 +21,3 @@ pub use self::cursor::{Aborted, Cursor, Need};
 pub use self::search::{
     Attempt, Candidate, HEDGE, PROBE_INTERVAL, Read, Reply, Route, Search, Step, in_order,
 };
-#[doc(hidden)]
-pub use self::terms::{Announcer, KnownTerms};

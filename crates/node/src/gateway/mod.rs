@@ -17,7 +17,7 @@ use paxosd_core::paxos::gateway::{
 };
 use paxosd_core::paxos::message::{Outbound, ReadPage, Subject, ToGateway, ToLearner};
 use paxosd_core::paxos::state_machine::Outcome;
-use paxosd_core::reads::KnownTerms;
+use paxosd_core::paxos::terms::KnownTerms;
 use paxosd_core::types::{
     CommandId, IdempotencyKey, Index, Instant, LearnerId, NodeId, Operation, Pass,
 };

@@ -2,7 +2,7 @@
 //! accept them.
 
 use paxosd_core::paxos::message::ToGateway;
-use paxosd_core::reads::KnownTerms;
+use paxosd_core::paxos::terms::KnownTerms;
 use paxosd_core::types::{EpochId, Role};
 
 use super::Task;

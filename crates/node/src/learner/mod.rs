@@ -36,7 +36,7 @@ use paxosd_core::paxos::log_file::{CheckpointSchedule, Entry, LogStart, Mark, Ma
 pub use paxosd_core::paxos::log_file::{FoundCommand, Search};
 use paxosd_core::paxos::message::{Outbound, ToLearner};
 use paxosd_core::paxos::state_machine::{Gaps, StateMachine};
-use paxosd_core::reads::Announcer;
+use paxosd_core::paxos::terms::Announcer;
 use paxosd_core::types::{EpochId, FormatVersion, Index, Instant, LearnerId, Slot};
 use paxosd_core::watch::hub;
 use paxosd_storage::{Contents, Reader, Snapshots};

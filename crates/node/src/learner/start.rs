@@ -8,7 +8,7 @@ use paxosd_config::Config;
 use paxosd_core::paxos::learner::{LearnerSettings, ReadQueue};
 use paxosd_core::paxos::log_file::{Mark, Marks};
 use paxosd_core::paxos::message::ToLearner;
-use paxosd_core::reads::Announcer;
+use paxosd_core::paxos::terms::Announcer;
 use paxosd_core::types::{Index, Slot};
 use tokio::sync::{Semaphore, mpsc, watch};
 

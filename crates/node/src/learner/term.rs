@@ -2,7 +2,7 @@
 
 use paxosd_core::paxos::message::{Outbound, ToGateway};
 use paxosd_core::paxos::state_machine::{StateMachine, Term};
-use paxosd_core::reads::KnownTerms;
+use paxosd_core::paxos::terms::KnownTerms;
 use paxosd_core::types::{Instant, LearnerId, Role};
 
 use super::Task;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use paxosd_core::paxos::state_machine::{StateMachine, Term};
-use paxosd_core::reads::KnownTerms;
+use paxosd_core::paxos::terms::KnownTerms;
 use paxosd_core::types::{Epoch, EpochDigest};
 
 use super::directed::ballot;

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
 
-use crate::paxos::message::ReadPage;
-use crate::paxos::state_machine::Term;
+use super::message::ReadPage;
+use super::state_machine::Term;
 use crate::types::{Backoff, Bug, Instant, Revision, planted};
 
 /// An announcement is the page for a question that nobody has asked, so older programs drop it.
