@@ -48,7 +48,6 @@ pub use self::ranges::range_of;
 pub use self::ranges::{Parts, RangeRead};
 #[doc(hidden)]
 pub use self::rights::Rights;
-pub(crate) use self::search::first_learner;
 #[doc(hidden)]
 pub use self::sizes::node_call_bytes_max;
 #[doc(hidden)]

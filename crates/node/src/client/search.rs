@@ -7,15 +7,14 @@ use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use hyper::StatusCode;
-use paxosd_core::reads::{
-    Attempt, Candidate, PROBE_INTERVAL, Read, Reply, Route, Search, Step, in_order,
-};
+use paxosd_core::reads::{Attempt, Candidate, PROBE_INTERVAL, Read, Reply, Route, Search, Step};
 use paxosd_core::types::{LearnerId, Revision, Role};
 use paxosd_http::{Address, ClientError};
 use serde_json::Value;
 use tokio::time::sleep_until;
 
 use super::CallError;
+use crate::peers::learners::candidates;
 use crate::{Break, Shared};
 
 /// A linearizable read of an index that no list reaches. Its timeout lets a learner name the
@@ -137,19 +136,6 @@ pub(super) fn address_of<R>(shared: &Shared, learner: LearnerId) -> Result<Addre
 pub(super) fn learners(shared: &Shared) -> Vec<(LearnerId, Address)> {
     let ids = candidates(shared).into_iter().map(Candidate::id);
     ids.filter_map(|id| Some((id, address_of::<()>(shared, id).ok()?))).collect()
-}
-
-/// The learner that this node asks first.
-pub(crate) fn first_learner(shared: &Shared) -> Option<LearnerId> {
-    let local = shared.neighbours.learner().map(|(id, _)| *id);
-    local.or_else(|| Some(candidates(shared).first()?.id()))
-}
-
-fn candidates(shared: &Shared) -> Vec<Candidate> {
-    let candidate =
-        |id| Candidate::new(LearnerId(id), shared.peers.is_up(id), shared.neighbours.has(id));
-    let known = shared.peers.known();
-    in_order(shared.me.id, known.with_role(Role::Learner).map(|it| candidate(it.id)).collect())
 }
 
 /// Makes an empty linearizable read. `quorum` gets what a learner says about the acceptors.

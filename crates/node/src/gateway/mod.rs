@@ -27,8 +27,8 @@ use self::questions::Questions;
 use self::responses::{Responses, appended};
 use super::Shared;
 use super::breaks::Break;
-use super::client::first_learner;
 use super::inbox::{Input, Received};
+use super::peers::learners::first_learner;
 use super::wakeups::{Wakeup, Wakeups};
 
 /// What the rest of the node asks of the gateway's task.

@@ -1,5 +1,6 @@
 //! The other nodes: their addresses, and sending messages to them.
 
+pub(super) mod learners;
 pub(super) mod relay;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,0 +1,20 @@
+//! The order in which this node asks the learners.
+
+use paxosd_core::reads::{Candidate, in_order};
+use paxosd_core::types::{LearnerId, Role};
+
+use crate::Shared;
+
+/// The learner that this node asks first.
+pub(crate) fn first_learner(shared: &Shared) -> Option<LearnerId> {
+    let local = shared.neighbours.learner().map(|(id, _)| *id);
+    local.or_else(|| Some(candidates(shared).first()?.id()))
+}
+
+/// The learners in the order to ask them.
+pub(crate) fn candidates(shared: &Shared) -> Vec<Candidate> {
+    let candidate =
+        |id| Candidate::new(LearnerId(id), shared.peers.is_up(id), shared.neighbours.has(id));
+    let known = shared.peers.known();
+    in_order(shared.me.id, known.with_role(Role::Learner).map(|it| candidate(it.id)).collect())
+}
