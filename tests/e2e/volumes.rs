@@ -30,6 +30,7 @@ pub(crate) fn small(config: &mut Config) {
 
 #[test]
 fn a_wiped_learner_takes_the_current_state_and_writes_it_once() {
+    testkit::turns::heavy("ten nodes take 36 MB of keys");
     let (cluster, keys_bytes) = refilled(None);
     let pid = cluster.pid("learner2").as_raw_nonzero().get().unsigned_abs();
     let written = testkit::procfs::written_bytes(pid).unwrap();
