@@ -1,6 +1,7 @@
 //! Values of the list with names: how they are appended, read, followed and consumed.
 
 use std::thread::scope;
+use std::time::Duration;
 
 use paxosd_client::{Client, Op, Txn};
 use serde_json::{Value, json};
@@ -53,6 +54,7 @@ fn events_are_read_by_name_and_the_list_shows_them_as_before() {
 
 #[test]
 fn a_read_through_a_million_values_takes_little_memory() {
+    testkit::turns::heavy("it writes and replays a million values");
     let mut cluster = start();
     let (plain, long) = (json!({ "values": vec!["x".repeat(60); 10_000] }), "é".repeat(400_000));
     let event = json!({ "append": { "key": "long", "value": long } });
@@ -63,6 +65,9 @@ fn a_read_through_a_million_values_takes_little_memory() {
         }
     }
     cluster.kill9_all();
+    cluster.deadline += Duration::from_secs(60);
+    // Huge pages add up to 50 MiB to the heaps of the reading threads, whatever they read.
+    cluster.variables.insert("MIMALLOC_ALLOW_THP", "0");
     cluster.start_processes(&[cluster.names().join(",")]);
     let before = cluster.memory_mib("learner1");
     let empty = page(&cluster, "key=none");
@@ -71,7 +76,8 @@ fn a_read_through_a_million_values_takes_little_memory() {
     assert!(events.len() == 4 && events.iter().all(|it| it["value"] == long));
     let mut stream = cluster.client(1).stream("/events?stream=true&values=false", Some(10_002));
     assert_eq!(stream.next_event().0, 510_003);
-    assert!(cluster.memory_mib("learner1") < before + 50, "it had {before} MiB");
+    let after = cluster.memory_mib("learner1");
+    assert!(after < before + 50, "it had {before} MiB, and has {after}");
 }
 
 #[test]

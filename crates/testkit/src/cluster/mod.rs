@@ -59,6 +59,8 @@ pub struct Cluster<C, const HAS_PROCESSES: bool = true> {
     pub own_files: BTreeMap<String, PathBuf>,
     /// The programs of the processes that do not run the one under test.
     pub programs: BTreeMap<String, PathBuf>,
+    /// More variables for the processes that start from now on.
+    pub variables: BTreeMap<&'static str, &'static str>,
     /// Declared before the ports: they are free only after their callers have ended.
     http: Http,
     ports: Ports,
@@ -183,6 +185,7 @@ impl<C: Schema> Cluster<C> {
                 command.env_remove(variable);
             }
         }
+        command.envs(&self.variables);
         // Released programs do not know the setting.
         if let Some(threads) = std::env::var_os(THREADS)
             && !self.programs.contains_key(name)
@@ -379,6 +382,7 @@ impl<C: Schema, const HAS_PROCESSES: bool> Cluster<C, HAS_PROCESSES> {
             config,
             own_files: BTreeMap::new(),
             programs: BTreeMap::new(),
+            variables: BTreeMap::new(),
             ports,
             protection,
             running: BTreeMap::new(),
