@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 
 use paxosd_config::Env;
-use paxosd_core::backup::archive::{DRILL, Target};
+use paxosd_core::backup::archive::{Target, is_drill};
 use paxosd_core::types::Role;
 use paxosd_survey::cluster::{Finding, Severity};
 use paxosd_survey::{Cluster, Kind};
@@ -65,7 +65,7 @@ pub(super) fn check(
 /// Whether `cluster` may be restored from the one that was `archived`, and needs the archive now.
 /// A recovery gives it another name, and so do other members with etcd's flags.
 fn may_be_successor(cluster: &Cluster, archived: &str) -> bool {
-    cluster.cluster == archived || cluster.archives.is_empty() && !cluster.cluster.ends_with(DRILL)
+    cluster.cluster == archived || cluster.archives.is_empty() && !is_drill(&cluster.cluster)
 }
 
 /// Fails or warns if the cluster has slots after the `end`, and misses its archiver.
@@ -99,7 +99,7 @@ async fn report(urls: &[Endpoint], config: Option<&Path>, env: &Env) -> Result<C
 /// The last slot that was reported for the archive at `url`, or else for any, and where that is.
 fn remembered(cluster: &Cluster, id: u64, url: &str) -> Result<(u64, String), String> {
     if id_of(cluster) != Some(id) {
-        return Err("another cluster answers, and its writes are not in this replay".to_owned());
+        return Err("the nodes that answer belong to another cluster".to_owned());
     }
     let (newest, own) =
         (cluster.archives.first(), cluster.archives.iter().find(|it| it.url == url));

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use paxosd_config::{Config, Env, NodeConfig};
-use paxosd_core::backup::archive::DRILL;
+use paxosd_core::backup::archive::is_drill;
 use paxosd_core::types::{NodeId, Role};
 use paxosd_http::{Address, HttpClient};
 use paxosd_survey::Cluster;
@@ -115,12 +115,11 @@ impl Nodes {
     }
 
     fn is_drill(&self) -> bool {
-        match &self.source {
+        is_drill(match &self.source {
             Source::File(config) => &config.cluster.name,
             Source::Report(report) => &report.cluster,
             Source::Gossip(name) => name,
-        }
-        .ends_with(DRILL)
+        })
     }
 
     fn of(config: Config, flag: Option<&Path>, env: &Env) -> Result<Self, Failure> {

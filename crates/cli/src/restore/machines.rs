@@ -1,7 +1,7 @@
 //! Compares the configuration of a restore with the newest members that the data knows.
 
 use paxosd_config::Config;
-use paxosd_core::backup::archive::DRILL;
+use paxosd_core::backup::archive::is_drill;
 use paxosd_core::types::machines::Machine;
 use paxosd_core::types::{AcceptorId, Epoch, Role};
 
@@ -23,7 +23,7 @@ fn other_machines(config: &Config, has_flags: bool, epoch: &Epoch) -> Option<Str
         table.entries.iter().filter(|it| it.has_started).map(|it| &it.machine).collect();
     let found = differences(&saved, &config.lines().unwrap_or_default())?;
     let text = format!("the data knows other machines. The configuration {found}");
-    if config.cluster.name.ends_with(DRILL) {
+    if is_drill(&config.cluster.name) {
         return Some(format!("warning: {}", printable(&text)));
     }
     if !has_flags {

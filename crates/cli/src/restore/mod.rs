@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use paxosd_config::{Config, Env};
-use paxosd_core::backup::archive::DRILL;
+use paxosd_core::backup::archive::is_drill;
 use paxosd_core::kv::Store;
 use paxosd_core::kv::users::Table;
 use paxosd_core::paxos::state_machine::Jump;
@@ -71,17 +71,16 @@ fn restore_archive(args: &RestoreArgs, founder: &Founder, env: &Env) -> Result<(
     let broken = |error: BackupError| unusable(&args.file, &error);
     let (epoch, slot) = (extract.epoch.clone(), extract.log.slot());
     founder.begin_with(extract.into_backup().map_err(broken)?, broken)?;
-    if !founder.identity.cluster.ends_with(DRILL) {
+    if !is_drill(&founder.identity.cluster) {
         ArchiveMetrics::expect_archiver(&founder.path, founder.settings.1);
     }
     let later = later_changes(&url, &args.moment, (&epoch, slot), env);
     if !later.users.is_empty() {
         let names = Vec::from_iter(later.users).join(", ");
         output::complain(&format!(
-            "warning: after that moment, these users or roles were changed: {}\n  hint: their old \
-             tokens, passwords and permissions work again, and newer ones do not. After the \
-             start, repeat those changes with `paxosd users revoke NAME` or \
-             `paxosd users rotate NAME`",
+            "warning: the restore undoes the changes of these users or roles: {}\n  hint: their \
+             old tokens, passwords and permissions work again. When the cluster runs, repeat \
+             `paxosd users revoke NAME` or `paxosd users rotate NAME`",
             output::printable(&names)
         ));
     }

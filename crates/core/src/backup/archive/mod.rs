@@ -33,7 +33,7 @@ pub use self::chains::expire_broken;
 pub use self::chains::{Chain, discard, expire};
 pub use self::head::{Head, Tip};
 #[doc(hidden)]
-pub use self::newest::{DRILL, LaterChanges};
+pub use self::newest::{DRILL, LaterChanges, is_drill};
 pub use self::objects::OBJECT_BYTES;
 pub use self::replay::Extract;
 pub use self::seam::StoredLog;

@@ -58,13 +58,20 @@ impl Catalog {
     }
 }
 
+/// Whether the cluster with this `name` only tries a restore.
+#[doc(hidden)]
+#[must_use]
+pub fn is_drill(name: &str) -> bool {
+    name.ends_with(DRILL)
+}
+
 /// A drill says so. Any other copy was restored later, and its original has written on since.
 fn is_copy(own: &Head, other: &Head) -> bool {
     // With etcd's flags, the name follows from the first members, so a restore may change it.
     let are_namesakes =
         own.name == other.name || [own, other].iter().all(|it| it.name.starts_with("etcd-"));
     let has_written_on = own.jumped_ms < other.at_ms && own.at_ms < other.at_ms + RUNNING_MS;
-    own.name.ends_with(DRILL) && own.name != other.name
+    is_drill(&own.name) && own.name != other.name
         || are_namesakes && own.jumped_ms > other.jumped_ms && has_written_on
 }
 
