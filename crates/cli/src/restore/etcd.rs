@@ -28,10 +28,7 @@ pub(super) fn is_snapshot(file: &Path) -> bool {
 /// Gives the `founder` the keys and leases in `file`.
 pub(super) fn restore(file: &Path, founder: &Founder) -> Result<(), Failure> {
     let config = &founder.config;
-    if config.cluster.format_max < u64::from(FormatVersion::JUMPS.get()) {
-        let message = "a cluster that begins with a snapshot of etcd needs format version 7";
-        return Err(Failure::new(Exit::Refused, message).hint("remove cluster.format_max"));
-    }
+    need(config, FormatVersion::JUMPS, "a cluster that begins with a snapshot of etcd")?;
     // A large file takes long to read.
     founder.check(Index::ZERO)?;
     let store = read(file, founder, &mut |text| output::complain(&format!("warning: {text}")))?;
@@ -87,18 +84,21 @@ fn read(file: &Path, founder: &Founder, warn: &mut dyn FnMut(String)) -> Result<
     if users == Table::default() {
         return Ok(store);
     }
-    if config.cluster.format_max < u64::from(FormatVersion::USERS.get()) {
-        let message = "a cluster that begins with the users of an etcd needs format version 8";
-        return Err(Failure::new(Exit::Refused, message).hint("remove cluster.format_max"));
-    }
-    if config.cluster.format_max < u64::from(FormatVersion::ROTATIONS.get())
-        && users.users.values().any(|it| it.credential.tokens().len() > 1)
-    {
-        let message = "a user with two tokens needs format version 10";
-        return Err(Failure::new(Exit::Refused, message).hint("remove cluster.format_max"));
+    need(config, FormatVersion::USERS, "a cluster that begins with the users of an etcd")?;
+    if users.users.values().any(|it| it.credential.tokens().len() > 1) {
+        need(config, FormatVersion::ROTATIONS, "a user with two tokens")?;
     }
     let hint = "without api.users, the users and roles are left out";
     store.with_users(users).map_err(|error| failure(file, &error).hint(hint))
+}
+
+/// Refuses `what` if the configuration does not allow the `format`.
+fn need(config: &Config, format: FormatVersion, what: &str) -> Result<(), Failure> {
+    if config.cluster.format_max >= u64::from(format.get()) {
+        return Ok(());
+    }
+    Err(Failure::new(Exit::Refused, format!("{what} needs format version {}", format.get()))
+        .hint("remove cluster.format_max"))
 }
 
 fn adopt(
