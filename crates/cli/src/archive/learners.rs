@@ -17,6 +17,7 @@ use super::args::RunArgs;
 use crate::ask::client_of;
 use crate::endpoint::Nodes;
 use crate::exit::Failure;
+use crate::output::{complain, printable};
 
 /// How long a learner may take to begin, and how long it may be silent within an increment.
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -80,6 +81,21 @@ impl<'a> Cluster<'a> {
         self.round_at = Instant::now();
     }
 
+    fn follow_members(&mut self) {
+        let (urls, config) = (&self.args.cluster.urls, self.args.config.as_deref());
+        let found = self.runtime.block_on(self.nodes.find_again(urls, config, self.env));
+        let Some(found) = found else { return };
+        let [old, new] = [&self.nodes, &found].map(|nodes| {
+            let mut names: Vec<_> = nodes.with_role(Role::Learner).map(|it| &*it.name).collect();
+            names.sort_unstable();
+            names.join(", ")
+        });
+        if old != new {
+            complain(&format!("the learners are now {}", printable(&new)));
+        }
+        self.nodes = found;
+    }
+
     /// Asks one learner after the other. `None` if all say that they can never respond.
     fn ask(
         &mut self,
@@ -88,12 +104,7 @@ impl<'a> Cluster<'a> {
         silence: Duration,
     ) -> io::Result<Option<Response>> {
         if self.found_at.elapsed() > REFRESH {
-            let (urls, config) = (&self.args.cluster.urls, self.args.config.as_deref());
-            if let Some(found) =
-                self.runtime.block_on(self.nodes.find_again(urls, config, self.env))
-            {
-                self.nodes = found;
-            }
+            self.follow_members();
             self.found_at = Instant::now();
         }
         let mut learners: Vec<_> = self.nodes.with_role(Role::Learner).collect();
