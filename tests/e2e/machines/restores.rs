@@ -9,7 +9,9 @@ use serde_json::json;
 use testkit::documents::{commands, read};
 use tokio::time::timeout;
 
-use super::aged::{self, ARCHIVE, MACHINES, calling, sh, shows_key, start_archiver};
+use super::aged::{
+    self, ARCHIVE, MACHINES, REVOKED, calling, peers_admit, reads, sh, start_archiver,
+};
 use super::archive::shell;
 use super::group::Group;
 use super::init_calls::{ADMIN_FILE, PROGRAM, add, cluster_of, launch};
@@ -42,7 +44,7 @@ fn an_aged_cluster_of_init_comes_back_with_todays_machines_and_tokens() {
             said.contains("lacks machine2, machine3, machine4; it also lists machine1"),
             "{said}"
         );
-        assert_eq!(said.contains("were changed: fired"), from.contains("--revision"), "{said}");
+        assert_eq!(said.contains("or roles: fired"), from.contains("--revision"), "{said}");
     }
 
     let restore = shown("archive", "sh -ac").replace("NAME", "machine2");
@@ -58,7 +60,17 @@ fn an_aged_cluster_of_init_comes_back_with_todays_machines_and_tokens() {
 
 #[test]
 fn an_aged_cluster_with_flags_comes_back_with_todays_members_and_a_new_key() {
-    let (mut group, archiver) = aged::of_flags();
+    bring_back_members("http");
+}
+
+#[test]
+#[ignore = "needs openssl and curl"]
+fn an_aged_cluster_with_flags_comes_back_with_todays_certificates() {
+    bring_back_members("https");
+}
+
+fn bring_back_members(scheme: &'static str) {
+    let (mut group, archiver) = aged::of_flags(scheme);
     undo_and_back_up(&group.site, &calling(&group));
     let restore = shown("archive", "--config member.yaml");
     let said = begin_on_first(&mut group, &restore);
@@ -70,15 +82,15 @@ fn an_aged_cluster_with_flags_comes_back_with_todays_members_and_a_new_key() {
         let printed = sh(&group.site, &prepare);
         let blocks = printed.split("\n\n").skip(1).map(|it| it.split_once(":\n").unwrap());
         for (member, (name, flags)) in group.members.iter_mut().zip(blocks) {
-            let place = ("http", member.port, member.peer_port);
+            let place = (scheme, member.port, member.peer_port);
             *member = Member::at(name.to_owned(), place, &flags.replace('\n', " "));
         }
         begin_on_first(&mut group, begin);
         group.start_all();
         group.wait_until_healthy();
         group.members[2].assert_has_key(&group.site);
-        let shows = |file| shows_key(&group.site, file, group.members[1].peer_port);
-        assert_eq!(["revoked", "b.etcd/node.key"].map(shows), [403, 200]);
+        let today = if scheme == "https" { "next" } else { "b.etcd" };
+        assert_eq!(["first", today].map(|it| peers_admit(&group, it)), [0, 3]);
     }
     // It has followed the machines into their new clusters.
     group.site.wait("a new chain", || {
@@ -90,8 +102,8 @@ fn an_aged_cluster_with_flags_comes_back_with_todays_members_and_a_new_key() {
     must(&server, "auth/user/add", &json!({ "name": root, "password": "secret" }));
     must(&server, "auth/user/grant", &json!({ "user": root, "role": root }));
     must(&server, "auth/enable", &json!({}));
-    let shows = |file| shows_key(&group.site, file, group.members[0].port);
-    group.site.wait("only today's token works", || ["fired", "today"].map(shows) == [401, 200]);
+    let works = |file| reads(&group.site, &calling(&group), file);
+    group.site.wait("only today's token works", || ["fired", "today"].map(works) == [false, true]);
 }
 
 #[test]
@@ -218,6 +230,9 @@ fn readers_go_on_after_a_restore_unless_it_took_values_from_them() {
         sh(&group.site, &format!("{at}; paxosd send same"));
         let lost = next(&mut late).unwrap().last_request_id.clone().unwrap();
 
+        let follow = format!("{at}; paxosd read --follow --from 1 || echo exit $?; exec sleep 600");
+        let mut command = Running::start(&mut shell(&group.site, &follow));
+        command.wait_until(|log| log.contains("same"));
         let mut waiting = client.values(1).follow();
         runtime.block_on(waiting.skip_to_last(0)).unwrap();
 
@@ -248,6 +263,7 @@ fn readers_go_on_after_a_restore_unless_it_took_values_from_them() {
         for mut reader in [late, waiting, client.values(3).after_request(&lost)] {
             assert_eq!(next(&mut reader).err(), Some(ErrorKind::ListReplaced));
         }
+        command.wait_until(|log| log.contains("restore") && log.ends_with("exit 1\n"));
         let history = runtime.block_on(client.read(None, None)).unwrap().history.clone().unwrap();
         let watch = raw::call(port, "HEAD", "/watch", &[], b"");
         assert_eq!(watch.header("paxos-history"), Some(&*history));
@@ -299,8 +315,8 @@ fn reinstall(site: &mut Site, hosts: &str, begin: &str) {
     }
     site.wait_for_members(&[2, 3, 4]);
     assert_eq!(site.ok("keys get orders/1"), "open");
-    let revoked = text(&site.run_after("PAXOSD_TOKEN_FILE=revoked", "keys get orders/1"));
-    assert!(revoked.contains("401"), "{revoked}");
+    assert_eq!(REVOKED.map(|it| reads(site, "true", it)), [false; 2]);
+    assert!(reads(site, "true", "machine2/node.key"));
 }
 
 /// Wipes all members, and lets the first one `begin` their cluster. Its data stays in `old`.
