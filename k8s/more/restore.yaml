@@ -48,8 +48,7 @@ spec:
         - name: paxosd
           image: paxos-node:latest
           imagePullPolicy: IfNotPresent
-          # If programs read the list, add --skip-to=auto.
-          args: [restore, /backup/paxosd.backup]
+          args: [restore, /backup/paxosd.backup, --skip-to=auto]
           env:
             - name: PAXOSD_NAME
               value: learner1

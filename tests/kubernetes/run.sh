@@ -32,7 +32,7 @@ archive() {
 # expect_values VALUE...: the cluster has these, and no others.
 expect_values() {
     all_well
-    output=$(paxosd_in client2 read)
+    output=$(paxosd_in client2 read --all)
     [[ $output == "$(printf '"%s"\n' "$@")" ]] || fail "the values are: $output"
 }
 
