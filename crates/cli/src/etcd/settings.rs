@@ -63,6 +63,8 @@ pub(super) fn translate(
     }
     let heartbeat = within(flags, "heartbeat-interval", 1..=60_000)?;
     let timeout = within(flags, "election-timeout", 2..=600_000)?;
+    // As long as etcd lets a call wait for slow disks.
+    document.set("client", "timeout_ms", 5000 + 2 * timeout.unwrap_or(1000));
     if heartbeat.or(timeout).is_some() {
         let (heartbeat, timeout) = (heartbeat.unwrap_or(100), timeout.unwrap_or(1000));
         if timeout < 2 * heartbeat {

@@ -46,6 +46,12 @@ fn sizes_and_times_become_settings_that_fit_together() {
 }
 
 #[test]
+fn a_call_waits_as_long_as_in_etcd() {
+    let timeout_ms = |line| translated(line).unwrap().0.client.timeout_ms;
+    assert_eq!(["", "--election-timeout 2500"].map(timeout_ms), [7000, 10_000]);
+}
+
+#[test]
 fn a_flag_that_restricts_access_is_never_ignored() {
     for (line, why) in [
         ("--client-crl-file a", "cannot enforce"),
