@@ -1,5 +1,6 @@
 //! Fetches the users for a node of any role: every second, and whenever a call must be sure.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,10 +12,8 @@ use tokio::time::{sleep, timeout};
 use super::kv::{path, post_to};
 use super::search::search;
 use super::{CallError, LocalLearner};
+use crate::clock::next_second;
 use crate::{Shared, answer};
-
-/// How often a node looks for changes by itself. Streams end that late.
-const INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long a learner may take for one lookup.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -75,8 +74,11 @@ pub fn log_demands_users(shared: &Shared) -> bool {
     shared.neighbours.learner().is_some_and(|(_, learner)| *learner.demands_users.borrow())
 }
 
+/// A stream ends up to a second after a revocation. The nodes of a process look in the same moment,
+/// so they share the messages to the acceptors.
 async fn follow(shared: &Arc<Shared>) {
     let confirmations = &shared.access.confirmations;
+    let mut second = pin!(next_second());
     loop {
         let (logins, replies): (Vec<_>, Vec<_>) = confirmations.take().into_iter().unzip();
         let logins: Vec<TokenHash> = logins.into_iter().flatten().collect();
@@ -89,7 +91,10 @@ async fn follow(shared: &Arc<Shared>) {
             fetch(shared, logins, false).await;
             drop(replies);
         }
-        timeout(INTERVAL, confirmations.wanted.notified()).await.ok();
+        tokio::select! {
+            () = confirmations.wanted.notified() => {}
+            () = &mut second => second.set(next_second()),
+        }
     }
 }
 
