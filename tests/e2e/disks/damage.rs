@@ -8,12 +8,12 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
-use serde_json::json;
+use serde_json::{Value, json};
 use testkit::config::write_config;
 
 use super::{
-    LEARNERS, append, assert_has_all, done, files, fill_volumes, finding, flip, metric, overwrite,
-    put, restart, restart_all, run, small, value_at, wait_repaired,
+    LEARNERS, append, assert_has_all, done, files, fill_volumes, finding, flip, metric,
+    move_to_volumes, overwrite, put, restart, restart_all, run, small, value_at, wait_repaired,
 };
 use crate::Cluster;
 use crate::segment::like_batches;
@@ -158,6 +158,38 @@ fn values_without_any_sound_copy_are_named_with_a_way_out() {
     write_config(&cluster.config, &cluster.config_file());
     wait_repaired(&cluster, "learner1");
     assert!(done(&cluster, "backup file").contains("320 values, from index 81"));
+}
+
+#[test]
+fn events_keep_their_names_through_a_repair_and_retention() {
+    let mut cluster = without_scrubs();
+    cluster.wait_for_format();
+    let name = |index: u64| format!("{}/{index}", index % 3);
+    let event = |index| json!({ "append": { "key": name(index), "value": value_at(index) } });
+    for first in (1..400).step_by(10) {
+        let txn = json!({ "then": (first..first + 10).map(event).collect::<Value>() });
+        assert_eq!(cluster.client(1).post("/txn", &txn).unwrap().status, 200);
+    }
+    move_to_volumes(&cluster, &LEARNERS);
+    let assert_events = |cluster: &Cluster, query: &str, from: u64| {
+        let page = cluster.node_caller("learner3").get(&format!("/events?prefix=1/{query}"));
+        let page = page.unwrap().json;
+        let read = page["events"].as_array().unwrap().iter();
+        let by_hand = (from..=400).filter(|it| it % 3 == 1);
+        let by_hand = by_hand.map(|it| json!([it, name(it), value_at(it)]));
+        assert!(read.map(|it| json!([it["index"], it["key"], it["value"]])).eq(by_hand), "{page}");
+    };
+    flip(&files(&cluster, "learner3", "values", ".vol")[0], 50_000);
+    assert!(done(&cluster, "scrub").contains("repaired"));
+    assert_events(&cluster, "&from=1", 1);
+
+    cluster.config.learner.retain_values = 100;
+    write_config(&cluster.config, &cluster.config_file());
+    let oldest = || cluster.number("learner3", "oldest_index").filter(|it| *it > 200);
+    let oldest = cluster.poll("old values are deleted", oldest);
+    let gone = cluster.node_caller("learner3").get("/events?prefix=1/&from=1").unwrap();
+    assert_eq!((gone.status, &gone.json["oldest_index"]), (410, &json!(oldest)));
+    assert_events(&cluster, "", oldest);
 }
 
 #[test]

@@ -83,6 +83,11 @@ fn fill_volumes(cluster: &Cluster, learners: &[&str]) -> u64 {
     cluster.wait_for_format();
     put(cluster, "first", "1");
     let last = append(cluster, 0, 40);
+    move_to_volumes(cluster, learners);
+    last
+}
+
+fn move_to_volumes(cluster: &Cluster, learners: &[&str]) {
     let has_moved = |it: &&str| {
         files(cluster, it, "values/", ".vol").len() > 2
             && !files(cluster, it, "", "start").is_empty()
@@ -90,7 +95,6 @@ fn fill_volumes(cluster: &Cluster, learners: &[&str]) -> u64 {
     while !learners.iter().all(has_moved) {
         put(cluster, "churn", &"c".repeat(30_000));
     }
-    last
 }
 
 fn assert_has_all(cluster: &Cluster, learners: &[&str], last: u64) {
