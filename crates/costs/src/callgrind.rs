@@ -7,10 +7,11 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 
+/// The work of gossip comes at random, and no call causes it. So it does not count.
 const WRAPPER: &str = r#"#!/bin/sh
 export LD_PRELOAD="$0.so"
 exec valgrind --tool=callgrind --callgrind-out-file="$0.out.%p" --vgdb-prefix="$0.pipe" \
-    "$0.binary" "$@"
+    --toggle-collect='paxosd_node::gossip::Task::run::*' --collect-atstart=yes "$0.binary" "$@"
 "#;
 
 /// A script that takes the arguments of a binary, and runs it under callgrind.

@@ -21,17 +21,22 @@ use crate::cargo;
 use crate::table::Table;
 
 /// The rounds of each scenario.
-const ROUNDS: usize = 4;
+const ROUNDS: usize = 13;
 
-/// The length of a round. It has whole seconds, so most timers ring equally often in each.
-const ROUND: Duration = Duration::from_secs(6);
+/// The length of a round. It has whole seconds, so most timers ring equally often in each. It is
+/// short, so most rounds have no gossip.
+const ROUND: Duration = Duration::from_secs(2);
 
 /// No call begins in this last part of a round.
 const REST: Duration = Duration::from_millis(200);
 
-/// All machines finish the work of a write in this time, and that of a read in that.
-const WRITE_PAUSE: Duration = Duration::from_millis(30);
-const READ_PAUSE: Duration = Duration::from_millis(8);
+/// The calls of a round. Their number is fixed, because they share work that is done each second.
+/// A slow computer must manage them too.
+const WRITES: u32 = 20;
+const READS: u32 = 40;
+
+/// All machines finish the work of a call in this time after its answer.
+const PAUSE_MIN: Duration = Duration::from_millis(8);
 
 /// Connections that watch the key.
 const WATCHERS: u64 = 30;
@@ -58,8 +63,8 @@ struct Machines {
     _data: TempDir,
 }
 
-/// A call, and the pause after it.
-type Scenario<'s> = (&'s mut dyn FnMut() -> Result<()>, Duration);
+/// A call, and how often a round makes it.
+type Scenario<'s> = (&'s mut dyn FnMut() -> Result<()>, u32);
 
 /// What all machines have done in one round.
 struct Round {
@@ -101,12 +106,12 @@ fn count_calls(machines: &Machines, client: &str) -> Result<Table> {
     let put = || grpc_ok(grpc.call("/etcdserverpb.KV/Put", &pair).whole());
 
     let [puts, http_puts, sends, gets, http_gets, idle] = machines.rounds([
-        (&mut &put, WRITE_PAUSE),
-        (&mut || http_ok(http.call("PUT".parse()?, "/keys/key", &[], &pair.value)), WRITE_PAUSE),
-        (&mut || http_ok(http.send(&pair.value)), WRITE_PAUSE),
-        (&mut || grpc_ok(grpc.call("/etcdserverpb.KV/Range", &key).whole()), READ_PAUSE),
-        (&mut || http_ok(http.get("/keys/key")), READ_PAUSE),
-        (&mut || Ok(()), WRITE_PAUSE),
+        (&mut &put, WRITES),
+        (&mut || http_ok(http.call("PUT".parse()?, "/keys/key", &[], &pair.value)), WRITES),
+        (&mut || http_ok(http.send(&pair.value)), WRITES),
+        (&mut || grpc_ok(grpc.call("/etcdserverpb.KV/Range", &key).whole()), READS),
+        (&mut || http_ok(http.get("/keys/key")), READS),
+        (&mut || Ok(()), WRITES),
     ])?;
     table.add("put with gRPC", per_call(&puts, &idle));
     table.add("put with HTTP", per_call(&http_puts, &idle));
@@ -119,7 +124,7 @@ fn count_calls(machines: &Machines, client: &str) -> Result<Table> {
     let mut watches: Vec<Call> = (0..WATCHERS).map(watch).collect();
     let mut receive = || watches.iter_mut().try_for_each(|watch| grpc_ok(watch.next()));
     receive()?;
-    let [seen] = machines.rounds([(&mut || put().and_then(|()| receive()), WRITE_PAUSE)])?;
+    let [seen] = machines.rounds([(&mut || put().and_then(|()| receive()), WRITES)])?;
     let events = per_call(&seen, &idle).saturating_sub(per_call(&puts, &idle));
     table.add("event with gRPC", events / WATCHERS);
     Ok(table)
@@ -165,27 +170,31 @@ impl Machines {
         let mut began = Instant::now();
         take()?;
         for _ in 0..ROUNDS {
-            for ((call, pause), rounds) in scenarios.iter_mut().zip(&mut all) {
+            for ((call, count), rounds) in scenarios.iter_mut().zip(&mut all) {
                 let mut calls = 0;
-                while calls == 0 || began.elapsed() + REST < ROUND {
+                while calls == 0 || calls < *count && began.elapsed() + REST < ROUND {
                     call()?;
                     calls += 1;
-                    sleep(*pause);
+                    let next = ROUND.saturating_sub(2 * REST) * calls / *count;
+                    sleep(next.saturating_sub(began.elapsed()).max(PAUSE_MIN));
                 }
                 sleep(ROUND.saturating_sub(began.elapsed()));
                 began = Instant::now();
-                rounds.push(Round { instructions: take()?, calls });
+                rounds.push(Round { instructions: take()?, calls: calls.into() });
             }
         }
         Ok(all)
     }
 }
 
-/// The instructions of one call. Other work only adds to a round, so the lowest rounds count.
+/// The instructions of one call: the median of the rounds, each less the idle round of its turn.
 fn per_call(rounds: &[Round], idle: &[Round]) -> u64 {
-    let idle = idle.iter().map(|round| round.instructions).min().unwrap_or(0);
-    let counts = rounds.iter().map(|round| round.instructions.saturating_sub(idle) / round.calls);
-    counts.min().unwrap_or(0)
+    let net = |(round, idle): (&Round, &Round)| {
+        round.instructions.saturating_sub(idle.instructions) / round.calls
+    };
+    let mut counts: Vec<_> = rounds.iter().zip(idle).map(net).collect();
+    counts.sort_unstable();
+    counts.get(counts.len() / 2).copied().unwrap_or(0)
 }
 
 /// Builds the binary as the README does, and returns its path.
