@@ -20,7 +20,9 @@ const ROWS: [(Call, &str); 5] = [
 pub(crate) fn markdown(measured: &Distances) -> String {
     let Distances { conditions, sync_ms, samples } = measured;
     let mut table = Markdown::new(["round trip", "call", "at", "paxosd", "etcd", "ratio"]);
-    for round_trip_us in samples.iter().map(|it| it.round_trip_us).collect::<BTreeSet<_>>() {
+    let round_trips_us: BTreeSet<_> = samples.iter().map(|it| it.round_trip_us).collect();
+    let in_ms = |us: &u64| (as_f64(*us) / 1000.0).to_string();
+    for &round_trip_us in &round_trips_us {
         for ((call, title), (place, at)) in
             ROWS.into_iter().flat_map(|row| [(row, (0, "a follower")), (row, (1, "the leader"))])
         {
@@ -33,7 +35,7 @@ pub(crate) fn markdown(measured: &Distances) -> String {
             });
             if ours.or(theirs).is_some() {
                 table.row([
-                    format!("{} ms", as_f64(round_trip_us) / 1000.0),
+                    format!("{} ms", in_ms(&round_trip_us)),
                     title.to_owned(),
                     at.to_owned(),
                     or_dash(ours, ms),
@@ -44,10 +46,11 @@ pub(crate) fn markdown(measured: &Distances) -> String {
         }
     }
     format!(
-        "Measured on {} by `cargo compare --distance` ({}). Three members run with etcd's flags \
+        "Measured on {} by `cargo compare --distance {}` ({}). Three members run with etcd's flags \
          and default settings. Proxies delay their bytes, and each sync takes {sync_ms} ms more. \
          The times are medians, and a lower ratio is better.{}\n\n{}",
         conditions.date,
+        round_trips_us.iter().map(in_ms).collect::<Vec<_>>().join(","),
         environment(conditions),
         bewares(&conditions.machine),
         table.text,
