@@ -68,7 +68,7 @@ impl Gateway {
                 message_bytes_max: 1 << 20,
             },
         };
-        let core = gateway::Gateway::new(config, Instant::default(), [7; 32]);
+        let core = gateway::Gateway::new(config, Instant::default(), [7; 32]).with_tags();
         let (slot, index) = (Slot::ZERO, Index::ZERO);
         let mut gateway = Self { core, out: Vec::new(), slot, index, is_answered: true };
         gateway.step(Input::Proposers([ProposerId(node(LEADER))].into()));

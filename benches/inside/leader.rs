@@ -68,7 +68,7 @@ struct Leader {
 impl Leader {
     fn elected() -> Self {
         let mut leader = Self {
-            proposer: Proposer::new(config(), Instant::default(), [7; 32]),
+            proposer: Proposer::new(config(), Instant::default(), [7; 32]).adapting(),
             now: Instant::default(),
             out: Vec::new(),
             commands: Commands::default(),

@@ -104,7 +104,7 @@ fn every_retry_has_the_same_id() {
 #[test]
 fn a_restarted_gateway_has_another_session() {
     let lives = [[1; 32], [2; 32]].map(|seed| {
-        let mut gateway = Gateway::new(config(), at(0), seed);
+        let mut gateway = Gateway::new(config(), at(0), seed).with_tags();
         gateway.submit(at(0), values(&["a"]), None, at(TIMEOUT)).unwrap().session
     });
     assert_ne!(lives[0], lives[1]);
@@ -965,7 +965,7 @@ struct Sent {
 impl Lab {
     /// It does not know any node yet.
     fn new() -> Self {
-        let gateway = Gateway::new(config(), at(0), [7; 32]);
+        let gateway = Gateway::new(config(), at(0), [7; 32]).with_tags();
         Self { gateway, now: 0, seen: Vec::new() }
     }
 

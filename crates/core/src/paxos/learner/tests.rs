@@ -1361,6 +1361,7 @@ impl Lab {
         self.learner.step(at(self.now), input, &mut out);
         self.learner.flush(at(self.now), &mut out);
         self.install(&mut out);
+        self.learner.check_invariants();
         self.seen.extend(out.clone());
         out
     }

@@ -1534,7 +1534,7 @@ impl Lab {
     }
 
     fn seeded(config: ProposerConfig, seed: [u8; 32]) -> Self {
-        let proposer = Proposer::new(config, at(0), seed);
+        let proposer = Proposer::new(config, at(0), seed).adapting();
         let mut lab = Self { proposer, now: 0, seen: Vec::new() };
         lab.step(Input::Peers(Peers {
             acceptors: acceptors(),
@@ -1587,6 +1587,7 @@ impl Lab {
         let mut out = Vec::new();
         self.proposer.step(at(self.now), input, &mut out);
         self.proposer.flush(at(self.now), &mut out);
+        self.proposer.check_invariants();
         self.seen.extend(out.clone());
         out
     }
@@ -1773,7 +1774,7 @@ impl Duel {
         let proposers = [1, 2].map(|id| {
             let mut rng = [seed; 32];
             rng[0] = u8::try_from(id).unwrap();
-            let mut proposer = Proposer::new(config(id), at(0), rng);
+            let mut proposer = Proposer::new(config(id), at(0), rng).adapting();
             let peers = Peers { proposers: proposers(), ..Peers::default() };
             proposer.step(at(0), Input::Peers(peers), &mut Vec::new());
             for learner in LEARNERS {
