@@ -451,6 +451,7 @@ impl Candidate {
         let input = Input::Received { from, epoch: Some(self.epoch), message };
         self.proposer.step(NOW, input, &mut out);
         self.proposer.flush(NOW, &mut out);
+        self.proposer.check_invariants();
         self.see(out);
     }
 
@@ -562,6 +563,7 @@ impl Reader {
     fn step(&mut self, input: learner::Input) {
         self.learner.step(NOW, input, &mut self.out);
         self.learner.flush(NOW, &mut self.out);
+        self.learner.check_invariants();
     }
 
     fn receive(&mut self, from: NodeId, message: ToLearner) {

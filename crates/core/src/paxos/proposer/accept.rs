@@ -438,7 +438,7 @@ impl Proposer {
         let Some(membership) = &self.membership else { return };
         let Phase::Leading(leading) = &mut self.phase else { return };
         let can_vote = |acceptor: AcceptorId| {
-            self.up.contains(&acceptor.node()) && !self.strangers.contains_key(&acceptor)
+            self.up.contains(&acceptor.node()) && self.voters.votes(acceptor)
         };
         let is_due = leading.spares_due_at(delays).is_some_and(|at| at <= now);
         let mut front = leading.acceptors.iter().filter(|&&it| !leading.spares.contains(it));
@@ -531,19 +531,17 @@ impl Proposer {
         // and are sent again anyway.
         let is_below = from_slot < leading.first_unchosen() && !leading.is_draining();
         let is_settled = now < leading.settled_until
-            || self.deposed_at.is_some_and(|at| now.since(at) < self.config.settings.timeout);
+            || self.leadership.was_deposed_within(now, self.config.settings.timeout);
         // While all acceptors can vote, a quorum still has the slot, and the learner can fetch it.
         // On a busy machine that takes a while, and a new phase 1 would only add to the load.
         let timeout = self.config.settings.timeout;
         let can_vote = |acceptor: &AcceptorId| {
-            self.up.contains(&acceptor.node())
-                && !self.strangers.contains_key(acceptor)
-                && self.heard.get(acceptor).is_some_and(|&at| now.since(at) <= timeout)
+            self.up.contains(&acceptor.node()) && self.voters.answers(now, *acceptor, timeout)
         };
         let can_fetch = may_be_slow && leading.acceptors.iter().all(can_vote);
         if is_below && !is_settled && !can_fetch {
             self.settle_from = Some(from_slot);
-            self.deposed_at = Some(now);
+            self.leadership.on_deposed(now);
             self.step_down(now, StepDown::Fill, out);
             self.prepare(now, out);
         }
@@ -557,7 +555,7 @@ impl Proposer {
         if now < leading.heartbeat_at {
             return;
         }
-        for (&acceptor, &at) in &self.heard {
+        for (acceptor, at) in self.voters.last_answers() {
             let heard = leading.heard.entry(acceptor).or_insert(at);
             *heard = at.max(*heard);
         }
@@ -574,7 +572,7 @@ impl Proposer {
             .filter(|&(_, &at)| now.since(at) <= timeout)
             .map(|(&acceptor, _)| acceptor)
             // It tells who it is, but never votes. Another proposer may reach a true quorum.
-            .filter(|acceptor| self.strangers.get(acceptor).is_none_or(|it| !it.is_wiped))
+            .filter(|acceptor| !self.voters.is_wiped(*acceptor))
             .collect();
         if !membership.quorum().is_phase2(&answering) {
             self.step_down(now, StepDown::NoQuorum, out);

@@ -11,7 +11,8 @@ use super::{ChangeMembers, Members, Phase, Proposer};
 use crate::paxos::machines::{CallRefusal, Draft, MemberCall};
 use crate::types::machines::{Machine, SealedTable, Table};
 use crate::types::{
-    Ballot, Batch, Bug, Epoch, FormatVersion, Instant, NodeId, ProposerId, Slot, planted,
+    Ballot, Batch, Bug, Epoch, FormatVersion, Instant, Membership, NodeId, ProposerId, Slot,
+    planted,
 };
 
 /// A call on its way.
@@ -80,7 +81,7 @@ impl Proposer {
             }
         };
         let (ballot, changing) =
-            (leading.ballot, leading.change.as_ref().and_then(|it| it.table.as_ref()));
+            (leading.ballot, leading.change.as_ref().and_then(|it| it.table()));
         match calling.step.as_ref().filter(|(its, _)| *its == ballot).map(|(_, step)| step) {
             Some(Step::Seal(table)) if changing == Some(table) => {}
             Some(Step::Seal(_)) if matches!(calling.call, MemberCall::Promote(_)) => {
@@ -154,16 +155,15 @@ impl Proposer {
 
     /// Begins to promote a machine that needs no call for that, unless a change is under way.
     pub(super) fn promote(&mut self, now: Instant) {
-        let (Phase::Leading(leading), Some(epoch)) = (&self.phase, self.formed()) else { return };
+        let epoch = self.membership.as_ref().map(Membership::epoch);
+        let (Phase::Leading(leading), Some(epoch)) = (&self.phase, epoch) else { return };
         let Some(table) = epoch.machines.as_ref().filter(|_| leading.change.is_none()) else {
             return;
         };
         let due = table.entries.iter().filter(|it| it.is_automatic && self.is_ready(&it.machine));
         let due: Vec<_> = due.map(|it| it.id).collect();
-        // They take turns, because one may never catch up.
-        let Some(id) = due.get(self.promotions % due.len().max(1)) else { return };
+        let Some(id) = self.changes.next_to_promote(&due) else { return };
         let mut next = Draft::of(epoch, table);
-        self.promotions += 1;
         if next.promote(*id).is_ok() {
             self.begin_draft(now, next, None);
         }

@@ -58,8 +58,7 @@ impl Proposer {
 
     /// The ballot of the current leader, if it sent a heartbeat within the timeout.
     pub(super) fn leader(&self, now: Instant) -> Option<Ballot> {
-        let (ballot, at) = self.followed?;
-        (now.since(at) <= self.election_timeout(now)).then_some(ballot)
+        self.leadership.heard_within(now, self.election_timeout(now))
     }
 
     /// How long the leader, or its quorum, may be silent.
@@ -102,7 +101,7 @@ impl Proposer {
     pub(super) fn tick_election(&mut self, now: Instant, out: &mut Vec<Effect>) {
         match self.phase {
             Phase::Following { ask_at } if now >= ask_at => {
-                if self.followed.is_some() && self.stalls.puts_off(now, ask_at)
+                if self.leadership.followed().is_some() && self.stalls.puts_off(now, ask_at)
                     || !self.counts(self.config.me.node())
                 {
                     let ask_at = now + self.config.settings.timeout / 2;
@@ -162,7 +161,7 @@ impl Proposer {
         if led {
             // The links of a killed process break one after the other, so this witness may know
             // better in a moment. Each wait is as long as all before it.
-            if let Some(lost_at) = self.lost_leader_at.filter(|_| !planted(Bug::AskOnce)) {
+            if let Some(lost_at) = self.leadership.lost_at().filter(|_| !planted(Bug::AskOnce)) {
                 repeat_at.get_or_insert(now + now.since(lost_at).max(REPEAT_MIN));
             }
             return;
@@ -172,7 +171,7 @@ impl Proposer {
         if self.is_phase1(&unled) {
             self.prepare(now, out);
             // On slow disks, the next successor asks before the promises are written.
-            if self.lost_leader_at.take().is_some() && !planted(Bug::SucceedInSilence) {
+            if self.leadership.on_election() && !planted(Bug::SucceedInSilence) {
                 self.announce_phase_1(now, out);
             }
         }
@@ -199,28 +198,27 @@ impl Proposer {
     pub(super) fn on_heartbeat(&mut self, now: Instant, ballot: Ballot, out: &mut Vec<Effect>) {
         self.see(Some(ballot));
         self.stalls.on_heard(now, (ballot.proposer.node(), ballot), &self.config.settings);
-        if self.followed.is_some_and(|(followed, _)| ballot < followed) {
+        let followed = self.leadership.followed();
+        if Some(ballot) < followed {
             return;
         }
-        let is_news = self.followed.is_none_or(|(followed, _)| ballot > followed);
         match &self.phase {
             Phase::Leading(leading) if leading.ballot > ballot => return,
             Phase::Preparing(preparing) if preparing.ballot > ballot => return,
             Phase::Left => return,
             Phase::Forming(_) => {}
             Phase::Following { .. } | Phase::Asking { .. } => {
-                self.followed = Some((ballot, now));
-                self.lost_leader_at = None;
+                self.leadership.on_heartbeat(now, ballot);
                 self.follow(now, out);
             }
             Phase::Preparing(_) | Phase::Leading(_) => {
                 self.report_stall(now, out);
-                self.followed = Some((ballot, now));
+                self.leadership.on_heartbeat(now, ballot);
                 self.step_down(now, StepDown::Deposed(ballot), out);
                 self.follow(now, out);
             }
         }
-        if is_news {
+        if Some(ballot) > followed {
             out.push(Effect::Event(Event::Follows { ballot }));
         }
     }
@@ -238,9 +236,7 @@ impl Proposer {
     /// The leader hands over, and has chosen this proposer as its successor.
     pub(super) fn on_resign(&mut self, now: Instant, ballot: Ballot, out: &mut Vec<Effect>) {
         self.see(Some(ballot));
-        if self.followed.is_some_and(|(followed, _)| followed <= ballot) {
-            self.followed = None;
-        }
+        self.leadership.on_resign(ballot);
         match self.phase {
             _ if !self.counts(self.config.me.node()) => {}
             Phase::Following { .. } | Phase::Asking { .. } => {
@@ -256,15 +252,13 @@ impl Proposer {
     /// The link to the leader is broken. The first of the other proposers asks the acceptors at
     /// once. Each further one waits a heartbeat longer, so that they do not compete.
     pub(super) fn on_leader_link_down(&mut self, now: Instant, node: NodeId) {
-        if self.followed.is_some_and(|(ballot, _)| ballot.proposer == ProposerId(node)) {
-            self.followed = None;
-            self.lost_leader_at = Some(now);
-            if let Phase::Following { .. } = self.phase {
-                let first =
-                    self.ahead().filter(|it| self.counts(*it) && !planted(Bug::SucceedTogether));
-                let wait: Duration = first.map(|_| self.config.settings.heartbeat).sum();
-                self.phase = Phase::Following { ask_at: now + wait };
-            }
+        if self.leadership.on_link_down(now, node)
+            && let Phase::Following { .. } = self.phase
+        {
+            let first =
+                self.ahead().filter(|it| self.counts(*it) && !planted(Bug::SucceedTogether));
+            let wait: Duration = first.map(|_| self.config.settings.heartbeat).sum();
+            self.phase = Phase::Following { ask_at: now + wait };
         }
     }
 
@@ -303,10 +297,10 @@ impl Proposer {
     /// happens twice within a timeout, or right after its election or a long stall, there is a
     /// rival. Then it waits for a random time, so that two proposers do not replace each other.
     fn on_deposed(&mut self, now: Instant, by: Ballot, out: &mut Vec<Effect>) {
-        let again = self.deposed_at.is_some_and(|at| now.since(at) < self.config.settings.timeout);
+        let again = self.leadership.was_deposed_within(now, self.config.settings.timeout);
         let is_contested = matches!(&self.phase, Phase::Leading(it) if now < it.contested_until);
         let has_rival = is_contested && !by.is_manual() && !planted(Bug::FightRival);
-        self.deposed_at = Some(now);
+        self.leadership.on_deposed(now);
         self.step_down(now, StepDown::Deposed(by), out);
         if again || has_rival || self.leaving || self.leader(now).is_some() {
             self.follow(now, out);

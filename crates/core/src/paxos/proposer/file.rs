@@ -87,7 +87,7 @@ impl Proposer {
         if let Phase::Leading(leading) = &mut self.phase
             && let Some(change) = &mut leading.change
         {
-            change.file = plan.record.filter(|_| !planted(Bug::SealWithoutRecord));
+            change.set_file(plan.record.filter(|_| !planted(Bug::SealWithoutRecord)));
         }
         Ok(())
     }

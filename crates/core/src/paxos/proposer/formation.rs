@@ -21,7 +21,7 @@ use crate::types::{
     AcceptorId, Bug, Epoch, FormatVersion, Instant, LearnerId, Membership, Role, planted,
 };
 
-use super::{Effect, Event, Phase, Proposer, Stranger};
+use super::{Effect, Event, Phase, Proposer};
 use crate::paxos::epochs::{Discovery, ask, tell};
 use crate::paxos::message::{Identity, Outbound, ToAcceptor};
 
@@ -153,7 +153,7 @@ impl Proposer {
     }
 
     pub(super) fn on_identity(&mut self, now: Instant, identity: Identity, out: &mut Vec<Effect>) {
-        self.hear(identity.acceptor, now);
+        self.voters.on_answer(now, identity.acceptor);
         match &mut self.phase {
             Phase::Forming(formation) => {
                 *formation.answers.entry(identity.acceptor).or_default() += 1;
@@ -283,17 +283,14 @@ impl Proposer {
         let has_joined = theirs.is_some_and(|it| it.id() == membership.id());
         if membership.epoch().names(acceptor, identity.storage) && (has_joined || is_first && !asks)
         {
-            self.strangers.remove(&acceptor);
+            self.voters.on_voting(acceptor);
             // It may have joined with an old copy of its directory.
             out.extend(self.memory.remind(acceptor).filter(|_| has_joined).map(Effect::Send));
             return;
         }
-        // Send this once per connection, because the acceptor answers with its identity again.
-        let before = self.strangers.get(&acceptor).map(|stranger| stranger.since);
-        let since = before.unwrap_or(now);
         let is_wiped = !membership.epoch().names(acceptor, identity.storage);
-        self.strangers.insert(acceptor, Stranger { since, asks, is_wiped });
-        if before.is_none() {
+        // Send this once per connection, because the acceptor answers with its identity again.
+        if self.voters.on_non_voting(now, acceptor, (asks, is_wiped)) {
             if is_first {
                 let form = ToAcceptor::Form { epoch: membership.epoch().clone() };
                 out.push(Effect::Send(Outbound::Acceptor(acceptor, form)));

@@ -19,6 +19,9 @@ impl Proposer {
         let intersect = quorum.phase1() + quorum.phase2() > quorum.acceptors().len();
         assert!(intersect, "the quorums of both phases intersect");
         assert!(self.chosen_through >= membership.epoch().seal(), "the last seal is chosen");
+        if let Phase::Preparing(preparing) = &self.phase {
+            preparing.check_invariants(membership.epoch().seal());
+        }
         if let Phase::Leading(leading) = &self.phase {
             assert!(leading.ballot.proposer == self.config.me, "a leader has a ballot of its own");
             assert!(leading.ballot.round <= self.highest_round, "its next ballot is higher");

@@ -56,6 +56,10 @@ pub(super) struct Preparing {
 }
 
 impl Preparing {
+    pub(super) fn check_invariants(&self, seal: Slot) {
+        assert!(self.from_slot > seal, "phase 1 covers only slots of its own epoch");
+    }
+
     pub(super) fn deadline(&self) -> Instant {
         self.resend_at.min(self.give_up_at).min(self.look_at)
     }
@@ -375,7 +379,7 @@ impl Proposer {
         self.quotas.on_elected();
         self.files.on_elected(next_slot.previous());
         self.record_first_file();
-        self.followed = None;
+        self.leadership.on_elected();
         self.settle_from = None;
         if let Some(epoch) = begins {
             self.begin(now, epoch, out);

@@ -1,14 +1,54 @@
 //! Takes the commands of gateways and learners into the leader's queue, or refuses them.
 
+use std::collections::BTreeMap;
+
 use super::queue::Source;
 use super::space::adds_data;
 use super::{Effect, Phase, Proposer};
 use crate::paxos::codec::command::{BatchBuilder, is_for_keys};
 use crate::paxos::codec::urgent::tick_after;
 use crate::paxos::message::{Outbound, RejectReason, Space, Submission, ToGateway};
-use crate::types::{Bug, CommandId, FormatVersion, Instant, planted};
+use crate::types::{Bug, CommandId, FormatVersion, Instant, NodeId, SessionId, planted};
+
+/// A gateway that is fewer messages behind its newest one gets past that by its retries.
+const RETRIES_BEHIND: u64 = 8;
+
+/// The session and the number of the newest message of each gateway.
+#[derive(Debug, Default)]
+pub(super) struct Senders(BTreeMap<NodeId, (SessionId, u64)>);
+
+impl Senders {
+    /// Takes a message that is newer than all earlier ones. The error is the newest number.
+    fn take(&mut self, (gateway, number): Source, session: SessionId) -> Result<(), u64> {
+        let known = self.0.get(&gateway).filter(|_| !planted(Bug::TakeMessageTwice));
+        if let Some(&(_, newest)) = known.filter(|it| it.0 == session && it.1 >= number) {
+            return Err(newest);
+        }
+        self.0.insert(gateway, (session, number));
+        Ok(())
+    }
+}
 
 impl Proposer {
+    /// Whether a gateway's message is newer than all earlier ones. A proposer never accepts a
+    /// message twice. So when it refuses commands, no copy of that message can have been proposed.
+    pub(super) fn is_new(
+        &mut self,
+        source @ (gateway, number): Source,
+        session: SessionId,
+        out: &mut Vec<Effect>,
+    ) -> bool {
+        let Err(newest) = self.senders.take(source, session) else { return true };
+        if newest - number >= RETRIES_BEHIND && !session.is_by_hand() {
+            // The gateway may have gone back in time. It knows whether it has sent so many.
+            let (proposer, ids, reason) =
+                (self.config.me, vec![session.probe()], RejectReason::Busy);
+            let told = ToGateway::Abandoned { proposer, number: newest, ids, reason };
+            out.push(Effect::Send(Outbound::Gateway(gateway, told)));
+        }
+        false
+    }
+
     /// Handles commands from a gateway. They go into the queue if this proposer leads or is in
     /// phase 1.
     pub(super) fn on_submit(
