@@ -6,9 +6,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::{Duty, Effect, Event, Learner, NodeId, Notice, StateMachine, tell};
+use super::{Duty, Effect, Event, Learner, StateMachine};
 use crate::paxos::message::Repair;
-use crate::types::{Bug, FormatVersion, Index, Instant, LearnerId, Slot, planted};
+use crate::types::{Bug, Epoch, FormatVersion, Index, Instant, LearnerId, Slot, planted};
 
 /// For how many slots a learner remembers its hash.
 const HASHES_KEPT: usize = 4096;
@@ -36,6 +36,15 @@ struct Round {
     answers: BTreeMap<LearnerId, u128>,
 }
 
+/// A round has found another state than this learner's, and no majority for this one.
+#[derive(Debug, Clone, Copy)]
+struct Dispute {
+    learner: LearnerId,
+    index: Index,
+    is_new: bool,
+    is_outvoted: bool,
+}
+
 impl Audit {
     /// Remembers the hash of `log`, which has reached a later slot.
     pub(super) fn note(&mut self, log: &StateMachine) {
@@ -58,48 +67,10 @@ impl Audit {
     pub(super) fn may_copy_to(&self, learner: LearnerId) -> bool {
         self.opponent.is_none_or(|opponent| opponent == learner)
     }
-}
 
-impl Learner {
-    /// Whether the state may be wrong.
-    pub(super) const fn is_faulty(&self) -> bool {
-        self.diverged || self.audit.is_disputed()
-    }
-
-    /// Tells the gateways their outcomes, unless these come from a state that may be wrong.
-    pub(super) fn confirm(&self, notices: BTreeMap<NodeId, Vec<Notice>>, out: &mut Vec<Effect>) {
-        if !self.is_faulty() || planted(Bug::ConfirmInDispute) {
-            tell(self.config.me, notices, out);
-        }
-    }
-
-    /// Whether all learners know these rounds.
-    pub(super) fn audits(&self) -> bool {
-        self.format() >= FormatVersion::REPAIRS
-    }
-
-    /// Ends a round, and begins the next one, if that is due.
-    pub(super) fn tick_audit(&mut self, now: Instant, out: &mut Vec<Effect>) {
-        if now < self.audit.next_round_at || !self.audits() {
-            return;
-        }
-        self.judge(true, out);
-        let (Some(log), Some(epoch)) = (&self.log, self.formed()) else { return };
-        let (me, slot, own) = (self.config.me, log.slot(), hash_of(log));
-        let others = epoch.learners.iter().filter(|learner| **learner != me);
-        out.extend(others.map(|learner| Repair::AskHash(slot).to(*learner)));
-        let answers = epoch.learners.contains(&me).then_some((me, own)).into_iter().collect();
-        self.audit.round = Some(Round { slot, index: log.index(), own, answers });
-        self.audit.next_round_at = now + self.config.settings.report * REPORTS_A_ROUND;
-        // The repeated reports then leave in the same write as these questions.
-        self.reports.repeat_next();
-    }
-
-    /// Answers the questions about slots that are delivered by now.
-    pub(super) fn answer_audits(&mut self, out: &mut Vec<Effect>) {
-        let (Some(log), Audit { hashes, questions, .. }) = (&self.log, &mut self.audit) else {
-            return;
-        };
+    /// Answers the questions about slots that `log` has reached by now.
+    pub(super) fn answer(&mut self, log: &StateMachine, out: &mut Vec<Effect>) {
+        let Self { hashes, questions, .. } = self;
         questions.retain(|learner, slot| {
             let earlier = hashes.binary_search_by_key(slot, |(its, _)| *its).ok();
             let earlier = earlier.and_then(|at| hashes.get(at)).map(|(_, hash)| *hash);
@@ -109,6 +80,74 @@ impl Learner {
         });
     }
 
+    fn is_due(&self, now: Instant) -> bool {
+        now >= self.next_round_at
+    }
+
+    /// `counted` is this learner, if it counts.
+    fn begin_round(&mut self, log: &StateMachine, counted: Option<LearnerId>, next_at: Instant) {
+        let own = hash_of(log);
+        let answers = counted.map(|me| (me, own)).into_iter().collect();
+        self.round = Some(Round { slot: log.slot(), index: log.index(), own, answers });
+        self.next_round_at = next_at;
+    }
+
+    /// Returns whether the answer belongs to the round.
+    fn on_answer(&mut self, from: LearnerId, slot: Slot, hash: u128) -> bool {
+        let Some(round) = self.round.as_mut().filter(|it| it.slot == slot) else { return false };
+        round.answers.insert(from, hash);
+        true
+    }
+
+    /// Ends the round if its answers allow that, or if its time `is_over`.
+    fn judge(&mut self, epoch: &Epoch, is_over: bool) -> Option<Dispute> {
+        let Round { index, own, answers, .. } = self.round.as_ref()?;
+        let counted = || answers.iter().filter(|(learner, _)| epoch.learners.contains(learner));
+        let has_majority =
+            |hash| counted().filter(|(_, its)| *its == hash).count() >= epoch.learner_majority();
+        let is_outvoted = counted()
+            .any(|(_, hash)| hash != own && (has_majority(hash) || planted(Bug::MinorityWins)));
+        if has_majority(own) && !is_outvoted {
+            (self.opponent, self.round) = (None, None);
+            return None;
+        }
+        let is_complete = is_over || counted().count() == epoch.learners.len();
+        let differing = counted().find(|(_, hash)| *hash != own);
+        let (&learner, _) = differing.filter(|_| is_outvoted || is_complete)?;
+        let is_new = self.opponent.replace(learner).is_none();
+        let dispute = Dispute { learner, index: *index, is_new, is_outvoted };
+        self.round = None;
+        Some(dispute)
+    }
+}
+
+impl Learner {
+    /// Whether the state may be wrong.
+    pub(super) const fn is_faulty(&self) -> bool {
+        self.diverged || self.audit.is_disputed()
+    }
+
+    /// Whether all learners know these rounds.
+    pub(super) fn audits(&self) -> bool {
+        self.format() >= FormatVersion::REPAIRS
+    }
+
+    /// Ends a round, and begins the next one, if that is due.
+    pub(super) fn tick_audit(&mut self, now: Instant, out: &mut Vec<Effect>) {
+        if !self.audit.is_due(now) || !self.audits() {
+            return;
+        }
+        self.judge(true, out);
+        let (Some(log), Some(membership)) = (&self.log, &self.membership) else { return };
+        let (me, learners) = (self.config.me, &membership.epoch().learners);
+        let others = learners.iter().filter(|learner| **learner != me);
+        out.extend(others.map(|learner| Repair::AskHash(log.slot()).to(*learner)));
+        let next_at = now + self.config.settings.report * REPORTS_A_ROUND;
+        self.audit.begin_round(log, learners.get(&me).copied(), next_at);
+        // The repeated reports then leave in the same write as these questions.
+        self.reports.repeat_next();
+    }
+
     pub(super) fn on_hash(
         &mut self,
         from: LearnerId,
@@ -116,40 +155,21 @@ impl Learner {
         hash: u128,
         out: &mut Vec<Effect>,
     ) {
-        if let Some(round) = self.audit.round.as_mut().filter(|round| round.slot == slot) {
-            round.answers.insert(from, hash);
+        if self.audit.on_answer(from, slot, hash) {
             self.judge(false, out);
         }
     }
 
-    /// Ends the round if its answers allow that, or if its time `is_over`.
     fn judge(&mut self, is_over: bool, out: &mut Vec<Effect>) {
-        let (Some(Round { index, own, answers, .. }), Some(epoch)) =
-            (&self.audit.round, self.formed())
-        else {
-            return;
-        };
-        let counted = || answers.iter().filter(|(learner, _)| epoch.learners.contains(learner));
-        let has_majority =
-            |hash| counted().filter(|(_, its)| *its == hash).count() >= epoch.learner_majority();
-        let differing = counted().find(|(_, hash)| *hash != own).map(|(learner, _)| *learner);
-        let is_outvoted = counted()
-            .any(|(_, hash)| hash != own && (has_majority(hash) || planted(Bug::MinorityWins)));
-        let is_complete = is_over || counted().count() == epoch.learners.len();
-        let index = *index;
-        match differing {
-            _ if has_majority(own) && !is_outvoted => self.audit.opponent = None,
-            Some(learner) if is_outvoted || is_complete => {
-                if self.audit.opponent.replace(learner).is_none() {
-                    self.mending.duties.push(Duty::Scrub);
-                    out.push(Effect::Event(Event::Diverged { learner, index }));
-                    out.push(Effect::Diverged { learner, index });
-                }
-                self.mending.duties.extend(is_outvoted.then_some(Duty::BeginAgain));
-            }
-            Some(_) | None => return,
+        let Some(membership) = &self.membership else { return };
+        let Some(dispute) = self.audit.judge(membership.epoch(), is_over) else { return };
+        let Dispute { learner, index, is_new, is_outvoted } = dispute;
+        if is_new {
+            self.mending.duties.push(Duty::Scrub);
+            out.push(Effect::Event(Event::Diverged { learner, index }));
+            out.push(Effect::Diverged { learner, index });
         }
-        self.audit.round = None;
+        self.mending.duties.extend(is_outvoted.then_some(Duty::BeginAgain));
     }
 }
 

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use super::delivery::tell;
 use super::tally::Votes;
-use super::{Effect, Learner, StateMachine, tell};
+use super::{Effect, Learner, StateMachine};
 use crate::kv::Answer;
 use crate::paxos::message::{Notice, ToLearner};
 use crate::types::{EpochId, LearnerId, Membership, Relation};

@@ -1,13 +1,15 @@
 //! The learner: counts votes, delivers chosen slots in order and without a gap, and decides when a
 //! read can be answered.
 //!
-//! `tally` counts votes. `catch_up` fetches missing slots, and `snapshots` takes the place of those
-//! that were deleted; `offers` and `holds` keep what other learners are taking.
-//! `reads` asks a quorum for each linearizable read. `ticks` lets the time of
-//! the log pass, which ends leases. `audit` compares the state with that of other learners,
-//! and `hashes` does so before format version 8. `repair` fetches values that were lost to damage.
-//! `history` compacts old history of the keys. `long` warns of slots that take long to apply,
-//! and `deputy` answers renewals meanwhile.
+//! - `epoch` finds and follows the epoch, from what `joining` knows at first.
+//! - `tally` counts votes, `delivery` applies what is chosen, and `reports` tells how far it is.
+//! - `catch_up` fetches missing slots, and `snapshots` takes the place of those that were deleted.
+//!   `offers` and `holds` keep what other learners are taking.
+//! - `reads` asks a quorum for each linearizable read.
+//! - `ticks` lets the time of the log pass, which ends leases. `history` compacts old history of
+//!   the keys. `long` warns of slots that take long to apply; `deputy` answers renewals meanwhile.
+//! - `audit` compares the state with that of other learners, and `hashes` does so before format
+//!   version 8. `repair` fetches values that were lost to damage.
 //!
 //! The host asks `admission` and `read_queue` which reads it may answer and when, `verdict` what
 //! became of a write, and `entries` what to send to a learner that catches up.
@@ -15,19 +17,21 @@
 mod admission;
 mod audit;
 mod catch_up;
+mod delivery;
 mod deputy;
 mod entries;
+mod epoch;
 mod hashes;
 mod history;
 mod holds;
 mod invariants;
+mod joining;
 mod long;
 mod offers;
 mod read_queue;
 mod reads;
 mod repair;
 mod reports;
-mod restored;
 mod snapshots;
 mod tally;
 #[cfg(test)]
@@ -35,15 +39,15 @@ mod tests;
 mod ticks;
 mod verdict;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
 
 use crate::kv::{Store, Usage};
 use crate::types::{
-    AcceptorId, Ballot, Batch, Bug, Epoch, EpochId, FormatVersion, Index, Instant, LearnerId,
-    Membership, NodeId, ProposerId, Relation, Revision, Role, Slot, StorageId, planted,
+    AcceptorId, Ballot, Epoch, EpochId, FormatVersion, Index, Instant, LearnerId, Membership,
+    NodeId, ProposerId, Relation, Revision, Role, Slot, StorageId,
 };
 
 use self::audit::Audit;
@@ -51,6 +55,7 @@ use self::catch_up::CatchUp;
 use self::hashes::Hashes;
 use self::history::History;
 use self::holds::Holds;
+use self::joining::Joining;
 use self::offers::Offers;
 use self::reads::Reads;
 use self::repair::Mending;
@@ -59,12 +64,9 @@ use self::snapshots::Arriving;
 use self::tally::Votes;
 use self::ticks::Ticks;
 use super::codec::snapshot::Snapshot;
-use super::epochs::{self, Discovery, Herald, ask};
+use super::epochs::{Herald, ask};
 use super::event::Event;
-use super::message::{
-    Accepted, Identity, Notice, Outbound, SnapshotPart, ToAcceptor, ToGateway, ToLearner,
-    ToProposer,
-};
+use super::message::{Accepted, Outbound, SnapshotPart, ToAcceptor, ToLearner, ToProposer};
 use super::reminders::Memory;
 use super::state_machine::{Delivered, StateMachine, UnreadableSlot};
 
@@ -236,16 +238,10 @@ pub enum Effect {
 pub struct Learner {
     config: LearnerConfig,
     membership: Option<Membership>,
-    discovery: Discovery,
-    /// Whether a message of an epoch has come before this learner knew one.
-    has_heard_of_epoch: bool,
+    joining: Joining,
     herald: Herald,
     /// The log. Absent until the epoch is known, because the epoch limits its memory.
     log: Option<StateMachine>,
-    /// What was restored from a backup, until this learner knows the first epoch: that epoch,
-    /// without the members.
-    restored: Option<Epoch>,
-    origin: Origin,
     learners: BTreeSet<LearnerId>,
     proposers: BTreeSet<ProposerId>,
     acceptors: BTreeSet<AcceptorId>,
@@ -271,14 +267,6 @@ pub struct Learner {
     leader: Option<Ballot>,
     audit: Audit,
     mending: Mending,
-}
-
-/// Which cluster a learner without data may become a part of.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Origin {
-    Any,
-    /// Only one that exists, or begins with a backup.
-    Existing,
 }
 
 /// The state of a learner, for status pages and metrics.
@@ -318,12 +306,6 @@ pub struct LearnerStatus {
     pub cluster_id: Option<u64>,
 }
 
-/// Maximum number of notices in one message. Each has about 100 bytes.
-const NOTICES_PER_MESSAGE: usize = 4096;
-
-/// Maximum bytes of answers in one message, if it has more than one notice.
-const ANSWERS_PER_MESSAGE_BYTES: usize = 1 << 20;
-
 impl Learner {
     /// Starts a learner with the epoch and log that it had on disk, if any.
     #[must_use]
@@ -337,12 +319,9 @@ impl Learner {
             history: History::default(),
             config,
             membership: None,
-            discovery: Discovery::default(),
-            has_heard_of_epoch: false,
+            joining: Joining::default(),
             herald: Herald::default(),
             log: None,
-            restored: None,
-            origin: Origin::Any,
             learners: BTreeSet::new(),
             proposers: BTreeSet::new(),
             acceptors: BTreeSet::new(),
@@ -363,7 +342,7 @@ impl Learner {
             learner.durable = log.slot();
             learner.offers.restart(if log.has_requests() { log.slot() } else { Slot::ZERO });
             learner.catch_up.on_epoch(epoch.seal());
-            learner.restored = Some(epoch.clone()).filter(|epoch| !epoch.has_members());
+            learner.joining = Joining::after(&epoch);
             learner.membership = Membership::new(epoch).ok();
             learner.log = Some(log);
         }
@@ -372,7 +351,7 @@ impl Learner {
 
     /// This learner was made to join a cluster that exists. No empty cluster is formed with it.
     pub fn only_join(&mut self) {
-        self.origin = Origin::Existing;
+        self.joining.only_join();
     }
 
     /// Handles one input, and appends what the host must do to `out`. When no more inputs wait,
@@ -419,9 +398,11 @@ impl Learner {
     /// reads that have arrived share one question to the acceptors.
     pub fn flush(&mut self, now: Instant, out: &mut Vec<Effect>) {
         self.deliver(now, out);
-        self.hasten_fetch(now);
+        self.catch_up.hasten(now, self.delivered_slot());
         self.drop_overtaken(out);
-        self.answer_audits(out);
+        if let Some(log) = &self.log {
+            self.audit.answer(log, out);
+        }
         self.note_caught_up();
         self.start_round(now, out);
         if let Some(log) = &self.log {
@@ -505,7 +486,7 @@ impl Learner {
             delivered_slot: self.delivered_slot(),
             delivered_index: self.delivered_index(),
             oldest_index: self.deleted.1.next(),
-            highest_seen: self.catch_up.target.max(self.delivered_slot()),
+            highest_seen: self.catch_up.target().max(self.delivered_slot()),
             durable_slot: self.durable,
             state_hash: self.log.as_ref().map_or(0, StateMachine::list_hash),
             keys_revision: self.log.as_ref().map_or(Revision::FIRST, |it| it.store().revision()),
@@ -553,7 +534,7 @@ impl Learner {
         }
         let Some(membership) = &self.membership else {
             // The cluster has formed, and its first writes wait for this learner.
-            if epoch.is_some() && !std::mem::replace(&mut self.has_heard_of_epoch, true) {
+            if epoch.is_some() && self.joining.on_message_of_epoch() {
                 self.report(out);
             }
             return;
@@ -635,89 +616,6 @@ impl Learner {
         self.leader = self.leader.max(Some(ballot));
     }
 
-    fn on_identity(&mut self, now: Instant, identity: Identity, out: &mut Vec<Effect>) {
-        if let Some(membership) = &self.membership {
-            if identity.epoch.as_ref() == Some(membership.epoch()) {
-                // It may have joined with an old copy of its directory.
-                out.extend(self.memory.remind(identity.acceptor).map(Effect::Send));
-            }
-            self.on_epoch(now, identity.epoch.filter(|_| identity.active), out);
-            return;
-        }
-        self.discovery.hear(identity);
-        let Some(found) = self.discovery.found(&self.config.cluster) else { return };
-        if self.is_restored_unlike(found.epoch()) {
-            // It was restored into a cluster that exists already, or that has another beginning.
-            if !std::mem::replace(&mut self.diverged, true) {
-                out.push(Effect::Event(Event::RestoredUnlike { learner: self.config.me }));
-                out.push(Effect::Foreign);
-            }
-            return;
-        }
-        self.restored = None;
-        self.log.get_or_insert_with(|| StateMachine::new(found.epoch().limits));
-        self.enter(found, out);
-        self.report(out);
-    }
-
-    /// Another node has named the epoch that it is in.
-    fn on_epoch(&mut self, now: Instant, epoch: Option<Epoch>, out: &mut Vec<Effect>) {
-        let Some(epoch) = epoch else { return };
-        let Some(membership) = &self.membership else {
-            self.discovery.hint(&epoch);
-            return;
-        };
-        if membership.precedes(&epoch)
-            && let Ok(next) = Membership::new(epoch)
-        {
-            self.enter(next, out);
-            self.start_round(now, out);
-            self.reports.hasten(now);
-        }
-    }
-
-    fn on_ask_epoch(&self, from: NodeId, out: &mut Vec<Effect>) {
-        let epoch = self.formed().cloned();
-        let is_acceptor = self.acceptors.contains(&AcceptorId(from))
-            || epoch.as_ref().is_some_and(|it| it.acceptors.contains_key(&AcceptorId(from)));
-        if is_acceptor {
-            let told = epoch.and_then(|it| epochs::tell(Role::Acceptor, from, &it));
-            let told = told.into_iter().flat_map(|it| self.memory.with_reminder(it));
-            out.extend(told.map(Effect::Send));
-            return;
-        }
-        let epoch = epoch.or_else(|| self.restored.clone());
-        if epoch.is_none() && self.mending.condition.has_aside {
-            // It had data. Without its answer, no empty cluster is formed.
-            return;
-        }
-        out.push(Effect::Send(if self.learners.contains(&LearnerId(from)) {
-            Outbound::Learner(LearnerId(from), ToLearner::Epoch(epoch))
-        } else if epoch.is_none() && self.origin == Origin::Existing {
-            // An older proposer does not get this, and waits too.
-            Outbound::Proposer(ProposerId(from), ToProposer::Joins)
-        } else {
-            Outbound::Proposer(ProposerId(from), ToProposer::Epoch(epoch))
-        }));
-    }
-
-    /// Counts by another epoch from now on. Votes that were not counted yet do not count in it, and
-    /// everything through its seal comes from the other learners.
-    fn enter(&mut self, next: Membership, out: &mut Vec<Effect>) {
-        let is_later = self.epoch().is_none_or(|epoch| epoch.number < next.id().number);
-        assert!(is_later, "a learner only enters a later epoch");
-        out.push(Effect::Event(Event::EpochKnown { epoch: next.id() }));
-        out.push(Effect::Epoch(next.epoch().clone()));
-        if !planted(Bug::KeepUncountedVotes) {
-            self.votes = Votes::default();
-        }
-        self.catch_up.on_epoch(next.epoch().seal());
-        self.reads.restart();
-        self.reports.on_epoch();
-        self.memory = Memory::default();
-        self.membership = Some(next);
-    }
-
     fn on_link_up(&mut self, node: NodeId, out: &mut Vec<Effect>) {
         let acceptor = AcceptorId(node);
         if self.membership.is_none() {
@@ -739,120 +637,7 @@ impl Learner {
         }
     }
 
-    /// Delivers all slots that are ready, in order.
-    fn deliver(&mut self, now: Instant, out: &mut Vec<Effect>) {
-        let mut notices: BTreeMap<NodeId, Vec<Notice>> = BTreeMap::new();
-        let mut advanced = false;
-        while let Some(chosen) = self.next_chosen() {
-            advanced = true;
-            if !self.deliver_one(now, chosen, &mut notices, out) {
-                return;
-            }
-        }
-        if !advanced {
-            return;
-        }
-        self.confirm(notices, out);
-        self.catch_up.on_voted(now);
-        self.reads.release(self.delivered_slot(), self.delivered_index(), out);
-        self.share_checkpoints(out);
-    }
-
-    /// The chosen batch for the next slot, if the learner has it.
-    fn next_chosen(&mut self) -> Option<(Ballot, Batch)> {
-        let membership = self.membership.as_ref()?;
-        let next = self.log.as_ref()?.slot().next();
-        if let Some(succession) = membership.epoch().succession
-            && next <= succession.seal
-        {
-            // The other learners have what is before the seal. The epoch itself tells the seal. A
-            // restored cluster begins without one.
-            let is_seal = next == succession.seal && succession.number > 1;
-            return is_seal.then(|| (succession.ballot, Batch::seal(membership.epoch())));
-        }
-        let chosen = self.votes.take_chosen(next, membership.quorum());
-        if planted(Bug::DeliverOverGap) {
-            return chosen.or_else(|| self.votes.take_chosen(next.next(), membership.quorum()));
-        }
-        chosen
-    }
-
-    /// Delivers the batch that was chosen for the next slot. Returns whether this program can read
-    /// it.
-    fn deliver_one(
-        &mut self,
-        now: Instant,
-        (ballot, batch): (Ballot, Batch),
-        notices: &mut BTreeMap<NodeId, Vec<Notice>>,
-        out: &mut Vec<Effect>,
-    ) -> bool {
-        let Some(log) = &mut self.log else { return false };
-        let (slot, before, format) = (log.slot().next(), log.position(), log.format());
-        out.push(Effect::Event(Event::Learned { ballot, slot }));
-        let mut delivered = match log.deliver(slot, ballot, batch) {
-            Ok(delivered) => delivered,
-            Err(error) => {
-                out.push(Effect::Unreadable(error));
-                return false;
-            }
-        };
-        assert!(log.position() >= before, "the position of the log only rises");
-        assert!(log.format() >= format, "the format version only rises");
-        if log.format() > format {
-            // Requests wait at the leader for this.
-            self.reports.hasten(now);
-        }
-        let every = self.config.settings.checkpoint_indices;
-        self.hashes.note(every, before, log);
-        self.audit.note(log);
-        self.offers.count(&delivered);
-        for delivery in &mut delivered.deliveries {
-            // All learners would copy a large answer. Its gateway fetches it from one of them.
-            let answer = delivery.answer.take();
-            let answer =
-                answer.and_then(|it| if it.is_large() { it.shortened() } else { Some(*it) });
-            let keys = answer.map_or_else(Bytes::new, |it| it.to_bytes());
-            let (id, outcome) = (delivery.id, delivery.outcome);
-            let notice = Notice { id, outcome, slot, ballot, keys };
-            notices.entry(delivery.origin).or_default().push(notice);
-        }
-        if let Some(epoch) = delivered.begins.take() {
-            // Before the slot, so that a restart with the slot on disk is in the right epoch.
-            self.on_epoch(now, Some(*epoch), out);
-        }
-        out.push(Effect::Event(Event::Delivered { slot, ballot, index: delivered.last_index }));
-        out.push(Effect::Deliver(delivered));
-        true
-    }
-
     fn acceptors(&self) -> impl Iterator<Item = AcceptorId> + use<'_> {
         self.formed().into_iter().flat_map(|epoch| epoch.acceptors.keys().copied())
-    }
-
-    /// The acceptors that may know the epoch.
-    fn acceptors_to_ask(&self) -> BTreeSet<AcceptorId> {
-        let known = self.config.acceptors.iter().chain(&self.acceptors);
-        known.chain(self.discovery.hinted()).copied().collect()
-    }
-}
-
-/// Notifies each gateway of the outcomes of its commands, in messages of limited size.
-fn tell(learner: LearnerId, notices: BTreeMap<NodeId, Vec<Notice>>, out: &mut Vec<Effect>) {
-    for (origin, notices) in notices {
-        let (mut page, mut bytes) = (Vec::new(), 0);
-        let mut send = |notices| {
-            let message = ToGateway::Notices { learner, notices };
-            out.push(Effect::Send(Outbound::Gateway(origin, message)));
-        };
-        for notice in notices {
-            bytes += notice.keys.len();
-            let is_long = page.len() == NOTICES_PER_MESSAGE || bytes > ANSWERS_PER_MESSAGE_BYTES;
-            if is_long && !page.is_empty() {
-                bytes = notice.keys.len();
-                send(std::mem::take(&mut page));
-            }
-            page.push(notice);
-        }
-        send(page);
     }
 }

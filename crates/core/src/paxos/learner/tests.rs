@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::delivery::NOTICES_PER_MESSAGE;
 use super::{
     Effect, EntriesSource, Input, Learner, LearnerConfig, LearnerSettings, LearnerStatus, ReadToken,
 };
@@ -574,7 +575,7 @@ fn notices_for_a_long_page_are_split_into_messages() {
     };
     let lengths: Vec<usize> = told.iter().filter_map(length).collect();
     assert!(lengths.iter().sum::<usize>() >= 5000, "{lengths:?}");
-    assert!(lengths.iter().all(|&length| length <= super::NOTICES_PER_MESSAGE), "{lengths:?}");
+    assert!(lengths.iter().all(|&length| length <= NOTICES_PER_MESSAGE), "{lengths:?}");
 }
 
 #[test]
