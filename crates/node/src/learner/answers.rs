@@ -129,7 +129,7 @@ impl Task {
     pub(super) fn send_pages(&mut self) {
         let learner = LearnerId(self.shared.me.id);
         let epoch = self.learner.epoch();
-        let serves = self.fault.borrow().is_none();
+        let serves = self.published.fault.borrow().is_none();
         let mut sends = Vec::new();
         for (gateway, mut pages) in self.pages.take(self.message_bytes_max()) {
             for page in &mut pages {
@@ -156,7 +156,7 @@ impl Task {
     /// Whether the learner takes reads that gateways send over their links.
     fn admits_questions(&self) -> bool {
         // The learner may have caught up in this turn, but readers see its values only afterwards.
-        let has_caught_up = *self.caught_up.borrow();
+        let has_caught_up = *self.published.caught_up.borrow();
         Readiness { has_caught_up, ..self.learner.readiness() }.admit(ReadKind::OverLink).is_ok()
     }
 

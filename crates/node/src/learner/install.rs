@@ -23,9 +23,9 @@ impl Task {
     /// Checks the snapshot that has arrived, drops the old state, and loads the new one. Returns
     /// `None` if the node must stop.
     pub(super) async fn install(&mut self, arrived: Arrived, inbox: &mut Inbox) -> Option<()> {
-        self.loading.send_replace(true);
+        self.published.loading.send_replace(true);
         let loaded = self.load(arrived, inbox).await;
-        self.loading.send_replace(false);
+        self.published.loading.send_replace(false);
         loaded
     }
 
@@ -52,7 +52,7 @@ impl Task {
             }
         };
         info!(%slot, %learner, "loading a snapshot; reads go to other learners meanwhile");
-        self.keys.send_replace(None);
+        self.published.keys.send_replace(None);
         let old_keys = self.learner.begin_install();
         let unpack =
             self.log_writer.clone().ask(|reply| LogWrite::Unpack(transfer, old_keys, reply));
@@ -75,7 +75,7 @@ impl Task {
         let (slot, index) = (snapshot.slot(), snapshot.index());
         self.tail = Tail::after(index);
         self.tail.set_gaps(snapshot.gaps());
-        self.gaps.send_replace(snapshot.gaps());
+        self.published.gaps.send_replace(snapshot.gaps());
         self.on_kept();
         info!(%slot, %index, oldest_index = %self.tail.oldest(), "continues after a snapshot");
         self.checkpoints.count_from(slot);

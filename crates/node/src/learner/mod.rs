@@ -2,7 +2,8 @@
 //!
 //! `start` creates the task. `answers` is its part that serves reads, `watches` serves watches,
 //! `transfer` serves other learners, and `install` takes their snapshots. `repair` does its part
-//! in the repair of damage. `aside` takes long turns on another thread.
+//! in the repair of damage. `aside` takes long turns on another thread. Readers see what is
+//! `published`.
 
 mod answers;
 mod aside;
@@ -14,6 +15,7 @@ mod log_thread;
 mod log_writer;
 mod notices;
 mod opening;
+mod published;
 mod read;
 mod repair;
 mod start;
@@ -22,7 +24,7 @@ mod transfer;
 mod unwritten;
 mod watches;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use paxosd_config::Config;
@@ -32,16 +34,16 @@ use paxosd_core::paxos::codec::snapshot::Snapshot;
 use paxosd_core::paxos::event::Event;
 pub use paxosd_core::paxos::learner::Known;
 use paxosd_core::paxos::learner::{self, Effect, Learner, ReadQueue};
-use paxosd_core::paxos::log_file::{CheckpointSchedule, Entry, LogStart, Mark, Marks, StateStream};
+use paxosd_core::paxos::log_file::{CheckpointSchedule, Entry, LogStart, Mark, Marks};
 pub use paxosd_core::paxos::log_file::{FoundCommand, Search};
 use paxosd_core::paxos::message::{Outbound, ToLearner};
-use paxosd_core::paxos::state_machine::{Gaps, StateMachine};
+use paxosd_core::paxos::state_machine::StateMachine;
 use paxosd_core::paxos::terms::Announcer;
 use paxosd_core::types::{EpochId, FormatVersion, Index, Instant, LearnerId, Slot};
 use paxosd_core::watch::hub;
 use paxosd_storage::{Contents, Reader, Snapshots};
 use paxosd_survey::files::FileReport;
-use tokio::sync::{Semaphore, mpsc, oneshot, watch};
+use tokio::sync::{Semaphore, mpsc};
 use tracing::{error, info};
 
 use self::answers::Waiting;
@@ -51,12 +53,14 @@ use self::catching_up::Marker;
 pub use self::handle::WATCHES_MAX;
 pub use self::handle::{Asker, Call, LearnerHandle, Start, TooManyReads};
 use self::log_writer::{LogWrite, LogWriter, Reopening};
+use self::published::Published;
 #[doc(hidden)]
 pub use self::read::Selection;
 pub use self::read::{Caller, Missing, Origin, PieceBudget, Plan, Text, ValueSource, Wanted};
 use self::read::{Pages, Tail};
 use self::start::settings_of;
 pub use self::start::start;
+use self::transfer::Transfers;
 pub use self::watches::HubChannel;
 pub(crate) use self::watches::TURNS_WAITING_MAX;
 use self::watches::{CHANGES_PER_TURN, Watches};
@@ -88,31 +92,18 @@ struct Task {
     watches: Watches,
     /// The most bytes of notices in one message.
     notices_bytes_max: usize,
-    delivered: watch::Sender<Index>,
-    oldest: watch::Sender<Index>,
-    gaps: watch::Sender<Gaps>,
-    deleted_slot: watch::Sender<Slot>,
-    fault: watch::Sender<Option<String>>,
-    caught_up: watch::Sender<bool>,
+    published: Published,
     /// Present until what the learner has caught up with is on disk.
     marker: Option<Marker>,
-    keys: watch::Sender<Option<Store>>,
-    loading: watch::Sender<bool>,
     reader: Reader,
     snapshots: Snapshots,
     inbox: mpsc::WeakSender<Input<ToLearner, Call>>,
     checkpoints: CheckpointSchedule,
     /// Why the state must be loaded again, if it must.
     reopening: Option<Reopening>,
-    stranded: watch::Sender<bool>,
-    demands_users: watch::Sender<bool>,
     /// Limits the reads of the log that run at the same time.
     reading: Arc<Semaphore>,
-    /// Learners for whom the log is being read. One that asks again meanwhile gets no second
-    /// answer.
-    reading_for: BTreeSet<LearnerId>,
-    /// Where the streams come back that those reads use.
-    lent_streams: BTreeMap<LearnerId, oneshot::Receiver<Box<StateStream>>>,
+    transfers: Transfers,
     /// The highest slot that is expected to take long.
     long_slot: Slot,
     announcer: Announcer,
@@ -329,7 +320,7 @@ impl Task {
         if self.marker.is_none() || !self.learner.has_caught_up() {
             return;
         }
-        if !self.caught_up.send_replace(true) {
+        if !self.published.caught_up.send_replace(true) {
             info!(slot = %self.learner.status().delivered_slot, "caught up; serving reads");
         }
         if let Some(marker) = self.marker.take_if(|_| self.learner.has_stored_catch_up()) {
@@ -339,15 +330,15 @@ impl Task {
 
     /// Shows the keys to the watches of older client nodes.
     fn show_keys(&self) {
-        if self.keys.receiver_count() == 0 {
+        if self.published.keys.receiver_count() == 0 {
             // A copy would keep old values in memory.
-            self.keys.send_if_modified(|shown| shown.take().is_some());
+            self.published.keys.send_if_modified(|shown| shown.take().is_some());
             return;
         }
         let Some(store) = self.learner.log().map(StateMachine::store) else { return };
         let is_shown = |it: &Store| it.revision() == store.revision();
-        if !self.keys.borrow().as_ref().is_some_and(is_shown) {
-            self.keys.send_replace(Some(store.clone()));
+        if !self.published.keys.borrow().as_ref().is_some_and(is_shown) {
+            self.published.keys.send_replace(Some(store.clone()));
         }
     }
 
@@ -372,8 +363,8 @@ impl Task {
             let (slot, index) = (start.cut.slot, start.deleted_index());
             self.reader.expect_volumes(start.volumes.clone());
             self.tail.delete_through(index);
-            self.oldest.send_replace(self.tail.oldest());
-            self.deleted_slot.send_replace(slot);
+            self.published.oldest.send_replace(self.tail.oldest());
+            self.published.deleted_slot.send_replace(slot);
             let deleted = learner::Input::Deleted(slot, index);
             self.learner.step(self.shared.clock.now(), deleted, &mut self.out);
         }
@@ -410,7 +401,7 @@ impl Task {
                     let entry = Entry { delivered, at_ms: self.shared.clock.unix_ms() };
                     self.tail.push(&entry);
                     if let gap @ Some(_) = entry.delivered.gap() {
-                        self.gaps.send_modify(|gaps| gaps.extend(gap));
+                        self.published.gaps.send_modify(|gaps| gaps.extend(gap));
                     }
                     entries.push(entry);
                 }
@@ -434,13 +425,13 @@ impl Task {
                          and restart it"
                     );
                     error!("{why}");
-                    self.fault.send_replace(Some(why));
+                    self.published.fault.send_replace(Some(why));
                 }
                 Effect::Foreign => {
                     let why = "it was restored from another backup than this cluster; delete its \
                                directory and restart it, and it gets everything from the other \
                                learners";
-                    self.fault.send_replace(Some(why.to_owned()));
+                    self.published.fault.send_replace(Some(why.to_owned()));
                 }
             }
         }
@@ -466,10 +457,10 @@ impl Task {
 
     /// Tells the readers how far the log goes, and whether it is only for users.
     fn show_delivered(&self) {
-        if *self.demands_users.borrow() != self.are_users_enabled() {
-            self.demands_users.send_replace(self.are_users_enabled());
+        if *self.published.demands_users.borrow() != self.are_users_enabled() {
+            self.published.demands_users.send_replace(self.are_users_enabled());
         }
-        self.delivered.send_replace(self.tail.delivered());
+        self.published.delivered.send_replace(self.tail.delivered());
     }
 
     fn are_users_enabled(&self) -> bool {

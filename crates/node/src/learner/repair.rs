@@ -21,18 +21,18 @@ impl Task {
                 Duty::BeginAgain => self.reopening = Some(Reopening::Outvoted),
             }
         }
-        if self.fault.borrow().is_some() && !self.learner.readiness().is_faulty {
-            self.fault.send_replace(None);
+        if self.published.fault.borrow().is_some() && !self.learner.readiness().is_faulty {
+            self.published.fault.send_replace(None);
         }
-        if *self.stranded.borrow() != self.learner.is_stranded() {
-            self.stranded.send_replace(self.learner.is_stranded());
+        if *self.published.stranded.borrow() != self.learner.is_stranded() {
+            self.published.stranded.send_replace(self.learner.is_stranded());
         }
     }
 
     /// Drops the state, and continues as after a restart. Returns `None` if the node must stop.
     pub(super) async fn reopen(&mut self, why: Reopening, inbox: &mut Inbox) -> Option<()> {
-        self.loading.send_replace(true);
-        self.keys.send_replace(None);
+        self.published.loading.send_replace(true);
+        self.published.keys.send_replace(None);
         self.decline_waiting();
         self.watches.close_all();
         let (status, old_keys) = (self.learner.status(), self.learner.begin_install());
@@ -43,7 +43,7 @@ impl Task {
         self.out.clear();
         self.begin(marks);
         self.set_peers();
-        self.loading.send_replace(false);
+        self.published.loading.send_replace(false);
         Some(())
     }
 

@@ -1,6 +1,5 @@
 //! Starts a learner: replays its log, and creates its task and its handle.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,12 +9,12 @@ use paxosd_core::paxos::log_file::{Mark, Marks};
 use paxosd_core::paxos::message::ToLearner;
 use paxosd_core::paxos::terms::Announcer;
 use paxosd_core::types::{Index, Slot};
-use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::sync::{Semaphore, mpsc};
 
 use super::log_writer::LogWriter;
 use super::opening::{Loaded, open};
 use super::read::{Pages, PieceBudget, Tail};
-use super::{Call, LearnerHandle, READING_MAX, Task, WATCHES_MAX, Watches};
+use super::{Call, LearnerHandle, Published, READING_MAX, Task, Transfers, WATCHES_MAX, Watches};
 use crate::inbox::Input;
 use crate::{Shared, disk};
 
@@ -41,35 +40,25 @@ pub fn start(
     let mut task = Task {
         shared: shared.clone(),
         epoch: None,
-        caught_up: watch::Sender::new(false),
         marker,
         learner,
         out: Vec::new(),
         log_writer,
         marks: Marks::default(),
-        delivered: watch::Sender::new(Index::ZERO),
-        oldest: watch::Sender::new(Index::FIRST),
-        gaps: watch::Sender::default(),
         tail: Tail::after(Index::ZERO),
         durable: Slot::ZERO,
         reads: ReadQueue::default(),
         pages: Pages::default(),
         watches: Watches::new(),
         notices_bytes_max: config.command_bytes_max(),
-        deleted_slot: watch::Sender::new(Slot::ZERO),
-        fault: watch::Sender::new(None),
-        keys: watch::Sender::new(None),
-        loading: watch::Sender::new(false),
         reader,
         snapshots,
         inbox: sender.downgrade(),
         checkpoints,
         reopening: None,
-        stranded: watch::Sender::new(false),
-        demands_users: watch::Sender::new(false),
         reading: Arc::new(Semaphore::new(READING_MAX)),
-        reading_for: BTreeSet::new(),
-        lent_streams: BTreeMap::new(),
+        transfers: Transfers::default(),
+        published: Published::default(),
         long_slot: Slot::ZERO,
         announcer: Announcer::default(),
     };
@@ -103,11 +92,11 @@ impl Task {
             (Marks::default(), Tail::after(self.learner.status().delivered_index));
         let gaps = self.learner.log().map(|log| log.gaps().clone()).unwrap_or_default();
         self.tail.set_gaps(gaps.clone());
-        self.gaps.send_replace(gaps);
-        self.caught_up.send_replace(self.learner.has_caught_up());
+        self.published.gaps.send_replace(gaps);
+        self.published.caught_up.send_replace(self.learner.has_caught_up());
         self.show_delivered();
-        self.oldest.send_replace(self.tail.oldest());
-        self.deleted_slot.send_replace(Slot::ZERO);
+        self.published.oldest.send_replace(self.tail.oldest());
+        self.published.deleted_slot.send_replace(Slot::ZERO);
         self.add_marks(marks);
         self.on_kept();
     }
@@ -115,21 +104,21 @@ impl Task {
     fn handle(&self, inbox: mpsc::Sender<Input<ToLearner, Call>>) -> LearnerHandle {
         LearnerHandle {
             inbox,
-            delivered: self.delivered.subscribe(),
-            oldest: self.oldest.subscribe(),
-            gaps: self.gaps.subscribe(),
-            deleted: self.deleted_slot.subscribe(),
-            keys: self.keys.clone(),
-            loading: self.loading.subscribe(),
+            delivered: self.published.delivered.subscribe(),
+            oldest: self.published.oldest.subscribe(),
+            gaps: self.published.gaps.subscribe(),
+            deleted: self.published.deleted_slot.subscribe(),
+            keys: self.published.keys.clone(),
+            loading: self.published.loading.subscribe(),
             reader: self.reader.clone(),
-            fault: self.fault.subscribe(),
+            fault: self.published.fault.subscribe(),
             room: PieceBudget::default(),
-            caught_up: self.caught_up.subscribe(),
+            caught_up: self.published.caught_up.subscribe(),
             progress: self.log_writer.progress(),
             searching: Arc::new(Semaphore::new(1)),
             reading: self.reading.clone(),
-            stranded: self.stranded.subscribe(),
-            demands_users: self.demands_users.subscribe(),
+            stranded: self.published.stranded.subscribe(),
+            demands_users: self.published.demands_users.subscribe(),
             watches: Arc::new(Semaphore::new(WATCHES_MAX)),
             page_counts: Arc::default(),
             backups: Arc::new(Semaphore::new(1)),

@@ -1,5 +1,7 @@
 //! The part of the learner's task that serves other learners: it sends them entries and snapshots.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use paxosd_core::paxos::learner::EntriesSource;
 use paxosd_core::paxos::log_file::{LogReader as _, StateStream, WrongMemory};
 use paxosd_core::paxos::message::{Accepted, Outbound, SnapshotPart};
@@ -9,6 +11,15 @@ use tracing::{debug, error};
 
 use super::{Call, Task};
 use crate::inbox::Input;
+
+/// The reads for other learners that are under way.
+#[derive(Default)]
+pub(super) struct Transfers {
+    /// A learner that asks again meanwhile gets no second answer.
+    reading_for: BTreeSet<LearnerId>,
+    /// Where the streams come back that those reads use.
+    lent_streams: BTreeMap<LearnerId, oneshot::Receiver<Box<StateStream>>>,
+}
 
 impl Task {
     /// Finds delivered slots for another learner: in memory, or on disk with a thread that may
@@ -21,7 +32,7 @@ impl Task {
             Some(EntriesSource::Disk(page)) => page,
             None => return,
         };
-        if !self.reading_for.insert(to) {
+        if !self.transfers.reading_for.insert(to) {
             return;
         }
         let (reader, inbox) = (self.reader.clone(), self.inbox.clone());
@@ -44,7 +55,7 @@ impl Task {
 
     /// Reads a part of a snapshot for another learner, with a thread that may block.
     pub(super) fn read_snapshot(&mut self, to: LearnerId, part: SnapshotPart) {
-        if !self.reading_for.insert(to) {
+        if !self.transfers.reading_for.insert(to) {
             return;
         }
         let (snapshots, inbox) = (self.snapshots.clone(), self.inbox.clone());
@@ -89,8 +100,8 @@ impl Task {
 
     /// A thread has finished reading for the learner `to`.
     pub(super) fn on_read_for(&mut self, to: LearnerId) {
-        self.reading_for.remove(&to);
-        if let Some(mut lent) = self.lent_streams.remove(&to) {
+        self.transfers.reading_for.remove(&to);
+        if let Some(mut lent) = self.transfers.lent_streams.remove(&to) {
             self.learner.return_stream(self.shared.clock.now(), to, lent.try_recv().ok());
         }
     }
@@ -105,7 +116,7 @@ impl Task {
         let log = (start.clone(), self.search(start.cut.index.next()));
         let stream = self.learner.lend_stream(self.shared.clock.now(), (to, part), log)?;
         let (back, lent) = oneshot::channel();
-        self.lent_streams.insert(to, lent);
+        self.transfers.lent_streams.insert(to, lent);
         Some((stream, back))
     }
 

@@ -119,7 +119,7 @@ impl Task {
     /// store has. Returns whether the learner has got a read, and must take another turn.
     pub(super) fn serve_watches(&mut self, now: Instant, changes_max: usize) -> bool {
         let watches = &mut self.watches;
-        if self.fault.borrow().is_some() {
+        if self.published.fault.borrow().is_some() {
             // Its events may be wrong. The client nodes continue at another learner.
             watches.close_all();
             return false;
