@@ -1,24 +1,20 @@
 //! Asks one node how it is.
 
-use std::collections::BTreeMap;
+use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
 use hyper::{Request, StatusCode};
 use paxosd_core::types::Role;
 use paxosd_http::client::Fault;
-use paxosd_http::link::Twin;
 use paxosd_http::{Address, ClientError, HttpClient, OtherCluster, Reply, epoch_of};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use tokio::time::Instant;
 
-use super::capacity::Capacity;
 use super::cluster::{Node, Value};
-use super::files::FileReport;
 use super::findings::Credentials;
-use super::limits::Used;
 use super::measured::Measured;
-use super::{LONG_TIMEOUT, PendingEdit, TIMEOUT, Target};
+use super::{Brief, LONG_TIMEOUT, TIMEOUT, Target};
 
 /// The health check that fails until a node knows the epoch.
 pub(super) const EPOCH: &str = "epoch";
@@ -71,86 +67,32 @@ pub(super) struct Report {
 /// The fields of `/view-logs` that a survey uses, for all roles.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
-#[expect(clippy::struct_excessive_bools, reason = "each is a field of the answer")]
 pub(super) struct State {
-    /// Who has answered. Older nodes tell only the name.
-    node_id: Option<u8>,
-    name: String,
-    pub(super) is_leader: bool,
-    pub(super) in_election: bool,
-    pub(super) current_leader: Option<u64>,
-    pub(super) highest_promised_number: Option<u64>,
-    pub(super) missing_acceptors: Vec<String>,
-    /// The number of the epoch that the node is in, and the ids of the acceptors that vote in it.
-    pub(super) epoch_number: u64,
-    pub(super) voters: Vec<u64>,
-    /// The ids of the learners that count in it. Older proposers tell only their names.
-    pub(super) counted_learners: Option<Vec<u64>>,
+    #[serde(skip)]
+    brief: Brief,
+    /// The learners that count. Older proposers tell only their names, in another call.
     pub(super) learner_names: Option<Vec<String>>,
-    /// What the file of a proposer asks for, and the members do not have yet.
-    pub(super) file: Option<PendingEdit>,
-    /// The table of machines, if the cluster has one.
-    pub(super) table: Option<super::TableReport>,
-    /// The ids of the nodes in the file of a proposer. Older ones do not tell.
-    pub(super) listed: Option<Vec<u8>>,
-    /// The ids of the members that its file does not list, by the names that it knows.
-    pub(super) unlisted: BTreeMap<String, u64>,
-    /// The ids of all members, likewise. The file of the one who asks may lack others.
-    pub(super) member_names: BTreeMap<String, u64>,
-    /// Whether a client or a proposer has been without a working leader for a while.
-    pub(super) is_cut_off: bool,
-    /// The ids of the nodes that it reaches only through another node.
-    pub(super) detours: Vec<u64>,
-    /// The ids of the nodes that it has a link to. Older nodes do not tell.
-    pub(super) linked: Option<Vec<u64>>,
-    pub(super) delivered_slot: Option<u64>,
-    pub(super) voting: Option<bool>,
-    pub(super) not_voting_because: Option<String>,
-    pub(super) journal_bytes: u64,
-    pub(super) lagging_learners: Vec<String>,
-    pub(super) not_serving_because: Option<String>,
-    pub(super) trimmed_slot: Option<u64>,
-    pub(super) delivered_index: Option<u64>,
-    pub(super) oldest_index: Option<u64>,
-    pub(super) in_flight: Option<u64>,
     pub(super) recent_learned_values: Vec<Learned>,
-    /// The highest format version that the program knows. The first release does not send it.
-    pub(super) format_version_max: Option<u32>,
     pub(super) credentials: Credentials,
-    pub(super) archive: Option<super::cluster::Archived>,
-    pub(super) archives: Vec<super::cluster::Destination>,
-    pub(super) archive_max_age_s: u64,
-    pub(super) capacity: Capacity,
-    pub(super) files: FileReport,
-    pub(super) limits: Vec<Used>,
-    /// Whether a learner lacks slots that only other learners have, and none sends them.
-    pub(super) is_stranded: bool,
-    /// Whether `paxosd etcd` has started it. Older nodes do not say.
-    pub(super) has_etcd_flags: Option<bool>,
-    /// The file that tells a learner to form no empty cluster.
-    pub(super) join_marker: Option<String>,
-    /// Whether an epoch has removed its machine.
-    pub(super) is_removed: Option<bool>,
-    /// From a proposer to each acceptor that it reaches.
-    pub(super) round_trips_us: BTreeMap<String, u64>,
-    /// How long its writes in flight take, if others wait long for them, or have just failed.
-    pub(super) backlog_ms: Option<u64>,
-    /// The hosts whose lookups take seconds there.
-    pub(super) slow_names: Vec<String>,
-    /// How long ago its process last received damaged bytes.
-    pub(super) link_damage_age_s: Option<u64>,
-    /// The age of a sync that hangs, or the time of the quicker one of its last two.
-    pub(super) sync_ms: u64,
-    /// The second processes that the node refuses.
-    pub(super) twins: Vec<Twin>,
     /// The health checks and the metrics. Older nodes do not send them here.
     checks: Option<Vec<Check>>,
     measured: Option<Measured>,
     /// Released nodes send their metrics as text.
     metrics: Option<String>,
-    first_unchosen_slot: Option<u64>,
-    durable_slot: Option<u64>,
-    chosen_slot: Option<u64>,
+}
+
+impl Deref for State {
+    type Target = Brief;
+
+    fn deref(&self) -> &Brief {
+        &self.brief
+    }
+}
+
+impl DerefMut for State {
+    fn deref_mut(&mut self) -> &mut Brief {
+        &mut self.brief
+    }
 }
 
 /// A value, as a learner shows it. Older learners send it whole.
@@ -356,7 +298,12 @@ impl State {
     /// The state in `reply`. It is empty if the node could not answer.
     fn of(reply: &Reply) -> Self {
         let body = if reply.status == StatusCode::OK { &reply.body[..] } else { b"{}" };
-        serde_json::from_slice(body).unwrap_or_default()
+        Self::parse(body).unwrap_or_default()
+    }
+
+    /// With `flatten`, serde would parse all unknown fields, and they may hold any user's value.
+    pub(super) fn parse(json: &[u8]) -> serde_json::Result<Self> {
+        Ok(Self { brief: serde_json::from_slice(json)?, ..serde_json::from_slice(json)? })
     }
 
     /// How far the node is in the log: the highest slot that a learner has seen, that an acceptor

@@ -28,7 +28,7 @@ pub(super) fn seen(states: &[(&str, &str)]) -> Vec<AskedNode> {
 }
 
 pub(super) fn report(state: &str) -> Report {
-    let state: State = serde_json::from_str(state).unwrap();
+    let state = State::parse(state.as_bytes()).unwrap();
     let measured = Measured::default();
     Report { failed: Vec::new(), epoch: None, state, measured, at: Instant::now() }
 }

@@ -16,6 +16,7 @@
 //!   leaves some out if there are too many, and `feed` keeps the newest ones.
 
 mod ask;
+mod brief;
 pub mod capacity;
 pub mod cluster;
 mod edit;
@@ -45,6 +46,8 @@ use std::time::Duration;
 #[doc(hidden)]
 pub use ask::ONLY_CLUSTER;
 pub use ask::health_problem;
+#[doc(hidden)]
+pub use brief::Brief;
 pub use cluster::Cluster;
 #[doc(hidden)]
 pub use edit::PendingEdit;

@@ -1,7 +1,6 @@
 //! Short forms of `/view-logs`, for those who poll the status of the cluster. They ask all nodes
 //! each second, so these answers must be cheap.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use hyper::{Response, StatusCode};
@@ -21,6 +20,7 @@ use paxosd_node::limits::watches_used;
 use paxosd_node::machines::report;
 use paxosd_node::proposer::file;
 use paxosd_node::ring::{Entry, Sample};
+use paxosd_survey::Brief;
 use paxosd_survey::cluster::Value;
 use paxosd_survey::limits::Used;
 use serde::Serialize;
@@ -78,34 +78,17 @@ impl AdminService {
         let state = if !query.flag("state", true)? {
             Fields::of(json!({}))
         } else if query.flag("brief", false)? {
-            let state = self.brief_state().await.ok_or_else(stopping)?;
-            let state = self.with_members(state).with("node_id", &self.shared.me.id.get());
-            let edit = file::pending(&self.shared, &self.roles, &self.gossip).await;
-            let edit = edit.or(report::pending_edit(&self.shared, &self.gossip).await);
-            let state = state.with("file", &edit).with("table", &report::table(&self.shared));
-            let state = state.with("is_cut_off", &self.shared.is_cut_off());
-            let is_removed = self.shared.life.refusal() == Some(ServiceRefusal::Removed);
-            let state = state.with("is_removed", &is_removed);
-            let detours: Vec<u8> =
-                self.shared.peers.detours().into_keys().map(NodeId::get).collect();
-            let state = state.with("detours", &detours).with("linked", &self.linked());
-            let state = state.with("checks", &self.checks().await);
-            let state = state.with("format_version_max", &FormatVersion::NEWEST.get());
+            let brief = self.brief().await.ok_or_else(stopping)?;
+            let mut state = Fields::of(json!(brief));
+            if let Some(newest) = brief.delivered_index.map(Index::new) {
+                state = state.with("recent_learned_values", &self.cut_values(newest).await);
+            }
             let mut credentials = self.shared.access.report();
             if let Some(fields) = credentials.as_object_mut() {
                 fields.insert("users_enabled".to_owned(), log_demands_users(&self.shared).into());
             }
-            let state = state.with("credentials", &credentials);
-            let archive = self.shared.metrics.archive().newest(self.shared.clock.unix_ms());
-            let state = state.with("archive", &archive);
-            let archives = self.shared.metrics.archive().destinations(self.shared.clock.unix_ms());
-            let state = state.with("archives", &archives);
-            let state = state.with("archive_max_age_s", &self.shared.config().backup.max_age_s);
-            let state = state.with("has_etcd_flags", &self.shared.config().is_from_flags());
-            let state = state.with("twins", &self.shared.links.twins().all());
-            let state = state.with("capacity", &capacity(&self.shared, &self.roles).await);
-            let state = state.with("files", &*self.shared.disk.report());
-            let state = self.with_delays(state).with("limits", &self.limits());
+            let state =
+                state.with("credentials", &credentials).with("checks", &self.checks().await);
             let ends_s = self.shared.access.certificate_ends_s();
             self.shared.metrics.gauges().certificate_ends.set(ends_s);
             if query.flag("typed", false)? {
@@ -129,14 +112,41 @@ impl AdminService {
         Ok(Some(json_answer(StatusCode::OK, &body)))
     }
 
-    /// Adds what the node has noticed about its disk and its network.
-    fn with_delays(&self, state: Fields) -> Fields {
-        state
-            .with("sync_ms", &self.shared.metrics.sync_time().as_millis())
-            .with("round_trips_us", &self.shared.metrics.round_trips().micros())
-            .with("backlog_ms", &self.shared.metrics.backlog().borrow().map(|it| it.as_millis()))
-            .with("slow_names", &RESOLVER.slow_names())
-            .with("link_damage_age_s", &damaged_records().map(|(_, age)| age.as_secs()))
+    /// What surveys use of the state. `None` if the role does not answer.
+    async fn brief(&self) -> Option<Brief> {
+        let (shared, of_role) = (&self.shared, self.brief_of_role().await?);
+        let edit = file::pending(shared, &self.roles, &self.gossip).await;
+        let edit = edit.or(report::pending_edit(shared, &self.gossip).await);
+        let capacity = capacity(shared, &self.roles).await;
+        let (archive, now_ms) = (shared.metrics.archive(), shared.clock.unix_ms());
+        let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        let files = shared.disk.report().clone();
+        let backlog_ms = shared.metrics.backlog().borrow().map(ms);
+        Some(Brief {
+            node_id: Some(shared.me.id.get()),
+            name: shared.me.name.clone(),
+            format_version_max: Some(FormatVersion::NEWEST.get()),
+            has_etcd_flags: Some(shared.config().is_from_flags()),
+            file: edit,
+            table: report::table(shared),
+            is_removed: Some(shared.life.refusal() == Some(ServiceRefusal::Removed)),
+            is_cut_off: shared.is_cut_off(),
+            detours: shared.peers.detours().into_keys().map(number).collect(),
+            linked: Some(self.linked()),
+            twins: shared.links.twins().all(),
+            archive: archive.newest(now_ms),
+            archives: archive.destinations(now_ms),
+            archive_max_age_s: shared.config().backup.max_age_s,
+            capacity,
+            files,
+            limits: self.limits(),
+            sync_ms: ms(shared.metrics.sync_time()),
+            backlog_ms,
+            round_trips_us: shared.metrics.round_trips().micros(),
+            slow_names: RESOLVER.slow_names(),
+            link_damage_age_s: damaged_records().map(|(_, age)| age.as_secs()),
+            ..of_role
+        })
     }
 
     /// How much the callers use of what they share.
@@ -147,9 +157,9 @@ impl AdminService {
     }
 
     /// The ids of the nodes that this one has a link to.
-    fn linked(&self) -> Vec<u8> {
+    fn linked(&self) -> Vec<u64> {
         let known: Vec<NodeId> = self.shared.peers.known().0.keys().copied().collect();
-        known.into_iter().filter(|it| self.shared.peers.is_up(*it)).map(NodeId::get).collect()
+        known.into_iter().filter(|it| self.shared.peers.is_up(*it)).map(number).collect()
     }
 
     /// Returns the `wanted` events. If there are none, waits for new ones.
@@ -177,93 +187,92 @@ impl AdminService {
         }
     }
 
-    /// Adds the members of the newest epoch that this node knows. Without a quorum, only acceptors
-    /// and learners know one, from their disks.
-    fn with_members(&self, state: Fields) -> Fields {
+    /// The leader, and the members of the newest epoch that this node knows. Without a quorum, only
+    /// acceptors and learners know one, from their disks.
+    fn brief_of_members(&self) -> Brief {
+        let current_leader = self.shared.leader_node().map(number);
         let epoch = self.shared.epoch.borrow();
-        let Some(epoch) = epoch.as_ref() else { return state };
-        let voters: Vec<u8> = epoch.acceptors.keys().map(|it| it.node().get()).collect();
-        let learners: Vec<u8> = epoch.learners.iter().map(|it| it.node().get()).collect();
-        let members = epoch.acceptors.keys().map(|it| it.node());
-        let members = members.chain(epoch.learners.iter().map(|it| it.node()));
-        let named = members.clone().map(|node| (self.shared.name_of(node), node.get()));
-        let state = state.with("member_names", &named.collect::<BTreeMap<_, _>>());
-        let state = state.with("unlisted", &self.shared.unlisted(members));
-        let state = state.with("epoch_number", &epoch.number());
-        state.with("voters", &voters).with("counted_learners", &learners)
+        let Some(epoch) = epoch.as_ref() else {
+            return Brief { current_leader, ..Brief::default() };
+        };
+        let voters = epoch.acceptors.keys().map(|it| it.node());
+        let learners = epoch.learners.iter().map(|it| it.node());
+        let members = voters.clone().chain(learners.clone());
+        let unlisted = self.shared.unlisted(members.clone()).into_iter();
+        Brief {
+            current_leader,
+            epoch_number: epoch.number(),
+            voters: voters.map(number).collect(),
+            counted_learners: Some(learners.map(number).collect()),
+            member_names: members.map(|it| (self.shared.name_of(it), number(it))).collect(),
+            unlisted: unlisted.map(|(name, id)| (name, id.into())).collect(),
+            ..Brief::default()
+        }
     }
 
-    /// The part of the state that surveys use. `None` if the role does not answer.
-    async fn brief_state(&self) -> Option<Fields> {
-        let leader = self.shared.leader_node().map(NodeId::get);
+    /// The same, with the fields of this node's role.
+    async fn brief_of_role(&self) -> Option<Brief> {
+        let name_of = |node| self.shared.name_of(node);
         Some(match self.shared.me.role {
             Role::Proposer => {
                 let (epoch, status) = self.roles.proposer.as_ref()?.members().await?;
-                let voters = match epoch {
-                    Some(epoch) => epoch.acceptors.into_keys().collect(),
-                    None => self.shared.config().acceptors(),
-                };
-                let is_missing = |acceptor: &AcceptorId| {
+                let config = self.shared.config();
+                let voters = epoch
+                    .map_or_else(|| config.acceptors(), |it| it.acceptors.into_keys().collect());
+                let is_missing = |acceptor: &&AcceptorId| {
                     if status.is_leader {
                         status.missing.contains(acceptor)
                     } else {
                         !self.shared.peers.is_up(acceptor.node())
                     }
                 };
-                let missing = voters.iter().filter(|acceptor| is_missing(acceptor));
-                let missing = missing.map(|acceptor| self.shared.name_of(acceptor.node()));
-                let listed: Vec<u8> =
-                    self.shared.config().nodes.iter().map(|node| node.id.get()).collect();
-                Fields::of(json!({
-                    "is_leader": status.is_leader,
-                    "in_election": status.in_election,
-                    "current_leader": status.leader.map(|ballot| ballot.proposer.node().get()),
-                    "first_unchosen_slot": status.first_unchosen.get(),
-                    "listed": listed,
-                    "epoch_number": 0,
-                    "voters": [],
-                    "missing_acceptors":
-                        missing.collect::<Vec<_>>(),
-                }))
+                let missing = voters.iter().filter(is_missing);
+                Brief {
+                    is_leader: status.is_leader,
+                    in_election: status.in_election,
+                    current_leader: status.leader.map(|ballot| number(ballot.proposer.node())),
+                    first_unchosen_slot: Some(status.first_unchosen.get()),
+                    listed: Some(config.nodes.iter().map(|node| node.id.get()).collect()),
+                    missing_acceptors: missing.map(|it| name_of(it.node())).collect(),
+                    ..self.brief_of_members()
+                }
             }
             Role::Acceptor => {
                 let status = self.roles.acceptor.as_ref()?.status();
-                let lagging =
-                    status.lagging.iter().map(|learner| self.shared.name_of(learner.node()));
-                Fields::of(json!({
-                    "current_leader": leader,
-                    "highest_promised_number": status.promised.map_or(0, Ballot::proposal_number),
-                    "voted_slot": status.highest_voted.get(),
-                    "durable_slot": status.highest_voted.get(),
-                    "trimmed_slot": status.trimmed_slot.get(),
-                    "voting": matches!(status.state, AcceptorState::Voting(_)),
-                    "not_voting_because": status.state.fault(),
-                    "journal_bytes": status.journal_bytes,
-                    "lagging_learners": lagging.collect::<Vec<_>>(),
-                }))
+                Brief {
+                    highest_promised_number: Some(
+                        status.promised.map_or(0, Ballot::proposal_number),
+                    ),
+                    voted_slot: Some(status.highest_voted.get()),
+                    durable_slot: Some(status.highest_voted.get()),
+                    trimmed_slot: Some(status.trimmed_slot.get()),
+                    voting: Some(matches!(status.state, AcceptorState::Voting(_))),
+                    not_voting_because: status.state.fault(),
+                    journal_bytes: status.journal_bytes,
+                    lagging_learners: status.lagging.iter().map(|it| name_of(it.node())).collect(),
+                    ..self.brief_of_members()
+                }
             }
             Role::Learner => {
                 let status = self.roles.learner_status().await?;
                 let learner = self.roles.learner.as_ref()?;
-                let state = Fields::of(json!({
-                    "current_leader": leader,
-                    "seen_slot": status.highest_seen.get(),
-                    "chosen_slot": status.highest_seen.get(),
-                    "delivered_slot": status.delivered_slot.get(),
-                    "delivered_index": status.delivered_index.get(),
-                    "oldest_index": status.oldest_index.get(),
-                    "not_serving_because": *learner.fault.borrow(),
-                    "is_stranded": *learner.stranded.borrow(),
-                    "join_marker": self.shared.join_marker.get().map(|it| it.to_string_lossy()),
-                }));
-                state.with("recent_learned_values", &self.cut_values(status.delivered_index).await)
+                let not_serving_because = learner.fault.borrow().clone();
+                let is_stranded = *learner.stranded.borrow();
+                Brief {
+                    seen_slot: Some(status.highest_seen.get()),
+                    chosen_slot: Some(status.highest_seen.get()),
+                    delivered_slot: Some(status.delivered_slot.get()),
+                    delivered_index: Some(status.delivered_index.get()),
+                    oldest_index: Some(status.oldest_index.get()),
+                    not_serving_because,
+                    is_stranded,
+                    join_marker: self.shared.join_marker.get().map(|it| it.display().to_string()),
+                    ..self.brief_of_members()
+                }
             }
             Role::Client => {
-                let status = self.roles.gateway_status().await?;
-                Fields::of(json!({
-                    "current_leader": leader,
-                    "in_flight": status.gateway.in_flight,
-                }))
+                let in_flight = self.roles.gateway_status().await?.gateway.in_flight;
+                Brief { in_flight: u64::try_from(in_flight).ok(), ..self.brief_of_members() }
             }
         })
     }
@@ -282,4 +291,8 @@ impl AdminService {
         let values = values.and_then(Result::ok).unwrap_or_default();
         values.iter().map(CutValue::of).collect()
     }
+}
+
+fn number(node: NodeId) -> u64 {
+    node.get().into()
 }

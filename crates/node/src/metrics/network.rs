@@ -26,8 +26,9 @@ impl RoundTrips {
 
     /// In microseconds.
     #[must_use]
-    pub fn micros(&self) -> BTreeMap<String, u128> {
-        self.0.borrow().iter().map(|(name, time)| (name.clone(), time.as_micros())).collect()
+    pub fn micros(&self) -> BTreeMap<String, u64> {
+        let micros = |time: &Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
+        self.0.borrow().iter().map(|(name, time)| (name.clone(), micros(time))).collect()
     }
 }
 
