@@ -11,7 +11,7 @@ const MIB: usize = 1 << 20;
 static PROCESS: Budgets = Budgets::new();
 
 /// All memory budgets of a process. The nodes of a process share each [`MemoryBudget`] here, and
-/// each node creates its own from a [`PerNode`]. `docs/reference/memory.md` says what happens when
+/// each node creates its own from a [`PerNode`]. `docs/internals/budgets.md` says what happens when
 /// one is full.
 #[derive(Debug)]
 pub struct Budgets {

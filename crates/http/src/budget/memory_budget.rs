@@ -150,7 +150,7 @@ impl MemoryBudget {
     }
 
     fn enqueue(&self, waiter: Waiter) -> Waiting<'_> {
-        let mut queue = self.lock();
+        let mut queue = self.queue.lock();
         let (ticket, bytes) = (queue.next_ticket, waiter.bytes);
         queue.next_ticket += 1;
         queue.waiters.insert(ticket, waiter);
@@ -163,7 +163,7 @@ impl MemoryBudget {
     fn release(&self, bytes: usize) {
         self.used.fetch_sub(bytes, SeqCst);
         if self.has_waiters() {
-            self.grant(self.lock());
+            self.grant(self.queue.lock());
         }
     }
 
@@ -179,11 +179,6 @@ impl MemoryBudget {
         // Unlock first, because the woken tasks may need the lock at once.
         drop(queue);
         drop(granted);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Queue> {
-        // No change of the queue can panic halfway.
-        self.queue.lock()
     }
 }
 
@@ -223,7 +218,7 @@ impl<B: Deref<Target = MemoryBudget>> Drop for Permit<B> {
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
         let Some(ticket) = self.ticket else { return };
-        let mut queue = self.budget.lock();
+        let mut queue = self.budget.queue.lock();
         if queue.waiters.remove(&ticket).is_none() {
             // It got its bytes, and gave up before it noticed.
             self.budget.used.fetch_sub(self.bytes, SeqCst);

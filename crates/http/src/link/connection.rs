@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::io;
 use std::net::Shutdown;
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use paxosd_core::types::locks::Mutex;
@@ -84,24 +84,19 @@ impl Connection {
         Self { socket, frames_max, waiting, wake: Notify::new(), format }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Waiting> {
-        // A panic while the lock is held ends the process.
-        self.waiting.lock()
-    }
-
     /// Whether no more frames are taken.
     pub(super) fn is_closed(&self) -> bool {
-        self.lock().is_closed
+        self.waiting.lock().is_closed
     }
 
     /// Takes no more frames from now on.
     pub(super) fn close(&self) {
-        self.lock().is_closed = true;
+        self.waiting.lock().is_closed = true;
     }
 
     /// Takes a frame. The task writes it, together with others that arrive before its turn.
     pub(super) fn push(&self, to: NodeId, frame: Bytes) -> Result<(), SendError> {
-        let mut waiting = self.lock();
+        let mut waiting = self.waiting.lock();
         waiting.push(to, frame, self.frames_max)?;
         if waiting.writing.is_none() {
             drop(waiting);
@@ -113,7 +108,7 @@ impl Connection {
     /// Takes frames and writes them at once, unless another thread is writing or the peer reads too
     /// slowly. Then the task writes the rest. Returns an error for each frame that was not taken.
     pub(super) fn push_now(&self, to: NodeId, frames: Vec<Bytes>) -> Vec<SendError> {
-        let mut waiting = self.lock();
+        let mut waiting = self.waiting.lock();
         let refused = frames
             .into_iter()
             .filter_map(|frame| waiting.push(to, frame, self.frames_max).err())
@@ -133,7 +128,7 @@ impl Connection {
 
     /// Writes waiting frames, up to a limit. If there are more, it wakes the task again.
     pub(super) async fn write_batch(&self) -> io::Result<()> {
-        let mut batch = self.lock().take();
+        let mut batch = self.waiting.lock().take();
         while let Err(error) = match &mut batch {
             Some(batch) => batch.try_write(&self.socket),
             None => self.socket.try_flush(),
@@ -151,7 +146,7 @@ impl Connection {
 
     /// Returns a batch, completely written or not. The task writes what is left.
     fn end(&self, batch: Batch) {
-        let is_more = self.lock().end(batch);
+        let is_more = self.waiting.lock().end(batch);
         if is_more || self.socket.has_unsent() {
             self.wake.notify_one();
         }
@@ -171,7 +166,7 @@ impl Connection {
     }
 
     fn is_idle(&self) -> bool {
-        let waiting = self.lock();
+        let waiting = self.waiting.lock();
         waiting.writing.is_none() && waiting.batch.is_empty() && !self.socket.has_unsent()
     }
 

@@ -1,7 +1,7 @@
 //! Hashes and checks passwords, one at a time, so that logins never take more than one core.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -59,12 +59,6 @@ pub struct Passwords {
 #[derive(Debug, Default)]
 struct Refused(locks::Mutex<BTreeSet<TokenHash>>);
 
-impl Refused {
-    fn lock(&self) -> MutexGuard<'_, BTreeSet<TokenHash>> {
-        self.0.lock()
-    }
-}
-
 #[derive(Debug)]
 struct Queue {
     places: Semaphore,
@@ -108,13 +102,13 @@ impl Passwords {
         let password: Vec<u8> = password.bytes().take(PASSWORD_BYTES_MAX).collect();
         let digest = hash(&[&name, &hash(&stored), &*password].concat());
         let refused = self.refused.clone();
-        if refused.lock().contains(&digest) {
+        if refused.0.lock().contains(&digest) {
             return Ok(false);
         }
         let queue = self.queues.get(usize::from(number) % QUEUES).ok_or(Busy)?;
         let _place = queue.places.try_acquire().map_err(|_| Busy)?;
         let (mut correct, turn) = (queue.correct.clone().lock_owned().await, self.turn.clone());
-        if correct.contains(&digest) || refused.lock().contains(&digest) {
+        if correct.contains(&digest) || refused.0.lock().contains(&digest) {
             return Ok(correct.contains(&digest));
         }
         // It holds up the queue even if its caller goes.
@@ -133,7 +127,7 @@ impl Passwords {
             if is_correct {
                 remember(&mut correct, digest, REMEMBERED_MAX);
             } else {
-                remember(&mut refused.lock(), digest, REFUSED_MAX);
+                remember(&mut refused.0.lock(), digest, REFUSED_MAX);
             }
             is_correct
         });

@@ -1,8 +1,8 @@
 //! Runs the [`Detours`] of this node, between its roles and its links.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use paxosd_config::{Config, NodeConfig};
@@ -52,12 +52,12 @@ impl Relay {
         if !self.has_routes.load(Ordering::Relaxed) {
             return BTreeMap::new();
         }
-        self.lock().routes().collect()
+        self.detours.lock().routes().collect()
     }
 
     /// The leader, if it is reached over a detour.
     pub(super) fn leader(&self) -> Option<NodeId> {
-        self.has_routes.load(Ordering::Relaxed).then(|| self.lock().leader())?
+        self.has_routes.load(Ordering::Relaxed).then(|| self.detours.lock().leader())?
     }
 
     /// Changes the detours. The messages are sent after the lock is released, because a node of
@@ -67,14 +67,10 @@ impl Relay {
         step: impl FnOnce(&mut Detours, Instant, &mut Hops) -> T,
     ) -> (T, Hops) {
         let mut hops = Hops::new();
-        let mut detours = self.lock();
+        let mut detours = self.detours.lock();
         let result = step(&mut detours, self.clock.now(), &mut hops);
         self.has_routes.store(detours.routes().next().is_some(), Ordering::Relaxed);
         (result, hops)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Detours> {
-        self.detours.lock()
     }
 }
 

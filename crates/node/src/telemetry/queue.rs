@@ -1,7 +1,7 @@
 //! A queue of log lines for a file, pipe or terminal that may be slow, or blocked for ever.
 
 use std::io::{self, ErrorKind, Write};
-use std::sync::{Arc, Condvar, LazyLock, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, LazyLock, PoisonError};
 use std::thread;
 use std::time::Duration;
 
@@ -59,7 +59,7 @@ impl Queue {
 
     /// Adds a line, or counts it as dropped if the queue is full.
     pub(super) fn push(&self, line: &[u8]) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.dropped > 0 || state.text.len() + line.len() > BYTES_MAX {
             state.dropped += 1;
             LINES_DROPPED.inc();
@@ -74,7 +74,7 @@ impl Queue {
     /// Waits until everything is written, but no longer than `timeout`.
     pub(super) fn flush(&self, timeout: Duration) {
         let is_busy = |state: &mut State| !state.is_idle;
-        drop(self.emptied.wait_timeout_while(self.lock(), timeout, is_busy));
+        drop(self.emptied.wait_timeout_while(self.state.lock(), timeout, is_busy));
     }
 
     fn run(&self, mut to: impl Write) {
@@ -89,7 +89,7 @@ impl Queue {
     }
 
     fn next(&self) -> Next {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         loop {
             if !state.text.is_empty() {
                 return Next::Write(std::mem::take(&mut state.text));
@@ -101,11 +101,6 @@ impl Queue {
             self.emptied.notify_all();
             state = self.filled.wait(state).unwrap_or_else(PoisonError::into_inner);
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        // Every change leaves whole lines, so a panic elsewhere does no harm.
-        self.state.lock()
     }
 }
 
@@ -166,10 +161,10 @@ mod tests {
             queue.push(&line);
         }
         queue.flush(Duration::from_millis(1));
-        let dropped = queue.lock().dropped;
-        assert!(queue.lock().text.len() <= BYTES_MAX && dropped > 0);
+        let dropped = queue.state.lock().dropped;
+        assert!(queue.state.lock().text.len() <= BYTES_MAX && dropped > 0);
         queue.push(b"short\n");
-        assert_eq!(queue.lock().dropped, dropped + 1, "a gap has no lines in it");
+        assert_eq!(queue.state.lock().dropped, dropped + 1, "a gap has no lines in it");
         // Once somebody reads, the kept lines come first, and then new ones.
         let kept = sent - usize::try_from(dropped).unwrap();
         let mut lines = BufReader::new(reader).lines();

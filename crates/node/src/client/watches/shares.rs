@@ -1,7 +1,7 @@
 //! Shares the memory for watches among the callers, so that none can shut the others out.
 
 use std::collections::BTreeMap;
-use std::sync::{LazyLock, MutexGuard};
+use std::sync::LazyLock;
 
 use paxosd_core::types::locks::Mutex;
 use paxosd_http::Holder;
@@ -40,7 +40,7 @@ impl Shares {
 
     /// Takes `bytes` for `holder`, unless that leaves too little for the others.
     pub(super) fn try_take(&'static self, holder: &Holder, bytes: usize) -> Option<Share> {
-        let mut all = self.lock();
+        let mut all = self.held.lock();
         let permit = self.budget.try_take(bytes)?;
         let held = all.get(holder).unwrap_or(&0) + permit.bytes();
         if held > HELD_PER_FREE * self.budget.free_bytes() {
@@ -52,17 +52,17 @@ impl Shares {
 
     /// The caller that holds the most, and its bytes.
     pub(crate) fn largest(&self) -> Option<(String, usize)> {
-        self.lock().iter().max_by_key(|it| it.1).map(|(holder, held)| (holder.to_string(), *held))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Holder, usize>> {
-        self.held.lock()
+        self.held
+            .lock()
+            .iter()
+            .max_by_key(|it| it.1)
+            .map(|(holder, held)| (holder.to_string(), *held))
     }
 }
 
 impl Drop for Share {
     fn drop(&mut self) {
-        let mut all = self.shares.lock();
+        let mut all = self.shares.held.lock();
         let Some(held) = all.get_mut(&self.holder) else { return };
         *held -= self.permit.bytes();
         if *held == 0 {

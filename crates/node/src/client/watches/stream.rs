@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -146,7 +146,7 @@ impl WatchStream {
         let permit = permit(&self.holder, WATCH_BYTES + bytes)?;
         self.last_number += 1;
         self.watches.insert(self.last_number, permit);
-        self.queue.lock().watches = self.watches.len();
+        self.queue.state.lock().watches = self.watches.len();
         let id = WatchId { stream: self.id, number: self.last_number };
         let watch = Watch { keys, ..*watch };
         self.send(Request::Input(Input::Create { id, watch, from, quiet }));
@@ -160,7 +160,7 @@ impl WatchStream {
 
     /// Asks for a [`Notice::Progress`].
     pub fn ask_progress(&self) {
-        if !mem::replace(&mut self.queue.lock().asks_progress, true) {
+        if !mem::replace(&mut self.queue.state.lock().asks_progress, true) {
             self.send(Request::AskProgress(self.id));
         }
     }
@@ -206,7 +206,7 @@ impl Receipt {
 
 impl Drop for Receipt {
     fn drop(&mut self) {
-        let mut state = self.queue.lock();
+        let mut state = self.queue.state.lock();
         let is_news = state.read_bytes == 0 && self.bytes > 0;
         state.read_bytes += self.bytes;
         drop(state);
@@ -218,7 +218,7 @@ impl Drop for Receipt {
 
 impl Queue {
     pub(super) fn push(&self, notice: Notice) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if matches!(notice, Notice::Quiet(..)) && state.notices.len() >= state.watches {
             return;
         }
@@ -231,16 +231,16 @@ impl Queue {
     }
 
     pub(super) fn on_progress_asked(&self) {
-        self.lock().asks_progress = false;
+        self.state.lock().asks_progress = false;
     }
 
     pub(super) fn take_read_bytes(&self) -> u64 {
-        mem::take(&mut self.lock().read_bytes)
+        mem::take(&mut self.state.lock().read_bytes)
     }
 
     /// Takes a batch, and also returns its bytes.
     fn take(&self) -> (Vec<Notice>, u64) {
-        let (mut state, mut notices, mut bytes) = (self.lock(), Vec::new(), 0);
+        let (mut state, mut notices, mut bytes) = (self.state.lock(), Vec::new(), 0);
         while bytes < BATCH_BYTES
             && notices.len() < BATCH_NOTICES
             && let Some(notice) = state.notices.pop_front()
@@ -249,10 +249,6 @@ impl Queue {
             notices.push(notice);
         }
         (notices, bytes)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, QueueState> {
-        self.state.lock()
     }
 }
 
