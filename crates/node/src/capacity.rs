@@ -12,7 +12,7 @@ use paxosd_survey::capacity::{Capacity, Disk, KeyStore, Shortage};
 use tracing::warn;
 
 use super::clock::next_second;
-use super::disk::Glance;
+use super::disk::DeletionCheck;
 use super::{Roles, Shared};
 
 /// The kind of its events.
@@ -59,11 +59,11 @@ pub fn key_store(status: &LearnerStatus) -> Option<KeyStore> {
 
 async fn watch(shared: &Shared, roles: &Roles) {
     let (mut before, mut logged) = (Vec::<Kind>::new(), Vec::new());
-    let mut last_segments = Glance::default();
+    let mut last_segments = DeletionCheck::default();
     loop {
         let directory = shared.config().node_dir(&shared.me);
         let measure = move || {
-            let files = (outvoted_folders(&directory), Glance::at(&directory));
+            let files = (outvoted_folders(&directory), DeletionCheck::at(&directory));
             (disk_of(&directory), files)
         };
         let measured = tokio::task::spawn_blocking(measure).await;

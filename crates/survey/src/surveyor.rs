@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 use super::ask::{AskedNode, Report, Silence, State, ask};
 use super::cluster::{Cluster, Finding, Leader, Node, Value, Votes};
-use super::findings::{Findings, Kind, Picture};
+use super::findings::{ClusterView, Findings, Kind};
 use super::members::{count, mark_members};
 use super::progress::{Progress, rates};
 use super::{LONG_TIMEOUT, Plan, hosts};
@@ -91,8 +91,9 @@ impl Surveyor {
             progress.extend(between.map(|between| (seen.target.id, between)));
         }
         let (leader, quorum) = (leader(&nodes), votes(&nodes));
-        let picture = Picture { plan, nodes: &nodes, leader, quorum: &quorum, progress: &progress };
-        let Findings { mut certain, doubtful } = picture.findings();
+        let view =
+            ClusterView { plan, nodes: &nodes, leader, quorum: &quorum, progress: &progress };
+        let Findings { mut certain, doubtful } = view.findings();
         // The nodes answer at different moments. So a cluster that is just forming can look as if
         // it had lost directories, and the advice for that is drastic.
         let grave = [Kind::AcceptorsLost, Kind::MixedDirectories].map(Kind::word);
@@ -106,7 +107,7 @@ impl Surveyor {
         certain.sort_by_key(|finding| finding.severity);
         let cluster = Cluster {
             leader: leader.and_then(|id| shown_leader(&nodes, id)),
-            can_write: picture.can_write(),
+            can_write: view.can_write(),
             cluster: plan.cluster.clone(),
             epoch: nodes.iter().find_map(|seen| seen.report()?.epoch.clone()),
             at: plan.at.clone(),
@@ -115,11 +116,11 @@ impl Surveyor {
             values: newest_values(&nodes),
             nodes: nodes.iter().map(|seen| shown(seen, &progress)).collect(),
             machines: plan.machines.clone(),
-            machines_in_log: picture.table().is_some(),
+            machines_in_log: view.table().is_some(),
             learners: Some(count(&nodes, Role::Learner)),
-            keys: picture.key_store(),
-            archive: picture.archived(),
-            archives: picture.destinations(),
+            keys: view.key_store(),
+            archive: view.archived(),
+            archives: view.destinations(),
             findings: certain,
             controls: plan.controls,
             send: None,

@@ -16,7 +16,7 @@ use paxosd_node::audit::Origin;
 use paxosd_node::machines::calls::{address_fault, ask_leader};
 
 use super::admin::NO_LEADER;
-use super::{Etcd, Format, Terms};
+use super::{CallOptions, Etcd, Format};
 
 /// How long a call may take, if its caller allows that.
 const TIMEOUT_MAX: Duration = Duration::from_secs(20);
@@ -26,7 +26,7 @@ impl Etcd {
         &self,
         rpc: Rpc,
         format: Format,
-        terms: Terms,
+        options: CallOptions,
         body: &Bytes,
     ) -> Result<Response<Body>, Error> {
         let shared = &self.service.shared;
@@ -43,7 +43,7 @@ impl Etcd {
         address_fault(shared, &call).map_or(Ok(()), |why| Err(Error::invalid(why)))?;
         // The caller should get the reason before its own deadline.
         let timeout =
-            terms.time_left().map_or(TIMEOUT_MAX, |left| TIMEOUT_MAX.min(left.mul_f64(0.9)));
+            options.time_left().map_or(TIMEOUT_MAX, |left| TIMEOUT_MAX.min(left.mul_f64(0.9)));
         let _answering = shared.life.member_call().await;
         let response = ask_leader(shared, call, timeout).await;
         if response.is_unknown() {

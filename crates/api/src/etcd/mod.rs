@@ -3,6 +3,7 @@
 
 mod admin;
 mod auth;
+mod call_options;
 mod chunks;
 mod error;
 mod format;
@@ -19,7 +20,6 @@ mod range;
 mod renewals;
 mod request;
 mod snapshot;
-mod terms;
 mod watch;
 
 use std::mem;
@@ -53,13 +53,13 @@ use tokio::sync::OnceCell;
 use tokio::sync::watch::Receiver;
 use tokio_util::sync::CancellationToken;
 
+pub(super) use self::call_options::demands_leader;
+use self::call_options::{CallOptions, is_write};
 use self::chunks::Chunks;
 pub(super) use self::error::{refused, revoked};
 pub(super) use self::format::Format;
 use self::format::{Answers, Requests};
 pub(super) use self::object::object_in;
-pub(super) use self::terms::demands_leader;
-use self::terms::{Terms, is_write};
 use super::users::UsersService;
 
 /// How long the gateway tries a write after its caller's deadline. The gateway counts whole
@@ -135,22 +135,22 @@ impl EtcdService {
         request: Request<Incoming>,
     ) -> Response<Body> {
         let format = Format::of(request.headers());
-        let terms = match Terms::of(rpc, format, request.headers()) {
-            Ok(terms) => terms,
+        let options = match CallOptions::of(rpc, format, request.headers()) {
+            Ok(options) => options,
             Err(error) => return format.refuse(&error),
         };
         // Locks write again after their caller has gone, so its deadline does not count for them.
-        let write_terms = is_write(rpc).then_some(terms);
-        let etcd = Etcd { service: self.clone(), caller: admission.clone(), write_terms };
+        let write_options = is_write(rpc).then_some(options);
+        let etcd = Etcd { service: self.clone(), caller: admission.clone(), write_options };
         let is_counted = format == Format::Grpc && self.shared.config().etcd.metrics;
         let mut counted =
             if is_counted { self.shared.metrics.grpc().begin(rpc) } else { CountedCall::default() };
         let answer = tokio::select! {
             biased;
-            answer = etcd.call(rpc, format, terms, &mut counted, request) => answer,
-            error = terms.broken(&self.shared) => Err(error),
+            answer = etcd.call(rpc, format, options, &mut counted, request) => answer,
+            error = options.broken(&self.shared) => Err(error),
         };
-        let answer = answer.map_err(|error| terms.explain(error));
+        let answer = answer.map_err(|error| options.explain(error));
         counted.end(answer.as_ref().err());
         answer.unwrap_or_else(|error| format.refuse(&error))
     }
@@ -162,8 +162,8 @@ struct Etcd {
     service: Arc<EtcdService>,
     /// Every change, lookup, range and watch is checked against its keys.
     caller: Admission,
-    /// The terms of the call, if it is a single write.
-    write_terms: Option<Terms>,
+    /// The options of the call, if it is a single write.
+    write_options: Option<CallOptions>,
 }
 
 impl Etcd {
@@ -171,14 +171,14 @@ impl Etcd {
         &self,
         rpc: Rpc,
         format: Format,
-        terms: Terms,
+        options: CallOptions,
         counted: &mut CountedCall,
         mut request: Request<Incoming>,
     ) -> Result<Response<Body>, Error> {
         if rpc == Rpc::Unknown {
             return Err(Error::unimplemented("this call"));
         }
-        terms.check(&self.service.shared)?;
+        options.check(&self.service.shared)?;
         if !self.service.cluster_id.initialized()
             && !matches!(rpc, Rpc::HealthCheck | Rpc::HealthWatch)
         {
@@ -189,10 +189,10 @@ impl Etcd {
             Rpc::Watch | Rpc::Observe | Rpc::Snapshot | Rpc::HealthWatch | Rpc::RangeStream
         ) || rpc == Rpc::LeaseKeepAlive && format == Format::Grpc
         {
-            return Box::pin(self.clone().stream(rpc, format, terms, counted, request)).await;
+            return Box::pin(self.clone().stream(rpc, format, options, counted, request)).await;
         }
         let message = self.message(format, is_write(rpc), &mut request).await?;
-        self.answer(rpc, format, terms, message).await
+        self.answer(rpc, format, options, message).await
     }
 
     /// Answers a call with one request and one answer. Large futures are in boxes, so that reads
@@ -201,12 +201,12 @@ impl Etcd {
         &self,
         rpc: Rpc,
         format: Format,
-        terms: Terms,
+        options: CallOptions,
         owned: (Bytes, Option<Permit>),
     ) -> Result<Response<Body>, Error> {
         let body = &owned.0;
         Ok(match rpc {
-            Rpc::Range => self.range(format.read(body)?, format, terms).await?,
+            Rpc::Range => self.range(format.read(body)?, format, options).await?,
             Rpc::Put => format.answer(&self.put(format.read(body)?).await?),
             Rpc::DeleteRange => format.answer(&self.delete(format.read(body)?).await?),
             Rpc::Txn => format.answer(&self.txn(format.read_txn(body)?).await?),
@@ -218,7 +218,7 @@ impl Etcd {
             Rpc::LeaseLeases => self.leases(format).await?,
             Rpc::MemberList => format.answer(&Box::pin(self.members()).await?),
             Rpc::MemberAdd | Rpc::MemberRemove | Rpc::MemberUpdate | Rpc::MemberPromote => {
-                Box::pin(self.change_members(rpc, format, terms, body)).await?
+                Box::pin(self.change_members(rpc, format, options, body)).await?
             }
             Rpc::Status => format.answer(&Box::pin(self.status()).await?),
             Rpc::MoveLeader => {
@@ -300,7 +300,7 @@ impl Etcd {
         self,
         rpc: Rpc,
         format: Format,
-        terms: Terms,
+        options: CallOptions,
         counted: &mut CountedCall,
         mut request: Request<Incoming>,
     ) -> Result<Response<Body>, Error> {
@@ -320,7 +320,7 @@ impl Etcd {
                 }
                 Format::Grpc => Requests::of_grpc(request.into_body(), bytes_max),
             };
-            Box::pin(self.watch(requests, answers, chunks, terms.needs_leader))
+            Box::pin(self.watch(requests, answers, chunks, options.needs_leader))
         } else if rpc == Rpc::LeaseKeepAlive {
             Box::pin(self.keep_alive(Requests::of_grpc(request.into_body(), bytes_max), answers))
         } else if rpc == Rpc::Snapshot {
@@ -345,7 +345,7 @@ impl Etcd {
         let stream = async move {
             let error = tokio::select! {
                 biased;
-                error = PollOnWake::new(terms.broken(&service.shared)) => error,
+                error = PollOnWake::new(options.broken(&service.shared)) => error,
                 () = stream => return,
             };
             ending.end(Err(error)).await;
@@ -393,7 +393,7 @@ impl Etcd {
     }
 
     async fn change(&self, change: Change) -> Result<Changed, Error> {
-        let left = self.write_terms.as_ref().and_then(Terms::time_left);
+        let left = self.write_options.as_ref().and_then(CallOptions::time_left);
         let timeout = left.unwrap_or(Duration::MAX).saturating_add(GRACE).min(self.timeout());
         Ok(self.service.kv.change_for(&self.caller, change, timeout).await?)
     }

@@ -20,8 +20,8 @@ use paxosd_node::metrics::GRPC_SENT;
 use paxosd_node::readiness::lasting_voter_fault;
 use prost::Message as _;
 
+use super::call_options::CallOptions;
 use super::format::{Answers, Format};
-use super::terms::Terms;
 use super::{Etcd, EtcdService, refused};
 
 /// A JSON answer of up to this size in protobuf is sent in one piece, which `?pretty` needs.
@@ -76,7 +76,7 @@ impl Etcd {
         &self,
         request: RangeRequest,
         format: Format,
-        terms: Terms,
+        options: CallOptions,
     ) -> Result<Response<Body>, Error> {
         let may_lag = request.serializable;
         match self.read_range(request).await? {
@@ -86,7 +86,7 @@ impl Etcd {
             })),
             // In a box, so that short reads need not carry its memory.
             RangeRead::Parts(parts) => {
-                Box::pin(self.long_range(parts, may_lag, format, terms)).await
+                Box::pin(self.long_range(parts, may_lag, format, options)).await
             }
         }
     }
@@ -139,7 +139,7 @@ impl Etcd {
         mut parts: Box<Parts>,
         may_lag: bool,
         format: Format,
-        terms: Terms,
+        options: CallOptions,
     ) -> Result<Response<Body>, Error> {
         let header = self.header_of_read(may_lag, parts.extent.revision);
         if format == Format::Json && parts.extent.bytes <= WHOLE_JSON_BYTES_MAX {
@@ -161,7 +161,7 @@ impl Etcd {
         let send = async move {
             let sent = tokio::select! {
                 biased;
-                error = PollOnWake::new(terms.broken(&service.shared)) => Err(error),
+                error = PollOnWake::new(options.broken(&service.shared)) => Err(error),
                 sent = send_parts(parts, around, format, &mut to) => sent,
             };
             end(to, format, sent).await;

@@ -2,12 +2,12 @@
 //!
 //! A `call` that is safe to repeat goes to one node after the other, in `turns`, and the first
 //! `answer` counts. `once` makes writes of keys safe to repeat. Any other write goes only to a node
-//! that has just shown that it works. If no node serves the call, `setbacks` says why.
+//! that has just shown that it works. If no node serves the call, `failures` says why.
 
 mod answer;
 mod call;
+mod failures;
 mod once;
-mod setbacks;
 mod turns;
 
 use std::collections::VecDeque;
@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 pub use self::answer::Answer;
 pub use self::call::{Call, Effect};
-use self::setbacks::Setbacks;
+use self::failures::Failures;
 pub use self::turns::Turns;
 use crate::{Client, Error, ErrorKind, Outcome, Response, Result};
 
@@ -130,10 +130,10 @@ impl Client {
     }
 
     async fn hedged(&self, call: &Call) -> Result<Answer> {
-        let (mut turns, mut setbacks) = (self.turns(), Setbacks::default());
+        let (mut turns, mut failures) = (self.turns(), Failures::default());
         while let Some((_, answer)) = turns.next(call).await {
             let Err(error) = answer else { return answer };
-            if !setbacks.add(error) {
+            if !failures.add(error) {
                 // Of a write, the caller must hear whether the open attempts may be applied.
                 if call.effect == Effect::None {
                     break;
@@ -141,20 +141,20 @@ impl Client {
                 turns.stop();
             }
         }
-        Err(setbacks.sum_up())
+        Err(failures.sum_up())
     }
 
     async fn at_most_once(&self, call: &Call) -> Result<Answer> {
         let deadline = Instant::now() + self.timeout;
         let left = || deadline.saturating_duration_since(Instant::now());
-        let (mut rest, mut setbacks) = (self.order(), Setbacks::default());
+        let (mut rest, mut failures) = (self.order(), Failures::default());
         let mut known = if rest.len() == 1 { Some(0) } else { self.preferred.proven() };
         while !rest.is_empty() {
             let chosen = match known.take() {
                 Some(node) => Ok(node),
                 None => self.choose(rest.clone(), left()).await,
             };
-            let Ok(node) = chosen.map_err(|probes| setbacks.add_probes(probes)) else { break };
+            let Ok(node) = chosen.map_err(|probes| failures.add_probes(probes)) else { break };
             rest.rotate_left(rest.iter().take_while(|slower| **slower != node).count());
             rest.pop_front();
             let answer = self.attempt(node, call, left()).await;
@@ -163,24 +163,24 @@ impl Client {
                 self.avoid(node);
             }
             let may_be_applied = error.outcome() != Outcome::NotApplied;
-            if !setbacks.add(error) || may_be_applied || left().is_zero() {
+            if !failures.add(error) || may_be_applied || left().is_zero() {
                 break;
             }
         }
-        Err(setbacks.sum_up())
+        Err(failures.sum_up())
     }
 
     /// Finds one of `nodes` that neither hangs nor is cut off.
-    async fn choose(&self, nodes: VecDeque<usize>, left: Duration) -> Result<usize, Setbacks> {
+    async fn choose(&self, nodes: VecDeque<usize>, left: Duration) -> Result<usize, Failures> {
         let (mut turns, began) = (Turns::new(self, nodes, left), Instant::now());
-        let (mut setbacks, mut answered) = (Setbacks::default(), None);
+        let (mut failures, mut answered) = (Failures::default(), None);
         while let Some((node, answer)) = turns.next(&Call::get(PROBE)).await {
             let Some(error) = failed_probe(answer) else { return Ok(node) };
             answered = answered.or(error.problem().map(|_| node));
-            setbacks.add(error);
+            failures.add(error);
         }
         // A node that cannot read yet, as just after its start, may still write in time.
-        answered.filter(|_| left.saturating_sub(began.elapsed()) > self.timeout / 2).ok_or(setbacks)
+        answered.filter(|_| left.saturating_sub(began.elapsed()) > self.timeout / 2).ok_or(failures)
     }
 }
 

@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
-use super::setbacks::Setbacks;
+use super::failures::Failures;
 use super::{Answer, Call, Effect, Turns};
 use crate::client::PAUSE;
 use crate::wire::problem::Problem;
@@ -125,8 +125,8 @@ impl Client {
 
 /// Asks each node once. After a refusal, it only waits for the attempts that are open.
 async fn round(mut turns: Turns<'_>, call: &Call) -> Result<Answer, Failed> {
-    let (mut setbacks, mut failed): (_, fn(Error) -> Failed) =
-        (Setbacks::default(), Failed::Temporary);
+    let (mut failures, mut failed): (_, fn(Error) -> Failed) =
+        (Failures::default(), Failed::Temporary);
     while let Some((_, answer)) = turns.next(call).await {
         let error = match answer {
             Ok(answer) => return Ok(answer),
@@ -136,12 +136,12 @@ async fn round(mut turns: Turns<'_>, call: &Call) -> Result<Answer, Failed> {
             return Err(Failed::Remembered(error));
         }
         let is_unsupported = error.problem().is_some_and(Problem::lacks_once);
-        if !setbacks.add(error) || is_unsupported {
+        if !failures.add(error) || is_unsupported {
             failed = if is_unsupported { Failed::Unsupported } else { Failed::Refused };
             turns.stop();
         }
     }
-    Err(failed(setbacks.sum_up()))
+    Err(failed(failures.sum_up()))
 }
 
 impl Failed {

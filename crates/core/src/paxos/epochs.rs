@@ -94,9 +94,9 @@ impl Discovery {
 /// Tells nodes that are behind which epoch has begun, and asks those that are ahead. Each node
 /// hears it only once in a while, because many of its messages may arrive at once.
 #[derive(Debug, Default)]
-pub(super) struct Herald(BTreeMap<NodeId, Instant>);
+pub(super) struct EpochAnnouncer(BTreeMap<NodeId, Instant>);
 
-impl Herald {
+impl EpochAnnouncer {
     /// The answer to a message of another epoch, from a node of this role.
     pub(super) fn answer(
         &mut self,
@@ -186,9 +186,9 @@ mod tests {
     fn a_node_that_is_behind_is_told_once_in_a_while() {
         let pause = Duration::from_millis(100);
         let membership = Membership::new(successor(&epoch(), &[4, 5, 6], 9)).unwrap();
-        let mut herald = Herald::default();
+        let mut announcer = EpochAnnouncer::default();
         let mut tell = |ms, relation| {
-            herald.answer(at(ms), pause, &membership, relation, (Role::Acceptor, node(4)))
+            announcer.answer(at(ms), pause, &membership, relation, (Role::Acceptor, node(4)))
         };
         let begun = ToAcceptor::Begun { epoch: membership.epoch().clone() };
         let begun = Some(Outbound::Acceptor(acceptor(4), begun));

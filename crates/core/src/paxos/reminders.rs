@@ -12,9 +12,9 @@ use crate::types::{AcceptorId, Ballot, Slot};
 
 /// The highest ballot and slot that each acceptor has answered with in this epoch.
 #[derive(Debug, Default)]
-pub(super) struct Memory(BTreeMap<AcceptorId, (Ballot, Slot)>);
+pub(super) struct HighWaterMarks(BTreeMap<AcceptorId, (Ballot, Slot)>);
 
-impl Memory {
+impl HighWaterMarks {
     /// The acceptor has promised `ballot`, or voted for it in `slot`.
     pub(super) fn note(&mut self, acceptor: AcceptorId, ballot: Ballot, slot: Slot) {
         let highest = self.0.entry(acceptor).or_insert((ballot, slot));

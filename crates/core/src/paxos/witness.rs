@@ -28,6 +28,7 @@ pub struct Voter {
 ///
 /// Safety never depends on these answers. It depends only on promises.
 #[derive(Debug, Clone)]
+#[doc(alias = "pre-vote responder")]
 pub struct Witness {
     timeout: Duration,
     /// Until then, the witness says that there is a leader, if one can exist. It has just started,

@@ -202,6 +202,7 @@ pub enum Operation {
 /// By what a node has admitted a caller. An anonymous caller has no pass.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
+#[doc(alias = "auth context")]
 pub enum Pass {
     /// By the token file, or as a node. The table of users does not matter.
     File,

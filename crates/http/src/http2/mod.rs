@@ -32,7 +32,9 @@ use self::unread::{Parts, Unread};
 use super::grpc;
 use super::poll_on_wake::PollOnWake;
 use super::server::any_service::AnyService;
-use super::server::{Answering, Seat, ServerLimits, Wire, drain, record_tls, too_many_connections};
+use super::server::{
+    Answering, ConnectionQuota, ServerLimits, Wire, drain, record_tls, too_many_connections,
+};
 use super::stream::Stream;
 use super::tls::{Secured, Tls};
 
@@ -102,7 +104,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// What a connection needs from its server.
 pub(super) struct Http2 {
     /// Its place at the port.
-    pub(super) seat: Arc<Seat>,
+    pub(super) quota: Arc<ConnectionQuota>,
     /// The limits of the port.
     pub(super) limits: ServerLimits,
     /// How long it may have no request.
@@ -122,13 +124,13 @@ pub(super) struct Http2 {
 impl Http2 {
     /// Serves a connection until it ends. One that gets no slot ends after its first answer.
     pub(super) async fn serve(self, stream: Stream, service: Arc<dyn AnyService>, is_far: bool) {
-        let Self { seat, limits, idle_timeout, shutdown, tracker, tls, secured, is_plain_allowed } =
-            self;
-        let (unread, activity) = (Unread::default(), seat.activity.clone());
+        let Self { quota, limits, idle_timeout, shutdown, tracker, tls, secured, .. } = self;
+        let is_plain_allowed = self.is_plain_allowed;
+        let (unread, activity) = (Unread::default(), quota.activity.clone());
         let (its, parts, shown) = (activity.clone(), unread.clone(), secured.clone());
         // Cancelled when a caller without a slot has its answer.
         let refused = CancellationToken::new();
-        let (certificates, has_slot) = (tls.clone(), seat.has_slot());
+        let (certificates, has_slot) = (tls.clone(), quota.has_slot());
         let refusal = refused.clone();
         let answer = service_fn(move |mut request: Request<Incoming>| {
             name_host(&mut request);
@@ -136,15 +138,15 @@ impl Http2 {
             let (busy, unread) = (its.busy(), parts.clone());
             let is_head = request.method() == Method::HEAD;
             let is_grpc = grpc::is_declared(request.headers());
-            let call = seat.passes(&mut request);
-            let call = call.then(|| seat.call(service.clone(), request));
-            let above_limit = (!has_slot).then(|| (seat.clone(), refusal.clone()));
+            let call = quota.passes(&mut request);
+            let call = call.then(|| quota.call(service.clone(), request));
+            let above_limit = (!has_slot).then(|| (quota.clone(), refusal.clone()));
             async move {
                 let mut answer = match call {
                     Some(call) => call.await,
                     None => too_many_connections(limits.connections_max),
                 };
-                if let Some((_, refusal)) = above_limit.filter(|(seat, _)| !seat.has_slot()) {
+                if let Some((_, refusal)) = above_limit.filter(|(quota, _)| !quota.has_slot()) {
                     refusal.cancel();
                 }
                 if is_grpc {

@@ -58,6 +58,7 @@ pub struct CalledFrom(pub IpAddr);
 
 /// A second process with the id of a node, as surveys get it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[doc(alias = "duplicate process")]
 pub struct Twin {
     /// The id that it uses.
     pub id: u8,

@@ -27,7 +27,7 @@ use super::ServerLimits;
 use super::any_service::AnyService;
 use super::handshake::{Opened, open};
 use super::listener::stalled;
-use super::seat::Seat;
+use super::quota::ConnectionQuota;
 use super::slots::{Activity, Answering};
 use super::wire::Wire;
 use crate::body::Body;
@@ -62,7 +62,7 @@ pub(super) struct Connection {
     pub(super) limits: ServerLimits,
     pub(super) shutdown: CancellationToken,
     pub(super) tracker: TaskTracker,
-    pub(super) seat: Arc<Seat>,
+    pub(super) quota: Arc<ConnectionQuota>,
 }
 
 impl Connection {
@@ -78,8 +78,8 @@ impl Connection {
 
     /// Serves the connection until it ends.
     async fn run(self, stream: TcpStream, from: Option<IpAddr>) {
-        let Self { service, limits, shutdown, tracker, seat } = self;
-        let (is_served, activity) = (seat.has_slot(), seat.activity.clone());
+        let Self { service, limits, shutdown, tracker, quota } = self;
+        let (is_served, activity) = (quota.has_slot(), quota.activity.clone());
         set_options(&stream, limits.stall_timeout);
         let tls = service.tls();
         let must_encrypt = || tls.now().is_some_and(|it| it.mode() == TlsMode::Required);
@@ -96,7 +96,7 @@ impl Connection {
         let secured = certificates.as_ref().and_then(|it| it.caller_on(&stream));
         if is_http2 {
             let connection = Http2 {
-                seat,
+                quota,
                 limits,
                 idle_timeout: timeout,
                 shutdown,
@@ -121,12 +121,12 @@ impl Connection {
             // The next request may be on its way already, so it is still answered.
             let must_end = if secured.is_some() { has_expired() } else { must_encrypt() };
             let (busy, shutdown) = (activity.busy(), &shutdown);
-            let call = if !is_link(&request) && !seat.passes(&mut request) {
+            let call = if !is_link(&request) && !quota.passes(&mut request) {
                 Err(too_many_connections(limits.connections_max))
             } else if let Err(problem) = check_host(&request) {
                 Err(problem.into_response())
             } else {
-                Ok(seat.call(service.clone(), request))
+                Ok(quota.call(service.clone(), request))
             };
             async move {
                 let answer = match call {

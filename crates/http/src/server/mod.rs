@@ -1,13 +1,13 @@
 //! The HTTP server. It accepts connections up to a limit, and serves each in its own task.
 //!
 //! A connection takes one of the `slots`, goes through the `handshake`, and is then served by
-//! `connection`, which reads and writes through a `wire`. Its `seat` counts it for its caller.
+//! `connection`, which reads and writes through a `wire`. Its `quota` counts it for its caller.
 
 pub(super) mod any_service;
 mod connection;
 mod handshake;
 mod listener;
-mod seat;
+mod quota;
 mod slots;
 #[cfg(test)]
 mod tests;
@@ -31,9 +31,9 @@ use self::connection::Connection;
 pub(super) use self::connection::{drain, record_tls, too_many_connections};
 #[doc(hidden)]
 pub use self::listener::Listener;
-pub(super) use self::seat::Seat;
+pub(super) use self::quota::ConnectionQuota;
 #[doc(hidden)]
-pub use self::seat::{Claim, Holder, called_from};
+pub use self::quota::{Claim, Holder, called_from};
 pub(super) use self::slots::Answering;
 use self::slots::ConnectionSlot;
 #[doc(hidden)]
@@ -121,14 +121,14 @@ pub async fn serve_fairly<S: Service>(
     let slots = shared.clone().unwrap_or_default();
     let start = |stream: TcpStream, limits: ServerLimits, slot| {
         let from = stream.peer_addr().ok().map(|from| from.ip());
-        let seat = Seat::new(slot, shared.clone(), (limits.connections_max, from));
-        let place = Arc::downgrade(&seat);
+        let quota = ConnectionQuota::new(slot, shared.clone(), (limits.connections_max, from));
+        let place = Arc::downgrade(&quota);
         let connection = Connection {
             service: service.clone(),
             limits,
             shutdown: shutdown.clone(),
             tracker: tracker.clone(),
-            seat,
+            quota,
         };
         (connection.spawn(stream, from), place)
     };
@@ -217,19 +217,19 @@ fn concerns_one_connection(error: &io::Error) -> bool {
 
 /// The connections above the limit, oldest first.
 #[derive(Debug, Default)]
-struct Refusals(VecDeque<(JoinHandle<()>, Weak<Seat>)>);
+struct Refusals(VecDeque<(JoinHandle<()>, Weak<ConnectionQuota>)>);
 
 impl Refusals {
     /// Adds a connection. If there are too many, it closes the oldest, so that silent callers
     /// cannot keep other nodes out. It waits until that one is closed, so the limit always holds.
-    async fn add(&mut self, connection: (JoinHandle<()>, Weak<Seat>)) {
+    async fn add(&mut self, connection: (JoinHandle<()>, Weak<ConnectionQuota>)) {
         // This gives the connection time to respond before newer ones push it out.
         yield_now().await;
         self.0.retain(|(task, _)| !task.is_finished());
         self.0.push_back(connection);
         if self.0.len() > REFUSALS_MAX
-            && let Some((oldest, seat)) = self.0.pop_front()
-            && !seat.upgrade().is_some_and(|seat| seat.has_slot())
+            && let Some((oldest, quota)) = self.0.pop_front()
+            && !quota.upgrade().is_some_and(|quota| quota.has_slot())
         {
             oldest.abort();
             drop(oldest.await);

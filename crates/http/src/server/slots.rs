@@ -16,7 +16,7 @@ use paxosd_core::types::locks::Mutex;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-use super::seat::Holder;
+use super::quota::Holder;
 use crate::body::{Body, BodyError};
 
 /// One slot in this many is kept free for new callers, as long as there are idle connections to

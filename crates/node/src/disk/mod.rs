@@ -1,10 +1,10 @@
 //! What acceptors and learners share for a disk that is damaged or full.
 //!
 //! The core decides what to check and how to repair it. `scrub` runs the checks, and `space` tells
-//! the leader what the disk can take. `glance` notices deleted segments, and `probe` a disk that
-//! takes no writes.
+//! the leader what the disk can take. `deletion_check` notices deleted segments, and `probe` a disk
+//! that takes no writes.
 
-mod glance;
+mod deletion_check;
 mod probe;
 mod scrub;
 mod space;
@@ -19,7 +19,7 @@ use paxosd_survey::files::FileReport;
 use tokio::sync::Notify;
 use tracing::{info, warn};
 
-pub(super) use self::glance::Glance;
+pub(super) use self::deletion_check::DeletionCheck;
 pub(super) use self::scrub::{Order, Owner, start_scrubber};
 pub(super) use self::space::SpaceReporter;
 use super::Shared;

@@ -193,9 +193,10 @@ impl Kind for Proposers {
             machine;
         let Machine { submitted, sent, .. } = machine;
         let shown = format!("{proposer:?}");
-        let (shown, remembers) = shown.split_once(", memory: ").expect("it shows all its fields");
+        let (shown, remembers) =
+            shown.split_once(", high_water: ").expect("it shows all its fields");
         // What it remembers of the acceptors' answers only makes reminders, which are left out.
-        let (_, also) = remembers.split_once(", strangers: ").expect("it shows all its fields");
+        let (_, also) = remembers.split_once(", voters: ").expect("it shows all its fields");
         let face = format!(
             "{place} {shown} {also} {life} {ballots} {rounds:b} {next_slot} {has_changed} \
              {submitted:?} {sent:?}"

@@ -2,12 +2,12 @@
 //! writes no metadata.
 //!
 //! The file `segments/00000000000000000007.seg` is segment 7. Each file ends with a mark, so paxosd
-//! notices if it was cut short. `shelf` keeps the spare files. `recycler` is the thread that
+//! notices if it was cut short. `pool` keeps the spare files. `recycler` is the thread that
 //! prepares them, and that deletes or reuses old segments.
 
+mod pool;
 mod recycler;
 mod replay;
-mod shelf;
 #[cfg(test)]
 mod tests;
 
@@ -24,9 +24,9 @@ use bytes::Bytes;
 use paxosd_core::paxos::journal::{Extent, Generation, Position, Storage, StorageError};
 use rustix::fs::{Advice, StatFs, fadvise};
 
+use self::pool::SegmentPool;
 use self::recycler::{Order, Recycler};
 use self::replay::ReadAhead;
-use self::shelf::Shelf;
 use super::checkpoint::sync_directory;
 use super::direct::{Route, Writer, bytes_in};
 use super::newest::Newest;
@@ -51,7 +51,7 @@ const COPYING_MARGIN_BYTES: u64 = 8 << 20;
 /// The segments of one directory.
 #[derive(Debug)]
 pub struct Segments {
-    shelf: Arc<Shelf>,
+    pool: Arc<SegmentPool>,
     live: BTreeSet<Generation>,
     /// How far the journal was written at least, before it was opened.
     noted_end: Option<Position>,
@@ -92,16 +92,16 @@ impl Segments {
         // A learner's older segments were synced from the cache, so it has what the disk has.
         let doubted = if matches!(route, Route::Direct) { live.len() } else { 1 };
         forget_cached(&dir, live.iter().rev().take(doubted), live.last())?;
-        let shelf = Arc::new(Shelf::open(dir, segment_bytes, route, !live.is_empty())?);
+        let pool = Arc::new(SegmentPool::open(dir, segment_bytes, route, !live.is_empty())?);
         let end = live.last().map(|&generation| Position { generation, offset: 0 });
         let newest = Newest::find(parent)?;
         let noted_end = newest.end();
-        let recycler = Recycler::start(&shelf, newest, end)?;
+        let recycler = Recycler::start(&pool, newest, end)?;
         recycler.order(Order::Prepare)?;
         reader.close(|_| true);
         live.extend(noted_end.map(|it| it.generation).filter(|it| Some(it) > live.last()));
         Ok(Self {
-            shelf,
+            pool,
             live,
             noted_end,
             current: None,
@@ -139,8 +139,8 @@ impl Segments {
             Some((current, file)) if current == generation => file,
             Some(_) | None => {
                 let (Extent::Whole(end) | Extent::Cut(end)) = self.reader.extent(generation)?;
-                let path = &path_of(&self.shelf.dir, generation);
-                Writer::open(path, end, self.shelf.route).map_err(DiskError::io("open", path))?
+                let path = &path_of(&self.pool.dir, generation);
+                Writer::open(path, end, self.pool.route).map_err(DiskError::io("open", path))?
             }
         };
         Ok(&mut self.current.insert((generation, file)).1)
@@ -153,7 +153,7 @@ impl Storage for Segments {
     }
 
     fn segment_bytes(&self) -> u64 {
-        self.shelf.segment_bytes
+        self.pool.segment_bytes
     }
 
     fn extent(&self, generation: Generation) -> Result<Extent, StorageError> {
@@ -172,7 +172,7 @@ impl Storage for Segments {
 
     fn on_replay(&mut self, generation: Generation) {
         // An acceptor keeps its votes, and each would keep the memory of its whole segment.
-        if self.shelf.route == Route::Cached {
+        if self.pool.route == Route::Cached {
             let next = Some(generation.next()).filter(|next| Some(next) < self.live.last());
             self.ahead.advance(&self.reader, next);
         }
@@ -180,10 +180,10 @@ impl Storage for Segments {
 
     fn create(&mut self, generation: Generation) -> Result<(), StorageError> {
         self.recycler.check()?;
-        let spare = self.shelf.take_spare()?;
-        let path = path_of(&self.shelf.dir, generation);
+        let spare = self.pool.take_spare()?;
+        let path = path_of(&self.pool.dir, generation);
         fs::rename(&spare, &path).map_err(DiskError::io("rename", &spare))?;
-        sync_directory(&self.shelf.dir)?;
+        sync_directory(&self.pool.dir)?;
         self.live.insert(generation);
         self.note_end(Position { generation, offset: 0 });
         self.recycler.order(Order::Prepare)?;
@@ -230,11 +230,11 @@ impl Storage for Segments {
 
     fn reserve(&mut self, segments: usize) -> bool {
         // The commit that needs the segment reports any other error.
-        !matches!(self.shelf.prepare(segments), Err(DiskError::Full { .. }))
+        !matches!(self.pool.prepare(segments), Err(DiskError::Full { .. }))
     }
 
     fn can_overwrite(&self, bytes: u64) -> bool {
-        !self.copies_on_write || free_bytes(&self.shelf.dir) >= bytes
+        !self.copies_on_write || free_bytes(&self.pool.dir) >= bytes
     }
 
     fn note_end(&mut self, end: Position) {

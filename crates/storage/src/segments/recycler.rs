@@ -11,7 +11,7 @@ use std::time::Duration;
 use paxosd_core::paxos::journal::{Generation, Position};
 use paxosd_core::types::locks::Mutex;
 
-use super::shelf::Shelf;
+use super::pool::SegmentPool;
 use crate::DiskError;
 use crate::newest::Newest;
 
@@ -49,19 +49,19 @@ pub(super) enum Order {
 impl Recycler {
     /// Starts the thread. The journal is durable up to `end`.
     pub(super) fn start(
-        shelf: &Arc<Shelf>,
+        pool: &Arc<SegmentPool>,
         newest: Newest,
         end: Option<Position>,
     ) -> Result<Self, DiskError> {
         let (orders, inbox) = mpsc::sync_channel(ORDERS_MAX);
-        let (dir, shelf) = (shelf.dir.clone(), Arc::clone(shelf));
+        let (dir, pool) = (pool.dir.clone(), Arc::clone(pool));
         let exchange = Arc::new(Mutex::new(Exchange { end, failure: None }));
         let shared = Arc::clone(&exchange);
         let thread = thread::Builder::new()
             .name("segments".to_owned())
             .spawn(move || {
                 // The inbox closes only after this, so a refused order finds the error.
-                let failure = carry_out(&inbox, &shelf, newest, &shared).err();
+                let failure = carry_out(&inbox, &pool, newest, &shared).err();
                 shared.lock().failure = failure;
             })
             .map_err(DiskError::io("start a thread for", &dir))?;
@@ -103,7 +103,7 @@ impl Drop for Recycler {
 /// Carries out orders until the handle is dropped.
 fn carry_out(
     inbox: &Receiver<Order>,
-    shelf: &Shelf,
+    pool: &SegmentPool,
     mut newest: Newest,
     exchange: &Mutex<Exchange>,
 ) -> Result<(), DiskError> {
@@ -116,13 +116,13 @@ fn carry_out(
             Err(RecvTimeoutError::Disconnected) => return Ok(()),
             Ok(Order::Prepare) => {
                 // The next commit that needs a spare file creates it, and reports any error.
-                if let Err(error) = shelf.prepare(1) {
+                if let Err(error) = pool.prepare(1) {
                     let cause = error.source().map(tracing::field::display);
                     tracing::warn!(%error, cause, "cannot prepare a spare segment file");
                 }
             }
             // Stop at an error. Otherwise a segment in the middle could be missing.
-            Ok(Order::Retire(generation, may_reuse)) => shelf.retire(generation, may_reuse)?,
+            Ok(Order::Retire(generation, may_reuse)) => pool.retire(generation, may_reuse)?,
         }
     }
 }

@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 
 use paxosd_core::types::Role;
 
-use super::{Kind, Picture, finding};
+use super::{ClusterView, Kind, finding};
 use crate::cluster::{Archived, Destination, Finding, Severity};
 
 /// Without `backup.max_age_s`, an older archive is worth a note.
 const NOTED_AFTER_S: u64 = 600;
 
-impl Picture<'_> {
+impl ClusterView<'_> {
     /// The newest report that any learner has.
     pub(crate) fn archived(&self) -> Option<Archived> {
         self.nodes.iter().filter_map(|seen| seen.state()?.archive).min_by_key(|it| it.age_s)

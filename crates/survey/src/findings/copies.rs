@@ -4,11 +4,11 @@
 use paxosd_core::types::Role;
 
 use super::words::{all_of, verb};
-use super::{Findings, Kind, Picture, finding};
+use super::{ClusterView, Findings, Kind, finding};
 use crate::ask::AskedNode;
 use crate::cluster::Severity;
 
-impl Picture<'_> {
+impl ClusterView<'_> {
     pub(super) fn copies(&self, found: &mut Findings) {
         let (counted, others): (Vec<&AskedNode>, Vec<&AskedNode>) =
             self.with_role(Role::Learner).partition(|seen| seen.target.votes);

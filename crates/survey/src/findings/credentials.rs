@@ -6,7 +6,7 @@ use paxosd_http::tls::{Expiry, Position, Renewal};
 use serde::Deserialize;
 
 use super::words::{all_of, verb};
-use super::{Findings, Kind, Picture, finding};
+use super::{ClusterView, Findings, Kind, finding};
 use crate::ask::{ACCESS, AskedNode};
 use crate::cluster::Finding;
 use crate::{FailingLogins, Opening};
@@ -31,7 +31,7 @@ pub(crate) struct Credentials {
     failing_logins: Vec<FailingLogins>,
 }
 
-impl Picture<'_> {
+impl ClusterView<'_> {
     pub(super) fn credentials(&self, found: &mut Findings) {
         found.certain.extend(self.credentials_refused());
         found.certain.extend(self.certificates_expire());

@@ -3,12 +3,12 @@
 use paxosd_core::types::Role;
 
 use super::words::{argument, list};
-use super::{Findings, Kind, Picture, finding};
+use super::{ClusterView, Findings, Kind, finding};
 use crate::ask::AskedNode;
 use crate::cluster::Finding;
 use crate::files::FileReport;
 
-impl Picture<'_> {
+impl ClusterView<'_> {
     pub(super) fn damage(&self, found: &mut Findings) {
         found.certain.extend(self.values_lost());
         for seen in self.nodes {

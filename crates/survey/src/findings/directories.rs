@@ -4,11 +4,11 @@ use paxosd_core::types::Role;
 use paxosd_http::OtherCluster;
 
 use super::words::{all_of, argument, verb};
-use super::{Kind, Picture, finding};
+use super::{ClusterView, Kind, finding};
 use crate::ask::{AskedNode, EPOCH, Silence};
 use crate::cluster::{Finding, Severity};
 
-impl Picture<'_> {
+impl ClusterView<'_> {
     /// Whether the cluster has worked before. If not, empty acceptors are new, and not lost.
     pub(super) fn was_formed(&self) -> bool {
         self.nodes.iter().any(has_worked)

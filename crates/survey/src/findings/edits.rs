@@ -3,12 +3,12 @@
 use paxosd_core::types::Role;
 
 use super::words::{all_of, list};
-use super::{Findings, Kind, Picture, finding};
+use super::{ClusterView, Findings, Kind, finding};
 use crate::PendingEdit;
 use crate::ask::{ADDRESS, AskedNode};
 use crate::cluster::Finding;
 
-impl Picture<'_> {
+impl ClusterView<'_> {
     /// Replaces the findings about nodes that the edit is going to add: they need no command.
     pub(super) fn pending_edit(&self, found: &mut Findings) {
         // Without a leader, other findings say what to do first.

@@ -3,11 +3,11 @@
 use paxosd_core::types::Role;
 
 use super::words::{all_of, verb};
-use super::{Kind, Picture, finding};
+use super::{ClusterView, Kind, finding};
 use crate::ask::AskedNode;
 use crate::cluster::Finding;
 
-impl Picture<'_> {
+impl ClusterView<'_> {
     /// Why no cluster is formed, if learners wait to join one and none has restored a backup.
     pub(super) fn cluster_not_found(&self) -> Option<Finding> {
         let states = || self.with_role(Role::Learner).filter_map(|it| Some((it, it.state()?)));

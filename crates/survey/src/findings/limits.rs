@@ -1,6 +1,6 @@
 //! Callers that nearly use up the connections or the watches of a node.
 
-use super::{Findings, Kind, Picture, finding};
+use super::{ClusterView, Findings, Kind, finding};
 use crate::ask::AskedNode;
 use crate::cluster::Finding;
 use crate::limits::{Limited, Used};
@@ -8,7 +8,7 @@ use crate::limits::{Limited, Used};
 /// From this share on, a limit is nearly reached.
 const NEAR_PERCENT: u64 = 80;
 
-impl Picture<'_> {
+impl ClusterView<'_> {
     pub(super) fn limits(&self, found: &mut Findings) {
         for seen in self.nodes {
             let all = seen.state().into_iter().flat_map(|state| &state.limits);

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use super::words::{argument, list, start};
-use super::{Findings, Kind, Picture, finding};
+use super::{ClusterView, Findings, Kind, finding};
 use crate::ask::{AskedNode, Silence};
 use crate::cluster::{Finding, Machine};
 use crate::{MachineStage, TableMachine};
 
-impl Picture<'_> {
+impl ClusterView<'_> {
     /// The machine of a node, if the configuration has one.
     pub(super) fn machine_of(&self, seen: &AskedNode) -> Option<&Machine> {
         self.plan.machines.iter().find(|machine| machine.nodes.contains(&seen.target.name))

@@ -202,7 +202,7 @@ pub(super) struct Findings {
 
 /// Everything that a survey knows about the cluster.
 #[derive(Debug)]
-pub(super) struct Picture<'s> {
+pub(super) struct ClusterView<'s> {
     pub(super) plan: &'s Plan,
     pub(super) nodes: &'s [AskedNode],
     pub(super) leader: Option<NodeId>,
@@ -211,7 +211,7 @@ pub(super) struct Picture<'s> {
     pub(super) progress: &'s BTreeMap<NodeId, Progress>,
 }
 
-impl Picture<'_> {
+impl ClusterView<'_> {
     /// Everything that is wrong, the most important first.
     pub(super) fn findings(&self) -> Findings {
         let mut found = Findings::default();

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::words::{all_of, argument};
-use super::{Findings, Kind, Picture, finding};
+use super::{ClusterView, Findings, Kind, finding};
 use crate::ask::{AskedNode, State};
 use crate::cluster::{Finding, Severity};
 use crate::hosts;
@@ -18,7 +18,7 @@ const WRITES_WAIT: &str = "writes_wait";
 /// A smaller gain is not worth another leader.
 const GAIN_MS_MIN: u64 = 5;
 
-impl Picture<'_> {
+impl ClusterView<'_> {
     pub(super) fn network(&self, found: &mut Findings) {
         found.certain.extend(self.slow_names());
         found.certain.extend(self.damaged_bytes());

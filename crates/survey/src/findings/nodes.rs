@@ -6,7 +6,7 @@ use paxosd_core::types::Role;
 
 use super::directories::is_of_a_namesake;
 use super::words::{all_of, argument, because, verb};
-use super::{Findings, Kind, Picture, finding};
+use super::{ClusterView, Findings, Kind, finding};
 use crate::ask::{ACCESS, ADDRESS, AskedNode, CAUGHT_UP, EPOCH, ONLY_CLUSTER, Silence};
 use crate::cluster::Finding;
 use crate::measured::precise;
@@ -24,7 +24,7 @@ const SYNC_MS_MAX: f64 = 200.0;
 /// The median of fewer syncs than this says nothing about a disk.
 const SYNCS_MIN: u64 = 5;
 
-impl Picture<'_> {
+impl ClusterView<'_> {
     /// Whether a node is unhealthy only because the acceptors are missing. They have their own
     /// finding.
     pub(super) fn is_waiting(&self, seen: &AskedNode) -> bool {

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use paxosd_core::types::Role;
 
 use super::words::{all_of, argument, verb};
-use super::{Findings, Kind, Picture, finding};
+use super::{ClusterView, Findings, Kind, finding};
 use crate::ask::AskedNode;
 use crate::cluster::{Finding, Severity};
 
@@ -21,7 +21,7 @@ const PAST: [Kind; 2] = [Kind::Restarts, Kind::LeaderChanges];
 /// A missing link can be the cause of these.
 const LAGS: [Kind; 3] = [Kind::JournalsFull, Kind::JournalsFilling, Kind::LearnerBehind];
 
-impl Picture<'_> {
+impl ClusterView<'_> {
     pub(super) fn promise(&self, found: &mut Findings) {
         let has = |all: &[Finding], kinds: &[Kind]| {
             all.iter().any(|it| kinds.iter().any(|kind| it.kind == kind.word()))

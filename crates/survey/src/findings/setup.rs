@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::words::{all_of, verb};
-use super::{Findings, Kind, Picture, finding};
+use super::{ClusterView, Findings, Kind, finding};
 use crate::ask::{AskedNode, Report};
 use crate::cluster::Finding;
 
@@ -13,7 +13,7 @@ const RESTARTS_MIN: u64 = 3;
 /// Fewer changes of the leader within ten minutes are normal, for example during a rolling restart.
 const LEADER_CHANGES_MIN: u64 = 10;
 
-impl Picture<'_> {
+impl ClusterView<'_> {
     pub(super) fn setup(&self, found: &mut Findings) {
         for seen in self.nodes {
             let restarts = self.plan.restarts.get(&seen.target.id).copied().unwrap_or(0);

@@ -3,12 +3,12 @@
 use paxosd_core::types::Role;
 
 use super::words::{all_of, verb};
-use super::{Findings, Kind, Picture, finding};
+use super::{ClusterView, Findings, Kind, finding};
 use crate::ask::AskedNode;
 use crate::capacity::{KeyStore, Shortage};
 use crate::cluster::{Finding, Severity};
 
-impl Picture<'_> {
+impl ClusterView<'_> {
     pub(super) fn space(&self, found: &mut Findings) {
         found.certain.extend(self.disks_full());
         let mut add = |nodes: &[&AskedNode], Shortage { kind, text, advice, value }| {

@@ -2,12 +2,12 @@
 
 use paxosd_core::types::Role;
 
-use super::{Findings, Kind, Picture, finding};
+use super::{ClusterView, Findings, Kind, finding};
 use crate::ask::{ACCESS, AskedNode};
 use crate::cluster::Finding;
 use crate::{MachineStage, TableMachine, TableReport};
 
-impl Picture<'_> {
+impl ClusterView<'_> {
     /// The newest table of machines that a node knows.
     pub(crate) fn table(&self) -> Option<&TableReport> {
         self.nodes.iter().filter_map(|it| it.state()?.table.as_ref()).max_by_key(|it| it.epoch)

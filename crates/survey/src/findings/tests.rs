@@ -20,8 +20,8 @@ fn found_with(
     progress: &BTreeMap<NodeId, Progress>,
 ) -> Vec<Finding> {
     let (leader, quorum) = (leader(nodes), votes(nodes));
-    let picture = Picture { plan, nodes, leader, quorum: &quorum, progress };
-    let Findings { certain, doubtful } = picture.findings();
+    let view = ClusterView { plan, nodes, leader, quorum: &quorum, progress };
+    let Findings { certain, doubtful } = view.findings();
     certain.into_iter().chain(doubtful).collect()
 }
 
@@ -31,7 +31,7 @@ fn found(nodes: &[AskedNode]) -> Vec<Finding> {
 
 fn can_write(nodes: &[AskedNode]) -> bool {
     let (leader, quorum, progress) = (leader(nodes), votes(nodes), BTreeMap::new());
-    Picture { plan: &plan(), nodes, leader, quorum: &quorum, progress: &progress }.can_write()
+    ClusterView { plan: &plan(), nodes, leader, quorum: &quorum, progress: &progress }.can_write()
 }
 
 /// The only thing that is found in `nodes`.

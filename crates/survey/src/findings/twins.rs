@@ -6,10 +6,10 @@ use paxosd_http::Address;
 use paxosd_http::link::Twin;
 
 use super::words::{all_of, verb};
-use super::{Findings, Kind, Picture, finding};
+use super::{ClusterView, Findings, Kind, finding};
 use crate::ask::AskedNode;
 
-impl Picture<'_> {
+impl ClusterView<'_> {
     /// One finding for each place where twins run. Call it last: it removes what twins cause.
     pub(super) fn twins(&self, found: &mut Findings) {
         let reported = || self.nodes.iter().filter_map(AskedNode::state).flat_map(|it| &it.twins);

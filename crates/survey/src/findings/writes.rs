@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use paxosd_core::types::Role;
 
 use super::words::{all_of, because, names, verb};
-use super::{Findings, Kind, Picture, finding};
+use super::{ClusterView, Findings, Kind, finding};
 use crate::ask::{ACCESS, AskedNode, Silence};
 use crate::cluster::{Finding, Severity};
 
@@ -21,7 +21,7 @@ const FILLING_PERCENT: u64 = 50;
 /// A call with the default timeout does not outlast such a sync.
 const HUNG_SYNC_MS: u64 = 5000;
 
-impl Picture<'_> {
+impl ClusterView<'_> {
     /// Whether a write would succeed.
     pub(crate) fn can_write(&self) -> bool {
         let is_learned = self.with_role(Role::Learner).any(AskedNode::is_healthy);

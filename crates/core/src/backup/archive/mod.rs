@@ -3,7 +3,8 @@
 //! An archive is a folder of *chains*. A chain has one writer, and holds the responses of learners:
 //! a *base*, which is an ordinary backup, and *increments* with the slots after it.
 //!
-//! - `head` begins each response. `seam` is the learner's check that its log continues a chain.
+//! - `head` begins each response. `continuity` is the learner's check that its log continues a
+//!   chain.
 //! - `objects` cuts responses into objects, and joins them again. `chains` lists and expires them.
 //! - `archiver` writes chains, and `inventory` checks that they stay whole.
 //! - `catalog` finds the chains for a moment, `histories` tells which of them belong together, and
@@ -12,13 +13,13 @@
 mod archiver;
 mod catalog;
 mod chains;
+mod continuity;
 mod head;
 mod histories;
 mod inventory;
 mod newest;
 mod objects;
 mod replay;
-mod seam;
 
 use std::io::{self, ErrorKind, Read};
 
@@ -31,12 +32,12 @@ pub use self::catalog::{ArchiveError, Catalog, Span, Target};
 #[doc(hidden)]
 pub use self::chains::expire_broken;
 pub use self::chains::{Chain, discard, expire};
+pub use self::continuity::StoredLog;
 pub use self::head::{Head, Tip};
 #[doc(hidden)]
 pub use self::newest::{DRILL, LaterChanges, is_drill};
 pub use self::objects::OBJECT_BYTES;
 pub use self::replay::Extract;
-pub use self::seam::StoredLog;
 
 /// Where an archive is. Every call may block, and a failed one may have had its effect.
 ///

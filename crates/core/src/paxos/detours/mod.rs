@@ -34,6 +34,7 @@ pub type Hops = Vec<(NodeId, Envelope)>;
 
 /// The detours of one node. Its host passes it the messages that the node sends and receives.
 #[derive(Debug)]
+#[doc(alias = "relays")]
 pub struct Detours {
     me: NodeId,
     role: Role,

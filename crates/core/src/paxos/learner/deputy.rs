@@ -14,6 +14,7 @@ use crate::types::{EpochId, LearnerId, Membership, Relation};
 ///
 /// It stores and fetches nothing, so the learner must get the same messages afterwards.
 #[derive(Debug)]
+#[doc(alias = "renewal responder")]
 pub struct Deputy {
     me: LearnerId,
     membership: Membership,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Effect, Event, Learner, Memory, StateMachine, Votes};
+use super::{Effect, Event, HighWaterMarks, Learner, StateMachine, Votes};
 use crate::paxos::epochs;
 use crate::paxos::message::{Identity, Outbound, ToLearner, ToProposer};
 use crate::types::{
@@ -14,7 +14,7 @@ impl Learner {
         if let Some(membership) = &self.membership {
             if identity.epoch.as_ref() == Some(membership.epoch()) {
                 // It may have joined with an old copy of its directory.
-                out.extend(self.memory.remind(identity.acceptor).map(Effect::Send));
+                out.extend(self.high_water.remind(identity.acceptor).map(Effect::Send));
             }
             self.on_epoch(now, identity.epoch.filter(|_| identity.active), out);
             return;
@@ -56,7 +56,7 @@ impl Learner {
             || epoch.as_ref().is_some_and(|it| it.acceptors.contains_key(&AcceptorId(from)));
         if is_acceptor {
             let told = epoch.and_then(|it| epochs::tell(Role::Acceptor, from, &it));
-            let told = told.into_iter().flat_map(|it| self.memory.with_reminder(it));
+            let told = told.into_iter().flat_map(|it| self.high_water.with_reminder(it));
             out.extend(told.map(Effect::Send));
             return;
         }
@@ -88,7 +88,7 @@ impl Learner {
         self.catch_up.on_epoch(next.epoch().seal());
         self.reads.restart();
         self.reports.on_epoch();
-        self.memory = Memory::default();
+        self.high_water = HighWaterMarks::default();
         self.membership = Some(next);
     }
 

@@ -64,10 +64,10 @@ use self::snapshots::Arriving;
 use self::tally::Votes;
 use self::ticks::Ticks;
 use super::codec::snapshot::Snapshot;
-use super::epochs::{Herald, ask};
+use super::epochs::{EpochAnnouncer, ask};
 use super::event::Event;
 use super::message::{Accepted, Outbound, SnapshotPart, ToAcceptor, ToLearner, ToProposer};
-use super::reminders::Memory;
+use super::reminders::HighWaterMarks;
 use super::state_machine::{Delivered, StateMachine, UnreadableSlot};
 
 pub use self::admission::{ReadKind, ReadRefusal, Readiness};
@@ -239,7 +239,7 @@ pub struct Learner {
     config: LearnerConfig,
     membership: Option<Membership>,
     joining: Joining,
-    herald: Herald,
+    announcer: EpochAnnouncer,
     /// The log. Absent until the epoch is known, because the epoch limits its memory.
     log: Option<StateMachine>,
     learners: BTreeSet<LearnerId>,
@@ -247,7 +247,7 @@ pub struct Learner {
     acceptors: BTreeSet<AcceptorId>,
     votes: Votes,
     /// What the acceptors have answered in this epoch.
-    memory: Memory,
+    high_water: HighWaterMarks,
     catch_up: CatchUp,
     reads: Reads,
     ticks: Ticks,
@@ -312,7 +312,7 @@ impl Learner {
     pub fn new(config: LearnerConfig, now: Instant, kept: Option<(Epoch, StateMachine)>) -> Self {
         let mut learner = Self {
             votes: Votes::default(),
-            memory: Memory::default(),
+            high_water: HighWaterMarks::default(),
             catch_up: CatchUp::new(now),
             reads: Reads::new(config.first_nonce),
             ticks: Ticks::new(config.clock, now),
@@ -320,7 +320,7 @@ impl Learner {
             config,
             membership: None,
             joining: Joining::default(),
-            herald: Herald::default(),
+            announcer: EpochAnnouncer::default(),
             log: None,
             learners: BTreeSet::new(),
             proposers: BTreeSet::new(),
@@ -545,9 +545,9 @@ impl Learner {
         if relation == Relation::Foreign || relation != Relation::Same && is_bound {
             let pause = self.config.settings.resend;
             let answer = message.sender().and_then(|role| {
-                self.herald.answer(now, pause, membership, relation, (role, from))
+                self.announcer.answer(now, pause, membership, relation, (role, from))
             });
-            let answers = answer.into_iter().flat_map(|it| self.memory.with_reminder(it));
+            let answers = answer.into_iter().flat_map(|it| self.high_water.with_reminder(it));
             out.extend(answers.map(Effect::Send));
             return;
         }
@@ -564,7 +564,7 @@ impl Learner {
                 self.report_stored(out);
             }
             ToLearner::Vote(vote) => {
-                self.memory.note(vote.acceptor, vote.ballot, vote.slot);
+                self.high_water.note(vote.acceptor, vote.ballot, vote.slot);
                 self.see_leader(vote.ballot);
                 self.catch_up.aim(vote.slot);
                 if (next..window_end).contains(&vote.slot) {
@@ -625,7 +625,7 @@ impl Learner {
             return;
         }
         if self.acceptors().any(|it| it == acceptor) {
-            out.extend(self.memory.remind(acceptor).map(Effect::Send));
+            out.extend(self.high_water.remind(acceptor).map(Effect::Send));
             out.push(Effect::Send(Outbound::Acceptor(acceptor, self.durable_report())));
             // Ask for votes that were lost while the link was down.
             let from_slot = self.delivered_slot().next();

@@ -25,6 +25,7 @@ const DUTIES_MAX: usize = 256;
 
 /// What the host must do so that damage gets repaired.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[doc(alias = "repair action")]
 pub enum Duty {
     /// Read the values from the first index through the second, and send them to this learner in a
     /// [`Repair::Values`].

@@ -4,7 +4,7 @@
 //! goes on appending. There is one chore at a time.
 
 use super::advance::Advance;
-use super::mend::Mend;
+use super::value_repair::ValueRepair;
 use super::{Cut, Files, LogFile, LogReader, LogStart, Retention, Saving};
 use crate::paxos::codec::snapshot::Snapshot;
 use crate::paxos::journal::{Generation, Storage, StorageError};
@@ -12,6 +12,7 @@ use crate::paxos::journal::{Generation, Storage, StorageError};
 /// Some slow work. Call [`Chore::step`] until it is done, and then [`LogFile::finish_chore`]. A
 /// chore can be dropped at any step, as by a crash; only [`LogFile::restore`] may follow then.
 #[derive(Debug)]
+#[doc(alias = "background job")]
 pub struct Chore(pub(super) Work);
 
 #[derive(Debug)]
@@ -19,7 +20,7 @@ pub(super) enum Work {
     Save(Box<Saving>),
     Advance(Box<Advance>),
     Tidy(Needed),
-    Mend(Box<Mend>),
+    ValueRepair(Box<ValueRepair>),
     /// Writes the start again.
     Start(LogStart),
     /// Deletes what was set aside.
@@ -49,10 +50,10 @@ impl<S: Storage> LogFile<S> {
     /// The chore that does what [`LogFile::save`] does. `None` if there is nothing to do.
     #[must_use]
     pub fn checkpoint_chore(&self, log: &Snapshot, keep: Retention, now_ms: u64) -> Option<Chore> {
-        if let Some(mend) =
+        if let Some(repair) =
             self.plan_new_start(log, now_ms).filter(|_| self.setback == Setback::None)
         {
-            return Some(Chore(Work::Mend(Box::new(mend))));
+            return Some(Chore(Work::ValueRepair(Box::new(repair))));
         }
         Some(Chore(Work::Save(Box::new(self.plan_save(log, keep, now_ms)?))))
     }
@@ -92,7 +93,7 @@ impl<S: Storage> LogFile<S> {
             Work::Save(saving) => self.finish_save(*saving),
             Work::Advance(advance) => self.begin_at(advance.start()),
             Work::Tidy(_) => {}
-            Work::Mend(mend) => self.finish_mend(*mend),
+            Work::ValueRepair(repair) => self.finish_mend(*repair),
             Work::Start(_) => self.repairs.on_start(),
             Work::Drop(files) => self.repairs.on_dropped(&files),
             Work::Release => self.repairs.on_release(),
@@ -132,7 +133,7 @@ impl Chore {
     pub const fn is_checkpoint(&self) -> bool {
         match &self.0 {
             Work::Save(_) => true,
-            Work::Mend(mend) => mend.is_checkpoint(),
+            Work::ValueRepair(repair) => repair.is_checkpoint(),
             Work::Advance(_) | Work::Tidy(_) | Work::Start(_) | Work::Release | Work::Drop(_) => {
                 false
             }
@@ -152,7 +153,7 @@ impl Chore {
             Work::Save(saving) => saving.step(files),
             Work::Advance(advance) => advance.step(files, reader),
             Work::Tidy(needed) => needed.delete_others(files).map(|()| false),
-            Work::Mend(mend) => mend.step(files, reader),
+            Work::ValueRepair(repair) => repair.step(files, reader),
             Work::Start(start) => files.write_start(&start.to_bytes()).map(|()| false),
             Work::Drop(spent) => {
                 spent.iter().try_for_each(|it| files.drop_aside(*it)).map(|()| false)

@@ -5,15 +5,14 @@
 //! Old slots are deleted before a [`Cut`], at which there is a snapshot. Their values move into
 //! volumes, unless the learner's retention lets them go too.
 //!
-//! `opening` and `repairs` decide what to do about damage, and `mend` does it. `space` lets the use
-//! of the disk follow the size of the data.
+//! `opening` and `repairs` decide what to do about damage, and `value_repair` does it. `space` lets
+//! the use of the disk follow the size of the data.
 
 mod advance;
 mod checkpoint;
 mod chore;
 mod entry;
 mod marks;
-mod mend;
 mod opening;
 mod reception;
 mod repairs;
@@ -28,6 +27,7 @@ mod stream;
 #[cfg(test)]
 pub(super) mod tests;
 mod transfer;
+mod value_repair;
 mod volume;
 
 use std::cmp::Reverse;

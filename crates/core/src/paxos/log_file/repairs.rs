@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
 
 use super::chore::Work;
-use super::mend::{Ending, Found, Mend, Source, Span, overlaps};
+use super::value_repair::{Ending, Found, Source, Span, ValueRepair, overlaps};
 use super::{Cut, Files, LogFile, LogStart, Retention, StoredEntry, Volume};
 use crate::paxos::codec::record::Record;
 use crate::paxos::codec::snapshot::Snapshot;
@@ -243,7 +243,7 @@ impl<S: Storage> LogFile<S> {
     }
 
     /// The repair that lets the log begin at `log`, if it needs a new start and that will do.
-    pub(super) fn plan_new_start(&self, log: &Snapshot, now_ms: u64) -> Option<Mend> {
+    pub(super) fn plan_new_start(&self, log: &Snapshot, now_ms: u64) -> Option<ValueRepair> {
         let is_sound = |segment: &Generation| Some(*segment) > self.repairs.segment();
         let segment = self.replay_from(log).filter(|it| self.needs_new_start() && is_sound(it))?;
         let old = self.deleted();
@@ -257,11 +257,11 @@ impl<S: Storage> LogFile<S> {
                 Source::Deferred(file)
             }
         };
-        let mut mend = self.mend(self.segment_files(cut).map(source).collect());
+        let mut repair = self.repair(self.segment_files(cut).map(source).collect());
         let hole = Volume::hole((old.slot, old.index), cut.index, now_ms, &self.gaps);
-        mend.volumes.extend(hole.map(|hole| mend.packer.numbered(hole)));
+        repair.volumes.extend(hole.map(|hole| repair.packer.numbered(hole)));
         let ending = Ending::Snapshot(Box::new((log.clone(), self.summary())));
-        (log.format() >= FormatVersion::REPAIRS).then_some(Mend { cut, ending, ..mend })
+        (log.format() >= FormatVersion::REPAIRS).then_some(ValueRepair { cut, ending, ..repair })
     }
 
     /// The next repair that needs no checkpoint.
@@ -277,13 +277,13 @@ impl<S: Storage> LogFile<S> {
                 FileId::Log(file)
                     if self.has_holes_in_force() && Volume::number_of(file).is_some() =>
                 {
-                    return Some(Work::Mend(Box::new(self.plan_volume(file)?)));
+                    return Some(Work::ValueRepair(Box::new(self.plan_volume(file)?)));
                 }
                 FileId::Log(_) | FileId::Aside(_) | FileId::Snapshot(_) | FileId::Checkpoint => {}
             }
         }
         if let Some(source) = self.next_source() {
-            return Some(Work::Mend(Box::new(self.mend([source].into()))));
+            return Some(Work::ValueRepair(Box::new(self.repair([source].into()))));
         }
         let Repairs { damaged, aside, has_caught_up, .. } = &self.repairs;
         let is_whole =
@@ -308,12 +308,12 @@ impl<S: Storage> LogFile<S> {
         self.start().holes().any(|hole| overlaps(hole, &span.indices))
     }
 
-    pub(super) fn finish_mend(&mut self, mend: Mend) {
-        let (start, Found { kept, read, deferred, intact, slots }) = (mend.start(), mend.found);
+    pub(super) fn finish_mend(&mut self, repair: ValueRepair) {
+        let (start, Found { kept, read, deferred, intact, slots }) = (repair.start(), repair.found);
         self.count_volumes(&start.volumes);
-        match mend.ending {
+        match repair.ending {
             Ending::Saving(saving) => self.finish_save(*saving),
-            Ending::Start if mend.has_changed => self.begin_at(start),
+            Ending::Start if repair.has_changed => self.begin_at(start),
             Ending::Start | Ending::Snapshot(_) => {}
         }
         self.repairs.intact.retain(|file, _| !kept.contains(file));
@@ -322,7 +322,7 @@ impl<S: Storage> LogFile<S> {
         self.repairs.intact.extend(intact);
         self.note_aside(deferred);
         self.repairs.slots.extend(slots);
-        self.repairs.salt = mend.salt;
+        self.repairs.salt = repair.salt;
     }
 
     /// Forgets the damage in files that the log does not need any more.
@@ -409,12 +409,12 @@ impl<S: Storage> LogFile<S> {
             .map(|((mark, _), last)| (mark.position.generation, mark.index..=last))
     }
 
-    fn plan_volume(&self, file: Generation) -> Option<Mend> {
-        let mut mend = self.mend(VecDeque::new());
-        let volume = mend.volumes.iter_mut().find(|volume| volume.generation() == file)?;
-        mend.sources.push_back(Source::Replaced(file, volume.first..=volume.last));
-        *volume = mend.packer.numbered(*volume);
-        Some(Mend { has_changed: true, ..mend })
+    fn plan_volume(&self, file: Generation) -> Option<ValueRepair> {
+        let mut repair = self.repair(VecDeque::new());
+        let volume = repair.volumes.iter_mut().find(|volume| volume.generation() == file)?;
+        repair.sources.push_back(Source::Replaced(file, volume.first..=volume.last));
+        *volume = repair.packer.numbered(*volume);
+        Some(ValueRepair { has_changed: true, ..repair })
     }
 
     /// Fetched values, or else a file aside that is not read yet or has the next slot.
@@ -433,10 +433,10 @@ impl<S: Storage> LogFile<S> {
         next.or_else(|| self.repairs.rereads.pop_first()).map(Source::Aside)
     }
 
-    fn mend(&self, sources: VecDeque<Source>) -> Mend {
+    fn repair(&self, sources: VecDeque<Source>) -> ValueRepair {
         // A file that a start has set aside belongs to an earlier journal.
         let is_aside = matches!(sources.front(), Some(Source::Aside(_)));
-        Mend {
+        ValueRepair {
             cut: self.deleted(),
             volumes: self.start().volumes.to_vec(),
             has_changed: false,

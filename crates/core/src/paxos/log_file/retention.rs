@@ -34,6 +34,7 @@ pub struct Retention {
 
 /// A slot after which the log can begin, because there is a snapshot of the state at that slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+#[doc(alias = "snapshot point")]
 pub struct Cut {
     /// The last slot before the cut.
     pub slot: Slot,

@@ -27,6 +27,7 @@ pub(super) const ENTRY_BYTES: usize = 64;
 
 /// A file with old values. It has at least one, and never changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[doc(alias = "value file")]
 pub struct Volume {
     /// The number of its file. A volume that was written later has a higher number.
     pub number: u64,

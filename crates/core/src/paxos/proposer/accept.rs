@@ -9,7 +9,7 @@ use crate::types::{
 };
 
 use super::change::Change;
-use super::queue::{Owner, Source, Taken, by_source};
+use super::queue::{MessageId, Owner, Taken, by_source};
 use super::spares::{CHOSEN_DELAYS, Delays, Spares};
 use super::{Current, Effect, Event, Phase, Proposer, StepDown};
 use crate::paxos::message::{
@@ -296,7 +296,7 @@ impl Leading {
     }
 
     /// The ids of the commands in flight, grouped by message.
-    pub(super) fn into_owners(self) -> BTreeMap<Source, Vec<CommandId>> {
+    pub(super) fn into_owners(self) -> BTreeMap<MessageId, Vec<CommandId>> {
         by_source(self.in_flight.into_values().flat_map(|proposal| proposal.owners))
     }
 

@@ -18,6 +18,7 @@ use crate::types::{
 /// A call on its way.
 #[doc(hidden)]
 #[derive(Debug, Clone)]
+#[doc(alias = "pending change")]
 pub struct Calling {
     call: MemberCall,
     deadline: Instant,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Effect, Event, Memory, Phase, Proposer, StepDown};
+use super::{Effect, Event, HighWaterMarks, Phase, Proposer, StepDown};
 use crate::paxos::epochs::tell;
 use crate::types::{
     AcceptorId, Bug, Epoch, Instant, LearnerId, Membership, NodeId, Role, Slot, planted,
@@ -55,7 +55,7 @@ impl Proposer {
         self.settle_from = None;
         self.leadership.on_epoch();
         self.voters.on_epoch();
-        self.memory = Memory::default();
+        self.high_water = HighWaterMarks::default();
         self.changes.forget_given_up();
         self.membership = Some(next);
         // The leader that counted the seal goes first.

@@ -285,7 +285,7 @@ impl Proposer {
         {
             self.voters.on_voting(acceptor);
             // It may have joined with an old copy of its directory.
-            out.extend(self.memory.remind(acceptor).filter(|_| has_joined).map(Effect::Send));
+            out.extend(self.high_water.remind(acceptor).filter(|_| has_joined).map(Effect::Send));
             return;
         }
         let is_wiped = !membership.epoch().names(acceptor, identity.storage);
@@ -296,7 +296,7 @@ impl Proposer {
                 out.push(Effect::Send(Outbound::Acceptor(acceptor, form)));
             } else {
                 let told = tell(Role::Acceptor, acceptor.node(), membership.epoch());
-                let told = told.into_iter().flat_map(|it| self.memory.with_reminder(it));
+                let told = told.into_iter().flat_map(|it| self.high_water.with_reminder(it));
                 out.extend(told.map(Effect::Send));
             }
             if asks || is_wiped {

@@ -51,9 +51,9 @@ impl Proposer {
         if relation != Relation::Same {
             let pause = self.config.settings.resend;
             let answer = message.sender().and_then(|role| {
-                self.herald.answer(now, pause, membership, relation, (role, from))
+                self.announcer.answer(now, pause, membership, relation, (role, from))
             });
-            let answers = answer.into_iter().flat_map(|it| self.memory.with_reminder(it));
+            let answers = answer.into_iter().flat_map(|it| self.high_water.with_reminder(it));
             out.extend(answers.map(Effect::Send));
             return;
         }
@@ -75,7 +75,7 @@ impl Proposer {
                 led,
             } => {
                 self.voters.on_answer(now, acceptor);
-                self.memory.note(acceptor, ballot, Slot::ZERO);
+                self.high_water.note(acceptor, ballot, Slot::ZERO);
                 self.voters.on_promise(acceptor);
                 let page =
                     prepare::PromisePage { from_slot, accepted, next_slot, trimmed_slot, led };
@@ -83,7 +83,7 @@ impl Proposer {
             }
             ToProposer::Vote(vote) => {
                 self.voters.on_answer(now, vote.acceptor);
-                self.memory.note(vote.acceptor, vote.ballot, vote.slot);
+                self.high_water.note(vote.acceptor, vote.ballot, vote.slot);
                 self.on_vote(now, vote, out);
             }
             ToProposer::Nack { acceptor, ballot, slot, refusal } => {
@@ -126,7 +126,7 @@ impl Proposer {
         let acceptor = AcceptorId(from);
         if self.peers.acceptors.contains(&acceptor) || self.candidates().contains(&acceptor) {
             let told = epoch.and_then(|epoch| tell(Role::Acceptor, from, &epoch));
-            let told = told.into_iter().flat_map(|it| self.memory.with_reminder(it));
+            let told = told.into_iter().flat_map(|it| self.high_water.with_reminder(it));
             out.extend(told.map(Effect::Send));
             return;
         }

@@ -70,10 +70,10 @@ pub use self::status::{Current, ProposerStatus};
 use self::stuck::StuckLearners;
 use self::submissions::Senders;
 use self::voters::Voters;
-use super::epochs::Herald;
+use super::epochs::EpochAnnouncer;
 use super::event::{Event, StepDown};
 use super::message::{Outbound, RejectReason, ToAcceptor, ToGateway, ToProposer, ToWitness};
-use super::reminders::Memory;
+use super::reminders::HighWaterMarks;
 
 /// A smaller change of the time of day is ignored.
 const CLOCK_STEP_MS_MIN: u64 = 100;
@@ -157,9 +157,9 @@ pub struct Proposer {
     peers: Peers,
     up: BTreeSet<NodeId>,
     membership: Option<Membership>,
-    herald: Herald,
+    announcer: EpochAnnouncer,
     /// What the acceptors have answered in this epoch.
-    memory: Memory,
+    high_water: HighWaterMarks,
     voters: Voters,
     changes: Changes,
     highest_round: u64,
@@ -214,8 +214,8 @@ impl Proposer {
             peers: Peers::default(),
             up: BTreeSet::new(),
             membership: None,
-            herald: Herald::default(),
-            memory: Memory::default(),
+            announcer: EpochAnnouncer::default(),
+            high_water: HighWaterMarks::default(),
             voters: Voters::default(),
             changes: Changes::default(),
             highest_round: 0,
@@ -353,7 +353,7 @@ impl Proposer {
         let acceptor = AcceptorId(node);
         if self.candidates().contains(&acceptor) {
             let identify = ToAcceptor::Identify { nonce: 0 };
-            out.extend(self.memory.remind(acceptor).map(Effect::Send));
+            out.extend(self.high_water.remind(acceptor).map(Effect::Send));
             out.push(Effect::Send(Outbound::Acceptor(acceptor, identify)));
         }
         self.ask_new_learner(LearnerId(node), out);

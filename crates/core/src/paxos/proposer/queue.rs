@@ -15,10 +15,10 @@ use crate::paxos::window::Window;
 use crate::types::{Batch, CommandId, NodeId};
 
 /// The message that contained a command: its gateway, and the gateway's number for the message.
-pub(super) type Source = (NodeId, u64);
+pub(super) type MessageId = (NodeId, u64);
 
 /// A command and the message that contained it.
-pub(super) type Owner = (Source, CommandId);
+pub(super) type Owner = (MessageId, CommandId);
 
 /// A queue with a limit on the commands and on the bytes of each lane.
 #[derive(Debug)]
@@ -153,14 +153,14 @@ impl Queue {
     }
 
     /// Takes the first command out of the queue.
-    pub(super) fn pop(&mut self) -> Option<(Source, Submission)> {
+    pub(super) fn pop(&mut self) -> Option<(MessageId, Submission)> {
         let ((source, id), command) = self.urgent.pop().or_else(|| self.writes.pop())?;
         self.ids.remove(&id);
         Some((source, Submission { id, command }))
     }
 
     /// Empties the queue. Returns the commands' ids, grouped by message.
-    pub(super) fn drain(&mut self) -> BTreeMap<Source, Vec<CommandId>> {
+    pub(super) fn drain(&mut self) -> BTreeMap<MessageId, Vec<CommandId>> {
         by_source(std::iter::from_fn(|| self.pop()).map(|(source, it)| (source, it.id)))
     }
 
@@ -182,8 +182,8 @@ impl Lane {
 /// Groups the ids of the gateways' commands by message. Learners wait for no answer.
 pub(super) fn by_source(
     owners: impl IntoIterator<Item = Owner>,
-) -> BTreeMap<Source, Vec<CommandId>> {
-    let mut sorted: BTreeMap<Source, Vec<CommandId>> = BTreeMap::new();
+) -> BTreeMap<MessageId, Vec<CommandId>> {
+    let mut sorted: BTreeMap<MessageId, Vec<CommandId>> = BTreeMap::new();
     for (source, id) in owners.into_iter().filter(|(_, id)| !id.session.is_by_hand()) {
         sorted.entry(source).or_default().push(id);
     }

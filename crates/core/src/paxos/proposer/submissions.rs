@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::queue::Source;
+use super::queue::MessageId;
 use super::space::adds_data;
 use super::{Effect, Phase, Proposer};
 use crate::paxos::codec::command::{BatchBuilder, is_for_keys};
@@ -19,7 +19,7 @@ pub(super) struct Senders(BTreeMap<NodeId, (SessionId, u64)>);
 
 impl Senders {
     /// Takes a message that is newer than all earlier ones. The error is the newest number.
-    fn take(&mut self, (gateway, number): Source, session: SessionId) -> Result<(), u64> {
+    fn take(&mut self, (gateway, number): MessageId, session: SessionId) -> Result<(), u64> {
         let known = self.0.get(&gateway).filter(|_| !planted(Bug::TakeMessageTwice));
         if let Some(&(_, newest)) = known.filter(|it| it.0 == session && it.1 >= number) {
             return Err(newest);
@@ -34,7 +34,7 @@ impl Proposer {
     /// message twice. So when it refuses commands, no copy of that message can have been proposed.
     pub(super) fn is_new(
         &mut self,
-        source @ (gateway, number): Source,
+        source @ (gateway, number): MessageId,
         session: SessionId,
         out: &mut Vec<Effect>,
     ) -> bool {
@@ -54,7 +54,7 @@ impl Proposer {
     pub(super) fn on_submit(
         &mut self,
         now: Instant,
-        source: Source,
+        source: MessageId,
         commands: Vec<Submission>,
         out: &mut Vec<Effect>,
     ) {
@@ -113,7 +113,7 @@ impl Proposer {
 
     /// A learner proposes that time has passed, or that history is old. Nobody waits for the
     /// outcome, so a command that finds no place is dropped. The learner proposes another later.
-    pub(super) fn on_tick(&mut self, now: Instant, source: Source, commands: Vec<Submission>) {
+    pub(super) fn on_tick(&mut self, now: Instant, source: MessageId, commands: Vec<Submission>) {
         if !self.reads_keys() || self.refuses_commands(now).is_some() {
             return;
         }
@@ -140,7 +140,7 @@ impl Proposer {
 
     fn refuse(
         &self,
-        (gateway, number): Source,
+        (gateway, number): MessageId,
         ids: Vec<CommandId>,
         reason: RejectReason,
         out: &mut Vec<Effect>,

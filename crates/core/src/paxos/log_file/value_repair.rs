@@ -41,7 +41,7 @@ pub(super) enum Ending {
 
 /// A repair, and what it has found so far.
 #[derive(Debug)]
-pub(super) struct Mend {
+pub(super) struct ValueRepair {
     pub(super) cut: Cut,
     pub(super) volumes: Vec<Volume>,
     /// Whether `volumes` differ from those of the log.
@@ -88,7 +88,7 @@ impl Span {
     }
 }
 
-impl Mend {
+impl ValueRepair {
     pub(super) const fn is_checkpoint(&self) -> bool {
         !matches!(self.ending, Ending::Start)
     }

@@ -8,14 +8,14 @@ use std::time::SystemTime;
 
 /// What the folder of the segments looks like at one moment.
 #[derive(Debug, Default)]
-pub(crate) struct Glance {
+pub(crate) struct DeletionCheck {
     /// Its inode and its birth. A busy node makes a new folder in place of a lost one.
     folder: Option<(u64, Option<SystemTime>)>,
     /// The segment to which the node appends. Later ones have higher names.
     newest: Option<PathBuf>,
 }
 
-impl Glance {
+impl DeletionCheck {
     /// Looks into the `directory` of a node.
     pub(crate) fn at(directory: &Path) -> Self {
         let path = directory.join("segments");

@@ -64,7 +64,7 @@ impl fmt::Display for Holder {
 
 /// The place of one connection at its port: a slot, or none yet.
 #[derive(Debug)]
-pub(crate) struct Seat {
+pub(crate) struct ConnectionQuota {
     slot: Mutex<Option<ConnectionSlot>>,
     pub(crate) activity: Arc<Activity>,
     /// Present if the service makes claims.
@@ -76,9 +76,9 @@ pub(crate) struct Seat {
 
 /// Among the extensions of a request whose connection has no slot, or counts for nobody yet.
 #[derive(Debug, Clone)]
-pub struct Claim(Weak<Seat>);
+pub struct Claim(Weak<ConnectionQuota>);
 
-impl Seat {
+impl ConnectionQuota {
     pub(super) fn new(
         slot: Option<ConnectionSlot>,
         shared: Option<ConnectionSlots>,
@@ -120,12 +120,12 @@ impl Claim {
     /// Counts the connection for `caller`. Returns the refusal if the port has no slot for it.
     /// `None` stands for a call that needs no name, such as a login: a later one shows the caller.
     pub fn refusal_of(&self, caller: Option<&Caller>) -> Option<Response<Body>> {
-        let seat = self.0.upgrade()?;
-        let holder = Holder::of(caller.unwrap_or(&Caller::Anybody), seat.from);
-        let (mut slot, most) = (seat.slot.lock(), seat.connections_max);
-        if seat.is_above_limit && !slot.as_ref().is_some_and(ConnectionSlot::is_counted) {
+        let quota = self.0.upgrade()?;
+        let holder = Holder::of(caller.unwrap_or(&Caller::Anybody), quota.from);
+        let (mut slot, most) = (quota.slot.lock(), quota.connections_max);
+        if quota.is_above_limit && !slot.as_ref().is_some_and(ConnectionSlot::is_counted) {
             *slot = None;
-            *slot = seat.shared.as_ref()?.take_reserved(most, &holder, seat.activity.clone());
+            *slot = quota.shared.as_ref()?.take_reserved(most, &holder, quota.activity.clone());
         }
         let Some(slot) = slot.as_mut() else { return Some(too_many_connections(most)) };
         if caller.is_some() {
@@ -144,14 +144,14 @@ mod tests {
     fn the_reserve_is_for_all_callers_but_the_one_that_has_filled_the_port() {
         let slots = ConnectionSlots::default();
         let connect = |name: &str| {
-            let seat = Seat::new(slots.take(70), Some(slots.clone()), (70, None));
-            let (claim, caller) = (Claim(Arc::downgrade(&seat)), Caller::Named(name.into()));
+            let quota = ConnectionQuota::new(slots.take(70), Some(slots.clone()), (70, None));
+            let (claim, caller) = (Claim(Arc::downgrade(&quota)), Caller::Named(name.into()));
             // It logs in first.
             claim
                 .refusal_of(None)
                 .or_else(|| claim.refusal_of(Some(&caller)))
                 .is_none()
-                .then_some(seat)
+                .then_some(quota)
         };
         let greedy: Vec<_> = (0..99).map_while(|_| connect("greedy")).collect();
         assert_eq!(slots.largest_holder(), Some(("greedy".to_owned(), 70)));

@@ -4,14 +4,14 @@ use crate::{Error, ErrorKind, Outcome};
 
 /// What went wrong when no node did what was asked.
 #[derive(Debug, Default)]
-pub(super) struct Setbacks {
+pub(super) struct Failures {
     /// The response of a node that says the most.
     refusal: Option<Error>,
     /// Why the other nodes gave no response.
     silence: Vec<Error>,
 }
 
-impl Setbacks {
+impl Failures {
     /// Returns whether another node may do better.
     pub(super) fn add(&mut self, error: Error) -> bool {
         let may_go_on = error.is_temporary() || error.kind() == ErrorKind::OtherCluster;

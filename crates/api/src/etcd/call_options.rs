@@ -22,17 +22,17 @@ const HAS_LEADER_IN_JSON: HeaderName = HeaderName::from_static("grpc-metadata-ha
 /// What etcd says about a write that was on its way when the server lost the others.
 const CONNECTION_LOST: &str = "etcdserver: request timed out, possibly due to connection lost";
 
-/// The terms on which a caller waits for one call.
+/// How long a caller waits for one call, and whether it demands a leader.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Terms {
+pub(super) struct CallOptions {
     rpc: Rpc,
     deadline: Option<Instant>,
     /// The call ends when the node is cut off.
     pub(super) needs_leader: bool,
 }
 
-impl Terms {
-    /// The terms of a call that arrives now with these `headers`.
+impl CallOptions {
+    /// The options of a call that arrives now with these `headers`.
     ///
     /// # Errors
     /// When its timeout is malformed.

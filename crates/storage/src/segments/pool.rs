@@ -21,7 +21,7 @@ const ZEROS: usize = 256 << 10;
 
 /// The directory of the segments, with its spare files.
 #[derive(Debug)]
-pub(super) struct Shelf {
+pub(super) struct SegmentPool {
     pub(super) dir: PathBuf,
     pub(super) segment_bytes: u64,
     pub(super) route: Route,
@@ -37,7 +37,7 @@ struct Spares {
     next: u64,
 }
 
-impl Shelf {
+impl SegmentPool {
     /// Finds the spare files in `dir`. `has_segments` says whether the journal has begun.
     pub(super) fn open(
         dir: PathBuf,
