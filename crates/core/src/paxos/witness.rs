@@ -8,6 +8,9 @@ use crate::types::{
     AcceptorId, Ballot, Bug, EpochId, Instant, Membership, NodeId, ProposerId, Relation, planted,
 };
 
+/// The nonce of the answer to a replaced leader's heartbeat. No question has it.
+pub(super) const UNASKED: u64 = 0;
+
 /// What a witness must know of its acceptor. The acceptor's host renews it after each turn, before
 /// the replies leave: nobody may act on a promise that the witness does not know.
 #[derive(Debug, Clone, Default)]
@@ -91,7 +94,12 @@ impl Witness {
                 if self.promised > Some(ballot) && self.leader(now).is_some() {
                     // Without writes, no refusal would tell it that it was replaced.
                     let (acceptor, promised) = (me, self.promised);
-                    return to(ToProposer::LeaderAlive { acceptor, nonce: 0, led: true, promised });
+                    return to(ToProposer::LeaderAlive {
+                        acceptor,
+                        nonce: UNASKED,
+                        led: true,
+                        promised,
+                    });
                 }
                 let pressure = voter.pressure.clone();
                 to(ToProposer::HeartbeatAck { acceptor: me, ballot, pressure })

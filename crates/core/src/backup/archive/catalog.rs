@@ -153,8 +153,12 @@ impl Catalog {
             return Err(ArchiveError::SeveralClusters);
         }
         let history = self.history_for(bucket, cluster, target)?;
+        // The first damage is the error to report. `sound` is the furthest point that any chain
+        // reaches, which the operator can restore instead.
         let (mut damage, mut sound) =
             (self.unreadable_end(cluster, &history, target), None::<Box<Head>>);
+        // A chain that the store does not hand out may be sound, and have the target. To call that
+        // damage would make the operator give up data.
         let refusal = self.complete(cluster).filter(|it| it.is_refused).find_map(Span::error);
         let refusal = refusal.filter(|_| chains_for(&history, target).is_err());
         if let Some(error) = damage.take_if(|it| is_unreachable(it)).or(refusal) {

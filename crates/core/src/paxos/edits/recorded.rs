@@ -79,6 +79,7 @@ impl KnownFile {
         let of_seen = seen.map(|edit| self.plan_of_seen(epoch, edit));
         let mine = self.report();
         let lacks = |node: &NodeId| *node != self.me && reports.get(node) != Some(&mine.as_str());
+        // Without a record that differs from the file, only an edit that it has seen can count.
         let Some(recorded) = self.recorded(&present).filter(|it| *it != self.listed) else {
             // The edit waits for the listed proposers anyway, and older programs have no report.
             let lacks = |node: &NodeId| lacks(node) && !others.proposers.contains(node);
@@ -103,6 +104,7 @@ impl KnownFile {
         let edit = Edit { next, waits_for };
         let (record, epoch) = (Some(self.listed), epoch.number());
         let whole = FilePlan { edit, unconfirmed_by, record, epoch, basis: *self };
+        // An older difference from the record may wait for long, and must not hold up a new edit.
         Some(of_seen.filter(|it| it.is_ready() && !whole.is_ready()).unwrap_or(whole))
     }
 

@@ -8,6 +8,7 @@ use crate::types::{AcceptorId, Ballot, Bug, Instant, NodeId, ProposerId, Tally, 
 
 use super::{Effect, Event, Phase, Proposer, StepDown};
 use crate::paxos::message::{Outbound, Refusal, ToProposer, ToWitness};
+use crate::paxos::witness::UNASKED;
 
 /// The shortest wait before witnesses are asked again.
 const REPEAT_MIN: Duration = Duration::from_millis(1);
@@ -151,7 +152,7 @@ impl Proposer {
         out: &mut Vec<Effect>,
     ) {
         self.see(promised);
-        if let Some(promised) = promised.filter(|_| led && nonce == 0) {
+        if let Some(promised) = promised.filter(|_| led && nonce == UNASKED) {
             self.yield_to(now, acceptor, promised, out);
         }
         let Phase::Asking { nonce: asked, unled, repeat_at, .. } = &mut self.phase else { return };
