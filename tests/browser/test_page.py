@@ -11,9 +11,19 @@ from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import Page, expect
 
 from conftest import Serve, Visit
+from fake_cluster import LOCAL
 
 #: As many nodes as a cluster can have.
 MANY = {"proposer": 9, "acceptor": 15, "learner": 35, "client": 40}
+
+#: The names that reach beyond their place or their card. `scrollWidth` is rounded, and would miss
+#: some: a part of a pixel is enough for an ellipsis to hide the number at the end.
+CUT = """names => names.filter(name => {
+    const text = document.createRange();
+    text.selectNodeContents(name);
+    const right = it => it.getBoundingClientRect().right;
+    return right(text) > Math.min(right(name), right(name.closest(".node")));
+}).map(name => name.textContent)"""
 
 NO_QUORUM = {
     "kind": "no_quorum",
@@ -90,6 +100,26 @@ def test_it_speaks_of_machines_where_there_are_some(
     page.screenshot(path=pictures / f"machines-{width}.png")
     assert is_as_wide_as_the_window(page)
     assert violations(page) == ""
+
+
+@pytest.mark.parametrize(
+    ("roles", "prefix"),
+    [(LOCAL, ""), (LOCAL, "a_long_name_for_"), (MANY, "")],
+    ids=["ten", "long names", "many"],
+)
+def test_nodes_can_be_told_apart_in_a_narrow_window(
+    visit: Visit, serve: Serve, roles: dict[str, int], prefix: str
+) -> None:
+    server = serve(roles)
+    # As outside of `paxosd dev`, where a name has the least room.
+    server.cluster.controls = False
+    for node in server.cluster.nodes:
+        node["name"] = prefix + node["name"]
+    page = visit(server.url, 360, calm=True)
+    names = page.locator(".node .name")
+    expect(names).to_have_count(sum(roles.values()))
+    assert names.evaluate_all(CUT) == []
+    assert is_as_wide_as_the_window(page)
 
 
 def test_what_only_one_node_says_of_others_is_no_news(visit: Visit, serve: Serve) -> None:
