@@ -74,7 +74,7 @@ pub fn log_demands_users(shared: &Shared) -> bool {
     shared.neighbours.learner().is_some_and(|(_, learner)| *learner.demands_users.borrow())
 }
 
-/// A stream ends up to a second after a revocation. The nodes of a process look in the same moment,
+/// A stream ends about a second after a revocation. The nodes of a process look in the same moment,
 /// so they share the messages to the acceptors.
 async fn follow(shared: &Arc<Shared>) {
     let confirmations = &shared.access.confirmations;
