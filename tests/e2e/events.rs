@@ -40,6 +40,7 @@ fn events_are_read_by_name_and_the_list_shows_them_as_before() {
     let [first, second] =
         ["learner1", "learner2"].map(|it| cluster.node_caller(it).text("/events").unwrap());
     assert_eq!(first, second, "all learners show one time");
+    assert!(cluster.client(1).text("/events?pretty").unwrap().starts_with("{\n"));
 
     let idle = page(&cluster, "key=c&wait_ms=300");
     assert_eq!((&idle["events"], &idle["next_index"]), (&json!([]), &json!(6)));

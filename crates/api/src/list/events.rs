@@ -70,7 +70,7 @@ impl Asked {
 
     /// The same request for a learner, which then cannot read other names into it.
     fn path(&self, query: Query<'_>) -> String {
-        let kept = ["key", "prefix", "limit", "values", "consistency", "timeout_ms"];
+        let kept = ["key", "prefix", "limit", "values", "consistency", "timeout_ms", "pretty"];
         let option = |name| {
             Some(format!("&{name}={}", percent_encode(&query.bytes(name)?, NON_ALPHANUMERIC)))
         };
