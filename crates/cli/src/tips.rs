@@ -23,6 +23,8 @@ const VERBS: Words = &[
         &["start", "up", "restart"],
         "`paxosd dev` starts a cluster here, and `paxosd dev start NAME` one of its nodes",
     ),
+    (&["del", "delete", "rm"], "`paxosd keys delete KEY` deletes a key"),
+    (&["endpoint", "alarm"], "`paxosd status` shows all nodes, and `paxosd why` what is wrong"),
     (&["stop", "down"], "`paxosd dev stop` stops the cluster on this machine"),
     (&["kill"], "`paxosd dev kill NAME` kills a node of the cluster on this machine"),
     (&["leader", "nodes", "info", "ps"], "`paxosd status` shows all nodes and the leader"),
@@ -83,15 +85,15 @@ fn tip(error: &Error, verb: &str) -> Option<String> {
         return found.map(|(_, tip)| (*tip).to_owned());
     }
     if kind == ErrorKind::MissingRequiredArgument && verb == "get" {
-        return Some(
-            "`paxosd keys get KEY` prints a key, and `get client1 /health` a route".into(),
-        );
+        return Some("`paxosd keys get KEY` prints a key; this command calls a route".into());
     }
     if kind != ErrorKind::UnknownArgument {
         return None;
     }
-    let word = word(ContextKind::InvalidArg).filter(|word| !word.starts_with('-'))?;
+    let word = word(ContextKind::InvalidArg)?;
     match verb {
+        "get" if word == "--prefix" => Some("`paxosd keys list PREFIX` prints keys".to_owned()),
+        _ if word.starts_with('-') => None,
         "send" => Some("a value of several words needs quotes".to_owned()),
         "read" if word.parse::<u64>().is_ok() => {
             Some(format!("`paxosd read --limit {word}` prints the newest {word} values"))
@@ -128,6 +130,9 @@ mod tests {
             (&["health", "acceptor1"], "tip: `paxosd health --name acceptor1`"),
             (&["status", "acceptor1"], "tip: `paxosd logs acceptor1`"),
             (&["get", "color"], "tip: `paxosd keys get KEY`"),
+            (&["get", "color", "--prefix"], "tip: `paxosd keys list PREFIX`"),
+            (&["del", "color"], "tip: `paxosd keys delete KEY`"),
+            (&["endpoint", "health"], "tip: `paxosd status`"),
         ] {
             let told = told(args);
             assert!(told.contains(tip) && told.matches("tip:").count() == 1, "{args:?}: {told}");
