@@ -22,6 +22,22 @@ impl ClusterView<'_> {
         distinct(nodes.iter().copied().map(name)).join(" ")
     }
 
+    /// The subject of a sentence about `nodes`, and the verb's form for `one` or for `many`. A
+    /// machine stands for its nodes if it is about all of them.
+    pub(super) fn subject(
+        &self,
+        nodes: &[&AskedNode],
+        (one, many): (&'static str, &'static str),
+    ) -> (String, &'static str) {
+        let is_meant = |name: &String| nodes.iter().any(|it| it.target.name == *name);
+        let name = |seen: &&AskedNode| {
+            let machine = self.machine_of(seen).filter(|it| it.nodes.iter().all(is_meant));
+            machine.map_or(&seen.target.name, |machine| &machine.name).clone()
+        };
+        let names = distinct(nodes.iter().map(name));
+        (list(&names, "and"), if names.len() == 1 { one } else { many })
+    }
+
     /// Says how to get `enough` of these silent nodes back. A machine starts as a whole.
     pub(super) fn start(&self, nodes: &[&AskedNode], enough: usize) -> String {
         let name = |seen: &&AskedNode| {

@@ -85,11 +85,8 @@ impl ClusterView<'_> {
         } else {
             self.unlike(|report| report.measured.config.as_ref())?
         };
-        let text = format!(
-            "{} {} another configuration file than the other nodes.",
-            all_of(&nodes),
-            verb(&nodes, "has", "have")
-        );
+        let (subject, has) = self.subject(&nodes, ("has", "have"));
+        let text = format!("{subject} {has} another configuration file than the other nodes.");
         let advice = "Copy the same file to all machines.";
         Some(finding(Kind::ConfigDiffers, &nodes, text, advice))
     }
@@ -102,11 +99,9 @@ impl ClusterView<'_> {
         if nodes.is_empty() {
             return None;
         }
-        let text = format!(
-            "{} still {} an older version of paxosd than the other nodes.",
-            all_of(&nodes),
-            verb(&nodes, "runs", "run"),
-        );
+        let (subject, runs) = self.subject(&nodes, ("runs", "run"));
+        let text =
+            format!("{subject} still {runs} an older version of paxosd than the other nodes.");
         let advice = "This is normal during an upgrade. Complete it.";
         Some(finding(Kind::VersionsDiffer, &nodes, text, advice))
     }

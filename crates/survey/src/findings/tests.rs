@@ -473,6 +473,20 @@ fn a_machine_that_is_down_is_named_once_and_other_nodes_still_count() {
 }
 
 #[test]
+fn a_machine_with_an_older_version_is_named_in_place_of_its_nodes() {
+    let old = ["proposer2", "acceptor2", "learner2", "client2"].map(str::to_owned);
+    let mut nodes = healthy();
+    for seen in &mut nodes {
+        let version = if old.contains(&seen.target.name) { "0.3.0" } else { "0.4.0" };
+        seen.answer.as_mut().unwrap().measured.version = Some(version.to_owned());
+    }
+    let plan = Plan { machines: vec![Machine { name: "m2".to_owned(), nodes: old }], ..plan() };
+    let text = "m2 still runs an older version of paxosd than the other nodes.";
+    let found = found_with(&plan, &nodes, &BTreeMap::new());
+    assert_says(&found[0], Kind::VersionsDiffer, text, "This is normal");
+}
+
+#[test]
 fn every_kind_has_a_word_of_its_own_and_is_explained() {
     let words: BTreeSet<&str> = Kind::ALL.iter().map(|kind| kind.word()).collect();
     assert_eq!(words.len(), Kind::ALL.len());
