@@ -8,7 +8,7 @@ pub(crate) const PAIR: [System; 2] = [System::ThreeGrpc, System::EtcdGrpc];
 
 /// These loads run on one cluster in this order. Loads that write much come last, so that no other
 /// load pays for their checkpoints and compactions.
-pub(crate) const TARGET_CELLS: [Cell; 11] = [
+pub(crate) const TARGET_CELLS: [Cell; 12] = [
     Cell { work: Work::Keys(Load::Idle), clients: 1 },
     Cell { work: Work::Keys(Load::Event), clients: 1 },
     Cell { work: Work::Keys(Load::Progress), clients: 1 },
@@ -16,6 +16,7 @@ pub(crate) const TARGET_CELLS: [Cell; 11] = [
     Cell { work: Work::Keys(Load::Range), clients: 64 },
     Cell { work: Work::Keys(Load::Page), clients: 3 },
     Cell { work: Work::Keys(Load::Fanout), clients: 1 },
+    Cell { work: Work::Keys(Load::Renew), clients: 1 },
     Cell { work: Work::Keys(Load::Renew), clients: 64 },
     Cell { work: Work::Keys(Load::Put), clients: 64 },
     Cell { work: Work::Keys(Load::Update), clients: 64 },

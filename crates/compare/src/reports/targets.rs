@@ -34,7 +34,8 @@ pub(crate) fn markdown(results: &Results) -> String {
 
 /// Compares the two systems of `pair` under the load of `cell`. `None` if this was not measured.
 pub(super) fn row(results: &Results, pair: [System; 2], cell: Cell) -> Option<[String; 6]> {
-    let is_latency = matches!(cell.work, Work::Keys(Load::Event | Load::Progress));
+    let is_latency = cell.clients == 1
+        && matches!(cell.work, Work::Keys(Load::Event | Load::Progress | Load::Renew));
     let figure = |it: &Sample| if is_latency { as_f64(it.p50_us) } else { it.cpu_us };
     let shown = |figure| if is_latency { ms(figure) } else { format!("{} CPU", us(figure)) };
     let samples = pair.map(|system| results.of(system, cell)).concat();
