@@ -1,6 +1,8 @@
 //! Without a quorum, unknown outcomes are called unknown, refused writes are not applied, and later
 //! everything continues by itself.
 
+use std::cell::Cell;
+
 use serde_json::{Value, json};
 use testkit::http::Caller;
 use testkit::layout::apart;
@@ -140,8 +142,11 @@ fn writers_outlive_the_loss_of_a_quorum() {
     load.wait_for(&cluster, 50);
     cluster.kill9("acceptor1");
     cluster.kill9("acceptor2");
+    // A probe that times out may be applied later, so each has its own value.
+    let probes = Cell::new(0);
     cluster.poll("some proposer misses them", || {
-        let answer = cluster.client(1).post("/send?timeout_ms=300", &json!({ "value": "probe" }));
+        let probe = json!({ "value": format!("probe {}", probes.replace(probes.get() + 1)) });
+        let answer = cluster.client(1).post("/send?timeout_ms=300", &probe);
         (answer.unwrap().status == 503).then_some(())
     });
     cluster.start_node("acceptor1");
