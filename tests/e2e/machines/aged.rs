@@ -108,7 +108,9 @@ pub(super) fn peers_admit(group: &Group, folder: &str) -> usize {
         }
         let key = fs::read_to_string(group.site.path(folder).join("node.key")).unwrap();
         let header = format!("authorization: Bearer {}", key.trim());
-        raw::call(port, "GET", "/keys", &[&header], b"").status == 200
+        let status = raw::call(port, "GET", "/keys", &[&header], b"").status;
+        assert!(matches!(status, 200 | 403), "a peer port answers a key with {status}");
+        status == 200
     };
     group.members.iter().filter(|it| admits(it.peer_port)).count()
 }
