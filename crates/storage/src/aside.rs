@@ -13,7 +13,8 @@ use paxosd_core::paxos::log_file::{Checkpoint, Inventory, LogDirectory, SetAside
 use paxosd_core::paxos::scrub::FileId;
 use paxosd_core::types::Slot;
 
-use super::checkpoint::{self, duplicate, make_directory, sync_directory};
+use super::checkpoint;
+use super::durable::{self, duplicate, make_directory, sync_directory};
 use super::identity::IDENTITY;
 use super::newest::Newest;
 use super::segments::{self, list, names};
@@ -37,7 +38,7 @@ impl Directory {
         let snapshots = self.snapshots().all()?.into_iter().map(FileId::Snapshot);
         for file in [FileId::Start, FileId::Checkpoint].into_iter().chain(snapshots) {
             let path = path_of(self.path(), file);
-            checkpoint::remove(&path).map_err(DiskError::io("delete", &path))?;
+            durable::remove(&path).map_err(DiskError::io("delete", &path))?;
         }
         Ok(())
     }
@@ -109,7 +110,7 @@ impl LogDirectory for Directory {
             let from = path_of(dir, file);
             rename(&from, &path_of(&aside, file))?;
             // If the file had both names already, it still has.
-            checkpoint::remove(&from).map_err(DiskError::io("delete", &from))?;
+            durable::remove(&from).map_err(DiskError::io("delete", &from))?;
         }
         Ok(Newest::forget(dir)?)
     }
@@ -148,7 +149,7 @@ pub(super) fn keep(dir: &Path, file: Generation) -> Result<(), DiskError> {
 /// Deletes a segment or a volume that was set aside in `dir`.
 pub(super) fn release_one(dir: &Path, file: Generation) -> Result<(), DiskError> {
     let path = path_of(dir, FileId::Aside(file));
-    checkpoint::remove(&path).map_err(DiskError::io("delete", &path))
+    durable::remove(&path).map_err(DiskError::io("delete", &path))
 }
 
 /// Deletes all that was set aside in `dir` because of damage.

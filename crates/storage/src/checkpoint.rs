@@ -1,5 +1,4 @@
-//! The checkpoint of a learner, and small files that are replaced as a whole. After a crash, a file
-//! is either the old one or the new one.
+//! The checkpoint of a learner.
 //!
 //! A checkpoint with many keys is large, so it is written and read in parts. Snapshots are copies
 //! of checkpoints.
@@ -7,14 +6,16 @@
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use paxosd_core::paxos::log_file::{Checkpoint, Decoder};
 
 use super::ahead::read_ahead;
+use super::durable::{Replacement, duplicate, sync_directory};
 use super::{DiskError, free_bytes};
 
 pub(super) const NAME: &str = "checkpoint";
+const DRAFT: &str = "checkpoint.tmp";
 const MAGIC: [u8; 8] = *b"PXCHECK1";
 
 /// The bytes before those of the state: the magic number and a checksum of the state.
@@ -33,8 +34,7 @@ const SEPARATE_BYTES_MAX: u64 = 256 << 20;
 /// A checkpoint that is being written.
 #[derive(Debug)]
 pub(super) struct Draft {
-    file: File,
-    path: PathBuf,
+    new: Replacement,
     crc: u32,
     bytes: u64,
     unsynced: u64,
@@ -43,12 +43,11 @@ pub(super) struct Draft {
 impl Draft {
     /// Begins a checkpoint for the directory `dir`.
     pub(super) fn begin(dir: &Path) -> Result<Self, DiskError> {
-        let path = dir.join(format!("{NAME}.tmp"));
-        // What a crash has left may already have a second name, as a snapshot.
-        remove(&path).map_err(DiskError::io("remove", &path))?;
-        let mut file = File::create(&path).map_err(DiskError::writing("create", &path, 0))?;
-        file.write_all(&header_of(0)).map_err(DiskError::writing("write", &path, 0))?;
-        Ok(Self { file, path, crc: 0, bytes: 0, unsynced: 0 })
+        let path = dir.join(DRAFT);
+        let writing = |act| DiskError::writing(act, &path, 0);
+        let mut new = Replacement::begin(&dir.join(NAME), &path).map_err(writing("create"))?;
+        new.file.write_all(&header_of(0)).map_err(writing("write"))?;
+        Ok(Self { new, crc: 0, bytes: 0, unsynced: 0 })
     }
 
     pub(super) fn add(&mut self, bytes: &[u8]) -> Result<(), DiskError> {
@@ -56,34 +55,27 @@ impl Draft {
         self.crc = crc32c::crc32c_append(self.crc, bytes);
         self.bytes += length;
         self.unsynced += length;
-        let writing = |act| DiskError::writing(act, &self.path, self.bytes);
-        self.file.write_all(bytes).map_err(writing("write"))?;
+        let writing = |act| DiskError::writing(act, self.new.path(), self.bytes);
+        (&self.new.file).write_all(bytes).map_err(writing("write"))?;
         if self.unsynced >= SYNC_BYTES {
             self.unsynced = 0;
-            self.file.sync_data().map_err(writing("sync"))?;
+            self.new.file.sync_data().map_err(writing("sync"))?;
         }
         Ok(())
     }
 
     /// Replaces the checkpoint in `dir`. First gives the new one a second name, if one is given.
     pub(super) fn finish(self, dir: &Path, copy: Option<&Path>) -> Result<(), DiskError> {
-        let writing = |act| DiskError::writing(act, &self.path, self.bytes);
-        self.file.write_all_at(&header_of(self.crc), 0).map_err(writing("write"))?;
-        self.file.sync_all().map_err(writing("sync"))?;
+        let path = self.new.path().to_owned();
+        let writing = |act| DiskError::writing(act, &path, self.bytes);
+        self.new.file.write_all_at(&header_of(self.crc), 0).map_err(writing("write"))?;
+        let synced = self.new.sync().map_err(writing("sync"))?;
         if let Some(copy) = copy {
-            duplicate(&self.path, copy)
-                .map_err(DiskError::writing("copy", &self.path, self.bytes))?;
+            duplicate(&path, copy).map_err(writing("copy"))?;
             sync_directory(copy.parent().unwrap_or(dir))?;
         }
-        fs::rename(&self.path, dir.join(NAME)).map_err(writing("rename"))?;
+        synced.rename().map_err(writing("rename"))?;
         sync_directory(dir)
-    }
-}
-
-impl Drop for Draft {
-    fn drop(&mut self) {
-        // A full disk needs the space of an unfinished one. The next one removes it too.
-        drop(remove(&self.path));
     }
 }
 
@@ -104,44 +96,23 @@ pub(super) fn state_offset(file: &File) -> io::Result<u64> {
     Ok(if magic == MAGIC { HEADER } else { 0 })
 }
 
-/// Removes a file, if it exists.
-pub(super) fn remove(path: &Path) -> io::Result<()> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        removed => removed,
-    }
-}
-
-/// Gives the file `from` a second name. Where that is not possible, copies it.
-pub(super) fn duplicate(from: &Path, to: &Path) -> io::Result<()> {
-    remove(to)?;
-    if fs::hard_link(from, to).is_ok() {
-        return Ok(());
-    }
-    // A crash leaves a part only under a name that means nothing.
-    let beside = to.with_extension("tmp");
-    fs::copy(from, &beside)?;
-    File::open(&beside)?.sync_all()?;
-    fs::rename(&beside, to)
-}
-
 /// Gives a `snapshot` in `dir` blocks of its own, if it shares them with the checkpoint, and if a
 /// copy costs little. Otherwise one bad sector would take both.
 pub(super) fn separate(dir: &Path, snapshot: &Path) -> io::Result<()> {
-    let (mut from, beside) = (File::open(snapshot)?, dir.join(format!("{NAME}.tmp")));
+    let mut from = File::open(snapshot)?;
     let found = from.metadata()?;
     let is_cheap = found.len() <= SEPARATE_BYTES_MAX.min(free_bytes(dir) / 4);
     if found.ino() != fs::metadata(dir.join(NAME))?.ino() || !is_cheap {
         return Ok(());
     }
-    remove(&beside)?;
-    let (mut to, mut part) = (File::create(&beside)?, Vec::new());
+    let (mut new, mut part) = (Replacement::begin(snapshot, &dir.join(DRAFT))?, Vec::new());
     // A copy by the kernel could share the blocks again.
     while (&mut from).take(SYNC_BYTES / 4).read_to_end(&mut part)? > 0 {
-        to.write_all(&part).and_then(|()| to.sync_data()).inspect_err(|_| drop(remove(&beside)))?;
+        new.file.write_all(&part)?;
+        new.file.sync_data()?;
         part.clear();
     }
-    fs::rename(&beside, snapshot)
+    new.sync()?.rename()
 }
 
 /// Whether there is a checkpoint in `dir`.
@@ -176,45 +147,6 @@ pub fn read_checkpoint(dir: &Path) -> Result<Option<Checkpoint>, DiskError> {
     }
     let state = is_read.then_some(state).and_then(Decoder::finish_checked);
     state.map(Some).ok_or_else(|| damaged("its contents are wrong, or a later version wrote it"))
-}
-
-/// Replaces the file `name` in `dir` with `parts`. Writes and syncs a temporary file, renames it,
-/// and syncs the directory.
-pub(super) fn replace(dir: &Path, name: &str, parts: &[&[u8]]) -> Result<(), DiskError> {
-    let path = dir.join(name);
-    let beside = dir.join(format!("{name}.tmp"));
-    let bytes = parts.iter().map(|part| u64::try_from(part.len()).unwrap_or(u64::MAX)).sum();
-    let mut file = File::create(&beside).map_err(DiskError::writing("create", &beside, bytes))?;
-    for part in parts {
-        file.write_all(part).map_err(DiskError::writing("write", &beside, bytes))?;
-    }
-    file.sync_all().map_err(DiskError::writing("sync", &beside, bytes))?;
-    fs::rename(&beside, &path).map_err(DiskError::writing("rename", &beside, bytes))?;
-    sync_directory(dir)
-}
-
-/// The same for a file outside the directories of the nodes.
-///
-/// # Errors
-/// When the disk fails, or is full.
-pub fn replace_file(path: &Path, bytes: &[u8]) -> Result<(), DiskError> {
-    let path = std::path::absolute(path).map_err(DiskError::io("find", path))?;
-    let dir = path.parent().unwrap_or(&path);
-    make_directory(dir)?;
-    replace(dir, &path.file_name().unwrap_or_default().to_string_lossy(), &[bytes])
-}
-
-/// Creates the directory `path` durably, with those above it, unless it exists.
-pub(super) fn make_directory(path: &Path) -> Result<(), DiskError> {
-    let Some(parent) = path.parent().filter(|_| !path.exists()) else { return Ok(()) };
-    make_directory(parent)?;
-    fs::create_dir(path).map_err(DiskError::writing("create the directory", path, 0))?;
-    sync_directory(parent)
-}
-
-/// Makes the file names in `dir` durable.
-pub(super) fn sync_directory(dir: &Path) -> Result<(), DiskError> {
-    File::open(dir).and_then(|dir| dir.sync_all()).map_err(DiskError::io("sync the directory", dir))
 }
 
 #[cfg(test)]

@@ -14,8 +14,9 @@ use paxosd_core::types::{Role, StorageId};
 use rustix::fs::{FlockOperation, flock};
 use rustix::system::uname;
 
-use super::checkpoint::{Draft, sync_directory};
+use super::checkpoint::Draft;
 use super::direct::Route;
+use super::durable::sync_directory;
 use super::identity::{lost_storage_id, new_storage_id, read_identity, write_identity};
 use super::restore::check_finished;
 use super::{DiskError, Identity, Reader, Segments, Snapshots, is_full, read_checkpoint};

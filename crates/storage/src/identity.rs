@@ -12,7 +12,8 @@ use paxosd_core::types::{NodeId, Role, StorageId};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::checkpoint::{has_checkpoint, replace, sync_directory};
+use super::checkpoint::has_checkpoint;
+use super::durable::{replace, sync_directory};
 use super::segments::holds_segments;
 use super::{DiskError, Reader};
 

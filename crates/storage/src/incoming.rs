@@ -10,7 +10,8 @@ use bytes::Bytes;
 use rustix::fs::{FallocateFlags, fallocate};
 
 use super::DiskError;
-use super::checkpoint::{SYNC_BYTES, remove};
+use super::checkpoint::SYNC_BYTES;
+use super::durable::remove;
 
 const NAME: &str = "incoming";
 

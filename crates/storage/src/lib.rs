@@ -6,6 +6,7 @@ mod aside;
 mod checkpoint;
 mod direct;
 mod directory;
+mod durable;
 mod error;
 #[cfg(test)]
 mod fixture;
@@ -30,9 +31,9 @@ mod whole;
 #[doc(hidden)]
 pub use aside::{has_state_aside, outvoted_folders, snapshot_aside};
 pub use checkpoint::read_checkpoint;
-#[doc(hidden)]
-pub use checkpoint::replace_file;
 pub use directory::Directory;
+#[doc(hidden)]
+pub use durable::{Replacement, TemporaryName, replace_file};
 pub use error::DiskError;
 #[doc(hidden)]
 pub use error::is_full;

@@ -15,7 +15,7 @@ use paxosd_core::paxos::log_file::{Files, LogFile};
 use paxosd_core::types::Index;
 
 use super::aside::{move_into, remove_folder};
-use super::checkpoint::sync_directory;
+use super::durable::sync_directory;
 use super::identity::IDENTITY;
 use super::segments::names;
 use super::{Directory, DiskError, Identity};

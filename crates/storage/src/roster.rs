@@ -10,7 +10,7 @@ use paxosd_core::types::machines::Table;
 use paxosd_core::types::{Batch, Epoch};
 use serde::{Deserialize, Serialize};
 
-use super::{DiskError, checkpoint, replace_file};
+use super::{DiskError, durable, replace_file};
 
 /// An epoch with a table. In JSON it is its seal in base64, so that it keeps its digest.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -76,7 +76,7 @@ pub fn store(file: &Path, roster: Option<&Roster>) -> Result<(), DiskError> {
         return Ok(());
     }
     let Some(roster) = roster else {
-        return checkpoint::remove(file).map_err(DiskError::io("delete", file));
+        return durable::remove(file).map_err(DiskError::io("delete", file));
     };
     let stored = Stored { notes: roster.notes().clone(), epoch: TableEpoch::of(roster) };
     let json = format!("{}\n", serde_json::json!(stored));

@@ -11,7 +11,8 @@ use paxosd_core::paxos::journal::{Generation, StorageError};
 use paxosd_core::paxos::log_file::{Checkpoint, Cut, Decoder, Files, LogStart, TransferSource};
 use paxosd_core::types::{Index, Slot};
 
-use super::checkpoint::{Draft, READ_BYTES, make_directory, separate, state_offset};
+use super::checkpoint::{Draft, READ_BYTES, separate, state_offset};
+use super::durable::make_directory;
 use super::{Directory, DiskError, Reader, aside, volumes};
 
 pub(super) const DIRECTORY: &str = "snapshots";

@@ -11,7 +11,7 @@ use paxosd_core::paxos::journal::Storage;
 use paxosd_core::paxos::log_file::{LogFile, LogStart};
 
 use super::DiskError;
-use super::checkpoint::{make_directory, replace};
+use super::durable::{make_directory, replace};
 use super::segments::{check_space, names};
 
 pub(super) const DIRECTORY: &str = "values";

@@ -9,6 +9,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use paxosd_core::backup::archive::Chain;
+use paxosd_storage::Replacement;
 
 use super::bucket::Listing;
 use crate::output::complain;
@@ -53,14 +54,9 @@ impl Folder {
             fs::create_dir_all(chain)?;
             self.sync(&self.path)?;
         }
-        let mut file = File::create(&beside)?;
-        let written =
-            pieces.iter().try_for_each(|it| file.write_all(it)).and_then(|()| file.sync_all());
-        // Some shares rename no open file.
-        drop(file);
-        written
-            .and_then(|()| fs::rename(&beside, &path))
-            .inspect_err(|_| drop(fs::remove_file(&beside)))?;
+        let mut new = Replacement::begin(&path, &beside)?;
+        pieces.iter().try_for_each(|it| new.file.write_all(it))?;
+        new.sync()?.rename()?;
         self.sync(chain)
     }
 

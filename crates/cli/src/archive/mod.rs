@@ -28,12 +28,13 @@ use paxosd_core::backup::archive::{
     ArchiveError, Catalog, Extract, Head, LaterChanges, Span, Target,
 };
 use paxosd_core::types::{Epoch, Slot};
+use paxosd_storage::Replacement;
 
 use self::args::{AccessArgs, Order};
 pub use self::args::{ArchiveArgs, MomentArgs};
 use self::bucket::Archive;
 pub(super) use self::progress::showing;
-use super::backup::{Replacement, has_backup, keys_in};
+use super::backup::{has_backup, keys_in};
 use super::exit::{Exit, Failure};
 use super::output::{self, Table, printable};
 
@@ -60,7 +61,7 @@ pub(super) fn archive(args: &ArchiveArgs, env: &Env) -> Result<(), Failure> {
             let beside = file.parent().filter(|it| *it != Path::new("")).unwrap_or(Path::new("."));
             beside.metadata().map_err(failed)?;
             let extract = extract(archive, moment, beside, env)?;
-            let mut new = Replacement::of(file).map_err(failed)?;
+            let mut new = Replacement::private(file).map_err(failed)?;
             showing("writing the backup", None, || extract.write_to(&mut new.file))
                 .map_err(failed)?;
             new.finish().map_err(failed)

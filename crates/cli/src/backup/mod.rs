@@ -1,7 +1,5 @@
 //! `paxosd backup`: writes a backup of the cluster into a file, and checks backups.
 
-mod replacement;
-
 use std::fs::File;
 use std::io::{self, BufReader, Read, Write};
 use std::path::Path;
@@ -12,9 +10,8 @@ use paxosd_client::internal::{Answer, Call};
 use paxosd_config::Env;
 use paxosd_core::kv::Store;
 use paxosd_core::types::Role;
-use paxosd_storage::{Backup, Contents};
+use paxosd_storage::{Backup, Contents, Replacement};
 
-pub(super) use self::replacement::Replacement;
 use super::args::BackupArgs;
 use super::ask::{client_of, hints};
 use super::endpoint::{Node, Nodes};
@@ -64,7 +61,7 @@ pub(super) async fn backup(args: BackupArgs, env: &Env) -> Result<(), Failure> {
 async fn save(mut stream: Stream, file: &Path) -> Result<Result<String, Failure>, Failure> {
     // An older backup stays until the new one is complete and checked.
     let failed = |error: io::Error| Failure::io(format!("write {}", file.display()), &error);
-    let mut new = Replacement::of(file).map_err(failed)?;
+    let mut new = Replacement::private(file).map_err(failed)?;
     let found = loop {
         match stream.next().await {
             Ok(Some(bytes)) => new.file.write_all(&bytes).map_err(failed)?,

@@ -20,6 +20,7 @@ use paxosd_http::access::is_name;
 use paxosd_http::tls::pem::{Content, alternative_names};
 use paxosd_http::tls::{Expiry, Position};
 use paxosd_node::access::NamedFile;
+use paxosd_storage::Replacement;
 use rcgen::{CertificateParams, ExtendedKeyUsagePurpose};
 
 use self::authority::{authority, failed, has_authority, issue};
@@ -27,7 +28,7 @@ use self::directory::{Changed, Directory};
 use self::hosts::LOOPBACK;
 use self::new_ca::CaChange;
 use super::args::CertsArgs;
-use super::backup::{Replacement, counted};
+use super::backup::counted;
 use super::endpoint::{as_written, has_file};
 use super::exit::{Exit, Failure};
 use super::init::for_shell;
@@ -335,7 +336,7 @@ fn make(
 pub(super) fn write(dir: &Path, name: &str, text: &str) -> Result<(), Failure> {
     let file = dir.join(name);
     let write = || {
-        let mut new = Replacement::of(&file)?;
+        let mut new = Replacement::private(&file)?;
         new.file.write_all(text.as_bytes())?;
         new.finish()
     };

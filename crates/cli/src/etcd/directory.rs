@@ -7,12 +7,11 @@ use std::path::{Path, PathBuf, absolute};
 
 use paxosd_config::{Config, Env, MachineConfig, variable};
 use paxosd_node::access::guessable_key_file;
-use paxosd_storage::roster;
+use paxosd_storage::{Replacement, roster};
 use serde_yaml::Value;
 
 use super::restored::Restored;
 use super::{Flags, Members};
-use crate::backup::Replacement;
 use crate::exit::{Exit, Failure};
 
 const MEMBERS: &str = "members.yaml";
@@ -226,7 +225,7 @@ pub(super) fn write(path: &Path, text: &str) -> io::Result<()> {
     if fs::read(path).is_ok_and(|old| old == text.as_bytes()) {
         return Ok(());
     }
-    let mut new = Replacement::of(path)?;
+    let mut new = Replacement::private(path)?;
     new.file.write_all(text.as_bytes())?;
     new.finish()
 }

@@ -17,13 +17,13 @@ use paxosd_http::{
 };
 use paxosd_node::access::Access;
 use paxosd_node::machines::joins::{CALL_TIMEOUT, CHECK_PATH, KeyDelivery, proof};
+use paxosd_storage::Replacement;
 use serde_json::json;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::PAUSE;
-use crate::backup::Replacement;
 
 const WAITS: &str = "This machine waits to join its cluster";
 
@@ -163,7 +163,7 @@ impl Callback {
             return Err(Problem::forbidden("This machine has not asked you"));
         }
         let Some(file) = &self.key_file else { return Ok(()) };
-        let written = Replacement::of(file).and_then(|mut new| {
+        let written = Replacement::private(file).and_then(|mut new| {
             new.file.write_all(keys.as_bytes())?;
             new.finish()
         });

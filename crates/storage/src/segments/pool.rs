@@ -13,8 +13,8 @@ use rustix::fs::{FallocateFlags, IFlags, fallocate, fstatfs, ioctl_getflags, ioc
 
 use super::{BTRFS, END, END_BYTES, SPARE, SPARES_MAX, check_space, extent, names, path_of};
 use crate::DiskError;
-use crate::checkpoint::{make_directory, remove, sync_directory};
 use crate::direct::{Route, Writer};
+use crate::durable::{make_directory, remove, sync_directory};
 
 /// How many zeros to write at once.
 const ZEROS: usize = 256 << 10;
