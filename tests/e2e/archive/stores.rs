@@ -107,19 +107,22 @@ fn a_restore_fetches_ahead_outlasts_throttling_and_marks_its_directory_first() {
 
 #[test]
 fn an_old_chain_in_cold_storage_blocks_only_its_own_moments() {
+    // As at S3, the message does not repeat the code.
+    let body = "<Error><Code>InvalidObjectState</Code><Message>Too cold</Message></Error>";
+    let cold = move || (403, body.to_owned());
     let (cluster, s3) = (start(), FakeS3::start());
     for _ in 0..2 {
         Running::archiver(with(&s3, &cluster, "archive run")).stop();
         ok(&cluster, "keys put a 1");
     }
     let old = s3.keys()[0].rsplit_once('/').unwrap().0.to_owned();
-    s3.set_trouble(move |_, key| key.starts_with(&old).then(|| error(403, "InvalidObjectState")));
+    s3.set_trouble(move |_, key| key.starts_with(&old).then(cold));
     done(&with(&s3, &cluster, "archive check").output().unwrap());
     fails(with(&s3, &cluster, "archive check --revision 1"), "cannot be used: the chain");
     let all = s3.keys();
     s3.set_trouble(move |method, key| {
         let is_cold = method == "GET" && all.iter().any(|it| it == key);
-        is_cold.then(|| error(403, "InvalidObjectState"))
+        is_cold.then(cold)
     });
     Running::archiver(with(&s3, &cluster, "archive run")).stop();
 }

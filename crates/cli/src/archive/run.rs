@@ -19,6 +19,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::args::RunArgs;
 use super::bucket::Archive;
 use super::learners::Cluster;
+use super::s3::InColdStorage;
 use super::showing;
 use crate::exit::{Exit, Failure};
 use crate::output::complain;
@@ -86,7 +87,7 @@ fn check_key(archive: &Archive) -> Result<(), Failure> {
     if chains.iter().all(|it| it.completed_ms.is_none())
         && let Some(Err(error)) =
             chains.iter().find_map(Chain::smallest_object).map(|it| archive.get(&it))
-        && lacks_right(&error)
+        && lacks_permission(&error)
     {
         return Err(archive.failure(&error));
     }
@@ -94,7 +95,7 @@ fn check_key(archive: &Archive) -> Result<(), Failure> {
         Some(Err(error)) if error.kind() == ErrorKind::InvalidInput => Err(archive
             .failure(&error)
             .hint("to change the key, write the new one above the old one; or use another folder")),
-        Some(Err(error)) if lacks_right(&error) => Err(archive.failure(&error)),
+        Some(Err(error)) if lacks_permission(&error) => Err(archive.failure(&error)),
         Some(_) | None => Ok(()),
     }
 }
@@ -114,8 +115,9 @@ fn check_owner(archive: &Archive, head: &Head) -> io::Result<()> {
 }
 
 /// S3 also refuses an object in cold storage with 403. That does not keep a new chain from working.
-fn lacks_right(error: &io::Error) -> bool {
-    error.kind() == ErrorKind::PermissionDenied && !error.to_string().contains("InvalidObjectState")
+fn lacks_permission(error: &io::Error) -> bool {
+    let is_cold = matches!(error.get_ref(), Some(cause) if cause.is::<InColdStorage>());
+    error.kind() == ErrorKind::PermissionDenied && !is_cold
 }
 
 fn stop_at_signal(archive: &Archive, events: SyncSender<Event>) -> io::Result<()> {

@@ -36,6 +36,11 @@ const REFUSALS: [&str; 6] = [
     "TokenRefreshRequired",
 ];
 
+/// S3 has refused an object because of its storage class, with this message.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct InColdStorage(String);
+
 pub(super) struct S3(PrefixStore<AmazonS3>);
 
 impl S3 {
@@ -201,8 +206,11 @@ fn plain(error: &Error) -> io::Error {
     let is_refused = tag("Code").is_some_and(|code| REFUSALS.contains(&code))
         || matches!(error, Error::PermissionDenied { .. } | Error::Unauthenticated { .. });
     let kind = if is_refused { ErrorKind::PermissionDenied } else { ErrorKind::NotConnected };
-    let plain =
-        io::Error::new(kind, tag("Message").map_or_else(|| cause.to_string(), str::to_owned));
+    let message = tag("Message").map_or_else(|| cause.to_string(), str::to_owned);
+    if tag("Code") == Some("InvalidObjectState") {
+        return io::Error::new(kind, InColdStorage(message));
+    }
+    let plain = io::Error::new(kind, message);
     if plain.to_string().contains("UnknownIssuer") {
         return with_cure(&plain, "name the file with the server's CA in AWS_CA_BUNDLE");
     }
