@@ -116,6 +116,13 @@ impl Scope {
         self.0.as_ref().map_or(Ok(()), |prefixes| prefixes.check_write(keys))
     }
 
+    /// The first keys of `txn` that are out of this scope, for the audit log.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn refused_keys(&self, txn: &Txn) -> Option<KeyRange> {
+        self.0.as_ref()?.first_refusal(txn).map(|(_, keys)| keys)
+    }
+
     /// Checks a lookup. Its answer must pass [`Self::check_found`].
     ///
     /// # Errors
@@ -206,14 +213,21 @@ impl Prefixes {
     }
 
     fn check_txn(&self, txn: &Txn) -> Result<(), OutOfScope> {
-        txn.compares.iter().try_for_each(|compare| self.check_read(&compare.keys))?;
-        txn.then.iter().chain(&txn.or_else).try_for_each(|op| match op {
-            Op::Range(range) => self.check_read(&range.keys),
-            Op::Put(put) => {
-                self.check_change(&KeyRange::One(put.key.clone()), put.returns_previous)
-            }
-            Op::Delete(delete) => self.check_change(&delete.keys, delete.returns_previous),
-            Op::Txn(txn) => self.check_txn(txn),
+        self.first_refusal(txn).map_or(Ok(()), |(why, _)| Err(why))
+    }
+
+    fn first_refusal(&self, txn: &Txn) -> Option<(OutOfScope, KeyRange)> {
+        let read = |keys| Some((self.check_read(keys).err()?, keys.clone()));
+        let change = |keys: &KeyRange, returns_previous| {
+            Some((self.check_change(keys, returns_previous).err()?, keys.clone()))
+        };
+        txn.compares.iter().find_map(|compare| read(&compare.keys)).or_else(|| {
+            txn.then.iter().chain(&txn.or_else).find_map(|op| match op {
+                Op::Range(range) => read(&range.keys),
+                Op::Put(put) => change(&KeyRange::One(put.key.clone()), put.returns_previous),
+                Op::Delete(delete) => change(&delete.keys, delete.returns_previous),
+                Op::Txn(txn) => self.first_refusal(txn),
+            })
         })
     }
 }
