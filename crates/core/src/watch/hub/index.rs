@@ -78,6 +78,8 @@ impl<T: Copy + Ord> Index<T> {
     fn search(&self, key: &[u8], stops: &mut impl FnMut(&Node<T>) -> bool) -> bool {
         let mut next = &self.0;
         while let Some(node) = next {
+            #[cfg(test)]
+            tests::count_visit();
             if node.first > *key {
                 next = &node.left.0;
             } else if node.left.search_ends(key, stops) || stops(node) {
@@ -92,6 +94,8 @@ impl<T: Copy + Ord> Index<T> {
     /// The same for ranges that all begin early enough.
     fn search_ends(&self, key: &[u8], stops: &mut impl FnMut(&Node<T>) -> bool) -> bool {
         self.0.as_ref().is_some_and(|node| {
+            #[cfg(test)]
+            tests::count_visit();
             node.farthest.is_after(key)
                 && (node.left.search_ends(key, stops)
                     || stops(node)
@@ -200,10 +204,16 @@ impl End {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
+
     use proptest::collection::vec;
     use proptest::prelude::*;
 
     use super::*;
+
+    thread_local! {
+        static VISITS: Cell<u32> = const { Cell::new(0) };
+    }
 
     proptest! {
         #[test]
@@ -254,7 +264,9 @@ mod tests {
                 (0..count).for_each(|watch| index.insert(&shape(watch), watch));
                 let keys = (0..count).map(|it| key("m", 2 * it + 1));
                 let visits = keys.map(|key| visits(&index, &key)).max().unwrap();
-                assert!(is_balanced(&index) && visits <= index.height());
+                assert!(is_balanced(&index));
+                // One path from the root, and the left child of each node on it.
+                assert!((1..=2 * u32::from(index.height())).contains(&visits));
                 (0..count).for_each(|watch| index.remove(&shape(watch), watch));
                 assert!(index.is_empty());
                 visits
@@ -263,14 +275,14 @@ mod tests {
         }
     }
 
-    fn visits(index: &Index<u32>, key: &[u8]) -> u8 {
-        let mut visits = 0;
-        let is_watched = index.search(key, &mut |node| {
-            visits += 1;
-            node.end.is_after(key)
-        });
-        assert!(!is_watched);
-        visits
+    pub(super) fn count_visit() {
+        VISITS.set(VISITS.get() + 1);
+    }
+
+    fn visits(index: &Index<u32>, key: &[u8]) -> u32 {
+        VISITS.set(0);
+        assert!(!index.contains(key));
+        VISITS.get()
     }
 
     fn is_balanced<T: Copy + Ord>(index: &Index<T>) -> bool {
