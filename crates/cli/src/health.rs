@@ -12,7 +12,7 @@ use super::args::HealthArgs;
 use super::ask::{anonymous_client, why};
 use super::dev;
 use super::endpoint::{
-    Endpoint, Node, Nodes, Source, USUAL_FILE, check_ca, config_file, has_file, load_running,
+    Endpoint, FoundIn, Node, Nodes, USUAL_FILE, check_ca, config_file, has_file, load_running,
     own_host, own_machine, shipped_dev, told_urls,
 };
 use super::exit::{Exit, Failure};
@@ -56,7 +56,7 @@ async fn endpoints(args: &HealthArgs, env: &Env) -> Result<Vec<Endpoint>, Failur
         return Ok(urls);
     }
     let nodes = Nodes::find(&urls, None, env).await?;
-    if matches!(nodes.source, Source::File(_)) {
+    if matches!(nodes.source, FoundIn::File(_)) {
         return own_monitors(args, env);
     }
     if let Some(name) = &args.name {

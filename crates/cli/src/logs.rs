@@ -74,7 +74,7 @@ type Paged = Result<Vec<Event>, Failure>;
 
 /// A node whose events are shown.
 #[derive(Clone)]
-struct Source {
+struct LoggingNode {
     http: HttpClient,
     name: String,
     monitor: Endpoint,
@@ -98,12 +98,12 @@ enum Said {
 /// Prints the newest events, and with `--follow` also new ones.
 pub(super) async fn logs(args: LogsArgs, env: &Env) -> Result<(), Failure> {
     let nodes = Nodes::find(&args.at.urls, args.config.as_deref(), env).await?;
-    let source = |node: &Node| Source {
+    let source = |node: &Node| LoggingNode {
         http: nodes.client.clone(),
         name: node.name.clone(),
         monitor: node.monitor.clone(),
     };
-    let sources: Vec<Source> = chosen(&nodes, &args.names)?.into_iter().map(source).collect();
+    let sources: Vec<LoggingNode> = chosen(&nodes, &args.names)?.into_iter().map(source).collect();
     let columns = output::width();
     let narrowest = if columns.is_some() { NODE.len() } else { 0 };
     let names = sources.iter().map(|source| source.name.len()).fold(narrowest, usize::max);
@@ -115,7 +115,7 @@ pub(super) async fn logs(args: LogsArgs, env: &Env) -> Result<(), Failure> {
     if pages.iter().all(Result::is_err) && (!args.follow || pages.iter().any(is_refused)) {
         return Err(nobody(pages));
     }
-    let mut events: Vec<(&Source, &Event)> = Vec::new();
+    let mut events: Vec<(&LoggingNode, &Event)> = Vec::new();
     for (source, page) in sources.iter().zip(&pages) {
         match page {
             Ok(page) if args.limit != Some(0) => {
@@ -225,7 +225,7 @@ fn line(name: &str, layout: Layout, event: &Event) -> String {
 }
 
 /// The events of each source, or why it did not answer. All are asked at the same time.
-async fn pages(sources: &[Source], args: &LogsArgs) -> Vec<Paged> {
+async fn pages(sources: &[LoggingNode], args: &LogsArgs) -> Vec<Paged> {
     let limit = match (args.limit, args.since) {
         // At least one, to know after which event to continue.
         (Some(limit), _) => limit.max(1),
@@ -246,7 +246,7 @@ async fn pages(sources: &[Source], args: &LogsArgs) -> Vec<Paged> {
 
 /// Prints new events of `sources` until nobody reads the output any more.
 async fn follow(
-    sources: Vec<Source>,
+    sources: Vec<LoggingNode>,
     pages: &[Paged],
     since: Option<u64>,
     layout: Layout,
@@ -283,7 +283,7 @@ impl Mark {
     }
 }
 
-impl Source {
+impl LoggingNode {
     async fn page(&self, query: &str) -> Paged {
         let failed = |why: String| Failure::new(Exit::Unavailable, why);
         let path = self.monitor.path(&format!("/view-logs?{query}"));

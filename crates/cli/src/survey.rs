@@ -8,7 +8,7 @@ use paxosd_survey::capacity::size;
 use paxosd_survey::cluster::{Node, Severity, Votes};
 use paxosd_survey::{Cluster, Kind, Plan, Surveyor, Target, closed_entrance};
 
-use super::endpoint::{Answers, Endpoint, Nodes, Source, host_of};
+use super::endpoint::{Answers, Endpoint, FoundIn, Nodes, host_of};
 use super::exit::{Exit, Failure, IS_IT_RUNNING};
 use super::machines;
 use super::output::{Cell, NOTHING, Table, Tone, printable, wrapped};
@@ -33,7 +33,7 @@ pub(super) async fn state_of(nodes: &Nodes, env: &Env) -> Result<Cluster, Failur
 
 async fn told_or_seen(nodes: &Nodes, env: &Env) -> Result<Cluster, Failure> {
     let (told, mut plan) = match &nodes.source {
-        Source::File(config) => {
+        FoundIn::File(config) => {
             let (told, mut plan) = (told(nodes, config, env).await?, plan_of(config, env));
             match told {
                 // The file may lag behind the log.
@@ -52,8 +52,8 @@ async fn told_or_seen(nodes: &Nodes, env: &Env) -> Result<Cluster, Failure> {
                 told => (told, plan),
             }
         }
-        Source::Report(report) => (Some((**report).clone()), plan_for(nodes, &report.cluster)),
-        Source::Gossip(cluster) => (None, plan_for(nodes, cluster)),
+        FoundIn::Report(report) => (Some((**report).clone()), plan_for(nodes, &report.cluster)),
+        FoundIn::Gossip(cluster) => (None, plan_for(nodes, cluster)),
     };
     let Some(mut told) = told else {
         return Ok(Surveyor::new(nodes.client.clone()).look(&plan).await);

@@ -7,7 +7,7 @@ use paxosd_survey::{Cluster, Kind};
 use serde::Serialize;
 
 use super::args::{WhyArgs, WhyFormat};
-use super::endpoint::{Nodes, Source};
+use super::endpoint::{FoundIn, Nodes};
 use super::exit::{Exit, Failure};
 use super::output::{self, Tone, printable};
 use super::survey::{all_down, headline, state_of, word};
@@ -48,7 +48,7 @@ pub(super) async fn why(args: WhyArgs, env: &Env) -> Result<(), Failure> {
 
 /// Says so if the file is that of a removed member. The others answer, and have forgotten it.
 fn removal(nodes: &Nodes) -> Option<Finding> {
-    let Source::File(config) = &nodes.source else { return None };
+    let FoundIn::File(config) = &nodes.source else { return None };
     let roster = roster::load(&config.data_dir.join(Config::ROSTER_OF_FLAGS))?;
     let name = &roster.own().name;
     roster.table().has_removed(roster.own().number).then(|| Finding {

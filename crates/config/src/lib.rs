@@ -59,7 +59,7 @@ pub use schema::{
     Txn,
 };
 use serde_yaml::Value;
-use source::Source;
+use source::SourceText;
 pub use text::{Encoding, NotText};
 #[doc(hidden)]
 pub use units::Unit;
@@ -91,7 +91,7 @@ impl Config {
     /// # Errors
     /// When the text is not valid YAML, or breaks a rule.
     pub fn parse(file: String, text: String, env: &Env) -> Result<Self, ConfigErrors> {
-        let source = Source { file, text, ..Source::default() };
+        let source = SourceText { file, text, ..SourceText::default() };
         let document: Value =
             serde_yaml::from_str(&source.text).map_err(|error| unreadable(&source, &error))?;
         ConfigErrors::none_of(shape::check(&document, &source))?;
@@ -269,7 +269,7 @@ fn counted(count: usize, what: &str) -> String {
 }
 
 /// The error for a text that is not valid YAML.
-fn unreadable(source: &Source, error: &serde_yaml::Error) -> ConfigErrors {
+fn unreadable(source: &SourceText, error: &serde_yaml::Error) -> ConfigErrors {
     let file = source.file.clone();
     let at = error.location().map(|at| (at.line(), at.column()));
     let slip = unseen(&source.text, at.map(|(line, _)| line));

@@ -9,7 +9,7 @@ use super::error::ConfigError;
 use super::locate::KeyPath;
 use super::rules::{not_a_host, not_a_label};
 use super::schema::{Config, Kind, NodeConfig, Settings};
-use super::source::Source;
+use super::source::SourceText;
 use super::url::Url;
 use super::written;
 
@@ -181,7 +181,7 @@ impl Config {
 
 /// What the earlier machines of a file have taken.
 struct Checked<'a> {
-    source: &'a Source,
+    source: &'a SourceText,
     names: BTreeSet<&'a str>,
     /// Each with the name of its machine.
     numbers: BTreeMap<u64, &'a str>,
@@ -192,7 +192,7 @@ struct Checked<'a> {
 }
 
 impl<'a> Checked<'a> {
-    fn of(source: &'a Source) -> Self {
+    fn of(source: &'a SourceText) -> Self {
         let (numbers, ids, ports) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         Self { source, names: BTreeSet::new(), numbers, ids, ports, errors: Vec::new() }
     }

@@ -11,7 +11,7 @@ use super::change::Changes;
 use super::identity::Seed;
 use super::locate::KeyPath;
 use super::machines::MachineConfig;
-use super::source::Source;
+use super::source::SourceText;
 use super::written;
 
 /// Which values a setting can have.
@@ -678,7 +678,7 @@ pub struct Config {
     pub seeds: Vec<Seed>,
     /// Where each value comes from, for later errors.
     #[serde(skip)]
-    pub(super) source: Source,
+    pub(super) source: SourceText,
 }
 
 fn data_dir() -> PathBuf {

@@ -7,7 +7,7 @@ use super::error::{ConfigError, did_you_mean};
 use super::locate::KeyPath;
 use super::machines::{MachineConfig, ROLES};
 use super::schema::{Kind, NodeConfig, SECTIONS, Settings, TOP, kind_of, section};
-use super::source::Source;
+use super::source::SourceText;
 use super::units::Unit;
 use super::written;
 
@@ -15,7 +15,7 @@ use super::written;
 pub(super) const LISTS: [&str; 2] = ["nodes", "machines"];
 
 /// Returns an error for each unknown setting in `document`, and for each value that is not allowed.
-pub(super) fn check(document: &Value, source: &Source) -> Vec<ConfigError> {
+pub(super) fn check(document: &Value, source: &SourceText) -> Vec<ConfigError> {
     let mut shape = Shape { source, errors: Vec::new() };
     match document {
         Value::Mapping(top) => shape.top(top),
@@ -36,7 +36,7 @@ pub(super) fn check(document: &Value, source: &Source) -> Vec<ConfigError> {
 }
 
 struct Shape<'a> {
-    source: &'a Source,
+    source: &'a SourceText,
     errors: Vec<ConfigError>,
 }
 

@@ -7,7 +7,7 @@ use super::locate::{KeyPath, locate};
 
 /// The file, and the environment variables that changed its values.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(super) struct Source {
+pub(super) struct SourceText {
     /// The file's path, as the user wrote it.
     pub(super) file: String,
     /// The file's text.
@@ -16,7 +16,7 @@ pub(super) struct Source {
     pub(super) variables: BTreeMap<KeyPath, String>,
 }
 
-impl Source {
+impl SourceText {
     /// Where to correct the value of `path`.
     pub(super) fn location(&self, path: &KeyPath) -> Location {
         if let Some(variable) = self.variables.get(path) {

@@ -13,7 +13,7 @@ use rand::RngExt;
 use crate::machines::IN_MEMORY;
 use crate::options::Options;
 use crate::plan::Kept;
-use crate::rng::{Of, SimRng, Source};
+use crate::rng::{Of, Randomness, SimRng};
 
 /// How late an unruly message is, drawn from these: see [`stray`].
 const LATENESS: Range<u32> = 0..100;
@@ -92,7 +92,7 @@ pub(crate) struct Flight {
 /// All links.
 #[derive(Debug)]
 pub(crate) struct Network {
-    source: Source,
+    source: Randomness,
     /// Which messages may be unruly.
     unruly: Kept<MessageId>,
     links: BTreeMap<Route, Link>,
@@ -104,7 +104,7 @@ pub(crate) struct Network {
 
 impl Network {
     /// No links yet.
-    pub(crate) const fn new(source: Source, unruly: Kept<MessageId>) -> Self {
+    pub(crate) const fn new(source: Randomness, unruly: Kept<MessageId>) -> Self {
         Self { source, unruly, links: BTreeMap::new(), blocked: BTreeMap::new(), is_healed: false }
     }
 

@@ -128,12 +128,12 @@ impl TryRng for SimRng {
 /// Where the generators of a run come from: each follows its seed and, as long as there are any,
 /// the next byte of its schedule.
 #[derive(Debug, Clone)]
-pub(crate) struct Source {
+pub(crate) struct Randomness {
     seed: u64,
     schedule: Rc<RefCell<VecDeque<u8>>>,
 }
 
-impl Source {
+impl Randomness {
     /// The source of one run.
     pub(crate) fn new(seed: u64, schedule: &[u8]) -> Self {
         Self { seed, schedule: Rc::new(RefCell::new(schedule.iter().copied().collect())) }
@@ -152,13 +152,13 @@ impl Source {
 /// The generators of all nodes, and the source of all others.
 #[derive(Debug)]
 pub(crate) struct Rngs {
-    source: Source,
+    source: Randomness,
     nodes: BTreeMap<NodeId, SimRng>,
 }
 
 impl Rngs {
     /// The generators of one source.
-    pub(crate) const fn new(source: Source) -> Self {
+    pub(crate) const fn new(source: Randomness) -> Self {
         Self { source, nodes: BTreeMap::new() }
     }
 
@@ -195,7 +195,7 @@ mod tests {
     #[test]
     fn each_byte_of_a_schedule_changes_one_thing() {
         let drawn = |schedule: &[u8]| {
-            let source = Source::new(7, schedule);
+            let source = Randomness::new(7, schedule);
             [1, 2, 3].map(|number| source.of(Of::Strike(number)).next_u64())
         };
         let [first, second, third] = drawn(&[4, 5]);

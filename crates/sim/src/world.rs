@@ -36,7 +36,7 @@ use crate::queue::Queue;
 use crate::report::{
     ACCEPTORS, CLIENTS, Counters, LEARNERS, PROPOSERS, Report, place_in_role, role_of,
 };
-use crate::rng::{Of, Rngs, Source};
+use crate::rng::{Of, Randomness, Rngs};
 use crate::split::Split;
 use crate::trace::{Keeps, Kept, Kind, Trace, What};
 use crate::verdicts::Verdicts;
@@ -143,7 +143,7 @@ impl World {
         keeps: Keeps,
         change: impl FnOnce(&mut Options),
     ) -> Self {
-        let source = Source::new(plan.seed, &plan.schedule);
+        let source = Randomness::new(plan.seed, &plan.schedule);
         let rngs = Rngs::new(source.clone());
         let mut options = Options::draw(&mut rngs.of(Of::Options), shares_processes(plan.seed));
         change(&mut options);

@@ -27,7 +27,7 @@ pub(super) fn read_ahead(
     mut take: impl FnMut(Field) -> Result<(), Unreadable>,
 ) -> io::Result<(u32, bool)> {
     let threads = thread::available_parallelism().map_or(1, NonZero::get).min(THREADS_MAX);
-    let source = Mutex::new(Source { file, early: Vec::new(), sum: 0 });
+    let source = Mutex::new(SharedFile { file, early: Vec::new(), sum: 0 });
     let is_taken = thread::scope(|scope| {
         // When the receiver is dropped, also by a panic of `take`, the threads end.
         let (to_taker, in_order) = mpsc::sync_channel(threads * WAITING_MAX);
@@ -49,7 +49,7 @@ pub(super) fn read_ahead(
 }
 
 /// Decodes one field after the other, until the file or the taker has ended.
-fn decode(source: &Mutex<Source<impl Read>>, to_taker: &SyncSender<Coming>) -> io::Result<()> {
+fn decode(source: &Mutex<SharedFile<impl Read>>, to_taker: &SyncSender<Coming>) -> io::Result<()> {
     loop {
         let (reply, coming) = mpsc::sync_channel(1);
         let mut source = source.lock();
@@ -64,7 +64,7 @@ fn decode(source: &Mutex<Source<impl Read>>, to_taker: &SyncSender<Coming>) -> i
 }
 
 /// The file, which one thread reads at a time.
-struct Source<R> {
+struct SharedFile<R> {
     file: R,
     /// What was read beyond the last field.
     early: Vec<u8>,
@@ -72,7 +72,7 @@ struct Source<R> {
     sum: u32,
 }
 
-impl<R: Read> Source<R> {
+impl<R: Read> SharedFile<R> {
     /// The next field in a buffer of its own, or some bytes that are none. Empty at the end.
     fn next_field(&mut self) -> io::Result<Vec<u8>> {
         let mut bytes = std::mem::take(&mut self.early);

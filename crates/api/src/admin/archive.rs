@@ -26,7 +26,7 @@ use serde_json::json;
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 
-use super::backup::{self, Source, not_now};
+use super::backup::{self, BackupParts, not_now};
 use crate::response::HttpResult;
 
 /// The most increments that a learner sends at the same time.
@@ -104,7 +104,7 @@ impl ArchiveService {
             reports.on_report_of(&String::from_utf8_lossy(&url), tip.slot, age_ms, asked_ms);
             spawn_blocking(move || reports.save());
         }
-        let source = Source::Increment(PartsLeft::new(tip.slot.next(), contents.slot, mark));
+        let source = BackupParts::Increment(PartsLeft::new(tip.slot.next(), contents.slot, mark));
         Ok(backup::respond(&self.streams, &self.local, permit, head.to_part(), (contents, source)))
     }
 

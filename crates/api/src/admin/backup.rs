@@ -43,7 +43,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const PARTS_AT_ONCE: usize = 8;
 
 /// Where the backup comes from.
-pub(super) enum Source {
+pub(super) enum BackupParts {
     Copy(Box<Snapshot>),
     Log(PartsLeft),
     /// Some slots for an archive. They never pause, or the learner might delete the next ones.
@@ -98,7 +98,7 @@ pub(super) fn respond(
     local: &LocalLearner,
     permit: OwnedSemaphorePermit,
     first: Vec<u8>,
-    (contents, source): (Contents, Source),
+    (contents, source): (Contents, BackupParts),
 ) -> Response<Body> {
     let (mut to, gone, body) = Body::channel(1);
     let (local, closing) = (local.clone(), streams.closing.clone());
@@ -133,9 +133,9 @@ pub(super) async fn source(
     learner: &LearnerHandle,
     last: Slot,
     state: Option<Snapshot>,
-) -> Result<Source, Problem> {
+) -> Result<BackupParts, Problem> {
     if let Some(state) = state {
-        return Ok(Source::Copy(Box::new(state)));
+        return Ok(BackupParts::Copy(Box::new(state)));
     }
     let Start { deleted, marks, snapshots, volumes } = stored(learner, last).await?;
     let mark = marks.before(deleted.slot.next());
@@ -145,18 +145,18 @@ pub(super) async fn source(
     let snapshot = snapshot.map_err(|_| not_now("it is deleting old values"))?;
     let parts = PartsLeft::new(deleted.slot.next(), last, mark).after(snapshot);
     let values = volumes.iter().map(|volume| (volume.mark(), deleted.slot.next()));
-    Ok(Source::Log(parts.with_values(values)))
+    Ok(BackupParts::Log(parts.with_values(values)))
 }
 
 /// Sends what follows the head. Returns `None` unless all of it was sent.
 async fn send_backup(
     local: &LocalLearner,
     contents: &Contents,
-    source: Source,
+    source: BackupParts,
     to: &mut BodySender,
 ) -> Option<()> {
     match source {
-        Source::Copy(state) => {
+        BackupParts::Copy(state) => {
             let gaps = state.gaps();
             // This comes first and without pauses: the copy keeps overwritten values in memory.
             let parts = snapshot_parts(&contents.epoch, &state);
@@ -164,8 +164,8 @@ async fn send_backup(
             send_state(parts, to).await?;
             send_values(local, contents.index, |index| gaps.next_value(index), to).await?;
         }
-        Source::Log(parts) => send_log(local, parts, true, to).await?,
-        Source::Increment(parts) => send_log(local, parts, false, to).await?,
+        BackupParts::Log(parts) => send_log(local, parts, true, to).await?,
+        BackupParts::Increment(parts) => send_log(local, parts, false, to).await?,
     }
     local.serving().ok()?;
     send(to, end_part()).await

@@ -11,7 +11,7 @@ use paxosd_survey::{Cluster, Kind};
 
 use super::bucket::Archive;
 use super::{MomentArgs, replay};
-use crate::endpoint::{Answers, Endpoint, Nodes, Source};
+use crate::endpoint::{Answers, Endpoint, FoundIn, Nodes};
 use crate::exit::{Exit, Failure};
 use crate::output::{self, printable};
 
@@ -87,7 +87,7 @@ fn id_of(cluster: &Cluster) -> Option<u64> {
 
 async fn report(urls: &[Endpoint], config: Option<&Path>, env: &Env) -> Result<Cluster, String> {
     let nodes = Nodes::find(urls, config, env).await.map_err(|failure| failure.message)?;
-    if let Source::Report(report) = nodes.source {
+    if let FoundIn::Report(report) = nodes.source {
         return Ok(*report);
     }
     let endpoints = nodes.all.into_iter().map(|node| node.api).collect();

@@ -20,7 +20,7 @@ use serde::de::DeserializeOwned;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::nodes::{Node, Nodes, Source};
+use super::nodes::{FoundIn, Node, Nodes};
 use super::{Answers, Endpoint, check_ca};
 use crate::ask::http_client;
 use crate::exit::{Exit, Failure};
@@ -80,7 +80,7 @@ pub(super) async fn from_report(
     }
     let mut all = routes.join_all().await;
     all.sort_by_key(|node| node.id);
-    Some(Nodes { client: client.within(cluster), all, source: Source::Report(Box::new(report)) })
+    Some(Nodes { client: client.within(cluster), all, source: FoundIn::Report(Box::new(report)) })
 }
 
 /// What decides how this machine reaches a node.
@@ -162,7 +162,7 @@ async fn from_gossip(client: &HttpClient, url: &Endpoint) -> Option<Nodes> {
     }
     let mut all = asking.join_all().await;
     all.sort_by_key(|node| node.id);
-    Some(Nodes { client, all, source: Source::Gossip(greeting.cluster) })
+    Some(Nodes { client, all, source: FoundIn::Gossip(greeting.cluster) })
 }
 
 fn read<T: DeserializeOwned>(reply: Result<Reply, ClientError>) -> Option<T> {

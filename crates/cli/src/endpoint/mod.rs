@@ -22,7 +22,7 @@ use paxosd_http::resolver::RESOLVER;
 use paxosd_http::{Address, ClusterId};
 
 pub(super) use self::ask::{Answers, refusal};
-pub(super) use self::nodes::{Node, Nodes, Source};
+pub(super) use self::nodes::{FoundIn, Node, Nodes};
 pub(super) use self::running::load_running;
 use super::args::GatewayArgs;
 use super::dev::running_config;
@@ -286,8 +286,8 @@ pub(super) async fn find_gateways(
     let endpoints = vec![node.api.clone()];
     await_names(&endpoints).await;
     let config = match nodes.source {
-        Source::File(config) => Some(*config),
-        Source::Report(_) | Source::Gossip(_) => None,
+        FoundIn::File(config) => Some(*config),
+        FoundIn::Report(_) | FoundIn::Gossip(_) => None,
     };
     Ok(Gateways { endpoints, role, config })
 }

@@ -21,12 +21,12 @@ pub(crate) struct Nodes {
     /// All nodes whose address is known.
     pub all: Vec<Node>,
     /// How they were found.
-    pub source: Source,
+    pub source: FoundIn,
 }
 
 /// How the nodes were found.
 #[derive(Debug)]
-pub(crate) enum Source {
+pub(crate) enum FoundIn {
     /// This configuration lists them.
     File(Box<Config>),
     /// The node at a URL has listed them in this report.
@@ -81,15 +81,15 @@ impl Nodes {
         let found = Self::find(urls, flag, env).await.ok();
         let found = found.filter(|it| !it.is_drill() || self.is_drill());
         let is_same =
-            |new: &Cluster| !matches!(&self.source, Source::Report(old) if old.epoch != new.epoch);
+            |new: &Cluster| !matches!(&self.source, FoundIn::Report(old) if old.epoch != new.epoch);
         let (client, is_file) = match found.as_ref().map(|it| (&it.source, &it.client)) {
-            Some((Source::Report(report), _)) if report.can_write && is_same(report) => {
+            Some((FoundIn::Report(report), _)) if report.can_write && is_same(report) => {
                 return found;
             }
-            Some((Source::File(it), _)) if it.machines.is_empty() || it.callers.separate => {
+            Some((FoundIn::File(it), _)) if it.machines.is_empty() || it.callers.separate => {
                 return found;
             }
-            Some((Source::File(_), client)) => (client.clone(), true),
+            Some((FoundIn::File(_), client)) => (client.clone(), true),
             Some(_) | None => (http_client(None, env).ok()?, false),
         };
         let known = self.with_role(Role::Client).map(|it| it.api.clone()).collect();
@@ -99,7 +99,7 @@ impl Nodes {
                 discover::from_report(&client, &url, report).await
             }
             // In an outage, an old file must not make it forget today's machines.
-            None if is_file && matches!(self.source, Source::Report(_)) => {
+            None if is_file && matches!(self.source, FoundIn::Report(_)) => {
                 let listed = found.iter().flat_map(|it| it.with_role(Role::Client));
                 let listed = listed.map(|it| it.api.clone()).collect();
                 let reports = Answers::collect(&client, listed, |it| it.can_write).await.reports;
@@ -116,9 +116,9 @@ impl Nodes {
 
     fn is_drill(&self) -> bool {
         is_drill(match &self.source {
-            Source::File(config) => &config.cluster.name,
-            Source::Report(report) => &report.cluster,
-            Source::Gossip(name) => name,
+            FoundIn::File(config) => &config.cluster.name,
+            FoundIn::Report(report) => &report.cluster,
+            FoundIn::Gossip(name) => name,
         })
     }
 
@@ -134,7 +134,7 @@ impl Nodes {
         Ok(Self {
             client: http_client_of(&config, flag, env)?,
             all: config.nodes.iter().map(node).collect(),
-            source: Source::File(Box::new(config)),
+            source: FoundIn::File(Box::new(config)),
         })
     }
 
@@ -146,9 +146,9 @@ impl Nodes {
     /// The machines, if the configuration has them.
     pub(crate) fn machines(&self) -> Vec<Machine> {
         match &self.source {
-            Source::File(config) => config.machines.iter().map(Machine::from).collect(),
-            Source::Report(report) => report.machines.clone(),
-            Source::Gossip(_) => Vec::new(),
+            FoundIn::File(config) => config.machines.iter().map(Machine::from).collect(),
+            FoundIn::Report(report) => report.machines.clone(),
+            FoundIn::Gossip(_) => Vec::new(),
         }
     }
 

@@ -14,7 +14,7 @@ use super::locate::KeyPath;
 use super::machines::MachineConfig;
 use super::rules;
 use super::schema::{Config, NodeConfig, When};
-use super::source::Source;
+use super::source::SourceText;
 
 /// The result of a changed file.
 #[derive(Debug, Clone)]
@@ -34,7 +34,7 @@ pub struct Followed {
 #[derive(Debug)]
 pub(super) struct Changes<'a> {
     /// The source of the new configuration.
-    source: &'a Source,
+    source: &'a SourceText,
     taken: Vec<String>,
     waiting: Vec<String>,
     refused: Vec<ConfigError>,

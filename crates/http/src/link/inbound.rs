@@ -124,7 +124,7 @@ pub struct InboundLinks<D> {
 }
 
 /// Where the frames of a link come from.
-enum Source {
+enum FrameSource {
     Shared(Inlet),
     /// A connection, and the bytes that were already read from it.
     Own(Stream, Bytes),
@@ -249,10 +249,13 @@ impl<D: Deliver> InboundLinks<D> {
         let (upgrade, links) = (hyper::upgrade::on(request), Arc::clone(self));
         let link = async move {
             let source = match (open(upgrade).await, trunks) {
-                (Ok(opened), Some(trunks)) => {
-                    Source::Shared(trunk::receive(opened, trunks, caller.clone(), &links.config))
-                }
-                (Ok((stream, early)), None) => Source::Own(stream, early),
+                (Ok(opened), Some(trunks)) => FrameSource::Shared(trunk::receive(
+                    opened,
+                    trunks,
+                    caller.clone(),
+                    &links.config,
+                )),
+                (Ok((stream, early)), None) => FrameSource::Own(stream, early),
                 (Err(error), _) => {
                     return debug!(node = %peer.node, %error, "a link broke while it opened");
                 }
@@ -348,7 +351,7 @@ impl<D: Deliver> InboundLinks<D> {
             .detail(format!("{name} must show its own certificate, but this caller has {shown}")))
     }
 
-    async fn run(self: Arc<Self>, source: Source, peer: Identity, secured: Option<Secured>) {
+    async fn run(self: Arc<Self>, source: FrameSource, peer: Identity, secured: Option<Secured>) {
         let node = peer.node;
         let claim = self.claim(node).await;
         let link = claim.link;
@@ -428,10 +431,10 @@ impl<D: Deliver> InboundLinks<D> {
     }
 
     /// Reads and delivers until the link ends.
-    async fn read(&self, node: NodeId, link: LinkId, source: Source) -> End {
+    async fn read(&self, node: NodeId, link: LinkId, source: FrameSource) -> End {
         let (mut stream, early) = match source {
-            Source::Own(stream, early) => (stream, early),
-            Source::Shared(mut inlet) => loop {
+            FrameSource::Own(stream, early) => (stream, early),
+            FrameSource::Shared(mut inlet) => loop {
                 let Some(frames) = inlet.next().await else { return End::Closed };
                 if let Err(error) = self.sink.deliver_parts(node, link, frames).await {
                     return End::Refused(error);
@@ -481,7 +484,7 @@ impl<D: Deliver> Listener for InboundLinks<D> {
             return false;
         }
         let Ok(peer) = self.admit(headers, caller) else { return false };
-        let link = self.clone().run(Source::Shared(inlet), peer, caller.secured.clone());
+        let link = self.clone().run(FrameSource::Shared(inlet), peer, caller.secured.clone());
         self.tracker.spawn(link.instrument(self.span.clone()));
         true
     }

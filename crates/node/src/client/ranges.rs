@@ -49,7 +49,7 @@ pub struct Parts {
     /// What is known about the whole answer.
     pub extent: Extent,
     cursor: Cursor,
-    source: Source,
+    source: ChunkSource,
     client: KvClient,
     pass: Option<Pass>,
     /// The time to find another learner.
@@ -57,7 +57,7 @@ pub struct Parts {
 }
 
 #[derive(Debug)]
-enum Source {
+enum ChunkSource {
     /// The task that scans in this process, and the unread chunks of its last part.
     Scan(Scanned, vec::IntoIter<Bytes>),
     /// A learner in another process.
@@ -67,7 +67,7 @@ enum Source {
 /// The beginning of a learner's answer.
 enum Opened {
     Whole(LookupResult),
-    Parts(Extent, Source),
+    Parts(Extent, ChunkSource),
 }
 
 impl Parts {
@@ -140,7 +140,7 @@ impl Parts {
         let (range, skipped) = self.cursor.on_failure()?;
         let (client, lookup) = (&self.client, Lookup::Range(range).with_pass(self.pass).to_bytes());
         let mut read = Read::new(&[Route::Http], true, self.timeout);
-        if let Source::Learner(failed, _) = self.source {
+        if let ChunkSource::Learner(failed, _) = self.source {
             read.slow = Some(failed);
         }
         let ask = |attempt| client.open_over_http(attempt, &lookup, Some(skipped), read);
@@ -152,7 +152,7 @@ impl Parts {
     }
 }
 
-impl Source {
+impl ChunkSource {
     /// `None` if the learner has failed or given up.
     async fn begin(&mut self) -> Option<usize> {
         match self {
@@ -245,7 +245,7 @@ impl KvClient {
         let opened = async {
             let range = range_of(lookup.clone())?;
             let (extent, scanned) = learner.scan(store, range, 0, read.timeout).await?;
-            Ok(Opened::Parts(extent, Source::Scan(scanned, vec::IntoIter::default())))
+            Ok(Opened::Parts(extent, ChunkSource::Scan(scanned, vec::IntoIter::default())))
         };
         match opened.await {
             Err(CallError::NotServing(why)) => Err(Miss::Declined(Some(why))),
@@ -281,7 +281,7 @@ impl KvClient {
         let opened = first.and_then(range_in).and_then(|(revision, totals)| {
             let bytes = bytes.ok_or(CallError::UnreadableAnswer)?;
             let extent = Extent { revision, count: totals.count, has_more: totals.has_more, bytes };
-            Ok(Opened::Parts(extent, Source::Learner(attempt.learner, messages)))
+            Ok(Opened::Parts(extent, ChunkSource::Learner(attempt.learner, messages)))
         });
         Ok((opened, revision))
     }

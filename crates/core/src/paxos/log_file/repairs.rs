@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
 
 use super::chore::Work;
-use super::value_repair::{Ending, Found, Source, Span, ValueRepair, overlaps};
+use super::value_repair::{Ending, Found, RepairSource, Span, ValueRepair, overlaps};
 use super::{Cut, Files, LogFile, LogStart, Retention, StoredEntry, Volume};
 use crate::paxos::codec::record::Record;
 use crate::paxos::codec::snapshot::Snapshot;
@@ -252,9 +252,9 @@ impl<S: Storage> LogFile<S> {
         let fits = self.can_copy_segments(self.segment_files(cut).count());
         let source = |(file, indices)| {
             if fits || file == segment {
-                Source::Replaced(file, indices)
+                RepairSource::Replaced(file, indices)
             } else {
-                Source::Deferred(file)
+                RepairSource::Deferred(file)
             }
         };
         let mut repair = self.repair(self.segment_files(cut).map(source).collect());
@@ -412,15 +412,15 @@ impl<S: Storage> LogFile<S> {
     fn plan_volume(&self, file: Generation) -> Option<ValueRepair> {
         let mut repair = self.repair(VecDeque::new());
         let volume = repair.volumes.iter_mut().find(|volume| volume.generation() == file)?;
-        repair.sources.push_back(Source::Replaced(file, volume.first..=volume.last));
+        repair.sources.push_back(RepairSource::Replaced(file, volume.first..=volume.last));
         *volume = repair.packer.numbered(*volume);
         Some(ValueRepair { has_changed: true, ..repair })
     }
 
     /// Fetched values, or else a file aside that is not read yet or has the next slot.
-    fn next_source(&mut self) -> Option<Source> {
+    fn next_source(&mut self) -> Option<RepairSource> {
         if !self.repairs.fetched.is_empty() {
-            return Some(Source::Fetched(std::mem::take(&mut self.repairs.fetched)));
+            return Some(RepairSource::Fetched(std::mem::take(&mut self.repairs.fetched)));
         }
         // A learner delivers nothing until it knows the members.
         self.epoch.as_ref().filter(|epoch| epoch.has_members())?;
@@ -430,12 +430,12 @@ impl<S: Storage> LogFile<S> {
         let mut aside = self.repairs.aside.iter();
         let next =
             aside.find(|(_, runs)| runs.as_ref().is_none_or(has_next)).map(|(file, _)| *file);
-        next.or_else(|| self.repairs.rereads.pop_first()).map(Source::Aside)
+        next.or_else(|| self.repairs.rereads.pop_first()).map(RepairSource::Aside)
     }
 
-    fn repair(&self, sources: VecDeque<Source>) -> ValueRepair {
+    fn repair(&self, sources: VecDeque<RepairSource>) -> ValueRepair {
         // A file that a start has set aside belongs to an earlier journal.
-        let is_aside = matches!(sources.front(), Some(Source::Aside(_)));
+        let is_aside = matches!(sources.front(), Some(RepairSource::Aside(_)));
         ValueRepair {
             cut: self.deleted(),
             volumes: self.start().volumes.to_vec(),

@@ -17,7 +17,7 @@ use crate::types::{Bug, EpochId, Index, Slot, planted};
 
 /// Where sound entries may be.
 #[derive(Debug)]
-pub(super) enum Source {
+pub(super) enum RepairSource {
     /// A file that this repair replaces, and the indices that it should have.
     Replaced(Generation, RangeInclusive<Index>),
     /// A file that this repair only sets aside, because the disk has no space for all copies.
@@ -46,7 +46,7 @@ pub(super) struct ValueRepair {
     pub(super) volumes: Vec<Volume>,
     /// Whether `volumes` differ from those of the log.
     pub(super) has_changed: bool,
-    pub(super) sources: VecDeque<Source>,
+    pub(super) sources: VecDeque<RepairSource>,
     pub(super) ending: Ending,
     pub(super) packer: Packer,
     pub(super) gaps: Gaps,
@@ -123,13 +123,13 @@ impl ValueRepair {
 
     fn take(
         &mut self,
-        source: Source,
+        source: RepairSource,
         files: &mut impl Files,
         reader: &impl LogReader,
     ) -> Result<(), StorageError> {
         match source {
-            Source::Replaced(..) if planted(Bug::DeleteBeforeRepair) => {}
-            Source::Replaced(file, indices) => {
+            RepairSource::Replaced(..) if planted(Bug::DeleteBeforeRepair) => {}
+            RepairSource::Replaced(file, indices) => {
                 let entries = self.entries_of(FileId::Log(file), reader)?;
                 self.fill(files, &entries)?;
                 if self.volumes.iter().any(|it| it.is_hole() && overlaps(it, &indices)) {
@@ -137,18 +137,18 @@ impl ValueRepair {
                     self.found.kept.push(file);
                 }
             }
-            Source::Deferred(file) => {
+            RepairSource::Deferred(file) => {
                 files.keep_aside(file)?;
                 self.found.deferred.push(file);
             }
-            Source::Aside(file) => {
+            RepairSource::Aside(file) => {
                 let mut entries = self.entries_of(FileId::Aside(file), reader)?;
                 self.fill(files, &entries)?;
                 // The entries of a volume lack the writes of keys, so they are no slots.
                 entries.retain(|it| it.slot >= self.next_slot && Volume::number_of(file).is_none());
                 self.note_slots(file, &entries);
             }
-            Source::Fetched(entries) => self.fill(files, &entries)?,
+            RepairSource::Fetched(entries) => self.fill(files, &entries)?,
         }
         Ok(())
     }
