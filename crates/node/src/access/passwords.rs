@@ -50,14 +50,11 @@ pub struct Passwords {
     /// Held while bcrypt runs. After a wrong password, it says when the next check may begin.
     turn: Arc<Mutex<Option<Instant>>>,
     queues: [Queue; QUEUES],
-    refused: Arc<Refused>,
+    /// The digests of the logins that bcrypt has refused. Only these skip the queue, so a new guess
+    /// always waits. The name is part of a digest: otherwise all unknown users would share one, and
+    /// a quick refusal would reveal that a name does not exist.
+    refused: Arc<locks::Mutex<BTreeSet<TokenHash>>>,
 }
-
-/// The digests of the logins that bcrypt has refused. Only these skip the queue, so a new guess
-/// always waits. The name is part of a digest: otherwise all unknown users would share one, and a
-/// quick refusal would reveal that a name does not exist.
-#[derive(Debug, Default)]
-struct Refused(locks::Mutex<BTreeSet<TokenHash>>);
 
 #[derive(Debug)]
 struct Queue {
@@ -102,13 +99,13 @@ impl Passwords {
         let password: Vec<u8> = password.bytes().take(PASSWORD_BYTES_MAX).collect();
         let digest = hash(&[&name, &hash(&stored), &*password].concat());
         let refused = self.refused.clone();
-        if refused.0.lock().contains(&digest) {
+        if refused.lock().contains(&digest) {
             return Ok(false);
         }
         let queue = self.queues.get(usize::from(number) % QUEUES).ok_or(Busy)?;
         let _place = queue.places.try_acquire().map_err(|_| Busy)?;
         let (mut correct, turn) = (queue.correct.clone().lock_owned().await, self.turn.clone());
-        if correct.contains(&digest) || refused.0.lock().contains(&digest) {
+        if correct.contains(&digest) || refused.lock().contains(&digest) {
             return Ok(correct.contains(&digest));
         }
         // It holds up the queue even if its caller goes.
@@ -127,7 +124,7 @@ impl Passwords {
             if is_correct {
                 remember(&mut correct, digest, REMEMBERED_MAX);
             } else {
-                remember(&mut refused.0.lock(), digest, REFUSED_MAX);
+                remember(&mut refused.lock(), digest, REFUSED_MAX);
             }
             is_correct
         });
