@@ -30,21 +30,21 @@ impl ClusterView<'_> {
         (one, many): (&'static str, &'static str),
     ) -> (String, &'static str) {
         let is_meant = |name: &String| nodes.iter().any(|it| it.target.name == *name);
-        let name = |seen: &&AskedNode| {
-            let machine = self.machine_of(seen).filter(|it| it.nodes.iter().all(is_meant));
-            machine.map_or(&seen.target.name, |machine| &machine.name).clone()
-        };
-        let names = distinct(nodes.iter().map(name));
+        let names = self.names(nodes, |machine| machine.nodes.iter().all(is_meant));
         (list(&names, "and"), if names.len() == 1 { one } else { many })
     }
 
     /// Says how to get `enough` of these silent nodes back. A machine starts as a whole.
     pub(super) fn start(&self, nodes: &[&AskedNode], enough: usize) -> String {
-        let name = |seen: &&AskedNode| {
-            let machine = self.machine_of(seen).filter(|machine| self.is_down(machine));
+        start(nodes, &self.names(nodes, |machine| self.is_down(machine)), enough)
+    }
+
+    /// The names of `nodes`. A machine that `is_whole` stands once for its nodes.
+    fn names(&self, nodes: &[&AskedNode], is_whole: impl Fn(&Machine) -> bool) -> Vec<String> {
+        distinct(nodes.iter().map(|seen| {
+            let machine = self.machine_of(seen).filter(|it| is_whole(it));
             machine.map_or(&seen.target.name, |machine| &machine.name).clone()
-        };
-        start(nodes, &distinct(nodes.iter().map(name)), enough)
+        }))
     }
 
     /// Says how to get all of these silent nodes back. They may run behind a firewall.
