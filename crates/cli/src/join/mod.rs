@@ -99,9 +99,12 @@ impl Joining<'_> {
     async fn insist(&self) -> Result<Verdict, Failure> {
         let reason = watch::Sender::new(ASKS.to_owned());
         let request = self.listen(&reason).await?;
-        let (mut told_at, mut refused_at) = (None::<Instant>, None);
+        let (mut told_at, mut refused_at, mut lacked_table) = (None::<Instant>, None, false);
         loop {
             let verdict = self.ask_all(&request).await?;
+            let lacks_table = matches!(verdict, Verdict::NoTable);
+            let is_news = lacks_table && !lacked_table;
+            lacked_table = lacks_table;
             let mut may_lag =
                 || refused_at.get_or_insert_with(Instant::now).elapsed() < REFUSED_MAX;
             let why = match verdict {
@@ -114,7 +117,6 @@ impl Joining<'_> {
                 Verdict::NoTable | Verdict::NotAdded | Verdict::OtherCluster => return Ok(verdict),
                 Verdict::Silent(why) | Verdict::NotNow(why) => why,
             };
-            let is_news = why == NO_TABLE && why != *reason.borrow();
             if is_news || told_at.is_none_or(|at| at.elapsed() > CALL_TIMEOUT) {
                 output::complain(&format!("waiting to join the cluster: {why}"));
                 told_at = Some(Instant::now());
