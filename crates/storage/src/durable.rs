@@ -3,13 +3,15 @@
 use std::fs::{self, File};
 use std::io::ErrorKind::{InvalidInput, PermissionDenied, Unsupported};
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use super::DiskError;
 
 /// The new contents of a file, under a temporary name until they are complete. Dropping it deletes
 /// them, because a full disk needs the space.
+///
+/// If two writers overlap, the later one takes the temporary name, and the earlier one fails.
 #[derive(Debug)]
 pub struct Replacement {
     /// Takes the contents.
@@ -22,6 +24,7 @@ pub struct Replacement {
 pub struct TemporaryName {
     path: PathBuf,
     target: PathBuf,
+    inode: u64,
 }
 
 impl Replacement {
@@ -49,12 +52,24 @@ impl Replacement {
         &self.name.path
     }
 
+    /// Checks that the temporary name still leads to this file.
+    ///
+    /// # Errors
+    /// When a later writer has taken the name, or the disk fails.
+    pub fn check_name(&self) -> io::Result<()> {
+        if inode_at(self.path())? == Some(self.file.metadata()?.ino()) {
+            return Ok(());
+        }
+        Err(io::Error::other("another process has begun to write it, or has deleted it"))
+    }
+
     /// Syncs the contents and closes the file. Some network shares rename no open file.
     ///
     /// # Errors
-    /// When the disk fails, or is full. The target is unchanged.
+    /// When the disk fails, or is full, or a later writer has the name. The target is unchanged.
     pub fn sync(self) -> io::Result<TemporaryName> {
         self.file.sync_all()?;
+        self.check_name()?;
         Ok(self.name)
     }
 
@@ -63,14 +78,14 @@ impl Replacement {
     /// # Errors
     /// When the disk fails, or is full.
     pub fn finish(self) -> io::Result<()> {
-        let (file, target) = (self.file.try_clone()?, self.name.target.clone());
+        let target = self.name.target.clone();
         self.sync()?.rename()?;
         let dir = target.parent().filter(|dir| !dir.as_os_str().is_empty());
         match File::open(dir.unwrap_or_else(|| Path::new("."))).and_then(|dir| dir.sync_all()) {
             // The user may write the directory but not read it, or the file system syncs none.
             // Most then store the name with the file.
             Err(error) if matches!(error.kind(), PermissionDenied | InvalidInput | Unsupported) => {
-                file.sync_all()
+                File::options().write(true).open(&target)?.sync_all()
             }
             synced => synced,
         }
@@ -80,7 +95,8 @@ impl Replacement {
         // What a crash has left may have another mode, or a second name as a snapshot.
         remove(&path)?;
         let file = File::options().write(true).create_new(true).mode(mode).open(&path)?;
-        Ok(Self { file, name: TemporaryName { path, target: target.into() } })
+        let inode = file.metadata()?.ino();
+        Ok(Self { file, name: TemporaryName { path, target: target.into(), inode } })
     }
 }
 
@@ -89,16 +105,14 @@ impl TemporaryName {
     ///
     /// # Errors
     /// When the disk fails, or is full.
-    pub fn rename(mut self) -> io::Result<()> {
-        fs::rename(&self.path, &self.target)?;
-        self.path.clear();
-        Ok(())
+    pub fn rename(self) -> io::Result<()> {
+        fs::rename(&self.path, &self.target)
     }
 }
 
 impl Drop for TemporaryName {
     fn drop(&mut self) {
-        if !self.path.as_os_str().is_empty() {
+        if inode_at(&self.path).is_ok_and(|it| it == Some(self.inode)) {
             // If it cannot be deleted, the next attempt replaces it.
             drop(fs::remove_file(&self.path));
         }
@@ -147,7 +161,7 @@ pub(super) fn duplicate(from: &Path, to: &Path) -> io::Result<()> {
         return Ok(());
     }
     let mut from = File::open(from)?;
-    let mut new = Replacement::begin(to, &to.with_extension("tmp"))?;
+    let mut new = Replacement::create(to, to.with_extension("tmp"), from.metadata()?.mode())?;
     io::copy(&mut from, &mut new.file)?;
     new.sync()?.rename()
 }
@@ -160,9 +174,16 @@ pub(super) fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
+fn inode_at(path: &Path) -> io::Result<Option<u64>> {
+    match fs::symlink_metadata(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        found => Ok(Some(found?.ino())),
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::{MetadataExt as _, symlink};
+    use std::os::unix::fs::symlink;
 
     use super::*;
 
@@ -183,6 +204,21 @@ mod tests {
         assert_eq!(fs::read(&target).unwrap(), b"new");
         assert_eq!(fs::metadata(&target).unwrap().mode() & 0o077, 0);
         assert_eq!(fs::read(&other).unwrap(), b"other");
+    }
+
+    #[test]
+    fn of_two_writers_the_earlier_one_neither_renames_nor_deletes_the_file_of_the_later_one() {
+        let dir = tempfile::tempdir().unwrap();
+        let target = dir.path().join("a.backup");
+        fs::write(&target, "old").unwrap();
+        let earlier = Replacement::private(&target).unwrap();
+        let mut later = Replacement::private(&target).unwrap();
+
+        earlier.finish().unwrap_err();
+        assert_eq!(fs::read(&target).unwrap(), b"old");
+        later.file.write_all(b"new").unwrap();
+        later.finish().unwrap();
+        assert_eq!(fs::read(&target).unwrap(), b"new");
     }
 
     #[test]

@@ -69,6 +69,8 @@ async fn save(mut stream: Stream, file: &Path) -> Result<Result<String, Failure>
             Err(failure) => break Err(failure),
         }
     };
+    // Otherwise the check has read another backup, and the learner is not to blame.
+    new.check_name().map_err(failed)?;
     if found.is_ok() {
         new.finish().map_err(failed)?;
     }
