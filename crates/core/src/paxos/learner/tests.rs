@@ -13,7 +13,7 @@ use super::{
 use crate::kv::{Grant, LeaseId, Request, Tick};
 use crate::paxos::event::Event;
 use crate::paxos::fixture::*;
-use crate::paxos::log_file::tests::{Shelf, part_at};
+use crate::paxos::log_file::tests::{MemoryFiles, part_at};
 use crate::paxos::log_file::{LogFile, Marks, StoredEntry, Transfer, snapshot_parts};
 use crate::paxos::message::{
     Accepted, Envelope, Identity, Message, Notice, Outbound, SnapshotPart, ToAcceptor, ToGateway,
@@ -1380,7 +1380,7 @@ impl Lab {
         let Some(transfer) = Transfer::check(arrived.slot, &read) else { return };
         self.learner.begin_install();
         let (mut store, _) = LogFile::open(directory(7), Disk::new(1024), None).unwrap();
-        let unpacked = store.unpack(&mut Shelf::default(), &transfer, &read).unwrap();
+        let unpacked = store.unpack(&mut MemoryFiles::default(), &transfer, &read).unwrap();
         self.learner.finish_install(at(self.now), arrived.from, unpacked, out);
     }
 

@@ -335,7 +335,7 @@ fn keep(values: u64) -> Retention {
 
 /// The files beside the log.
 #[derive(Debug, Default)]
-pub(in crate::paxos) struct Shelf {
+pub(in crate::paxos) struct MemoryFiles {
     draft: Vec<u8>,
     checkpoint: Option<Vec<u8>>,
     snapshots: BTreeMap<Cut, Vec<u8>>,
@@ -345,7 +345,7 @@ pub(in crate::paxos) struct Shelf {
     writes_left: Option<usize>,
 }
 
-impl Shelf {
+impl MemoryFiles {
     fn change(&mut self) -> Result<(), StorageError> {
         match &mut self.writes_left {
             Some(0) => return Err(StorageError::new("the process was killed")),
@@ -356,7 +356,7 @@ impl Shelf {
     }
 }
 
-impl Files for Shelf {
+impl Files for MemoryFiles {
     fn begin_checkpoint(&mut self) -> Result<(), StorageError> {
         self.draft.clear();
         Ok(())
@@ -409,7 +409,7 @@ pub(in crate::paxos) fn part_at(bytes: &[u8], offset: u64, length: usize) -> Byt
 /// Learner 7 with its disk.
 struct Lab {
     disk: Disk,
-    files: Shelf,
+    files: MemoryFiles,
     store: Option<LogFile<Disk>>,
     log: StateMachine,
 }
@@ -419,7 +419,12 @@ impl Lab {
         let disk = Disk::new(SEGMENT);
         let (store, _) = open_disk(&disk, None).unwrap();
         let store = store.keep_epoch(epoch()).unwrap();
-        Self { disk, files: Shelf::default(), store: Some(store), log: StateMachine::new(LIMITS) }
+        Self {
+            disk,
+            files: MemoryFiles::default(),
+            store: Some(store),
+            log: StateMachine::new(LIMITS),
+        }
     }
 
     /// Puts the newest format version in force.
@@ -441,7 +446,7 @@ impl Lab {
     /// The bytes of a checkpoint of `log`, if there can be one.
     #[expect(clippy::unwrap_in_result, reason = "an error of the disk fails the test")]
     fn checkpoint_of(&mut self, log: &Snapshot) -> Option<Vec<u8>> {
-        let mut files = Shelf::default();
+        let mut files = MemoryFiles::default();
         self.store.as_mut().unwrap().save(&mut files, log, Retention::default(), 0).unwrap();
         files.checkpoint
     }
