@@ -18,4 +18,6 @@ jobs:
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0 # The tests of upgrades build released commits.
+      - uses: mamba-org/setup-micromamba@v2
+      - run: rustup default 1.95.0 # A newer clippy has new warnings.
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run

@@ -20,6 +20,7 @@ jobs:
       contents: write
     steps:
       - uses: actions/checkout@v4
+      - run: rustup default 1.95.0 # As in the gate.
       - run: sudo apt-get update -q && sudo apt-get install -qy musl-tools && rustup component add llvm-tools
       - run: cargo install --locked cargo-deny && cargo deny check
       - run: scripts/release.sh "$GITHUB_REF_NAME"
