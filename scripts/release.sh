@@ -26,3 +26,9 @@ docker save "paxos-node:$version" | gzip -n >"dist/release/paxosd-$version-image
 
 (cd dist/release && sha256sum paxosd* >SHA256SUMS)
 awk -v version="$version" '/^## / { is_it = $2 == version; next } is_it' CHANGELOG.md >dist/notes.md
+cat >>dist/notes.md <<TEXT
+To use the image with Compose or the manifests:
+
+    docker load --input paxosd-$version-image.tar.gz
+    docker tag paxos-node:$version paxos-node:latest
+TEXT
