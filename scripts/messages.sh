@@ -379,8 +379,8 @@ message no_ingress 'the Minikube addon "ingress" could not be enabled; all else 
     'o addon "ingress" do Minikube não pôde ser habilitado; o resto funciona sem ele'
 message no_registry 'without --registry, the machines of the cluster must already have %s' \
     'sem --registry, as máquinas do cluster já precisam ter %s'
-message building_image 'building %s; the first time takes several minutes' \
-    'construindo %s; a primeira vez leva vários minutos'
+message building_image 'building %s; the first time can take 20 minutes' \
+    'construindo %s; a primeira vez pode levar 20 minutos'
 message pushing 'pushing %s' 'enviando %s'
 message loading_image 'loading the image into Minikube' 'carregando a imagem no Minikube'
 message not_rendered 'kubectl kustomize fails for %s' 'o kubectl kustomize falha em %s'
