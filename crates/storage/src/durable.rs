@@ -6,12 +6,12 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
+use uuid::Uuid;
+
 use super::DiskError;
 
 /// The new contents of a file, under a temporary name until they are complete. Dropping it deletes
 /// them, because a full disk needs the space.
-///
-/// If two writers overlap, the later one takes the temporary name, and the earlier one fails.
 #[derive(Debug)]
 pub struct Replacement {
     /// Takes the contents.
@@ -24,11 +24,11 @@ pub struct Replacement {
 pub struct TemporaryName {
     path: PathBuf,
     target: PathBuf,
-    inode: u64,
 }
 
 impl Replacement {
-    /// Begins the file that will be `target`, under the name `temporary`.
+    /// Begins the file that will be `target`, under the name `temporary`. It must have no other
+    /// writer.
     ///
     /// # Errors
     /// When it cannot be created.
@@ -36,13 +36,15 @@ impl Replacement {
         Self::create(target, temporary.into(), 0o666)
     }
 
-    /// Begins a file that only its owner can read, as `TARGET.part`.
+    /// Begins a file that only its owner can read, as `TARGET.RANDOM.part`. Deletes the other
+    /// files with such names, so an earlier writer that still runs will fail.
     ///
     /// # Errors
     /// When it cannot be created.
     pub fn private(target: &Path) -> io::Result<Self> {
+        remove_parts(target);
         let mut path = target.as_os_str().to_owned();
-        path.push(".part");
+        path.push(format!(".{:08x}.part", Uuid::new_v4().as_fields().0));
         Self::create(target, path.into(), 0o600)
     }
 
@@ -52,24 +54,12 @@ impl Replacement {
         &self.name.path
     }
 
-    /// Checks that the temporary name still leads to this file.
-    ///
-    /// # Errors
-    /// When a later writer has taken the name, or the disk fails.
-    pub fn check_name(&self) -> io::Result<()> {
-        if inode_at(self.path())? == Some(self.file.metadata()?.ino()) {
-            return Ok(());
-        }
-        Err(io::Error::other("another process has begun to write it, or has deleted it"))
-    }
-
     /// Syncs the contents and closes the file. Some network shares rename no open file.
     ///
     /// # Errors
-    /// When the disk fails, or is full, or a later writer has the name. The target is unchanged.
+    /// When the disk fails, or is full. The target is unchanged.
     pub fn sync(self) -> io::Result<TemporaryName> {
         self.file.sync_all()?;
-        self.check_name()?;
         Ok(self.name)
     }
 
@@ -80,8 +70,7 @@ impl Replacement {
     pub fn finish(self) -> io::Result<()> {
         let target = self.name.target.clone();
         self.sync()?.rename()?;
-        let dir = target.parent().filter(|dir| !dir.as_os_str().is_empty());
-        match File::open(dir.unwrap_or_else(|| Path::new("."))).and_then(|dir| dir.sync_all()) {
+        match File::open(directory_of(&target)).and_then(|dir| dir.sync_all()) {
             // The user may write the directory but not read it, or the file system syncs none.
             // Most then store the name with the file.
             Err(error) if matches!(error.kind(), PermissionDenied | InvalidInput | Unsupported) => {
@@ -95,8 +84,7 @@ impl Replacement {
         // What a crash has left may have another mode, or a second name as a snapshot.
         remove(&path)?;
         let file = File::options().write(true).create_new(true).mode(mode).open(&path)?;
-        let inode = file.metadata()?.ino();
-        Ok(Self { file, name: TemporaryName { path, target: target.into(), inode } })
+        Ok(Self { file, name: TemporaryName { path, target: target.into() } })
     }
 }
 
@@ -105,14 +93,16 @@ impl TemporaryName {
     ///
     /// # Errors
     /// When the disk fails, or is full.
-    pub fn rename(self) -> io::Result<()> {
-        fs::rename(&self.path, &self.target)
+    pub fn rename(mut self) -> io::Result<()> {
+        fs::rename(&self.path, &self.target)?;
+        self.path.clear();
+        Ok(())
     }
 }
 
 impl Drop for TemporaryName {
     fn drop(&mut self) {
-        if inode_at(&self.path).is_ok_and(|it| it == Some(self.inode)) {
+        if !self.path.as_os_str().is_empty() {
             // If it cannot be deleted, the next attempt replaces it.
             drop(fs::remove_file(&self.path));
         }
@@ -174,11 +164,27 @@ pub(super) fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
-fn inode_at(path: &Path) -> io::Result<Option<u64>> {
-    match fs::symlink_metadata(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        found => Ok(Some(found?.ino())),
+/// Removes the unfinished replacements of `target`, as far as its directory allows.
+fn remove_parts(target: &Path) {
+    let name = target.file_name().unwrap_or_default().as_encoded_bytes();
+    for entry in fs::read_dir(directory_of(target)).into_iter().flatten().flatten() {
+        let found = entry.file_name();
+        let end = found.as_encoded_bytes().strip_prefix(name);
+        let is_part = match end.and_then(|end| end.strip_suffix(b".part")) {
+            Some([b'.', random @ ..]) => {
+                random.len() == 8 && random.iter().all(u8::is_ascii_hexdigit)
+            }
+            // Earlier releases wrote `TARGET.part`.
+            middle => middle.is_some_and(<[u8]>::is_empty),
+        };
+        if is_part {
+            drop(fs::remove_file(entry.path()));
+        }
     }
+}
+
+fn directory_of(file: &Path) -> &Path {
+    file.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."))
 }
 
 #[cfg(test)]
@@ -204,6 +210,7 @@ mod tests {
         assert_eq!(fs::read(&target).unwrap(), b"new");
         assert_eq!(fs::metadata(&target).unwrap().mode() & 0o077, 0);
         assert_eq!(fs::read(&other).unwrap(), b"other");
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 2);
     }
 
     #[test]
@@ -211,10 +218,12 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let target = dir.path().join("a.backup");
         fs::write(&target, "old").unwrap();
-        let earlier = Replacement::private(&target).unwrap();
+        let neighbour = Replacement::private(&dir.path().join("a.backup.20270103")).unwrap();
+        let earlier = Replacement::private(&target).unwrap().sync().unwrap();
         let mut later = Replacement::private(&target).unwrap();
 
-        earlier.finish().unwrap_err();
+        earlier.rename().unwrap_err();
+        neighbour.finish().unwrap();
         assert_eq!(fs::read(&target).unwrap(), b"old");
         later.file.write_all(b"new").unwrap();
         later.finish().unwrap();

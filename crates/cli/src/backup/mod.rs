@@ -69,8 +69,9 @@ async fn save(mut stream: Stream, file: &Path) -> Result<Result<String, Failure>
             Err(failure) => break Err(failure),
         }
     };
-    // Otherwise the check has read another backup, and the learner is not to blame.
-    new.check_name().map_err(failed)?;
+    if !new.path().try_exists().map_err(failed)? {
+        return Err(failed(io::Error::other("another backup to this file has begun meanwhile")));
+    }
     if found.is_ok() {
         new.finish().map_err(failed)?;
     }
