@@ -40,8 +40,12 @@ impl Replacement {
     /// files with such names, so an earlier writer that still runs will fail.
     ///
     /// # Errors
-    /// When it cannot be created.
+    /// When it cannot be created, or would replace something like `/dev/null` or `/dev/stdout`.
     pub fn private(target: &Path) -> io::Result<Self> {
+        let is_descriptor = target.read_link().is_ok_and(|to| to.starts_with("/proc"));
+        if is_descriptor || target.metadata().is_ok_and(|it| !it.is_file()) {
+            return Err(io::Error::other("it exists, and is not a regular file"));
+        }
         remove_parts(target);
         let mut path = target.as_os_str().to_owned();
         path.push(format!(".{:08x}.part", Uuid::new_v4().as_fields().0));
@@ -189,7 +193,9 @@ fn directory_of(file: &Path) -> &Path {
 
 #[cfg(test)]
 mod tests {
+    use std::os::fd::AsRawFd as _;
     use std::os::unix::fs::symlink;
+    use std::os::unix::net::UnixListener;
 
     use super::*;
 
@@ -228,6 +234,19 @@ mod tests {
         later.file.write_all(b"new").unwrap();
         later.finish().unwrap();
         assert_eq!(fs::read(&target).unwrap(), b"new");
+    }
+
+    #[test]
+    fn only_a_regular_file_is_replaced() {
+        let dir = tempfile::tempdir().unwrap();
+        let redirected = tempfile::tempfile().unwrap();
+        let [socket, stdout] = ["socket", "stdout"].map(|name| dir.path().join(name));
+        UnixListener::bind(&socket).unwrap();
+        symlink(format!("/proc/self/fd/{}", redirected.as_raw_fd()), &stdout).unwrap();
+        for target in [socket, stdout] {
+            let error = Replacement::private(&target).unwrap_err();
+            assert!(error.to_string().contains("not a regular file"), "{error}");
+        }
     }
 
     #[test]
