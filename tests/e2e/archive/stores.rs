@@ -149,6 +149,15 @@ fn a_store_that_does_not_do_its_part_is_named_and_gets_no_pile_of_bases() {
 }
 
 #[test]
+fn an_archiver_that_has_stored_nothing_fails_when_it_stops() {
+    let (cluster, s3) = (start(), FakeS3::start());
+    s3.set_trouble(|method, _| (method == "PUT").then(|| error(400, "QuotaExceeded")));
+    let mut archiver = Running::start(&mut with(&s3, &cluster, "archive run"));
+    archiver.wait_until(|log| log.contains("a base was not stored"));
+    archiver.stop_with_error("without a complete chain");
+}
+
+#[test]
 #[ignore = "needs root, to mount a small disk"]
 fn a_directory_that_loses_its_mount_gets_no_objects() {
     let cluster = start();

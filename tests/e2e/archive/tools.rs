@@ -49,6 +49,11 @@ impl Running {
     pub(crate) fn stop(mut self) {
         assert!(self.0.end(Signal::TERM).success(), "{}", self.log());
     }
+
+    pub(super) fn stop_with_error(mut self, error: &str) {
+        assert_eq!(self.0.end(Signal::TERM).code(), Some(1), "{}", self.log());
+        assert!(self.log().contains(error), "{}", self.log());
+    }
 }
 
 /// Where a server with the bucket `backups` runs.

@@ -73,6 +73,10 @@ pub(super) fn run(args: &RunArgs, env: &Env) -> Result<(), Failure> {
             Ok(Event::Base(chain, stored)) => host.on_base(&chain, stored)?,
             Ok(Event::Stop) => {
                 host.round();
+                if host.archiver.chain().is_none() {
+                    return Err(Failure::new(Exit::Error, "it stopped without a complete chain")
+                        .hint("the archive may lack recent writes; start the archiver again"));
+                }
                 return host.behind.map_or(Ok(()), |_| Err(Failure::new(Exit::Error, NOT_STORED)));
             }
             Err(_) => {}
