@@ -1,7 +1,8 @@
 //! Archives in stores that lose objects, refuse calls or are slow.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
+use std::fs::{self, File, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -155,6 +156,15 @@ fn an_archiver_that_has_stored_nothing_fails_when_it_stops() {
     let mut archiver = Running::start(&mut with(&s3, &cluster, "archive run"));
     archiver.wait_until(|log| log.contains("a base was not stored"));
     archiver.stop_with_error("without a complete chain");
+}
+
+#[test]
+fn an_unencrypted_archive_in_a_public_directory_gets_a_warning() {
+    let cluster = start();
+    let run = || Running::archiver(paxosd(&cluster, "archive run archive --no-encryption"));
+    assert!(!run().log().contains("open to all users"));
+    fs::set_permissions(cluster.data_dir().join("archive"), Permissions::from_mode(0o755)).unwrap();
+    assert!(run().log().contains("open to all users"));
 }
 
 #[test]

@@ -2,10 +2,11 @@
 //! another one.
 
 use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt as _;
 use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
-use std::thread;
 use std::time::Duration;
+use std::{fs, thread};
 
 use paxosd_config::Env;
 use paxosd_core::backup::archive::{
@@ -53,6 +54,9 @@ pub(super) fn run(args: &RunArgs, env: &Env) -> Result<(), Failure> {
     }
     let archive = Arc::new(Archive::open(&args.archive, &args.access, true, env)?);
     check_key(&archive)?;
+    if args.no_encryption {
+        warn_if_public(&args.archive);
+    }
     let cluster = Cluster::find(args, env, archive.runtime.handle().clone(), archive.url.clone())?;
     let (events, inbox) = sync_channel(2);
     stop_at_signal(&archive, events.clone())
@@ -81,6 +85,16 @@ pub(super) fn run(args: &RunArgs, env: &Env) -> Result<(), Failure> {
             }
             Err(_) => {}
         }
+    }
+}
+
+/// The archiver makes only a new directory private. Other programs may need an existing one.
+fn warn_if_public(directory: &str) {
+    if fs::metadata(directory).is_ok_and(|it| it.mode() & 0o005 == 0o005) {
+        complain(
+            "warning: the archive is not encrypted, and its directory is open to all users\n  \
+             hint: close it with `chmod o-rx`",
+        );
     }
 }
 
