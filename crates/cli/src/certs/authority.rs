@@ -62,11 +62,15 @@ pub(super) fn authority(dir: &Path, cluster: &str) -> Result<Issuer<'static, Key
         failure.hint(format!("renewing needs the {CA_KEY_FILE} that was made with {CA_FILE}"))
     })?;
     let key = KeyPair::from_pem(&key).map_err(|error| failed(&error))?;
+    let certificates = text_of(dir, CA_FILE, Content::Certificates).map_err(|failure| {
+        failure.hint(format!(
+            "copy {CA_FILE} from a node; if this CA was never used, delete {CA_KEY_FILE}"
+        ))
+    })?;
     // While the authority is replaced, the file has the certificates of two.
-    let found =
-        CertificateDer::pem_slice_iter(text_of(dir, CA_FILE, Content::Certificates)?.as_bytes())
-            .collect::<Result<Vec<_>, _>>()
-            .map_err(|error| Failure::new(Exit::Error, format!("{CA_FILE} is damaged: {error}")))?;
+    let found = CertificateDer::pem_slice_iter(certificates.as_bytes())
+        .collect::<Result<Vec<_>, _>>()
+        .map_err(|error| Failure::new(Exit::Error, format!("{CA_FILE} is damaged: {error}")))?;
     let is_of_key = |it: &&CertificateDer<'_>| {
         parse_x509_certificate(it).is_ok_and(|(_, certificate)| {
             *certificate.public_key().subject_public_key.data == *key.public_key_raw()

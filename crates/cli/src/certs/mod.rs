@@ -352,6 +352,17 @@ mod tests {
     use crate::endpoint::shipped_dev;
 
     #[test]
+    fn a_key_without_its_certificate_gets_advice_that_works() {
+        let dir = tempfile::tempdir().unwrap();
+        authority(dir.path(), "a").unwrap();
+        fs::remove_file(dir.path().join(CA_FILE)).unwrap();
+        let failure = authority(dir.path(), "a").unwrap_err();
+        assert!(format!("{failure:?}").contains("delete ca.key"), "{failure:?}");
+        fs::remove_file(dir.path().join(CA_KEY_FILE)).unwrap();
+        authority(dir.path(), "a").unwrap();
+    }
+
+    #[test]
     fn each_node_gets_a_certificate_and_the_authority_stays() {
         let dir = tempfile::tempdir().unwrap();
         let mut config = shipped_dev().unwrap();
