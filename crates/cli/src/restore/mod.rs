@@ -169,8 +169,8 @@ impl Founder {
         if self.above.is_none() {
             text = format!(
                 "{text}\nPrograms may have seen even higher ones if the cluster had a restore, a \
-                 recovery or an import after this data was saved, above all a restore by the \
-                 release 29557ec. Then {redo}, and run this again with --above REVISION."
+                 recovery or an import after this data was saved. Then {redo}, and run this again \
+                 with --above REVISION."
             );
         }
         if Jump::may_be_long(seen.unwrap_or_default().max(newest), self.settings.1) {
