@@ -9,6 +9,7 @@ use std::time::Duration;
 use paxosd_core::backup::votes::OldVotes;
 use paxosd_core::paxos::journal::Storage as _;
 use paxosd_core::paxos::scrub::sound_records;
+use paxosd_core::paxos::state_machine::Delivered;
 use paxosd_core::types::{
     AcceptorId, EpochId, FormatVersion, Instant, NodeId, Role, Slot, StorageId,
 };
@@ -27,6 +28,16 @@ pub(crate) struct Mishaps {
     /// The proposer that has a wrong file.
     pub(crate) wrong_file: Option<NodeId>,
     snapshots: BTreeMap<NodeId, Snapshot>,
+    /// The first slot whose format lets a learner repair its log.
+    repairs_from: Option<Slot>,
+}
+
+impl Mishaps {
+    pub(crate) fn on_delivered(&mut self, delivered: &Delivered) {
+        if delivered.format >= FormatVersion::REPAIRS {
+            self.repairs_from.get_or_insert(delivered.slot);
+        }
+    }
 }
 
 /// The memory of a client node.
@@ -44,9 +55,11 @@ impl World {
         if !matches!(self.plan.seed % 7, 1 | 3) || self.format < FormatVersion::REPAIRS {
             return;
         }
+        // A learner with files of an older format needs the copy of another one.
+        let can_repair = self.mishaps.repairs_from.is_some_and(|it| self.oracle.is_stored(it));
         let (name, nodes) = match rng.random_range(0..6_u32) {
             0 => ("read errors", self.fail_reads(Role::Acceptor, rng)),
-            1 => ("read errors", self.fail_reads(Role::Learner, rng)),
+            1 if can_repair => ("read errors", self.fail_reads(Role::Learner, rng)),
             2 => ("wrong file", Vec::from_iter(self.give_wrong_file(rng))),
             3 | 4 => ("snapshot", Vec::from_iter(self.take_snapshot(rng))),
             _ => return,
@@ -170,5 +183,10 @@ mod tests {
     #[test]
     fn a_restored_cluster_heals_although_only_acceptors_know_its_epoch() {
         assert_eq!(runner::run(400, false).violation, None);
+    }
+
+    #[test]
+    fn read_errors_spare_an_only_copy_in_a_format_without_repairs() {
+        assert_eq!(runner::run(403_682_026_639, false).violation, None);
     }
 }

@@ -535,6 +535,11 @@ impl Oracle {
         self.durable.insert(learner, slot);
     }
 
+    /// Whether any learner has `slot` on its disk.
+    pub(crate) fn is_stored(&self, slot: Slot) -> bool {
+        self.durable.values().any(|durable| *durable >= slot)
+    }
+
     /// A learner's directory was deleted.
     pub(crate) fn on_learner_wiped(&mut self, learner: LearnerId) {
         self.durable.remove(&learner);

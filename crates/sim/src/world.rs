@@ -574,6 +574,7 @@ impl World {
                     self.on_file_delivered(&delivered);
                     self.verdicts.on_delivered(&delivered, &mut self.oracle);
                     self.on_format(delivered.format);
+                    self.mishaps.on_delivered(&delivered);
                     self.counters.slots = self.counters.slots.max(delivered.slot.get());
                 }
                 Output::Hash(slot, hash) => self.oracle.on_hash(LearnerId(id), slot, hash),
