@@ -39,13 +39,14 @@ impl Unwritten {
     pub(super) fn write(
         &mut self,
         log: LogFile<Segments>,
+        segment_bytes: u64,
     ) -> Result<(LogFile<Segments>, Vec<Mark>), JournalError> {
         let (mut log, mut marks) = (self.write_epoch(log)?, Vec::new());
         while self.epoch.is_none()
             && !self.entries.is_empty()
-            && log.has_space_for(self.next_part())
+            && log.has_space_for(self.next_part(segment_bytes))
         {
-            let (part, more) = (self.next_part(), &mut Vec::new());
+            let (part, more) = (self.next_part(segment_bytes), &mut Vec::new());
             (log, *more) = log.append(part)?;
             marks.append(more);
             self.entries.drain(..part.len());
@@ -54,12 +55,56 @@ impl Unwritten {
     }
 
     /// The entries for one sync. Unless they have waited for space, that is nearly always all.
-    fn next_part(&self) -> &[Entry] {
+    fn next_part(&self, segment_bytes: u64) -> &[Entry] {
+        // A part of several segments would reserve twice its size, and so the space of a checkpoint.
+        let most = usize::try_from(segment_bytes / 4).unwrap_or(usize::MAX).min(4 * TURN_BYTES);
         let mut bytes = 0;
         let mut parts = self.entries.split_inclusive(|entry| {
             bytes += bytes_of(slice::from_ref(entry));
-            bytes >= 4 * TURN_BYTES
+            bytes >= most
         });
         parts.next().unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use paxosd_core::paxos::state_machine::StateMachine;
+    use paxosd_core::types::{
+        Ballot, Batch, EpochDigest, Incarnation, LogLimits, NodeId, ProposerId, Role, Slot,
+    };
+    use paxosd_storage::{Directory, Identity};
+
+    use super::*;
+
+    const SEGMENT_BYTES: u64 = 16 << 10;
+
+    #[test]
+    fn a_backlog_of_many_segments_leaves_no_pile_of_spare_files() {
+        let (dir, node) = (tempfile::tempdir().unwrap(), NodeId::new(1).unwrap());
+        let identity = Identity { cluster: "a".to_owned(), node, role: Role::Learner };
+        let directory = Directory::open(dir.path(), &identity).unwrap();
+        let segments = directory.segments(SEGMENT_BYTES).unwrap();
+        let (log, _) = LogFile::open(directory.storage_id(), segments, None).unwrap();
+
+        let (log, _) = backlog(node, 2000).write(log, SEGMENT_BYTES).unwrap();
+
+        assert_eq!(log.slot(), Slot::new(2000));
+        drop(log);
+        let files = dir.path().join("segments").read_dir().unwrap().flatten();
+        let spares = files.filter(|it| it.file_name().to_string_lossy().starts_with("spare"));
+        assert_eq!(spares.count(), 1);
+    }
+
+    fn backlog(node: NodeId, slots: u64) -> Unwritten {
+        let limits = LogLimits { idempotency_window: 1, session_window: 1, sessions_max: 1 };
+        let ballot = Ballot { round: 1, proposer: ProposerId(node), incarnation: Incarnation(1) };
+        let epoch = Epoch::restored("a".to_owned(), limits, EpochDigest(1), (Slot::ZERO, ballot));
+        let mut state = StateMachine::new(limits);
+        let entries = (1..=slots).map(|slot| Entry {
+            delivered: state.deliver(Slot::new(slot), ballot, Batch::of(&[])).unwrap(),
+            at_ms: 0,
+        });
+        Unwritten { epoch: Some(epoch), entries: entries.collect() }
     }
 }
