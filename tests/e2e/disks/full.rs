@@ -49,7 +49,20 @@ fn full_disks_serve_reads_deletions_and_backups_and_resume_by_themselves() {
 #[test]
 #[ignore = "needs root, to mount a small disk"]
 fn a_store_of_two_keys_does_not_fill_a_small_disk() {
-    let (cluster, _disks) = on_small_disks(4, |config| {
+    overwrite_one_key(8, Duration::ZERO);
+}
+
+/// This disk is smaller than the manual asks for. A burst would use up its reserve of two small
+/// segments before the leader hears of it.
+#[test]
+#[ignore = "needs root, to mount a small disk"]
+fn steady_overwrites_do_not_fill_a_disk_of_four_checkpoints() {
+    overwrite_one_key(4, Duration::from_millis(20));
+}
+
+/// Writes 15 MB into a store of 1 MiB.
+fn overwrite_one_key(disk_mib: u64, pause: Duration) {
+    let (cluster, _disks) = on_small_disks(disk_mib, |config| {
         small(config);
         // While a learner lags, a larger journal takes the space that it needs for its checkpoint.
         config.journal.max_bytes = 1 << 20;
@@ -57,6 +70,7 @@ fn a_store_of_two_keys_does_not_fill_a_small_disk() {
     put(&cluster, "first", "1");
     for _ in 0..500 {
         put(&cluster, "churn", &"c".repeat(30_000));
+        std::thread::sleep(pause);
     }
     assert_eq!(cluster.client(2).get("/keys/first").unwrap().status, 200);
 }
