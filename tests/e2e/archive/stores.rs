@@ -159,6 +159,20 @@ fn an_archiver_that_has_stored_nothing_fails_when_it_stops() {
 }
 
 #[test]
+fn an_archiver_whose_chain_has_ended_fails_when_it_stops() {
+    let (cluster, s3) = (start(), FakeS3::start());
+    let mut archiver = Running::archiver(with(&s3, &cluster, "archive run --interval-ms 100"));
+    let old = s3.keys()[0].rsplit_once('/').unwrap().0.to_owned();
+    s3.set_trouble(move |method, key| {
+        (method == "PUT" && !key.starts_with(&old)).then(|| error(400, "QuotaExceeded"))
+    });
+    s3.objects.lock().unwrap().clear();
+    ok(&cluster, "keys put a 1");
+    archiver.wait_until(|log| log.contains("a part is lost"));
+    archiver.stop_with_error("without a complete chain");
+}
+
+#[test]
 fn an_unencrypted_archive_in_a_public_directory_gets_a_warning() {
     let cluster = start();
     let run = || Running::archiver(paxosd(&cluster, "archive run archive --no-encryption"));

@@ -45,6 +45,8 @@ struct Host<'a> {
     /// What was logged last about increments, and about bases. It is not repeated.
     behind: Option<String>,
     baseless: Option<String>,
+    /// The recent chains that take no more increments.
+    ended: Vec<String>,
 }
 
 pub(super) fn run(args: &RunArgs, env: &Env) -> Result<(), Failure> {
@@ -70,6 +72,7 @@ pub(super) fn run(args: &RunArgs, env: &Env) -> Result<(), Failure> {
         events,
         behind: None,
         baseless: None,
+        ended: Vec::new(),
     };
     loop {
         host.begin_chain_if_due()?;
@@ -77,7 +80,8 @@ pub(super) fn run(args: &RunArgs, env: &Env) -> Result<(), Failure> {
             Ok(Event::Base(chain, stored)) => host.on_base(&chain, stored)?,
             Ok(Event::Stop) => {
                 host.round();
-                if host.archiver.chain().is_none() {
+                if host.archiver.chain().is_none_or(|chain| host.ended.iter().any(|it| it == chain))
+                {
                     return Err(Failure::new(Exit::Error, "it stopped without a complete chain")
                         .hint("the archive may lack recent writes; start the archiver again"));
                 }
@@ -206,6 +210,7 @@ impl Host<'_> {
         match stored {
             Ok(_) => {
                 self.baseless = None;
+                self.ended.retain(|it| it == chain);
                 complain(&format!("the chain {chain} is complete"));
             }
             Err(error) if self.is_fatal(&error) => return Err(self.archive.failure(&error)),
@@ -227,6 +232,7 @@ impl Host<'_> {
                 "warning: the chain {chain} ends: no learner has its next slots, or a part is lost"
             ));
         }
+        self.ended.extend(round.ended);
         if let Some(error) = round.error {
             self.cluster.try_another();
             warn(&mut self.behind, format!("the archive falls behind: {error}"));
