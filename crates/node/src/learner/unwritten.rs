@@ -56,7 +56,7 @@ impl Unwritten {
 
     /// The entries for one sync. Unless they have waited for space, that is nearly always all.
     fn next_part(&self, segment_bytes: u64) -> &[Entry] {
-        // A part of several segments would reserve twice its size, and so the space of a checkpoint.
+        // A part of several segments would reserve twice its size. A checkpoint needs that space.
         let most = usize::try_from(segment_bytes / 4).unwrap_or(usize::MAX).min(4 * TURN_BYTES);
         let mut bytes = 0;
         let mut parts = self.entries.split_inclusive(|entry| {
