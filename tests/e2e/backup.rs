@@ -139,7 +139,7 @@ fn a_backup_syncs_its_file_before_the_rename_and_the_directory_after_it() {
         found.unwrap_or_else(|| panic!("no {call} of {path} in {trace}"))
     };
     let order = [
-        position("sync(", ".part>"),
+        position("sync(", "/monday.backup.new-"),
         position("rename", "monday.backup\""),
         position("sync(", &format!("<{}>", dir.display())),
     ];

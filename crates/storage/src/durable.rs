@@ -10,6 +10,11 @@ use uuid::Uuid;
 
 use super::DiskError;
 
+/// A temporary name in a shared directory is `TARGET.new-RANDOM.part`. Without the mark, the random
+/// digits could be the date in the name of another backup.
+const MARK: &str = ".new-";
+const PART: &str = ".part";
+
 /// The new contents of a file, under a temporary name until they are complete. Dropping it deletes
 /// them, because a full disk needs the space.
 #[derive(Debug)]
@@ -36,8 +41,8 @@ impl Replacement {
         Self::create(target, temporary.into(), 0o666)
     }
 
-    /// Begins a file that only its owner can read, as `TARGET.RANDOM.part`. Deletes the other
-    /// files with such names, so an earlier writer that still runs will fail.
+    /// Begins a file that only its owner can read. An earlier writer of `target` that still runs
+    /// will fail.
     ///
     /// # Errors
     /// When it cannot be created, or would replace something like `/dev/null` or `/dev/stdout`.
@@ -46,10 +51,7 @@ impl Replacement {
         if is_descriptor || target.metadata().is_ok_and(|it| !it.is_file()) {
             return Err(io::Error::other("it exists, and is not a regular file"));
         }
-        remove_parts(target);
-        let mut path = target.as_os_str().to_owned();
-        path.push(format!(".{:08x}.part", Uuid::new_v4().as_fields().0));
-        Self::create(target, path.into(), 0o600)
+        Self::create(target, take_over(target), 0o600)
     }
 
     /// Where it is until it is complete.
@@ -168,23 +170,23 @@ pub(super) fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Removes the unfinished replacements of `target`, as far as its directory allows.
-fn remove_parts(target: &Path) {
+/// Removes the unfinished replacements of `target`, as far as its directory allows. Returns a
+/// temporary name that no other writer has.
+fn take_over(target: &Path) -> PathBuf {
     let name = target.file_name().unwrap_or_default().as_encoded_bytes();
+    let is_random = |it: &[u8]| it.len() == 8 && it.iter().all(u8::is_ascii_hexdigit);
     for entry in fs::read_dir(directory_of(target)).into_iter().flatten().flatten() {
         let found = entry.file_name();
         let end = found.as_encoded_bytes().strip_prefix(name);
-        let is_part = match end.and_then(|end| end.strip_suffix(b".part")) {
-            Some([b'.', random @ ..]) => {
-                random.len() == 8 && random.iter().all(u8::is_ascii_hexdigit)
-            }
-            // Earlier releases wrote `TARGET.part`.
-            middle => middle.is_some_and(<[u8]>::is_empty),
-        };
-        if is_part {
+        let Some(middle) = end.and_then(|end| end.strip_suffix(PART.as_bytes())) else { continue };
+        // Earlier releases wrote `TARGET.part`.
+        if middle.is_empty() || middle.strip_prefix(MARK.as_bytes()).is_some_and(is_random) {
             drop(fs::remove_file(entry.path()));
         }
     }
+    let mut path = target.as_os_str().to_owned();
+    path.push(format!("{MARK}{:08x}{PART}", Uuid::new_v4().as_fields().0));
+    path.into()
 }
 
 fn directory_of(file: &Path) -> &Path {
@@ -234,6 +236,15 @@ mod tests {
         later.file.write_all(b"new").unwrap();
         later.finish().unwrap();
         assert_eq!(fs::read(&target).unwrap(), b"new");
+    }
+
+    #[test]
+    fn the_unfinished_file_of_a_backup_with_a_date_stays() {
+        let dir = tempfile::tempdir().unwrap();
+        let of_older_release = dir.path().join("a.20270103.part");
+        fs::write(&of_older_release, "half").unwrap();
+        Replacement::private(&dir.path().join("a")).unwrap().finish().unwrap();
+        assert!(of_older_release.exists());
     }
 
     #[test]
