@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::io::ErrorKind::{InvalidInput, PermissionDenied, Unsupported};
 use std::io::{self, Write as _};
+use std::iter::successors;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
@@ -14,6 +15,9 @@ use super::DiskError;
 /// digits could be the date in the name of another backup.
 const MARK: &str = ".new-";
 const PART: &str = ".part";
+
+/// Linux follows no more links in a row.
+const LINKS_MAX: usize = 40;
 
 /// The new contents of a file, under a temporary name until they are complete. Dropping it deletes
 /// them, because a full disk needs the space.
@@ -47,7 +51,13 @@ impl Replacement {
     /// # Errors
     /// When it cannot be created, or would replace something like `/dev/null` or `/dev/stdout`.
     pub fn private(target: &Path) -> io::Result<Self> {
-        let is_descriptor = target.read_link().is_ok_and(|to| to.starts_with("/proc"));
+        let follow = |link: &PathBuf| Some(directory_of(link).join(link.read_link().ok()?));
+        let mut links = successors(Some(target.to_owned()), follow).take(LINKS_MAX);
+        let is_descriptor = links.any(|it| {
+            directory_of(&it)
+                .canonicalize()
+                .is_ok_and(|it| it.starts_with("/proc") && it.ends_with("fd"))
+        });
         if is_descriptor || target.metadata().is_ok_and(|it| !it.is_file()) {
             return Err(io::Error::other("it exists, and is not a regular file"));
         }
@@ -251,10 +261,11 @@ mod tests {
     fn only_a_regular_file_is_replaced() {
         let dir = tempfile::tempdir().unwrap();
         let redirected = tempfile::tempfile().unwrap();
-        let [socket, stdout] = ["socket", "stdout"].map(|name| dir.path().join(name));
+        let [socket, stdout, link] = ["socket", "stdout", "link"].map(|name| dir.path().join(name));
         UnixListener::bind(&socket).unwrap();
         symlink(format!("/proc/self/fd/{}", redirected.as_raw_fd()), &stdout).unwrap();
-        for target in [socket, stdout] {
+        symlink("stdout", &link).unwrap();
+        for target in [socket, stdout, link] {
             let error = Replacement::private(&target).unwrap_err();
             assert!(error.to_string().contains("not a regular file"), "{error}");
         }
