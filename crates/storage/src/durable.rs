@@ -127,24 +127,27 @@ impl Drop for TemporaryName {
 
 /// Durably replaces the file `name` in `dir` with `parts`.
 pub(super) fn replace(dir: &Path, name: &str, parts: &[&[u8]]) -> Result<(), DiskError> {
-    let beside = dir.join(format!("{name}.tmp"));
-    let bytes = parts.iter().map(|part| u64::try_from(part.len()).unwrap_or(u64::MAX)).sum();
-    let writing = |act| DiskError::writing(act, &beside, bytes);
-    let mut new = Replacement::begin(&dir.join(name), &beside).map_err(writing("create"))?;
-    parts.iter().try_for_each(|part| new.file.write_all(part)).map_err(writing("write"))?;
-    new.sync().map_err(writing("sync"))?.rename().map_err(writing("rename"))?;
-    sync_directory(dir)
+    replace_through(&dir.join(name), &dir.join(format!("{name}.tmp")), parts)
 }
 
-/// The same for a file outside the directories of the nodes.
+/// The same for a file outside the directories of the nodes. No lock keeps other writers away from
+/// there, so of two at a time the earlier one fails.
 ///
 /// # Errors
 /// When the disk fails, or is full.
 pub fn replace_file(path: &Path, bytes: &[u8]) -> Result<(), DiskError> {
     let path = std::path::absolute(path).map_err(DiskError::io("find", path))?;
-    let dir = path.parent().unwrap_or(&path);
-    make_directory(dir)?;
-    replace(dir, &path.file_name().unwrap_or_default().to_string_lossy(), &[bytes])
+    make_directory(directory_of(&path))?;
+    replace_through(&path, &take_over(&path), &[bytes])
+}
+
+fn replace_through(target: &Path, temporary: &Path, parts: &[&[u8]]) -> Result<(), DiskError> {
+    let bytes = parts.iter().map(|part| u64::try_from(part.len()).unwrap_or(u64::MAX)).sum();
+    let writing = |act| DiskError::writing(act, target, bytes);
+    let mut new = Replacement::begin(target, temporary).map_err(writing("create"))?;
+    parts.iter().try_for_each(|part| new.file.write_all(part)).map_err(writing("write"))?;
+    new.sync().map_err(writing("sync"))?.rename().map_err(writing("rename"))?;
+    sync_directory(directory_of(target))
 }
 
 /// Creates the directory `path` durably, with those above it, unless it exists.
@@ -255,6 +258,24 @@ mod tests {
         fs::write(&of_older_release, "half").unwrap();
         Replacement::private(&dir.path().join("a")).unwrap().finish().unwrap();
         assert!(of_older_release.exists());
+    }
+
+    #[test]
+    fn of_two_nodes_that_share_a_file_each_stores_only_its_own_bytes() {
+        let dir = tempfile::tempdir().unwrap();
+        let target = dir.path().join("shared");
+        let write = |byte: u8| {
+            for _ in 0..200 {
+                if replace_file(&target, &vec![byte; 1 << 20]).is_ok() {
+                    assert_eq!(target.metadata().unwrap().len(), 1 << 20);
+                }
+            }
+        };
+        std::thread::scope(|scope| {
+            scope.spawn(|| write(1));
+            write(2);
+        });
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
     }
 
     #[test]
