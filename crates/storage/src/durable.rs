@@ -150,6 +150,16 @@ fn replace_through(target: &Path, temporary: &Path, parts: &[&[u8]]) -> Result<(
     sync_directory(directory_of(target))
 }
 
+/// Replaces a file in a directory of the user's, so that only its owner can read it.
+///
+/// # Errors
+/// When the disk fails or is full, or `path` is not a regular file.
+pub fn replace_private(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let mut new = Replacement::private(path)?;
+    new.file.write_all(bytes)?;
+    new.finish()
+}
+
 /// Creates the directory `path` durably, with those above it, unless it exists.
 pub(super) fn make_directory(path: &Path) -> Result<(), DiskError> {
     let Some(parent) = path.parent().filter(|_| !path.exists()) else { return Ok(()) };
@@ -202,7 +212,9 @@ fn take_over(target: &Path) -> PathBuf {
     path.into()
 }
 
-fn directory_of(file: &Path) -> &Path {
+/// The directory that contains `file`. That of a bare name is `.`.
+#[must_use]
+pub fn directory_of(file: &Path) -> &Path {
     file.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."))
 }
 

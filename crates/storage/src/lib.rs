@@ -33,7 +33,7 @@ pub use aside::{has_state_aside, outvoted_folders, snapshot_aside};
 pub use checkpoint::read_checkpoint;
 pub use directory::Directory;
 #[doc(hidden)]
-pub use durable::{Replacement, TemporaryName, replace_file};
+pub use durable::{Replacement, TemporaryName, directory_of, replace_file, replace_private};
 pub use error::DiskError;
 #[doc(hidden)]
 pub use error::is_full;

@@ -28,7 +28,7 @@ use paxosd_core::backup::archive::{
     ArchiveError, Catalog, Extract, Head, LaterChanges, Span, Target,
 };
 use paxosd_core::types::{Epoch, Slot};
-use paxosd_storage::Replacement;
+use paxosd_storage::{Replacement, directory_of};
 
 use self::args::{AccessArgs, Order};
 pub use self::args::{ArchiveArgs, MomentArgs};
@@ -58,7 +58,7 @@ pub(super) fn archive(args: &ArchiveArgs, env: &Env) -> Result<(), Failure> {
             if file.metadata().is_ok_and(|it| it.len() > 0) && !has_backup(file) {
                 return Err(failed(io::Error::other("it exists, and is not a backup")));
             }
-            let beside = file.parent().filter(|it| *it != Path::new("")).unwrap_or(Path::new("."));
+            let beside = directory_of(file);
             beside.metadata().map_err(failed)?;
             let extract = extract(archive, moment, beside, env)?;
             let mut new = Replacement::private(file).map_err(failed)?;

@@ -11,7 +11,6 @@ mod new_ca;
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::io::Write as _;
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -20,7 +19,7 @@ use paxosd_http::access::is_name;
 use paxosd_http::tls::pem::{Content, alternative_names};
 use paxosd_http::tls::{Expiry, Position};
 use paxosd_node::access::NamedFile;
-use paxosd_storage::Replacement;
+use paxosd_storage::replace_private;
 use rcgen::{CertificateParams, ExtendedKeyUsagePurpose};
 
 use self::authority::{authority, failed, has_authority, issue};
@@ -335,12 +334,8 @@ fn make(
 /// text or the new one.
 pub(super) fn write(dir: &Path, name: &str, text: &str) -> Result<(), Failure> {
     let file = dir.join(name);
-    let write = || {
-        let mut new = Replacement::private(&file)?;
-        new.file.write_all(text.as_bytes())?;
-        new.finish()
-    };
-    write().map_err(|error| Failure::io(format_args!("write {}", file.display()), &error))
+    replace_private(&file, text.as_bytes())
+        .map_err(|error| Failure::io(format_args!("write {}", file.display()), &error))
 }
 
 #[cfg(test)]

@@ -1,13 +1,13 @@
 //! The files that `paxosd etcd` keeps in the data directory, beside the directories of the nodes.
 
 use std::fs::{self, DirBuilder, File, TryLockError};
-use std::io::{self, ErrorKind, Write as _};
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf, absolute};
 
 use paxosd_config::{Config, Env, MachineConfig, variable};
 use paxosd_node::access::guessable_key_file;
-use paxosd_storage::{Replacement, roster};
+use paxosd_storage::{replace_private, roster};
 use serde_yaml::Value;
 
 use super::restored::Restored;
@@ -225,7 +225,5 @@ pub(super) fn write(path: &Path, text: &str) -> io::Result<()> {
     if fs::read(path).is_ok_and(|old| old == text.as_bytes()) {
         return Ok(());
     }
-    let mut new = Replacement::private(path)?;
-    new.file.write_all(text.as_bytes())?;
-    new.finish()
+    replace_private(path, text.as_bytes())
 }

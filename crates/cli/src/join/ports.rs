@@ -1,7 +1,6 @@
 //! Serves the ports of a machine that waits to join: it answers probes, and the member that calls
 //! back. Without an answer to its liveness probe, Kubernetes would kill it while it waits.
 
-use std::io::Write as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +16,7 @@ use paxosd_http::{
 };
 use paxosd_node::access::Access;
 use paxosd_node::machines::joins::{CALL_TIMEOUT, CHECK_PATH, KeyDelivery, proof};
-use paxosd_storage::Replacement;
+use paxosd_storage::replace_private;
 use serde_json::json;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -163,11 +162,7 @@ impl Callback {
             return Err(Problem::forbidden("This machine has not asked you"));
         }
         let Some(file) = &self.key_file else { return Ok(()) };
-        let written = Replacement::private(file).and_then(|mut new| {
-            new.file.write_all(keys.as_bytes())?;
-            new.finish()
-        });
-        written.map_err(|error| {
+        replace_private(file, keys.as_bytes()).map_err(|error| {
             Problem::unavailable("The key cannot be stored", PAUSE).detail(error.to_string())
         })
     }
