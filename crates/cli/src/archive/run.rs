@@ -45,8 +45,6 @@ struct Host<'a> {
     /// What was logged last about increments, and about bases. It is not repeated.
     behind: Option<String>,
     baseless: Option<String>,
-    /// The recent chains that take no more increments.
-    ended: Vec<String>,
 }
 
 pub(super) fn run(args: &RunArgs, env: &Env) -> Result<(), Failure> {
@@ -72,7 +70,6 @@ pub(super) fn run(args: &RunArgs, env: &Env) -> Result<(), Failure> {
         events,
         behind: None,
         baseless: None,
-        ended: Vec::new(),
     };
     loop {
         host.begin_chain_if_due()?;
@@ -80,8 +77,7 @@ pub(super) fn run(args: &RunArgs, env: &Env) -> Result<(), Failure> {
             Ok(Event::Base(chain, stored)) => host.on_base(&chain, stored)?,
             Ok(Event::Stop) => {
                 host.round();
-                if host.archiver.chain().is_none_or(|chain| host.ended.iter().any(|it| it == chain))
-                {
+                if !host.archiver.has_live_chain() {
                     return Err(Failure::new(Exit::Error, "it stopped without a complete chain")
                         .hint("the archive may lack recent writes; start the archiver again"));
                 }
@@ -210,7 +206,6 @@ impl Host<'_> {
         match stored {
             Ok(_) => {
                 self.baseless = None;
-                self.ended.retain(|it| it == chain);
                 complain(&format!("the chain {chain} is complete"));
             }
             Err(error) if self.is_fatal(&error) => return Err(self.archive.failure(&error)),
@@ -232,11 +227,10 @@ impl Host<'_> {
                 "warning: the chain {chain} ends: no learner has its next slots, or a part is lost"
             ));
         }
-        self.ended.extend(round.ended);
         if let Some(error) = round.error {
             self.cluster.try_another();
             warn(&mut self.behind, format!("the archive falls behind: {error}"));
-        } else if self.behind.take().is_some() && self.archiver.chain().is_some() {
+        } else if self.behind.take().is_some() && self.archiver.has_live_chain() {
             complain("increments are stored again");
         }
         round.next_at

@@ -641,6 +641,8 @@ bugs! {
     HoldElectionAgain,
     /// A node looks for a detour while heartbeats only wait behind long messages.
     DetourOnFullLink,
+    /// An archiver believes that a chain goes on after it has ended.
+    ForgetChainEnd,
 }
 
 /// Whether `bug` is planted. In this build, no bug ever is.

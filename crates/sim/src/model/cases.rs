@@ -323,4 +323,8 @@ pub const CASES: &[Case] = &[
         play: directed::a_candidate_without_promises_lets_others_go_first,
     },
     Case { bug: Bug::DetourOnFullLink, play: slow::a_full_link_is_no_cut_one },
+    Case {
+        bug: Bug::ForgetChainEnd,
+        play: archive::stores::a_chain_that_has_lost_a_part_is_not_live,
+    },
 ];

@@ -101,6 +101,13 @@ impl Archiver {
         self.complete.as_ref().map(|writer| &*writer.chain)
     }
 
+    /// Whether it has a complete chain that still takes increments.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_live_chain(&self) -> bool {
+        self.complete.as_ref().is_some_and(|it| it.tip.is_some() || planted(Bug::ForgetChainEnd))
+    }
+
     /// Whether the host must ask for a base now, and [`begin`](Self::begin) with it.
     pub fn wants_base(&mut self, now: Instant) -> bool {
         let wants = self.next.is_none()

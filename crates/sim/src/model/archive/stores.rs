@@ -48,6 +48,24 @@ pub(in crate::model) fn what_is_reported_can_be_restored() {
     }
 }
 
+/// The bucket may also fail in the round in which the archiver finds the loss.
+pub(in crate::model) fn a_chain_that_has_lost_a_part_is_not_live() {
+    for seed in 0..40 {
+        let (mut world, mut host) = (World::new(seed), Host::new());
+        world.round(&mut host);
+        assert!(!host.0.has_live_chain(), "a chain is live without its base");
+        world.pass_seconds(&mut host, 5);
+        assert!(host.0.has_live_chain(), "an intact chain is not live");
+        world.replace(0, 1, None);
+        for faults in [100, 0, 0] {
+            world.set_faults(faults);
+            world.cluster.now_ms += 31_000;
+            world.round(&mut host);
+        }
+        assert!(!host.0.has_live_chain(), "a chain that has ended is live");
+    }
+}
+
 pub(in crate::model) fn throttling_is_no_damage() {
     let (mut world, mut outages) = (World::new(1), 0);
     world.write_chain(6);
