@@ -643,6 +643,8 @@ bugs! {
     DetourOnFullLink,
     /// An archiver believes that a chain goes on after it has ended.
     ForgetChainEnd,
+    /// A learner writes nothing until its disk has space for its whole backlog.
+    WriteBacklogAtOnce,
 }
 
 /// Whether `bug` is planted. In this build, no bug ever is.

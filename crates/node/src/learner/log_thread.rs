@@ -298,7 +298,7 @@ impl LogThread {
         if self.chores.is_idle() || !self.space.is_full() {
             let (started, waiting) = (Instant::now(), self.unwritten.entries.len());
             let marks;
-            (log, marks) = self.unwritten.write(log, self.shared.config().journal.segment_bytes)?;
+            (log, marks) = self.unwritten.write(log)?;
             if let written @ 1.. = waiting - self.unwritten.entries.len() {
                 self.shared.metrics.journal_turn(started.elapsed(), written);
                 self.progress.update(|kept| {

@@ -34,7 +34,7 @@ const STALL_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Bytes that are enough for one sync. The entries of one turn of the learner stay together. Data
 /// that is written together has one checksum, so a reader of a part must read all of it.
-pub(super) const TURN_BYTES: usize = 512 << 10;
+const TURN_BYTES: usize = 512 << 10;
 
 /// Memory that an entry takes besides its batch and its deliveries.
 const ENTRY_BYTES: usize = size_of::<Entry>();

@@ -1,13 +1,11 @@
 //! What a learner has delivered and its log does not have yet. On a full disk, it waits here.
 
-use std::slice;
-
 use paxosd_core::paxos::journal::JournalError;
 use paxosd_core::paxos::log_file::{Entry, LogFile, Mark};
 use paxosd_core::types::Epoch;
 use paxosd_storage::Segments;
 
-use super::log_writer::{TURN_BYTES, bytes_of};
+use super::log_writer::bytes_of;
 
 /// When so many bytes wait, the learner takes no more slots.
 const BYTES_MAX: usize = 16 << 20;
@@ -39,31 +37,12 @@ impl Unwritten {
     pub(super) fn write(
         &mut self,
         log: LogFile<Segments>,
-        segment_bytes: u64,
     ) -> Result<(LogFile<Segments>, Vec<Mark>), JournalError> {
-        let (mut log, mut marks) = (self.write_epoch(log)?, Vec::new());
-        while self.epoch.is_none()
-            && !self.entries.is_empty()
-            && log.has_space_for(self.next_part(segment_bytes))
-        {
-            let (part, more) = (self.next_part(segment_bytes), &mut Vec::new());
-            (log, *more) = log.append(part)?;
-            marks.append(more);
-            self.entries.drain(..part.len());
+        let log = self.write_epoch(log)?;
+        if self.epoch.is_some() {
+            return Ok((log, Vec::new()));
         }
-        Ok((log, marks))
-    }
-
-    /// The entries for one sync. Unless they have waited for space, that is nearly always all.
-    fn next_part(&self, segment_bytes: u64) -> &[Entry] {
-        // A part of several segments would reserve twice its size. A checkpoint needs that space.
-        let most = usize::try_from(segment_bytes / 4).unwrap_or(usize::MAX).min(4 * TURN_BYTES);
-        let mut bytes = 0;
-        let mut parts = self.entries.split_inclusive(|entry| {
-            bytes += bytes_of(slice::from_ref(entry));
-            bytes >= most
-        });
-        parts.next().unwrap_or_default()
+        log.append_what_fits(&mut self.entries)
     }
 }
 
@@ -87,7 +66,7 @@ mod tests {
         let segments = directory.segments(SEGMENT_BYTES).unwrap();
         let (log, _) = LogFile::open(directory.storage_id(), segments, None).unwrap();
 
-        let (log, _) = backlog(node, 2000).write(log, SEGMENT_BYTES).unwrap();
+        let (log, _) = backlog(node, 2000).write(log).unwrap();
 
         assert_eq!(log.slot(), Slot::new(2000));
         drop(log);

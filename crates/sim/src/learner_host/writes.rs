@@ -50,26 +50,23 @@ impl LearnerHost {
         mut store: LogFile<SimStorage>,
         now: Instant,
     ) -> Result<(LogFile<SimStorage>, Vec<Mark>), JournalError> {
-        let mut marks = Vec::new();
         if let Some(epoch) = self.backlog.epoch.take_if(|epoch| store.has_space_for_epoch(epoch)) {
             store = store.keep_epoch(epoch)?;
             if self.backlog.restored.is_some() {
                 // The snapshot gets a write of its own, and everything else comes after it.
-                return Ok((store, marks));
+                return Ok((store, Vec::new()));
             }
         }
         if self.backlog.epoch.is_some()
             || self.backlog.restored.is_some() && self.disk.borrow().is_full
         {
-            return Ok((store, marks));
+            return Ok((store, Vec::new()));
         }
         if let Some(snapshot) = self.backlog.restored.take() {
             store = store.restore(&mut self.files(), &snapshot, now_ms(now))?;
         }
-        if store.has_space_for(&self.backlog.entries) {
-            (store, marks) = store.append(&std::mem::take(&mut self.backlog.entries))?;
-        }
-        store = store.settle()?;
+        let (appended, marks) = store.append_what_fits(&mut self.backlog.entries)?;
+        store = appended.settle()?;
         store.hold(self.learner.held_slot(now));
         self.do_chores(&mut store, now);
         Ok((store, marks))

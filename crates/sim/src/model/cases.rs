@@ -3,8 +3,8 @@
 use paxosd_core::types::Bug;
 
 use super::{
-    addresses, archive, compactions, directed, files, journals, lags, renewals, repairs, restores,
-    rollbacks, stalls, terms, upgrades, users,
+    addresses, archive, backlogs, compactions, directed, files, journals, lags, renewals, repairs,
+    restores, rollbacks, stalls, terms, upgrades, users,
 };
 use crate::kv::progress_does_not_fall_at_a_failover;
 use crate::{bulk, distance, fleet, slow};
@@ -327,4 +327,5 @@ pub const CASES: &[Case] = &[
         bug: Bug::ForgetChainEnd,
         play: archive::stores::a_chain_that_has_lost_a_part_is_not_live,
     },
+    Case { bug: Bug::WriteBacklogAtOnce, play: backlogs::a_full_disk_takes_the_start_of_a_backlog },
 ];

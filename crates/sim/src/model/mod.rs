@@ -16,6 +16,7 @@
 mod acceptor;
 mod addresses;
 mod archive;
+mod backlogs;
 mod cases;
 mod catalogue;
 mod cluster;

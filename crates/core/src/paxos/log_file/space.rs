@@ -1,13 +1,21 @@
 //! Lets a learner's use of its disk follow the size of its data, and says when space is short.
 
-use super::{Cut, Entry, LogFile};
+use super::{Cut, Entry, LogFile, Mark};
 use crate::paxos::codec::record::Record;
-use crate::paxos::journal::Storage;
+use crate::paxos::journal::{JournalError, Storage};
 use crate::paxos::message::Space;
-use crate::types::Epoch;
+use crate::types::{Bug, Epoch, planted};
 
 /// Bytes that an entry takes besides its batch and its skipped commands, at most.
 const ENTRY_BYTES: usize = 128;
+
+/// Bytes that are enough for one part of a backlog. A part has one checksum, so a reader of one
+/// entry must read all of it.
+const PART_BYTES: u64 = 2 << 20;
+
+/// A small segment has room for so many parts. A part of several segments would reserve twice its
+/// size, and take the space of a checkpoint.
+const PARTS_PER_SEGMENT: u64 = 4;
 
 /// Segments in the reserve, for the writes that are on their way.
 const RESERVED_SEGMENTS: u64 = 2;
@@ -73,13 +81,42 @@ impl<S: Storage> LogFile<S> {
         u64::try_from(count).is_ok_and(|count| self.can_copy(count * self.journal.segment_bytes()))
     }
 
+    /// Appends as much of `backlog` as the disk has space for, and removes that from it. Each part
+    /// takes one sync. Unless the entries have waited, they are nearly always one part.
+    ///
+    /// # Errors
+    /// When the disk fails. The log is consumed.
+    #[doc(hidden)]
+    pub fn append_what_fits(
+        mut self,
+        backlog: &mut Vec<Entry>,
+    ) -> Result<(Self, Vec<Mark>), JournalError> {
+        let enough = PART_BYTES.min(self.journal.segment_bytes() / PARTS_PER_SEGMENT);
+        let (mut marks, mut written, mut bytes) = (Vec::new(), 0, 0);
+        let ends_part = |entry: &Entry| {
+            bytes += bytes_of(entry);
+            let is_enough = bytes >= enough && !planted(Bug::WriteBacklogAtOnce);
+            if is_enough {
+                bytes = 0;
+            }
+            is_enough
+        };
+        for part in backlog.split_inclusive(ends_part) {
+            if !self.has_space_for(part) {
+                break;
+            }
+            let more;
+            (self, more) = self.append(part)?;
+            marks.extend(more);
+            written += part.len();
+        }
+        backlog.drain(..written);
+        Ok((self, marks))
+    }
+
     /// Whether the disk has space for `entries`. If not, the host keeps them and tries again later.
     pub fn has_space_for(&mut self, entries: &[Entry]) -> bool {
-        let bytes = |Entry { delivered, .. }: &Entry| {
-            ENTRY_BYTES + delivered.batch.len() + size_of_val(&delivered.skipped[..])
-        };
-        let bytes: usize = entries.iter().map(bytes).sum();
-        self.journal.has_space_for_commands(u64::try_from(bytes).unwrap_or(u64::MAX))
+        self.journal.has_space_for_commands(entries.iter().map(bytes_of).sum())
     }
 
     /// The same for [`LogFile::keep_epoch`].
@@ -118,4 +155,9 @@ impl<S: Storage> LogFile<S> {
             && here.slot > self.cuts.last().slot
             && self.cuts.segments_since_last(here) >= (least / self.journal.segment_bytes()).max(1)
     }
+}
+
+fn bytes_of(Entry { delivered, .. }: &Entry) -> u64 {
+    let bytes = ENTRY_BYTES + delivered.batch.len() + size_of_val(&delivered.skipped[..]);
+    u64::try_from(bytes).unwrap_or(u64::MAX)
 }
