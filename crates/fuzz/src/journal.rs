@@ -52,7 +52,7 @@ pub fn run(bytes: &[u8]) {
 
 /// A batch that was written, the summary of its segment left out.
 #[derive(Debug, Clone)]
-struct Written {
+struct WrittenBatch {
     position: Position,
     records: Vec<Record>,
 }
@@ -62,7 +62,7 @@ struct Lab {
     disk: Rc<RefCell<Disk>>,
     journal: Option<Journal<SimStorage>>,
     /// The durable batches, oldest first.
-    written: Vec<Written>,
+    written: Vec<WrittenBatch>,
     round: u64,
     slot: u64,
 }
@@ -106,7 +106,7 @@ impl Lab {
             match self.written.last_mut() {
                 Some(last) if last.position == position => last.records.push(record.clone()),
                 Some(_) | None => {
-                    self.written.push(Written { position, records: vec![record.clone()] });
+                    self.written.push(WrittenBatch { position, records: vec![record.clone()] });
                 }
             }
         }
@@ -192,7 +192,7 @@ impl Lab {
 }
 
 /// One harm to the disk; whether it is a small one, after which at most one batch may be missing.
-fn harm(disk: &Rc<RefCell<Disk>>, written: &[Written], input: &mut Input<'_>) -> bool {
+fn harm(disk: &Rc<RefCell<Disk>>, written: &[WrittenBatch], input: &mut Input<'_>) -> bool {
     let generations = generations(written);
     let Some(generation) = generations.get(input.below(generations.len())) else { return true };
     let mut disk = disk.borrow_mut();
@@ -233,13 +233,13 @@ fn harm(disk: &Rc<RefCell<Disk>>, written: &[Written], input: &mut Input<'_>) ->
 }
 
 /// The bytes of the segments that hold batches.
-fn segments_of(disk: &Rc<RefCell<Disk>>, written: &[Written]) -> Vec<(Generation, Vec<u8>)> {
+fn segments_of(disk: &Rc<RefCell<Disk>>, written: &[WrittenBatch]) -> Vec<(Generation, Vec<u8>)> {
     let mut disk = disk.borrow_mut();
     let bytes = |generation| disk.bytes_of(generation).map(|bytes| (generation, bytes.clone()));
     generations(written).into_iter().filter_map(bytes).collect()
 }
 
-fn generations(written: &[Written]) -> Vec<Generation> {
+fn generations(written: &[WrittenBatch]) -> Vec<Generation> {
     let mut generations: Vec<_> = written.iter().map(|batch| batch.position.generation).collect();
     generations.dedup();
     generations
@@ -248,7 +248,7 @@ fn generations(written: &[Written]) -> Vec<Generation> {
 /// Opens the harmed disk, and compares with what was on it.
 fn judge(
     disk: &Rc<RefCell<Disk>>,
-    written: &[Written],
+    written: &[WrittenBatch],
     before: &[(Generation, Vec<u8>)],
     is_small: bool,
 ) {
@@ -280,7 +280,7 @@ fn judge(
 }
 
 /// What was opened takes a further batch, and holds it.
-fn go_on(disk: &Rc<RefCell<Disk>>, journal: Journal<SimStorage>, found: &[Written]) {
+fn go_on(disk: &Rc<RefCell<Disk>>, journal: Journal<SimStorage>, found: &[WrittenBatch]) {
     let records = [Record::Promise { ballot: ballot(1 << 40) }];
     let summary = Summary::Acceptor {
         storage: StorageId(Uuid::from_u128(5)),
@@ -300,12 +300,12 @@ fn go_on(disk: &Rc<RefCell<Disk>>, journal: Journal<SimStorage>, found: &[Writte
 }
 
 /// The bytes of the header of a batch's frame on a disk.
-fn header<'a>(segments: &'a [(Generation, Vec<u8>)], batch: &Written) -> Option<&'a [u8]> {
+fn header<'a>(segments: &'a [(Generation, Vec<u8>)], batch: &WrittenBatch) -> Option<&'a [u8]> {
     frame(segments, batch)?.get(..HEADER)
 }
 
 /// The bytes of a batch's frame on a disk.
-fn frame<'a>(segments: &'a [(Generation, Vec<u8>)], batch: &Written) -> Option<&'a [u8]> {
+fn frame<'a>(segments: &'a [(Generation, Vec<u8>)], batch: &WrittenBatch) -> Option<&'a [u8]> {
     let Position { generation, offset } = batch.position;
     let (_, segment) = segments.iter().find(|(found, _)| *found == generation)?;
     let frame = segment.get(usize::try_from(offset).ok()?..)?;
@@ -313,20 +313,22 @@ fn frame<'a>(segments: &'a [(Generation, Vec<u8>)], batch: &Written) -> Option<&
     frame.get(..HEADER + usize::try_from(length).ok()?)
 }
 
-fn is_prefix(found: &[Written], written: &[Written]) -> bool {
-    let is_same = |(one, other): (&Written, &Written)| {
+fn is_prefix(found: &[WrittenBatch], written: &[WrittenBatch]) -> bool {
+    let is_same = |(one, other): (&WrittenBatch, &WrittenBatch)| {
         one.position == other.position && one.records == other.records
     };
     found.len() <= written.len() && found.iter().zip(written).all(is_same)
 }
 
 /// The journal on `disk`, and its batches without the summaries.
-fn open(disk: &Rc<RefCell<Disk>>) -> Result<(Journal<SimStorage>, Vec<Written>), JournalError> {
-    let mut found: Vec<Written> = Vec::new();
+fn open(
+    disk: &Rc<RefCell<Disk>>,
+) -> Result<(Journal<SimStorage>, Vec<WrittenBatch>), JournalError> {
+    let mut found: Vec<WrittenBatch> = Vec::new();
     let storage = SimStorage(Rc::clone(disk));
     let (journal, _) = Journal::open(storage, None, |position, record| {
         if found.last().is_none_or(|last| last.position != position) {
-            found.push(Written { position, records: Vec::new() });
+            found.push(WrittenBatch { position, records: Vec::new() });
         }
         if let (Some(batch), false) = (found.last_mut(), matches!(record, Record::Summary(_))) {
             batch.records.push(record);

@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::feed::{Feed, Written};
+use super::feed::{EventText, Feed};
 use super::live::Snapshot;
 use super::sample::{Rule, Sampler};
 use super::{TIMEOUT, Target};
@@ -224,7 +224,7 @@ impl Merger {
     }
 
     /// Merges the answers of several nodes.
-    fn merge(&mut self, answers: &[NodeEvents]) -> Vec<Written> {
+    fn merge(&mut self, answers: &[NodeEvents]) -> Vec<EventText> {
         let ways = |answer: &NodeEvents| {
             let events = answer.events.as_deref().unwrap_or_default().iter();
             events.filter_map(EventLine::way).collect::<Vec<_>>()
@@ -263,7 +263,7 @@ impl Merger {
     }
 
     /// The id of an event is its time in microseconds. So a reader can continue on another node.
-    fn write(&mut self, from: &Target, event: &EventLine) -> Written {
+    fn write(&mut self, from: &Target, event: &EventLine) -> EventText {
         self.last_id = unix_us(&event.at).unwrap_or(0).max(self.last_id + 1);
         let told = Told {
             node: &from.name,
@@ -282,7 +282,7 @@ impl Merger {
         };
         let data = serde_json::to_string(&told).unwrap_or_default();
         let text = format!("id: {}\ndata: {data}\n\n", self.last_id);
-        Written { id: self.last_id, slot: event.way(), text }
+        EventText { id: self.last_id, slot: event.way(), text }
     }
 }
 
@@ -324,7 +324,7 @@ mod tests {
         NodeEvents { from, events: Some(events.collect()) }
     }
 
-    fn shown(events: &[Written]) -> Vec<(u64, String)> {
+    fn shown(events: &[EventText]) -> Vec<(u64, String)> {
         let kind = |text: &str| {
             let data = text.lines().find_map(|line| line.strip_prefix("data: ")).unwrap();
             let told: serde_json::Value = serde_json::from_str(data).unwrap();

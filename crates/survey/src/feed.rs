@@ -12,7 +12,7 @@ const EVENTS_MAX: usize = 1000;
 
 /// An event as text.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Written {
+pub(super) struct EventText {
     /// Its id. Ids rise.
     pub(super) id: u64,
     /// The slot, if the event is one of its steps.
@@ -55,7 +55,7 @@ impl Feed {
         self.newest.subscribe()
     }
 
-    pub(super) fn push(&self, events: &[Written]) {
+    pub(super) fn push(&self, events: &[EventText]) {
         let Some(last) = events.last() else { return };
         let mut text = String::new();
         let index = events.iter().map(|event| {
@@ -111,8 +111,8 @@ impl Feed {
 mod tests {
     use super::*;
 
-    fn event(id: u64, slot: Option<u64>) -> Written {
-        Written { id, slot, text: format!("{id} ") }
+    fn event(id: u64, slot: Option<u64>) -> EventText {
+        EventText { id, slot, text: format!("{id} ") }
     }
 
     fn text(pieces: &[Bytes]) -> String {
@@ -134,7 +134,7 @@ mod tests {
     #[test]
     fn who_has_missed_events_gets_whole_slots_only() {
         let feed = Feed::new();
-        let event = |id, slot| Written { id, slot: Some(slot), text: format!("{slot} ") };
+        let event = |id, slot| EventText { id, slot: Some(slot), text: format!("{slot} ") };
         for slot in 1..=2000 {
             // A slot has two events, and the second comes with the next slot's first.
             feed.push(&[event(2 * slot, slot), event(2 * slot + 1, slot + 1)]);

@@ -37,7 +37,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::send::Written;
+use super::send::WriteResponse;
 use super::write::key_of;
 use super::{ListService, Write};
 use crate::request::{check_coding, millis};
@@ -84,7 +84,7 @@ struct Answered {
 struct LineBody<'a> {
     line: u64,
     #[serde(flatten)]
-    written: &'a Written,
+    written: &'a WriteResponse,
 }
 
 /// Why no more lines are taken.
@@ -326,7 +326,7 @@ impl Reader {
             let settled = service.line_settled(submitted, (pass, write), &ending).await;
             drop(memory);
             let text = match settled {
-                Ok(settled) => accepted(number, &Written::of(settled, "value sent", false)),
+                Ok(settled) => accepted(number, &WriteResponse::of(settled, "value sent", false)),
                 Err(error) => refused(number, error.into()),
             };
             Answered { text, _permit: Some(permit) }
@@ -442,7 +442,7 @@ impl Replies {
     }
 }
 
-fn accepted(line: u64, written: &Written) -> Vec<u8> {
+fn accepted(line: u64, written: &WriteResponse) -> Vec<u8> {
     let mut text = with_ok(true, &LineBody { line, written });
     text.push(b'\n');
     text

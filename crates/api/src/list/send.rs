@@ -22,7 +22,7 @@ use crate::response::HttpResult;
 /// The answer to a write that did not fail.
 #[derive(Serialize)]
 #[serde(untagged)]
-pub(crate) enum Written {
+pub(crate) enum WriteResponse {
     /// The write is under way, and its caller does not wait for it.
     Accepted(AcceptedBody),
     /// It is delivered.
@@ -64,7 +64,7 @@ struct ProposeBody<'a> {
     wait: Option<bool>,
 }
 
-impl Written {
+impl WriteResponse {
     /// `status` is the word for a delivered write. `is_list` adds the first and the last index.
     pub(super) fn of(settled: Settled, status: &'static str, is_list: bool) -> Self {
         match settled {
@@ -168,9 +168,9 @@ impl ListService {
                 break settled?;
             }
         };
-        Ok(match Written::of(settled, status, is_list) {
-            Written::Accepted(body) => json_answer(StatusCode::ACCEPTED, &body),
-            Written::Delivered(body) => json_answer(StatusCode::OK, &body),
+        Ok(match WriteResponse::of(settled, status, is_list) {
+            WriteResponse::Accepted(body) => json_answer(StatusCode::ACCEPTED, &body),
+            WriteResponse::Delivered(body) => json_answer(StatusCode::OK, &body),
         })
     }
 }

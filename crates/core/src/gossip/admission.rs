@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use super::table::{Entry, Table};
+use super::table::{Entry, NodeTable};
 use super::{Effect, Gossip, Member, State};
 use crate::types::{Bug, Epoch, NodeId, planted};
 
@@ -50,7 +50,7 @@ impl MemberIds {
     }
 
     /// Whether `node` is a member, or shares its machine with an unlisted one.
-    pub(super) fn admit(self, table: &Table, node: &Member) -> bool {
+    pub(super) fn admit(self, table: &NodeTable, node: &Member) -> bool {
         let is_beside = |it: &Entry| {
             !it.configured
                 && self.contains(it.member.id)

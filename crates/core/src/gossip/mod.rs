@@ -50,7 +50,7 @@ pub use table::{Fault, State};
 pub use view::{NodeBody, NodeStatus, NodesBody, View};
 
 use record::{Datum, Record, is_metadata};
-use table::Table;
+use table::NodeTable;
 
 /// The incarnation of a node that starts at the wall-clock time `unix_ms`. A later start gets a
 /// larger one, and `random` decides between two starts in one millisecond. If the clock was set
@@ -65,7 +65,7 @@ pub fn incarnation_at(unix_ms: u64, random: u8) -> u64 {
 #[derive(Debug)]
 pub struct Gossip {
     config: GossipConfig,
-    table: Table,
+    table: NodeTable,
     seeds: BTreeSet<Address>,
     /// The other nodes of this process.
     neighbours: BTreeSet<NodeId>,
@@ -99,7 +99,7 @@ impl Gossip {
         if !(1..=NUMBER_MAX).contains(&incarnation) {
             return Err(GossipError::Incarnation(incarnation));
         }
-        let mut table = Table::new(me, incarnation);
+        let mut table = NodeTable::new(me, incarnation);
         for member in seeds.iter().filter_map(Seed::member) {
             let id = member.id;
             let is_me = id == table.me().member.id;
@@ -156,7 +156,7 @@ impl Gossip {
         let chosen_gap = self.config.interval
             * if self.neighbours.is_empty() { 0 } else { speaker::QUIET_ROUNDS };
         let mut events = self.table.judge(now, &self.config, chosen_gap);
-        events.extend(self.table.forget(Table::is_displaced));
+        events.extend(self.table.forget(NodeTable::is_displaced));
         self.report(events, out);
         self.forget_outsiders(out);
         let timeout = self.config.exchange_timeout;

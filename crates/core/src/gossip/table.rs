@@ -139,14 +139,14 @@ fn millis(span: Duration) -> u64 {
 /// All known nodes. There are at most 99 ids, so the table and the tombstones cannot grow without
 /// limit.
 #[derive(Debug)]
-pub(super) struct Table {
+pub(super) struct NodeTable {
     me: NodeId,
     entries: BTreeMap<NodeId, Entry>,
     /// The last known version of forgotten nodes, so that old gossip does not bring them back.
     tombstones: BTreeMap<NodeId, (u64, u64)>,
 }
 
-impl Table {
+impl NodeTable {
     pub(super) fn new(me: Member, incarnation: u64) -> Self {
         let id = me.id;
         let mut own = Entry::new(me, true, Instant::default());

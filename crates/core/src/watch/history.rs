@@ -45,13 +45,13 @@ pub struct Mirror {
     /// It has every change from this revision through `revision`.
     first: Revision,
     revision: Revision,
-    revisions: VecDeque<Written>,
+    revisions: VecDeque<RevisionEvents>,
     bytes: usize,
     bytes_max: usize,
 }
 
 #[derive(Debug)]
-struct Written {
+struct RevisionEvents {
     revision: Revision,
     entries: Vec<Entry>,
     previous: Vec<Option<Entry>>,
@@ -73,7 +73,7 @@ impl Mirror {
                 self.bytes += events.iter().map(Event::bytes).sum::<usize>();
                 let both = events.iter().map(|it| (it.entry.clone(), it.previous.clone()));
                 let (entries, previous) = both.unzip();
-                self.revisions.push_back(Written { revision, entries, previous });
+                self.revisions.push_back(RevisionEvents { revision, entries, previous });
                 added.push(Changes { revision, events: events.to_vec() });
             }
         }
@@ -107,7 +107,7 @@ impl Mirror {
         }
     }
 
-    fn from(&self, revision: Revision) -> impl Iterator<Item = &Written> {
+    fn from(&self, revision: Revision) -> impl Iterator<Item = &RevisionEvents> {
         self.revisions.range(self.revisions.partition_point(|it| it.revision < revision)..)
     }
 }
@@ -135,7 +135,7 @@ impl History for Mirror {
     }
 }
 
-impl Written {
+impl RevisionEvents {
     fn bytes(&self) -> usize {
         self.entries.iter().chain(self.previous.iter().flatten()).map(Entry::bytes).sum()
     }

@@ -104,11 +104,11 @@ struct Shared {
     incarnation: Incarnation,
     listed: Listed,
     /// Wakes the links when a process comes into doubt, or a link is up.
-    table: watch::Sender<Table>,
+    table: watch::Sender<ProcessTable>,
 }
 
 #[derive(Debug, Default)]
-struct Table {
+struct ProcessTable {
     nodes: BTreeMap<NodeId, Processes>,
     /// When another node last called this process a twin.
     refused_at: Option<Instant>,
@@ -270,7 +270,7 @@ impl Twins {
     /// Completes when another node says that this process is a twin.
     pub(super) async fn until_twin_itself(&self) {
         let mut changes = self.0.table.subscribe();
-        drop(changes.wait_for(Table::is_twin_itself).await);
+        drop(changes.wait_for(ProcessTable::is_twin_itself).await);
     }
 
     /// Whether a caller with the id `node` waits for a decision.
@@ -331,7 +331,7 @@ impl Unwelcome {
     }
 }
 
-impl Table {
+impl ProcessTable {
     fn is_twin_itself(&self) -> bool {
         self.refused_at.is_some_and(|at| at.elapsed() < FORGET_AFTER)
     }

@@ -18,7 +18,7 @@ use tracing::{info, trace};
 
 pub use self::sampled::Sample;
 use self::ticks::TickSlots;
-use self::written::Written;
+use self::written::SlotWrites;
 use super::clock::{Clock, rfc3339};
 
 /// An event with its number and time.
@@ -37,7 +37,7 @@ pub struct Entry {
 #[derive(Debug, Clone)]
 enum What {
     /// Only a delivery tells what was written.
-    Protocol(Event, Option<Written>),
+    Protocol(Event, Option<SlotWrites>),
     Note {
         kind: &'static str,
         peer: Option<NodeId>,
@@ -103,13 +103,13 @@ impl Entry {
         }
     }
 
-    fn text(&self, event: &Event, written: Option<&Written>) -> String {
+    fn text(&self, event: &Event, written: Option<&SlotWrites>) -> String {
         let described = event.describe(&self.names);
         match (written, event.slot()) {
-            (Some(Written { values: 0, keys: Some(keys) }), Some(slot)) => {
+            (Some(SlotWrites { values: 0, keys: Some(keys) }), Some(slot)) => {
                 format!("delivers slot {slot}: {keys}")
             }
-            (Some(Written { keys: Some(keys), .. }), _) => format!("{described}, and {keys}"),
+            (Some(SlotWrites { keys: Some(keys), .. }), _) => format!("{described}, and {keys}"),
             _ => described.to_string(),
         }
     }
@@ -213,7 +213,7 @@ impl Ring {
         self.event(Event::Learned { ballot, slot });
         let event = Event::Delivered { slot, ballot, index };
         trace!(kind = event.kind(), "{event}");
-        self.push(What::Protocol(event, Some(Written::by(delivered))));
+        self.push(What::Protocol(event, Some(SlotWrites::by(delivered))));
     }
 
     /// Must see a proposal before its events. If it has only ticks, they are left out.

@@ -10,7 +10,7 @@ const KEY_BYTES_MAX: usize = 48;
 
 /// The values and the keys of a slot.
 #[derive(Debug, Clone)]
-pub(super) struct Written {
+pub(super) struct SlotWrites {
     /// How many values it has added to the list.
     pub(super) values: u64,
     pub(super) keys: Option<Box<ChangedKeys>>,
@@ -27,7 +27,7 @@ pub(super) struct ChangedKeys {
     is_deletion: bool,
 }
 
-impl Written {
+impl SlotWrites {
     pub(super) fn by(delivered: &Delivered) -> Self {
         let values = delivered.last_index.next().beyond(delivered.first_index);
         let keys = || {

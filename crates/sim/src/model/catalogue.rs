@@ -45,13 +45,13 @@ pub(super) struct Local(u32);
 
 /// How a local state was first come by.
 #[derive(Debug, Clone, Copy)]
-enum Origin<E> {
+enum Derivation<E> {
     Birth(usize),
     Step(Local, E),
 }
 
 struct Known<K: Kind> {
-    origin: Origin<K::Event>,
+    origin: Derivation<K::Event>,
     view: K::View,
     /// What it is once the acceptors have changed places, in each of the orders.
     orbit: OnceLock<[Local; ORDERS.len()]>,
@@ -78,7 +78,7 @@ impl<K: Kind> Catalogue<K> {
     /// The first state of the role at `place`.
     pub(super) fn birth(&self, place: usize) -> Local {
         let machine = self.kind.birth(place);
-        self.find(&machine, Origin::Birth(place))
+        self.find(&machine, Derivation::Birth(place))
     }
 
     /// What `event` makes of `from`, and what the role answers.
@@ -88,7 +88,7 @@ impl<K: Kind> Catalogue<K> {
         }
         let mut machine = self.relive(from);
         let answer = self.kind.step(&mut machine, event);
-        let to = self.find(&machine, Origin::Step(from, event));
+        let to = self.find(&machine, Derivation::Step(from, event));
         self.write().steps.insert((from, event), (to, answer));
         (to, answer)
     }
@@ -110,8 +110,10 @@ impl<K: Kind> Catalogue<K> {
             return orbit;
         }
         let orbit = match origin {
-            Origin::Birth(place) => ORDERS.map(|order| self.birth(self.kind.moved(place, order))),
-            Origin::Step(from, event) => {
+            Derivation::Birth(place) => {
+                ORDERS.map(|order| self.birth(self.kind.moved(place, order)))
+            }
+            Derivation::Step(from, event) => {
                 let mut befores = self.orbit(from).into_iter();
                 ORDERS.map(|order| {
                     let before = befores.next().expect("an orbit has a state for each order");
@@ -134,8 +136,8 @@ impl<K: Kind> Catalogue<K> {
         let mut at = local;
         let place = loop {
             match self.read().known(at).origin {
-                Origin::Birth(place) => break place,
-                Origin::Step(from, event) => {
+                Derivation::Birth(place) => break place,
+                Derivation::Step(from, event) => {
                     events.push(event);
                     at = from;
                 }
@@ -148,7 +150,7 @@ impl<K: Kind> Catalogue<K> {
         machine
     }
 
-    fn find(&self, machine: &K::Machine, origin: Origin<K::Event>) -> Local {
+    fn find(&self, machine: &K::Machine, origin: Derivation<K::Event>) -> Local {
         let (face, view) = self.kind.look(machine);
         let mut shelves = self.write();
         if let Some(&local) = shelves.by_face.get(&face) {

@@ -28,7 +28,7 @@ const SCANNED_BYTES_MAX: usize = 8 << 20;
 /// The bytes of a transfer with one state. Its work is slow, and can run on any thread.
 #[derive(Debug)]
 pub struct StateStream {
-    origin: Origin,
+    origin: StreamInput,
     layout: Option<Layout>,
     pass: Pass,
     /// The bytes of `pass` from the part that was asked for last. It may be asked for again.
@@ -39,7 +39,7 @@ pub struct StateStream {
 
 /// What a stream is made from.
 #[derive(Debug)]
-struct Origin {
+struct StreamInput {
     epoch: Epoch,
     state: Snapshot,
     start: LogStart,
@@ -78,7 +78,7 @@ impl StateStream {
         (start, values): (LogStart, Search),
         bytes_max: usize,
     ) -> Self {
-        let origin = Origin { epoch, state, start, values, bytes_max };
+        let origin = StreamInput { epoch, state, start, values, bytes_max };
         Self { pass: origin.pass(), origin, layout: None, window: VecDeque::new(), passed: 0 }
     }
 
@@ -146,7 +146,7 @@ impl StateStream {
     }
 }
 
-impl Origin {
+impl StreamInput {
     fn pass(&self) -> Pass {
         let Self { epoch, state, start, values, bytes_max } = self;
         let slots = start.cut.slot.next()..state.slot().next();
