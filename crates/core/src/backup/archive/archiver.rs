@@ -178,11 +178,11 @@ impl Archiver {
             let is_reported =
                 checked.is_some_and(|it| it.map_err(|error| round.error = Some(error)).is_ok());
             match writer.follow(now, is_reported, learners, (bucket, self.object_bytes)) {
-                Err(error) => round.error = Some(error),
-                Ok(()) if writer.tip.is_none() => {
+                _ if writer.tip.is_none() => {
                     round.ended.push(writer.chain.clone());
                     round.next_at = now;
                 }
+                Err(error) => round.error = Some(error),
                 Ok(()) => {
                     let period = next_period(since, writer.increments_size - size);
                     round.next_at = round.next_at.min(now + period);

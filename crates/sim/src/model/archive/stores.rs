@@ -57,11 +57,12 @@ pub(in crate::model) fn a_chain_that_has_lost_a_part_is_not_live() {
         world.pass_seconds(&mut host, 5);
         assert!(host.0.has_live_chain(), "an intact chain is not live");
         world.replace(0, 1, None);
-        for faults in [100, 0, 0] {
-            world.set_faults(faults);
+        let ends = [100, 0, 0].into_iter().filter(|faults| {
+            world.set_faults(*faults);
             world.cluster.now_ms += 31_000;
-            world.round(&mut host);
-        }
+            !world.round(&mut host)
+        });
+        assert!(ends.count() == 1, "the end of a chain is not reported once");
         assert!(!host.0.has_live_chain(), "a chain that has ended is live");
     }
 }
