@@ -119,7 +119,7 @@ impl TemporaryName {
 impl Drop for TemporaryName {
     fn drop(&mut self) {
         if !self.path.as_os_str().is_empty() {
-            // If it cannot be deleted, the next attempt replaces it.
+            // If it cannot be deleted, the next attempt tries again.
             drop(fs::remove_file(&self.path));
         }
     }
@@ -130,8 +130,7 @@ pub(super) fn replace(dir: &Path, name: &str, parts: &[&[u8]]) -> Result<(), Dis
     replace_through(&dir.join(name), &dir.join(format!("{name}.tmp")), parts)
 }
 
-/// The same for a file outside the directories of the nodes. No lock keeps other writers away from
-/// there, so of two at a time the earlier one fails.
+/// The same for a file that no lock protects. If two writers overlap, the earlier one may fail.
 ///
 /// # Errors
 /// When the disk fails, or is full.
@@ -212,7 +211,7 @@ fn take_over(target: &Path) -> PathBuf {
     path.into()
 }
 
-/// The directory that contains `file`. That of a bare name is `.`.
+/// The directory that contains `file`. For a bare name, it is `.`.
 #[must_use]
 pub fn directory_of(file: &Path) -> &Path {
     file.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."))
@@ -273,20 +272,16 @@ mod tests {
     }
 
     #[test]
-    fn of_two_nodes_that_share_a_file_each_stores_only_its_own_bytes() {
+    fn the_later_writer_of_a_shared_file_takes_it_over() {
         let dir = tempfile::tempdir().unwrap();
         let target = dir.path().join("shared");
-        let write = |byte: u8| {
-            for _ in 0..200 {
-                if replace_file(&target, &vec![byte; 1 << 20]).is_ok() {
-                    assert_eq!(target.metadata().unwrap().len(), 1 << 20);
-                }
-            }
-        };
-        std::thread::scope(|scope| {
-            scope.spawn(|| write(1));
-            write(2);
-        });
+        let mut earlier = Replacement::begin(&target, &take_over(&target)).unwrap();
+        earlier.file.write_all(b"half").unwrap();
+
+        replace_file(&target, b"later").unwrap();
+
+        earlier.finish().unwrap_err();
+        assert_eq!(fs::read(&target).unwrap(), b"later");
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
     }
 
