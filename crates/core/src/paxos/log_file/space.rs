@@ -13,7 +13,7 @@ const ENTRY_BYTES: usize = 128;
 /// entry must read all of it.
 const PART_BYTES: u64 = 2 << 20;
 
-/// A small segment has room for so many parts. A part of several segments would reserve twice its
+/// A segment holds about so many parts at least. A part of several segments would reserve twice its
 /// size, and take the space of a checkpoint.
 const PARTS_PER_SEGMENT: u64 = 4;
 
