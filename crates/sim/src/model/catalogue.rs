@@ -57,7 +57,7 @@ struct Known<K: Kind> {
     orbit: OnceLock<[Local; ORDERS.len()]>,
 }
 
-struct Shelves<K: Kind> {
+struct Found<K: Kind> {
     known: Vec<Known<K>>,
     by_face: HashMap<String, Local>,
     steps: HashMap<(Local, K::Event), (Local, K::Output)>,
@@ -66,13 +66,13 @@ struct Shelves<K: Kind> {
 /// All local states of a kind that were found, and the steps between them.
 pub(super) struct Catalogue<K: Kind> {
     kind: K,
-    shelves: RwLock<Shelves<K>>,
+    found: RwLock<Found<K>>,
 }
 
 impl<K: Kind> Catalogue<K> {
     pub(super) fn new(kind: K) -> Self {
-        let shelves = Shelves { known: Vec::new(), by_face: HashMap::new(), steps: HashMap::new() };
-        Self { kind, shelves: RwLock::new(shelves) }
+        let found = Found { known: Vec::new(), by_face: HashMap::new(), steps: HashMap::new() };
+        Self { kind, found: RwLock::new(found) }
     }
 
     /// The first state of the role at `place`.
@@ -102,8 +102,8 @@ impl<K: Kind> Catalogue<K> {
     /// the same history, told with other names.
     pub(super) fn orbit(&self, local: Local) -> [Local; ORDERS.len()] {
         let (origin, known) = {
-            let shelves = self.read();
-            let known = shelves.known(local);
+            let found = self.read();
+            let known = found.known(local);
             (known.origin, known.orbit.get().copied())
         };
         if let Some(orbit) = known {
@@ -126,8 +126,8 @@ impl<K: Kind> Catalogue<K> {
 
     /// How many local states were found, and how many steps were taken.
     pub(super) fn len(&self) -> (usize, usize) {
-        let shelves = self.read();
-        (shelves.known.len(), shelves.steps.len())
+        let found = self.read();
+        (found.known.len(), found.steps.len())
     }
 
     /// The role as it is in `local`: born, and led through the events of its history.
@@ -152,27 +152,27 @@ impl<K: Kind> Catalogue<K> {
 
     fn find(&self, machine: &K::Machine, origin: Derivation<K::Event>) -> Local {
         let (face, view) = self.kind.look(machine);
-        let mut shelves = self.write();
-        if let Some(&local) = shelves.by_face.get(&face) {
+        let mut found = self.write();
+        if let Some(&local) = found.by_face.get(&face) {
             return local;
         }
-        let local = u32::try_from(shelves.known.len()).map(Local);
+        let local = u32::try_from(found.known.len()).map(Local);
         let local = local.expect("memory ends long before the numbers do");
-        shelves.known.push(Known { origin, view, orbit: OnceLock::new() });
-        shelves.by_face.insert(face, local);
+        found.known.push(Known { origin, view, orbit: OnceLock::new() });
+        found.by_face.insert(face, local);
         local
     }
 
-    fn read(&self) -> RwLockReadGuard<'_, Shelves<K>> {
-        self.shelves.read().expect("no step of the core panics")
+    fn read(&self) -> RwLockReadGuard<'_, Found<K>> {
+        self.found.read().expect("no step of the core panics")
     }
 
-    fn write(&self) -> RwLockWriteGuard<'_, Shelves<K>> {
-        self.shelves.write().expect("no step of the core panics")
+    fn write(&self) -> RwLockWriteGuard<'_, Found<K>> {
+        self.found.write().expect("no step of the core panics")
     }
 }
 
-impl<K: Kind> Shelves<K> {
+impl<K: Kind> Found<K> {
     fn known(&self, local: Local) -> &Known<K> {
         let at = usize::try_from(local.0).expect("a number of 32 bits fits");
         self.known.get(at).expect("a local state has a number only once it is known")

@@ -165,11 +165,13 @@ impl Learner {
         let Some(dispute) = self.audit.judge(membership.epoch(), is_over) else { return };
         let Dispute { learner, index, is_new, is_outvoted } = dispute;
         if is_new {
-            self.mending.duties.push(Duty::Scrub);
+            self.repairs.ask_host(Duty::Scrub);
             out.push(Effect::Event(Event::Diverged { learner, index }));
             out.push(Effect::Diverged { learner, index });
         }
-        self.mending.duties.extend(is_outvoted.then_some(Duty::BeginAgain));
+        if is_outvoted {
+            self.repairs.ask_host(Duty::BeginAgain);
+        }
     }
 }
 

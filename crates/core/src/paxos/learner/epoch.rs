@@ -61,7 +61,7 @@ impl Learner {
             return;
         }
         let epoch = epoch.or_else(|| self.joining.restored().cloned());
-        if epoch.is_none() && self.mending.condition.has_aside {
+        if epoch.is_none() && self.repairs.condition().has_aside {
             // It had data. Without its answer, no empty cluster is formed.
             return;
         }
@@ -101,6 +101,6 @@ impl Learner {
     /// Whether this learner must not pass on its restored backup yet. With a copy, the others could
     /// change the members. After a crash, it could not tell that their cluster began with it.
     pub(super) fn withholds_backup(&self) -> bool {
-        self.mending.condition.awaits_epoch && !planted(Bug::ShareBackupEarly)
+        self.repairs.condition().awaits_epoch && !planted(Bug::ShareBackupEarly)
     }
 }

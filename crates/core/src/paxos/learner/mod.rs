@@ -58,7 +58,7 @@ use self::holds::Holds;
 use self::joining::Joining;
 use self::offers::Offers;
 use self::reads::Reads;
-use self::repair::Mending;
+use self::repair::RepairState;
 use self::reports::Reports;
 use self::snapshots::Arriving;
 use self::tally::Votes;
@@ -266,7 +266,7 @@ pub struct Learner {
     diverged: bool,
     leader: Option<Ballot>,
     audit: Audit,
-    mending: Mending,
+    repairs: RepairState,
 }
 
 /// The state of a learner, for status pages and metrics.
@@ -336,7 +336,7 @@ impl Learner {
             diverged: false,
             leader: None,
             audit: Audit::default(),
-            mending: Mending::default(),
+            repairs: RepairState::default(),
         };
         if let Some((epoch, log)) = kept {
             learner.durable = log.slot();
@@ -468,7 +468,7 @@ impl Learner {
     #[must_use]
     pub fn is_far_behind(&self) -> bool {
         let window = self.config.settings.window_slots;
-        self.mending.is_paused
+        self.repairs.is_paused()
             || self.is_stranded()
             || self.lag_through().is_some_and(|target| {
                 target.beyond(self.delivered_slot()) > window || self.is_in_long_transfer()

@@ -38,12 +38,13 @@ pub enum Duty {
     BeginAgain,
 }
 
+/// What the log lacks, and the search for it.
 #[derive(Debug, Default)]
-pub(super) struct Mending {
-    pub(super) condition: Condition,
-    pub(super) duties: Vec<Duty>,
+pub(super) struct RepairState {
+    condition: Condition,
+    duties: Vec<Duty>,
     /// Whether the host cannot keep more slots.
-    pub(super) is_paused: bool,
+    is_paused: bool,
     has_told_caught_up: bool,
     /// Present while files are set aside, and the log lacks something.
     rereads: Option<Rereads>,
@@ -65,7 +66,19 @@ pub(super) struct Mending {
     shunned: BTreeMap<LearnerId, Instant>,
 }
 
-impl Mending {
+impl RepairState {
+    pub(super) const fn condition(&self) -> &Condition {
+        &self.condition
+    }
+
+    pub(super) const fn is_paused(&self) -> bool {
+        self.is_paused
+    }
+
+    pub(super) fn ask_host(&mut self, duty: Duty) {
+        self.duties.push(duty);
+    }
+
     pub(super) fn shuns(&self, now: Instant, learner: LearnerId) -> bool {
         self.is_paused || self.shunned.get(&learner).is_some_and(|until| now < *until)
     }
@@ -107,16 +120,16 @@ impl Learner {
     /// The state of the files has changed.
     pub fn on_condition(&mut self, condition: Condition) {
         let is_open = |first: &Index| condition.holes.iter().any(|hole| hole.start() == first);
-        self.mending.lacking.retain(|(_, first)| is_open(first));
-        if self.mending.asked.is_none() && self.mending.condition.holes != condition.holes {
-            self.mending.ask_at = Instant::default();
+        self.repairs.lacking.retain(|(_, first)| is_open(first));
+        if self.repairs.asked.is_none() && self.repairs.condition.holes != condition.holes {
+            self.repairs.ask_at = Instant::default();
         }
-        self.mending.condition = condition;
+        self.repairs.condition = condition;
     }
 
     /// What the host must do for repairs. Call this after [`Learner::flush`].
     pub fn take_duties(&mut self) -> Vec<Duty> {
-        std::mem::take(&mut self.mending.duties)
+        std::mem::take(&mut self.repairs.duties)
     }
 
     /// Whether this learner certainly lacks the value at `index`. Only then may it answer a request
@@ -124,14 +137,14 @@ impl Learner {
     #[doc(hidden)]
     #[must_use]
     pub fn lacks_value(&self, index: Index) -> bool {
-        let Condition { holes, needs_others, .. } = &self.mending.condition;
+        let Condition { holes, needs_others, .. } = &self.repairs.condition;
         let is_kept = (self.deleted.1.next()..=self.delivered_index()).contains(&index);
         *needs_others && (!is_kept || holes.iter().any(|hole| hole.contains(&index)))
     }
 
     /// Takes no more slots while the disk is full, and too many wait for it.
     pub const fn pause(&mut self, is_paused: bool) {
-        self.mending.is_paused = is_paused;
+        self.repairs.is_paused = is_paused;
     }
 
     /// Delivers slots that were found in the learner's own damaged files.
@@ -158,12 +171,12 @@ impl Learner {
 
     /// The snapshot that has arrived is of no use now. Asks for it again after a while.
     pub fn put_off_arrived(&mut self, now: Instant, Arrived { from, .. }: Arrived) {
-        self.mending.shunned.insert(from, now + self.config.settings.resend * SHUNNED_RESENDS);
+        self.repairs.shunned.insert(from, now + self.config.settings.resend * SHUNNED_RESENDS);
     }
 
     /// How many slots after the delivered ones the learner keeps.
     pub(super) const fn window_slots(&self) -> u64 {
-        if self.mending.is_paused { 0 } else { self.config.settings.window_slots }
+        if self.repairs.is_paused { 0 } else { self.config.settings.window_slots }
     }
 
     pub(super) fn on_repair(
@@ -173,13 +186,13 @@ impl Learner {
         repair: Repair,
         out: &mut Vec<Effect>,
     ) {
-        self.mending.duties.truncate(DUTIES_MAX);
+        self.repairs.duties.truncate(DUTIES_MAX);
         match repair {
             Repair::AskHash(slot) => self.audit.on_question(from, slot),
             Repair::Hash(slot, hash) => self.on_hash(from, slot, hash, out),
             Repair::FetchValues(..) if self.is_faulty() => {}
             Repair::FetchValues(first, last) => {
-                self.mending.duties.push(Duty::SendValues(from, first, last));
+                self.repairs.duties.push(Duty::SendValues(from, first, last));
             }
             Repair::Values { from: first, deleted, entries } => {
                 self.on_deleted_elsewhere(from, deleted);
@@ -187,28 +200,28 @@ impl Learner {
             }
             Repair::BadSnapshot => {
                 self.offers.withdraw(now, from);
-                self.mending.duties.push(Duty::Scrub);
+                self.repairs.duties.push(Duty::Scrub);
             }
         }
     }
 
     pub(super) fn note_caught_up(&mut self) {
         if self.has_stored_catch_up()
-            && !std::mem::replace(&mut self.mending.has_told_caught_up, true)
+            && !std::mem::replace(&mut self.repairs.has_told_caught_up, true)
         {
-            self.mending.duties.push(Duty::Supply(Supply::CaughtUp));
+            self.repairs.duties.push(Duty::Supply(Supply::CaughtUp));
         }
     }
 
     /// Asks the next learner for the next hole, unless an answer may still come.
     pub(super) fn tick_repair(&mut self, now: Instant, out: &mut Vec<Effect>) {
         self.tick_rereads(now);
-        if now < self.mending.ask_at {
+        if now < self.repairs.ask_at {
             return;
         }
-        self.mending.hand_over();
-        let Mending { condition: Condition { holes, needs_others, .. }, turn, .. } =
-            &mut self.mending;
+        self.repairs.hand_over();
+        let RepairState { condition: Condition { holes, needs_others, .. }, turn, .. } =
+            &mut self.repairs;
         if holes.is_empty() || self.learners.is_empty() || !*needs_others {
             return;
         }
@@ -223,7 +236,7 @@ impl Learner {
     /// Lets the log read its old files again, because their damage may have been a read error.
     fn tick_rereads(&mut self, now: Instant) {
         let is_stranded = self.is_stranded();
-        let Mending { condition, rereads, duties, .. } = &mut self.mending;
+        let RepairState { condition, rereads, duties, .. } = &mut self.repairs;
         if !condition.has_aside || condition.holes.is_empty() && !is_stranded {
             *rereads = None;
         } else if rereads.get_or_insert_with(|| Rereads::after(now)).begins(now) {
@@ -238,10 +251,10 @@ impl Learner {
         out: &mut Vec<Effect>,
     ) {
         let (learner, from, last) = asked;
-        let mending = &mut self.mending;
-        mending.unanswered = (mending.unanswered + 1).min(WAIT_FACTOR_MAX);
-        let until = now + self.config.settings.resend * mending.unanswered;
-        (mending.asked, mending.ask_at, mending.expects_until) = (Some(asked), until, until);
+        let repairs = &mut self.repairs;
+        repairs.unanswered = (repairs.unanswered + 1).min(WAIT_FACTOR_MAX);
+        let until = now + self.config.settings.resend * repairs.unanswered;
+        (repairs.asked, repairs.ask_at, repairs.expects_until) = (Some(asked), until, until);
         out.push(Repair::FetchValues(from, last).to(learner));
     }
 
@@ -252,33 +265,33 @@ impl Learner {
         entries: Vec<StoredEntry>,
         out: &mut Vec<Effect>,
     ) {
-        let mending = &mut self.mending;
+        let repairs = &mut self.repairs;
         let Some((_, reached)) = entries.last().and_then(StoredEntry::list_only) else {
-            mending.lacking.insert(answered);
-            mending.unanswered = 0;
+            repairs.lacking.insert(answered);
+            repairs.unanswered = 0;
             return;
         };
-        mending.lacking.remove(&answered);
+        repairs.lacking.remove(&answered);
         let Some((learner, _, last)) =
-            mending.asked.take_if(|(to, from, _)| (*to, *from) == answered)
+            repairs.asked.take_if(|(to, from, _)| (*to, *from) == answered)
         else {
             // A late answer is as good.
-            return mending.duties.push(Duty::Supply(Supply::Values(entries)));
+            return repairs.duties.push(Duty::Supply(Supply::Values(entries)));
         };
-        mending.unanswered = mending.unanswered.saturating_sub(1);
-        mending.gathered.extend(entries);
-        let bytes: usize = mending.gathered.iter().map(|entry| entry.batch.len()).sum();
+        repairs.unanswered = repairs.unanswered.saturating_sub(1);
+        repairs.gathered.extend(entries);
+        let bytes: usize = repairs.gathered.iter().map(|entry| entry.batch.len()).sum();
         if reached < last && bytes < GATHERED_BYTES_MAX {
             self.ask_values(now, (learner, reached.next(), last), out);
         } else {
-            mending.hand_over();
+            repairs.hand_over();
             // The hole stays until the log has stored them.
-            mending.ask_at = now + self.config.settings.resend * WAIT_FACTOR_MAX;
+            repairs.ask_at = now + self.config.settings.resend * WAIT_FACTOR_MAX;
         }
     }
 
     fn on_deleted_elsewhere(&mut self, learner: LearnerId, index: Index) {
-        let Mending { deleted, duties, .. } = &mut self.mending;
+        let RepairState { deleted, duties, .. } = &mut self.repairs;
         deleted.insert(learner, index);
         let of_all = self.learners.iter().map(|it| deleted.get(it).copied()).min().flatten();
         duties.extend(

@@ -82,7 +82,7 @@ impl Reports {
 impl Learner {
     /// The last slot with which this learner could restart, in a state that nobody doubts.
     fn safe_slot(&self) -> Slot {
-        let is_at_risk = self.mending.condition.is_at_risk && !planted(Bug::DurableWhileDamaged);
+        let is_at_risk = self.repairs.condition().is_at_risk && !planted(Bug::DurableWhileDamaged);
         if is_at_risk || self.audit.is_disputed() { Slot::ZERO } else { self.durable }
     }
 
@@ -90,7 +90,7 @@ impl Learner {
     pub(super) fn report_stored(&mut self, out: &mut Vec<Effect>) {
         let (learner, durable) = (self.config.me, self.safe_slot());
         self.reports.awaited.retain(|&proposer, &mut (nonce, slot, ref leaving)| {
-            let is_stored = slot <= durable && !leaving.iter().any(|it| self.mending.needs(*it));
+            let is_stored = slot <= durable && !leaving.iter().any(|it| self.repairs.needs(*it));
             if is_stored {
                 let stored = ToProposer::Stored { learner, nonce };
                 out.push(Effect::Send(Outbound::Proposer(proposer, stored)));

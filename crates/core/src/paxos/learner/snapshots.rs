@@ -126,7 +126,7 @@ impl Learner {
         if slot <= self.delivered_slot() && !planted(Bug::RestoreOldSnapshot) {
             return;
         }
-        if self.mending.shuns(now, from) {
+        if self.repairs.shuns(now, from) {
             return;
         }
         let is_same = |it: &Arriving| it.from == from && it.slot == slot && it.length == length;

@@ -18,7 +18,7 @@ use crate::types::{AcceptorId, Bug, Instant, LearnerId, Slot, planted};
 impl Learner {
     /// The highest known slot, if it is not delivered yet and the learner has space for it.
     pub(super) fn lag_through(&self) -> Option<Slot> {
-        self.membership.as_ref().filter(|_| !self.mending.is_paused)?;
+        self.membership.as_ref().filter(|_| !self.repairs.is_paused())?;
         let target = self.catch_up.target();
         (target > self.delivered_slot()).then_some(target)
     }
@@ -27,7 +27,7 @@ impl Learner {
     /// before [`Learner::tick`]. If it may be the awaited one, the learner does not ask again.
     #[doc(hidden)]
     pub fn on_arriving(&mut self, now: Instant, span: Duration) {
-        self.mending.on_arriving(now - span, now + self.config.settings.resend);
+        self.repairs.on_arriving(now - span, now + self.config.settings.resend);
         self.catch_up.on_arriving(now, now - span);
     }
 
@@ -112,7 +112,7 @@ impl Learner {
 
     /// Whether to ask the other learners for entries before the snapshot of this one is taken.
     pub(super) fn asks_others_first(&mut self, now: Instant, learner: LearnerId) -> bool {
-        let is_one_put_off = self.learners.iter().any(|it| self.mending.shuns(now, *it));
+        let is_one_put_off = self.learners.iter().any(|it| self.repairs.shuns(now, *it));
         let known = (self.delivered_slot(), is_one_put_off);
         self.catch_up.on_offer(now, (learner, &self.learners), known)
     }
@@ -144,7 +144,7 @@ impl Learner {
         let before = self.delivered_slot();
         // A page is bounded, and votes beyond the window would only come again. But after a gap or
         // in a pause, one page after the other would pile up.
-        let is_of_use = trimmed_slot <= before && !self.mending.is_paused;
+        let is_of_use = trimmed_slot <= before && !self.repairs.is_paused();
         let window_end = before.next().plus(self.window_slots());
         for accepted in votes {
             self.catch_up.aim(accepted.slot);
@@ -175,7 +175,7 @@ impl Learner {
         out: &mut Vec<Effect>,
     ) {
         self.catch_up.on_entries(delivered_slot);
-        if self.mending.is_paused && learner != self.config.me {
+        if self.repairs.is_paused() && learner != self.config.me {
             return;
         }
         let (before, index_before) = (self.delivered_slot(), self.delivered_index());
