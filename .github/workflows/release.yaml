@@ -1,4 +1,4 @@
-# Turns a tag such as v0.4.0 into a draft release. scripts/release.sh makes all its files.
+# Turns a tag such as v0.4.0 into a draft release. All its steps are in .ci/release.
 name: release
 
 on:
@@ -21,9 +21,6 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: rustup default 1.95.0 # As in the gate.
-      - run: sudo apt-get update -q && sudo apt-get install -qy musl-tools && rustup component add llvm-tools
-      - run: cargo install --locked cargo-deny && cargo deny check
-      - run: scripts/release.sh "$GITHUB_REF_NAME"
-      - run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes-file dist/notes.md dist/release/*
+      - run: .ci/release "$GITHUB_REF_NAME"
         env:
           GH_TOKEN: ${{ github.token }}
