@@ -481,7 +481,7 @@ impl Proposer {
         leading.confirmed = leading.confirmed.max(vote.slot);
         let (votes, since) = (proposal.votes, proposal.sent_at);
         if let Some(distance) = self.distance.as_mut().filter(|_| !leading.is_busy(0)) {
-            distance.slot_time.add(now.since(since));
+            distance.on_lone_slot(now.since(since));
         }
         if !spare_delay.is_zero() && leading.spares.is_front_late(&votes, since, now, spare_delay) {
             leading.spares.tell(membership.quorum(), out);

@@ -106,7 +106,7 @@ impl Proposer {
         calling: &mut Calling,
     ) -> Result<Option<Epoch>, CallRefusal> {
         let Some(epoch) = self.formed() else { return Ok(None) };
-        if self.formats.in_force < Some(FormatVersion::MACHINES) {
+        if self.formats.in_force() < Some(FormatVersion::MACHINES) {
             let may_come =
                 epoch.machines.is_some() || self.reads_soon(now, FormatVersion::MACHINES);
             return if may_come { Ok(None) } else { Err(CallRefusal::Format) };
@@ -121,7 +121,7 @@ impl Proposer {
         }
         // Only format 10 has made a table with an old address.
         if present.table.entries.iter().all(|it| it.former.is_none()) {
-            next.limit_to(self.formats.in_force);
+            next.limit_to(self.formats.in_force());
         }
         // An edit that waits for new machines goes on in the first table.
         if let Some(record) = self.file().and_then(|it| it.record) {
@@ -186,9 +186,9 @@ impl Proposer {
 
     /// Whether `machine` has links, and reads the format in force.
     fn is_ready(&self, machine: &Machine) -> bool {
-        let needed = self.formats.in_force.max(Some(FormatVersion::MACHINES));
+        let needed = self.formats.in_force().max(Some(FormatVersion::MACHINES));
         let nodes = [machine.acceptor().node(), machine.learner().node()];
-        nodes.iter().all(|node| self.formats.readable.get(node).copied() >= needed)
+        nodes.iter().all(|node| self.formats.readable_by(*node) >= needed)
     }
 
     /// Whether `node` may lead, and may hold the format back. With a table, its machine must vote.

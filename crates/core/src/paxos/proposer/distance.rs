@@ -35,12 +35,19 @@ pub(super) struct Distance {
     /// When the next probe of any path is due.
     probe_at: Instant,
     /// The time from a proposal to its quorum without load: a round trip and a sync.
-    pub(super) slot_time: Least,
+    slot_time: Least,
     /// The round trip to the nearest quorum.
     to_quorum: Duration,
     /// Whether any acceptor is far, and whether each quorum has a far one.
     is_any_far: bool,
     is_quorum_far: bool,
+}
+
+impl Distance {
+    /// A lone slot `took` so long from its proposal to its quorum.
+    pub(super) fn on_lone_slot(&mut self, took: Duration) {
+        self.slot_time.add(took);
+    }
 }
 
 #[derive(Debug, Default)]

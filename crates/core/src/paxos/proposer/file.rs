@@ -102,7 +102,7 @@ impl Proposer {
     /// for no other proposer, so the record precedes the first write to the keys.
     pub(super) fn record_first_file(&mut self) {
         let Some(KnownFile { me, listed, record: None, .. }) = self.file() else { return };
-        let is_due = self.formats.in_force >= Some(FormatVersion::RECORDS)
+        let is_due = self.formats.in_force() >= Some(FormatVersion::RECORDS)
             && (!self.files.has_proposed_first || self.files.is_current());
         // The file of a proposer that has joined by gossip may list only a part of the cluster.
         // So may a wrong file, whose proposers would then decide alone on all later edits.

@@ -18,9 +18,9 @@ pub(super) const LINKS_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Debug, Default)]
 pub(super) struct Formats {
     /// The highest version that each connected node can read.
-    pub(super) readable: BTreeMap<NodeId, FormatVersion>,
+    readable: BTreeMap<NodeId, FormatVersion>,
     /// The version in force; absent until a learner says it.
-    pub(super) in_force: Option<FormatVersion>,
+    in_force: Option<FormatVersion>,
     /// The version that this leader has proposed since it was elected.
     proposed: FormatVersion,
     /// Whether this leader has proposed its term.
@@ -28,6 +28,23 @@ pub(super) struct Formats {
 }
 
 impl Formats {
+    pub(super) const fn in_force(&self) -> Option<FormatVersion> {
+        self.in_force
+    }
+
+    pub(super) fn readable_by(&self, node: NodeId) -> Option<FormatVersion> {
+        self.readable.get(&node).copied()
+    }
+
+    pub(super) fn on_readable(&mut self, node: NodeId, format: FormatVersion) {
+        self.readable.insert(node, format);
+    }
+
+    /// The node may come back with another binary.
+    pub(super) fn forget(&mut self, node: NodeId) {
+        self.readable.remove(&node);
+    }
+
     /// The proposer leads from now on. What it proposed as an earlier leader may not be chosen.
     pub(super) fn on_elected(&mut self) {
         self.proposed = FormatVersion::default();
@@ -153,7 +170,7 @@ impl Proposer {
             acceptors.chain(learners).chain(proposers).filter(|&id| id != self.config.me.node());
         let others =
             others.filter(|&id| self.counts(id) || epoch.learners.contains(&LearnerId(id)));
-        let readable = |id| self.formats.readable.get(&id).copied().unwrap_or(absent);
+        let readable = |id| self.formats.readable_by(id).unwrap_or(absent);
         Some(others.map(readable).min()?.min(self.config.settings.format_max))
     }
 }

@@ -40,7 +40,7 @@ pub(super) struct Formation {
     joining: BTreeSet<LearnerId>,
     /// How often each acceptor has answered in this round.
     answers: BTreeMap<AcceptorId, u32>,
-    pub(super) ask_at: Instant,
+    ask_at: Instant,
     rounds: u64,
     /// The last reported event, to avoid reporting the same one again.
     told: Option<Event>,
@@ -58,6 +58,15 @@ impl Formation {
             rounds: 0,
             told: None,
         }
+    }
+
+    /// When it asks the other nodes again.
+    pub(super) const fn deadline(&self) -> Instant {
+        self.ask_at
+    }
+
+    pub(super) fn ask_by(&mut self, latest: Instant) {
+        self.ask_at = self.ask_at.min(latest);
     }
 
     /// The newest epoch that somebody says to be in.
@@ -131,7 +140,7 @@ impl Proposer {
     /// do not understand the question know no epoch that a change of the members began.
     fn learners_to_ask(&self) -> BTreeSet<LearnerId> {
         let reads = |id: &LearnerId| {
-            self.formats.readable.get(&id.node()).is_none_or(|it| *it >= FormatVersion::MEMBERS)
+            self.formats.readable_by(id.node()).is_none_or(|it| it >= FormatVersion::MEMBERS)
         };
         self.config.learners.union(&self.peers.learners).copied().filter(reads).collect()
     }

@@ -264,10 +264,10 @@ impl Proposer {
             }
             Input::LinkUp(node) => self.on_link_up(node, out),
             Input::LinkDown(node) => self.on_link_down(now, node),
-            Input::Readable(node, format) => drop(self.formats.readable.insert(node, format)),
+            Input::Readable(node, format) => self.formats.on_readable(node, format),
             Input::Peers(peers) => self.peers = peers,
             Input::Settings(settings) => self.on_settings(now, settings),
-            Input::Quota(named) => self.quotas.named = named,
+            Input::Quota(named) => self.quotas.on_file(named),
             Input::Leave => self.on_leave(now, out),
         }
     }
@@ -297,7 +297,7 @@ impl Proposer {
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
         match &self.phase {
-            Phase::Forming(formation) => Some(formation.ask_at),
+            Phase::Forming(formation) => Some(formation.deadline()),
             Phase::Following { ask_at } => Some(*ask_at),
             Phase::Asking { until, repeat_at, .. } => Some(repeat_at.unwrap_or(*until).min(*until)),
             Phase::Preparing(preparing) => Some(preparing.deadline()),
@@ -337,7 +337,7 @@ impl Proposer {
         let ProposerSettings { heartbeat, timeout, resend, .. } = settings;
         self.config.settings = settings;
         match &mut self.phase {
-            Phase::Forming(formation) => formation.ask_at = formation.ask_at.min(now + resend),
+            Phase::Forming(formation) => formation.ask_by(now + resend),
             Phase::Following { ask_at } => *ask_at = (*ask_at).min(now + timeout * 3 / 2),
             Phase::Asking { until, .. } => *until = (*until).min(now + timeout),
             Phase::Preparing(preparing) => {
@@ -378,7 +378,7 @@ impl Proposer {
 
     fn on_link_down(&mut self, now: Instant, node: NodeId) {
         self.up.remove(&node);
-        self.formats.readable.remove(&node);
+        self.formats.forget(node);
         self.voters.on_link_down(AcceptorId(node));
         self.stalls.on_link_down(node);
         self.on_leader_link_down(now, node);

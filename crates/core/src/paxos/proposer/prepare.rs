@@ -369,7 +369,7 @@ impl Proposer {
         // a slot of this leader is chosen, that seal is void, and the nodes that it would have
         // added are not needed.
         if !is_sealed
-            && self.formats.in_force >= Some(FormatVersion::MEMBERS)
+            && self.formats.in_force() >= Some(FormatVersion::MEMBERS)
             && !planted(Bug::LeadInSilence)
             && !self.begin_term(now)
             && let Phase::Leading(leading) = &mut self.phase

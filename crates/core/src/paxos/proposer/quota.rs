@@ -11,7 +11,7 @@ const SESSION: u128 = 0x7369_7a65 << 96;
 /// The quota in the file, and the one in the log.
 #[derive(Debug, Default)]
 pub(super) struct Quotas {
-    pub(super) named: NamedQuota,
+    named: NamedQuota,
     /// The newest that a learner has reported, and the slot that it had delivered then.
     in_force: Option<(Slot, Quota)>,
     /// The slot of this leader's last proposal. An earlier report cannot show its effect.
@@ -19,6 +19,10 @@ pub(super) struct Quotas {
 }
 
 impl Quotas {
+    pub(super) const fn on_file(&mut self, named: NamedQuota) {
+        self.named = named;
+    }
+
     /// The proposer leads from now on. What it proposed as an earlier leader may not be chosen.
     pub(super) fn on_elected(&mut self) {
         self.proposed = Slot::ZERO;

@@ -134,7 +134,7 @@ impl Proposer {
         now: Instant,
         request: ChangeMembers,
     ) -> Result<&mut Change, ChangeRefusal> {
-        let format = self.formats.in_force.unwrap_or_default();
+        let format = self.formats.in_force().unwrap_or_default();
         let file = self.record_of_command(&request.members);
         let (Phase::Leading(leading), Some(membership)) = (&mut self.phase, &self.membership)
         else {
@@ -227,8 +227,8 @@ impl Proposer {
         if let (Phase::Leading(leading), Some(membership)) = (&mut self.phase, &self.membership)
             && let Some(change) = &mut leading.change
         {
-            let format = self.formats.readable.get(&identity.acceptor.node());
-            change.on_acceptor(identity, format.copied(), membership);
+            let format = self.formats.readable_by(identity.acceptor.node());
+            change.on_acceptor(identity, format, membership);
         }
     }
 

@@ -45,7 +45,7 @@ impl Proposer {
             return Some(if is_disk { RejectReason::NoSpace } else { journals });
         }
         // Older acceptors do not say when a full journal can take nothing more.
-        let has_overflow = self.formats.in_force >= Some(FormatVersion::REPAIRS);
+        let has_overflow = self.formats.in_force() >= Some(FormatVersion::REPAIRS);
         journals.filter(|_| level == Space::Short || !has_overflow)
     }
 

@@ -77,7 +77,7 @@ impl Proposer {
             in_flight: leading.map_or(0, Leading::in_flight),
             queued: self.queue.len() + self.early.len(),
             current: leading.and_then(Leading::current),
-            format: self.formats.in_force.unwrap_or_default(),
+            format: self.formats.in_force().unwrap_or_default(),
             acceptors: self
                 .membership
                 .as_ref()
