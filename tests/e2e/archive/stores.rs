@@ -173,6 +173,19 @@ fn an_archiver_whose_chain_has_ended_fails_when_it_stops() {
 }
 
 #[test]
+fn an_archiver_lists_its_chain_when_it_stops() {
+    let (cluster, s3) = (start(), FakeS3::start());
+    let mut archiver = Running::archiver(with(&s3, &cluster, "archive run --interval-ms 100"));
+    // The first round after the base lists the chain, and the next listing is 30 s away.
+    let count = s3.keys().len();
+    ok(&cluster, "keys put a 1");
+    archiver.wait_until(|_| s3.keys().len() > count);
+    let base = s3.keys().remove(0);
+    s3.objects.lock().unwrap().remove(&base).unwrap();
+    archiver.stop_with_error("without a complete chain");
+}
+
+#[test]
 fn an_unencrypted_archive_in_a_public_directory_gets_a_warning() {
     let cluster = start();
     let run = || Running::archiver(paxosd(&cluster, "archive run archive --no-encryption"));

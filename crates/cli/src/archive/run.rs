@@ -75,14 +75,7 @@ pub(super) fn run(args: &RunArgs, env: &Env) -> Result<(), Failure> {
         host.begin_chain_if_due()?;
         match inbox.recv_timeout(host.round().since(host.clock.now())) {
             Ok(Event::Base(chain, stored)) => host.on_base(&chain, stored)?,
-            Ok(Event::Stop) => {
-                host.round();
-                if !host.archiver.has_live_chain() {
-                    return Err(Failure::new(Exit::Error, "it stopped without a complete chain")
-                        .hint("the archive may lack recent writes; start the archiver again"));
-                }
-                return host.behind.map_or(Ok(()), |_| Err(Failure::new(Exit::Error, NOT_STORED)));
-            }
+            Ok(Event::Stop) => return host.stop(),
             Err(_) => {}
         }
     }
@@ -234,6 +227,23 @@ impl Host<'_> {
             complain("increments are stored again");
         }
         round.next_at
+    }
+
+    /// Succeeds only if the archive has all writes until now.
+    fn stop(mut self) -> Result<(), Failure> {
+        self.round();
+        let failure = |why: &str| {
+            Failure::new(Exit::Error, why)
+                .hint("the archive may lack recent writes; start the archiver again")
+        };
+        if self.behind.is_some() && self.archiver.has_live_chain() {
+            return Err(failure(NOT_STORED));
+        }
+        match self.archiver.has_whole_chain(&*self.archive) {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(failure("it stopped without a complete chain")),
+            Err(error) => Err(failure(&format!("the chain cannot be checked: {error}"))),
+        }
     }
 
     /// Wrong credentials end a run that has never worked. Later, somebody may be replacing them.

@@ -645,6 +645,8 @@ bugs! {
     ForgetChainEnd,
     /// A learner writes nothing until its disk has space for its whole backlog.
     WriteBacklogAtOnce,
+    /// An archiver that stops relies on its last listing of the chain.
+    StopWithoutListing,
 }
 
 /// Whether `bug` is planted. In this build, no bug ever is.

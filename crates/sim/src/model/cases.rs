@@ -328,4 +328,5 @@ pub const CASES: &[Case] = &[
         play: archive::stores::a_chain_that_has_lost_a_part_is_not_live,
     },
     Case { bug: Bug::WriteBacklogAtOnce, play: backlogs::a_full_disk_takes_the_start_of_a_backlog },
+    Case { bug: Bug::StopWithoutListing, play: archive::stores::a_stop_notices_any_lost_object },
 ];

@@ -108,6 +108,20 @@ impl Archiver {
         self.complete.as_ref().is_some_and(|it| it.tip.is_some() || planted(Bug::ForgetChainEnd))
     }
 
+    /// Whether it has a live chain, and `bucket` lists all of it now. The host asks this before it
+    /// stops, because no later round will replace a chain that has lost a part.
+    ///
+    /// # Errors
+    /// When the bucket fails.
+    #[doc(hidden)]
+    pub fn has_whole_chain(&mut self, bucket: &impl Bucket) -> io::Result<bool> {
+        let is_live = self.has_live_chain();
+        match self.complete.as_mut().filter(|_| is_live && !planted(Bug::StopWithoutListing)) {
+            Some(writer) => writer.inventory.has_all(bucket),
+            None => Ok(is_live),
+        }
+    }
+
     /// Whether the host must ask for a base now, and [`begin`](Self::begin) with it.
     pub fn wants_base(&mut self, now: Instant) -> bool {
         let wants = self.next.is_none()

@@ -66,9 +66,17 @@ impl Inventory {
             && self.has_part(chain, newest, bucket)?
             && (older == newest || self.has_part(chain, older, bucket)?);
         // In doubt, the whole listing decides.
-        if !has_parts
-            && let Some((name, is_listed)) = self.first_lacking(bucket.list()?, 0, usize::MAX)
-        {
+        if !has_parts && !self.has_all(bucket)? {
+            return Ok(false);
+        }
+        self.checks += 1;
+        self.next = older + PART_OBJECTS;
+        Ok(true)
+    }
+
+    /// Whether nothing is lost, by a listing of the whole archive.
+    pub(super) fn has_all(&mut self, bucket: &impl Bucket) -> io::Result<bool> {
+        if let Some((name, is_listed)) = self.first_lacking(bucket.list()?, 0, usize::MAX) {
             match bucket.get(&name) {
                 // A new chain would fare no better.
                 Ok(_) if !is_listed => {
@@ -89,8 +97,6 @@ impl Inventory {
                 Ok(_) | Err(_) => return Ok(false),
             }
         }
-        self.checks += 1;
-        self.next = older + PART_OBJECTS;
         Ok(true)
     }
 

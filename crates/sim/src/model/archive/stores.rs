@@ -67,6 +67,18 @@ pub(in crate::model) fn a_chain_that_has_lost_a_part_is_not_live() {
     }
 }
 
+pub(in crate::model) fn a_stop_notices_any_lost_object() {
+    let (mut world, mut host) = (World::new(1), Host::new());
+    world.pass_seconds(&mut host, 5);
+    let all = world.bucket.objects.borrow().clone();
+    for lost in 0..=all.len() {
+        world.replace(lost, 1, None);
+        let is_whole = host.0.has_whole_chain(&world.bucket).expect("the bucket works");
+        assert!(is_whole == (lost == all.len()), "an archiver misjudges its chain at a stop");
+        world.bucket.objects.replace(all.clone());
+    }
+}
+
 pub(in crate::model) fn throttling_is_no_damage() {
     let (mut world, mut outages) = (World::new(1), 0);
     world.write_chain(6);
