@@ -101,6 +101,22 @@ fn a_backup_begins_a_new_cluster_with_the_same_values() {
 }
 
 #[test]
+fn a_backup_into_a_closed_pipe_fails() {
+    let cluster = Cluster::start();
+    let (_, pipe) = std::io::pipe().unwrap();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_paxosd"));
+    command.args(["backup", "-", "--config"]).arg(cluster.config_file()).stdout(pipe);
+    // More than a pipe holds, since a child of another test may have its end for a moment.
+    assert_eq!(cluster.client(1).send(&"a".repeat(60_000)).unwrap().status, 200);
+    assert_eq!(cluster.client(1).send(&"b".repeat(60_000)).unwrap().status, 200);
+
+    let output = command.output().unwrap();
+
+    assert_eq!(output.status.code(), Some(1));
+    assert!(String::from_utf8_lossy(&output.stderr).contains("has closed the pipe"));
+}
+
+#[test]
 fn a_learner_that_was_restored_into_a_running_cluster_serves_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("monday.backup");

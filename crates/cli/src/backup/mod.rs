@@ -40,7 +40,10 @@ pub(super) async fn backup(args: BackupArgs, env: &Env) -> Result<(), Failure> {
     let mut stream = Stream::open(&nodes, &mut learners, args.stale).await?;
     if args.file == Path::new(STANDARD) {
         while let Some(bytes) = stream.next().await? {
-            output::data(&bytes)?;
+            if !output::data_if_read(&bytes)? {
+                let message = "the backup is not complete: its reader has closed the pipe";
+                return Err(Failure::new(Exit::Error, message));
+            }
         }
         return Ok(());
     }
