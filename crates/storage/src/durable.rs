@@ -1,9 +1,11 @@
 //! Changes files and directories so that a crash leaves either the old state or the new one.
 
-use std::fs::{self, File};
-use std::io::ErrorKind::{InvalidInput, PermissionDenied, Unsupported};
+use std::ffi::OsStr;
+use std::fs::{self, File, TryLockError};
+use std::io::ErrorKind::{InvalidInput, PermissionDenied, ResourceBusy, Unsupported};
 use std::io::{self, Write as _};
 use std::iter::successors;
+use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
@@ -23,7 +25,7 @@ const LINKS_MAX: usize = 40;
 /// them, because a full disk needs the space.
 #[derive(Debug)]
 pub struct Replacement {
-    /// Takes the contents.
+    /// Takes the contents. Read them back through this handle: on SMB, its lock refuses others.
     pub file: File,
     name: TemporaryName,
 }
@@ -45,11 +47,11 @@ impl Replacement {
         Self::create(target, temporary.into(), 0o666)
     }
 
-    /// Begins a file that only its owner can read. An earlier writer of `target` that still runs
-    /// will fail.
+    /// Begins a file that only its owner can read.
     ///
     /// # Errors
-    /// When it cannot be created, or would replace something like `/dev/null` or `/dev/stdout`.
+    /// When it cannot be created, `target` has another writer, or it is something like `/dev/null`
+    /// or `/dev/stdout`.
     pub fn private(target: &Path) -> io::Result<Self> {
         let follow = |link: &PathBuf| Some(directory_of(link).join(link.read_link().ok()?));
         let mut links = successors(Some(target.to_owned()), follow).take(LINKS_MAX);
@@ -61,7 +63,7 @@ impl Replacement {
         if is_descriptor || target.metadata().is_ok_and(|it| !it.is_file()) {
             return Err(io::Error::other("it exists, and is not a regular file"));
         }
-        Self::create(target, take_over(target), 0o600)
+        Self::create_shared(target, 0o600)
     }
 
     /// Where it is until it is complete.
@@ -96,10 +98,23 @@ impl Replacement {
         }
     }
 
+    /// Begins a file in a directory that other processes may write too.
+    fn create_shared(target: &Path, mode: u32) -> io::Result<Self> {
+        let (dir, name) = (directory_of(target), target.file_name().unwrap_or_default().as_bytes());
+        remove_parts(dir, name)?;
+        let end = format!("{MARK}{:08x}{PART}", Uuid::new_v4().as_fields().0);
+        let path = dir.join(OsStr::from_bytes(&[name, end.as_bytes()].concat()));
+        let new = Self::create(target, path, mode)?;
+        // Without the lock, a later writer may delete this file. The rename then fails.
+        drop(new.file.try_lock());
+        Ok(new)
+    }
+
     fn create(target: &Path, path: PathBuf, mode: u32) -> io::Result<Self> {
         // What a crash has left may have another mode, or a second name as a snapshot.
         remove(&path)?;
-        let file = File::options().write(true).create_new(true).mode(mode).open(&path)?;
+        let file =
+            File::options().read(true).write(true).create_new(true).mode(mode).open(&path)?;
         Ok(Self { file, name: TemporaryName { path, target: target.into() } })
     }
 }
@@ -127,23 +142,28 @@ impl Drop for TemporaryName {
 
 /// Durably replaces the file `name` in `dir` with `parts`.
 pub(super) fn replace(dir: &Path, name: &str, parts: &[&[u8]]) -> Result<(), DiskError> {
-    replace_through(&dir.join(name), &dir.join(format!("{name}.tmp")), parts)
+    let temporary = dir.join(format!("{name}.tmp"));
+    replace_with(&dir.join(name), |target| Replacement::begin(target, &temporary), parts)
 }
 
-/// The same for a file that no lock protects. If two writers overlap, the earlier one may fail.
+/// The same for a file that other processes may write too.
 ///
 /// # Errors
-/// When the disk fails, or is full.
+/// When the disk fails or is full, or another process is writing the file.
 pub fn replace_file(path: &Path, bytes: &[u8]) -> Result<(), DiskError> {
     let path = std::path::absolute(path).map_err(DiskError::io("find", path))?;
     make_directory(directory_of(&path))?;
-    replace_through(&path, &take_over(&path), &[bytes])
+    replace_with(&path, |target| Replacement::create_shared(target, 0o666), &[bytes])
 }
 
-fn replace_through(target: &Path, temporary: &Path, parts: &[&[u8]]) -> Result<(), DiskError> {
+fn replace_with(
+    target: &Path,
+    begin: impl FnOnce(&Path) -> io::Result<Replacement>,
+    parts: &[&[u8]],
+) -> Result<(), DiskError> {
     let bytes = parts.iter().map(|part| u64::try_from(part.len()).unwrap_or(u64::MAX)).sum();
     let writing = |act| DiskError::writing(act, target, bytes);
-    let mut new = Replacement::begin(target, temporary).map_err(writing("create"))?;
+    let mut new = begin(target).map_err(writing("create"))?;
     parts.iter().try_for_each(|part| new.file.write_all(part)).map_err(writing("write"))?;
     new.sync().map_err(writing("sync"))?.rename().map_err(writing("rename"))?;
     sync_directory(directory_of(target))
@@ -192,23 +212,25 @@ pub(super) fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Removes the unfinished replacements of `target`, as far as its directory allows. Returns a
-/// temporary name that no other writer has.
-fn take_over(target: &Path) -> PathBuf {
-    let name = target.file_name().unwrap_or_default().as_encoded_bytes();
+/// Removes what dead writers have left of the file `name` in `dir`, as far as `dir` allows. Fails
+/// if a writer lives: taking its file away could keep every backup from finishing.
+fn remove_parts(dir: &Path, name: &[u8]) -> io::Result<()> {
     let is_random = |it: &[u8]| it.len() == 8 && it.iter().all(u8::is_ascii_hexdigit);
-    for entry in fs::read_dir(directory_of(target)).into_iter().flatten().flatten() {
+    let is_locked = |file: File| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock));
+    for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
         let found = entry.file_name();
         let end = found.as_encoded_bytes().strip_prefix(name);
         let Some(middle) = end.and_then(|end| end.strip_suffix(PART.as_bytes())) else { continue };
         // Earlier releases wrote `TARGET.part`.
         if middle.is_empty() || middle.strip_prefix(MARK.as_bytes()).is_some_and(is_random) {
-            drop(fs::remove_file(entry.path()));
+            let path = entry.path();
+            if path.is_file() && File::open(&path).is_ok_and(is_locked) {
+                return Err(io::Error::new(ResourceBusy, "another process is writing it"));
+            }
+            drop(fs::remove_file(path));
         }
     }
-    let mut path = target.as_os_str().to_owned();
-    path.push(format!("{MARK}{:08x}{PART}", Uuid::new_v4().as_fields().0));
-    path.into()
+    Ok(())
 }
 
 /// The directory that contains `file`. For a bare name, it is `.`.
@@ -246,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_writers_the_earlier_one_neither_renames_nor_deletes_the_file_of_the_later_one() {
+    fn a_writer_without_its_lock_neither_renames_nor_deletes_the_file_of_the_next_one() {
         let dir = tempfile::tempdir().unwrap();
         let target = dir.path().join("a.backup");
         fs::write(&target, "old").unwrap();
@@ -272,16 +294,17 @@ mod tests {
     }
 
     #[test]
-    fn the_later_writer_of_a_shared_file_takes_it_over() {
+    fn a_writer_keeps_its_file_while_it_lives() {
         let dir = tempfile::tempdir().unwrap();
         let target = dir.path().join("shared");
-        let mut earlier = Replacement::begin(&target, &take_over(&target)).unwrap();
-        earlier.file.write_all(b"half").unwrap();
+        let mut earlier = Replacement::private(&target).unwrap();
+        earlier.file.write_all(b"earlier").unwrap();
 
-        replace_file(&target, b"later").unwrap();
+        assert_eq!(Replacement::private(&target).unwrap_err().kind(), ResourceBusy);
+        replace_file(&target, b"later").unwrap_err();
 
-        earlier.finish().unwrap_err();
-        assert_eq!(fs::read(&target).unwrap(), b"later");
+        earlier.finish().unwrap();
+        assert_eq!(fs::read(&target).unwrap(), b"earlier");
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
     }
 

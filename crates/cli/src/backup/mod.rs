@@ -1,7 +1,7 @@
 //! `paxosd backup`: writes a backup of the cluster into a file, and checks backups.
 
 use std::fs::File;
-use std::io::{self, BufReader, Read, Write};
+use std::io::{self, BufReader, Read, Seek as _, Write};
 use std::path::Path;
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ const STANDARD: &str = "-";
 /// Writes a backup, or checks one.
 pub(super) async fn backup(args: BackupArgs, env: &Env) -> Result<(), Failure> {
     if args.check {
-        return output::line(&check(&args.file)?);
+        return output::line(&check(input(&args.file)?, &args.file)?);
     }
     let nodes = Nodes::find(&args.at.urls, args.config.as_deref(), env).await?;
     let mut learners = match &args.name {
@@ -68,23 +68,23 @@ async fn save(mut stream: Stream, file: &Path) -> Result<Result<String, Failure>
     let found = loop {
         match stream.next().await {
             Ok(Some(bytes)) => new.file.write_all(&bytes).map_err(failed)?,
-            Ok(None) => break check(new.path()),
+            Ok(None) => {
+                new.file.rewind().map_err(failed)?;
+                break check(Box::new(BufReader::new(&new.file)), new.path());
+            }
             Err(failure) => break Err(failure),
         }
     };
-    if !new.path().try_exists().map_err(failed)? {
-        return Err(failed(io::Error::other("another backup to this file has begun meanwhile")));
-    }
     if found.is_ok() {
         new.finish().map_err(failed)?;
     }
     Ok(found)
 }
 
-/// Reads the whole backup, and says what it contains.
-fn check(file: &Path) -> Result<String, Failure> {
+/// Reads the whole backup `file` from `bytes`, and says what it contains.
+fn check(bytes: Box<dyn Read + '_>, file: &Path) -> Result<String, Failure> {
     let broken = |error| unusable(file, &error);
-    let mut backup = Backup::open(input(file)?).map_err(broken)?;
+    let mut backup = Backup::open(bytes).map_err(broken)?;
     let (deleted, before) = (backup.log().index(), backup.log().count());
     while backup.slots().map_err(broken)?.is_some() {}
     let (first, old) = backup.old_values().unwrap_or((deleted.next(), 0));
