@@ -18,6 +18,9 @@ use super::DiskError;
 const MARK: &str = ".new-";
 const PART: &str = ".part";
 
+/// The longest file name on most file systems.
+const NAME_BYTES_MAX: usize = 255;
+
 /// Linux follows no more links in a row.
 const LINKS_MAX: usize = 40;
 
@@ -101,8 +104,9 @@ impl Replacement {
     /// Begins a file in a directory that other processes may write too.
     fn create_shared(target: &Path, mode: u32) -> io::Result<Self> {
         let (dir, name) = (directory_of(target), target.file_name().unwrap_or_default().as_bytes());
-        remove_parts(dir, name)?;
         let end = format!("{MARK}{:08x}{PART}", Uuid::new_v4().as_fields().0);
+        let name = name.get(..NAME_BYTES_MAX - end.len()).unwrap_or(name);
+        remove_parts(dir, name)?;
         let path = dir.join(OsStr::from_bytes(&[name, end.as_bytes()].concat()));
         let new = Self::create(target, path, mode)?;
         // Without the lock, a later writer may delete this file. The rename then fails.
@@ -306,6 +310,14 @@ mod tests {
         earlier.finish().unwrap();
         assert_eq!(fs::read(&target).unwrap(), b"earlier");
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn a_file_can_have_the_longest_name() {
+        let dir = tempfile::tempdir().unwrap();
+        let target = dir.path().join("a".repeat(NAME_BYTES_MAX));
+        replace_private(&target, b"new").unwrap();
+        assert_eq!(fs::read(&target).unwrap(), b"new");
     }
 
     #[test]
