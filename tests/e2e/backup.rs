@@ -117,6 +117,20 @@ fn a_backup_into_a_closed_pipe_fails() {
 }
 
 #[test]
+fn a_backup_warns_of_a_link_and_leads_from_a_device_to_standard_output() {
+    let cluster = Cluster::start();
+    assert_eq!(cluster.client(1).send("a").unwrap().status, 200);
+    let [link, socket] = ["latest", "socket"].map(|name| cluster.data_dir().join(name));
+    std::os::unix::fs::symlink("monday.backup", &link).unwrap();
+    std::os::unix::net::UnixListener::bind(&socket).unwrap();
+    for (file, code, text) in [(link, 0, "monday.backup stays"), (socket, 1, "or `-`")] {
+        let output = paxosd(&cluster, "backup", &file, &[]);
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.code() == Some(code) && said.contains(text), "{said}");
+    }
+}
+
+#[test]
 fn a_learner_that_was_restored_into_a_running_cluster_serves_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("monday.backup");

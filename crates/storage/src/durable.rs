@@ -64,7 +64,7 @@ impl Replacement {
                 .is_ok_and(|it| it.starts_with("/proc") && it.ends_with("fd"))
         });
         if is_descriptor || target.metadata().is_ok_and(|it| !it.is_file()) {
-            return Err(io::Error::other("it exists, and is not a regular file"));
+            return Err(io::Error::new(InvalidInput, "it exists, and is not a regular file"));
         }
         Self::create_shared(target, 0o600)
     }

@@ -28,7 +28,7 @@ use paxosd_core::backup::archive::{
     ArchiveError, Catalog, Extract, Head, LaterChanges, Span, Target,
 };
 use paxosd_core::types::{Epoch, Slot};
-use paxosd_storage::{Replacement, directory_of};
+use paxosd_storage::directory_of;
 
 use self::args::{AccessArgs, Order};
 pub use self::args::{ArchiveArgs, MomentArgs};
@@ -61,7 +61,7 @@ pub(super) fn archive(args: &ArchiveArgs, env: &Env) -> Result<(), Failure> {
             let beside = directory_of(file);
             beside.metadata().map_err(failed)?;
             let extract = extract(archive, moment, beside, env)?;
-            let mut new = Replacement::private(file).map_err(failed)?;
+            let mut new = crate::backup::begin(file).map_err(failed)?;
             showing("writing the backup", None, || extract.write_to(&mut new.file))
                 .map_err(failed)?;
             new.finish().map_err(failed)

@@ -1,7 +1,7 @@
 //! `paxosd backup`: writes a backup of the cluster into a file, and checks backups.
 
 use std::fs::File;
-use std::io::{self, BufReader, Read, Seek as _, Write};
+use std::io::{self, BufReader, ErrorKind, Read, Seek as _, Write};
 use std::path::Path;
 use std::time::Duration;
 
@@ -64,7 +64,12 @@ pub(super) async fn backup(args: BackupArgs, env: &Env) -> Result<(), Failure> {
 async fn save(mut stream: Stream, file: &Path) -> Result<Result<String, Failure>, Failure> {
     // An older backup stays until the new one is complete and checked.
     let failed = |error: io::Error| Failure::io(format!("write {}", file.display()), &error);
-    let mut new = Replacement::private(file).map_err(failed)?;
+    let mut new = begin(file).map_err(|error| {
+        if error.kind() == ErrorKind::InvalidInput {
+            return failed(error).hint("name a file, or `-` for standard output");
+        }
+        failed(error)
+    })?;
     let found = loop {
         match stream.next().await {
             Ok(Some(bytes)) => new.file.write_all(&bytes).map_err(failed)?,
@@ -79,6 +84,20 @@ async fn save(mut stream: Stream, file: &Path) -> Result<Result<String, Failure>
         new.finish().map_err(failed)?;
     }
     Ok(found)
+}
+
+/// Begins the backup that will replace `file`.
+pub(super) fn begin(file: &Path) -> io::Result<Replacement> {
+    let new = Replacement::private(file)?;
+    // Following the link could overwrite an older backup, as with a link `latest`.
+    if let Ok(to) = file.read_link() {
+        output::complain(&format!(
+            "warning: the backup replaces the link {}; {} stays as it is",
+            file.display(),
+            to.display()
+        ));
+    }
+    Ok(new)
 }
 
 /// Reads the whole backup `file` from `bytes`, and says what it contains.
