@@ -27,7 +27,11 @@ const VERBS: Words = &[
     (&["endpoint", "alarm"], "`paxosd status` shows all nodes, and `paxosd why` what is wrong"),
     (&["stop", "down"], "`paxosd dev stop` stops the cluster on this machine"),
     (&["kill"], "`paxosd dev kill NAME` kills a node of the cluster on this machine"),
-    (&["leader", "nodes", "info", "ps"], "`paxosd status` shows all nodes and the leader"),
+    (
+        &["snapshot"],
+        "`paxosd backup FILE` saves the cluster, and `paxosd restore FILE` restores it",
+    ),
+    (&["leader", "node", "nodes", "info", "ps"], "`paxosd status` shows all nodes and the leader"),
     (&["history"], "`paxosd logs` shows what the nodes did"),
     (&["version"], "`paxosd --version` prints the version"),
 ];
@@ -132,6 +136,8 @@ mod tests {
             (&["get", "color"], "tip: `paxosd keys get KEY`"),
             (&["get", "color", "--prefix"], "tip: `paxosd keys list PREFIX`"),
             (&["del", "color"], "tip: `paxosd keys delete KEY`"),
+            (&["snapshot", "save", "a"], "tip: `paxosd backup FILE`"),
+            (&["node"], "tip: `paxosd status`"),
             (&["endpoint", "health"], "tip: `paxosd status`"),
         ] {
             let told = told(args);
