@@ -14,6 +14,16 @@ exec valgrind --tool=callgrind --callgrind-out-file="$0.out.%p" --vgdb-prefix="$
     --toggle-collect='paxosd_node::gossip::Task::run::*' --collect-atstart=yes "$0.binary" "$@"
 "#;
 
+/// Other tasks send and receive for gossip, and they count. These functions show that they have.
+const SIGNS_OF_GOSSIP: [&str; 2] = ["GossipMessage::parse", "GossipReply::parse"];
+
+/// What a process has done in some time.
+#[derive(Debug)]
+pub(crate) struct Count {
+    pub(crate) instructions: u64,
+    pub(crate) has_gossip: bool,
+}
+
 /// A script that takes the arguments of a binary, and runs it under callgrind.
 #[derive(Debug)]
 pub(crate) struct Callgrind {
@@ -40,8 +50,8 @@ impl Callgrind {
         Ok(Self { script })
     }
 
-    /// The instructions that all threads of the process `pid` have run since the last call.
-    pub(crate) fn take_count(&self, pid: u32) -> Result<u64> {
+    /// What all threads of the process `pid` have done since the last call.
+    pub(crate) fn take_count(&self, pid: u32) -> Result<Count> {
         let pipe = format!("--vgdb-prefix={}.pipe", self.script.display());
         let words = [&pipe, &format!("--pid={pid}"), "--max-invoke-ms=10", "dump"];
         output_of(Command::new("vgdb").args(words))?;
@@ -52,7 +62,10 @@ impl Callgrind {
         let text = fs::read_to_string(&dump)?;
         fs::remove_file(&dump)?;
         let total = text.lines().rev().find_map(|line| line.strip_prefix("totals:"));
-        Ok(total.context("the profile has no total")?.trim().parse()?)
+        Ok(Count {
+            instructions: total.context("the profile has no total")?.trim().parse()?,
+            has_gossip: SIGNS_OF_GOSSIP.iter().any(|it| text.contains(it)),
+        })
     }
 }
 

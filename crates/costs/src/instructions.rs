@@ -70,6 +70,8 @@ type Scenario<'s> = (&'s mut dyn FnMut() -> Result<()>, u32);
 struct Round {
     instructions: u64,
     calls: u64,
+    /// One exchange of gossip costs as much as several calls.
+    has_gossip: bool,
 }
 
 /// Measures `binary`, or else a new release build.
@@ -113,11 +115,11 @@ fn count_calls(machines: &Machines, client: &str) -> Result<Table> {
         (&mut || http_ok(http.get("/keys/key")), READS),
         (&mut || Ok(()), WRITES),
     ])?;
-    table.add("put with gRPC", per_call(&puts, &idle));
-    table.add("put with HTTP", per_call(&http_puts, &idle));
-    table.add("get with gRPC", per_call(&gets, &idle));
-    table.add("get with HTTP", per_call(&http_gets, &idle));
-    table.add("/send", per_call(&sends, &idle));
+    table.add("put with gRPC", per_call(&puts, &idle)?);
+    table.add("put with HTTP", per_call(&http_puts, &idle)?);
+    table.add("get with gRPC", per_call(&gets, &idle)?);
+    table.add("get with HTTP", per_call(&http_gets, &idle)?);
+    table.add("/send", per_call(&sends, &idle)?);
 
     let create = WatchRequest { create: Some(key.clone()) };
     let watch = |_| connect().stream("/etcdserverpb.Watch/Watch", &create);
@@ -125,7 +127,7 @@ fn count_calls(machines: &Machines, client: &str) -> Result<Table> {
     let mut receive = || watches.iter_mut().try_for_each(|watch| grpc_ok(watch.next()));
     receive()?;
     let [seen] = machines.rounds([(&mut || put().and_then(|()| receive()), WRITES)])?;
-    let events = per_call(&seen, &idle).saturating_sub(per_call(&puts, &idle));
+    let events = per_call(&seen, &idle)?.saturating_sub(per_call(&puts, &idle)?);
     table.add("event with gRPC", events / WATCHERS);
     Ok(table)
 }
@@ -165,7 +167,9 @@ impl Machines {
     /// The rounds of each scenario. They take turns, so a time of gossip spoils only a few of each.
     fn rounds<const N: usize>(&self, mut scenarios: [Scenario<'_>; N]) -> Result<[Vec<Round>; N]> {
         let processes = || self.cluster.running.values();
-        let take = || processes().map(|it| self.callgrind.take_count(it.id())).sum::<Result<u64>>();
+        let take = || -> Result<Vec<_>> {
+            processes().map(|it| self.callgrind.take_count(it.id())).collect()
+        };
         let mut all = [const { Vec::new() }; N];
         let mut began = Instant::now();
         take()?;
@@ -180,21 +184,29 @@ impl Machines {
                 }
                 sleep(ROUND.saturating_sub(began.elapsed()));
                 began = Instant::now();
-                rounds.push(Round { instructions: take()?, calls: calls.into() });
+                let counts = take()?;
+                rounds.push(Round {
+                    instructions: counts.iter().map(|it| it.instructions).sum(),
+                    calls: calls.into(),
+                    has_gossip: counts.iter().any(|it| it.has_gossip),
+                });
             }
         }
         Ok(all)
     }
 }
 
-/// The instructions of one call: the median of the rounds, each less the idle round of its turn.
-fn per_call(rounds: &[Round], idle: &[Round]) -> u64 {
-    let net = |(round, idle): (&Round, &Round)| {
-        round.instructions.saturating_sub(idle.instructions) / round.calls
-    };
-    let mut counts: Vec<_> = rounds.iter().zip(idle).map(net).collect();
+/// The instructions of one call, without the work that an idle cluster does too.
+fn per_call(rounds: &[Round], idle: &[Round]) -> Result<u64> {
+    let idle = median(idle, |it| it.instructions)?;
+    median(rounds, |it| it.instructions.saturating_sub(idle) / it.calls)
+}
+
+/// The median `count` of the rounds without gossip.
+fn median(rounds: &[Round], count: impl Fn(&Round) -> u64) -> Result<u64> {
+    let mut counts: Vec<_> = rounds.iter().filter(|it| !it.has_gossip).map(count).collect();
     counts.sort_unstable();
-    counts.get(counts.len() / 2).copied().unwrap_or(0)
+    counts.get(counts.len() / 2).copied().context("all rounds had gossip: run this again")
 }
 
 /// Builds the binary as the README does, and returns its path.
@@ -212,4 +224,18 @@ fn http_ok(result: Result<HttpResponse, CallError>) -> Result<()> {
     let HttpResponse { status, json, .. } = result?;
     ensure!(status == 200, "a call got the status {status}: {json}");
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rounds_with_gossip_do_not_count() {
+        let round = |(instructions, has_gossip)| Round { instructions, calls: 10, has_gossip };
+        let busy = [(1300, false), (1900, true), (1800, true)].map(round);
+        let idle = [(700, true), (300, false), (300, false)].map(round);
+        assert_eq!(per_call(&busy, &idle).unwrap(), 100);
+        per_call(&busy[1..], &idle).unwrap_err();
+    }
 }
