@@ -199,8 +199,7 @@ impl World {
 
     pub(crate) fn probe_write(&mut self, gateway: NodeId) {
         self.workload.probes_open += 1;
-        let number = self.workload.draw(gateway);
-        self.write(gateway, number, true);
+        self.probe_again(gateway);
     }
 
     pub(crate) fn probe_read(&mut self, learner: NodeId) {
@@ -366,6 +365,10 @@ impl World {
 
     /// The pause after a probe is over.
     pub(crate) fn probe_again(&mut self, gateway: NodeId) {
+        // A late crash may have ended its process. Nobody would answer, not even with an error.
+        if !self.is_up(gateway) {
+            return self.schedule(PROBE_PAUSE, Happening::ProbeAgain(gateway));
+        }
         let number = self.workload.draw(gateway);
         self.write(gateway, number, true);
     }
@@ -397,4 +400,12 @@ pub(crate) fn new_values(number: u64, padding_max: usize, rng: &mut SimRng) -> V
     (0..count)
         .map(|nth| Bytes::from(format!("{{\"op\":{number},\"nth\":{nth},\"pad\":\"{padding}\"}}")))
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_probe_waits_for_a_gateway_that_is_still_down() {
+        assert_eq!(crate::runner::run(408_551_684_805, false).violation, None);
+    }
 }
