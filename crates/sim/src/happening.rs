@@ -74,8 +74,8 @@ pub(crate) enum Happening {
     Heal,
     /// The cluster has had time to recover.
     Probe,
-    /// A caller whose probe was not applied tries again.
-    ProbeAgain(NodeId),
+    /// The caller of a probe tries its gateway again.
+    ProbeWrite(NodeId),
     /// All must be well by now.
     Judge,
     /// A lasting partition may be due for its next stage.

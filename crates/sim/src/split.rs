@@ -196,9 +196,6 @@ impl World {
     /// What the nodes that reach one another have not done yet.
     fn missing_in(&self, split: &Split) -> Vec<String> {
         let mut missing = self.workload.missing();
-        if !self.workload.is_over() && missing.is_empty() {
-            missing.push("a write".to_owned());
-        }
         let has_leases = self.log_of(split.group.learner).is_some_and(|it| it.store().has_leases());
         if !split.is_granted {
             missing.push("the grant of a lease".to_owned());

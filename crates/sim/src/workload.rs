@@ -108,7 +108,11 @@ impl Workload {
             .values()
             .filter(|read| read.is_probe)
             .map(|read| format!("a read at learner {}", read.learner));
-        writes.chain(reads).collect()
+        let mut missing: Vec<_> = writes.chain(reads).collect();
+        if u64::try_from(missing.len()).is_ok_and(|sent| sent < self.probes_open) {
+            missing.push("a write whose gateway is down or has refused it".to_owned());
+        }
+        missing
     }
 }
 
@@ -199,7 +203,7 @@ impl World {
 
     pub(crate) fn probe_write(&mut self, gateway: NodeId) {
         self.workload.probes_open += 1;
-        self.probe_again(gateway);
+        self.send_probe(gateway);
     }
 
     pub(crate) fn probe_read(&mut self, learner: NodeId) {
@@ -359,15 +363,15 @@ impl World {
         if is_probe && !is_served {
             // Others may have been first: the caller tries again.
             self.workload.probes_open += 1;
-            self.schedule(PROBE_PAUSE, Happening::ProbeAgain(gateway));
+            self.schedule(PROBE_PAUSE, Happening::ProbeWrite(gateway));
         }
     }
 
-    /// The pause after a probe is over.
-    pub(crate) fn probe_again(&mut self, gateway: NodeId) {
+    /// Sends a probe that is counted as open, as soon as its gateway is up.
+    pub(crate) fn send_probe(&mut self, gateway: NodeId) {
         // A late crash may have ended its process. Nobody would answer, not even with an error.
         if !self.is_up(gateway) {
-            return self.schedule(PROBE_PAUSE, Happening::ProbeAgain(gateway));
+            return self.schedule(PROBE_PAUSE, Happening::ProbeWrite(gateway));
         }
         let number = self.workload.draw(gateway);
         self.write(gateway, number, true);
@@ -390,7 +394,7 @@ impl World {
             call.progress = Progress::Ended;
         }
         // After the faults, it only stops with a learner that opens its log again.
-        (0..probes).for_each(|_| self.schedule(PROBE_PAUSE, Happening::ProbeAgain(gateway)));
+        (0..probes).for_each(|_| self.schedule(PROBE_PAUSE, Happening::ProbeWrite(gateway)));
     }
 }
 
@@ -407,5 +411,11 @@ mod tests {
     #[test]
     fn a_probe_waits_for_a_gateway_that_is_still_down() {
         assert_eq!(crate::runner::run(408_551_684_805, false).violation, None);
+    }
+
+    #[test]
+    fn a_probe_that_is_not_sent_is_missing() {
+        let workload = super::Workload { probes_open: 1, ..Default::default() };
+        assert_eq!(workload.missing(), ["a write whose gateway is down or has refused it"]);
     }
 }

@@ -369,7 +369,7 @@ impl World {
             Happening::Watch(step) => self.on_watch_step(step),
             Happening::Heal => self.on_heal(),
             Happening::Probe => self.on_probe(),
-            Happening::ProbeAgain(gateway) => self.probe_again(gateway),
+            Happening::ProbeWrite(gateway) => self.send_probe(gateway),
             Happening::LookAtSplit => self.on_look_at_split(),
             Happening::Judge if self.is_split() => {}
             Happening::Judge => {
