@@ -186,6 +186,15 @@ fn an_archiver_lists_its_chain_when_it_stops() {
 }
 
 #[test]
+fn an_archiver_whose_last_increment_is_refused_fails_when_it_stops() {
+    let (cluster, s3) = (start(), FakeS3::start());
+    let archiver = Running::archiver(with(&s3, &cluster, "archive run"));
+    s3.set_trouble(|method, _| (method == "PUT").then(|| error(400, "QuotaExceeded")));
+    ok(&cluster, "keys put a 1");
+    archiver.stop_with_error("the last increment is not stored");
+}
+
+#[test]
 fn an_unencrypted_archive_in_a_public_directory_gets_a_warning() {
     let cluster = start();
     let run = || Running::archiver(paxosd(&cluster, "archive run archive --no-encryption"));

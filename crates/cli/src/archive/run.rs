@@ -10,7 +10,8 @@ use std::{fs, thread};
 
 use paxosd_config::Env;
 use paxosd_core::backup::archive::{
-    Archiver, Bucket as _, Catalog, Chain, Head, OBJECT_BYTES, discard, expire, expire_broken,
+    Archiver, Bucket as _, Catalog, Chain, Head, OBJECT_BYTES, Shortfall, discard, expire,
+    expire_broken,
 };
 use paxosd_core::types::Instant;
 use paxosd_node::clock::Clock;
@@ -231,19 +232,17 @@ impl Host<'_> {
 
     /// Succeeds only if the archive has all writes until now.
     fn stop(mut self) -> Result<(), Failure> {
+        let now = self.clock.now();
         self.round();
-        let failure = |why: &str| {
+        self.archiver.check_at_stop(now, &*self.archive).map_err(|shortfall| {
+            let why = match shortfall {
+                Shortfall::NoChain => "it stopped without a complete chain".to_owned(),
+                Shortfall::Behind => NOT_STORED.to_owned(),
+                Shortfall::Unchecked(error) => format!("the chain cannot be checked: {error}"),
+            };
             Failure::new(Exit::Error, why)
                 .hint("the archive may lack recent writes; start the archiver again")
-        };
-        if self.behind.is_some() && self.archiver.has_live_chain() {
-            return Err(failure(NOT_STORED));
-        }
-        match self.archiver.has_whole_chain(&*self.archive) {
-            Ok(true) => Ok(()),
-            Ok(false) => Err(failure("it stopped without a complete chain")),
-            Err(error) => Err(failure(&format!("the chain cannot be checked: {error}"))),
-        }
+        })
     }
 
     /// Wrong credentials end a run that has never worked. Later, somebody may be replacing them.

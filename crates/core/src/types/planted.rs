@@ -647,6 +647,12 @@ bugs! {
     WriteBacklogAtOnce,
     /// An archiver that stops relies on its last listing of the chain.
     StopWithoutListing,
+    /// An archiver calls its chain whole if the first doubtful object is.
+    JudgeOneObject,
+    /// An archiver that stops does not notice that its last increment is not stored.
+    StopWhileBehind,
+    /// An archiver does not report the end of a chain if the bucket fails in the same round.
+    HideChainEnd,
 }
 
 /// Whether `bug` is planted. In this build, no bug ever is.

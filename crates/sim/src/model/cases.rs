@@ -329,4 +329,10 @@ pub const CASES: &[Case] = &[
     },
     Case { bug: Bug::WriteBacklogAtOnce, play: backlogs::a_full_disk_takes_the_start_of_a_backlog },
     Case { bug: Bug::StopWithoutListing, play: archive::stores::a_stop_notices_any_lost_object },
+    Case { bug: Bug::JudgeOneObject, play: archive::stores::a_stop_notices_any_lost_object },
+    Case { bug: Bug::StopWhileBehind, play: archive::stores::a_stop_says_what_may_be_missing },
+    Case {
+        bug: Bug::HideChainEnd,
+        play: archive::stores::a_chain_that_has_lost_a_part_is_not_live,
+    },
 ];

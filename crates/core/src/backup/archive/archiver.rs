@@ -88,6 +88,18 @@ pub struct Round {
     pub error: Option<io::Error>,
 }
 
+/// Why an archive may lack a write when its archiver stops.
+#[doc(hidden)]
+#[derive(Debug)]
+pub enum Shortfall {
+    /// No chain is complete, whole and live.
+    NoChain,
+    /// The last increment is not stored.
+    Behind,
+    /// The bucket cannot tell whether the chain is whole.
+    Unchecked(io::Error),
+}
+
 impl Archiver {
     /// An archiver that asks at least every `interval`. It never continues an existing chain.
     #[must_use]
@@ -108,18 +120,25 @@ impl Archiver {
         self.complete.as_ref().is_some_and(|it| it.tip.is_some() || planted(Bug::ForgetChainEnd))
     }
 
-    /// Whether it has a live chain, and `bucket` lists all of it now. The host asks this before it
-    /// stops, because no later round will replace a chain that has lost a part.
+    /// Checks that a restore finds every write that was confirmed before `moment`. The host asks
+    /// this after its last round, because no later one will replace a chain that has lost a part.
     ///
     /// # Errors
-    /// When the bucket fails.
+    /// Why a write may be missing.
     #[doc(hidden)]
-    pub fn has_whole_chain(&mut self, bucket: &impl Bucket) -> io::Result<bool> {
+    pub fn check_at_stop(
+        &mut self,
+        moment: Instant,
+        bucket: &impl Bucket,
+    ) -> Result<(), Shortfall> {
         let is_live = self.has_live_chain();
-        match self.complete.as_mut().filter(|_| is_live && !planted(Bug::StopWithoutListing)) {
-            Some(writer) => writer.inventory.has_all(bucket),
-            None => Ok(is_live),
+        let writer = self.complete.as_mut().filter(|_| is_live).ok_or(Shortfall::NoChain)?;
+        if writer.as_of < moment && !planted(Bug::StopWhileBehind) {
+            return Err(Shortfall::Behind);
         }
+        let is_whole = planted(Bug::StopWithoutListing)
+            || writer.inventory.has_all(bucket).map_err(Shortfall::Unchecked)?;
+        is_whole.then_some(()).ok_or(Shortfall::NoChain)
     }
 
     /// Whether the host must ask for a base now, and [`begin`](Self::begin) with it.
@@ -192,6 +211,7 @@ impl Archiver {
             let is_reported =
                 checked.is_some_and(|it| it.map_err(|error| round.error = Some(error)).is_ok());
             match writer.follow(now, is_reported, learners, (bucket, self.object_bytes)) {
+                Err(error) if planted(Bug::HideChainEnd) => round.error = Some(error),
                 _ if writer.tip.is_none() => {
                     round.ended.push(writer.chain.clone());
                     round.next_at = now;

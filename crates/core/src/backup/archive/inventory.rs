@@ -76,7 +76,8 @@ impl Inventory {
 
     /// Whether nothing is lost, by a listing of the whole archive.
     pub(super) fn has_all(&mut self, bucket: &impl Bucket) -> io::Result<bool> {
-        if let Some((name, is_listed)) = self.first_lacking(bucket.list()?, 0, usize::MAX) {
+        let sizes = sizes_in(bucket.list()?);
+        while let Some((name, is_listed)) = self.first_lacking(&sizes, 0, usize::MAX) {
             match bucket.get(&name) {
                 // A new chain would fare no better.
                 Ok(_) if !is_listed => {
@@ -88,13 +89,16 @@ impl Inventory {
                     ));
                 }
                 Err(error) if is_unreachable(&error) => return Err(error),
-                // The bucket counts sizes in another way.
+                // The bucket counts sizes in another way. So only the names of the others count.
                 Ok(bytes)
                     if u64::try_from(bytes.len()).ok().as_ref() >= self.objects.get(&name) =>
                 {
                     self.objects.values_mut().for_each(|size| *size = 0);
                 }
                 Ok(_) | Err(_) => return Ok(false),
+            }
+            if planted(Bug::JudgeOneObject) {
+                break;
             }
         }
         Ok(true)
@@ -105,23 +109,25 @@ impl Inventory {
         // Responses that broke off have left objects in between.
         let listed = bucket.list_part(chain, after, PART_OBJECTS + PART_OBJECTS / 9);
         self.needs_whole = listed.is_err();
-        Ok(self.first_lacking(listed?, first, PART_OBJECTS).is_none())
+        Ok(self.first_lacking(&sizes_in(listed?), first, PART_OBJECTS).is_none())
     }
 
-    /// The first of `count` objects from the position `first` that is not `listed` with its size.
-    /// Also whether it is listed at all.
+    /// The first of `count` objects from the position `first` that the listed `sizes` lack, or make
+    /// too small. Also whether it is listed at all.
     fn first_lacking(
         &mut self,
-        listed: Vec<(String, u64, u64)>,
+        sizes: &BTreeMap<String, u64>,
         first: usize,
         count: usize,
     ) -> Option<(String, bool)> {
-        let sizes: BTreeMap<_, _> =
-            listed.into_iter().map(|(name, size, _)| (name, size)).collect();
         self.objects.iter_mut().skip(first).take(count).find_map(|(name, known)| {
             let size = sizes.get(name).copied();
             *known = size.unwrap_or(0).max(*known);
             (size < Some(*known)).then(|| (name.clone(), size.is_some()))
         })
     }
+}
+
+fn sizes_in(listed: Vec<(String, u64, u64)>) -> BTreeMap<String, u64> {
+    listed.into_iter().map(|(name, size, _)| (name, size)).collect()
 }

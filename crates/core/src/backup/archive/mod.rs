@@ -27,6 +27,8 @@ use bytes::Bytes;
 
 use crate::types::{Bug, planted};
 
+#[doc(hidden)]
+pub use self::archiver::Shortfall;
 pub use self::archiver::{Archiver, Base, Round};
 pub use self::catalog::{ArchiveError, Catalog, Span, Target};
 #[doc(hidden)]

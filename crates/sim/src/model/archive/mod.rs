@@ -186,6 +186,10 @@ impl World {
         }
     }
 
+    fn now(&self) -> Instant {
+        Instant::from_nanos(self.cluster.now_ms * 1_000_000)
+    }
+
     fn set_faults(&mut self, percent: u32) {
         self.cluster.faults = percent;
         self.bucket.faults.set(percent / 4);
@@ -214,7 +218,7 @@ impl World {
     /// Returns whether all chains go on.
     fn round(&mut self, Host(archiver, base): &mut Host) -> bool {
         self.bucket.now_ms.set(self.cluster.now_ms);
-        let now = Instant::from_nanos(self.cluster.now_ms * 1_000_000);
+        let now = self.now();
         if archiver.wants_base(now) {
             *base = archiver.begin(now, self.cluster.base(), self.cluster.rng.random()).ok();
         }

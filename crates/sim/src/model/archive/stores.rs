@@ -2,7 +2,7 @@
 //! history.
 
 use bytes::Bytes;
-use paxosd_core::backup::archive::{ArchiveError, Catalog, DRILL, Target};
+use paxosd_core::backup::archive::{ArchiveError, Catalog, DRILL, Shortfall, Target};
 use paxosd_core::types::Slot;
 use rand::RngExt as _;
 
@@ -67,16 +67,36 @@ pub(in crate::model) fn a_chain_that_has_lost_a_part_is_not_live() {
     }
 }
 
+/// Also if the listing suddenly makes all other objects too small.
 pub(in crate::model) fn a_stop_notices_any_lost_object() {
-    let (mut world, mut host) = (World::new(1), Host::new());
-    world.pass_seconds(&mut host, 5);
-    let all = world.bucket.objects.borrow().clone();
-    for lost in 0..=all.len() {
-        world.replace(lost, 1, None);
-        let is_whole = host.0.has_whole_chain(&world.bucket).expect("the bucket works");
-        assert!(is_whole == (lost == all.len()), "an archiver misjudges its chain at a stop");
-        world.bucket.objects.replace(all.clone());
+    for listed_bytes_max in [u64::MAX, 1] {
+        for lost in 0.. {
+            let (mut world, mut host) = (World::new(1), Host::new());
+            world.pass_seconds(&mut host, 5);
+            let is_whole = lost == world.bucket.objects.borrow().len();
+            world.replace(lost, 1, None);
+            world.bucket.listed_bytes_max.set(listed_bytes_max);
+            let checked = world.stop(&mut host);
+            assert!(checked.is_ok() == is_whole, "an archiver misjudges its chain at a stop");
+            if is_whole {
+                break;
+            }
+        }
     }
+}
+
+pub(in crate::model) fn a_stop_says_what_may_be_missing() {
+    let (mut world, mut host) = (World::new(1), Host::new());
+    assert!(matches!(world.stop(&mut host), Err(Shortfall::NoChain)), "no base is needed");
+    world.pass_seconds(&mut host, 1);
+    world.bucket.listed_max.set(0);
+    let checked = world.stop(&mut host);
+    assert!(matches!(checked, Err(Shortfall::Unchecked(_))), "a failed listing has another name");
+    world.bucket.listed_max.set(usize::MAX);
+    assert!(world.stop(&mut host).is_ok(), "an old failure decides at a stop");
+    world.cluster.faults = 100;
+    let checked = world.stop(&mut host);
+    assert!(matches!(checked, Err(Shortfall::Behind)), "an archiver stops without its last writes");
 }
 
 pub(in crate::model) fn throttling_is_no_damage() {
@@ -158,6 +178,14 @@ impl World {
             self.round(host);
             self.store_base(host);
         }
+    }
+
+    /// A last write, a last round, and the verdict.
+    fn stop(&mut self, host: &mut Host) -> Result<(), Shortfall> {
+        self.cluster.write();
+        let now = self.now();
+        self.round(host);
+        host.0.check_at_stop(now, &self.bucket)
     }
 
     /// Replaces or removes `count` objects from the position `first` on.

@@ -30,13 +30,16 @@ pub(super) struct SimBucket {
     pub(super) faults: Cell<u32>,
     /// Listings end after so many objects, and do not say so.
     pub(super) listed_max: Cell<usize>,
+    /// Listings give no larger size, as those of a store that compresses.
+    pub(super) listed_bytes_max: Cell<u64>,
     rng: RefCell<SimRng>,
 }
 
 impl SimBucket {
     pub(super) fn new(rng: SimRng) -> Self {
         let (objects, now_ms, faults) = Default::default();
-        Self { objects, now_ms, faults, listed_max: usize::MAX.into(), rng: rng.into() }
+        let (listed_max, listed_bytes_max) = (usize::MAX.into(), u64::MAX.into());
+        Self { objects, now_ms, faults, listed_max, listed_bytes_max, rng: rng.into() }
     }
 
     fn chance(&self) -> io::Result<()> {
@@ -66,7 +69,8 @@ impl Bucket for SimBucket {
             .iter()
             .take(self.listed_max.get())
             .map(|(name, (bytes, at_ms))| {
-                (name.clone(), bytes.len().try_into().unwrap_or(0), *at_ms)
+                let size = self.listed_bytes_max.get().min(bytes.len().try_into().unwrap_or(0));
+                (name.clone(), size, *at_ms)
             })
             .collect())
     }
