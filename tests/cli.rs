@@ -890,6 +890,19 @@ async fn a_node_whose_parent_is_gone_does_not_start() {
 }
 
 #[tokio::test]
+async fn a_backup_refuses_a_special_file_before_it_reads_anything() {
+    let dir = tempfile::tempdir().unwrap();
+    let [socket, archive] = ["socket", "none"].map(|it| dir.path().join(it).display().to_string());
+    std::os::unix::net::UnixListener::bind(&socket).unwrap();
+    let backup = paxosd(&["backup", &socket, "--url", &nobody()]).await;
+    assert!(err(&backup).contains("`-` for standard output"), "{}", err(&backup));
+    for output in [backup, paxosd(&["archive", "extract", &archive, &socket]).await] {
+        assert_eq!(code(&output), 1);
+        assert!(err(&output).contains("is not a regular file"), "{}", err(&output));
+    }
+}
+
+#[tokio::test]
 async fn a_node_whose_log_has_no_room_goes_on_without_it() {
     let dir = tempfile::tempdir().unwrap();
     let file = cluster_file(dir.path(), "127.0.0.1", [None, None, None]);

@@ -53,9 +53,17 @@ impl Replacement {
     /// Begins a file that only its owner can read.
     ///
     /// # Errors
-    /// When it cannot be created, `target` has another writer, or it is something like `/dev/null`
-    /// or `/dev/stdout`.
+    /// When it cannot be created, `target` has another writer, or [`check`](Self::check) fails.
     pub fn private(target: &Path) -> io::Result<Self> {
+        Self::check(target)?;
+        Self::create_shared(target, 0o600)
+    }
+
+    /// Checks that a file may take the place of `target`.
+    ///
+    /// # Errors
+    /// When it is a directory, or something like `/dev/null` or `/dev/stdout`.
+    pub fn check(target: &Path) -> io::Result<()> {
         let follow = |link: &PathBuf| Some(directory_of(link).join(link.read_link().ok()?));
         let mut links = successors(Some(target.to_owned()), follow).take(LINKS_MAX);
         let is_descriptor = links.any(|it| {
@@ -66,7 +74,7 @@ impl Replacement {
         if is_descriptor || target.metadata().is_ok_and(|it| !it.is_file()) {
             return Err(io::Error::new(InvalidInput, "it exists, and is not a regular file"));
         }
-        Self::create_shared(target, 0o600)
+        Ok(())
     }
 
     /// Where it is until it is complete.

@@ -28,13 +28,13 @@ use paxosd_core::backup::archive::{
     ArchiveError, Catalog, Extract, Head, LaterChanges, Span, Target,
 };
 use paxosd_core::types::{Epoch, Slot};
-use paxosd_storage::directory_of;
+use paxosd_storage::{Replacement, directory_of};
 
 use self::args::{AccessArgs, Order};
 pub use self::args::{ArchiveArgs, MomentArgs};
 use self::bucket::Archive;
 pub(super) use self::progress::showing;
-use super::backup::{has_backup, keys_in};
+use super::backup::{has_backup, keys_in, unwritten};
 use super::exit::{Exit, Failure};
 use super::output::{self, Table, printable};
 
@@ -50,10 +50,11 @@ pub(super) fn archive(args: &ArchiveArgs, env: &Env) -> Result<(), Failure> {
             crate::wait_for(retire::retire(&nodes.urls, config.as_deref(), env))
         }
         Order::Extract { archive, file, moment } => {
-            let failed = |error| Failure::io(format!("write {}", file.display()), &error);
+            let failed = |error| unwritten(file, &error);
             if file.is_dir() || file == Path::new("-") {
                 return Err(failed(io::Error::other("name a file")));
             }
+            Replacement::check(file).map_err(failed)?;
             // It may be the key.
             if file.metadata().is_ok_and(|it| it.len() > 0) && !has_backup(file) {
                 return Err(failed(io::Error::other("it exists, and is not a backup")));

@@ -1,7 +1,7 @@
 //! `paxosd backup`: writes a backup of the cluster into a file, and checks backups.
 
 use std::fs::File;
-use std::io::{self, BufReader, ErrorKind, Read, Seek as _, Write};
+use std::io::{self, BufReader, Read, Seek as _, Write};
 use std::path::Path;
 use std::time::Duration;
 
@@ -32,13 +32,19 @@ pub(super) async fn backup(args: BackupArgs, env: &Env) -> Result<(), Failure> {
     if args.check {
         return output::line(&check(input(&args.file)?, &args.file)?);
     }
+    let is_standard = args.file == Path::new(STANDARD);
+    if !is_standard {
+        Replacement::check(&args.file).map_err(|error| {
+            unwritten(&args.file, &error).hint("name a file, or `-` for standard output")
+        })?;
+    }
     let nodes = Nodes::find(&args.at.urls, args.config.as_deref(), env).await?;
     let mut learners = match &args.name {
         Some(name) => vec![nodes.one(name, Role::Learner)?],
         None => nodes.with_role(Role::Learner).collect(),
     };
     let mut stream = Stream::open(&nodes, &mut learners, args.stale).await?;
-    if args.file == Path::new(STANDARD) {
+    if is_standard {
         while let Some(bytes) = stream.next().await? {
             if !output::data_if_read(&bytes)? {
                 let message = "the backup is not complete: its reader has closed the pipe";
@@ -63,13 +69,8 @@ pub(super) async fn backup(args: BackupArgs, env: &Env) -> Result<(), Failure> {
 /// Writes `stream` into `file`, and says what it contains. The inner failure is the learner's.
 async fn save(mut stream: Stream, file: &Path) -> Result<Result<String, Failure>, Failure> {
     // An older backup stays until the new one is complete and checked.
-    let failed = |error: io::Error| Failure::io(format!("write {}", file.display()), &error);
-    let mut new = begin(file).map_err(|error| {
-        if error.kind() == ErrorKind::InvalidInput {
-            return failed(error).hint("name a file, or `-` for standard output");
-        }
-        failed(error)
-    })?;
+    let failed = |error| unwritten(file, &error);
+    let mut new = begin(file).map_err(failed)?;
     let found = loop {
         match stream.next().await {
             Ok(Some(bytes)) => new.file.write_all(&bytes).map_err(failed)?,
@@ -147,6 +148,11 @@ pub(super) fn input(file: &Path) -> Result<Box<dyn Read>, Failure> {
     let opened = File::open(file);
     let opened = opened.map_err(|error| Failure::io(format!("open {}", file.display()), &error))?;
     Ok(Box::new(BufReader::new(opened)))
+}
+
+/// The failure for a backup that cannot be written because of `error`.
+pub(super) fn unwritten(file: &Path, error: &io::Error) -> Failure {
+    Failure::io(format!("write {}", file.display()), error)
 }
 
 /// The failure for a backup that cannot be used because of `error`.
