@@ -13,8 +13,8 @@ const ENTRY_BYTES: usize = 128;
 /// entry must read all of it.
 const PART_BYTES: u64 = 2 << 20;
 
-/// A segment holds about so many parts at least. A part of several segments would reserve twice its
-/// size, and take the space of a checkpoint.
+/// Parts are small enough that so many fit into a segment. A part that spans segments would reserve
+/// twice its size, and take the space of a checkpoint.
 const PARTS_PER_SEGMENT: u64 = 4;
 
 /// Segments in the reserve, for the writes that are on their way.
