@@ -115,6 +115,7 @@ fn count_calls(machines: &Machines, client: &str) -> Result<Table> {
         (&mut || http_ok(http.get("/keys/key")), READS),
         (&mut || Ok(()), WRITES),
     ])?;
+    check_gossip([&puts, &http_puts, &sends, &gets, &http_gets, &idle].into_iter().flatten())?;
     table.add("put with gRPC", per_call(&puts, &idle)?);
     table.add("put with HTTP", per_call(&http_puts, &idle)?);
     table.add("get with gRPC", per_call(&gets, &idle)?);
@@ -196,6 +197,13 @@ impl Machines {
     }
 }
 
+/// `rounds` last longer than the interval of gossip, so some must show it.
+fn check_gossip<'r>(mut rounds: impl Iterator<Item = &'r Round>) -> Result<()> {
+    let advice = "name its functions in SIGNS_OF_GOSSIP, or measure a binary with symbols";
+    ensure!(rounds.any(|it| it.has_gossip), "no profile shows gossip: {advice}");
+    Ok(())
+}
+
 /// The instructions of one call, without the work that an idle cluster does too.
 fn per_call(rounds: &[Round], idle: &[Round]) -> Result<u64> {
     let idle = median(idle, |it| it.instructions)?;
@@ -237,5 +245,7 @@ mod tests {
         let idle = [(700, true), (300, false), (300, false)].map(round);
         assert_eq!(per_call(&busy, &idle).unwrap(), 100);
         per_call(&busy[1..], &idle).unwrap_err();
+        check_gossip(idle.iter()).unwrap();
+        check_gossip(idle[1..].iter()).unwrap_err();
     }
 }
