@@ -172,6 +172,8 @@ def main(work: Path) -> None:
     subprocess.run(check, cwd=ROOT, check=True)
     if not TOOL.exists():
         install = ["cargo", "install", "--locked", "--debug", "--config", "profile.dev.debug=false"]
+        # Its manifest optimises all libraries even then. That takes longer than it saves.
+        install += ["--config", 'profile.dev.package."*".opt-level=0']
         install += ["--root", str(TOOL.parents[1]), f"cargo-semver-checks@{TOOL_VERSION}"]
         subprocess.run(install, check=True)
     now = describe(["cargo", "doc", "--locked", "--workspace"], work / "now")
