@@ -113,7 +113,7 @@ impl Replacement {
     fn create_shared(target: &Path, mode: u32) -> io::Result<Self> {
         let (dir, name) = (directory_of(target), target.file_name().unwrap_or_default().as_bytes());
         let end = format!("{MARK}{:08x}{PART}", Uuid::new_v4().as_fields().0);
-        let name = name.get(..NAME_BYTES_MAX - end.len()).unwrap_or(name);
+        let name = shortened(name, NAME_BYTES_MAX - end.len());
         remove_parts(dir, name)?;
         let path = dir.join(OsStr::from_bytes(&[name, end.as_bytes()].concat()));
         let new = Self::create(target, path, mode)?;
@@ -224,6 +224,13 @@ pub(super) fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
+/// At most `bytes` of `name`, without half a character. Some file systems take only UTF-8.
+fn shortened(name: &[u8], bytes: usize) -> &[u8] {
+    let is_boundary =
+        |end: &usize| str::from_utf8(name).map_or(true, |it| it.is_char_boundary(*end));
+    name.get(..(0..=bytes).rfind(is_boundary).unwrap_or(0)).unwrap_or(name)
+}
+
 /// Removes what dead writers have left of the file `name` in `dir`, as far as `dir` allows. Fails
 /// if a writer lives: taking its file away could keep every backup from finishing.
 fn remove_parts(dir: &Path, name: &[u8]) -> io::Result<()> {
@@ -236,10 +243,14 @@ fn remove_parts(dir: &Path, name: &[u8]) -> io::Result<()> {
         // Earlier releases wrote `TARGET.part`.
         if middle.is_empty() || middle.strip_prefix(MARK.as_bytes()).is_some_and(is_random) {
             let path = entry.path();
-            if path.is_file() && File::open(&path).is_ok_and(is_locked) {
-                return Err(io::Error::new(ResourceBusy, "another process is writing it"));
+            match path.is_file().then(|| File::open(&path).map(is_locked)) {
+                Some(Ok(true)) => {
+                    return Err(io::Error::new(ResourceBusy, "another process is writing it"));
+                }
+                // It is another user's, whose writer may live.
+                Some(Err(error)) if error.kind() == PermissionDenied => {}
+                Some(_) | None => drop(fs::remove_file(path)),
             }
-            drop(fs::remove_file(path));
         }
     }
     Ok(())
@@ -254,7 +265,7 @@ pub fn directory_of(file: &Path) -> &Path {
 #[cfg(test)]
 mod tests {
     use std::os::fd::AsRawFd as _;
-    use std::os::unix::fs::symlink;
+    use std::os::unix::fs::{PermissionsExt as _, symlink};
     use std::os::unix::net::UnixListener;
 
     use super::*;
@@ -318,6 +329,33 @@ mod tests {
         earlier.finish().unwrap();
         assert_eq!(fs::read(&target).unwrap(), b"earlier");
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn a_writer_keeps_a_file_that_the_next_one_may_not_open() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o777)).unwrap();
+        let target = dir.path().join("shared");
+        let earlier = Replacement::private(&target).unwrap();
+        earlier.file.set_permissions(fs::Permissions::from_mode(0o000)).unwrap();
+        let later = std::thread::spawn(move || {
+            // Root may open any file.
+            if rustix::process::geteuid().is_root() {
+                rustix::thread::set_thread_uid(rustix::process::Uid::from_raw(65534)).unwrap();
+            }
+            replace_private(&target, b"later")
+        });
+        later.join().unwrap().unwrap();
+        earlier.finish().unwrap();
+    }
+
+    #[test]
+    fn a_shortened_name_has_whole_characters() {
+        let dir = tempfile::tempdir().unwrap();
+        for start in ["", "a"] {
+            let target = dir.path().join(format!("{start}{}", "é".repeat(127)));
+            assert!(Replacement::private(&target).unwrap().path().to_str().is_some());
+        }
     }
 
     #[test]
