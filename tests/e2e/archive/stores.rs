@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
-use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::thread::sleep;
 use std::time::{Duration, Instant, SystemTime};
@@ -183,6 +183,20 @@ fn an_archiver_lists_its_chain_when_it_stops() {
     let base = s3.keys().remove(0);
     s3.objects.lock().unwrap().remove(&base).unwrap();
     archiver.stop_with_error("without a complete chain");
+}
+
+#[test]
+fn an_archiver_that_stops_waits_for_a_listing_that_lags() {
+    let (cluster, s3) = (start(), FakeS3::start());
+    let mut archiver = Running::archiver(with(&s3, &cluster, "archive run --interval-ms 100"));
+    let count = s3.keys().len();
+    ok(&cluster, "keys put a 1");
+    archiver.wait_until(|_| s3.keys().len() > count);
+    let (empty, has_lagged) = ("<ListBucketResult></ListBucketResult>", AtomicBool::new(false));
+    s3.set_trouble(move |_, key| {
+        (key.is_empty() && !has_lagged.swap(true, SeqCst)).then(|| (200, empty.into()))
+    });
+    archiver.stop();
 }
 
 #[test]

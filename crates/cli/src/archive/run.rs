@@ -28,7 +28,8 @@ use crate::output::complain;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
-const NOT_STORED: &str = "the last increment is not stored";
+/// How long a stop waits for a store that has an object, but does not list it yet.
+const LISTING_LAG: Duration = Duration::from_secs(2);
 
 enum Event {
     /// The base of this chain is stored and has this size, or has failed.
@@ -143,7 +144,7 @@ fn stop_at_signal(archive: &Archive, events: SyncSender<Event>) -> io::Result<()
         complain("stopping after a last increment");
         events.try_send(Event::Stop).ok();
         int.recv().await;
-        complain(NOT_STORED);
+        complain("the last increment may not be stored");
         #[expect(clippy::exit, reason = "the main thread may wait for S3 for minutes")]
         std::process::exit(1);
     });
@@ -234,10 +235,16 @@ impl Host<'_> {
     fn stop(mut self) -> Result<(), Failure> {
         let now = self.clock.now();
         self.round();
-        self.archiver.check_at_stop(now, &*self.archive).map_err(|shortfall| {
+        let mut checked = self.archiver.check_at_stop(now, &*self.archive);
+        if matches!(&checked, Err(Shortfall::Unchecked(it)) if it.kind() == ErrorKind::Unsupported)
+        {
+            thread::sleep(LISTING_LAG);
+            checked = self.archiver.check_at_stop(now, &*self.archive);
+        }
+        checked.map_err(|shortfall| {
             let why = match shortfall {
                 Shortfall::NoChain => "it stopped without a complete chain".to_owned(),
-                Shortfall::Behind => NOT_STORED.to_owned(),
+                Shortfall::Behind => "the last increment is not stored".to_owned(),
                 Shortfall::Unchecked(error) => format!("the chain cannot be checked: {error}"),
             };
             Failure::new(Exit::Error, why)
