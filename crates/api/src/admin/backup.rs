@@ -80,7 +80,7 @@ pub(super) fn permit(
     if local.disk_report().missing_count > 0 {
         return Err(not_now("it has lost values; `paxosd why` says which"));
     }
-    learner.backups.clone().try_acquire_owned().map_err(|_| not_now("it is making another one"))
+    learner.backups.clone().try_acquire_owned().map_err(|_| not_now("it is making another backup"))
 }
 
 /// What is delivered now.

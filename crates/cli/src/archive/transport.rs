@@ -98,8 +98,9 @@ impl HttpService for Transport {
 
 impl Transport {
     async fn exchange(&self, request: HttpRequest) -> Result<hyper::Response<Vec<u8>>, HttpError> {
-        let silent =
-            |_| HttpError::new(HttpErrorKind::Timeout, io::Error::other("it does not answer"));
+        let silent = |_| {
+            HttpError::new(HttpErrorKind::Timeout, io::Error::other("the store does not answer"))
+        };
         let upload_s = request.body().content_length() / UPLOAD_BYTES_PER_SECOND;
         let limit = SILENCE_MAX + Duration::from_secs(upload_s.try_into().unwrap_or(0));
         let response = timeout(limit, self.client.execute(request)).await.map_err(silent)??;
