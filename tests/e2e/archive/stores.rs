@@ -168,8 +168,8 @@ fn an_archiver_whose_chain_has_ended_fails_when_it_stops() {
     });
     s3.objects.lock().unwrap().clear();
     ok(&cluster, "keys put a 1");
-    archiver.wait_until(|log| log.contains("a part is lost"));
-    archiver.stop_with_error("without a complete chain");
+    archiver.wait_until(|log| log.contains("ends: a part is lost"));
+    archiver.stop_with_error("a restore cannot get past it");
 }
 
 #[test]
@@ -182,7 +182,7 @@ fn an_archiver_lists_its_chain_when_it_stops() {
     archiver.wait_until(|_| s3.keys().len() > count);
     let base = s3.keys().remove(0);
     s3.objects.lock().unwrap().remove(&base).unwrap();
-    archiver.stop_with_error("without a complete chain");
+    archiver.stop_with_error(&format!("a part is lost: {}", base.trim_start_matches("paxos/")));
 }
 
 #[test]

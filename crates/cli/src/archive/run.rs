@@ -218,9 +218,9 @@ impl Host<'_> {
         let round = self.archiver.round(self.clock.now(), &mut self.cluster, &*self.archive);
         for chain in &round.ended {
             self.behind = None;
-            complain(&format!(
-                "warning: the chain {chain} ends: no learner has its next slots, or a part is lost"
-            ));
+            let lost = self.archiver.lost_object(chain);
+            let why = lost.map_or_else(|| "no learner has its next slots".to_owned(), loss);
+            complain(&format!("warning: the chain {chain} ends: {why}"));
         }
         if let Some(error) = round.error {
             self.cluster.try_another();
@@ -244,6 +244,11 @@ impl Host<'_> {
         checked.map_err(|shortfall| {
             let why = match shortfall {
                 Shortfall::NoChain => "it stopped without a complete chain".to_owned(),
+                Shortfall::Lost(name) => {
+                    return Failure::new(Exit::Error, loss(&name)).hint(
+                        "a restore cannot get past it; start the archiver again, for a new chain",
+                    );
+                }
                 Shortfall::Behind => "the last increment is not stored".to_owned(),
                 Shortfall::Unchecked(error) => format!("the chain cannot be checked: {error}"),
             };
@@ -256,6 +261,10 @@ impl Host<'_> {
     fn is_fatal(&self, error: &io::Error) -> bool {
         error.kind() == ErrorKind::PermissionDenied && self.archiver.chain().is_none()
     }
+}
+
+fn loss(object: &str) -> String {
+    format!("a part is lost: {object}")
 }
 
 fn delete_old(archive: &Archive, own: &str, before_ms: u64) {

@@ -60,6 +60,8 @@ struct Writer {
     base_size: u64,
     increments_size: u64,
     inventory: Inventory,
+    /// The object whose loss has ended the chain.
+    lost: Option<String>,
     /// The last object of the base, once that is stored.
     base_end: Arc<OnceLock<Place>>,
 }
@@ -92,8 +94,10 @@ pub struct Round {
 #[doc(hidden)]
 #[derive(Debug)]
 pub enum Shortfall {
-    /// No chain is complete, whole and live.
+    /// No chain is complete and live.
     NoChain,
+    /// The bucket has lost this object of the chain.
+    Lost(String),
     /// The last increment is not stored.
     Behind,
     /// The bucket cannot tell whether the chain is whole.
@@ -120,6 +124,13 @@ impl Archiver {
         self.complete.as_ref().is_some_and(|it| it.tip.is_some() || planted(Bug::ForgetChainEnd))
     }
 
+    /// The object whose loss has ended `chain`, if that is its newest complete one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn lost_object(&self, chain: &str) -> Option<&str> {
+        self.complete.as_ref().filter(|it| it.chain == chain)?.lost.as_deref()
+    }
+
     /// Checks that a restore finds every write that was confirmed before `moment`. The host asks
     /// this after its last round, because no later one will replace a chain that has lost a part.
     ///
@@ -132,13 +143,18 @@ impl Archiver {
         bucket: &impl Bucket,
     ) -> Result<(), Shortfall> {
         let is_live = self.has_live_chain();
-        let writer = self.complete.as_mut().filter(|_| is_live).ok_or(Shortfall::NoChain)?;
+        let writer = self.complete.as_mut().ok_or(Shortfall::NoChain)?;
+        if !is_live {
+            return Err(writer.lost.clone().map_or(Shortfall::NoChain, Shortfall::Lost));
+        }
         if writer.as_of < moment && !planted(Bug::StopWhileBehind) {
             return Err(Shortfall::Behind);
         }
-        let is_whole = planted(Bug::StopWithoutListing)
-            || writer.inventory.has_all(bucket).map_err(Shortfall::Unchecked)?;
-        is_whole.then_some(()).ok_or(Shortfall::NoChain)
+        if planted(Bug::StopWithoutListing) {
+            return Ok(());
+        }
+        let lost = writer.inventory.first_lost(bucket).map_err(Shortfall::Unchecked)?;
+        lost.map(Shortfall::Lost).map_or(Ok(()), Err)
     }
 
     /// Whether the host must ask for a base now, and [`begin`](Self::begin) with it.
@@ -177,6 +193,7 @@ impl Archiver {
             base_size: 0,
             increments_size: 0,
             inventory: Inventory::default(),
+            lost: None,
             base_end: Arc::clone(&end),
         });
         Ok(Base { chain, head, response, object_bytes: self.object_bytes, end })
@@ -237,10 +254,16 @@ impl Writer {
 
     /// Ends the chain if the bucket has lost any of it.
     fn check(&mut self, now: Instant, bucket: &impl Bucket) -> io::Result<()> {
-        if !self.inventory.is_whole(now, &self.chain, bucket)? {
-            (self.tip, self.doubtful) = (None, None);
+        if let Some(name) = self.inventory.find_loss(now, &self.chain, bucket)? {
+            self.end_for_loss(name);
         }
         Ok(())
+    }
+
+    /// Keeps the name of the first loss.
+    fn end_for_loss(&mut self, name: String) {
+        (self.tip, self.doubtful) = (None, None);
+        self.lost.get_or_insert(name);
     }
 
     fn follow(
@@ -252,8 +275,11 @@ impl Writer {
     ) -> io::Result<()> {
         self.settle(bucket)?;
         // An idle chain stores nothing, so it would not notice that the bucket was emptied.
-        match is_complete.then(|| bucket.get(&marker_of(&self.chain))) {
-            Some(Err(error)) if error.kind() == io::ErrorKind::NotFound => self.tip = None,
+        let marker = marker_of(&self.chain);
+        match is_complete.then(|| bucket.get(&marker)) {
+            Some(Err(error)) if error.kind() == io::ErrorKind::NotFound => {
+                self.end_for_loss(marker)
+            }
             Some(Err(error)) => return Err(error),
             Some(Ok(_)) | None => {}
         }

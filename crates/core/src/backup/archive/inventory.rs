@@ -41,15 +41,15 @@ impl Inventory {
         self.objects.insert(name, u64::try_from(bytes).unwrap_or(0));
     }
 
-    /// Whether nothing of `chain` is lost. It asks the bucket only if a check is due.
-    pub(super) fn is_whole(
+    /// A lost object of `chain`. It asks the bucket only if a check is due.
+    pub(super) fn find_loss(
         &mut self,
         now: Instant,
         chain: &str,
         bucket: &impl Bucket,
-    ) -> io::Result<bool> {
+    ) -> io::Result<Option<String>> {
         if self.checked_at.is_some_and(|at| now.since(at) < PERIOD || planted(Bug::ListChainOnce)) {
-            return self.failure.clone().map_or(Ok(true), |why| Err(io::Error::other(why)));
+            return self.failure.clone().map_or(Ok(None), |why| Err(io::Error::other(why)));
         }
         // A listing that fails takes long, and the increments need the time in between.
         self.checked_at = Some(now);
@@ -58,7 +58,7 @@ impl Inventory {
         checked
     }
 
-    fn check(&mut self, chain: &str, bucket: &impl Bucket) -> io::Result<bool> {
+    fn check(&mut self, chain: &str, bucket: &impl Bucket) -> io::Result<Option<String>> {
         let newest = self.objects.len().saturating_sub(PART_OBJECTS);
         let older = if self.next < newest { self.next } else { 0 };
         let has_parts = !self.needs_whole
@@ -66,16 +66,16 @@ impl Inventory {
             && self.has_part(chain, newest, bucket)?
             && (older == newest || self.has_part(chain, older, bucket)?);
         // In doubt, the whole listing decides.
-        if !has_parts && !self.has_all(bucket)? {
-            return Ok(false);
+        if !has_parts && let Some(name) = self.first_lost(bucket)? {
+            return Ok(Some(name));
         }
         self.checks += 1;
         self.next = older + PART_OBJECTS;
-        Ok(true)
+        Ok(None)
     }
 
-    /// Whether nothing is lost, by a listing of the whole archive.
-    pub(super) fn has_all(&mut self, bucket: &impl Bucket) -> io::Result<bool> {
+    /// The first lost object, by a listing of the whole archive.
+    pub(super) fn first_lost(&mut self, bucket: &impl Bucket) -> io::Result<Option<String>> {
         let sizes = sizes_in(bucket.list()?);
         while let Some((name, is_listed)) = self.first_lacking(&sizes, 0, usize::MAX) {
             match bucket.get(&name) {
@@ -95,13 +95,13 @@ impl Inventory {
                 {
                     self.objects.values_mut().for_each(|size| *size = 0);
                 }
-                Ok(_) | Err(_) => return Ok(false),
+                Ok(_) | Err(_) => return Ok(Some(name)),
             }
             if planted(Bug::JudgeOneObject) {
                 break;
             }
         }
-        Ok(true)
+        Ok(None)
     }
 
     fn has_part(&mut self, chain: &str, first: usize, bucket: &impl Bucket) -> io::Result<bool> {

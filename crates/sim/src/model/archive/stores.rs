@@ -73,12 +73,16 @@ pub(in crate::model) fn a_stop_notices_any_lost_object() {
         for lost in 0.. {
             let (mut world, mut host) = (World::new(1), Host::new());
             world.pass_seconds(&mut host, 5);
-            let is_whole = lost == world.bucket.objects.borrow().len();
+            let name = world.bucket.objects.borrow().keys().nth(lost).cloned();
             world.replace(lost, 1, None);
             world.bucket.listed_bytes_max.set(listed_bytes_max);
-            let checked = world.stop(&mut host);
-            assert!(checked.is_ok() == is_whole, "an archiver misjudges its chain at a stop");
-            if is_whole {
+            let is_true = match world.stop(&mut host) {
+                Ok(()) => name.is_none(),
+                Err(Shortfall::Lost(found)) => name == Some(found),
+                Err(_) => false,
+            };
+            assert!(is_true, "an archiver misjudges its chain at a stop");
+            if name.is_none() {
                 break;
             }
         }
