@@ -278,7 +278,7 @@ impl Writer {
         let marker = marker_of(&self.chain);
         match is_complete.then(|| bucket.get(&marker)) {
             Some(Err(error)) if error.kind() == io::ErrorKind::NotFound => {
-                self.end_for_loss(marker)
+                self.end_for_loss(marker);
             }
             Some(Err(error)) => return Err(error),
             Some(Ok(_)) | None => {}
