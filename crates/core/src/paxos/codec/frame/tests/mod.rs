@@ -1,5 +1,8 @@
 //! Tests of encoding and decoding frames.
 
+mod pinned;
+mod samples;
+
 use std::collections::BTreeSet;
 
 use proptest::collection::{btree_map, btree_set, vec};
