@@ -94,7 +94,7 @@ on_each 'sudo install -o paxosd -m 400 node.key /etc/paxosd/'
 on_each 'sudo install -m 644 tokens.yaml /etc/paxosd/'
 on_each 'sudo install -D -m 644 -t /etc/paxosd/tls ca.crt {proposer,acceptor,learner,client}1.crt'
 on_each 'sudo install -o paxosd -m 400 -t /etc/paxosd/tls {proposer,acceptor,learner,client}1.key'
-# tests/e2e/security.rs has callers with certificates. Here any CA will do.
+# tests/e2e/security/rollout.rs has callers with certificates. Here any CA will do.
 on machine1 'install -D -m 644 ca.crt callers/ca.crt'
 as_shown machine1 'sudo install -D -m 644 callers/ca.crt /etc/paxosd/tls/callers.crt'
 for machine in "${machines[@]}"; do

@@ -16,7 +16,7 @@ use super::{
     move_to_volumes, overwrite, put, restart, restart_all, run, small, value_at, wait_repaired,
 };
 use crate::Cluster;
-use crate::segment::like_batches;
+use crate::support::segment::like_batches;
 
 /// The field of a checkpoint with the sum of the keys. Released programs do not write it.
 const KEYS_SUM: u32 = 9;

@@ -5,6 +5,7 @@ mod damage;
 mod failing;
 mod full;
 mod loop_disk;
+mod lost_directories;
 mod pieces;
 mod table;
 
@@ -25,7 +26,7 @@ const LEARNERS: [&str; 3] = ["learner1", "learner2", "learner3"];
 
 /// Small files, so that a log has all kinds of them after a megabyte.
 fn small(config: &mut Config) {
-    crate::volumes::small(config);
+    crate::list::value_files::small(config);
     config.acceptor.replace_after_ms = 200;
 }
 

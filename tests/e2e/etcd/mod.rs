@@ -6,6 +6,7 @@ mod ctl;
 mod grpc;
 mod locks;
 mod sizes;
+mod snapshots;
 mod tools;
 
 use paxosd::kv::Store;

@@ -6,7 +6,7 @@ use testkit::secured::without_tls;
 
 use super::grpc::Channel;
 use crate::Cluster;
-use crate::rights::base64;
+use crate::security::permissions::base64;
 
 fn raised(config: &mut Config) {
     config.txn.operations = 1000;

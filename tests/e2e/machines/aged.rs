@@ -10,8 +10,8 @@ use super::group::Group;
 use super::init_calls::{ADMIN_FILE, PROGRAM, add, cluster_of, launch};
 use super::member::Member;
 use super::site::{Site, text};
-use crate::archive::tools::Running;
-use crate::raw;
+use crate::backups::archive::tools::Running;
+use crate::support::raw;
 
 /// The machines of [`of_init`].
 pub(super) const MACHINES: [&str; 3] = ["machine2", "machine3", "machine4"];

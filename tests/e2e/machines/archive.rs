@@ -11,7 +11,7 @@ use testkit::documents::{commands, read};
 use super::etcd_flags::CERTIFY;
 use super::member::Member;
 use super::site::{Site, text};
-use crate::archive::tools::{Running, S3};
+use crate::backups::archive::tools::{Running, S3};
 
 const MACHINES: [&str; 3] = ["machine1", "machine2", "machine3"];
 

@@ -11,8 +11,8 @@ use super::group::{Group, Load};
 use super::logins::{enable, paxosd};
 use super::member::Member;
 use super::site::Site;
-use crate::released;
-use crate::rights::base64;
+use crate::security::permissions::base64;
+use crate::support::released;
 
 #[test]
 fn one_member_grows_to_three_by_learners_and_shrinks_again_under_load() {

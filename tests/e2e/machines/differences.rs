@@ -13,8 +13,9 @@ use super::group::Group;
 use super::logins::must;
 use super::member::Member;
 use super::site::Site;
-use crate::rights::base64;
-use crate::{Cluster, raw};
+use crate::Cluster;
+use crate::security::permissions::base64;
+use crate::support::raw;
 
 #[test]
 fn a_stale_member_shows_a_lower_term_and_each_other_one_the_same() {

@@ -13,8 +13,8 @@ use testkit::http::Http;
 use super::logins::{must, start};
 use super::member::Member;
 use super::site::{Site, text};
-use crate::backup::done;
-use crate::rights::users_of_etcd::compare_users;
+use crate::backups::backup_files::done;
+use crate::security::permissions::users_of_etcd::compare_users;
 
 /// One CA and one certificate for the callers' ports, and others for the peer ports.
 pub(super) const CERTIFY: &str = "for port in client peer; do

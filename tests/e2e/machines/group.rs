@@ -14,8 +14,8 @@ use super::etcd_flags::{CERTIFY, shell};
 use super::logins::must;
 use super::member::Member;
 use super::site::Site;
-use crate::raw;
-use crate::rights::base64;
+use crate::security::permissions::base64;
+use crate::support::raw;
 
 /// A cluster and its operator, who calls the first member.
 pub(super) struct Group {

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::etcd_flags::shell;
 use super::site::{Site, text};
-use crate::released;
+use crate::support::released;
 
 pub(super) const PROGRAM: &str = env!("CARGO_BIN_EXE_paxosd");
 const FIRST: [&str; 3] = ["machine1", "machine2", "machine3"];

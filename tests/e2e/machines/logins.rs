@@ -8,7 +8,7 @@ use testkit::etcd::server::Server;
 
 use super::member::Member;
 use super::site::{Site, text};
-use crate::rights::base64;
+use crate::security::permissions::base64;
 
 #[test]
 fn a_login_lasts_everywhere_while_it_is_used_and_never_comes_back() {

@@ -10,7 +10,7 @@ use std::thread;
 use rustix::process::Signal;
 
 use super::site::Site;
-use crate::released::{SECOND, program};
+use crate::support::released::{SECOND, program};
 
 const ROLES: [&str; 4] = ["proposer", "acceptor", "learner", "client"];
 

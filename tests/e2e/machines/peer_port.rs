@@ -10,7 +10,7 @@ use super::etcd_flags::{CERTIFY, shell};
 use super::logins::{enable, start};
 use super::member::Member;
 use super::site::Site;
-use crate::raw;
+use crate::support::raw;
 
 const WARNING: &str = "port gives all permissions";
 const WHY: &str = "why --config m1.etcd/from-flags.yaml";

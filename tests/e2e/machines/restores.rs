@@ -18,8 +18,8 @@ use super::init_calls::{ADMIN_FILE, PROGRAM, add, cluster_of, launch};
 use super::logins::must;
 use super::member::Member;
 use super::site::{Site, text};
-use crate::archive::tools::Running;
-use crate::raw;
+use crate::backups::archive::tools::Running;
+use crate::support::raw;
 
 #[test]
 fn an_aged_cluster_of_init_comes_back_with_todays_machines_and_tokens() {

@@ -15,8 +15,8 @@ use super::group::Group;
 use super::init_calls::{PROGRAM, cluster, launch};
 use super::logins::must;
 use super::site::text;
-use crate::raw;
-use crate::rights::base64;
+use crate::security::permissions::base64;
+use crate::support::raw;
 
 #[test]
 fn a_removed_member_answers_the_call_ends_its_watches_and_closes_its_port() {

@@ -13,7 +13,7 @@ use super::group::Group;
 use super::logins::must;
 use super::member::Member;
 use super::site::{Site, text};
-use crate::rights::base64;
+use crate::security::permissions::base64;
 
 /// Each sync waits for the milliseconds in the file `delay`.
 const SLOW_SYNCS: &str = r#"#include <stdio.h>

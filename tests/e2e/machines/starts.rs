@@ -10,7 +10,7 @@ use super::group::Group;
 use super::member::Member;
 use super::site::{Site, text};
 use super::slow::in_namespaces;
-use crate::released;
+use crate::support::released;
 
 /// The first member's name comes into DNS only when it is ready. Then it adds a second one.
 const LATE_NAME: &str = r#"

@@ -1,7 +1,7 @@
 //! What `paxosd etcd` of the fourth release stored: every later version opens it, whole.
 //!
 //! `format-8-etcd.tar.gz` has the directory of one member with users, its encrypted archive with
-//! the key, and the keys that it served. `../stored.rs` says how to make it again.
+//! the key, and the keys that it served. `releases/stored.rs` says how to make it again.
 
 use std::fs;
 use std::process::Command;
@@ -13,9 +13,9 @@ use testkit::etcd::server::Server;
 
 use super::member::Member;
 use super::site::Site;
-use crate::archive::tools::Running;
-use crate::released;
-use crate::stored::{archive, tar};
+use crate::backups::archive::tools::Running;
+use crate::releases::stored::{archive, tar};
+use crate::support::released;
 
 const NAME: &str = "format-8-etcd";
 

@@ -1,7 +1,7 @@
 //! The table of machines that the fifth release stored: every later version opens it, whole.
 //!
 //! `format-9-etcd.tar.gz` has the directory of one member that has added a learner by a call, its
-//! archive, and its responses. `../stored.rs` says how to make it again.
+//! archive, and its responses. `releases/stored.rs` says how to make it again.
 
 use std::fs;
 use std::process::Command;
@@ -11,9 +11,9 @@ use testkit::http::Http;
 
 use super::member::Member;
 use super::site::Site;
-use crate::archive::tools::Running;
-use crate::released;
-use crate::stored::{archive, assert_remembers, order, tar};
+use crate::backups::archive::tools::Running;
+use crate::releases::stored::{archive, assert_remembers, order, tar};
+use crate::support::released;
 
 const NAME: &str = "format-9-etcd";
 

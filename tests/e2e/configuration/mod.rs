@@ -1,0 +1,6 @@
+//! Changes of the configuration file and of the members.
+
+mod members;
+mod recorded_edits;
+mod reload;
+mod typos;

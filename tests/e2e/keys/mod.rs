@@ -1,0 +1,10 @@
+//! The key-value store: keys, transactions, leases and locks.
+
+pub(crate) mod basics;
+pub(crate) mod commands;
+mod large_deletions;
+mod leases;
+mod locks;
+mod quota;
+mod revisions;
+mod transactions;

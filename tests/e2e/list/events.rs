@@ -1,0 +1,202 @@
+//! Values of the list with names: how they are appended, read, followed and consumed.
+
+use std::thread::scope;
+use std::time::Duration;
+
+use paxosd_client::{Client, Op, Txn};
+use serde_json::{Value, json};
+use testkit::secured::without_tls;
+
+use crate::Cluster;
+use crate::backups::backup_files::{done, paxosd};
+use crate::keys::commands::{ok, start, start_with};
+use crate::support::released;
+
+#[test]
+fn events_are_read_by_name_and_the_list_shows_them_as_before() {
+    let cluster = Cluster::ten();
+    cluster.wait_for_format();
+    let mut stream = cluster.client(2).stream("/events?prefix=a/&stream=true", None);
+    append(&cluster, &["a/1", "b", "a/10"]);
+    cluster.client(1).send("plain").unwrap();
+    append(&cluster, &["a/\"\n+ é"]);
+    assert_eq!([(); 3].map(|()| stream.next_event().0), [1, 3, 5]);
+    for (query, indices) in [
+        ("", &[1, 2, 3, 5][..]),
+        ("prefix=a/1&limit=1", &[1, 3]),
+        ("key=a/1", &[1]),
+        ("prefix=a/%22%0a%2b+", &[5]),
+        ("prefix=c", &[]),
+    ] {
+        let events = read_all(&cluster, query);
+        assert!(events.iter().map(|it| &it["index"]).eq(indices), "{query}: {events:?}");
+        assert!(events.iter().all(|it| it["key"] == it["value"]), "{events:?}");
+    }
+    assert_eq!(cluster.values("learner2")[..4], ["a/1", "b", "a/10", "plain"]);
+    assert_eq!(cluster.client(1).stream("/watch", Some(1)).next_event().1["value"], "b");
+    assert_eq!(cluster.client(1).get("/get-responses").unwrap().json["responses"][1]["value"], "b");
+    assert!(ok(&cluster, "events a/1 --exact").ends_with("Z\ta/1\t\"a/1\"\n"));
+    assert_eq!(ok(&cluster, "keys list"), "");
+    let [first, second] =
+        ["learner1", "learner2"].map(|it| cluster.node_caller(it).text("/events").unwrap());
+    assert_eq!(first, second, "all learners show one time");
+    assert!(cluster.client(1).text("/events?pretty").unwrap().starts_with("{\n"));
+
+    let idle = page(&cluster, "key=c&wait_ms=300");
+    assert_eq!((&idle["events"], &idle["next_index"]), (&json!([]), &json!(6)));
+    scope(|threads| {
+        let client = cluster.client(2);
+        let waiting = threads.spawn(move || client.get("/events?key=c&from=6&wait_ms=50000"));
+        append(&cluster, &["b"]);
+        append(&cluster, &["c"]);
+        assert_eq!(waiting.join().unwrap().unwrap().json["events"][0]["index"], 7);
+    });
+}
+
+#[test]
+fn a_read_through_a_million_values_takes_little_memory() {
+    testkit::turns::heavy("it writes and replays a million values");
+    let mut cluster = start();
+    let (plain, long) = (json!({ "values": vec!["x".repeat(60); 10_000] }), "é".repeat(400_000));
+    let event = json!({ "append": { "key": "long", "value": long } });
+    for round in 0..100 {
+        assert_eq!(cluster.client(1).post("/send", &plain).unwrap().status, 200);
+        if round % 50 == 0 {
+            cluster.client(1).post("/txn", &json!({ "then": [event, event] })).unwrap();
+        }
+    }
+    cluster.kill9_all();
+    cluster.deadline += Duration::from_secs(60);
+    // Huge pages add up to 50 MiB to the heaps of the reading threads, whatever they read.
+    cluster.variables.insert("MIMALLOC_ALLOW_THP", "0");
+    cluster.start_processes(&[cluster.names().join(",")]);
+    let before = cluster.memory_mib("learner1");
+    let empty = page(&cluster, "key=none");
+    assert!((2..100_000).contains(&empty["next_index"].as_u64().unwrap()), "{empty}");
+    let events = read_all(&cluster, "key=long");
+    assert!(events.len() == 4 && events.iter().all(|it| it["value"] == long));
+    let mut stream = cluster.client(1).stream("/events?stream=true&values=false", Some(10_002));
+    assert_eq!(stream.next_event().0, 510_003);
+    let after = cluster.memory_mib("learner1");
+    assert!(after < before + 50, "it had {before} MiB, and has {after}");
+}
+
+#[test]
+fn a_cursor_goes_on_after_a_restore_unless_it_has_passed_lost_values() {
+    let dir = tempfile::tempdir().unwrap();
+    let (file, old) = (dir.path().join("backup"), start());
+    append(&old, &["a/kept", "b"]);
+    done(&paxosd(&old, "backup", &file, &[]));
+    let kept = page(&old, "prefix=a/");
+    let at_end = page(&old, "prefix=a/&from=3");
+    append(&old, &["b"]);
+    let lost = page(&old, "prefix=a/");
+    assert_eq!(at_end["cursor"], kept["cursor"]);
+    drop(old);
+    // The last restore leaves a second gap beside the first.
+    for skip in [&[][..], &["--skip-to", "5000"], &["--skip-to", "auto"]] {
+        let mut new = Cluster::prepare(|config| config.nodes.retain(|it| it.name.ends_with('1')));
+        done(&paxosd(&new, "restore", &file, &[&["--name", "learner1"], skip].concat()));
+        new.start_all();
+        done(&paxosd(&new, "backup", &file, &[]));
+        append(&new, &["a/new"]);
+        let after = |it: &Value| page(&new, &format!("cursor={}", it["cursor"].as_str().unwrap()));
+        assert_eq!(after(&kept)["events"][0]["key"], "a/new");
+        assert_eq!(after(&lost)["replaced"], true);
+        let resumed = page(&new, &format!("from=4&cursor={}", lost["cursor"].as_str().unwrap()));
+        assert_eq!(resumed["replaced"], true);
+        let all = read_all(&new, "prefix=a/");
+        assert_eq!((all.len(), &all[0]), (2, &kept["events"][0]));
+    }
+}
+
+#[test]
+fn of_two_consumers_only_one_commits_an_event() {
+    without_tls("the library gets no CA here");
+    let cluster = start();
+    let url = format!("http://127.0.0.1:{}", cluster.node("client1").api_port);
+    cluster.runtime().block_on(async {
+        let client = Client::connect([url]).unwrap();
+        let [mut first, mut second] = [(); 2].map(|()| client.consume("position", b"\xff"));
+        for number in 1..=2 {
+            let event = Op::event([0xff, number], &number).unwrap();
+            client.txn(&Txn::new().then(event)).await.unwrap();
+            let (mine, late) = (first.next().await.unwrap(), second.next().await.unwrap());
+            assert!(matches!(&*late.events, [it] if *it.key == [0xff, number]), "{late:?}");
+            let work = || Txn::new().then(Op::put("done", ""));
+            first.commit(&mine, work().or_else(Op::get("done"))).await.unwrap_err();
+            assert!(first.commit(&mine, work()).await.unwrap());
+            assert!(!second.commit(&late, work()).await.unwrap());
+        }
+        assert_eq!(client.get("done").await.unwrap().unwrap().version, 2);
+
+        let mut positions = client.watch("position").await.unwrap();
+        client.append_all_once("others", &vec![0; 200]).await.unwrap();
+        tokio::select! {
+            batch = first.next() => panic!("{batch:?}"),
+            moved = positions.next() => {
+                assert!(moved.unwrap().changes[0].entry.value.starts_with(b"203-"));
+            }
+        }
+    });
+}
+
+#[test]
+fn a_page_in_json_is_one_line() {
+    let cluster = start();
+    ok(&cluster, "txn {\"then\":[{\"append\":{\"key\":\"a\",\"value\":[1,\n2]}}]}");
+    for line in ["events --output json", "read --all --output json"] {
+        assert_eq!(ok(&cluster, line).lines().count(), 1, "{line}");
+    }
+}
+
+#[test]
+fn before_format_10_a_name_is_refused() {
+    assert_eq!(refusal(&start_with(|config| config.cluster.format_max = 9))["needs_format"], 10);
+}
+
+#[test]
+#[ignore = "needs the last two releases: tests/released.sh"]
+fn a_released_node_refuses_a_name() {
+    for (old, status) in [("client1", 400), ("learner1", 503)] {
+        let mut cluster = Cluster::prepare(|config| {
+            config.nodes.retain(|it| it.name.ends_with('1'));
+            config.cluster.format_max = 9;
+        });
+        cluster.programs.insert(old.to_owned(), released::program(released::FIFTH));
+        cluster.start_all();
+        cluster.wait_for_format();
+        assert_eq!(refusal(&cluster)["status"], status);
+    }
+}
+
+fn refusal(cluster: &Cluster) -> Value {
+    let refused = cluster.client(1).post("/txn", &appending(&["a"])).unwrap();
+    assert!(cluster.values("learner1").is_empty());
+    refused.json
+}
+
+/// Each event has its name as its value.
+pub(crate) fn appending(names: &[&str]) -> Value {
+    let append = |name| json!({ "append": { "key": name, "value": name } });
+    json!({ "then": names.iter().map(append).collect::<Value>() })
+}
+
+fn append(cluster: &Cluster, names: &[&str]) {
+    assert_eq!(cluster.client(1).post("/txn", &appending(names)).unwrap().status, 200);
+}
+
+fn page(cluster: &Cluster, query: &str) -> Value {
+    cluster.client(1).get(&format!("/events?{query}")).unwrap().json
+}
+
+fn read_all(cluster: &Cluster, query: &str) -> Vec<Value> {
+    let (mut events, mut last) = (Vec::new(), page(cluster, query));
+    loop {
+        events.extend_from_slice(last["events"].as_array().unwrap_or_else(|| panic!("{last}")));
+        if last["next_index"].as_u64() > last["delivered_index"].as_u64() {
+            return events;
+        }
+        last = page(cluster, &format!("{query}&cursor={}", last["cursor"].as_str().unwrap()));
+    }
+}

@@ -1,0 +1,10 @@
+//! The list of values: writes, reads, events and retention.
+
+pub(crate) mod events;
+mod memory;
+mod retention;
+mod retries;
+mod slow_readers;
+mod streamed_writes;
+pub(crate) mod value_files;
+mod writes;

@@ -1,0 +1,102 @@
+//! What the nodes say about the whole cluster: its state, its problems and its events.
+
+use std::collections::BTreeSet;
+use std::fs;
+
+use paxosd::types::Role;
+use serde_json::Value;
+use testkit::config::for_first_release;
+use testkit::secured::without_tls;
+
+use crate::Cluster;
+use crate::support::released;
+
+/// The kinds of all findings of a survey.
+fn kinds(survey: &Value) -> Vec<&str> {
+    let findings = survey["findings"].as_array().unwrap();
+    findings.iter().map(|finding| finding["kind"].as_str().unwrap()).collect()
+}
+
+/// Waits until `node` finds exactly these kinds of problems, and returns its survey.
+fn wait_found(cluster: &Cluster, node: &str, expected: &[&str]) -> Value {
+    cluster.poll(&format!("{node} finds {expected:?}"), || {
+        let survey = cluster.node_caller(node).get("/cluster?fresh=true").ok()?.json;
+        (kinds(&survey) == expected).then_some(survey)
+    })
+}
+
+#[test]
+fn every_node_knows_what_is_wrong_with_the_cluster() {
+    let mut cluster = Cluster::ten();
+    let leader = cluster.leader();
+    for name in cluster.names() {
+        let survey = wait_found(&cluster, &name, &[]);
+        assert_eq!(survey["asked"], name.as_str());
+        assert_eq!(
+            (&survey["can_write"], &survey["leader"]["name"]),
+            (&true.into(), &leader.as_str().into())
+        );
+        assert!(survey["nodes"].as_array().unwrap().iter().all(|node| node["healthy"] == true));
+    }
+    cluster.kill9("acceptor1");
+    let survey = wait_found(&cluster, "client2", &["no_spare_acceptor"]);
+    assert_eq!((&survey["can_write"], &survey["quorum"]["have"]), (&true.into(), &2.into()));
+    cluster.kill9("acceptor2");
+    let survey = wait_found(&cluster, "learner1", &["no_quorum"]);
+    assert_eq!(survey["can_write"], false);
+    assert_eq!(survey["findings"][0]["nodes"], serde_json::json!(["acceptor1", "acceptor2"]));
+    cluster.start_node("acceptor1");
+    cluster.start_node("acceptor2");
+    wait_found(&cluster, "learner1", &[]);
+}
+
+#[test]
+fn the_events_of_all_nodes_show_the_way_of_a_value() {
+    let cluster = Cluster::ten();
+    // Any node will do.
+    let mut events = cluster.node_caller("acceptor3").stream("/cluster/events", None);
+    let sent = cluster.client(1).send("a").unwrap().json;
+    let mut way = BTreeSet::new();
+    let wanted = [
+        (Role::Proposer, "propose"),
+        (Role::Acceptor, "accept"),
+        (Role::Proposer, "chosen"),
+        (Role::Learner, "deliver"),
+        (Role::Client, "answer"),
+    ]
+    .map(|(role, kind)| (role.to_string(), kind.to_owned()));
+    while !wanted.iter().all(|step| way.contains(step)) {
+        let (_, event) = events.next_event();
+        if event["slot"] == sent["slot"] {
+            let text = |field: &str| event[field].as_str().unwrap().to_owned();
+            way.insert((text("role"), text("kind")));
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs the older releases: tests/released.sh"]
+fn nodes_of_the_released_version_are_surveyed_too() {
+    without_tls("the released program has neither");
+    let released = released::program(released::FIRST);
+    let mut cluster = Cluster::prepare(|_| {});
+    let text = fs::read_to_string(cluster.config_file()).unwrap();
+    fs::write(cluster.config_file(), for_first_release(&text)).unwrap();
+    let old = ["proposer1", "acceptor1", "learner1", "client1"];
+    for name in old {
+        cluster.programs.insert(name.to_owned(), released.clone());
+    }
+    cluster.start_all();
+    assert_eq!(cluster.client(1).send("a").unwrap().status, 200);
+    let survey = wait_found(&cluster, "client2", &["versions_differ"]);
+    assert_eq!(survey["findings"][0]["nodes"], serde_json::json!(old));
+    for node in survey["nodes"].as_array().unwrap() {
+        let is_old = old.contains(&node["name"].as_str().unwrap());
+        let version = if is_old { "0.1.0" } else { env!("CARGO_PKG_VERSION") };
+        assert_eq!((&node["healthy"], &node["version"]), (&true.into(), &version.into()), "{node}");
+    }
+    cluster.poll("client2 shows the value", || {
+        let survey = cluster.node_caller("client2").get("/cluster").ok()?.json;
+        (survey["values"][0]["text"] == "\"a\"").then_some(())
+    });
+}

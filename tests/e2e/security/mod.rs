@@ -1,0 +1,7 @@
+//! TLS, tokens, users and their permissions.
+
+pub(crate) mod credentials;
+pub(crate) mod permissions;
+mod rollout;
+mod tls;
+mod tokens;
