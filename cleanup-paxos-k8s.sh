@@ -4,16 +4,16 @@
 set -euo pipefail
 
 root=$(cd -- "$(dirname -- "${BASH_SOURCE[0]}")" && pwd)
-# shellcheck source=scripts/lib.sh
-source "$root/scripts/lib.sh"
-# shellcheck source=scripts/target.sh
-source "$root/scripts/target.sh"
-# shellcheck source=scripts/overlay.sh
-source "$root/scripts/overlay.sh"
-# shellcheck source=scripts/pods.sh
-source "$root/scripts/pods.sh"
-# shellcheck source=scripts/volumes.sh
-source "$root/scripts/volumes.sh"
+# shellcheck source=scripts/lib/common.sh
+source "$root/scripts/lib/common.sh"
+# shellcheck source=scripts/lib/target.sh
+source "$root/scripts/lib/target.sh"
+# shellcheck source=scripts/lib/overlay.sh
+source "$root/scripts/lib/overlay.sh"
+# shellcheck source=scripts/lib/pods.sh
+source "$root/scripts/lib/pods.sh"
+# shellcheck source=scripts/lib/volumes.sh
+source "$root/scripts/lib/volumes.sh"
 
 overlay=
 yes=

@@ -4,32 +4,32 @@
 set -euo pipefail
 
 root=$(cd -- "$(dirname -- "${BASH_SOURCE[0]}")" && pwd)
-# shellcheck source=scripts/lib.sh
-source "$root/scripts/lib.sh"
-# shellcheck source=scripts/target.sh
-source "$root/scripts/target.sh"
-# shellcheck source=scripts/pods.sh
-source "$root/scripts/pods.sh"
-# shellcheck source=scripts/overlay.sh
-source "$root/scripts/overlay.sh"
-# shellcheck source=scripts/recall.sh
-source "$root/scripts/recall.sh"
-# shellcheck source=scripts/image.sh
-source "$root/scripts/image.sh"
-# shellcheck source=scripts/manifests.sh
-source "$root/scripts/manifests.sh"
-# shellcheck source=scripts/volumes.sh
-source "$root/scripts/volumes.sh"
-# shellcheck source=scripts/plan.sh
-source "$root/scripts/plan.sh"
-# shellcheck source=scripts/refusals.sh
-source "$root/scripts/refusals.sh"
-# shellcheck source=scripts/apply.sh
-source "$root/scripts/apply.sh"
-# shellcheck source=scripts/turns.sh
-source "$root/scripts/turns.sh"
-# shellcheck source=scripts/edit.sh
-source "$root/scripts/edit.sh"
+# shellcheck source=scripts/lib/common.sh
+source "$root/scripts/lib/common.sh"
+# shellcheck source=scripts/lib/target.sh
+source "$root/scripts/lib/target.sh"
+# shellcheck source=scripts/lib/pods.sh
+source "$root/scripts/lib/pods.sh"
+# shellcheck source=scripts/lib/overlay.sh
+source "$root/scripts/lib/overlay.sh"
+# shellcheck source=scripts/lib/recall.sh
+source "$root/scripts/lib/recall.sh"
+# shellcheck source=scripts/lib/image.sh
+source "$root/scripts/lib/image.sh"
+# shellcheck source=scripts/lib/manifests.sh
+source "$root/scripts/lib/manifests.sh"
+# shellcheck source=scripts/lib/volumes.sh
+source "$root/scripts/lib/volumes.sh"
+# shellcheck source=scripts/lib/plan.sh
+source "$root/scripts/lib/plan.sh"
+# shellcheck source=scripts/lib/refusals.sh
+source "$root/scripts/lib/refusals.sh"
+# shellcheck source=scripts/lib/apply.sh
+source "$root/scripts/lib/apply.sh"
+# shellcheck source=scripts/lib/turns.sh
+source "$root/scripts/lib/turns.sh"
+# shellcheck source=scripts/lib/edit.sh
+source "$root/scripts/lib/edit.sh"
 
 timeout_s=180
 at_once=

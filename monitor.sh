@@ -4,12 +4,12 @@
 set -euo pipefail
 
 root=$(cd -- "$(dirname -- "${BASH_SOURCE[0]}")" && pwd)
-# shellcheck source=scripts/lib.sh
-source "$root/scripts/lib.sh"
-# shellcheck source=scripts/target.sh
-source "$root/scripts/target.sh"
-# shellcheck source=scripts/survey.sh
-source "$root/scripts/survey.sh"
+# shellcheck source=scripts/lib/common.sh
+source "$root/scripts/lib/common.sh"
+# shellcheck source=scripts/lib/target.sh
+source "$root/scripts/lib/target.sh"
+# shellcheck source=scripts/lib/survey.sh
+source "$root/scripts/lib/survey.sh"
 
 interval=3
 follow=yes

@@ -4,14 +4,14 @@
 set -euo pipefail
 
 root=$(cd -- "$(dirname -- "${BASH_SOURCE[0]}")" && pwd)
-# shellcheck source=scripts/lib.sh
-source "$root/scripts/lib.sh"
-# shellcheck source=scripts/target.sh
-source "$root/scripts/target.sh"
-# shellcheck source=scripts/survey.sh
-source "$root/scripts/survey.sh"
-# shellcheck source=scripts/pods.sh
-source "$root/scripts/pods.sh"
+# shellcheck source=scripts/lib/common.sh
+source "$root/scripts/lib/common.sh"
+# shellcheck source=scripts/lib/target.sh
+source "$root/scripts/lib/target.sh"
+# shellcheck source=scripts/lib/survey.sh
+source "$root/scripts/lib/survey.sh"
+# shellcheck source=scripts/lib/pods.sh
+source "$root/scripts/lib/pods.sh"
 
 # How many values or responses the menu shows, and how many letters of each: they fit on 24 lines.
 shown_max=10

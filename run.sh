@@ -24,14 +24,14 @@ fi
 # This script is about the cluster that it starts, not about one that the shell names.
 unset PAXOSD_ENDPOINTS
 
-# shellcheck source=scripts/lib.sh
-source "$root/scripts/lib.sh"
-# shellcheck source=scripts/target.sh
-source "$root/scripts/target.sh"
-# shellcheck source=scripts/survey.sh
-source "$root/scripts/survey.sh"
-# shellcheck source=scripts/pods.sh
-source "$root/scripts/pods.sh"
+# shellcheck source=scripts/lib/common.sh
+source "$root/scripts/lib/common.sh"
+# shellcheck source=scripts/lib/target.sh
+source "$root/scripts/lib/target.sh"
+# shellcheck source=scripts/lib/survey.sh
+source "$root/scripts/lib/survey.sh"
+# shellcheck source=scripts/lib/pods.sh
+source "$root/scripts/lib/pods.sh"
 
 bin=${PAXOSD_BIN:-$(newest_build)}
 config=$data/cluster.dev.yaml

@@ -4,8 +4,8 @@
 set -euo pipefail
 
 root=$(cd -- "$(dirname -- "${BASH_SOURCE[0]}")" && pwd)
-# shellcheck source=scripts/lib.sh
-source "$root/scripts/lib.sh"
+# shellcheck source=scripts/lib/common.sh
+source "$root/scripts/lib/common.sh"
 
 # The minor version of kubectl. Without the option it is that of the Kubernetes that Minikube
 # starts, for kubectl works with clusters one version older or newer, and no others. Where Minikube

@@ -41,7 +41,7 @@ VALUES
 
 @test "a long value arrives whole, longer than a command line may be" {
     # Bash passes it to printf, which is a part of it, so no limit of the kernel applies.
-    run bash -c 'source "$1/scripts/lib.sh"; source "$1/scripts/target.sh"
+    run bash -c 'source "$1/scripts/lib/common.sh"; source "$1/scripts/lib/target.sh"
         errors=/dev/stderr; choose_target local
         printf "%300000s" x | at client1 send - --node client1' _ "$ROOT"
     [ "$status" -eq 0 ]

@@ -367,8 +367,8 @@ roles() {
 
 @test "a new version is waited for, not the pods of the one before" {
     # Kubernetes still counts the old pod as ready while it has not acted on the change.
-    run bash -c 'source "$1/scripts/lib.sh"; source "$1/scripts/target.sh"
-        source "$1/scripts/pods.sh"
+    run bash -c 'source "$1/scripts/lib/common.sh"; source "$1/scripts/lib/target.sh"
+        source "$1/scripts/lib/pods.sh"
         errors=/dev/stderr
         kubectl() { [[ $2 == pods ]] || printf "%s\n" "$said"; }
         for said in "a|1|1|2|1|1|1" "a|1|1|2|2||1" "a|1||2|2|1|1" "a|1|1|2|2|1|1"; do

@@ -6,7 +6,7 @@ load common
 # table LANGUAGE: every message, a line each, with its line ends shown.
 table() {
     LANG=$1 bash -c '
-        source "$1/scripts/lib.sh"
+        source "$1/scripts/lib/common.sh"
         for key in "${!messages[@]}"; do printf "%s\t%q\n" "$key" "${messages[$key]}"; done' \
         _ "$ROOT" | sort
 }
@@ -17,8 +17,8 @@ table() {
 }
 
 @test "no message is missing and none is without use" {
-    cat "$ROOT"/*.sh "$ROOT"/scripts/{lib,target,survey,pods,overlay,image,plan,edit}.sh \
-        "$ROOT"/scripts/{recall,manifests,volumes,refusals,apply,turns}.sh |
+    cat "$ROOT"/*.sh "$ROOT"/scripts/lib/{common,target,survey,pods,overlay,image,plan,edit}.sh \
+        "$ROOT"/scripts/lib/{recall,manifests,volumes,refusals,apply,turns}.sh |
         grep -v "^ *#" >"$BATS_TEST_TMPDIR/code"
     table en | cut -f1 | sort -u >"$BATS_TEST_TMPDIR/keys"
     # Every word that could be a key stands in one of these.

@@ -41,7 +41,7 @@ fn the_image_is_made_of_all_crates_of_the_binary() {
     for needed in manifests.chain(LAYERS.map(|it| format!("{it}/src"))) {
         assert!(read(".dockerignore").contains(&format!("!crates/{needed}\n")), "{needed}");
     }
-    assert!(read("scripts/image.sh").contains(&format!("crates/{{{}}}/", LAYERS.join(","))));
+    assert!(read("scripts/lib/image.sh").contains(&format!("crates/{{{}}}/", LAYERS.join(","))));
 }
 
 #[test]

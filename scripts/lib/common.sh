@@ -4,7 +4,7 @@
 # to a locale in which bash counts letters and not bytes.
 
 namespace=${PAXOS_NAMESPACE:-paxos}
-here=$(cd -- "$(dirname -- "${BASH_SOURCE[0]}")/.." && pwd)
+here=$(cd -- "$(dirname -- "${BASH_SOURCE[0]}")/../.." && pwd)
 
 # The first of these variables that is not empty names the language, as POSIX says.
 case ${LC_ALL:-${LC_MESSAGES:-${LANG:-}}} in
@@ -24,7 +24,7 @@ esac
 export LC_ALL=C.UTF-8
 
 # shellcheck source=messages.sh
-source "$here/scripts/messages.sh"
+source "$here/scripts/lib/messages.sh"
 
 # text KEY ARG...: prints a message of the table, without a newline.
 text() {

@@ -1,8 +1,8 @@
 # shellcheck shell=bash disable=SC2034,SC2154 # The scripts share variables across files.
 # Asks for the state of all nodes with one `paxosd status -o lines`, and shows it.
 
-# shellcheck source=scripts/older.sh
-source "$root/scripts/older.sh"
+# shellcheck source=scripts/lib/older.sh
+source "$root/scripts/lib/older.sh"
 
 declare -a nodes=() missing=()
 declare -A role_of=() api_of=() monitor_of=() state_of=() reason_of=() slot_of=() trimmed_of=()
