@@ -14,7 +14,7 @@ if [[ ! $mib$rounds =~ ^[0-9]+$ ]]; then
     exit 2
 fi
 paxosd=$(realpath -- "${PAXOSD_BIN:-$root/target/release/paxosd}")
-"$root/tests/minio.sh"
+"$root/tests/support/minio.sh"
 work=$(mktemp -d)
 trap 'jobs -pr | xargs -r kill; wait; rm -r -- "$work"' EXIT
 cd "$work"
@@ -59,7 +59,7 @@ for number in 1 2 3; do
     printf '  - {name: machine%s, number: %s, host: 127.0.0.6%s}\n' "$number"{,,}
 done >>cluster.yaml
 "$paxosd" token >key
-"$root/tests/minio.sh" "${AWS_ENDPOINT_URL#*//}" "$work/s3" &>s3.log &
+"$root/tests/support/minio.sh" "${AWS_ENDPOINT_URL#*//}" "$work/s3" &>s3.log &
 soon curl --fail "$AWS_ENDPOINT_URL/minio/health/cluster"
 start_machines
 head -c "$((mib * 768))K" /dev/urandom | base64 --wrap 4096 |

@@ -14,7 +14,7 @@ if [[ ${1:-} != inside ]]; then
     KUBE_APISERVER=$(tests/kubernetes/tools.sh)/bin/kube-apiserver
     export KUBE_APISERVER
     # scripts/archive.sh cannot install it without a network.
-    tests/minio.sh
+    tests/support/minio.sh
     exec unshare --net tests/measurements.sh inside
 fi
 ip link set lo up

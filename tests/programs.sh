@@ -7,7 +7,7 @@ root=$(cd -- "$(dirname -- "${BASH_SOURCE[0]}")/.." && pwd)
 prefix=$root/target/programs
 [[ -x $prefix/bin/vault ]] ||
     micromamba create --yes --quiet --prefix "$prefix" --channel conda-forge vault traefik coredns
-PAXOSD_BIN=$("$root/tests/built.sh")
+PAXOSD_BIN=$("$root/tests/support/built.sh")
 export PAXOSD_BIN PATH=$PATH:$prefix/bin PYTHONDONTWRITEBYTECODE=1
 exec unshare --net --pid --fork --kill-child --mount-proc -- \
     sh -c 'ip link set lo up && exec python3 "$@"' - "$root/tests/python/programs.py"

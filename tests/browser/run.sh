@@ -26,13 +26,13 @@ fi
 
 cd -- "$here"
 if [[ ${1:-} == lint ]]; then
-    others=("$root"/scripts/*.py "$root"/tests/{,patroni/,python/}*.py)
+    others=("$root"/scripts/*.py "$root"/tests/{exported,patroni,python,support}/*.py)
     "$venv/bin/ruff" check --no-cache --config pyproject.toml . "${others[@]}"
     "$venv/bin/ruff" format --no-cache --config pyproject.toml --check . "${others[@]}"
     exec "$venv/bin/mypy" --cache-dir "$PICTURES/mypy" . "${others[@]}"
 fi
 
-PAXOSD_BIN=$("$root/tests/built.sh")
+PAXOSD_BIN=$("$root/tests/support/built.sh")
 export PAXOSD_BIN
 command -v chromium >/dev/null || die "chromium is missing (Debian: apt-get install chromium)"
 picture=

@@ -79,7 +79,7 @@ fn the_same_is_true_with_one_process_for_each_machine() {
 }
 
 #[test]
-#[ignore = "needs the older releases: tests/released.sh"]
+#[ignore = "needs the older releases: tests/support/released.sh"]
 fn the_same_is_true_beside_a_machine_of_the_last_release() {
     let mut cluster = Cluster::prepare_machines(|config| {
         change(config);

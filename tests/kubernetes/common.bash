@@ -11,7 +11,7 @@ if [[ -z ${KUBERNETES:-} ]]; then
         exit 1
     fi
     "$root/tests/containers/base.sh"
-    "$root/tests/minio.sh"
+    "$root/tests/support/minio.sh"
     TOOLS=$("$KUBERNETES/tools.sh")
     export TOOLS
     # In a network of its own, the commands can open any port, and reach nobody else.
@@ -117,7 +117,7 @@ add_nodes() {
 # start_s3: starts an S3 server on this computer, and writes the files of an archiver for it.
 start_s3() {
     local machine server=198.18.77.1:9000
-    "$root/tests/minio.sh" "$server" "$copy/s3" >"$copy/s3.log" 2>&1 &
+    "$root/tests/support/minio.sh" "$server" "$copy/s3" >"$copy/s3.log" 2>&1 &
     s3=$!
     for machine in 1 2 3; do ip route replace "10.244.$machine.0/24" via "198.18.77.1$machine"; done
     soon '' curl --fail --silent --noproxy '*' "http://$server/minio/health/cluster"

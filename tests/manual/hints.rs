@@ -184,7 +184,8 @@ fn root() -> &'static Path {
 
 /// All messages, each with the name of its file.
 fn messages() -> Vec<(String, String)> {
-    let mut files = vec!["scripts/lib/messages.sh".to_owned(), "k8s/monitoring/alerts.yaml".to_owned()];
+    let mut files =
+        vec!["scripts/lib/messages.sh".to_owned(), "k8s/monitoring/alerts.yaml".to_owned()];
     for folder in source_folders() {
         add_sources(&folder, &mut files);
     }

@@ -17,7 +17,7 @@ die() {
 
 [[ $(id -u) -eq 0 ]] || die "only root can make a network and become the user postgres"
 id postgres >/dev/null 2>&1 || die "PostgreSQL is missing (Debian: apt-get install postgresql)"
-PAXOSD_BIN=$("$root/tests/built.sh")
+PAXOSD_BIN=$("$root/tests/support/built.sh")
 export PAXOSD_BIN PYTHONPATH=$root/tests/python PYTHONDONTWRITEBYTECODE=1
 
 # The system's Python, because the user postgres may not read one in a home directory.

@@ -23,7 +23,7 @@ if ((${#missing[@]} > 0)); then
     exit 1
 fi
 
-PAXOSD_BIN=$("$root/tests/built.sh")
+PAXOSD_BIN=$("$root/tests/support/built.sh")
 export PAXOSD_BIN
 
 cd -- "$here"

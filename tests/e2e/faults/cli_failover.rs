@@ -49,7 +49,7 @@ fn every_command_passes_a_machine_that_is_cut_off() {
 }
 
 #[test]
-#[ignore = "needs the older releases: tests/released.sh"]
+#[ignore = "needs the older releases: tests/support/released.sh"]
 fn quiet_streams_stay_at_a_released_node_until_it_hangs() {
     without_tls("the released program has its own rules for both");
     let mut cluster = Cluster::prepare(|config| config.cluster.format_max = 6);

@@ -138,7 +138,7 @@ fn a_node_that_no_file_lists_moves_once_its_old_process_has_ended() {
 }
 
 #[test]
-#[ignore = "needs the older releases: tests/released.sh"]
+#[ignore = "needs the older releases: tests/support/released.sh"]
 fn an_old_machine_and_a_replacement_of_the_released_program_are_told_apart() {
     without_tls("the files are those of the first release");
     let mut cluster = before_the_replacement(&[THIRD]);
@@ -156,7 +156,7 @@ fn an_old_machine_and_a_replacement_of_the_released_program_are_told_apart() {
 }
 
 #[test]
-#[ignore = "needs the older releases: tests/released.sh"]
+#[ignore = "needs the older releases: tests/support/released.sh"]
 fn an_old_machine_leaves_released_nodes_alone() {
     without_tls("the files are those of the first release");
     let mut cluster = before_the_replacement(&[SECOND]);

@@ -107,7 +107,7 @@ fn a_machine_that_is_cut_only_from_the_leaders_machine_goes_on() {
 }
 
 #[test]
-#[ignore = "needs the older releases: tests/released.sh"]
+#[ignore = "needs the older releases: tests/support/released.sh"]
 fn a_client_node_among_released_nodes_knows_when_it_is_cut_off_and_why() {
     without_tls("it needs no more than the messages of both programs");
     let mut cluster = released::all_but("client1", |_| {});

@@ -25,7 +25,7 @@ fn calls_that_need_a_leader_end_while_their_node_is_cut_off() {
 }
 
 #[test]
-#[ignore = "needs the older releases: tests/released.sh"]
+#[ignore = "needs the older releases: tests/support/released.sh"]
 fn calls_that_need_a_leader_end_beside_released_nodes_too() {
     heavy("a watch must begin within three seconds, at learners that are not optimised");
     apart("only one node is new");

@@ -125,7 +125,7 @@ fn a_long_answer_continues_at_another_learner_and_fails_without_one() {
 }
 
 #[test]
-#[ignore = "needs the older releases: tests/released.sh"]
+#[ignore = "needs the older releases: tests/support/released.sh"]
 fn a_new_client_node_reads_ranges_from_released_learners() {
     apart("each node has its own program");
     without_tls("the client for gRPC does not encrypt");

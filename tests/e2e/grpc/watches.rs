@@ -230,7 +230,7 @@ fn requests_that_are_sent_together_are_answered_in_order() {
 }
 
 #[test]
-#[ignore = "needs the older releases: tests/released.sh"]
+#[ignore = "needs the older releases: tests/support/released.sh"]
 fn a_new_client_node_serves_watches_through_released_learners() {
     apart("only one node is new");
     without_tls("the client for gRPC does not encrypt");

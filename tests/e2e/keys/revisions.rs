@@ -160,7 +160,7 @@ fn a_recovered_cluster_continues_above_all_earlier_revisions() {
 }
 
 #[test]
-#[ignore = "needs the older releases: tests/released.sh"]
+#[ignore = "needs the older releases: tests/support/released.sh"]
 fn released_nodes_follow_the_jump_after_a_backup_of_theirs() {
     without_tls("another test covers tokens");
     let dir = tempfile::tempdir().unwrap();
@@ -213,7 +213,7 @@ fn an_import_raises_the_revision_once_and_takes_leases_without_keys() {
 }
 
 #[test]
-#[ignore = "needs the older releases: tests/released.sh"]
+#[ignore = "needs the older releases: tests/support/released.sh"]
 fn an_import_beside_released_nodes_warns_and_raises_the_revision_after_the_upgrade() {
     without_tls("another test covers tokens");
     // The client node does not know the call, and the learner does not know the request.

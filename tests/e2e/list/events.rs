@@ -156,7 +156,7 @@ fn before_format_10_a_name_is_refused() {
 }
 
 #[test]
-#[ignore = "needs the last two releases: tests/released.sh"]
+#[ignore = "needs the last two releases: tests/support/released.sh"]
 fn a_released_node_refuses_a_name() {
     for (old, status) in [("client1", 400), ("learner1", 503)] {
         let mut cluster = Cluster::prepare(|config| {

@@ -23,7 +23,7 @@ tls:
 ";
 
 #[test]
-#[ignore = "needs the older releases: tests/released.sh"]
+#[ignore = "needs the older releases: tests/support/released.sh"]
 fn twelve_released_nodes_move_to_machines_and_no_write_fails() {
     let mut site = Site::new();
     let [mut api, monitor] = [[(); 4]; 2].map(|four| four.map(|()| site.reserved.take()));

@@ -75,7 +75,7 @@ fn the_events_of_all_nodes_show_the_way_of_a_value() {
 }
 
 #[test]
-#[ignore = "needs the older releases: tests/released.sh"]
+#[ignore = "needs the older releases: tests/support/released.sh"]
 fn nodes_of_the_released_version_are_surveyed_too() {
     without_tls("the released program has neither");
     let released = released::program(released::FIRST);

@@ -360,7 +360,7 @@ fn hints_without_a_quorum_name_only_options_that_the_command_has() {
 }
 
 #[test]
-#[ignore = "needs the older releases: tests/released.sh"]
+#[ignore = "needs the older releases: tests/support/released.sh"]
 fn why_tells_the_truth_beside_nodes_of_the_second_release() {
     // Machine 1 is asked first. With both old, only the command is new.
     for old in [&[1][..], &[1, 2]] {
@@ -377,7 +377,7 @@ fn why_tells_the_truth_beside_nodes_of_the_second_release() {
 }
 
 #[test]
-#[ignore = "needs the older releases: tests/released.sh"]
+#[ignore = "needs the older releases: tests/support/released.sh"]
 fn a_url_of_a_node_of_the_first_release_names_its_cluster() {
     let stage = Stage::start_beside(released::FIRST, &[1, 2, 3]);
     let url = stage.url("client1");

@@ -3,7 +3,7 @@
 //! `stored.tar.gz` is from the first release, `format-6.tar.gz` from the second, and so on. Each
 //! has the directories of acceptors and learners, and `answers.json`: what their cluster answered.
 //! `machines/stored*.rs` have the data of `paxosd etcd`. To make them again:
-//! `tests/released.sh && cargo test --test e2e -- --ignored make_the_stored_data`
+//! `tests/support/released.sh && cargo test --test e2e -- --ignored make_the_stored_data`
 
 use std::fs;
 use std::path::Path;

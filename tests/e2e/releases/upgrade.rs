@@ -184,7 +184,7 @@ impl Rollout {
 }
 
 #[test]
-#[ignore = "needs the older releases: tests/released.sh"]
+#[ignore = "needs the older releases: tests/support/released.sh"]
 fn a_new_client_sends_old_nodes_no_requests_to_the_keys() {
     without_tls("the released program has neither");
     let mut rollout = Rollout::start(released::FIRST);
@@ -207,32 +207,32 @@ fn a_new_client_sends_old_nodes_no_requests_to_the_keys() {
 }
 
 #[test]
-#[ignore = "needs the older releases: tests/released.sh"]
+#[ignore = "needs the older releases: tests/support/released.sh"]
 fn a_cluster_is_upgraded_node_by_node_and_back_without_a_failed_write() {
     without_tls("the released program has neither");
     upgrade_and_go_back(released::FIRST);
 }
 
 #[test]
-#[ignore = "needs the older releases: tests/released.sh"]
+#[ignore = "needs the older releases: tests/support/released.sh"]
 fn a_cluster_is_upgraded_from_the_second_release_while_its_keys_are_in_use() {
     upgrade_and_go_back(released::SECOND);
 }
 
 #[test]
-#[ignore = "needs the older releases: tests/released.sh"]
+#[ignore = "needs the older releases: tests/support/released.sh"]
 fn a_cluster_is_upgraded_from_the_third_release_while_its_keys_are_in_use() {
     upgrade_and_go_back(released::THIRD);
 }
 
 #[test]
-#[ignore = "needs the last two releases: tests/released.sh"]
+#[ignore = "needs the last two releases: tests/support/released.sh"]
 fn a_cluster_is_upgraded_from_the_fourth_release_while_its_keys_are_in_use() {
     upgrade_and_go_back(released::FOURTH);
 }
 
 #[test]
-#[ignore = "needs the last two releases: tests/released.sh"]
+#[ignore = "needs the last two releases: tests/support/released.sh"]
 fn a_cluster_is_upgraded_from_the_fifth_release_while_its_keys_are_in_use() {
     upgrade_and_go_back(released::FIFTH);
 }

@@ -78,7 +78,7 @@ fn serializable_reads_find_an_old_key_while_a_new_learner_catches_up() {
 }
 
 #[test]
-#[ignore = "needs the older releases: tests/released.sh"]
+#[ignore = "needs the older releases: tests/support/released.sh"]
 fn released_nodes_pass_over_a_new_learner_that_catches_up() {
     apart("each node has its own program");
     let cluster = released::all_but("learner2", |_| {});

@@ -1,4 +1,4 @@
-//! The released programs, which `tests/released.sh` builds from the git history.
+//! The released programs, which `tests/support/released.sh` builds from the git history.
 
 use std::path::{Path, PathBuf};
 
@@ -22,11 +22,11 @@ pub(crate) const FOURTH: &str = "30bc9f6";
 pub(crate) const FIFTH: &str = "8d92eb22";
 
 /// The program of a release. Mark each test that calls this with
-/// `#[ignore = "needs the older releases: tests/released.sh"]`, or "the last two releases".
+/// `#[ignore = "needs the older releases: tests/support/released.sh"]`, or "the last two releases".
 pub(crate) fn program(commit: &str) -> PathBuf {
     let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/released");
     let program = released.join(commit).join("paxosd");
-    assert!(program.exists(), "{} is missing: run tests/released.sh", program.display());
+    assert!(program.exists(), "{} is missing: run tests/support/released.sh", program.display());
     program
 }
 

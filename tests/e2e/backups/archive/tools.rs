@@ -64,7 +64,7 @@ pub(crate) struct S3 {
 
 impl S3 {
     pub(crate) fn start(&self) -> Running {
-        let mut command = Command::new(path("tests/minio.sh"));
+        let mut command = Command::new(path("tests/support/minio.sh"));
         let mut server = Running::start(command.arg(address(self.port).to_string()).arg(&self.dir));
         server.wait_until(|_| self.health().is_ok_and(|it| it.contains("200 OK")));
         server

@@ -169,7 +169,7 @@ fn no_number_of_a_caller_ends_a_node() {
 }
 
 #[test]
-#[ignore = "needs the older releases: tests/released.sh"]
+#[ignore = "needs the older releases: tests/support/released.sh"]
 fn a_large_write_is_refused_beside_released_nodes() {
     let mut cluster =
         released::all_but("client1", |config| with_segments_of(config, SMALL_FRAME_BYTES));

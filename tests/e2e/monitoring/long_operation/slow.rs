@@ -92,7 +92,7 @@ fn slow_links(desk: &Desk) -> Process {
     ] {
         desk.tool(line);
     }
-    let mut delay = desk.command("tests/delay.py", env!("CARGO_MANIFEST_DIR").as_ref());
+    let mut delay = desk.command("tests/support/delay.py", env!("CARGO_MANIFEST_DIR").as_ref());
     Process::start(delay.args(["far", "30"]), &desk.path("delay.log")).unwrap()
 }
 

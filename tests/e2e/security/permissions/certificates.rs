@@ -124,7 +124,7 @@ fn callers_can_have_a_ca_of_their_own_which_makes_no_nodes() {
 }
 
 #[test]
-#[ignore = "needs the older releases: tests/released.sh"]
+#[ignore = "needs the older releases: tests/support/released.sh"]
 fn a_cluster_with_tokens_and_tls_is_upgraded_and_then_gets_prefixes() {
     let mut cluster = encrypted(|config| {
         ask_for_tokens(config);

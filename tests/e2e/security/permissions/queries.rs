@@ -22,7 +22,7 @@ fn a_caller_gets_only_its_keys_however_it_writes_the_query() {
 }
 
 #[test]
-#[ignore = "needs the older releases: tests/released.sh"]
+#[ignore = "needs the older releases: tests/support/released.sh"]
 fn a_released_node_beside_a_new_one_gives_no_caller_foreign_keys() {
     without_tls("the callers here show tokens of their own");
     for (released, plus_reaches) in [("learner1", SPACE.0), ("client1", PLUS.0)] {

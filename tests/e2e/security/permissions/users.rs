@@ -173,7 +173,7 @@ fn a_node_without_the_setting_is_no_way_in_and_why_names_it() {
 }
 
 #[test]
-#[ignore = "needs the older releases: tests/released.sh"]
+#[ignore = "needs the older releases: tests/support/released.sh"]
 fn a_released_client_node_is_no_way_past_the_users() {
     enabled_but_for_client2(|cluster| {
         cluster.programs.insert("client2".to_owned(), released::program(released::THIRD));

@@ -2,17 +2,17 @@
 # Builds released programs from the git history, for the tests of upgrades. It keeps them in the
 # user's cache, so each is built once for all clones, and links them to target/released/COMMIT/paxosd.
 #
-#   tests/released.sh [COMMIT...]      without a commit, all releases
+#   tests/support/released.sh [COMMIT...]      without a commit, all releases
 set -euo pipefail
 
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
+cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/paxosd/released
 source=$(mktemp -d)
 trap 'rm -rf "$source"' EXIT
 
 # build COMMIT: puts its program into the cache.
 build() {
-    tests/cargo-at.sh "$1" "$source" build --bin paxosd
+    tests/support/cargo-at.sh "$1" "$source" build --bin paxosd
     install -D "$source/target/debug/paxosd" "$cache/$1/paxosd.$$"
     mv "$cache/$1/paxosd"{".$$",}
 }

@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
 # MinIO, the S3 server of the tests. It comes from conda-forge into target/minio.
 #
-#   tests/minio.sh                  installs it
-#   tests/minio.sh HOST:PORT DIR    serves the bucket `backups` to `tester` with `test-secret`
+#   minio.sh                  installs it
+#   minio.sh HOST:PORT DIR    serves the bucket `backups` to `tester` with `test-secret`
 set -euo pipefail
 
-prefix=$(cd -- "$(dirname -- "${BASH_SOURCE[0]}")/.." && pwd)/target/minio
+prefix=$(cd -- "$(dirname -- "${BASH_SOURCE[0]}")/../.." && pwd)/target/minio
 if (($# == 0)); then
     [[ -x $prefix/bin/minio ]] ||
         micromamba create --yes --quiet --prefix "$prefix" --channel conda-forge minio-server

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
 # Runs cargo on a released commit, with the libraries that today's build has compiled.
 #
-#   tests/cargo-at.sh COMMIT FOLDER ARG...      the results go into FOLDER/target
+#   tests/support/cargo-at.sh COMMIT FOLDER ARG...      the results go into FOLDER/target
 set -euo pipefail
 
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
+cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 commit=$1 folder=$2
 manifest=$folder/$commit/Cargo.toml
 

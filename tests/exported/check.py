@@ -4,8 +4,8 @@
 An exported type may gain a field or a variant if the newest section of exported.md names it, as
 `Type::name`. The position of a variant is no promise. Any other change fails.
 
-That tool does not follow exports from other crates. So released_names.rs names each released path,
-and the compiler checks it. After a release, `tests/exported.py --write` writes that file again.
+That tool does not follow exports from other crates. So main.rs names each released path,
+and the compiler checks it. After a release, the option --write writes that file again.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ PLACES = {f"paxosd::{layer}": f"paxosd_{layer}" for layer in LAYERS} | {
     "paxosd_core": "paxosd_core",
     "paxosd_client": "paxosd_client",
 }
-ROOT = Path(__file__).resolve().parent.parent
+ROOT = Path(__file__).resolve().parents[2]
 CACHE = Path(os.environ.get("XDG_CACHE_HOME", Path.home() / ".cache")) / "paxosd"
 TOOL_VERSION = "0.51.0"
 TOOL = CACHE / f"semver-checks-{TOOL_VERSION}" / "bin" / "cargo-semver-checks"
@@ -42,7 +42,7 @@ ADDITIONS = {
     "enum_variant_added",
 }
 POSITIONS = {"enum_no_repr_variant_discriminant_changed"}
-# released_names.rs notices these, and knows the former paths in src/.
+# main.rs notices these, and knows the former paths in src/.
 PATHS = {"function_missing", "module_missing", "struct_missing"}
 
 # As a variable of cargo, RUSTC_BOOTSTRAP would build the libraries again.
@@ -72,7 +72,7 @@ def released(folder: Path) -> dict[str, Json]:
     compiler = subprocess.check_output(["rustc", "--version"], text=True).split()[1]
     file = CACHE / "released" / RELEASE / f"crates-{compiler}.json"
     if not file.exists():
-        cargo = ["tests/cargo-at.sh", RELEASE, str(folder), "doc"]
+        cargo = ["tests/support/cargo-at.sh", RELEASE, str(folder), "doc"]
         cargo += [f"--package={name.replace('_', '-')}" for name in RELEASED_CRATES]
         file.parent.mkdir(parents=True, exist_ok=True)
         file.write_text(json.dumps(describe(cargo, folder)))
@@ -118,10 +118,10 @@ def imports(crates: dict[str, Json], public: str, path: list[str]) -> Iterator[s
 
 
 def released_names(crates: dict[str, Json]) -> str:
-    """The text of released_names.rs."""
+    """The text of main.rs."""
     lines = [
         f"//! Every public item of the released commit `{RELEASE}`, by its path there. This file",
-        "//! compiles only while all of them are exported. `tests/exported.py --write` writes it.",
+        "//! compiles only while all of them are exported. `check.py --write` writes it.",
         '#![expect(deprecated, unused_imports, reason = "the imports are the test")]\n',
         *(line for name in RELEASED_CRATES for line in imports(crates, name, [name])),
     ]
@@ -162,13 +162,13 @@ def breaks(crate: str, before: Path, now: Path) -> list[str]:
 
 def main(work: Path) -> None:
     """Installs the tool if it is missing, and prints what has changed."""
-    before, names = released(work / "before"), ROOT / "tests" / "released_names.rs"
+    before, names = released(work / "before"), Path(__file__).with_name("main.rs")
     if sys.argv[1:] == ["--write"]:
         names.write_text(released_names(before))
         return
     if names.read_text() != released_names(before):
-        sys.exit(f"{names.name} is not that of {RELEASE}: run tests/exported.py --write")
-    check = ["cargo", "check", "--locked", "--test", names.stem]
+        sys.exit(f"{names} is not that of {RELEASE}: run check.py --write")
+    check = ["cargo", "check", "--locked", "--test", "exported"]
     subprocess.run(check, cwd=ROOT, check=True)
     if not TOOL.exists():
         install = ["cargo", "install", "--locked", "--debug", "--config", "profile.dev.debug=false"]

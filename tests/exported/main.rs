@@ -1,5 +1,5 @@
 //! Every public item of the released commit `8d92eb22`, by its path there. This file
-//! compiles only while all of them are exported. `tests/exported.py --write` writes it.
+//! compiles only while all of them are exported. `check.py --write` writes it.
 #![expect(deprecated, unused_imports, reason = "the imports are the test")]
 
 const _: () = {
