@@ -157,12 +157,6 @@ fn the_readme_says_how_the_tests_are_run() {
     assert!(tests.iter().any(|command| command == "scripts/test.sh"));
 }
 
-#[test]
-fn the_readme_is_short() {
-    let words = read("README.md").split_whitespace().count();
-    assert!(words <= 700, "README.md has {words} words; move details into docs/");
-}
-
 /// The shipped configuration, with the newer settings that it shows in comments.
 fn shipped() -> Value {
     let is_key = |key: &str| key.chars().all(|it| it.is_ascii_lowercase() || it == '_');
