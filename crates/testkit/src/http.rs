@@ -261,7 +261,16 @@ impl Stream {
         event.expect("an event arrives in time").expect("the stream goes on")
     }
 
-    /// The same without a timeout. `None` if the stream has ended or is broken.
+    /// Skips the remaining events. Returns `true` if the server then ends the response properly,
+    /// and `false` if it breaks the connection.
+    pub fn ends_cleanly(mut self) -> bool {
+        let runtime = self.runtime.clone();
+        let rest = runtime.block_on(async { timeout(TIMEOUT, (&mut self.body).collect()).await });
+        rest.expect("the stream ends in time").is_ok()
+    }
+
+    /// Returns the id and the data of the next event, without a timeout. Returns `None` if the
+    /// stream has ended or is broken.
     pub async fn read_event(&mut self) -> Option<(u64, Value)> {
         loop {
             if let Some(end) = self.text.find("\n\n") {

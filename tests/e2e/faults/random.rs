@@ -1,7 +1,7 @@
 //! Random faults at random nodes and times: everything that was answered stays true.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use paxosd::types::Role;
@@ -16,6 +16,9 @@ use crate::rng;
 
 /// How long nodes are hurt.
 const TROUBLE: Duration = Duration::from_secs(20);
+
+/// How many reads must succeed through each client node after the last fault.
+const READS_AFTER_FAULTS: usize = 10;
 
 /// What is done to a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,9 +37,13 @@ fn whatever_happens_to_any_node_every_answer_stays_true() {
     let mut cluster = Cluster::ten();
     let load = Load::start(&cluster, "value", 6);
     let stop = Arc::new(AtomicBool::new(false));
+    // For each client node, how many of its reads have returned the value that was just written.
+    let verified = [(); 2].map(|()| Arc::new(AtomicUsize::new(0)));
     let readers = [(1, 2), (2, 1)].map(|(writer, reader)| {
-        let (writer, reader) = (cluster.client(writer), cluster.client(reader));
-        cluster.runtime().spawn(read_what_was_written(writer, reader, stop.clone()))
+        let verified = verified[usize::from(reader) - 1].clone();
+        let writer = cluster.client(writer);
+        let reader = cluster.client(reader);
+        cluster.runtime().spawn(read_what_was_written(writer, reader, verified, stop.clone()))
     });
     let names = cluster.names();
     let learners = cluster.names_of(Role::Learner);
@@ -88,22 +95,37 @@ fn whatever_happens_to_any_node_every_answer_stays_true() {
         }
         std::thread::sleep(Duration::from_millis(rng.random_range(0..400)));
     }
+    let verified_counts = || verified.each_ref().map(|count| count.load(Ordering::Relaxed));
+    let during_faults = verified_counts();
     for (name, harm) in hurt {
         heal(&mut cluster, &name, harm);
     }
     cluster.wait_serving();
     load.wait_for(&cluster, 50);
+    // The readers skip failed reads, so the test would prove nothing if all reads failed.
+    cluster.poll("each client node serves reads again", || {
+        let mut counts = verified_counts().into_iter().zip(during_faults);
+        counts.all(|(now, before)| now >= before + READS_AFTER_FAULTS).then_some(())
+    });
     let books = load.finish();
     stop.store(true, Ordering::Relaxed);
-    let read: usize = readers.into_iter().map(|it| cluster.runtime().block_on(it).unwrap()).sum();
-    eprintln!("{read} values read at once through the other client");
+    for reader in readers {
+        cluster.runtime().block_on(reader).unwrap();
+    }
+    eprintln!("{verified:?} values read at once through the other client");
     eprintln!("{} writes, {} acknowledged", books.0.len(), books.acknowledged());
     books.check(&cluster.agreed_values(&["learner1", "learner2"]));
 }
 
-/// Writes through one client, and what was acknowledged must at once be seen through the other.
-async fn read_what_was_written(writer: Caller, reader: Caller, stop: Arc<AtomicBool>) -> usize {
-    let mut read = 0;
+/// Writes through one client node, and reads each acknowledged value through the other one. A read
+/// may fail during a fault. A read that succeeds must return the value, and is counted in
+/// `verified`.
+async fn read_what_was_written(
+    writer: Caller,
+    reader: Caller,
+    verified: Arc<AtomicUsize>,
+    stop: Arc<AtomicBool>,
+) {
     for number in 0_u32.. {
         if stop.load(Ordering::Relaxed) {
             break;
@@ -117,12 +139,11 @@ async fn read_what_was_written(writer: Caller, reader: Caller, stop: Arc<AtomicB
                 && seen.status == 200
             {
                 assert_eq!(seen.json["values"], serde_json::json!([value]), "{}", seen.json);
-                read += 1;
+                verified.fetch_add(1, Ordering::Relaxed);
             }
         }
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    read
 }
 
 fn heal(cluster: &mut Cluster, name: &str, harm: Harm) {

@@ -1,6 +1,6 @@
 //! The HTTP API: every call with its fields and statuses.
 
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde_json::{Value, json};
 use testkit::layout::apart;
@@ -543,10 +543,10 @@ fn values_are_paged_waited_for_and_watched() {
     assert_eq!(cluster.client(2).send("new").unwrap().status, 200);
     let (id, data) = watch.next_event();
     assert_eq!((id, &data["value"], &data["index"]), (11, &json!("new"), &json!(11)));
-    // A reader of a stream does not hold up the stop.
-    let asked = Instant::now();
+    // A node that stops ends its streams itself. If it waited for them instead, the drain timeout
+    // would break their connections.
     assert!(cluster.terminate("learner1").success());
-    assert!(asked.elapsed() < Duration::from_secs(2), "{} ms", asked.elapsed().as_millis());
+    assert!(watch.ends_cleanly());
 }
 
 #[test]
@@ -564,16 +564,15 @@ fn a_read_through_a_client_names_its_learner_and_ends_without_one() {
     assert_eq!((read.status, &read.json()["values"]), (200, &json!(["a"])));
     let second = read.header("paxos-served-by").unwrap().to_owned();
     assert_ne!(first, second);
-    // One that hangs is not waited for as long as the caller has timeout, while another answers.
+    // A client node does not wait out the caller's timeout at a learner that hangs. This timeout
+    // is so long that the test's connection would give up first.
     cluster.start_node(&first);
     cluster.wait_healthy(&first);
     cluster.pause(&first);
     for number in [1, 2] {
         let port = cluster.node(&format!("client{number}")).api_port;
-        let started = Instant::now();
-        assert_eq!(raw::get(port, "/read").status, 200);
-        let took = started.elapsed().as_millis();
-        assert!(took < 2000, "{took} ms");
+        let read = raw::get(port, "/read?timeout_ms=60000");
+        assert_eq!((read.status, read.header("paxos-served-by")), (200, Some(second.as_str())));
     }
     cluster.resume(&first);
     cluster.kill9(&first);

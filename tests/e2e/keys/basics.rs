@@ -1,7 +1,6 @@
 //! Keys, written through one client and read through the other.
 
 use std::process::Command;
-use std::time::{Duration, Instant};
 
 use hyper::Method;
 use serde_json::{Value, json};
@@ -93,10 +92,11 @@ fn a_client_answers_the_read_of_a_key_as_a_learner_does() {
 #[test]
 fn a_cluster_that_keeps_an_old_format_refuses_keys_at_once() {
     let cluster = Cluster::start_with(|config| config.cluster.format_max = 4);
-    let begin = Instant::now();
-    let refused = cluster.client(1).call(Method::PUT, "/keys/a", &[], "1").unwrap();
+    // The test's client would give up before this timeout, so the node must not wait for it.
+    let refused =
+        cluster.client(1).call(Method::PUT, "/keys/a?timeout_ms=60000", &[], "1").unwrap();
     assert_eq!((refused.status, &refused.json["outcome"]), (503, &json!("not_applied")));
-    assert!(begin.elapsed() < Duration::from_secs(3), "the caller would wait for 5 s");
+    assert_eq!(refused.json["error"], "Not all nodes know keys yet");
     assert_eq!(cluster.client(1).send("value").unwrap().status, 200);
 }
 

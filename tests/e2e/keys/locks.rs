@@ -4,12 +4,13 @@ use std::fs;
 use std::io::Write as _;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use hyper::Method;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use serde_json::Value;
 use testkit::http::TOKEN;
+use testkit::layout::apart;
 
 use crate::Cluster;
 
@@ -142,14 +143,30 @@ fn no_command_runs_on_when_its_lock_is_lost() {
     for acceptor in ["acceptor1", "acceptor2"] {
         cluster.kill9(acceptor);
     }
-    let begin = Instant::now();
-    assert_eq!(code(&mut holder), Some(1));
-    let took = begin.elapsed();
-    assert!(took < Duration::from_millis(5_500), "{took:?}");
+    assert_eq!(code_in_time(&cluster, &mut holder), Some(1));
     assert!(dir.join("warned").exists(), "it was asked to stop first");
     let last = fs::read_to_string(dir.join("alive")).unwrap();
     std::thread::sleep(Duration::from_millis(300));
     assert_eq!(fs::read_to_string(dir.join("alive")).unwrap(), last, "nothing runs on");
+}
+
+#[test]
+fn a_command_is_dead_before_its_expired_lock_passes_on() {
+    apart("it pauses single nodes");
+    let cluster = Cluster::ten();
+    // The first command ignores SIGTERM, so only the SIGKILL at the end of the lease stops it.
+    let stubborn = "trap '' TERM; echo $$ > first; exec sleep 50";
+    let first_line = ["a", "--node", "client1", "--ttl", "5", "--", "sh", "-c", stubborn];
+    let mut holder = lock(&cluster, &first_line);
+    let first = process_in(&cluster, "first").as_raw_nonzero();
+    // A process that is dead but not yet reaped has an empty command line.
+    let first_is_dead = format!("! grep -qs sleep /proc/{first}/cmdline");
+    let mut waiter = lock(&cluster, &["a", "--node", "client2", "--", "sh", "-c", &first_is_dead]);
+    cluster.poll("the waiter is in the queue", || (queue(&cluster, "a").len() == 2).then_some(()));
+
+    cluster.pause("client1");
+    assert_eq!(code_in_time(&cluster, &mut waiter), Some(0), "both commands ran at once");
+    assert_eq!(code_in_time(&cluster, &mut holder), Some(1));
 }
 
 #[test]

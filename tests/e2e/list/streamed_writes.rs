@@ -306,9 +306,7 @@ fn a_stream_that_stays_open_ends_in_good_order_when_its_node_stops() {
     sender.send(b"1\n2\n\n\"half of a li");
     assert_eq!(answers.next().unwrap()["index"], 1);
     assert_eq!(answers.next().unwrap()["index"], 2);
-    let began = Instant::now();
     assert!(cluster.terminate("client1").success());
-    assert!(began.elapsed() < Duration::from_secs(3), "{:?}", began.elapsed());
     let last = answers.next().unwrap();
     assert_eq!((&last["status"], &last["line"]), (&json!(503), &json!(4)), "{last}");
     assert_eq!(last["error"], "The node is stopping");

@@ -1,8 +1,6 @@
 //! With etcd's flags, a caller that could pass for a node causes a warning, and its cure works.
 
 use std::fs;
-use std::thread::sleep;
-use std::time::Duration;
 
 use serde_json::Value;
 
@@ -13,6 +11,7 @@ use super::site::Site;
 use crate::support::raw;
 
 const WARNING: &str = "port gives all permissions";
+const RELOADED: &str = "certificates of the files are valid now";
 const WHY: &str = "why --config m1.etcd/from-flags.yaml";
 
 #[test]
@@ -26,9 +25,13 @@ fn a_key_from_a_label_is_replaced_while_the_members_run() {
     let new = String::from_utf8(site.run("token").stdout).unwrap();
     for keys in [format!("{old}{new}"), format!("{new}{old}"), new.clone()] {
         for name in ["m1", "m2"] {
-            fs::write(site.path(&format!("{name}.etcd/node.key")), &keys).unwrap();
+            let reloads = || site.log(name).matches(RELOADED).count();
+            let reloads_before = reloads();
+            // A rename, so that the member cannot load a half-written file.
+            fs::write(site.path("next.key"), &keys).unwrap();
+            fs::rename(site.path("next.key"), site.path(&format!("{name}.etcd/node.key"))).unwrap();
+            site.wait("the member has loaded the keys", || reloads() > reloads_before);
         }
-        sleep(Duration::from_secs(2));
     }
     site.wait_until(WHY, |said| !said.contains(WARNING));
     let read = |key: String| {

@@ -194,10 +194,11 @@ fn a_new_client_sends_old_nodes_no_requests_to_the_keys() {
     rollout.cluster.wait_healthy("client1");
     rollout.write_through(1);
     for _ in 0..20 {
-        let begin = Instant::now();
+        // The test's client would give up before this timeout, so the node must not wait for it.
         let client = rollout.cluster.client(1);
-        assert_eq!(client.call(Method::PUT, "/keys/a", &[], "1").unwrap().status, 503);
-        assert!(begin.elapsed() < Duration::from_secs(3), "the caller would wait for 5 s");
+        let refused = client.call(Method::PUT, "/keys/a?timeout_ms=60000", &[], "1").unwrap();
+        assert_eq!(refused.status, 503);
+        assert_eq!(refused.json["error"], "Not all nodes know keys yet");
     }
     rollout.stop_writing_through(1);
     rollout.stop_writing_through(2);
