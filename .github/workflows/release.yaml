@@ -1,4 +1,4 @@
-# Turns a tag such as v0.4.0 into a draft release. All its steps are in .ci/release.
+# Turns a tag such as v0.5.0 into a draft release. All its steps are in .ci/release.
 name: release
 
 on:

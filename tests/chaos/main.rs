@@ -83,10 +83,10 @@ fn the_same_is_true_with_one_process_for_each_machine() {
 fn the_same_is_true_beside_a_machine_of_the_last_release() {
     let mut cluster = Cluster::prepare_machines(|config| {
         change(config);
-        config.cluster.format_max = 9;
+        config.cluster.format_max = 10;
     });
     let processes = layout::machines(cluster.names());
-    let released = concat!(env!("CARGO_MANIFEST_DIR"), "/target/released/8d92eb22/paxosd");
+    let released = concat!(env!("CARGO_MANIFEST_DIR"), "/target/released/a5c74631/paxosd");
     cluster.programs.insert(processes[1].clone(), released.into());
     check(cluster, &processes);
 }

@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Checks that the crates still export all that the last release did, with cargo-semver-checks.
 
-An exported type may gain a field or a variant if the newest section of exported.md names it, as
-`Type::name`. The position of a variant is no promise. Any other change fails.
+Any incompatible change fails, also a new field or variant of an exhaustive type. Only the position
+of a variant may change. A renamed item must keep its old name as a hidden alias.
 
 That tool does not follow exports from other crates. So main.rs names each released path,
 and the compiler checks it. After a release, the option --write writes that file again.
@@ -20,30 +20,17 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-RELEASE = "8d92eb22"
-RELEASED_CRATES = ["paxosd", "paxosd_core", "paxosd_client"]
-# These were modules of `paxosd` in that release, and are crates now.
+RELEASE = "a5c74631"
+# The crates that users name. `paxosd` exports the crates of the layers as its modules.
+ROOT_CRATES = ["paxosd", "paxosd_core", "paxosd_client"]
 LAYERS = ["config", "storage", "etcd", "http", "survey", "node", "api", "cli"]
-# Each released path that the tool compares, and where its items are defined now.
-PLACES = {f"paxosd::{layer}": f"paxosd_{layer}" for layer in LAYERS} | {
-    "paxosd::budget": "paxosd_http::budget",
-    "paxosd::daemon": "paxosd_api::daemon",
-    "paxosd_core": "paxosd_core",
-    "paxosd_client": "paxosd_client",
-}
+RELEASED_CRATES = ROOT_CRATES + [f"paxosd_{layer}" for layer in LAYERS]
 ROOT = Path(__file__).resolve().parents[2]
 CACHE = Path(os.environ.get("XDG_CACHE_HOME", Path.home() / ".cache")) / "paxosd"
 TOOL_VERSION = "0.51.0"
 TOOL = CACHE / f"semver-checks-{TOOL_VERSION}" / "bin" / "cargo-semver-checks"
 
-ADDITIONS = {
-    "constructible_struct_adds_field",
-    "enum_struct_variant_field_added",
-    "enum_variant_added",
-}
 POSITIONS = {"enum_no_repr_variant_discriminant_changed"}
-# main.rs notices these, and knows the former paths in src/.
-PATHS = {"function_missing", "module_missing", "struct_missing"}
 
 # As a variable of cargo, RUSTC_BOOTSTRAP would build the libraries again.
 RUSTDOC = """#!/bin/sh
@@ -87,13 +74,26 @@ def module_at(crates: dict[str, Json], path: list[str]) -> tuple[Json, Json]:
     return crate, crate["index"][key]
 
 
+def is_hidden(item: Json) -> bool:
+    """Whether the item has `#[doc(hidden)]`."""
+    return "doc(hidden)" in str(item["attrs"])
+
+
+def is_alias(item: Json) -> bool:
+    """Whether the item is a hidden `pub use New as Old`, which keeps a released name working."""
+    export = item["inner"].get("use")
+    if export is None or export["is_glob"] or item["visibility"] != "public":
+        return False
+    return is_hidden(item) and export["name"] != export["source"].split("::")[-1]
+
+
 def exports(crates: dict[str, Json], path: list[str]) -> dict[tuple[str, bool], list[str]]:
     """What a module exports: each name, whether it is a module, and where it is defined."""
     crate, module = module_at(crates, path)
     named, by_glob = {}, {}
     for key in module["inner"]["module"]["items"]:
         item = crate["index"][str(key)]
-        if item["visibility"] != "public" or "doc(hidden)" in str(item["attrs"]):
+        if item["visibility"] != "public" or (is_hidden(item) and not is_alias(item)):
             continue
         export = item["inner"].get("use", item)
         target = crate["paths"][str(export["id"])]
@@ -123,25 +123,31 @@ def released_names(crates: dict[str, Json]) -> str:
         f"//! Every public item of the released commit `{RELEASE}`, by its path there. This file",
         "//! compiles only while all of them are exported. `check.py --write` writes it.",
         '#![expect(deprecated, unused_imports, reason = "the imports are the test")]\n',
-        *(line for name in RELEASED_CRATES for line in imports(crates, name, [name])),
+        *(line for name in ROOT_CRATES for line in imports(crates, name, [name])),
     ]
     rustfmt = ["rustfmt", "--edition=2024"]
     return subprocess.check_output(rustfmt, input="\n".join(lines), cwd=ROOT, text=True)
 
 
-def write_as_crate(crates: dict[str, Json], path: str, file: Path) -> Path:
-    """Describes a module as if it were the root of a crate."""
-    crate, module = module_at(crates, path.split("::"))
-    index, root = dict(crate["index"]), str(crate["root"])
-    items = module["inner"]["module"] | {"is_crate": True}
-    index[root] = index[root] | {"name": "layer", "inner": {"module": items}}
+def write_with_old_names(crate: Json, file: Path) -> Path:
+    """Writes the description of a crate, in which each renamed item has its old name again.
+
+    The tool pairs items by name and skips hidden ones. Without this step, it would report a renamed
+    type as missing, and would not compare its fields, variants and methods.
+    """
+    index = dict(crate["index"])
+    for key, item in crate["index"].items():
+        if is_alias(item):
+            export = item["inner"]["use"]
+            index[key] = item | {"attrs": []}
+            if (target := str(export["id"])) in index:
+                index[target] = index[target] | {"name": export["name"]}
     file.write_text(json.dumps(crate | {"index": index}))
     return file
 
 
 def breaks(crate: str, before: Path, now: Path) -> list[str]:
     """The changes of a crate that the rule does not allow."""
-    additions = (ROOT / "tests" / "exported.md").read_text().split("\n## ")[1]
     command = [str(TOOL), "semver-checks", "--release-type", "minor", "--color", "never"]
     command += ["--baseline-rustdoc", str(before), "--current-rustdoc", str(now)]
     done = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=False)
@@ -149,14 +155,10 @@ def breaks(crate: str, before: Path, now: Path) -> list[str]:
     failures: list[tuple[str, str]] = re.findall(pattern, done.stdout, re.DOTALL)
     if done.returncode != 0 and not failures:
         sys.exit(f"cargo-semver-checks could not check {crate}")
-    found = set()
+    found: set[str] = set()
     for lint, lines in failures:
-        for line in lines.splitlines():
-            words = re.sub(r"(\w+) of variant (\S+)", r"\2::\1", line).split()
-            item = re.sub(r"[.:]+", "::", words[1])
-            is_listed = lint in ADDITIONS and f"`{item}`" in additions
-            if lint not in POSITIONS | PATHS and not is_listed:
-                found.add(f"{crate}: {lint}:{line}")
+        if lint not in POSITIONS:
+            found.update(f"{crate}: {lint}:{line}" for line in lines.splitlines())
     return sorted(found)
 
 
@@ -178,9 +180,9 @@ def main(work: Path) -> None:
         subprocess.run(install, check=True)
     now = describe(["cargo", "doc", "--locked", "--workspace"], work / "now")
     found = []
-    for old, new in PLACES.items():
-        baseline = write_as_crate(before, old, work / "before.json")
-        found += breaks(old, baseline, write_as_crate(now, new, work / "now.json"))
+    for name in RELEASED_CRATES:
+        baseline = write_with_old_names(before[name], work / "before.json")
+        found += breaks(name, baseline, write_with_old_names(now[name], work / "now.json"))
     if found:
         sys.exit("\n".join(found))
     print(f"The crates export all that {RELEASE} did.")

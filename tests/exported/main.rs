@@ -1,4 +1,4 @@
-//! Every public item of the released commit `8d92eb22`, by its path there. This file
+//! Every public item of the released commit `a5c74631`, by its path there. This file
 //! compiles only while all of them are exported. `check.py --write` writes it.
 #![expect(deprecated, unused_imports, reason = "the imports are the test")]
 
@@ -38,12 +38,12 @@ const _: () = {
 const _: () = {
     use paxosd::cli::args::{
         Api, ArchiveArgs, BackupArgs, BenchArgs, CertsArgs, CheckArgs, Cli, DevArgs, DiffArgs,
-        EtcdArgs, Format, FounderArgs, GatewayArgs, GetArgs, HealthArgs, HistoryArgs, ImportArgs,
-        InitArgs, KeysArgs, KeysCommand, KeysOrder, LeaseArgs, LeasesArgs, LeasesCommand,
-        LeasesOrder, LockArgs, LockChildArgs, LogsArgs, ManifestsArgs, May, MembersArgs,
-        MembersCommand, MembersOrder, MomentArgs, Order, OverviewArgs, ReadArgs, RecoverArgs,
-        RestoreArgs, RunArgs, ScrubArgs, SendArgs, StatusArgs, StatusFormat, TokenArgs, TxnArgs,
-        UnderArgs, UrlArgs, UsersArgs, Verb, WhyArgs, WhyFormat, Work,
+        EtcdArgs, EventsArgs, Format, FounderArgs, GatewayArgs, GetArgs, HealthArgs, HistoryArgs,
+        ImportArgs, InitArgs, KeysArgs, KeysCommand, KeysOrder, LeaseArgs, LeasesArgs,
+        LeasesCommand, LeasesOrder, LockArgs, LockChildArgs, LogsArgs, ManifestsArgs, May,
+        MembersArgs, MembersCommand, MembersOrder, MomentArgs, Order, OverviewArgs, ReadArgs,
+        RecoverArgs, RestoreArgs, RunArgs, ScrubArgs, SendArgs, StatusArgs, StatusFormat,
+        TokenArgs, TxnArgs, UnderArgs, UrlArgs, UsersArgs, Verb, WhyArgs, WhyFormat, Work,
     };
 };
 const _: () = {
@@ -135,6 +135,9 @@ const _: () = {
         ReaderGone, check_json, discard, incomplete, is_ndjson, json, json_bytes, parse_json,
         pretty, read, read_json, with_ok, within_budget, within_room,
     };
+};
+const _: () = {
+    use paxosd::http::budget::{Budgets, MemoryBudget, OwnedPermit, PerNode, Permit, hold};
 };
 const _: () = {
     use paxosd::http::client::{CONTINUE, ClientError, ClientLimits, HttpClient, Reply};
@@ -443,8 +446,8 @@ const _: () = {
     use paxosd::storage::{
         Backup, BackupError, Contents, Continuation, Directory, DiskError, Identity, PartsLeft,
         Reader, RestoreError, Segments, Snapshot, Snapshots, Survivors, SurvivorsError,
-        check_target, end_part, fill, read_checkpoint, restore, restore_directory, scan, skip,
-        slots_part, snapshot_part, values_part,
+        begin_restore, check_target, end_part, fill, read_checkpoint, restore, restore_directory,
+        scan, skip, slots_part, snapshot_part, values_part,
     };
 };
 const _: () = {
@@ -632,10 +635,10 @@ const _: () = {
 };
 const _: () = {
     use paxosd_client::{
-        Appended, AppendedAll, Builder, Change, ChangeKind, Changes, Client, Condition, Delete,
-        Entry, Error, ErrorKind, Granted, History, Keys, KeysPage, Lease, LeaseStatus, Lock,
-        LockRequest, Notice, Op, OpResult, Outcome, Put, Response, Result, Txn, TxnResult, Values,
-        ValuesPage, Watch, Written,
+        Appended, AppendedAll, Builder, Change, ChangeKind, Changes, Client, Condition, Consumer,
+        Delete, Entry, Error, ErrorKind, Event, EventBatch, Events, EventsPage, Granted, History,
+        Keys, KeysPage, Lease, LeaseStatus, Lock, LockRequest, Notice, Op, OpResult, Outcome, Put,
+        Response, Result, Txn, TxnResult, Values, ValuesPage, Watch, Written,
     };
 };
 const _: () = {

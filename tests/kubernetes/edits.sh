@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Changes a cluster with TLS and tokens under load, on a real Kubernetes. The last release deploys it,
+# Changes a cluster with TLS and tokens under load, on a real Kubernetes. Version 0.3.0 deploys it,
 # and no later command names its overlay. Each confirmed write must be there at the end.
 #
 #   tests/kubernetes/edits.sh      PAXOSD_BIN: the paxosd to test; default the release build

@@ -6,6 +6,9 @@
 #   tests/kubernetes/helm.sh     PAXOSD_BIN: the paxosd to test; default the release build
 set -euo pipefail
 
+# This build may download crates, so it must come before common.bash leaves the network.
+"$(dirname -- "${BASH_SOURCE[0]}")/../support/released.sh" 30bc9f6
+
 # shellcheck source=tests/kubernetes/common.bash
 source "$(dirname -- "${BASH_SOURCE[0]}")/common.bash"
 

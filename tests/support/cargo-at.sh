@@ -19,10 +19,15 @@ sed -n '/^\[profile\./,$p' Cargo.toml >>"$manifest"
 options=(--locked)
 if grep -q '^object_store' "$manifest"; then
     options=()
-    sed -i "/^\[dependencies\]/a features = { path = '$PWD/crates/features' }" "$manifest"
+    # A release that has its own copy of this crate cannot have today's beside it.
+    features=$folder/$commit/crates/features
+    [[ -d $features ]] || features=$PWD/crates/features
+    sed -i "/^\[dependencies\]/a features = { path = '$features' }" "$manifest"
 fi
 # The crates of several releases have the same names and versions. Cargo keeps them apart only if a
 # setting differs.
-options+=(--config=profile.dev.package.paxosd{,-core,-client}.{opt-level=0,codegen-units=$((16#${commit:0:2}))})
+while read -r package; do
+    options+=(--config=profile.dev.package."$package".{opt-level=0,codegen-units=$((16#${commit:0:2}))})
+done < <(sed -n 's/^name = "\(paxosd.*\)"$/\1/p' "$folder/$commit/Cargo.lock")
 export CARGO_BUILD_BUILD_DIR=${CARGO_TARGET_DIR:-$PWD/target} CARGO_TARGET_DIR=$folder/target
 CARGO_INCREMENTAL=0 cargo "${@:3}" --manifest-path "$manifest" "${options[@]}"

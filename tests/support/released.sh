@@ -17,7 +17,7 @@ build() {
     mv "$cache/$1/paxosd"{".$$",}
 }
 
-(($# > 0)) || set -- 6700370 d7d1685 29557ec 30bc9f6 8d92eb22
+(($# > 0)) || set -- 6700370 d7d1685 29557ec 30bc9f6 8d92eb22 a5c74631
 for released in "$@"; do
     [[ -x $cache/$released/paxosd ]] || build "$released"
     mkdir -p "target/released/$released"

@@ -191,7 +191,7 @@ fn before_format_9_an_append_is_refused_and_the_header_is_ignored() {
 }
 
 #[test]
-#[ignore = "needs the last two releases: tests/support/released.sh"]
+#[ignore = "needs the older releases: tests/support/released.sh"]
 fn a_released_node_never_applies_half_of_a_transaction() {
     for old in ["client1", "learner1"] {
         let mut cluster = Cluster::prepare(|config| {

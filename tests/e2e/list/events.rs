@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use paxosd_client::{Client, Op, Txn};
 use serde_json::{Value, json};
+use testkit::http::Caller;
 use testkit::secured::without_tls;
 
 use crate::Cluster;
@@ -28,7 +29,7 @@ fn events_are_read_by_name_and_the_list_shows_them_as_before() {
         ("prefix=a/%22%0a%2b+", &[5]),
         ("prefix=c", &[]),
     ] {
-        let events = read_all(&cluster, query);
+        let events = read_all(&cluster.client(1), query);
         assert!(events.iter().map(|it| &it["index"]).eq(indices), "{query}: {events:?}");
         assert!(events.iter().all(|it| it["key"] == it["value"]), "{events:?}");
     }
@@ -73,7 +74,7 @@ fn a_read_through_a_million_values_takes_little_memory() {
     let before = cluster.memory_mib("learner1");
     let empty = page(&cluster, "key=none");
     assert!((2..100_000).contains(&empty["next_index"].as_u64().unwrap()), "{empty}");
-    let events = read_all(&cluster, "key=long");
+    let events = read_all(&cluster.client(1), "key=long");
     assert!(events.len() == 4 && events.iter().all(|it| it["value"] == long));
     let mut stream = cluster.client(1).stream("/events?stream=true&values=false", Some(10_002));
     assert_eq!(stream.next_event().0, 510_003);
@@ -105,7 +106,7 @@ fn a_cursor_goes_on_after_a_restore_unless_it_has_passed_lost_values() {
         assert_eq!(after(&lost)["replaced"], true);
         let resumed = page(&new, &format!("from=4&cursor={}", lost["cursor"].as_str().unwrap()));
         assert_eq!(resumed["replaced"], true);
-        let all = read_all(&new, "prefix=a/");
+        let all = read_all(&new.client(1), "prefix=a/");
         assert_eq!((all.len(), &all[0]), (2, &kept["events"][0]));
     }
 }
@@ -190,13 +191,16 @@ fn page(cluster: &Cluster, query: &str) -> Value {
     cluster.client(1).get(&format!("/events?{query}")).unwrap().json
 }
 
-fn read_all(cluster: &Cluster, query: &str) -> Vec<Value> {
-    let (mut events, mut last) = (Vec::new(), page(cluster, query));
+/// Returns the events of all pages. A page ends early if it has skipped many values.
+pub(crate) fn read_all(client: &Caller, query: &str) -> Vec<Value> {
+    let mut events = Vec::new();
+    let mut path = format!("/events?{query}");
     loop {
-        events.extend_from_slice(last["events"].as_array().unwrap_or_else(|| panic!("{last}")));
-        if last["next_index"].as_u64() > last["delivered_index"].as_u64() {
+        let page = client.get(&path).unwrap().json;
+        events.extend_from_slice(page["events"].as_array().unwrap_or_else(|| panic!("{page}")));
+        if page["next_index"].as_u64() > page["delivered_index"].as_u64() {
             return events;
         }
-        last = page(cluster, &format!("{query}&cursor={}", last["cursor"].as_str().unwrap()));
+        path = format!("/events?{query}&cursor={}", page["cursor"].as_str().unwrap());
     }
 }

@@ -39,7 +39,7 @@ fn a_wiped_learner_takes_the_current_state_and_writes_it_once() {
 }
 
 #[test]
-#[ignore = "needs the last two releases: tests/support/released.sh"]
+#[ignore = "needs the older releases: tests/support/released.sh"]
 fn a_released_learner_takes_the_current_state() {
     testkit::turns::heavy("an unoptimised release takes 36 MB of keys");
     refilled(Some(released::FOURTH));

@@ -239,7 +239,7 @@ fn thirty_members_are_replaced_in_a_row_under_load() {
 }
 
 #[test]
-#[ignore = "needs the last two releases"]
+#[ignore = "needs the older releases: tests/support/released.sh"]
 fn members_of_the_fourth_release_upgrade_and_then_replace_one() {
     let (mut site, old) = (Site::new(), released::program(released::FOURTH));
     shell(&site, &format!("mkdir old; ln -s {} old/etcd", old.display()));

@@ -173,7 +173,7 @@ fn after_an_unknown_outcome_init_does_not_fall_back_to_the_file() {
 }
 
 #[test]
-#[ignore = "needs the last two releases"]
+#[ignore = "needs the older releases: tests/support/released.sh"]
 fn machines_of_the_fourth_release_upgrade_and_then_replace_one() {
     let mut site = cluster(&released::program(released::FOURTH));
     for name in FIRST {

@@ -23,6 +23,7 @@ mod site;
 mod slow;
 mod starts;
 mod stored;
+mod stored_rotation;
 mod stored_table;
 mod tokens;
 mod usual_flags;

@@ -22,6 +22,7 @@ use testkit::secured::without_tls;
 
 use crate::Cluster;
 use crate::backups::backup_files::{done, paxosd};
+use crate::list::events::{appending, read_all};
 use crate::support::released;
 use crate::support::segment::{like_batches, with_segments_of};
 
@@ -222,6 +223,31 @@ pub(crate) fn assert_remembers(client: &Caller, receipts: &Value) {
     }
 }
 
+/// Appends a value with the name `name`.
+pub(crate) fn append_event(client: &Caller, name: &str) {
+    let response = client.post("/txn", &appending(&[name])).unwrap();
+    assert_eq!(response.status, 200, "{}", response.json);
+}
+
+/// Returns all values that have a name, each with its index and the leader's timestamp.
+pub(crate) fn events(client: &Caller) -> Value {
+    read_all(client, "").into()
+}
+
+/// Returns the `raft_term` of etcd's API, which counts the leaders.
+fn term(client: &Caller) -> u64 {
+    let range = client.post("/v3/kv/range", &json!({ "key": "AA==" })).unwrap().json;
+    range["header"]["raft_term"].as_str().unwrap().parse().unwrap()
+}
+
+/// Checks what format 10 has added: the names and timestamps of values, and the count of leaders.
+fn assert_keeps_events_and_term(client: &Caller, expected: &Value) {
+    assert_eq!(expected["events"].as_array().unwrap().len(), 2);
+    assert_eq!(events(client), expected["events"]);
+    let stored_term = expected["term"].as_u64().unwrap();
+    assert!(stored_term > 1 && term(client) >= stored_term, "the term was {stored_term}");
+}
+
 /// The keys at an earlier revision, and whether the one before it is compacted.
 fn history(cluster: &Cluster) -> Value {
     let at = |revision: u64| {
@@ -255,6 +281,12 @@ fn make_the_stored_data_of_the_fifth_release() {
     make_data_with_keys(released::FIFTH, 9);
 }
 
+#[test]
+#[ignore = "it writes the data that another test reads"]
+fn make_the_stored_data_of_the_sixth_release() {
+    make_data_with_keys(released::SIXTH, 10);
+}
+
 fn make_data_with_keys(release: &str, format: u64) {
     let program = released::program(release);
     let mut cluster = Cluster::prepare(|config| {
@@ -280,6 +312,14 @@ fn make_data_with_keys(release: &str, format: u64) {
     call(Method::POST, "/v3/kv/compaction", r#"{"revision": 20}"#);
     // The first order gets into a snapshot and a value file, and the second stays in the log.
     let mut receipts = Vec::from_iter((format >= 9).then(|| order(&client, 0)));
+    if format >= 10 {
+        append_event(&client, "cart/in-a-value-file");
+        // A second leader, so that the stored term is not the first one.
+        let leader = cluster.leader();
+        cluster.terminate(&leader);
+        cluster.start_node(&leader);
+        cluster.wait_serving();
+    }
     if format >= 7 {
         // Conditions that fail fill the log, but not the store.
         let never = json!({ "key": "held", "value": "x".repeat(100_000) });
@@ -296,11 +336,19 @@ fn make_data_with_keys(release: &str, format: u64) {
         }
     }
     receipts.extend((format >= 9).then(|| order(&client, 1)));
+    if format >= 10 {
+        append_event(&client, "cart/in-the-log");
+    }
     let mut backup = Command::new(&program);
     backup.args(["backup", BACKUP, "--config"]).arg(cluster.config_file());
     done(&backup.current_dir(cluster.data_dir()).output().unwrap());
-    let (contents, history) = (contents(&cluster), history(&cluster));
-    let answers = json!({ "contents": contents, "history": history, "receipts": receipts });
+    let answers = json!({
+        "contents": contents(&cluster),
+        "history": history(&cluster),
+        "receipts": receipts,
+        "events": (format >= 10).then(|| events(&client)),
+        "term": (format >= 10).then(|| term(&client)),
+    });
     pack(&mut cluster, &format!("format-{format}"), &answers, &[BACKUP]);
 }
 
@@ -324,6 +372,11 @@ fn what_the_fifth_release_stored_opens_whole() {
     opens_whole(9);
 }
 
+#[test]
+fn what_the_sixth_release_stored_opens_whole() {
+    opens_whole(10);
+}
+
 fn opens_whole(format: u64) {
     let mut cluster = Cluster::prepare(|config| configure_format(config, format));
     let expected = unpack(&cluster, &format!("format-{format}"));
@@ -332,6 +385,9 @@ fn opens_whole(format: u64) {
     cluster.wait_for_format();
     if format >= 9 {
         assert_remembers(&cluster.client(1), &expected["receipts"]);
+    }
+    if format >= 10 {
+        assert_keeps_events_and_term(&cluster.client(1), &expected);
     }
     assert_eq!(contents(&cluster), expected["contents"]);
     assert_eq!(history(&cluster), expected["history"]);
@@ -357,6 +413,11 @@ fn a_backup_of_the_fifth_release_is_restored_whole() {
     is_restored_whole(9);
 }
 
+#[test]
+fn a_backup_of_the_sixth_release_is_restored_whole() {
+    is_restored_whole(10);
+}
+
 fn is_restored_whole(format: u64) {
     let mut cluster = Cluster::prepare(|config| configure_format(config, format));
     let expected = unpack(&cluster, &format!("format-{format}"));
@@ -369,6 +430,9 @@ fn is_restored_whole(format: u64) {
     cluster.wait_for_format();
     if format >= 9 {
         assert_remembers(&cluster.client(1), &expected["receipts"]);
+    }
+    if format >= 10 {
+        assert_keeps_events_and_term(&cluster.client(1), &expected);
     }
     assert_eq!(contents(&cluster), expected["contents"]);
 }

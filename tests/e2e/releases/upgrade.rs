@@ -47,10 +47,11 @@ struct Rollout {
 impl Rollout {
     fn start(release: &'static str) -> Self {
         let mut cluster = Cluster::prepare(|config| {
-            if matches!(release, released::THIRD | released::FOURTH | released::FIFTH) {
+            // Tokens came with format 7, and users with format 8.
+            if format_of_release(release) >= 7 {
                 ask_for_tokens(config);
             }
-            config.api.users = matches!(release, released::FOURTH | released::FIFTH);
+            config.api.users = format_of_release(release) >= 8;
         });
         cluster.deadline = Instant::now() + Duration::from_secs(300);
         let (failed, sent) = (Vec::new(), Vec::new());
@@ -165,13 +166,7 @@ impl Rollout {
 
     /// The newest format version of the released program.
     fn released_format(&self) -> u64 {
-        match self.release {
-            released::FIRST => 1,
-            released::SECOND => 6,
-            released::THIRD => 7,
-            released::FOURTH => 8,
-            _ => 9,
-        }
+        format_of_release(self.release)
     }
 
     fn has_keys(&self) -> bool {
@@ -180,6 +175,19 @@ impl Rollout {
 
     fn format_of(&self, name: &str) -> Option<u64> {
         self.cluster.health(name)?.1["format_version"].as_u64()
+    }
+}
+
+/// Returns the newest format version that the released commit knows.
+fn format_of_release(release: &str) -> u64 {
+    match release {
+        released::FIRST => 1,
+        released::SECOND => 6,
+        released::THIRD => 7,
+        released::FOURTH => 8,
+        released::FIFTH => 9,
+        released::SIXTH => 10,
+        _ => panic!("{release} is not a release"),
     }
 }
 
@@ -227,7 +235,7 @@ fn a_cluster_is_upgraded_from_the_third_release_while_its_keys_are_in_use() {
 }
 
 #[test]
-#[ignore = "needs the last two releases: tests/support/released.sh"]
+#[ignore = "needs the older releases: tests/support/released.sh"]
 fn a_cluster_is_upgraded_from_the_fourth_release_while_its_keys_are_in_use() {
     upgrade_and_go_back(released::FOURTH);
 }
@@ -236,6 +244,12 @@ fn a_cluster_is_upgraded_from_the_fourth_release_while_its_keys_are_in_use() {
 #[ignore = "needs the last two releases: tests/support/released.sh"]
 fn a_cluster_is_upgraded_from_the_fifth_release_while_its_keys_are_in_use() {
     upgrade_and_go_back(released::FIFTH);
+}
+
+#[test]
+#[ignore = "needs the last two releases: tests/support/released.sh"]
+fn a_cluster_is_upgraded_from_the_sixth_release_while_its_keys_are_in_use() {
+    upgrade_and_go_back(released::SIXTH);
 }
 
 fn upgrade_and_go_back(release: &'static str) {

@@ -21,7 +21,10 @@ pub(crate) const FOURTH: &str = "30bc9f6";
 /// The fifth release, version 0.3.0. It has format 9.
 pub(crate) const FIFTH: &str = "8d92eb22";
 
-/// The program of a release. Mark each test that calls this with
+/// The sixth release, version 0.4.0. It has format 10.
+pub(crate) const SIXTH: &str = "a5c74631";
+
+/// Returns the path of a release's binary. Mark each test that calls this with
 /// `#[ignore = "needs the older releases: tests/support/released.sh"]`, or "the last two releases".
 pub(crate) fn program(commit: &str) -> PathBuf {
     let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/released");
