@@ -1,5 +1,8 @@
-//! An acceptor together with its journal. There is no other way to run an acceptor, so no reply can
-//! leave before its record is on disk. The daemon and the simulator both use it.
+//! An acceptor together with its journal.
+//!
+//! Paxos is safe only if an acceptor never forgets a promise or a vote that it has reported. So no
+//! reply may leave before its record is on disk. [`Durable`] enforces that, and there is no other
+//! way to run an acceptor. The daemon and the simulator both use it.
 
 use std::collections::BTreeSet;
 
@@ -10,26 +13,40 @@ use super::recall::Recalls;
 use super::scrub::{Check, Expected, FileId};
 use super::witness::Voter;
 
-/// Bytes that a record takes at most, besides a batch or an epoch.
+/// The maximum size of a journal record in bytes, not counting the batch or epoch in it.
 const RECORD_BYTES: usize = 64;
 
-/// Bytes that an epoch takes at most.
+/// The maximum size of an encoded epoch, in bytes.
 const EPOCH_BYTES: usize = 4 << 10;
 
-/// An acceptor keeps the space of so many segments free on its disk.
+/// An acceptor reports that it is short of space when its disk has less free space than this many
+/// segments.
 const RESERVED_SEGMENTS: u64 = 2;
 
-/// A full journal still takes this part of its limit, in commands that add no data.
+/// A journal may exceed its size limit by the limit divided by this number. Within that margin,
+/// commands that add no data are still allowed.
 const OVERFLOW_PART: u64 = 4;
 
-/// An acceptor that stores everything in a journal before it answers.
+/// An acceptor that stores its promises and votes in a journal before it replies.
+///
+/// The host (the daemon or the simulator) uses it in this order:
+///
+/// 1. [`Durable::open`] replays the journal.
+/// 2. [`Durable::turn`] handles all waiting requests with one sync, and returns their replies.
+/// 3. The host passes [`Durable::voter`] to the pre-vote responder, and only then sends the
+///    replies. It continues with step 2.
+///
+/// Between turns, the host may run the [`Durable::checks`], report each failure with
+/// [`Durable::on_damage`], and call [`Durable::repair`].
+///
+/// The methods that write take `self` by value, so an acceptor cannot be used after a disk error.
 #[derive(Debug)]
 pub struct Durable<S> {
     acceptor: Acceptor,
     journal: Journal<S>,
-    /// The segments that wait to be written again.
+    /// The damaged segments that [`Durable::repair`] has yet to replace.
     damaged: BTreeSet<FileId>,
-    /// Whether the disk is short of space.
+    /// Whether the disk was short of space at the last call of [`Durable::space`].
     is_short: bool,
     recalls: Recalls,
 }
@@ -44,13 +61,15 @@ impl<S: Storage> Durable<S> {
         let (mut journal, recovery) =
             Journal::open_votes(storage, |_, record| acceptor.replay(record))?;
         journal.note_end();
-        let (damaged, recalls) = (BTreeSet::new(), Recalls::default());
+        let damaged = BTreeSet::new();
+        let recalls = Recalls::default();
         Ok((Self { acceptor, journal, damaged, is_short: false, recalls }, recovery))
     }
 
     /// Handles all `requests` together: writes their records, syncs once, and returns all replies
-    /// in order. Each `companion` is returned with the reply to its request. A request for which
-    /// the disk has no space is dropped, like a lost message.
+    /// in order. Each request is paired with a value `C` of the caller's choice, such as a reply
+    /// channel, which is returned with the reply. A request for which the disk has no space is
+    /// dropped, like a lost message.
     ///
     /// # Errors
     /// When the disk fails. The journal is lost with the error, because only a restart can find out
@@ -62,7 +81,8 @@ impl<S: Storage> Durable<S> {
         let mut requests: Vec<(C, Request)> = requests.into_iter().collect();
         self.drop_beyond_space(&mut requests);
         self.journal.use_format(self.acceptor.format());
-        // On a full disk, every journal is too long.
+        // When the disk is short of space, pretend that the journal is long, so that the acceptor
+        // trims at every opportunity.
         self.acceptor.on_journal(if self.is_short {
             usize::MAX
         } else {
@@ -81,16 +101,18 @@ impl<S: Storage> Durable<S> {
         let acceptor = &self.acceptor;
         let (mut journal, replies) = self.journal.commit(pending, || acceptor.summary())?;
         journal.note_end();
-        let answers = replies
+        let epoch_replies = replies
             .into_iter()
             .map(|((companion, from, epoch), mut reply)| {
+                // A later request of this turn may have begun a new epoch. Its votes must not be
+                // added to a reply that was made in the previous one.
                 if epoch == acceptor.epoch() {
-                    self.recalls.fill(from, &mut reply, (acceptor, &journal));
+                    self.recalls.fill(from, &mut reply, acceptor, &journal);
                 }
                 (companion, EpochReply { epoch, reply })
             })
             .collect();
-        Ok((Self { journal, ..self }, answers))
+        Ok((Self { journal, ..self }, epoch_replies))
     }
 
     /// Changes the size of pages and the accept window from the next turn on.
@@ -98,13 +120,14 @@ impl<S: Storage> Durable<S> {
         self.acceptor.set_limits(page_bytes, accept_window_slots);
     }
 
-    /// Read access to the acceptor.
+    /// Returns the acceptor, for reading its state.
     #[must_use]
     pub fn acceptor(&self) -> &Acceptor {
         &self.acceptor
     }
 
-    /// What the witness must know before the replies of a turn leave.
+    /// Returns the state that the pre-vote responder must have before the replies of a turn are
+    /// sent. The journal is reported as full from `journal_bytes_max` on.
     #[must_use]
     pub fn voter(&self, journal_bytes_max: u64) -> Voter {
         self.acceptor.voter(self.journal_bytes(), journal_bytes_max)
@@ -116,33 +139,36 @@ impl<S: Storage> Durable<S> {
         self.journal.bytes_in_use()
     }
 
-    /// Tells the acceptor that its host has set a damaged journal aside.
+    /// Notifies the acceptor that its host has quarantined a damaged journal. The acceptor then
+    /// asks to be readmitted, and takes no part in forming a new cluster.
     pub const fn after_damage(&mut self) {
         self.acceptor.after_damage();
     }
 
-    /// The checks of all segments.
+    /// Returns one integrity check for each segment. The host may run the checks on any thread.
     #[must_use]
     pub fn checks(&self) -> Vec<Check> {
         self.journal.ends().map(|end| Check(Expected::Segment(end))).collect()
     }
 
-    /// The check of `file` has failed. Returns whether that is news, and the file is needed.
+    /// Records that the check of `file` has failed. Returns `true` if the journal still needs the
+    /// file, and the damage was not known before.
     pub fn on_damage(&mut self, file: FileId) -> bool {
         matches!(file, FileId::Log(generation) if self.journal.on_damage(generation))
             && self.damaged.insert(file)
     }
 
-    /// The damaged files that are not repaired yet.
+    /// Returns the damaged files that are not repaired yet.
     #[must_use]
     pub const fn damaged(&self) -> &BTreeSet<FileId> {
         &self.damaged
     }
 
-    /// Writes the whole state again from memory, if a file is damaged and the disk has the space.
+    /// Replaces the journal with the acceptor's state in memory, if a segment is damaged. Does
+    /// nothing while the disk has too little space for that.
     ///
     /// # Errors
-    /// The same as for [`Durable::turn`].
+    /// When the disk fails. As in [`Durable::turn`], the journal is lost with the error.
     pub fn repair(mut self) -> Result<Self, JournalError> {
         if self.damaged.is_empty() {
             return Ok(self);
@@ -157,7 +183,8 @@ impl<S: Storage> Durable<S> {
         Ok(self)
     }
 
-    /// What the acceptor can take, now that its disk has `free_bytes`.
+    /// Returns which commands the acceptor can still store, given the `free_bytes` on its disk and
+    /// the size limit of its journal. While space is short, later turns trim as early as possible.
     pub fn space(&mut self, free_bytes: u64, journal_bytes_max: u64) -> Space {
         self.is_short = free_bytes < RESERVED_SEGMENTS * self.journal.segment_bytes();
         if self.journal_bytes() >= journal_bytes_max + journal_bytes_max / OVERFLOW_PART {
@@ -169,10 +196,12 @@ impl<S: Storage> Durable<S> {
         }
     }
 
-    /// Drops the proposals if the disk is too full for them, and at last all requests that write.
+    /// Drops the `Accept` requests if the disk has no space for them. If the remaining requests do
+    /// not fit either, drops every request that would write a record.
     fn drop_beyond_space<C>(&mut self, requests: &mut Vec<(C, Request)>) {
-        let bytes =
-            |requests: &[(C, Request)]| wide(requests.iter().map(|(_, it)| record_bytes(it)).sum());
+        let bytes = |requests: &[(C, Request)]| {
+            wide(requests.iter().map(|(_, request)| record_bytes(request)).sum())
+        };
         if self.journal.has_space_for_commands(bytes(requests)) {
             return;
         }
@@ -183,7 +212,7 @@ impl<S: Storage> Durable<S> {
     }
 }
 
-/// The most bytes that `request` adds to the journal.
+/// Returns the maximum number of bytes that `request` adds to the journal.
 fn record_bytes(request: &Request) -> usize {
     match &request.message {
         ToAcceptor::Accept { batch, .. } => RECORD_BYTES + batch.len(),

@@ -1,5 +1,9 @@
 //! How proposers and learners find out which acceptors vote now: the current *epoch*.
-//! They ask when they start, and when another node is in an earlier or later epoch.
+//!
+//! Quorums are defined by the epoch and not by the configuration file, which may be out of date. So
+//! a node that has no epoch yet must ask the acceptors ([`Discovery`]). A node can also miss a
+//! change of the members. The first message that it exchanges with a node in another epoch reveals
+//! that, and the node that is behind gets the later epoch ([`EpochAnnouncer`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,19 +14,21 @@ use crate::types::{
     StorageId,
 };
 
-/// What a node that knows no epoch yet has heard.
+/// The replies collected by a node that knows no epoch yet.
 ///
-/// It adopts an epoch only when a phase-1 quorum of that epoch's acceptors is in it. A single node
-/// may belong to another cluster of the same name, or may have been replaced long ago.
+/// The node adopts an epoch only when a phase-1 quorum of that epoch's acceptors reports being in
+/// it. One acceptor is not enough: it may belong to another cluster of the same name, or may have
+/// been replaced long ago.
 #[derive(Debug, Default)]
 pub(super) struct Discovery {
+    /// The latest reply of each acceptor to `Identify`.
     identities: BTreeMap<AcceptorId, Identity>,
-    /// The acceptors of epochs that others have named.
+    /// The acceptors of all epochs that other nodes have mentioned.
     hinted: BTreeSet<AcceptorId>,
 }
 
 impl Discovery {
-    /// An acceptor has said who it is.
+    /// Records an acceptor's reply to `Identify`.
     pub(super) fn hear(&mut self, identity: Identity) {
         if let Some(epoch) = identity.epoch.as_ref().filter(|_| identity.active) {
             self.hint(epoch);
@@ -30,35 +36,37 @@ impl Discovery {
         self.identities.insert(identity.acceptor, identity);
     }
 
-    /// Another node has named an epoch: its acceptors are worth asking.
+    /// Records that another node has mentioned `epoch`, so that its acceptors are asked too.
     pub(super) fn hint(&mut self, epoch: &Epoch) {
         self.hinted.extend(epoch.acceptors.keys());
     }
 
-    /// The acceptors that answered.
+    /// Returns the latest identity of each acceptor that has replied.
     pub(super) fn identities(&self) -> &BTreeMap<AcceptorId, Identity> {
         &self.identities
     }
 
-    /// Whom to ask besides the acceptors that the node knows anyway.
+    /// Returns the acceptors to ask in addition to those in the node's configuration.
     pub(super) fn hinted(&self) -> &BTreeSet<AcceptorId> {
         &self.hinted
     }
 
-    /// The newest epoch of `cluster` that has begun, as far as a single acceptor says.
+    /// Returns the newest epoch of `cluster` that any acceptor reports as in force. No quorum may
+    /// have confirmed it yet.
     pub(super) fn heard(&self, cluster: &str) -> Option<&Epoch> {
         self.begun(cluster).max_by_key(|epoch| epoch.number())
     }
 
-    /// The newest epoch of `cluster` of which a phase-1 quorum has answered.
+    /// Returns the newest epoch of `cluster` that is in force, and that a phase-1 quorum of its own
+    /// acceptors reports being in. The node may adopt this epoch.
     pub(super) fn found(&self, cluster: &str) -> Option<Membership> {
         let confirmed = |epoch: &&Epoch| {
-            let is_in = |(id, storage): (&AcceptorId, &StorageId)| {
-                self.identities
-                    .get(id)
-                    .is_some_and(|it| it.storage == *storage && it.epoch.as_ref() == Some(*epoch))
+            let has_joined = |(id, storage): (&AcceptorId, &StorageId)| {
+                self.identities.get(id).is_some_and(|identity| {
+                    identity.storage == *storage && identity.epoch.as_ref() == Some(*epoch)
+                })
             };
-            let answered = epoch.acceptors.iter().filter(|&member| is_in(member));
+            let answered = epoch.acceptors.iter().filter(|&member| has_joined(member));
             let answered = answered.map(|(&id, _)| id).collect();
             epoch.quorum().is_ok_and(|quorum| quorum.is_phase1(&answered))
         };
@@ -66,38 +74,45 @@ impl Discovery {
         Membership::new(found.clone()).ok()
     }
 
-    /// Tells the newest epoch to those of its acceptors that have missed it. It may have no quorum
-    /// without them, and no proposer or learner that knows it may be left.
+    /// Returns a `Begun` message for each acceptor of the newest epoch that has missed its start.
+    /// The epoch may have no quorum without these acceptors, and there may be no proposer or
+    /// learner left that could inform them.
     pub(super) fn tell_late_members(&self, cluster: &str) -> Vec<Outbound> {
-        let Some(epoch) = self.heard(cluster).filter(|it| it.number() > 1) else {
+        // Acceptors join the first epoch through `Form`, so only later epochs are announced.
+        let Some(epoch) = self.heard(cluster).filter(|epoch| epoch.number() > 1) else {
             return Vec::new();
         };
-        let is_late = |it: &&Identity| match &it.epoch {
-            Some(its) => its.number() < epoch.number(),
-            None => epoch.names(it.acceptor, it.storage),
+        let is_late = |identity: &&Identity| match &identity.epoch {
+            Some(joined) => joined.number() < epoch.number(),
+            None => epoch.names(identity.acceptor, identity.storage),
         };
         let members = epoch.acceptors.keys().filter_map(|id| self.identities.get(id));
         members
             .filter(is_late)
-            .filter_map(|it| tell(Role::Acceptor, it.acceptor.node(), epoch))
+            .filter_map(|identity| tell(Role::Acceptor, identity.acceptor.node(), epoch))
             .collect()
     }
 
+    /// Returns the epochs of `cluster` that acceptors report as in force, with duplicates.
     fn begun(&self, cluster: &str) -> impl Iterator<Item = &Epoch> {
         let active = self.identities.values().filter(|identity| identity.active);
         active
             .filter_map(|identity| identity.epoch.as_ref())
-            .filter(move |it| it.cluster == cluster)
+            .filter(move |epoch| epoch.cluster == cluster)
     }
 }
 
-/// Tells nodes that are behind which epoch has begun, and asks those that are ahead. Each node
-/// hears it only once in a while, because many of its messages may arrive at once.
+/// Reacts to messages from another epoch: sends the current epoch to nodes that are behind, and
+/// requests it from nodes that are ahead.
+///
+/// Many messages of one node may arrive at once, so the reactions are rate-limited. The map holds
+/// the time of the last reaction for each node.
 #[derive(Debug, Default)]
 pub(super) struct EpochAnnouncer(BTreeMap<NodeId, Instant>);
 
 impl EpochAnnouncer {
-    /// The answer to a message of another epoch, from a node of this role.
+    /// Returns the reaction to a message from `node`, whose epoch has this `relation` to
+    /// `membership`. Returns `None` if the node needs none, or got one less than `pause` ago.
     pub(super) fn answer(
         &mut self,
         now: Instant,
@@ -106,7 +121,7 @@ impl EpochAnnouncer {
         relation: Relation,
         (role, node): (Role, NodeId),
     ) -> Option<Outbound> {
-        let answer = match relation {
+        let reaction = match relation {
             Relation::Older => tell(role, node, membership.epoch()),
             Relation::Newer => ask(role, node),
             Relation::Same | Relation::Foreign => None,
@@ -115,11 +130,11 @@ impl EpochAnnouncer {
         if is_due {
             self.0.insert(node, now);
         }
-        is_due.then_some(answer)
+        is_due.then_some(reaction)
     }
 }
 
-/// Tells a node that `epoch` has begun.
+/// Returns the message that informs `node` that `epoch` has begun. Client nodes get none.
 pub(super) fn tell(role: Role, node: NodeId, epoch: &Epoch) -> Option<Outbound> {
     let epoch = epoch.clone();
     Some(match role {
@@ -130,7 +145,7 @@ pub(super) fn tell(role: Role, node: NodeId, epoch: &Epoch) -> Option<Outbound> 
     })
 }
 
-/// Asks a node for its epoch.
+/// Returns the message that asks `node` for its epoch. Client nodes are not asked.
 pub(super) fn ask(role: Role, node: NodeId) -> Option<Outbound> {
     Some(match role {
         Role::Acceptor => Outbound::Acceptor(AcceptorId(node), ToAcceptor::Identify { nonce: 0 }),
@@ -156,7 +171,7 @@ mod tests {
     fn an_epoch_is_found_when_a_quorum_of_its_own_acceptors_is_in_it() {
         let second = successor(&epoch(), &[5, 6, 10], 9);
         let mut discovery = Discovery::default();
-        // This one was replaced, and has not heard of it.
+        // Acceptor 4 was replaced, and has not heard of the second epoch.
         discovery.hear(identity(4, Some(epoch())));
         discovery.hear(identity(5, Some(second.clone())));
         assert!(discovery.found(CLUSTER).is_none());

@@ -18,7 +18,7 @@ pub enum Event {
         /// The nodes that have not answered.
         missing: Vec<NodeId>,
     },
-    /// No empty cluster is formed, because a learner was made to join one that exists.
+    /// No empty cluster is formed, because a learner was set up to join an existing one.
     LearnerJoins {
         /// The learner.
         learner: LearnerId,
@@ -33,7 +33,7 @@ pub enum Event {
         /// The learner.
         learner: LearnerId,
     },
-    /// An acceptor does not vote, because the cluster was formed with another directory of it.
+    /// An acceptor does not vote, because the epoch names another data directory for it.
     NotMember {
         /// The acceptor.
         acceptor: AcceptorId,
@@ -74,7 +74,7 @@ pub enum Event {
     },
     /// This proposer stopped leading.
     SteppedDown {
-        /// The ballot that it led with.
+        /// The ballot with which the proposer led.
         ballot: Ballot,
         /// The reason.
         cause: StepDown,
@@ -116,7 +116,7 @@ pub enum Event {
     Accepts {
         /// The ballot of the proposal.
         ballot: Ballot,
-        /// The slot that it voted in.
+        /// The slot of the vote.
         slot: Slot,
     },
     /// This acceptor trimmed slots that the learners have on disk.
@@ -140,18 +140,18 @@ pub enum Event {
         /// The highest index after this slot.
         index: Index,
     },
-    /// This learner misses slots and fetches them.
+    /// This learner is missing slots, and fetches them.
     Fetches {
         /// The first slot to fetch.
         slot: Slot,
-        /// The node that it asks. If absent, it asks all acceptors.
+        /// The node that is asked for the slots. `None` if all acceptors are asked.
         peer: Option<NodeId>,
     },
-    /// This learner takes over a snapshot, because the slots before it were deleted.
+    /// This learner installs another learner's snapshot, because the slots before it were deleted.
     Restores {
-        /// The last slot before the snapshot.
+        /// The last slot that the snapshot covers.
         slot: Slot,
-        /// The learner that it comes from.
+        /// The learner that sent the snapshot.
         learner: LearnerId,
     },
     /// This learner asks the leader to decide a slot.
@@ -159,7 +159,7 @@ pub enum Event {
         /// The slot to decide.
         slot: Slot,
     },
-    /// The state of this learner differs from that of another one.
+    /// The state of this learner differs from that of another learner.
     Diverged {
         /// The other learner.
         learner: LearnerId,
@@ -170,7 +170,7 @@ pub enum Event {
     SessionOpened,
     /// The learners have forgotten this gateway's session, so it opens a new one.
     SessionEvicted,
-    /// This gateway answered the callers whose commands are in one slot.
+    /// This gateway returned results to the callers whose commands are in one slot.
     Answered {
         /// The slot that contains the commands.
         slot: Slot,
@@ -184,19 +184,19 @@ pub enum Event {
 pub enum StepDown {
     /// Another proposer has this higher ballot.
     Deposed(Ballot),
-    /// No quorum of acceptors answered for one election timeout.
+    /// No quorum of acceptors replied for one election timeout.
     NoQuorum,
     /// The node is stopping, or was asked to hand over.
     Resigned,
-    /// A learner needs a slot decided that is below the first slot of this leader. Only a new phase
-    /// 1 can do that.
+    /// A learner needs a decision on a slot below this leader's first slot. That requires a new
+    /// phase 1.
     Fill,
     /// The members have changed. The leader of the next epoch needs a ballot of its own.
     NewEpoch,
 }
 
 impl Event {
-    /// The kind of event, as programs see it. These words never change.
+    /// Returns the machine-readable name of this kind of event. These names never change.
     #[must_use]
     pub const fn kind(&self) -> &'static str {
         match self {
@@ -335,7 +335,7 @@ impl Event {
         }
     }
 
-    /// The ballot of the current leader, if this event tells it.
+    /// Returns the ballot of the current leader, if this event reports a leader.
     #[must_use]
     pub const fn leads(&self) -> Option<Ballot> {
         match self {
@@ -369,7 +369,7 @@ impl Event {
         }
     }
 
-    /// Whether an operator wants to know about this event. If so, it is logged at INFO. The other
+    /// Returns whether the event is of interest to operators, and so is logged at INFO. The other
     /// events happen for every slot or even more often.
     #[must_use]
     pub const fn is_notable(&self) -> bool {
@@ -417,8 +417,8 @@ pub struct Description<'e> {
 }
 
 impl Event {
-    /// The text of this event. It calls nodes by their `names`, or by role and id if the name is
-    /// unknown.
+    /// Returns the text of this event. Nodes appear under their `names`, or as role and id if the
+    /// name is unknown.
     #[must_use]
     pub const fn describe<'e>(&'e self, names: &'e Names) -> Description<'e> {
         Description { event: self, names }
@@ -552,7 +552,7 @@ impl fmt::Display for Description<'_> {
             }
             Event::Fetches { slot, peer } => {
                 let from =
-                    peer.map_or_else(|| "the acceptors".to_owned(), |it| self.name("node", it));
+                    peer.map_or_else(|| "the acceptors".to_owned(), |node| self.name("node", node));
                 write!(f, "fetches slot {slot} and later ones from {from}")
             }
             Event::Restores { slot, learner } => {

@@ -23,6 +23,7 @@ pub(super) const ACCEPTORS: [u64; 3] = [4, 5, 6];
 pub(super) const LEARNERS: [u64; 2] = [7, 8];
 pub(super) const GATEWAY: u64 = 9;
 
+/// The instant `ms` milliseconds after the start of the test.
 pub(super) fn at(ms: u64) -> Instant {
     Instant::from_nanos(ms * 1_000_000)
 }
@@ -52,12 +53,12 @@ pub(super) fn ballot(round: u64, proposer_id: u64) -> Ballot {
     Ballot { round, proposer: proposer(proposer_id), incarnation: Incarnation(1) }
 }
 
-/// The storage directory that a node had when the cluster was formed.
+/// The storage identity that node `id` had when the cluster was formed.
 pub(super) fn directory(id: u64) -> StorageId {
     StorageId(Uuid::from_u128(u128::from(id)))
 }
 
-/// The new storage directory of a node that lost its first one.
+/// The storage identity of node `id` after it has lost its first directory.
 pub(super) fn empty_directory(id: u64) -> StorageId {
     StorageId(Uuid::from_u128(1_000 + u128::from(id)))
 }
@@ -89,7 +90,8 @@ pub(super) fn epoch() -> Epoch {
     }
 }
 
-/// The epoch after `epoch`, with these acceptors, whose seal stands in this slot.
+/// The epoch that follows `epoch` and has these `acceptors`. `seal` is the slot of the command that
+/// ends `epoch`.
 pub(super) fn successor(epoch: &Epoch, acceptors: &[u64], seal: u64) -> Epoch {
     let EpochId { founded, number, .. } = epoch.id();
     let succession = Succession {
@@ -106,12 +108,12 @@ pub(super) fn successor(epoch: &Epoch, acceptors: &[u64], seal: u64) -> Epoch {
     }
 }
 
-/// Another epoch with the same acceptors.
+/// A first epoch that differs from [`epoch`], but has the same acceptors.
 pub(super) fn other_epoch() -> Epoch {
     Epoch { learners: BTreeSet::from([learner(7)]), ..epoch() }
 }
 
-/// The first session of a gateway after one of its starts.
+/// The first session of a gateway. `life` distinguishes the gateway's runs between restarts.
 pub(super) fn session(life: u128) -> SessionId {
     SessionId(Uuid::from_u128(life << 32))
 }
@@ -124,6 +126,7 @@ fn command(id: CommandId, operation: Operation) -> Command {
     Command { id, lowest_open: Sequence(1), origin: node(GATEWAY), operation }
 }
 
+/// The command that opens the session `session_number`.
 pub(super) fn open(session_number: u128) -> Command {
     command(command_id(session_number, 0), Operation::Open)
 }
@@ -132,11 +135,13 @@ pub(super) fn values(texts: &[&str]) -> Vec<Bytes> {
     texts.iter().map(|text| Bytes::copy_from_slice(text.as_bytes())).collect()
 }
 
+/// A command that appends `texts` to the list of values.
 pub(super) fn write(session_number: u128, sequence: u64, texts: &[&str]) -> Command {
     let operation = Operation::Write { key: None, values: values(texts) };
     command(command_id(session_number, sequence), operation)
 }
 
+/// A command that appends `texts` under the idempotency key `key`.
 pub(super) fn write_once(
     session_number: u128,
     sequence: u64,
@@ -152,13 +157,13 @@ pub(super) fn cancel(session_number: u128, sequence: u64, target: CommandId) -> 
     command(command_id(session_number, sequence), Operation::Cancel { target })
 }
 
-/// A command that writes `value` to `key`, and answers with the value before.
+/// A command that writes `value` to `key`, and returns the previous value.
 pub(super) fn put(session_number: u128, sequence: u64, key: &str, value: &str) -> Command {
     let put = Put { returns_previous: true, ..Put::new(key.to_owned(), value.to_owned()) };
     request(session_number, sequence, &Request::Txn(Txn::of(vec![Op::Put(put)])))
 }
 
-/// A command with a request to the keys.
+/// A command with a request to the key-value store.
 pub(super) fn request(session_number: u128, sequence: u64, request: &Request) -> Command {
     let operation = Operation::Keys { request: request.to_bytes() };
     command(command_id(session_number, sequence), operation)
@@ -169,7 +174,7 @@ pub(super) fn batch(text: &str) -> Batch {
     Batch::of(&[write(1, 1, &[text])])
 }
 
-/// A disk that a role uses again after each restart.
+/// An in-memory disk. Clones share their contents, so a test can restart a role on the same disk.
 #[derive(Debug, Clone)]
 pub(super) struct Disk(Rc<RefCell<MemoryStorage>>);
 

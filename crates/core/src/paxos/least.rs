@@ -1,37 +1,44 @@
-//! The least of the recent times. Load and lost messages only add to a time, so this is what the
-//! network or the disks need.
+//! Tracks the minimum of recently measured durations.
+//!
+//! Load and lost messages can only make an operation slower. So the minimum estimates the time that
+//! the network or the disks themselves need.
 
 use std::time::Duration;
 
-/// From this round trip on, a node is far. Below, more messages would cost more than they save.
+/// A node is considered far away from this round-trip time on. For nearer nodes, sending extra
+/// messages to save a round trip costs more than it gains.
 pub(super) const FAR: Duration = Duration::from_millis(1);
 
-/// It covers at least so many samples, and less than twice as many.
+/// The number of samples in a group. The minimum covers the last complete group and the current
+/// one, so at least this many samples and fewer than twice as many.
 const SAMPLES: u8 = 16;
 
+/// The minimum of the most recent duration samples.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Least {
-    /// Of the last full group of samples, and of those since.
+    /// The minimum of the last complete group of samples.
     full: Option<Duration>,
+    /// The minimum of the group that is being filled.
     open: Option<Duration>,
+    /// The number of samples in the group that is being filled.
     count: u8,
 }
 
 impl Least {
     pub(super) fn add(&mut self, sample: Duration) {
-        self.open = Some(self.open.map_or(sample, |it| it.min(sample)));
+        self.open = Some(self.open.map_or(sample, |minimum| minimum.min(sample)));
         self.count += 1;
         if self.count == SAMPLES {
             *self = Self { full: self.open, ..Self::default() };
         }
     }
 
-    /// `None` without any sample.
+    /// Returns the minimum, however few samples it is based on. `None` if there is no sample.
     pub(super) fn so_far(self) -> Option<Duration> {
         self.full.into_iter().chain(self.open).min()
     }
 
-    /// Zero until there are enough samples.
+    /// Returns the minimum once a whole group of samples has been collected, and zero before.
     pub(super) fn certain(self) -> Duration {
         self.full.and(self.so_far()).unwrap_or_default()
     }

@@ -1,5 +1,8 @@
 //! The messages between nodes. Each receiver has its own enum, so a message cannot be sent to a
 //! role that does not understand it. [`crate::paxos`] has a chart of who sends what.
+//!
+//! Any message may be lost, delayed or reordered. A role that needs a reply repeats its request, so
+//! receivers must tolerate duplicates.
 
 use std::collections::BTreeSet;
 
@@ -29,9 +32,9 @@ pub struct Envelope {
 /// A message to any role, as it is sent over a link.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Message {
-    /// To an acceptor. It waits for the journal.
+    /// To an acceptor, which replies only after its journal is synced.
     Acceptor(ToAcceptor),
-    /// To an acceptor's witness. It does not wait for the journal.
+    /// To an acceptor's pre-vote responder, which replies without waiting for the journal.
     Witness(ToWitness),
     /// To a proposer.
     Proposer(ToProposer),
@@ -39,32 +42,33 @@ pub enum Message {
     Learner(ToLearner),
     /// To a gateway.
     Gateway(ToGateway),
-    /// To the [detours](super::detours) of any node.
+    /// To the [relay logic](super::detours) of any node.
     Relay(ToRelay),
 }
 
-/// Messages with which a node reaches the leader through another node, its *helper*.
+/// Messages with which a node reaches the leader through a third node, its *relay*.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ToRelay {
-    /// The sender cannot reach a leader, and looks for a helper.
+    /// The sender cannot reach a leader, and is looking for a relay.
     Seek,
-    /// The answer of a node that can help.
+    /// The reply to `Seek` from a node that can act as a relay.
     Offer {
-        /// The leader that it reaches.
+        /// The leader that the sender can reach.
         leader: NodeId,
     },
-    /// Asks the leader to send its messages the way that this one came. The helper passes it on.
+    /// Asks the leader to send its messages for `node` through the relay that forwards this one.
     Route {
-        /// The node that asks.
+        /// The node that needs the relay.
         node: NodeId,
         /// The leader.
         leader: NodeId,
     },
-    /// A message on a detour. The helper passes it on.
+    /// Wraps a message between the leader and a node that is cut off from it. The relay forwards
+    /// it.
     Carry {
-        /// Its receiver.
+        /// The final receiver.
         to: NodeId,
-        /// The message, which is for a role.
+        /// The wrapped message, which is addressed to a role.
         envelope: Box<Envelope>,
     },
 }
@@ -72,15 +76,15 @@ pub enum ToRelay {
 /// A message to send, with the node and the role that receive it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outbound {
-    /// To an acceptor. It waits for the journal.
+    /// To an acceptor, which replies only after its journal is synced.
     Acceptor(AcceptorId, ToAcceptor),
-    /// To an acceptor's witness. It does not wait for the journal.
+    /// To an acceptor's pre-vote responder, which replies without waiting for the journal.
     Witness(AcceptorId, ToWitness),
     /// To a proposer.
     Proposer(ProposerId, ToProposer),
     /// To a learner.
     Learner(LearnerId, ToLearner),
-    /// To a gateway, which runs in a client or in a proposer.
+    /// To a gateway, which runs in a client node or in a proposer.
     Gateway(NodeId, ToGateway),
 }
 
@@ -120,12 +124,13 @@ pub struct Accepted {
     pub batch: Batch,
 }
 
-/// Tells that an acceptor has accepted a proposal. It contains the digest instead of the value.
+/// Reports that an acceptor has accepted a proposal. A vote contains the digest instead of the
+/// value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Vote {
     /// The acceptor that accepted.
     pub acceptor: AcceptorId,
-    /// The slot it voted in.
+    /// The slot of the proposal.
     pub slot: Slot,
     /// The ballot of the proposal.
     pub ballot: Ballot,
@@ -133,12 +138,12 @@ pub struct Vote {
     pub digest: BatchDigest,
 }
 
-/// Messages to an acceptor. It answers each one once, in the order of its journal.
+/// Messages to an acceptor. The acceptor produces one reply for each, in the order of its journal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ToAcceptor {
     /// Asks for the acceptor's id, its storage directory and the epoch it has joined.
     Identify {
-        /// Repeated in the answer, to match it with this question.
+        /// Repeated in the reply, to match it with this request.
         nonce: u64,
     },
     /// Tells the acceptor to join this first epoch, unless it has already joined one.
@@ -146,9 +151,9 @@ pub enum ToAcceptor {
         /// The voting members.
         epoch: Epoch,
     },
-    /// This epoch has begun. The acceptor leaves its own for it, if that is an earlier one.
+    /// Announces that an epoch has begun. An acceptor in an earlier epoch switches to it.
     Begun {
-        /// The epoch.
+        /// The epoch that has begun.
         epoch: Epoch,
     },
     /// Phase 1a (PMS §2.2) for every slot from `from_slot` on. Repeated with the same ballot, it
@@ -165,8 +170,8 @@ pub enum ToAcceptor {
         ballot: Ballot,
         /// The slot to accept the value in.
         slot: Slot,
-        /// The lowest slot that the leader does not know to be chosen. An acceptor that was away
-        /// uses it to accept slots far above its own votes.
+        /// The lowest slot that the leader does not know to be chosen. An acceptor that has been
+        /// offline relies on it to accept slots far above its own votes.
         first_unchosen: Slot,
         /// The only learner that counts the votes. The leader tells the other learners what is
         /// chosen. If absent, all learners count.
@@ -176,38 +181,41 @@ pub enum ToAcceptor {
     },
     /// Asks for the highest slot with a vote on disk. Linearizable reads need it.
     HighestVote {
-        /// Repeated in the answer, to match it with this request.
+        /// Repeated in the reply, to match it with this request.
         nonce: u64,
     },
-    /// Asks for the votes from `from_slot` on, with their values. A learner sends it when it misses
-    /// slots.
+    /// Asks for the votes from `from_slot` on, with their values. A learner sends this when it is
+    /// missing slots.
     Fetch {
         /// The first slot to send.
         from_slot: Slot,
     },
-    /// Tells that a learner has every slot through `slot` on disk.
+    /// Reports that a learner has every slot through `slot` on disk. Once a majority of the
+    /// learners has a slot, the acceptor may trim it.
     Durable {
         /// The learner that reports.
         learner: LearnerId,
-        /// The learner's storage directory. If a learner has lost its directory, its old reports no
-        /// longer count.
+        /// The learner's storage identity. If a learner has lost its directory, its old reports are
+        /// no longer valid.
         storage: StorageId,
         /// The last slot on disk.
         slot: Slot,
-        /// The format version in force there.
+        /// The format version in force at `slot`.
         format: FormatVersion,
     },
-    /// What the sender remembers of this acceptor's answers in this epoch. An acceptor that does
-    /// not know them runs on an old copy of its directory.
+    /// Reminds the acceptor of the promises and votes that the sender has received from it in this
+    /// epoch. If the acceptor has no record of them, it is running on an old copy of its directory,
+    /// and stops voting.
     Remembered {
-        /// The highest ballot that it promised or voted for.
+        /// The highest ballot that the acceptor promised or voted for.
         ballot: Ballot,
-        /// The highest slot that it voted in.
+        /// The highest slot that the acceptor voted in.
         slot: Slot,
     },
 }
 
-/// Messages to an acceptor's witness. It answers at once, even if the acceptor's disk is slow.
+/// Messages to an acceptor's pre-vote responder, which replies at once, even if the acceptor's disk
+/// is slow.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ToWitness {
     /// The leader is alive.
@@ -215,9 +223,9 @@ pub enum ToWitness {
         /// The leader's ballot.
         ballot: Ballot,
     },
-    /// Asks whether the witness gets heartbeats from a leader.
+    /// The pre-vote: asks whether the responder receives heartbeats from a leader.
     IsLeaderAlive {
-        /// Repeated in the answer, to match it with this question.
+        /// Repeated in the reply, to match it with this request.
         nonce: u64,
     },
     /// The leader with this ballot stops leading. Any proposer may take over.
@@ -248,14 +256,15 @@ pub enum Refusal {
     BeyondWindow(Slot),
     /// The acceptor has accepted another value with this ballot in this slot.
     OtherValue,
-    /// The ballot was written by hand, and is not the last one that the acceptor promised.
+    /// The ballot was entered by hand (`POST /accept`), and is not the last ballot that the
+    /// acceptor promised.
     NotPromised,
 }
 
 /// Messages to a proposer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ToProposer {
-    /// The answer to `Identify` and `Form`.
+    /// An acceptor's reply to `Identify`, `Form` and `Begun`.
     Identity(Identity),
     /// Phase 1b (PMS §2.2), one page.
     Promise {
@@ -271,8 +280,9 @@ pub enum ToProposer {
         next_slot: Option<Slot>,
         /// The acceptor has trimmed the slots through this one. They are all chosen.
         trimmed_slot: Slot,
-        /// The slots of this page in which a ballot written by hand hides the vote for a leader,
-        /// each with the highest ballot of a leader that the acceptor accepted there.
+        /// The slots of this page in which a vote for a manual ballot (`POST /accept`) has replaced
+        /// a vote for a leader. Each is listed with the highest leader's ballot that the acceptor
+        /// accepted there. A new leader needs these ballots to recognize a void seal.
         led: Vec<(Slot, Ballot)>,
     },
     /// Phase 2b (PMS §2.2).
@@ -288,20 +298,21 @@ pub enum ToProposer {
         /// The reason.
         refusal: Refusal,
     },
-    /// The answer to `IsLeaderAlive`. With nonce 0, it answers the heartbeat of a replaced leader.
+    /// The reply to `IsLeaderAlive`. With nonce 0, it is the reply to a heartbeat of a leader that
+    /// has been replaced.
     LeaderAlive {
-        /// The acceptor whose witness answers.
+        /// The acceptor whose pre-vote responder replies.
         acceptor: AcceptorId,
-        /// The nonce of the question.
+        /// The nonce of the request.
         nonce: u64,
-        /// Whether the witness gets heartbeats from a leader.
+        /// Whether the responder believes that a leader is alive.
         led: bool,
         /// The highest ballot that the acceptor has promised.
         promised: Option<Ballot>,
     },
-    /// The answer to a heartbeat.
+    /// A pre-vote responder's reply to a heartbeat.
     HeartbeatAck {
-        /// The acceptor whose witness answers.
+        /// The acceptor whose pre-vote responder replies.
         acceptor: AcceptorId,
         /// The ballot of the heartbeat.
         ballot: Ballot,
@@ -318,10 +329,11 @@ pub enum ToProposer {
         /// The leader's ballot.
         ballot: Ballot,
     },
-    /// Commands that a gateway wants to have chosen, or the tick of a learner.
+    /// Commands that a gateway wants to have chosen, or a command of a learner, such as the tick
+    /// that advances the time of leases.
     Submit {
-        /// The first session of the gateway since its start. It identifies this run of the gateway.
-        /// If no gateway owns it, nobody waits for an answer.
+        /// The first session of the gateway since its start, which identifies this run of the
+        /// gateway. If the session belongs to no gateway, the sender expects no reply.
         session: SessionId,
         /// Numbers the messages of this run, so that a proposer takes each at most once.
         number: u64,
@@ -342,14 +354,15 @@ pub enum ToProposer {
         learner: LearnerId,
         /// The last delivered slot.
         slot: Slot,
-        /// The format version in force there. Learners of the first release do not say it.
+        /// The format version in force at `slot`. Learners of the first release do not send it.
         format: Option<FormatVersion>,
-        /// The quota of the keys there. Absent before format version 7.
+        /// The quota of the key-value store at `slot`. Absent before format version 7.
         quota: Option<Quota>,
-        /// The last record of the configuration file there. Absent before format version 8.
+        /// The last record of the configuration file through `slot`. Absent before format version
+        /// 8.
         file: Option<FileRecord>,
     },
-    /// A learner has on disk what [`ToLearner::AwaitStored`] asked for.
+    /// The reply to [`ToLearner::AwaitStored`]: the learner has the requested slots on disk.
     Stored {
         /// The learner that reports.
         learner: LearnerId,
@@ -358,15 +371,17 @@ pub enum ToProposer {
     },
     /// Asks for the epoch that the proposer is in.
     AskEpoch,
-    /// The epoch that the sender is in, if it knows one. It has begun.
+    /// The sender's current epoch, if it knows one. Only an epoch that has begun is sent.
     Epoch(Option<Epoch>),
-    /// What the disk of the sender can still take. It repeats this until it has enough space.
+    /// Reports which commands the sender's disk can still store. The sender repeats this until it
+    /// has enough space again.
     Space(Space),
-    /// A learner knows no epoch, and was made to join a cluster that exists.
+    /// A learner's reply to `AskEpoch`: it knows no epoch, but was set up to join an existing
+    /// cluster. So the proposer must not form an empty one.
     Joins,
 }
 
-/// What the disk of an acceptor or a learner can still take.
+/// Which commands the disk of an acceptor or a learner can still store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 #[non_exhaustive]
 pub enum Space {
@@ -387,35 +402,39 @@ pub enum Space {
 pub enum Repair {
     /// Asks for the receiver's hash of its state after this slot.
     AskHash(Slot),
-    /// The answer. The hash covers the list, the changes of the keys, and their contents.
+    /// The reply to `AskHash`. The hash covers the list of values, and both the changes and the
+    /// contents of the key-value store.
     Hash(Slot, u128),
     /// Asks for the values of the list from the first index through the second.
     FetchValues(Index, Index),
-    /// The first of these values that the sender can read.
+    /// The reply to `FetchValues`: the first of the requested values that the sender can read.
     Values {
         /// The first index that was asked for.
         from: Index,
         /// The sender has deleted the values through this index.
         deleted: Index,
-        /// Their entries in order, without other commands. Some may be missing between them.
+        /// The entries with the values, in order and without other commands. There may be gaps
+        /// between them.
         entries: Vec<StoredEntry>,
     },
-    /// The snapshot that the receiver has sent is damaged.
+    /// The snapshot that the receiver of this message has sent is damaged.
     BadSnapshot,
 }
 
-/// An acceptor's answer to `Identify` and `Form`.
+/// An acceptor's reply to `Identify`, `Form` and `Begun`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
-    /// The nonce of the question. 0 in answers to other messages, and from older programs.
+    /// The nonce of `Identify`. It is 0 in replies to other messages, and from older binaries.
     pub nonce: u64,
     /// The acceptor's id.
     pub acceptor: AcceptorId,
-    /// The id of its storage directory.
+    /// The storage identity of the acceptor's directory.
     pub storage: StorageId,
-    /// The epoch that it has joined.
+    /// The epoch that the acceptor has joined.
     pub epoch: Option<Epoch>,
     /// Whether the epoch is in force. From then on, the cluster can never have another first epoch.
+    /// `true` without an `epoch` means that the acceptor has lost its votes, and asks to be
+    /// readmitted.
     pub active: bool,
 }
 
@@ -429,7 +448,7 @@ pub struct Submission {
 }
 
 impl Submission {
-    /// The format version that a program needs to read the command.
+    /// Returns the format version that a binary needs to read the command.
     #[must_use]
     pub fn format(&self) -> FormatVersion {
         format_of(&self.command)
@@ -452,9 +471,9 @@ pub enum ToLearner {
         /// The lowest slot that the leader does not know to be chosen.
         first_unchosen: Slot,
     },
-    /// The answer to `Fetch`.
+    /// An acceptor's reply to `Fetch`.
     Votes {
-        /// The acceptor that answers.
+        /// The acceptor that replies.
         acceptor: AcceptorId,
         /// The first slot of this page.
         from_slot: Slot,
@@ -466,16 +485,16 @@ pub enum ToLearner {
         /// them.
         trimmed_slot: Slot,
     },
-    /// The answer to `HighestVote`.
+    /// An acceptor's reply to `HighestVote`.
     HighestVote {
-        /// The acceptor that answers.
+        /// The acceptor that replies.
         acceptor: AcceptorId,
         /// The nonce of the request.
         nonce: u64,
         /// The highest slot that the acceptor has voted in or trimmed.
         slot: Slot,
     },
-    /// The answer to `Identify`.
+    /// An acceptor's reply to `Identify`.
     Identity(Identity),
     /// Another learner asks for delivered slots.
     FetchEntries {
@@ -488,18 +507,18 @@ pub enum ToLearner {
     },
     /// A part of a snapshot. The sender has deleted the slots that were asked for.
     Snapshot {
-        /// The learner that sends it.
+        /// The learner that sends the snapshot.
         learner: LearnerId,
-        /// Which part it is.
+        /// The snapshot, and the position of this part in it.
         part: SnapshotPart,
         /// The length of the whole snapshot, in bytes.
         length: u64,
-        /// The part itself.
+        /// The contents of this part.
         bytes: Bytes,
     },
     /// Delivered slots from another learner.
     Entries {
-        /// The learner that sends them.
+        /// The reply to `FetchEntries`: delivered slots from another learner.
         learner: LearnerId,
         /// The slots in order, without a gap, from the requested one on.
         entries: Vec<Accepted>,
@@ -508,31 +527,32 @@ pub enum ToLearner {
     },
     /// Another learner's state hash, to compare with the receiver's own.
     Checkpoint {
-        /// The learner that sends it.
+        /// The learner that computed the hash.
         learner: LearnerId,
         /// The index at which the hash was taken.
         index: Index,
-        /// How many requests to the keys were delivered by then.
+        /// How many requests to the key-value store had been delivered at that point.
         requests: u64,
         /// The hash of everything through that index and those requests.
         hash: u128,
     },
-    /// Asks the learner to answer as soon as it has every slot through `slot` on disk.
+    /// Asks the learner to reply with `Stored` as soon as it has every slot through `slot` on disk.
+    /// The leader sends this before it changes the members.
     AwaitStored {
-        /// Repeated in the answer, to match it with this request.
+        /// Repeated in the reply, to match it with this request.
         nonce: u64,
-        /// The last slot that it must have.
+        /// The last slot that the learner must have on disk.
         slot: Slot,
-        /// The reachable learners that the change removes. The receiver first takes from them the
-        /// values that it has lost. Older programs ignore this.
+        /// The reachable learners that the change removes. Before it replies, the receiver fetches
+        /// from them any values that it has lost. Older binaries ignore this field.
         leaving: BTreeSet<LearnerId>,
     },
     /// Asks for the epoch that the learner is in.
     AskEpoch,
-    /// The epoch that the sender is in, if it knows one. It has begun.
+    /// The sender's current epoch, if it knows one. Only an epoch that has begun is sent.
     Epoch(Option<Epoch>),
-    /// Reads that a gateway forwards. The node's learner task answers them, because it has the
-    /// values.
+    /// Read requests that a gateway forwards. They are served by the learner's task in the daemon,
+    /// which has access to the values, and not by the core.
     Questions {
         /// The gateway that asks.
         gateway: NodeId,
@@ -544,8 +564,8 @@ pub enum ToLearner {
 }
 
 impl ToProposer {
-    /// The role of the node that sends this message. Gateways and nodes that ask for an epoch can
-    /// have several.
+    /// Returns the role of the node that sends this message, or `None` if nodes of several roles
+    /// can send it.
     #[must_use]
     pub const fn sender(&self) -> Option<Role> {
         match self {
@@ -566,8 +586,8 @@ impl ToProposer {
 }
 
 impl ToLearner {
-    /// The role of the node that sends this message. Gateways and nodes that ask for an epoch can
-    /// have several.
+    /// Returns the role of the node that sends this message, or `None` if nodes of several roles
+    /// can send it.
     #[must_use]
     pub const fn sender(&self) -> Option<Role> {
         match self {
@@ -589,10 +609,10 @@ impl ToLearner {
 }
 
 impl Envelope {
-    /// A message from a node that is in this epoch.
+    /// Wraps a message of the node `from`, which is in `epoch`.
     ///
-    /// Gateways serve all epochs of their cluster, and may run an older program. So messages to
-    /// them name the first epoch.
+    /// Gateways serve all epochs of their cluster, and may run an older binary. So messages to
+    /// gateways always name the first epoch.
     #[must_use]
     pub fn new(from: NodeId, epoch: Option<EpochId>, message: Message) -> Self {
         let epoch = match &message {
@@ -606,23 +626,27 @@ impl Envelope {
         Self { from, epoch, message }
     }
 
-    /// The format version that a program needs to read this message.
+    /// Returns the format version that a binary needs to read this message. A node must not send
+    /// the message to a binary that supports only earlier versions.
     #[must_use]
     pub fn format(&self) -> FormatVersion {
-        let is_later = self.epoch.is_some_and(|epoch| epoch.number > 1);
-        let least = if is_later { FormatVersion::MEMBERS } else { FormatVersion::FIRST };
-        self.message.format().max(least)
+        let is_later_epoch = self.epoch.is_some_and(|epoch| epoch.number > 1);
+        let envelope_format =
+            if is_later_epoch { FormatVersion::MEMBERS } else { FormatVersion::FIRST };
+        self.message.format().max(envelope_format)
     }
 }
 
 impl Message {
+    /// Returns the format version that a binary needs to read the message, without its envelope.
     fn format(&self) -> FormatVersion {
-        let highest = |accepted: &[Accepted]| {
-            accepted.iter().map(|it| it.batch.format()).max().unwrap_or_default()
+        let highest_format = |accepted: &[Accepted]| {
+            accepted.iter().map(|proposal| proposal.batch.format()).max().unwrap_or_default()
         };
-        let is_later = |epoch: &Epoch| epoch.succession.is_some();
+        let has_succession = |epoch: &Epoch| epoch.succession.is_some();
         match self {
-            // An older program would drop the file or the table, and compute another digest.
+            // An older binary would drop the epoch's file listing or table of machines, and compute
+            // a different digest.
             Self::Acceptor(ToAcceptor::Begun { epoch })
             | Self::Proposer(
                 ToProposer::Epoch(Some(epoch))
@@ -634,7 +658,7 @@ impl Message {
             ) if epoch.format() > FormatVersion::MEMBERS => epoch.format(),
             Self::Proposer(ToProposer::Identity(identity))
             | Self::Learner(ToLearner::Identity(identity))
-                if identity.epoch.as_ref().is_some_and(is_later) =>
+                if identity.epoch.as_ref().is_some_and(has_succession) =>
             {
                 FormatVersion::MEMBERS
             }
@@ -650,8 +674,8 @@ impl Message {
                 FormatVersion::REPAIRS
             }
             Self::Proposer(ToProposer::Joins) => FormatVersion::RECORDS,
-            // An older program would form another cluster, without what was restored.
-            Self::Acceptor(ToAcceptor::Form { epoch }) if is_later(epoch) => {
+            // An older binary would form a different cluster, without the restored data.
+            Self::Acceptor(ToAcceptor::Form { epoch }) if has_succession(epoch) => {
                 FormatVersion::SNAPSHOTS
             }
             Self::Acceptor(ToAcceptor::Accept { batch, .. })
@@ -659,15 +683,15 @@ impl Message {
                 ToLearner::Proposed(Accepted { batch, .. })
                 | ToLearner::Chosen(Accepted { batch, .. }),
             ) => batch.format(),
-            Self::Proposer(ToProposer::Promise { accepted, .. }) => highest(accepted),
+            Self::Proposer(ToProposer::Promise { accepted, .. }) => highest_format(accepted),
             // A leader copies the commands into a batch, whether it can read them or not.
             Self::Proposer(ToProposer::Submit { commands, .. }) => {
                 commands.iter().map(Submission::format).max().unwrap_or_default()
             }
-            Self::Learner(ToLearner::Votes { votes, .. }) => highest(votes),
-            Self::Learner(ToLearner::Entries { entries, .. }) => highest(entries),
+            Self::Learner(ToLearner::Votes { votes, .. }) => highest_format(votes),
+            Self::Learner(ToLearner::Entries { entries, .. }) => highest_format(entries),
             Self::Learner(ToLearner::Questions { questions, .. })
-                if questions.iter().any(|it| matches!(it.subject, Subject::Keys { .. })) =>
+                if questions.iter().any(|query| matches!(query.subject, Subject::Keys { .. })) =>
             {
                 FormatVersion::MANY_KEYS
             }
@@ -694,14 +718,14 @@ impl Message {
 pub struct SnapshotPart {
     /// The last slot that the snapshot covers. It identifies the snapshot of a learner.
     pub slot: Slot,
-    /// Where the part begins, in bytes from the beginning of the snapshot.
+    /// The position of the part, in bytes from the beginning of the snapshot.
     pub offset: u64,
 }
 
-/// Which values to read.
+/// A request to read values from the list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Reading {
-    /// Whether the read must see every write that was answered before it.
+    /// Whether the read must see every write that was confirmed before it began.
     pub linearizable: bool,
     /// Wait until this index is delivered.
     pub after: Index,
@@ -714,38 +738,38 @@ pub struct Reading {
 /// A read that a gateway forwards to a learner.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Question {
-    /// The gateway's number for this read.
+    /// The gateway's number for this read, which the reply repeats.
     pub number: u64,
     /// What to read.
     pub subject: Subject,
 }
 
-/// What a [`Question`] is about.
+/// What a [`Question`] reads.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Subject {
     /// Values of the list.
     Values(Reading),
-    /// The keys.
+    /// Entries of the key-value store.
     Keys {
-        /// Whether the answer must contain every change that was answered before.
+        /// Whether the read must see every change that was confirmed before it began.
         linearizable: bool,
         /// An encoded [`Lookup`](crate::kv::Lookup).
         lookup: Bytes,
     },
 }
 
-/// A learner's answer to a [`Question`].
+/// A learner's reply to a [`Question`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReadPage {
-    /// The number of the question.
+    /// The number of the read request.
     pub number: u64,
-    /// The values as JSON, or what was found of the keys. Absent if the answer is long, if it is
-    /// only on disk, or if the learner does not serve reads. Then the gateway asks again over HTTP,
-    /// where long answers and errors are possible.
+    /// The values as JSON, or the result of the key-value lookup. Absent if the result is long, if
+    /// it is only on disk, or if the learner does not serve reads. The gateway then repeats the
+    /// read over HTTP, which can carry long responses and errors.
     pub body: Option<Bytes>,
 }
 
-/// Tells a gateway the outcome of its command.
+/// A learner's report of the outcome of a command, for the gateway that submitted it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Notice {
     /// The command's id.
@@ -756,7 +780,7 @@ pub struct Notice {
     pub slot: Slot,
     /// The ballot at which the slot was chosen.
     pub ballot: Ballot,
-    /// The encoded answer of the keys. Empty if there is none.
+    /// The encoded result of a request to the key-value store. Empty if there is none.
     pub keys: Bytes,
 }
 
@@ -779,7 +803,7 @@ pub enum RejectReason {
     },
     /// The leader's queue is full.
     Busy,
-    /// Some nodes run a program that cannot read this command.
+    /// Some nodes run an older binary that cannot read this command.
     OldPrograms,
     /// The encoded command does not fit into a message or into a segment of a journal.
     TooLarge,
@@ -831,11 +855,11 @@ pub enum ToGateway {
         /// The leader's ballot.
         ballot: Ballot,
     },
-    /// The answers to questions. The node's gateway task passes them to the callers.
+    /// The replies to forwarded reads. The daemon's gateway task passes them to the callers.
     Pages {
-        /// The learner that answers.
+        /// The learner that replies.
         learner: LearnerId,
-        /// The answers.
+        /// One reply for each read.
         pages: Vec<ReadPage>,
     },
 }

@@ -1,5 +1,9 @@
-//! The part of an acceptor that tells proposers whether the leader is alive.
-//! It answers even while the disk is slow.
+//! The pre-vote responder: the part of an acceptor that tells proposers whether a leader is alive.
+//!
+//! A proposer that is cut off from the leader, or that has just started, would depose a healthy
+//! leader if it ran phase 1 at once. So it first asks these responders, and starts an election only
+//! if a quorum of them knows no leader. A responder never waits for the journal, so a slow disk
+//! does not look like a dead node.
 
 use std::time::Duration;
 
@@ -8,11 +12,14 @@ use crate::types::{
     AcceptorId, Ballot, Bug, EpochId, Instant, Membership, NodeId, ProposerId, Relation, planted,
 };
 
-/// The nonce of the answer to a replaced leader's heartbeat. No question has it.
+/// The nonce of the `LeaderAlive` that is sent in reply to a replaced leader's heartbeat. No
+/// `IsLeaderAlive` request has this nonce.
 pub(super) const UNASKED: u64 = 0;
 
-/// What a witness must know of its acceptor. The acceptor's host renews it after each turn, before
-/// the replies leave: nobody may act on a promise that the witness does not know.
+/// The state of an acceptor that its pre-vote responder needs.
+///
+/// The host updates it after each turn, before the replies are sent. Otherwise a proposer could act
+/// on a promise that the responder does not know.
 #[derive(Debug, Clone, Default)]
 pub struct Voter {
     /// The epoch that the acceptor is in.
@@ -21,32 +28,39 @@ pub struct Voter {
     pub votes: bool,
     /// The highest promised ballot.
     pub promised: Option<Ballot>,
-    /// Whether its journal is full.
+    /// Whether the acceptor's journal is full.
     pub pressure: JournalPressure,
 }
 
-/// Says that there is a leader only if all of this is true: the last heartbeat is not older than
-/// the timeout, its ballot is not below the acceptor's promise, the link is up, and the leader has
-/// not resigned.
+/// Tracks the leader's heartbeats, and replies to pre-vote requests.
 ///
-/// Safety never depends on these answers. It depends only on promises.
+/// The responder reports a leader only if all of this is true: the last heartbeat is not older than
+/// the timeout, its ballot is not below the acceptor's promise, the link is up, and the leader has
+/// not resigned. The one exception is the grace period after a start; see [`Witness::new`].
+///
+/// The host passes each message to [`Witness::answer`], and each broken link to
+/// [`Witness::on_link_down`]. The responder has no timer, and stores nothing on disk. Safety never
+/// depends on its replies, only on promises.
 #[derive(Debug, Clone)]
 #[doc(alias = "pre-vote responder")]
 pub struct Witness {
+    /// The election timeout.
     timeout: Duration,
-    /// Until then, the witness says that there is a leader, if one can exist. It has just started,
-    /// and a healthy leader may not have reached it yet.
+    /// The end of the grace period after a start. Until then, the responder reports a leader if one
+    /// can exist, because a healthy leader may not have reached it yet.
     quiet_until: Instant,
-    /// The epoch in which it answered last.
+    /// The epoch in which the responder last replied.
     epoch: Option<EpochId>,
     promised: Option<Ballot>,
+    /// The ballot and the arrival time of the last heartbeat that was not ignored.
     heard: Option<(Ballot, Instant)>,
+    /// The highest ballot whose leader has resigned. Its late heartbeats are void.
     resigned: Option<Ballot>,
 }
 
 impl Witness {
-    /// A witness that has just started. For one timeout it says that there is a leader, because a
-    /// healthy leader may not have reached it yet.
+    /// Creates the responder of an acceptor that has just started. For a grace period of one
+    /// `timeout`, it reports a leader, because a healthy leader may not have reached it yet.
     #[must_use]
     pub fn new(now: Instant, timeout: Duration) -> Self {
         Self {
@@ -59,7 +73,8 @@ impl Witness {
         }
     }
 
-    /// Answers a message from the proposer `from` for the acceptor `me`, whose state is `voter`.
+    /// Handles a message that the proposer `from` sent in `epoch`, and returns the reply, if any.
+    /// `me` is the responder's acceptor, and `voter` its current state.
     pub fn answer(
         &mut self,
         now: Instant,
@@ -67,15 +82,18 @@ impl Witness {
         (from, epoch): (NodeId, Option<EpochId>),
         message: &ToWitness,
     ) -> Option<Outbound> {
-        let to = |answer| Some(Outbound::Proposer(ProposerId(from), answer));
+        let reply = |message| Some(Outbound::Proposer(ProposerId(from), message));
         let Some(membership) = &voter.membership else {
-            // A new member, which has not heard that its epoch has begun.
-            return epoch.filter(|it| it.number > 1).and_then(|_| to(ToProposer::AskEpoch));
+            // If the sender is past the first epoch, this acceptor is a new member that has missed
+            // the start of its epoch. Otherwise the cluster is still being formed.
+            return epoch.filter(|it| it.number > 1).and_then(|_| reply(ToProposer::AskEpoch));
         };
+        // A heartbeat or a pre-vote is valid only within one epoch. Whichever side is behind must
+        // catch up first.
         match membership.relation(epoch) {
             Relation::Same => {}
-            Relation::Older => return to(ToProposer::Epoch(Some(membership.epoch().clone()))),
-            Relation::Newer => return to(ToProposer::AskEpoch),
+            Relation::Older => return reply(ToProposer::Epoch(Some(membership.epoch().clone()))),
+            Relation::Newer => return reply(ToProposer::AskEpoch),
             Relation::Foreign => return None,
         }
         // An acceptor that does not vote must not look like part of a quorum.
@@ -83,7 +101,7 @@ impl Witness {
             return None;
         }
         if self.epoch.is_some_and(|before| before != membership.id()) {
-            // The leader of the new epoch has as much time as after a start.
+            // Begin a new grace period, so that the leader of the new epoch has time to appear.
             *self = Self::new(now, self.timeout);
         }
         self.epoch = Some(membership.id());
@@ -92,19 +110,19 @@ impl Witness {
             ToWitness::Heartbeat { ballot } => {
                 self.on_heartbeat(now, ballot);
                 if self.promised > Some(ballot) && self.leader(now).is_some() {
-                    // Without writes, no refusal would tell it that it was replaced.
-                    let (acceptor, promised) = (me, self.promised);
-                    return to(ToProposer::LeaderAlive {
-                        acceptor,
+                    // The sender has been replaced, and its successor is alive. Report that,
+                    // because an idle leader sends no `Accept` whose refusal would reveal it.
+                    return reply(ToProposer::LeaderAlive {
+                        acceptor: me,
                         nonce: UNASKED,
                         led: true,
-                        promised,
+                        promised: self.promised,
                     });
                 }
                 let pressure = voter.pressure.clone();
-                to(ToProposer::HeartbeatAck { acceptor: me, ballot, pressure })
+                reply(ToProposer::HeartbeatAck { acceptor: me, ballot, pressure })
             }
-            ToWitness::IsLeaderAlive { nonce } => to(ToProposer::LeaderAlive {
+            ToWitness::IsLeaderAlive { nonce } => reply(ToProposer::LeaderAlive {
                 acceptor: me,
                 nonce,
                 led: self.leader(now).is_some()
@@ -118,10 +136,11 @@ impl Witness {
         }
     }
 
-    /// Changes the timeout. A leader whose heartbeat was in time stays the leader.
+    /// Changes the election timeout. A leader whose last heartbeat was within the old timeout
+    /// remains the leader.
     pub fn set_timeout(&mut self, now: Instant, timeout: Duration) {
-        // Only for a shorter timeout. Otherwise repeated changes of the settings would keep a dead
-        // leader alive.
+        // Restart the heartbeat's timer only for a shorter timeout. Otherwise repeated changes of
+        // the settings would keep a dead leader alive.
         if timeout < self.timeout
             && let Some((_, at)) = &mut self.heard
             && now.since(*at) <= self.timeout
@@ -132,15 +151,15 @@ impl Witness {
         self.quiet_until = self.quiet_until.min(now + timeout);
     }
 
-    /// The acceptor has promised `ballot`, and the promise is on disk.
+    /// Records that the acceptor has promised `ballot`. Call this once the promise is on disk.
     pub fn on_promise(&mut self, ballot: Ballot) {
         self.promised = self.promised.max(Some(ballot));
     }
 
-    /// A heartbeat of the leader with `ballot` has arrived.
+    /// Records a heartbeat of the leader with `ballot`.
     pub fn on_heartbeat(&mut self, now: Instant, ballot: Ballot) {
-        // If the leader with the higher ballot sends nothing any more, the one that still does
-        // counts.
+        // A lower ballot replaces a higher one only if the higher one has been silent for a
+        // timeout.
         let is_better =
             |(heard, at): (Ballot, Instant)| ballot >= heard || now.since(at) > self.timeout;
         if self.heard.is_none_or(is_better) {
@@ -148,13 +167,13 @@ impl Witness {
         }
     }
 
-    /// The leader with `ballot` stops leading.
+    /// Records that the leader with `ballot` has stopped leading.
     pub fn on_resign(&mut self, ballot: Ballot) {
         self.resigned = self.resigned.max(Some(ballot));
     }
 
-    /// The link from `node` is broken. If it was the leader, the witness waits no longer for its
-    /// heartbeat.
+    /// Records that the link from `node` is broken. If `node` is the leader, the responder forgets
+    /// it at once, without waiting for the timeout.
     pub fn on_link_down(&mut self, node: NodeId) {
         if self.heard.is_some_and(|(ballot, _)| ballot.proposer.node() == node) {
             self.heard = None;
@@ -170,21 +189,24 @@ impl Witness {
         (is_fresh && is_current).then_some(ballot)
     }
 
-    /// Whether a proposer must not start an election now.
+    /// Returns whether a leader is alive, or the grace period after the start is still running. A
+    /// proposer must not start an election then.
     #[must_use]
     pub fn is_led(&self, now: Instant) -> bool {
         self.leader(now).is_some() || now < self.quiet_until
     }
 
-    /// The highest promised ballot that the witness knows of.
+    /// Returns the highest promised ballot that the responder knows of.
     #[must_use]
     pub fn promised(&self) -> Option<Ballot> {
         self.promised
     }
 
-    /// Whether the time after a start can protect another proposer than `asker`. A leader has the
-    /// promises of a quorum, so one witness of each quorum knows of it. But a later epoch has a
-    /// leader before it has promises.
+    /// Returns whether a proposer other than `asker` may be the leader, in which case the grace
+    /// period applies.
+    ///
+    /// A leader has the promises of a quorum, so at least one responder in every quorum knows its
+    /// ballot. But an epoch after the first has a leader before it has promises.
     fn knows_rival_of(&self, asker: NodeId) -> bool {
         let is_later = self.epoch.is_some_and(|epoch| epoch.number > 1);
         let is_rival = |promised: Ballot| promised.proposer.node() != asker;
@@ -239,21 +261,21 @@ mod tests {
         let second = Membership::new(successor(&epoch(), &[4, 5, 6], 9)).unwrap();
         let first = Membership::new(epoch()).unwrap();
         let heartbeat = ToWitness::Heartbeat { ballot: ballot(5) };
-        let answer = |mine: Option<&Membership>, theirs: &Membership| {
+        let reply_for = |mine: Option<&Membership>, theirs: &Membership| {
             let voter = Voter { membership: mine.cloned(), votes: true, ..Voter::default() };
             let sender = (node(1), Some(theirs.id()));
-            settled().answer(at(1), (acceptor(4), &voter), sender, &heartbeat)
+            settled().reply_for(at(1), (acceptor(4), &voter), sender, &heartbeat)
         };
         let asks = Some(Outbound::Proposer(proposer(1), ToProposer::AskEpoch));
-        assert_eq!(answer(Some(&first), &second), asks);
-        assert_eq!(answer(None, &second), asks, "it is a new member");
-        assert_eq!(answer(None, &first), None, "the cluster is being formed");
+        assert_eq!(reply_for(Some(&first), &second), asks);
+        assert_eq!(reply_for(None, &second), asks, "it is a new member");
+        assert_eq!(reply_for(None, &first), None, "the cluster is being formed");
         let tells = ToProposer::Epoch(Some(second.epoch().clone()));
-        assert_eq!(answer(Some(&second), &first), Some(Outbound::Proposer(proposer(1), tells)));
+        assert_eq!(reply_for(Some(&second), &first), Some(Outbound::Proposer(proposer(1), tells)));
     }
 
     #[test]
-    fn after_a_start_it_waits_one_timeout() {
+    fn after_a_start_a_leader_is_assumed_for_one_timeout() {
         let witness = settled();
         assert!(witness.is_led(at(299)));
         assert!(!witness.is_led(at(300)));
@@ -266,8 +288,8 @@ mod tests {
             let sender = (node(asker), Some(membership.id()));
             let membership = Some(membership);
             let voter = Voter { membership, votes: true, promised, ..Voter::default() };
-            let question = ToWitness::IsLeaderAlive { nonce: 1 };
-            match settled().answer(at(1), (acceptor(4), &voter), sender, &question) {
+            let request = ToWitness::IsLeaderAlive { nonce: 1 };
+            match settled().answer(at(1), (acceptor(4), &voter), sender, &request) {
                 Some(Outbound::Proposer(_, ToProposer::LeaderAlive { led, .. })) => led,
                 other => panic!("{other:?}"),
             }

@@ -1,7 +1,9 @@
 //! Reads trimmed votes back from an acceptor's journal, for a learner that has lost their slots.
 //!
-//! They stay in the journal until their whole segment is released. The learner counts them like any
-//! votes, so it delivers only what a quorum of the epoch has accepted at one ballot.
+//! An acceptor drops its votes from memory once a majority of the learners has the slots on disk.
+//! If those learners lose the slots afterwards, the journals may hold the only copy: trimmed votes
+//! stay there until their whole segment is released. The learner counts them like any other votes,
+//! so it still delivers only what a quorum of the epoch has accepted at one ballot.
 
 use std::collections::BTreeMap;
 
@@ -11,51 +13,61 @@ use super::journal::{Journal, Position, Storage};
 use super::message::Accepted;
 use crate::types::{Batch, Bug, NodeId, Slot, planted};
 
-/// Votes wait while the journal is read. So a learner must first ask so often for the same slot:
-/// until then, another learner may send it.
+/// A learner must fetch the same slot this many times before the journal is read for it. Reading
+/// delays the acceptor's votes, and another learner may send the slot in the meantime.
 const QUESTIONS_FIRST: u32 = 4;
 
-/// A later vote in the same slot is usually close to the first, so only so many segments are read.
+/// The number of segments that are searched for one page. A later vote in the same slot is usually
+/// close to the first one, so the search need not go further.
 const SEGMENTS_READ: usize = 2;
 
-/// Bytes that a vote counts in a page, besides its batch.
+/// The bytes that each vote adds to the size of a page, besides its batch.
 const VOTE_BYTES: usize = 64;
 
-/// What each learner has asked for last.
+/// The latest `Fetch` of trimmed slots from each learner.
 #[derive(Debug, Default)]
 pub(super) struct Recalls(BTreeMap<NodeId, Asked>);
 
+/// One learner's repeated requests for a trimmed slot.
 #[derive(Debug, Default)]
 struct Asked {
+    /// The first slot that the learner requested.
     slot: Slot,
+    /// How many times in a row the learner requested `slot`.
     times: u32,
-    /// The slot after the last page that it got.
+    /// The slot after the last page of trimmed votes that the learner was sent.
     page_end: Slot,
 }
 
 impl Recalls {
-    /// Puts trimmed votes into the `reply` to a `Fetch` of `learner`, if that is stuck before them.
+    /// If `reply` is for a `Fetch` of trimmed slots, and `learner` keeps requesting them, replaces
+    /// the page in `reply` with votes from the journal.
     pub(super) fn fill<S: Storage>(
         &mut self,
         learner: NodeId,
         reply: &mut Reply,
-        (acceptor, journal): (&Acceptor, &Journal<S>),
+        acceptor: &Acceptor,
+        journal: &Journal<S>,
     ) {
         let Reply::Votes { from_slot, votes, next_slot, trimmed_slot } = reply else { return };
+        // Slots that are not trimmed were already served from memory.
         if from_slot > trimmed_slot || planted(Bug::HideTrimmedVotes) {
             return;
         }
         let asked = self.0.entry(learner).or_default();
         asked.times = match *from_slot {
             slot if slot == asked.slot => asked.times.saturating_add(1),
+            // The learner has used the last page and wants the next one, so it need not wait again.
             slot if (asked.slot..=asked.page_end).contains(&slot) => QUESTIONS_FIRST,
             _ => 1,
         };
         asked.slot = *from_slot;
+        // Read only for the 4th, 8th, 16th, ... request, because the journal may not have the slot.
         if asked.times < QUESTIONS_FIRST || !asked.times.is_power_of_two() {
             return;
         }
         let page = read_page(acceptor, journal, *from_slot);
+        // A page without the requested slot would not let the learner continue.
         if let Some(last) = page.keys().next_back().filter(|_| page.contains_key(from_slot)) {
             asked.page_end = last.next();
             *next_slot = Some(last.next()).filter(|next| *next <= acceptor.highest_vote());
@@ -64,14 +76,17 @@ impl Recalls {
     }
 }
 
-/// One page of the trimmed votes of the acceptor's epoch, from the slot `from` on.
+/// Reads one page of trimmed votes of the acceptor's epoch from the journal, beginning at the slot
+/// `from`. A read error ends the search in its segment.
 fn read_page<S: Storage>(
     acceptor: &Acceptor,
     journal: &Journal<S>,
     from: Slot,
 ) -> BTreeMap<Slot, Accepted> {
     let size = |vote: &Accepted| vote.batch.len() + VOTE_BYTES;
-    let (mut page, mut bytes, mut last) = (BTreeMap::new(), 0, acceptor.trimmed_slot());
+    let mut page = BTreeMap::new();
+    let mut bytes = 0;
+    let mut last = acceptor.trimmed_slot();
     let segments = journal.segments().iter().filter(|(_, info)| info.highest_vote >= from);
     let batches = segments.take(SEGMENTS_READ).flat_map(|&(generation, _)| {
         let first = journal.read(Position { generation, offset: 0 }).ok();
@@ -80,17 +95,20 @@ fn read_page<S: Storage>(
     for record in batches.flat_map(|batch| batch.records) {
         let Record::Vote { epoch, ballot, slot, batch } = record else { continue };
         if (from..=last).contains(&slot) && acceptor.epoch().is_some_and(|it| it.number == epoch) {
-            // The record shares a far larger buffer.
+            // Copy the batch, because the record's bytes would keep a far larger buffer alive.
             let batch = Batch::from_bytes(batch.bytes().to_vec().into());
             let vote = Accepted { slot, ballot, batch };
             bytes += size(&vote);
             bytes -= page.insert(slot, vote).as_ref().map_or(0, size);
         }
+        // Records are not ordered by slot, so a page that is too large drops its highest slots, and
+        // ignores them from then on.
         while bytes > acceptor.page_bytes()
             && page.len() > 1
             && let Some((slot, vote)) = page.pop_last()
         {
-            (bytes, last) = (bytes - size(&vote), slot.previous());
+            bytes -= size(&vote);
+            last = slot.previous();
         }
     }
     page

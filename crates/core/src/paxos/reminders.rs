@@ -1,37 +1,38 @@
-//! Reminds acceptors of their earlier answers, so that one with an old copy of its data stops
-//! voting.
+//! Reminds acceptors of their earlier replies, so that an acceptor with an old copy of its data
+//! stops voting.
 //!
-//! An acceptor has each answer on disk before it sends it. If its directory is put back to an
-//! earlier copy, it may have forgotten votes and promises, and must not vote. It cannot notice that
-//! by itself, so the others remind it whenever they meet it again.
+//! An acceptor has each promise and vote on disk before it reports it. If its directory is replaced
+//! by an earlier copy, it may have forgotten some of them, and must not vote. It cannot notice that
+//! by itself, so proposers and learners remind it whenever they connect to it again.
 
 use std::collections::BTreeMap;
 
 use super::message::{Outbound, ToAcceptor};
 use crate::types::{AcceptorId, Ballot, Slot};
 
-/// The highest ballot and slot that each acceptor has answered with in this epoch.
+/// The highest ballot and slot that each acceptor has reported to this node in this epoch.
 #[derive(Debug, Default)]
 pub(super) struct HighWaterMarks(BTreeMap<AcceptorId, (Ballot, Slot)>);
 
 impl HighWaterMarks {
-    /// The acceptor has promised `ballot`, or voted for it in `slot`.
+    /// Records that `acceptor` has promised `ballot`, or has voted for it in `slot`.
     pub(super) fn note(&mut self, acceptor: AcceptorId, ballot: Ballot, slot: Slot) {
         let highest = self.0.entry(acceptor).or_insert((ballot, slot));
         *highest = (highest.0.max(ballot), highest.1.max(slot));
     }
 
-    /// `told`, and behind it a reminder, if it lets an acceptor join the epoch.
-    pub(super) fn with_reminder(&self, told: Outbound) -> impl Iterator<Item = Outbound> {
-        let reminder = if let Outbound::Acceptor(acceptor, ToAcceptor::Begun { .. }) = &told {
+    /// Returns `message`, followed by a reminder if `message` tells an acceptor to join an epoch.
+    /// An acceptor ignores reminders until it is in the epoch, so an earlier one had no effect.
+    pub(super) fn with_reminder(&self, message: Outbound) -> impl Iterator<Item = Outbound> {
+        let reminder = if let Outbound::Acceptor(acceptor, ToAcceptor::Begun { .. }) = &message {
             self.remind(*acceptor)
         } else {
             None
         };
-        std::iter::once(told).chain(reminder)
+        std::iter::once(message).chain(reminder)
     }
 
-    /// Tells an acceptor what it has answered, if this node remembers anything.
+    /// Returns the reminder for `acceptor`, or `None` if this node has recorded no reply from it.
     pub(super) fn remind(&self, acceptor: AcceptorId) -> Option<Outbound> {
         let &(ballot, slot) = self.0.get(&acceptor)?;
         Some(Outbound::Acceptor(acceptor, ToAcceptor::Remembered { ballot, slot }))

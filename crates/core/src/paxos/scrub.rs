@@ -1,7 +1,7 @@
 //! Checks the files of an acceptor or a learner, so that damage is found while other copies exist.
 //!
-//! The owner of the files lists the [`Check`]s. Any thread can run them, and tells the owner which
-//! ones have failed. The owner ignores a file that it has released meanwhile.
+//! The role that owns the files lists the [`Check`]s. Any thread can run them, and then reports the
+//! failures to the owner. The owner ignores a failure if it has released the file meanwhile.
 
 use std::fmt;
 
@@ -13,34 +13,39 @@ use crate::types::StorageId;
 /// A file in the directory of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FileId {
-    /// A segment, or a volume: see [`Volume::number_of`].
+    /// A segment or a value file. [`Volume::number_of`] distinguishes them.
     Log(Generation),
-    /// A segment or a volume that was set aside, until all its contents are safe.
+    /// A damaged segment or value file in quarantine. It is kept until its contents are safe
+    /// elsewhere.
     Aside(Generation),
-    /// The snapshot at a cut.
+    /// The snapshot at a cut, which is a slot at which a learner's log can begin.
     Snapshot(Cut),
     /// The checkpoint.
     Checkpoint,
-    /// The start of the log.
+    /// The file `start`, which records where the log begins and which value files belong to it.
     Start,
 }
 
-/// A file, and what it must contain.
+/// An integrity check of one file: names the file, and what it must contain.
 #[derive(Debug, Clone)]
 pub struct Check(pub(super) Expected);
 
+/// What a file must contain to pass its check.
 #[derive(Debug, Clone)]
 pub(super) enum Expected {
+    /// A segment of full size, whose batches are intact up to this end.
     Segment(SegmentEnd),
+    /// A complete value file.
     Volume(Volume),
-    /// A checkpoint or a snapshot.
+    /// A checkpoint or a snapshot with a correct checksum.
     State(FileId),
-    /// This start or a later one. `None` if the checkpoint has the start too.
+    /// The file `start`, with this start of the log or a later one. With `None`, the file may be
+    /// missing, because the checkpoint records the start too.
     Start(Option<LogStart>),
 }
 
 impl Check {
-    /// The file that it reads.
+    /// Returns the file that this check reads.
     #[must_use]
     pub const fn file(&self) -> FileId {
         match &self.0 {
@@ -51,7 +56,8 @@ impl Check {
         }
     }
 
-    /// Reads the file, and returns whether it is sound. A missing file is not.
+    /// Reads the file, and returns whether it is intact. A missing file fails the check, unless it
+    /// is an optional `start` file.
     ///
     /// # Errors
     /// When it cannot be read for another reason than damage.
@@ -59,23 +65,23 @@ impl Check {
         let read = || reader.read_file(self.file());
         Ok(match &self.0 {
             Expected::Segment(end) => {
-                reader.is_complete(self.file())? && read()?.is_some_and(|it| end.is_reached_by(&it))
+                reader.is_complete(self.file())?
+                    && read()?.is_some_and(|file| end.is_reached_by(&file))
             }
-            Expected::Volume(volume) => {
-                read()?.is_some_and(|it| is_whole_volume(&it, volume.generation(), volume.bytes))
-            }
+            Expected::Volume(volume) => read()?
+                .is_some_and(|file| is_whole_volume(&file, volume.generation(), volume.bytes)),
             Expected::State(file) => reader.is_complete(*file)?,
-            Expected::Start(least) => read()?.map_or(least.is_none(), |bytes| {
-                let is_new =
-                    |found: LogStart| !least.as_ref().is_some_and(|it| found.is_before(it));
-                LogStart::decode(&bytes).is_some_and(is_new)
+            Expected::Start(oldest) => read()?.map_or(oldest.is_none(), |bytes| {
+                let is_recent =
+                    |found: LogStart| !oldest.as_ref().is_some_and(|start| found.is_before(start));
+                LogStart::decode(&bytes).is_some_and(is_recent)
             }),
         })
     }
 }
 
 impl FileId {
-    /// The sound parts of a segment or a volume. A missing file has none.
+    /// Reads the intact records of a segment or a value file. A missing file has none.
     pub(super) fn salvage(
         self,
         reader: &impl LogReader,
@@ -92,12 +98,14 @@ impl FileId {
         if !found.records.is_empty() || file.is_empty() {
             return Ok(found);
         }
-        // Its first header may be lost. The next file has the same salt.
+        // No record was found, perhaps because the first header, which has the salt, is damaged.
+        // Try again with the salt of the next segment, which is the same.
         let next = generation.next();
         let neighbour =
             if matches!(self, Self::Log(_)) { Self::Log(next) } else { Self::Aside(next) };
-        let its = reader.read_file(neighbour)?.and_then(|it| Salvaged::salt_in(&it, next));
-        Ok(Salvaged::of_segment(&file, generation, its.or(salt)))
+        let next_salt =
+            reader.read_file(neighbour)?.and_then(|bytes| Salvaged::salt_in(&bytes, next));
+        Ok(Salvaged::of_segment(&file, generation, next_salt.or(salt)))
     }
 }
 
@@ -116,11 +124,14 @@ impl fmt::Display for FileId {
     }
 }
 
-/// Whether the directory `storage` may repair a journal with these ascending `segments`, which it
-/// cannot open. The files of a newer program or of another directory are not damaged.
+/// Returns whether the node with the identity `storage` may repair a journal that it cannot open.
+/// `segments` lists the journal's files in ascending order.
+///
+/// Returns `false` if a newer binary wrote the files, or if they belong to another directory. Such
+/// files are not damaged.
 ///
 /// # Errors
-/// When they cannot be read for another reason than damage.
+/// When a segment cannot be read for another reason than damage.
 pub fn may_repair(
     reader: &impl LogReader,
     segments: &[Generation],
@@ -128,17 +139,18 @@ pub fn may_repair(
 ) -> Result<bool, StorageError> {
     Ok(match newest_summary(reader, segments)? {
         Ok(Some(
-            Summary::Acceptor { storage: its, .. } | Summary::Learner { storage: its, .. },
-        )) => its == storage,
+            Summary::Acceptor { storage: owner, .. } | Summary::Learner { storage: owner, .. },
+        )) => owner == storage,
         Ok(None) => true,
         Err(Unreadable) => false,
     })
 }
 
-/// The newest sound summary in these ascending `segments`, unless a newer program wrote them.
+/// Returns the newest intact summary in `segments`, which are in ascending order. The inner result
+/// is an error if a newer binary wrote the segments.
 ///
 /// # Errors
-/// When they cannot be read for another reason than damage.
+/// When a segment cannot be read for another reason than damage.
 pub fn newest_summary(
     reader: &impl LogReader,
     segments: &[Generation],
@@ -155,15 +167,17 @@ pub fn newest_summary(
     Ok(Ok(None))
 }
 
-/// The records that are sound in these ascending `segments`, for a recovery without a quorum.
+/// Returns the intact records in `segments`, which are in ascending order. A recovery without a
+/// quorum uses them.
 ///
 /// # Errors
-/// When they cannot be read for another reason than damage.
+/// When a segment cannot be read for another reason than damage.
 pub fn sound_records(
     reader: &impl LogReader,
     segments: &[Generation],
 ) -> Result<Vec<Record>, StorageError> {
-    let (mut records, mut salt) = (Vec::new(), None);
+    let mut records = Vec::new();
+    let mut salt = None;
     for &generation in segments {
         let found = FileId::Log(generation).salvage(reader, salt)?;
         records.extend(found.records);

@@ -1,12 +1,15 @@
 //! Decides under which storage identity an acceptor runs after it could not read its journal.
 //!
-//! The read error may pass, so the acceptor gives nothing up. It leaves its journal in place, and
-//! asks to be readmitted under a *standby* identity, which has never voted. Then it votes as the
-//! one that its newest epoch names:
+//! An acceptor without its journal must not vote as before, and only a quorum can admit a new
+//! identity. But the read error may be temporary, and giving up the old identity on several
+//! machines at once would cost the cluster its quorum for good. So the acceptor leaves its journal
+//! in place, and asks to be readmitted under a *standby* identity, which has never voted. It then
+//! votes under whichever identity its newest epoch names:
 //!
-//! - Once it has read its whole journal, it resumes its own identity. It keeps the standby, because
-//!   a seal that names it may be on its way.
-//! - Once an epoch names the standby, it *adopts* that for good, and sets the journal aside.
+//! - If the whole journal becomes readable, the acceptor resumes its own identity. It keeps the
+//!   standby, because a seal that names the standby may be in progress.
+//! - If an epoch names the standby, the acceptor *adopts* that identity permanently, and
+//!   quarantines the old journal.
 
 use std::time::Duration;
 
@@ -20,24 +23,28 @@ const REREAD_FIRST: Duration = Duration::from_millis(500);
 /// The standby identity, as the host stores it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Standby {
-    /// Its storage id.
+    /// The storage id of the standby.
     pub storage: StorageId,
-    /// The newest epoch that is known to name the own identity, or 0.
+    /// The number of the newest epoch that is known to name the acceptor's original identity, or 0.
     pub own_epoch: u64,
 }
 
-/// What the host must make durable before the acceptor sees some requests.
+/// A change of identity, which the host must make durable before it passes the requests of a turn
+/// to the acceptor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Switch {
-    /// Set the journal aside, and continue as the standby with an empty one.
+    /// Quarantine the journal, and continue as the standby with an empty journal.
     Adopt,
-    /// Store this as [`Standby::own_epoch`]. The journal may be unreadable again when the news of
-    /// an earlier epoch arrives, and must not be given up for that.
+    /// Keep the original identity, and store this number as [`Standby::own_epoch`]. If the journal
+    /// becomes unreadable again, a late announcement of an earlier epoch must not make the host
+    /// give it up.
     Stay(u64),
 }
 
 impl Standby {
-    /// What `requests` ask of the host of `acceptor`, whose own identity is `own`.
+    /// Returns what the host must do before it passes `requests` to `acceptor`, whose original
+    /// identity is `own`. Returns `None` unless a request announces a new epoch that names one of
+    /// the two identities.
     pub fn switch<'r>(
         self,
         (me, own): (AcceptorId, StorageId),
@@ -49,8 +56,9 @@ impl Standby {
         let begun = requests.filter_map(|request| {
             if let ToAcceptor::Begun { epoch } = &request.message { Some(epoch) } else { None }
         });
-        let naming = begun.filter(|epoch| epoch.names(me, own) || epoch.names(me, self.storage));
-        let newest = naming.max_by_key(|epoch| epoch.number()).filter(|it| it.number() > known)?;
+        let relevant = begun.filter(|epoch| epoch.names(me, own) || epoch.names(me, self.storage));
+        let newest =
+            relevant.max_by_key(|epoch| epoch.number()).filter(|epoch| epoch.number() > known)?;
         let has_resumed = acceptor.epoch().is_some();
         if newest.names(me, own) || has_resumed && planted(Bug::ForgetStandby) {
             Some(Switch::Stay(newest.number()))
@@ -59,15 +67,15 @@ impl Standby {
         }
     }
 
-    /// Whether `request` may reach the acceptor after the switch. The standby joins an epoch only
-    /// once it is adopted.
+    /// Returns whether `request` may be passed to the acceptor while the standby is not adopted. An
+    /// epoch that names the standby is withheld, because the standby may join only after adoption.
     #[must_use]
     pub fn admits(self, me: AcceptorId, request: &Request) -> bool {
         !matches!(&request.message, ToAcceptor::Begun { epoch } if epoch.names(me, self.storage))
     }
 }
 
-/// When to read files again that were unreadable. The waits grow.
+/// The schedule for retrying unreadable files, with exponential backoff.
 #[derive(Debug, Clone, Copy)]
 pub struct Rereads {
     at: Instant,
@@ -75,19 +83,19 @@ pub struct Rereads {
 }
 
 impl Rereads {
-    /// The first read has failed `now`.
+    /// Starts the schedule after the first read has failed at `now`.
     #[must_use]
     pub fn after(now: Instant) -> Self {
         Self { at: now + REREAD_FIRST, backoff: Backoff::default() }
     }
 
-    /// When the next one is due.
+    /// Returns when the next retry is due.
     #[must_use]
     pub const fn deadline(self) -> Instant {
         self.at
     }
 
-    /// Whether one is due. If so, the next wait begins.
+    /// Returns whether a retry is due. If so, also schedules the retry after it.
     pub fn begins(&mut self, now: Instant) -> bool {
         let is_due = now >= self.at;
         if is_due {

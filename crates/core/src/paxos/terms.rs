@@ -1,6 +1,8 @@
-//! Tells a client node the term of the state that has answered, by the revision of the answer.
+//! Lets a client node find the term (etcd's `raft_term`) for a response, from its revision.
 //!
-//! Learners announce each term with the revision at its start, before any answer in that term.
+//! Clients of etcd recognize a stale member by its lower term, so a read must carry the term of the
+//! state that served it. Replies between nodes have no field for the term. Instead, a learner
+//! announces each term with the revision at its start, before it sends any reply in that term.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,24 +13,30 @@ use super::message::ReadPage;
 use super::state_machine::Term;
 use crate::types::{Backoff, Bug, Instant, Revision, planted};
 
-/// An announcement is the page for a question that nobody has asked, so older programs drop it.
+/// The request number of an announcement. No read has this number, so older binaries drop the page
+/// as an unexpected reply.
 const NO_QUESTION: u64 = 0;
 
-/// An answer from before so many terms gets the first term.
+/// How many terms a client node remembers. A response from before all of them gets the first term.
 const TERMS_MAX: usize = 16;
 
 /// The first wait before an announcement is repeated.
 const REPEAT: Duration = Duration::from_secs(1);
 
-/// When a learner announces its term. A full queue may drop an announcement, and a client node
-/// counts it fully only after it has given up a dead learner. So it is repeated, soon at first.
+/// Decides when a learner announces its term.
+///
+/// Announcements are repeated, at growing intervals. A full queue may drop one, and a client node
+/// trusts one fully only if it comes from the learner that serves its reads, which changes when a
+/// learner dies.
+///
+/// Holds the term that was announced last, when the next repetition is due, and the backoff.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Announcer(Option<(Term, Instant, Backoff<4>)>);
 
 impl Announcer {
-    /// Whether to announce `term` now. If so, that counts as done.
+    /// Returns whether to announce `term` now. If so, the announcement is recorded as sent.
     pub fn announces(&mut self, now: Instant, term: Term) -> bool {
-        let last = self.0.filter(|(told, ..)| *told == term);
+        let last = self.0.filter(|(announced, ..)| *announced == term);
         if term == Term::FIRST || last.is_some_and(|(_, until, _)| now < until) {
             return false;
         }
@@ -40,44 +48,48 @@ impl Announcer {
     }
 }
 
-/// The newest terms, each with the lowest revision of an answer in it.
+/// The newest terms that a client node has heard of, each with the lowest revision that belongs to
+/// it.
 #[derive(Debug, Clone, Default)]
 pub struct KnownTerms(BTreeMap<u64, Revision>);
 
 impl KnownTerms {
-    /// The page with which a learner announces `term`.
+    /// Returns the page with which a learner announces `term`.
     #[must_use]
     pub fn announcement(term: Term) -> ReadPage {
         let body = [term.number, term.revision.get()].map(u64::to_le_bytes);
         ReadPage { number: NO_QUESTION, body: Some(Bytes::copy_from_slice(body.as_flattened())) }
     }
 
-    /// The term and the revision that `page` announces, if it is an announcement.
+    /// Returns the term and its first revision, if `page` is an announcement.
     #[must_use]
     pub fn announced(page: &ReadPage) -> Option<(u64, Revision)> {
         let mut body = page.body.as_deref().filter(|_| page.number == NO_QUESTION)?;
         Some((body.try_get_u64_le().ok()?, Revision::new(body.try_get_u64_le().ok()?)))
     }
 
-    /// Notes an announcement. A learner that has stopped just before the term has its first
-    /// revision too, so that one counts only on the word of the learner that `serves_reads` here.
+    /// Records an announcement. `serves_reads` says whether its sender is the learner that serves
+    /// this node's reads.
+    ///
+    /// A learner that stopped just before the term has the term's first revision too. So that
+    /// revision is assigned to the new term only if the learner that serves the reads announces it.
     pub fn hear(&mut self, (term, revision): (u64, Revision), serves_reads: bool) {
-        let counts = serves_reads || planted(Bug::BorrowTerm);
-        let from = if counts { revision } else { revision.next() };
+        let includes_first = serves_reads || planted(Bug::BorrowTerm);
+        let from = if includes_first { revision } else { revision.next() };
         self.0.entry(term).and_modify(|known| *known = from.min(*known)).or_insert(from);
         if self.0.len() > TERMS_MAX {
             self.0.pop_first();
         }
     }
 
-    /// The term of an answer at `revision`.
+    /// Returns the term for a response at `revision`.
     #[must_use]
     pub fn at(&self, revision: Revision) -> u64 {
         let begun = self.0.iter().rfind(|(_, from)| **from <= revision);
         begun.map_or(Term::FIRST.number, |(term, _)| *term)
     }
 
-    /// The term of an answer that cannot be stale.
+    /// Returns the newest known term, for responses that cannot be stale.
     #[must_use]
     pub fn newest(&self) -> u64 {
         self.at(Revision::new(u64::MAX))
@@ -90,9 +102,11 @@ mod tests {
 
     #[test]
     fn a_new_term_is_repeated_soon_and_then_rarely() {
-        let (mut announcer, mut term) = (Announcer::default(), Term::FIRST);
+        let mut announcer = Announcer::default();
+        let mut term = Term::FIRST;
         term.number += 1;
-        let is_due = |&it: &u32| announcer.announces(Instant::default() + it * REPEAT, term);
+        let is_due =
+            |&second: &u32| announcer.announces(Instant::default() + second * REPEAT, term);
         assert_eq!((0..50).filter(is_due).collect::<Vec<_>>(), [0, 1, 3, 7, 15, 31, 47]);
     }
 }

@@ -1,22 +1,24 @@
-//! Keeps about a second of the measured throughput in flight, at a gateway or at the leader.
+//! Flow control for writes, at a gateway or at the leader.
 //!
-//! Nothing can overtake what is in flight, so this bounds the time of a renewal. The measurements
-//! also tell how long an answer may take before its request counts as lost.
+//! Nothing can overtake the bytes that are already in flight. On a slow link, a long backlog of
+//! writes would therefore delay lease renewals until the leases expire. The window limits the
+//! backlog to about one second of the measured throughput. Its measurements also determine how long
+//! to wait for a reply before a request is considered lost.
 
 use std::time::Duration;
 
 use crate::types::{Bug, Instant, planted};
 
-/// How much longer than a small write the backlog may take.
+/// The window is sized so that its backlog takes this much longer than a single small write.
 const BACKLOG: Duration = Duration::from_secs(1);
 
-/// The largest window. The queues of the links have little more room.
+/// The largest window. The queues of the links hold little more than this.
 pub(super) const BYTES_MAX: usize = 16 << 20;
 
-/// The smallest window. The time of so few bytes is mostly that of round trips and syncs.
+/// The smallest window. At this size, round trips and syncs account for most of the time.
 const BYTES_MIN: usize = 128 << 10;
 
-/// The time of so few bytes says nothing about the throughput.
+/// A backlog of at most this size is too small to measure the throughput.
 const SMALL_BYTES: usize = BYTES_MIN / 2;
 
 /// The window before the first measurement.
@@ -25,47 +27,66 @@ const FIRST_BYTES: usize = 2 * BYTES_MIN;
 /// The largest window without a recent measurement.
 const UNMEASURED_BYTES: usize = 1 << 20;
 
-/// How long a measurement counts, at least.
+/// The minimum time for which a measurement of the throughput stays valid.
 const RECENT: Duration = Duration::from_secs(2);
 
-/// A measurement vouches for this many times its bytes. Links let short bursts pass quickly.
+/// The window grows to at most this multiple of the measured bytes, because links let short bursts
+/// pass faster than they can sustain.
 const GROWTH_MAX: usize = 4;
 
-/// A write crosses the network twice. Without a measurement, this allows for links of 2 Mbit/s.
+/// The time allowed for each byte in flight without a measurement. A write crosses the network
+/// twice, so this suffices for links of 2 Mbit/s.
 const TIME_PER_BYTE: Duration = Duration::from_micros(8);
 
-/// The longest timeout without a measurement. A caller still gets two more attempts.
+/// The longest timeout without a measurement. It leaves a caller time for two more attempts.
 const TIMEOUT_MAX: Duration = Duration::from_secs(2);
 
-/// The longest timeout behind a measured backlog, or a large write. A copy would wait behind it.
+/// The longest timeout behind a measured backlog or a large write. A retry would only queue behind
+/// the same bytes.
 const BACKLOG_TIMEOUT_MAX: Duration = Duration::from_secs(10);
 
-/// The longest latency that counts. Callers give up at little more than twice this.
+/// The upper limit of the latency estimate. Callers time out at little more than twice this.
 const LATENCY_MAX: Duration = Duration::from_secs(2);
 
-/// With each write, the latency at most doubles and grows by this. So a lost message hardly counts.
+/// One write can raise the latency estimate to at most twice its value plus this step. So a single
+/// lost message has little effect.
 const LATENCY_STEP: Duration = Duration::from_millis(10);
 
-/// The bytes in flight, and how many may be.
+/// Tracks the bytes of the writes in flight, and adapts their limit to the measured throughput.
+///
+/// For each write, the owner checks [`Window::has_room_for`], and calls [`Window::enter`] at the
+/// first attempt. It calls [`Window::measure`] if the reply arrives, and [`Window::leave`] in any
+/// case when the write is over.
 #[derive(Debug, Clone)]
 pub(super) struct Window {
+    /// The bytes in flight.
     bytes: usize,
+    /// How many bytes may be in flight.
     limit: usize,
-    /// When the last write was answered, or the first one was sent after a pause.
+    /// When the last reply arrived, or when the first write was sent after an idle period.
     progress_at: Option<Instant>,
-    /// How long small writes take.
+    /// The estimated time from sending a small write to its reply.
     latency: Duration,
-    /// The last backlog: its bytes, how long it took, and until when that counts.
-    measured: Option<(usize, Duration, Instant)>,
+    /// The last measurement of the throughput, until it expires.
+    measured: Option<Measurement>,
 }
 
-/// The share of one write in a window.
+/// How long a backlog of writes took.
+#[derive(Debug, Clone, Copy)]
+struct Measurement {
+    bytes: usize,
+    took: Duration,
+    expires_at: Instant,
+}
+
+/// The part of a window that one write occupies.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Share {
     bytes: usize,
-    /// The bytes up to its end, and since when they have been on their way.
+    /// The bytes in flight up to and including this write, and the time from which they are
+    /// measured. `None` after an outage, which makes the measurement meaningless.
     backlog: Option<(usize, Instant)>,
-    /// Whether it has entered the smallest window.
+    /// Whether the window was at [`BYTES_MIN`] when the write was sent.
     is_of_smallest: bool,
 }
 
@@ -77,32 +98,40 @@ impl Share {
 
 impl Default for Window {
     fn default() -> Self {
-        let (progress_at, latency, measured) = Default::default();
-        Self { bytes: 0, limit: FIRST_BYTES, progress_at, latency, measured }
+        Self {
+            bytes: 0,
+            limit: FIRST_BYTES,
+            progress_at: None,
+            latency: Duration::ZERO,
+            measured: None,
+        }
     }
 }
 
 impl Window {
+    /// Returns the bytes in flight.
     pub(super) const fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// How many more bytes may be in flight.
+    /// Returns how many more bytes may be sent.
     pub(super) fn room(&self) -> usize {
         let limit = if planted(Bug::IgnoreThroughput) { BYTES_MAX } else { self.limit };
         limit.saturating_sub(self.bytes)
     }
 
-    /// Whether a write of this size may go. One always may.
+    /// Returns whether a write of this size may be sent. An empty window admits any write, however
+    /// large.
     pub(super) fn has_room_for(&self, bytes: usize) -> bool {
         self.bytes == 0 || bytes <= self.room()
     }
 
-    /// A write of this size is sent for the first time.
+    /// Adds a write that is sent for the first time, and returns its share of the window.
     pub(super) fn enter(&mut self, now: Instant, bytes: usize) -> Share {
         let since = self.progress_at.filter(|_| self.bytes > 0).unwrap_or(now);
         self.progress_at = Some(since);
-        if self.measured.take_if(|(.., until)| *until < now).is_some() {
+        // The link may have changed since an expired measurement, so be cautious again.
+        if self.measured.take_if(|measured| measured.expires_at < now).is_some() {
             self.limit = self.limit.min(UNMEASURED_BYTES);
         }
         self.bytes += bytes;
@@ -110,63 +139,69 @@ impl Window {
         Share { bytes, backlog, is_of_smallest: self.limit == BYTES_MIN }
     }
 
-    /// The write with `share` has its answer.
+    /// Updates the latency and the limit, now that the reply for the write with `share` has
+    /// arrived.
     pub(super) fn measure(&mut self, now: Instant, share: Share) {
         self.progress_at = Some(now);
         let Some((bytes, since)) = share.backlog else { return };
         let took = now.since(since);
-        let most = if share.is_of_smallest && bytes <= BYTES_MIN {
-            // If the smallest window is slow too, a still smaller one would not help.
+        let latency_max = if share.is_of_smallest && bytes <= BYTES_MIN {
+            // Even the smallest window took this long, so the time is latency and not backlog. A
+            // still smaller window would not help.
             took
         } else if bytes <= SMALL_BYTES && self.bytes <= BYTES_MIN {
             self.latency * 2 + LATENCY_STEP
         } else {
-            // It has waited for other writes, also for later ones in the same message.
+            // The write has waited for other writes, including later ones in the same message. So
+            // its time must not raise the latency.
             self.latency
         };
-        self.latency = took.min(most).min(LATENCY_MAX);
+        self.latency = took.min(latency_max).min(LATENCY_MAX);
         if bytes > SMALL_BYTES {
-            let fitting =
+            let bytes_in_target_time =
                 bytes.saturating_mul(millis(BACKLOG + self.latency)) / millis(took).max(1);
-            let proven = UNMEASURED_BYTES.max(bytes * GROWTH_MAX);
-            self.limit = fitting.min(proven).clamp(BYTES_MIN, BYTES_MAX);
-            self.measured = Some((bytes, took, now + RECENT.max(took * 2)));
+            let growth_limit = UNMEASURED_BYTES.max(bytes * GROWTH_MAX);
+            self.limit = bytes_in_target_time.min(growth_limit).clamp(BYTES_MIN, BYTES_MAX);
+            self.measured =
+                Some(Measurement { bytes, took, expires_at: now + RECENT.max(took * 2) });
         }
     }
 
-    /// The write with `share` is no longer in flight.
+    /// Removes the write with `share`, which is no longer in flight.
     pub(super) const fn leave(&mut self, share: Share) {
         self.bytes -= share.bytes;
     }
 
-    /// The writes with these `shares` have lost their leader or their link. The time of that outage
-    /// says nothing about the throughput.
+    /// Excludes the writes with these `shares` from measurement, because they have lost their
+    /// leader or their link. The duration of an outage says nothing about the throughput.
     pub(super) fn interrupt<'s>(&mut self, shares: impl Iterator<Item = &'s mut Share>) {
         self.progress_at = None;
-        shares.for_each(|it| it.backlog = None);
+        shares.for_each(|share| share.backlog = None);
     }
 
-    /// How long the backlog will take with so many `more` bytes, as far as that was measured.
-    pub(super) fn time_with(&self, more: usize) -> Duration {
-        let Some((bytes, took, _)) = self.measured else { return Duration::ZERO };
-        let percent = (self.bytes + more).min(bytes) * 100 / bytes;
+    /// Estimates how long the writes in flight plus `extra_bytes` will take. The estimate is at
+    /// most the duration of the last measurement, and zero without one.
+    pub(super) fn time_with(&self, extra_bytes: usize) -> Duration {
+        let Some(Measurement { bytes, took, .. }) = self.measured else { return Duration::ZERO };
+        let percent = (self.bytes + extra_bytes).min(bytes) * 100 / bytes;
         took * u32::try_from(percent).unwrap_or(100) / 100
     }
 
-    /// For how long the writes in flight have had no answer.
+    /// Returns how long the writes in flight have gone without any reply.
     pub(super) fn silence(&self, now: Instant) -> Duration {
         self.progress_at.map_or(Duration::ZERO, |at| now.since(at))
     }
 
-    /// The silence that the backlog and slow disks can explain. A broken link does not wait for it.
+    /// Returns how long to wait for a reply before a retry: the delay that the backlog and slow
+    /// disks can explain. After a broken link, the owner retries without waiting for this.
     pub(super) fn timeout(&self) -> Duration {
         if planted(Bug::ResendBehindBacklog) {
             return Duration::ZERO;
         }
-        let guess = TIME_PER_BYTE * u32::try_from(self.bytes).unwrap_or(u32::MAX);
+        let unmeasured_time = TIME_PER_BYTE * u32::try_from(self.bytes).unwrap_or(u32::MAX);
         let is_large = self.measured.is_none() && self.bytes > UNMEASURED_BYTES / 2;
-        let most = if is_large { BACKLOG_TIMEOUT_MAX } else { TIMEOUT_MAX };
-        let usual = most.min(guess).max(self.latency * 2);
+        let timeout_max = if is_large { BACKLOG_TIMEOUT_MAX } else { TIMEOUT_MAX };
+        let usual = timeout_max.min(unmeasured_time).max(self.latency * 2);
         if self.bytes <= SMALL_BYTES {
             return usual;
         }
@@ -183,7 +218,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_follows_the_throughput_and_not_the_time_of_a_sync() {
+    fn the_window_follows_the_throughput_and_not_the_time_of_a_sync() {
         let (mut window, mut now) = (Window::default(), Instant::default());
         let mut settle = |took: fn(usize) -> usize| {
             for _ in 0..30 {

@@ -1,5 +1,5 @@
-//! Turns an acceptor's reply into messages: for the node that asked and, if it is a vote, for the
-//! learners.
+//! Turns an acceptor's reply into messages: for the sender of the request and, if the reply is a
+//! vote, for the learners.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use crate::paxos::epochs::ask;
 use crate::paxos::message::{Outbound, ToLearner, ToProposer};
 use crate::types::{AcceptorId, EpochId, LearnerId, NodeId, ProposerId, Role};
 
-/// A reply with the epoch that the acceptor was in when it made it.
+/// A reply, with the epoch that the acceptor was in after it handled the request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EpochReply {
     /// The epoch. Absent if the cluster is not formed yet.
@@ -18,21 +18,23 @@ pub struct EpochReply {
 }
 
 impl Reply {
-    /// The messages for the learners, if this is a vote. `learners` returns all learners.
+    /// If this is a vote, appends it to `out` for the learner that counts the votes. If the
+    /// proposal named no such learner, the vote goes to all that `learners` returns.
     pub fn tell_learners(
         &self,
         learners: impl FnOnce() -> BTreeSet<LearnerId>,
         out: &mut Vec<Outbound>,
     ) {
         let Self::Vote { vote, learner } = self else { return };
-        let tell = |learner| Outbound::Learner(learner, ToLearner::Vote(*vote));
+        let vote_for = |learner| Outbound::Learner(learner, ToLearner::Vote(*vote));
         match learner {
-            Some(learner) => out.push(tell(*learner)),
-            None => out.extend(learners().into_iter().map(tell)),
+            Some(learner) => out.push(vote_for(*learner)),
+            None => out.extend(learners().into_iter().map(vote_for)),
         }
     }
 
-    /// The message from the acceptor `me` to the node that asked, which has this role.
+    /// Returns the message from the acceptor `me` to the node `to`, which sent the request and has
+    /// this `role`. Returns `None` if the reply needs no message.
     #[must_use]
     pub fn to_sender(self, me: AcceptorId, to: NodeId, role: Role) -> Option<Outbound> {
         let acceptor = me;

@@ -1,13 +1,14 @@
-//! The answer of an idle acceptor to a learner that asks for its highest vote.
+//! A fast path for `HighestVote`, the request with which a learner begins a linearizable read.
 //!
-//! The host takes an [`IdleAcceptor`] after each sync. While no request waits, the acceptor would
-//! answer from the same state. So the host can answer without waking the thread of the journal.
+//! The host takes an [`IdleAcceptor`] after each sync. While no other request waits, the acceptor
+//! would reply from exactly that state. So the host can reply without waking the journal's thread.
 
 use super::{Acceptor, Reply, Request, Standing};
 use crate::paxos::message::ToAcceptor;
 use crate::types::{Bug, EpochId, Slot, planted};
 
-/// The part of an acceptor's state that linearizable reads need. The default answers nothing.
+/// The part of an acceptor's state that linearizable reads need. The default value replies to no
+/// request.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct IdleAcceptor {
     /// The epoch in which the acceptor votes, if any.
@@ -16,7 +17,8 @@ pub struct IdleAcceptor {
 }
 
 impl IdleAcceptor {
-    /// The state of `acceptor`. Take it after a sync, and before any reply of that turn leaves.
+    /// Copies the state of `acceptor`. Call this after a sync, and before any reply of that turn is
+    /// sent. Otherwise a read could miss a write that is already confirmed.
     #[must_use]
     pub fn of(acceptor: &Acceptor) -> Self {
         let votes_in = match acceptor.standing() {
@@ -26,13 +28,13 @@ impl IdleAcceptor {
         Self { votes_in, highest_vote: acceptor.highest_vote() }
     }
 
-    /// The reply to `request`, in the epoch of the request. Returns `None` if the acceptor itself
-    /// must handle the request.
+    /// Returns the reply to `request`, which is valid in the epoch of the request. Returns `None`
+    /// if the acceptor itself must handle the request.
     #[must_use]
     pub fn answer(&self, request: &Request) -> Option<Reply> {
         let ToAcceptor::HighestVote { nonce } = request.message else { return None };
-        let votes = self.votes_in == Some(request.epoch?) || planted(Bug::IdleInAnyEpoch);
-        votes.then_some(Reply::HighestVote { nonce, slot: self.highest_vote })
+        let is_voting = self.votes_in == Some(request.epoch?) || planted(Bug::IdleInAnyEpoch);
+        is_voting.then_some(Reply::HighestVote { nonce, slot: self.highest_vote })
     }
 }
 
@@ -44,7 +46,7 @@ mod tests {
     use crate::types::StorageId;
 
     #[test]
-    fn a_member_answers_only_the_question_for_its_highest_vote_in_its_epoch() {
+    fn a_member_replies_only_to_highest_vote_requests_of_its_epoch() {
         let mut member = formed_with(directory(4));
         let (ballot, first_unchosen, batch) = (ballot(5, 1), slot(1), batch("a"));
         let accept =
@@ -52,22 +54,25 @@ mod tests {
         tell(&mut member, accept);
         let idle = IdleAcceptor::of(&member);
 
-        assert_eq!(idle.answer(&question()), Some(Reply::HighestVote { nonce: 3, slot: slot(3) }));
+        assert_eq!(
+            idle.answer(&highest_vote_request()),
+            Some(Reply::HighestVote { nonce: 3, slot: slot(3) })
+        );
         for epoch in [None, Some(successor(&epoch(), &ACCEPTORS, 9).id())] {
-            assert_eq!(idle.answer(&Request { epoch, ..question() }), None);
+            assert_eq!(idle.answer(&Request { epoch, ..highest_vote_request() }), None);
         }
         assert_eq!(idle.answer(&request_of(ToAcceptor::Fetch { from_slot: slot(1) })), None);
     }
 
     #[test]
     fn an_acceptor_that_does_not_vote_answers_nothing() {
-        let stranger = formed_with(empty_directory(4));
+        let wiped = formed_with(empty_directory(4));
         let mut outdated = formed_with(directory(4));
         tell(&mut outdated, ToAcceptor::Remembered { ballot: ballot(5, 1), slot: slot(1) });
-        for acceptor in [stranger, outdated] {
-            assert_eq!(IdleAcceptor::of(&acceptor).answer(&question()), None);
+        for acceptor in [wiped, outdated] {
+            assert_eq!(IdleAcceptor::of(&acceptor).answer(&highest_vote_request()), None);
         }
-        assert_eq!(IdleAcceptor::default().answer(&question()), None);
+        assert_eq!(IdleAcceptor::default().answer(&highest_vote_request()), None);
     }
 
     fn formed_with(storage: StorageId) -> Acceptor {
@@ -88,7 +93,7 @@ mod tests {
         drop(acceptor.step(&request_of(message)));
     }
 
-    fn question() -> Request {
+    fn highest_vote_request() -> Request {
         request_of(ToAcceptor::HighestVote { nonce: 3 })
     }
 

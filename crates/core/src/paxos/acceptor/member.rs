@@ -1,4 +1,9 @@
 //! Decides whether an acceptor may vote, and in which epoch.
+//!
+//! An acceptor that has lost its directory, or runs on an old copy of it, may have forgotten a
+//! promise. If it voted, two values could be chosen for one slot. So an epoch names the storage
+//! identity of each acceptor, and other nodes remind an acceptor of its earlier replies. An
+//! acceptor that fails either test does not vote until a later epoch readmits it.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +22,8 @@ pub enum Standing {
     Unformed,
     /// The acceptor votes in this epoch.
     Member(EpochId),
-    /// The acceptor does not vote: this epoch names another directory of it, or does not name it.
+    /// The acceptor does not vote: this epoch names another directory for it, or does not name it
+    /// at all.
     Stranger(EpochId),
     /// The acceptor does not vote in this epoch, because it has forgotten votes or promises: its
     /// directory is an old copy.
@@ -39,6 +45,8 @@ impl Acceptor {
         }
     }
 
+    /// Returns the reply to `Identify`. An acceptor that asks to be readmitted reports no epoch,
+    /// but sets `active`.
     pub(super) fn identity(&self, nonce: u64) -> Identity {
         Identity {
             nonce,
@@ -53,16 +61,18 @@ impl Acceptor {
         }
     }
 
-    /// Whether it has lost everything, and asks to become a member again.
+    /// Returns whether the acceptor has no data although its cluster exists, and asks to be
+    /// readmitted.
     pub(super) fn asks_to_vote(&self) -> bool {
         self.config.asks_to_vote && self.membership.is_none() && self.stranger_to.is_some()
     }
 
+    /// Returns whether `epoch` lists this acceptor with its current storage identity.
     pub(super) fn is_named_by(&self, epoch: &Epoch) -> bool {
         epoch.names(self.config.me, self.config.storage) || planted(Bug::WipedVotes)
     }
 
-    /// Whether it acts on a message of this epoch.
+    /// Returns whether the acceptor is a voting member of `epoch`, and so handles its messages.
     pub(super) fn acts_in(&self, epoch: Option<EpochId>) -> bool {
         self.outdated.is_none()
             && self.membership.as_ref().is_some_and(|membership| {
@@ -70,7 +80,8 @@ impl Acceptor {
             })
     }
 
-    /// The reply to a message on which it does not act.
+    /// Returns the reply to a message that the acceptor ignores, because the message is from
+    /// another epoch or the acceptor does not vote.
     pub(super) fn other_epoch(&mut self, from: NodeId, epoch: Option<EpochId>) -> Reply {
         let Some(membership) = &self.membership else {
             // A new member may have missed that its epoch has begun.
@@ -80,19 +91,24 @@ impl Acceptor {
         match membership.relation(epoch) {
             Relation::Older => Reply::Begun(membership.epoch().clone()),
             Relation::Newer => Reply::AskEpoch,
-            // The leader must learn once that this acceptor asks to vote again.
-            Relation::Same if self.outdated.as_mut().is_some_and(|told| told.insert(from)) => {
+            // The leader must learn that this acceptor asks to be readmitted. Once for each node is
+            // enough.
+            Relation::Same
+                if self.outdated.as_mut().is_some_and(|informed| informed.insert(from)) =>
+            {
                 Reply::Identity(self.identity(0))
             }
             Relation::Same | Relation::Foreign => Reply::OtherEpoch,
         }
     }
 
-    /// Another node names the highest ballot and slot of this acceptor's answers to it. They were
-    /// on disk before they left. If they are not there now, the directory is an old copy, and the
-    /// acceptor must not vote in this epoch any more: it may have forgotten what it promised. In
-    /// the next epoch no earlier vote counts, so it can vote again. After a restart, the others
-    /// have to remind it again.
+    /// Handles a reminder: the highest ballot and slot that the node `from` has seen in this
+    /// acceptor's replies.
+    ///
+    /// Those replies were on disk before they were sent. If they are missing now, the directory is
+    /// an old copy. The acceptor may have forgotten a promise, so it stops voting in this epoch. It
+    /// can vote again in the next epoch, in which all earlier votes are void. This state is not
+    /// stored, so the other nodes must remind the acceptor again after a restart.
     pub(super) fn on_remembered(&mut self, from: NodeId, ballot: Ballot, slot: Slot) -> Reply {
         let is_known =
             Some(ballot) <= self.promised && slot <= self.highest_voted.max(self.trimmed);
@@ -103,11 +119,16 @@ impl Acceptor {
         Reply::Identity(self.identity(0))
     }
 
+    /// Joins `epoch` as the first epoch of a new cluster, unless the acceptor has already joined
+    /// one.
     pub(super) fn on_form(&mut self, epoch: &Epoch) -> Pending<Reply> {
+        // A quarantined journal shows that the cluster is not new, so the acceptor must not help to
+        // form one.
         if epoch.cluster != self.config.cluster || !self.is_named_by(epoch) || self.has_lost_votes {
             self.stranger_to = Some(epoch.id());
             return Pending::in_order(Reply::Identity(self.identity(0)));
         }
+        // Joining only once ensures that two first epochs cannot both come into force.
         if self.membership.is_none()
             && epoch.number() == 1
             && let Ok(membership) = Membership::new(epoch.clone())
@@ -117,7 +138,8 @@ impl Acceptor {
         self.confirm(epoch)
     }
 
-    /// Answers who it is. If it is in `epoch`, that is on disk before the answer leaves.
+    /// Replies with the acceptor's identity. If the acceptor has joined `epoch`, the epoch is
+    /// written to the journal before the reply is sent.
     pub(super) fn confirm(&self, epoch: &Epoch) -> Pending<Reply> {
         let identity = Reply::Identity(self.identity(0));
         if self.formed() == Some(epoch) {
@@ -127,14 +149,15 @@ impl Acceptor {
         Pending::in_order(identity)
     }
 
-    /// Leaves the epoch for a later one that has begun. Its votes so far do not count there.
+    /// Switches to `epoch`, if that is a later epoch of this cluster. Earlier votes are void there.
     pub(super) fn on_begun(&mut self, epoch: &Epoch) -> Pending<Reply> {
         let is_next = match &self.membership {
             Some(membership) => {
                 membership.precedes(epoch)
                     || planted(Bug::ForgetWhenToldAgain) && membership.epoch() == epoch
             }
-            // Without an epoch, it cannot tell another cluster of the same name from its own.
+            // Without an epoch, the acceptor cannot distinguish its cluster from another of the
+            // same name. So it joins only an epoch that names its storage identity.
             None => epoch.cluster == self.config.cluster && self.is_named_by(epoch),
         };
         if is_next && let Ok(membership) = Membership::new(epoch.clone()) {
@@ -145,11 +168,11 @@ impl Acceptor {
         self.confirm(epoch)
     }
 
-    /// Enters an epoch. Its promise stays. In a later epoch than the first one, everything through
-    /// the seal is chosen, and the learners have it.
+    /// Enters an epoch, and keeps the promise. If the epoch begins after a seal or a restore, all
+    /// earlier slots are chosen and the learners have them, so they are treated as trimmed.
     pub(super) fn join(&mut self, membership: Membership, active: bool) {
-        let is_restored = membership.epoch().number() == 1;
-        let seal = if is_restored && planted(Bug::ForgetBackup) {
+        let is_first_epoch = membership.epoch().number() == 1;
+        let seal = if is_first_epoch && planted(Bug::ForgetBackup) {
             Slot::ZERO
         } else {
             membership.epoch().seal()

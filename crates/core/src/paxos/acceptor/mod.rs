@@ -1,8 +1,13 @@
-//! The acceptor's rules: which leader it promises to follow, and which writes it votes for. Each
-//! request gets one reply, which leaves only after its record is on disk.
+//! The acceptor's rules: which ballots it promises, and which proposals it votes for.
 //!
-//! `member` decides in which epoch it votes, and `answer` turns a reply into messages. `idle`
-//! answers reads while the acceptor has nothing else to do. `repair` deals with a damaged journal.
+//! The acceptors are the memory of Paxos. A value is chosen once a quorum has voted for it, and
+//! every later leader must find that value again in phase 1. So an acceptor never votes below its
+//! promise, and reports its votes with each promise. Each request gets one reply, which is sent
+//! only after its record is on disk. Votes are *trimmed* (forgotten) once a majority of the
+//! learners has their slots on disk.
+//!
+//! `member` decides in which epoch the acceptor votes, and `answer` turns a reply into messages.
+//! `idle` serves reads while no other request waits. `repair` deals with a damaged journal.
 
 mod answer;
 mod idle;
@@ -34,16 +39,18 @@ pub struct AcceptorConfig {
     pub me: AcceptorId,
     /// The cluster's name.
     pub cluster: String,
-    /// The id of its storage directory.
+    /// The storage identity of the acceptor's directory.
     pub storage: StorageId,
     /// Maximum bytes of accepted values in one page of a promise. A page always contains at least
     /// one value.
     pub page_bytes: usize,
-    /// How many slots above the highest known one it accepts.
+    /// How many slots above the highest known slot the acceptor accepts. This keeps a single
+    /// request from creating a huge gap in the log.
     pub accept_window_slots: u64,
-    /// How many slots must be ready to trim before it trims again.
+    /// How many slots must be ready for trimming before the acceptor trims again.
     pub trim_slots: u64,
-    /// Whether it asks to vote again, should the cluster have been formed with another directory.
+    /// Whether the acceptor asks to be readmitted if it has lost its votes: the epoch names another
+    /// directory for it, or its directory is an old copy.
     pub asks_to_vote: bool,
 }
 
@@ -58,10 +65,10 @@ pub struct Request {
     pub message: ToAcceptor,
 }
 
-/// The answer to one request.
+/// The acceptor's reply to one request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reply {
-    /// Answers `Identify`, `Form` and `Begun`.
+    /// The reply to `Identify`, `Form` and `Begun`.
     Identity(Identity),
     /// Phase 1b. [`super::message::ToProposer::Promise`] explains the fields.
     Promise {
@@ -75,7 +82,7 @@ pub enum Reply {
         next_slot: Option<Slot>,
         /// Every slot through this one is chosen and trimmed.
         trimmed_slot: Slot,
-        /// The ballots of leaders that later votes by hand hide.
+        /// The ballots of leaders whose votes were replaced by votes for manual ballots.
         led: Vec<(Slot, Ballot)>,
     },
     /// Phase 2b, for the proposer and for the learners.
@@ -94,14 +101,14 @@ pub enum Reply {
         /// The reason.
         refusal: Refusal,
     },
-    /// Answers `HighestVote`.
+    /// The reply to `HighestVote`.
     HighestVote {
         /// The nonce of the request.
         nonce: u64,
         /// The highest slot that the acceptor has voted in or trimmed.
         slot: Slot,
     },
-    /// Answers `Fetch`.
+    /// The reply to `Fetch`.
     Votes {
         /// The first slot of this page.
         from_slot: Slot,
@@ -112,47 +119,64 @@ pub enum Reply {
         /// Every slot through this one is chosen and trimmed.
         trimmed_slot: Slot,
     },
-    /// The acceptor has noted what a learner has on disk.
+    /// The acceptor has processed `Durable` or `Remembered`. No message is sent back.
     Noted {
-        /// If this let the acceptor trim slots, the last trimmed one.
+        /// The last trimmed slot, if the request made the acceptor trim.
         trimmed: Option<Slot>,
     },
-    /// The sender is in an earlier epoch. The acceptor did nothing but name its own.
+    /// The sender is in an earlier epoch. The acceptor ignored the request, and returns its own
+    /// epoch.
     Begun(Epoch),
-    /// The sender is in a later epoch. The acceptor did nothing but ask for it.
+    /// The sender is in a later epoch. The acceptor ignored the request, and asks for that epoch.
     AskEpoch,
-    /// The sender belongs to another cluster, or the acceptor does not vote. It did nothing.
+    /// The sender belongs to another cluster, or the acceptor does not vote. The request was
+    /// ignored.
     OtherEpoch,
 }
 
-/// The acceptor of Paxos Made Simple §2.2, for all slots at once. Only `step` and `replay` change
-/// its promise and votes.
+/// The acceptor of Paxos Made Simple §2.2, for all slots at once.
+///
+/// This type is only the state in memory. Run it through [`Durable`](super::durable::Durable),
+/// which restores it with `replay`, passes requests to `step`, and holds back each reply until its
+/// record is on disk. Only these two methods change the promise and the votes.
+///
+/// The promise and the trimmed slot never decrease. The acceptor handles Paxos messages only if
+/// they are from its own epoch, and only if that epoch names its storage identity.
 #[derive(Debug, Clone)]
 pub struct Acceptor {
     config: AcceptorConfig,
+    /// The epoch that the acceptor has joined.
     membership: Option<Membership>,
-    /// Whether the epoch is in force: for the first one, whether all its acceptors have joined it.
+    /// Whether the epoch is in force. The first epoch is in force once all its acceptors have
+    /// joined it.
     active: bool,
-    /// An epoch that it was told of but did not join, because it names another directory.
+    /// An epoch that the acceptor was offered but did not join, usually because the epoch names
+    /// another directory for it.
     stranger_to: Option<EpochId>,
-    /// Set while it runs on an old copy of its directory: who has heard of it.
+    /// `Some` while the acceptor runs on an old copy of its directory. Holds the nodes that have
+    /// already been informed of that.
     outdated: Option<BTreeSet<NodeId>>,
+    /// The highest ballot that was promised or voted for. One promise covers all slots.
     promised: Option<Ballot>,
+    /// The latest vote in each slot above `trimmed`.
     votes: BTreeMap<Slot, Accepted>,
-    /// For votes by hand, the highest ballot of a leader that was accepted in the slot before.
+    /// For each slot whose vote is for a manual ballot (`POST /accept`), the last leader's ballot
+    /// that was accepted there before. A new leader needs it to recognize a void seal.
     led: BTreeMap<Slot, Ballot>,
     highest_voted: Slot,
+    /// The last trimmed slot. Every slot through it is chosen.
     trimmed: Slot,
+    /// Each learner's latest report: its storage identity, and the last slot on its disk.
     durable: BTreeMap<LearnerId, (StorageId, Slot)>,
-    /// The format version in force, as far as learners have said.
+    /// The format version in force, as reported by the learners.
     format: FormatVersion,
     /// Whether the journal is so long that trimming can free whole segments.
     is_long: bool,
-    /// Whether it has set a damaged journal aside, and has not joined an epoch since.
+    /// Whether a damaged journal was quarantined, and the acceptor has not joined an epoch since.
     has_lost_votes: bool,
 }
 
-/// With this many segments or more, the acceptor trims whenever it can, even if only one slot.
+/// With this many segments or more, the acceptor trims whenever it can, even a single slot.
 const SEGMENTS_LONG: usize = 3;
 
 impl Acceptor {
@@ -194,13 +218,13 @@ impl Acceptor {
         self.promised
     }
 
-    /// The highest slot that it has ever voted in.
+    /// Returns the highest slot that the acceptor has voted in, even if that vote is trimmed.
     #[must_use]
     pub fn highest_voted(&self) -> Slot {
         self.highest_voted
     }
 
-    /// The format version in force, as far as learners have said.
+    /// Returns the format version in force, as reported by the learners.
     #[must_use]
     pub fn format(&self) -> FormatVersion {
         self.format
@@ -230,14 +254,14 @@ impl Acceptor {
         self.membership.as_ref().map(Membership::epoch)
     }
 
-    /// The id of that epoch.
+    /// The id of the epoch that the acceptor has joined.
     #[must_use]
     pub fn epoch(&self) -> Option<EpochId> {
         self.membership.as_ref().map(Membership::id)
     }
 
-    /// What the acceptor's witness must know of it after each turn. `journal_bytes` is the length
-    /// of the journal, and `journal_bytes_max` its limit.
+    /// Returns the state that the pre-vote responder needs after each turn. `journal_bytes` is the
+    /// size of the journal, and `journal_bytes_max` its limit.
     #[must_use]
     pub(super) fn voter(&self, journal_bytes: u64, journal_bytes_max: u64) -> Voter {
         let full = journal_bytes >= journal_bytes_max;
@@ -250,13 +274,13 @@ impl Acceptor {
         }
     }
 
-    /// The voting learners that keep the journal from shrinking. They miss more than `trim_slots`
-    /// slots, or more than half of the slots that this acceptor has not trimmed.
+    /// Returns the voting learners that keep the journal from shrinking. Such a learner is behind
+    /// by more than `trim_slots` slots, or by more than half of the untrimmed slots.
     #[must_use]
     pub fn lagging_learners(&self) -> BTreeSet<LearnerId> {
         let Some(membership) = &self.membership else { return BTreeSet::new() };
-        let held = self.highest_voted.beyond(self.trimmed);
-        let most = self.config.trim_slots.min(held / 2);
+        let untrimmed = self.highest_voted.beyond(self.trimmed);
+        let lag_max = self.config.trim_slots.min(untrimmed / 2);
         membership
             .epoch()
             .learners
@@ -264,7 +288,7 @@ impl Acceptor {
             .copied()
             .filter(|learner| {
                 let through = self.durable.get(learner).map_or(Slot::ZERO, |&(_, slot)| slot);
-                self.highest_voted.beyond(through) > most
+                self.highest_voted.beyond(through) > lag_max
             })
             .collect()
     }
@@ -282,13 +306,13 @@ impl Acceptor {
         }
     }
 
-    /// Tells the acceptor how many segments its journal has now.
+    /// Records how many segments the journal has now. A long journal is trimmed sooner.
     pub(super) fn on_journal(&mut self, segments: usize) {
         self.is_long = segments >= SEGMENTS_LONG;
     }
 
-    /// Answers one request. The state changes at once, but the reply stays sealed until its record
-    /// is on disk. A repeated positive reply carries its record again, because the first record may
+    /// Handles one request. The state changes at once, but the reply is withheld until its record
+    /// is on disk. A repeated promise or vote writes its record again, because the first record may
     /// not be synced yet.
     pub(super) fn step(&mut self, request: &Request) -> Pending<Reply> {
         match &request.message {
@@ -297,10 +321,13 @@ impl Acceptor {
             }
             ToAcceptor::Form { epoch } => self.on_form(epoch),
             ToAcceptor::Begun { epoch } => self.on_begun(epoch),
-            // It never asks for the epoch: whoever names that reminds it again, for ever.
+            // Do not ask for the epoch here. The sender would follow the epoch with another
+            // reminder, and an acceptor that cannot join would loop forever.
             ToAcceptor::Remembered { .. } if !self.acts_in(request.epoch) => {
                 Pending::in_order(Reply::OtherEpoch)
             }
+            // Quorums are defined per epoch, so these requests are valid only in the acceptor's
+            // own.
             ToAcceptor::Prepare { .. }
             | ToAcceptor::Accept { .. }
             | ToAcceptor::HighestVote { .. }
@@ -331,7 +358,7 @@ impl Acceptor {
             }
             ToAcceptor::Durable { learner, storage, slot, format } => {
                 if *format > self.format {
-                    // The next report lets it trim.
+                    // A reply carries only one record, so trimming waits for the next report.
                     self.format = *format;
                     let record = Record::Format { version: self.format };
                     return Pending::after(record, Reply::Noted { trimmed: None });
@@ -341,9 +368,10 @@ impl Acceptor {
         }
     }
 
-    /// Restores the state from one record of the journal. A segment's summary describes the state
-    /// after the commit that created the segment. The records behind it can be older, so the
-    /// highest value wins.
+    /// Restores the state from one record of the journal.
+    ///
+    /// A segment's summary describes the state after the commit that created the segment. The
+    /// records that follow it can be older, so the highest value always wins.
     ///
     /// # Errors
     /// When the record belongs to another directory, epoch or role.
@@ -373,8 +401,8 @@ impl Acceptor {
             }
             Record::Vote { epoch, ballot, slot, batch } => {
                 self.raise_promise(self.promised.map_or(ballot, |promised| promised.max(ballot)));
-                // Votes of an earlier epoch are over. The summary of a segment names the epoch of
-                // its end, so such a vote can come after it.
+                // Votes of an earlier epoch are void. Such a vote can follow the summary of a later
+                // epoch, because a summary describes the state at the end of its commit.
                 if self.epoch().is_some_and(|mine| epoch < mine.number)
                     && !planted(Bug::RestoreOldVotes)
                 {
@@ -395,13 +423,15 @@ impl Acceptor {
         Ok(())
     }
 
+    /// Replays a record or a summary that names `epoch`. Fails if that epoch is of another cluster.
     fn rejoin(&mut self, epoch: Epoch, active: bool) -> Result<(), String> {
         let membership = Membership::new(epoch).map_err(|error| error.to_string())?;
         let Some(joined) = &self.membership else {
             self.join(membership, active);
             return Ok(());
         };
-        let (old, new) = (joined.id(), membership.id());
+        let old = joined.id();
+        let new = membership.id();
         match joined.relation(Some(new)) {
             Relation::Same => self.active |= active,
             Relation::Newer => self.join(membership, active),
@@ -414,7 +444,8 @@ impl Acceptor {
         Ok(())
     }
 
-    /// The highest slot that it has voted in or trimmed.
+    /// Returns the highest slot that the acceptor has voted in or trimmed. A linearizable read
+    /// waits for the highest such slot of a quorum.
     #[must_use]
     pub fn highest_vote(&self) -> Slot {
         let voted = if planted(Bug::MarkBelowNewestVote) {
@@ -425,7 +456,9 @@ impl Acceptor {
         voted.max(self.trimmed)
     }
 
+    /// Phase 1b: promises `ballot`, and reports one page of the votes from `from_slot` on.
     fn on_prepare(&mut self, ballot: Ballot, from_slot: Slot) -> Pending<Reply> {
+        // An equal ballot is promised again: that is a retry, or the request for the next page.
         if let Some(promised) = self.promised
             && ballot < promised
         {
@@ -433,14 +466,18 @@ impl Acceptor {
         }
         self.raise_promise(ballot);
         let (accepted, next_slot) = self.page(from_slot);
-        let led = accepted.iter().filter_map(|it| Some((it.slot, *self.led.get(&it.slot)?)));
-        let (led, trimmed_slot) = (led.collect(), self.trimmed);
+        let led = accepted
+            .iter()
+            .filter_map(|vote| Some((vote.slot, *self.led.get(&vote.slot)?)))
+            .collect();
+        let trimmed_slot = self.trimmed;
         Pending::after(
             Record::Promise { ballot },
             Reply::Promise { ballot, from_slot, accepted, next_slot, trimmed_slot, led },
         )
     }
 
+    /// Phase 2b: votes for `batch` in `slot`, unless a rule forbids it.
     fn on_accept(
         &mut self,
         ballot: Ballot,
@@ -462,6 +499,7 @@ impl Acceptor {
         )
     }
 
+    /// Returns why the acceptor must not vote for this proposal, or `None` if it may.
     fn refuses(
         &self,
         ballot: Ballot,
@@ -469,26 +507,32 @@ impl Acceptor {
         first_unchosen: Slot,
         batch: &Batch,
     ) -> Option<Refusal> {
+        // P1a: the leader of the higher ballot relies on the votes that the promise reported.
         if let Some(promised) = self.promised
             && ballot < promised
             && !planted(Bug::AcceptBelowPromise)
         {
             return Some(Refusal::Promised(promised));
         }
+        // A leader proposes only after phase 1, but a person may skip it. So a manual ballot needs
+        // this acceptor's own promise.
         if ballot.is_manual() && self.promised != Some(ballot) {
             return Some(Refusal::NotPromised);
         }
+        // The slot is chosen and its vote is forgotten, so it must not get another value.
         if slot <= self.trimmed {
             return Some(Refusal::Trimmed(self.trimmed));
         }
-        // An acceptor that was away can vote again at once, because it may trust the leader about
-        // what is chosen.
-        let known = if ballot.is_manual() { Slot::ZERO } else { first_unchosen };
-        let limit = self.highest_voted.max(self.trimmed).max(known);
+        // Limit the gap that one request can create. An acceptor that has been offline can still
+        // vote at once, because it trusts the leader about what is chosen. A manual request is not
+        // trusted.
+        let trusted_slot = if ballot.is_manual() { Slot::ZERO } else { first_unchosen };
+        let limit = self.highest_voted.max(self.trimmed).max(trusted_slot);
         let limit = limit.plus(self.config.accept_window_slots);
         if slot > limit {
             return Some(Refusal::BeyondWindow(limit));
         }
+        // Learners count votes by slot and ballot, so that pair must never have two values.
         match self.votes.get(&slot) {
             Some(vote) if vote.ballot == ballot && vote.batch != *batch => {
                 Some(Refusal::OtherValue)
@@ -497,20 +541,23 @@ impl Acceptor {
         }
     }
 
+    /// Records a learner's report, and trims the slots that a majority of the learners has on disk.
     fn on_durable(&mut self, learner: LearnerId, storage: StorageId, slot: Slot) -> Pending<Reply> {
+        // Replace the previous report, even by a lower slot: the learner may have lost its
+        // directory.
         self.durable.insert(learner, (storage, slot));
         let through = self.majority_durable();
         // A few slots with large batches can fill the journal, so a long journal does not wait for
         // `trim_slots`.
-        let step = if self.is_long { 1 } else { self.config.trim_slots.max(1) };
-        if through.beyond(self.trimmed) < step {
+        let slots_min = if self.is_long { 1 } else { self.config.trim_slots.max(1) };
+        if through.beyond(self.trimmed) < slots_min {
             return Pending::in_order(Reply::Noted { trimmed: None });
         }
         self.forget_through(through);
         Pending::after(Record::Trim { slot: through }, Reply::Noted { trimmed: Some(through) })
     }
 
-    /// The highest slot that a majority of the voting learners has on disk.
+    /// Returns the highest slot that a majority of the voting learners has on disk.
     fn majority_durable(&self) -> Slot {
         let Some(membership) = &self.membership else { return Slot::ZERO };
         let mut slots: Vec<Slot> = membership
@@ -520,9 +567,9 @@ impl Acceptor {
             .map(|learner| self.durable.get(learner).map_or(Slot::ZERO, |&(_, slot)| slot))
             .collect();
         slots.sort_unstable_by(|a, b| b.cmp(a));
-        let last = membership.epoch().learner_majority() - 1;
-        let last = if planted(Bug::TrimWhatOneHolds) { 0 } else { last };
-        slots.get(last).copied().unwrap_or(Slot::ZERO)
+        let majority_index = membership.epoch().learner_majority() - 1;
+        let majority_index = if planted(Bug::TrimWhatOneHolds) { 0 } else { majority_index };
+        slots.get(majority_index).copied().unwrap_or(Slot::ZERO)
     }
 
     fn raise_promise(&mut self, ballot: Ballot) {
@@ -533,6 +580,7 @@ impl Acceptor {
         self.active = self.membership.is_some();
     }
 
+    /// Casts a vote. A vote is also a promise not to accept lower ballots.
     fn vote(&mut self, accepted: Accepted) {
         if !planted(Bug::AcceptWithoutPromise) {
             self.raise_promise(accepted.ballot);
@@ -541,9 +589,11 @@ impl Acceptor {
         self.keep(accepted);
     }
 
-    /// Keeps a vote in place of the earlier one in its slot.
+    /// Stores a vote in place of the earlier vote in its slot. If a manual ballot replaces a
+    /// leader's ballot, the leader's ballot is remembered.
     fn keep(&mut self, accepted: Accepted) {
-        let (slot, is_manual) = (accepted.slot, accepted.ballot.is_manual());
+        let slot = accepted.slot;
+        let is_manual = accepted.ballot.is_manual();
         let before = self.votes.insert(slot, accepted).map(|before| before.ballot);
         if !is_manual {
             self.led.remove(&slot);
@@ -552,6 +602,7 @@ impl Acceptor {
         }
     }
 
+    /// Trims the votes in all slots through `slot`.
     fn forget_through(&mut self, slot: Slot) {
         assert!(slot >= self.trimmed, "trimmed slots only rise");
         self.trimmed = slot;
@@ -560,6 +611,8 @@ impl Acceptor {
         self.led = self.led.split_off(&slot.next());
     }
 
+    /// Returns one page of the votes from `from_slot` on, and the first slot of the next page, if
+    /// there is one. A page has at least one vote, however large.
     fn page(&self, from_slot: Slot) -> (Vec<Accepted>, Option<Slot>) {
         let mut page: Vec<Accepted> = Vec::new();
         let mut bytes = 0;
@@ -576,10 +629,12 @@ impl Acceptor {
     }
 }
 
+/// Returns the error `otherwise` unless the condition `holds`.
 fn check(holds: bool, otherwise: &str) -> Result<(), String> {
     if holds { Ok(()) } else { Err(otherwise.to_owned()) }
 }
 
+/// Returns a refusal. It changes no state, so it needs no record.
 fn nack(ballot: Ballot, slot: Option<Slot>, refusal: Refusal) -> Pending<Reply> {
     if let Refusal::Promised(promised) = refusal {
         assert!(promised > ballot, "a refusal names a higher ballot");

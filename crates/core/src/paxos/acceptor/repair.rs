@@ -1,14 +1,16 @@
-//! What an acceptor does about a damaged journal.
+//! How an acceptor deals with a damaged journal.
 //!
-//! While it runs, its memory has everything, and it writes that again. At a start it may have
-//! forgotten a promise. Its host then starts it with a standby identity, which only a seal lets
-//! vote. `paxos/standby.rs` has the rules.
+//! A running acceptor has its whole state in memory, and writes a new journal from that. If the
+//! damage is found at a start, the acceptor may have forgotten a promise. Its host then starts it
+//! with a standby identity, which votes only after a new epoch has admitted it. `paxos/standby.rs`
+//! has the rules.
 
 use super::{Accepted, Acceptor, AcceptorConfig, Record};
 use crate::types::{Bug, planted};
 
 impl Acceptor {
-    /// What the sound `records` of a damaged journal tell. Never let it vote.
+    /// Builds an acceptor from the intact `records` of a damaged journal. The result is only for
+    /// inspection and recovery, and must never vote.
     ///
     /// # Errors
     /// When a record belongs to another directory, epoch or role.
@@ -18,25 +20,29 @@ impl Acceptor {
         Ok(acceptor)
     }
 
-    /// Whether a damaged journal that was set aside may still be needed. After a seal, no earlier
-    /// vote counts.
+    /// Returns whether a quarantined journal may still be needed. It is obsolete once the acceptor
+    /// has joined a new epoch, in which all earlier votes are void.
     #[must_use]
     pub fn needs_old_journal(&self) -> bool {
         self.has_lost_votes && !planted(Bug::DropJournalBeforeSeal)
     }
 
-    /// A damaged journal is beside this one. So the volume is mounted, and the cluster is not new.
+    /// Records that a quarantined journal exists next to the current one. That proves that the
+    /// right disk is mounted and that the cluster is not new, so the acceptor asks to be
+    /// readmitted.
     pub(in crate::paxos) const fn after_damage(&mut self) {
         self.has_lost_votes = self.membership.is_none();
         self.config.asks_to_vote = true;
     }
 
-    /// The records that restore this acceptor after its summary, in the order of their ballots.
+    /// Returns the records that, following a summary, restore this acceptor. They are sorted by
+    /// ballot, because promises in a journal must only rise.
     pub(in crate::paxos) fn records(&self) -> Vec<Record> {
         let epoch = self.epoch().map_or(1, |epoch| epoch.number);
         let mut records = vec![Record::Trim { slot: self.trimmed }];
         for Accepted { slot, ballot, batch } in self.votes.values() {
-            // Of a leader's vote that a vote by hand hides, only the ballot matters.
+            // If a manual ballot has replaced a leader's vote, write that vote first. Only its
+            // ballot matters, so it can reuse the batch.
             let ballots = self.led.get(slot).into_iter().chain([ballot]);
             let vote = |&ballot| Record::Vote { epoch, ballot, slot: *slot, batch: batch.clone() };
             records.extend(ballots.map(vote).filter(|_| !planted(Bug::RewriteWithoutVotes)));
@@ -46,7 +52,7 @@ impl Acceptor {
         records
     }
 
-    /// The bytes of all values that it has voted for, and how many they are.
+    /// Returns the total bytes of the untrimmed votes' batches, and the number of these votes.
     pub(in crate::paxos) fn voted(&self) -> (usize, usize) {
         (self.votes.values().map(|vote| vote.batch.len()).sum(), self.votes.len())
     }

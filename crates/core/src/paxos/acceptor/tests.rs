@@ -104,8 +104,8 @@ fn a_promise_contains_the_latest_vote_of_each_slot() {
     lab.accept(ballot(5, 1), 2, "b");
     lab.accept(ballot(6, 2), 2, "c");
     let Reply::Promise { accepted, next_slot, .. } = lab.prepare(ballot(7, 1)) else { panic!() };
-    let told: Vec<_> = accepted.into_iter().map(|it| (it.slot.get(), it.ballot)).collect();
-    assert_eq!((told, next_slot), (vec![(1, ballot(5, 1)), (2, ballot(6, 2))], None));
+    let reported: Vec<_> = accepted.into_iter().map(|it| (it.slot.get(), it.ballot)).collect();
+    assert_eq!((reported, next_slot), (vec![(1, ballot(5, 1)), (2, ballot(6, 2))], None));
 }
 
 #[test]
@@ -116,12 +116,12 @@ fn one_slot_and_ballot_never_carry_two_values() {
         lab.accept(ballot(5, 1), 1, "b"),
         refused_slot(ballot(5, 1), 1, Refusal::OtherValue)
     );
-    // The first answer may have been lost, so it repeats the vote.
+    // The first reply may have been lost, so the acceptor repeats its vote.
     assert_eq!(lab.accept(ballot(5, 1), 1, "a"), voted(ballot(5, 1), 1, "a"));
     assert_eq!(lab.accept(ballot(6, 1), 1, "b"), voted(ballot(6, 1), 1, "b"));
 }
 
-// Which slots it votes for.
+// Which slots the acceptor votes in.
 
 #[test]
 fn slots_beyond_the_window_are_refused() {
@@ -210,7 +210,7 @@ fn the_cluster_is_formed_once() {
 }
 
 #[test]
-fn its_first_promise_proves_that_the_epoch_is_in_force() {
+fn the_first_promise_proves_that_the_epoch_is_in_force() {
     let mut lab = Lab::formed();
     assert!(!lab.is_active());
     lab.prepare(ballot(5, 1));
@@ -230,12 +230,12 @@ fn an_empty_directory_in_a_formed_cluster_does_not_vote_and_says_so() {
 }
 
 #[test]
-fn another_cluster_cannot_form_it() {
+fn an_acceptor_does_not_join_the_epoch_of_another_cluster() {
     let mut lab = Lab::new();
     let foreign = Epoch { cluster: "eleven".to_owned(), ..epoch() };
     lab.tell(ToAcceptor::Form { epoch: foreign.clone() });
     assert_eq!(lab.standing(), Standing::Stranger(foreign.id()));
-    // It can still join its own cluster.
+    // The acceptor can still join its own cluster.
     lab.tell(ToAcceptor::Form { epoch: epoch() });
     assert_eq!(lab.standing(), Standing::Member(epoch().id()));
 }
@@ -265,9 +265,9 @@ fn messages_of_another_epoch_are_refused_and_change_nothing() {
         durable_of(7, 5),
         durable_of(8, 5),
     ];
-    for strange in [None, Some(other_epoch().id())] {
+    for foreign_epoch in [None, Some(other_epoch().id())] {
         for request in requests.clone() {
-            assert_eq!(lab.tell_under(strange, request), Reply::OtherEpoch);
+            assert_eq!(lab.tell_under(foreign_epoch, request), Reply::OtherEpoch);
         }
     }
     assert_eq!(lab.promised(), Some(ballot(5, 1)));
@@ -290,7 +290,7 @@ fn slots_are_trimmed_when_a_majority_of_the_epochs_learners_has_them() {
 }
 
 #[test]
-fn a_learner_that_joined_by_gossip_does_not_let_it_trim() {
+fn a_learner_outside_the_epoch_does_not_cause_trimming() {
     let mut lab = Lab::with_votes(1..=8);
     lab.durable(7, 8);
     assert_eq!(lab.durable(11, 8), Reply::Noted { trimmed: None });
@@ -314,7 +314,7 @@ fn a_learner_that_lost_its_directory_counts_from_its_new_report() {
 }
 
 #[test]
-fn it_trims_many_slots_at_once_and_names_lagging_learners() {
+fn the_acceptor_trims_many_slots_at_once_and_names_lagging_learners() {
     let mut lab = Lab::with_votes(1..=8);
     lab.durable(7, 8);
     assert_eq!(lab.durable(8, TRIM - 1), Reply::Noted { trimmed: None });
@@ -393,7 +393,7 @@ fn a_crash_between_two_segments_of_a_turn_loses_no_vote() {
         lab.accept_after(ballot(5, 1), number, number, &long);
     }
     let before = lab.votes();
-    // This needs more than one segment: the votes are in its first part, the trim is in its last.
+    // This turn spans several segments: the votes are in the first, and the trim is in the last.
     let mut turn: Vec<_> = (10..=13).map(|number| accept_of(ballot(5, 1), number, &long)).collect();
     turn.extend([durable_of(7, 9), durable_of(8, 9)]);
     lab.turn_cut_short(turn, 1);
@@ -424,7 +424,7 @@ fn a_turn_replays_although_its_summary_is_newer_than_its_records() {
 #[test]
 fn a_journal_that_contradicts_itself_or_its_owner_is_refused() {
     let mine = summary_of(directory(4));
-    let stories: [(&str, Summary, Vec<Record>); 5] = [
+    let cases: [(&str, Summary, Vec<Record>); 5] = [
         ("another directory", summary_of(directory(5)), vec![]),
         (
             "two epochs",
@@ -448,16 +448,16 @@ fn a_journal_that_contradicts_itself_or_its_owner_is_refused() {
         ),
         ("nothing wrong", mine, vec![Record::Promise { ballot: ballot(5, 1) }]),
     ];
-    for (story, summary, mut records) in stories {
+    for (case, summary, mut records) in cases {
         records.push(Record::Trim { slot: Slot::ZERO });
         let disk = Disk::new(SEGMENT);
         let (journal, _) = Journal::open(disk.clone(), None, |_, _| Ok(())).unwrap();
         journal.append(&records, || summary).unwrap();
         let opened = Durable::open(config(directory(4)), disk);
         match opened {
-            Ok(_) => assert_eq!(story, "nothing wrong"),
-            Err(JournalError::Refused { .. }) => assert_ne!(story, "nothing wrong"),
-            Err(other) => panic!("{story}: {other}"),
+            Ok(_) => assert_eq!(case, "nothing wrong"),
+            Err(JournalError::Refused { .. }) => assert_ne!(case, "nothing wrong"),
+            Err(other) => panic!("{case}: {other}"),
         }
     }
 }
@@ -475,14 +475,14 @@ fn a_damaged_journal_is_refused_or_loses_at_most_the_last_reply() {
     lab.accept(ballot(20, 1), 17, "a");
     let before = lab.state();
     lab.turn([accept_of(ballot(21, 1), 18, "b"), accept_of(ballot(21, 1), 17, "b")]);
-    let whole = lab.state();
+    let complete = lab.state();
     let disk = lab.disk.copy();
     let (mut kept, mut shortened, mut refused) = (0, 0, 0);
-    for harm in flips(&disk, one_bit).chain(cuts(&disk)) {
-        let place = harm.place();
-        match Durable::open(config(lab.storage), Disk::of(harm.disk)) {
+    for damage in flips(&disk, one_bit).chain(cuts(&disk)) {
+        let place = damage.place();
+        match Durable::open(config(lab.storage), Disk::of(damage.disk)) {
             Ok((durable, _)) => match state_of(durable.acceptor()) {
-                state if state == whole => kept += 1,
+                state if state == complete => kept += 1,
                 state => {
                     shortened += 1;
                     assert_eq!(state, before, "{place}");
@@ -556,20 +556,21 @@ fn any_request() -> impl Strategy<Value = ToAcceptor> {
     ]
 }
 
-/// A step that fills or frees segments: a value of this size for the next slot, or a report from a
-/// learner that misses this many slots.
+/// A step that fills or frees segments.
 #[derive(Debug, Clone, Copy)]
 enum Step {
+    /// A proposal of this many bytes for the next slot.
     Value(usize),
+    /// A report from the learner with this id, which is this many slots behind.
     Durable(u64, u64),
 }
 
-fn steps(most: usize) -> impl Strategy<Value = Vec<Step>> {
+fn steps(count_max: usize) -> impl Strategy<Value = Vec<Step>> {
     let step = prop_oneof![
         3 => (1..SEGMENT / 3).prop_map(Step::Value),
-        1 => (7..=8_u64, 0..5_u64).prop_map(|(id, lacks)| Step::Durable(id, lacks)),
+        1 => (7..=8_u64, 0..5_u64).prop_map(|(id, lag)| Step::Durable(id, lag)),
     ];
-    prop::collection::vec(step, 1..most)
+    prop::collection::vec(step, 1..count_max)
 }
 
 fn requests_of(steps: Vec<Step>, newest: &mut u64) -> Vec<ToAcceptor> {
@@ -578,7 +579,7 @@ fn requests_of(steps: Vec<Step>, newest: &mut u64) -> Vec<ToAcceptor> {
             *newest += 1;
             accept_of(ballot(5, 1), *newest, &"x".repeat(bytes))
         }
-        Step::Durable(id, lacks) => durable_of(id, newest.saturating_sub(lacks)),
+        Step::Durable(id, lag) => durable_of(id, newest.saturating_sub(lag)),
     });
     requests.collect()
 }
@@ -618,7 +619,7 @@ fn an_acceptor_that_has_forgotten_a_promise_does_not_vote() {
     let remembered = ToAcceptor::Remembered { ballot: ballot(6, 1), slot: Slot::ZERO };
     assert!(matches!(lab.tell(remembered), Reply::Identity(_)));
     assert_eq!(lab.accept(ballot(5, 1), 1, "a"), Reply::OtherEpoch);
-    // Each node hears once who it is.
+    // Each node is informed once that the acceptor is outdated.
     let other = Request { from: node(2), ..request(Some(epoch().id()), durable_of(7, 1)) };
     let (durable, replies) = lab.durable.take().unwrap().turn([((), other)]).unwrap();
     lab.durable = Some(durable);
@@ -635,7 +636,7 @@ fn an_acceptor_without_its_directory_does_not_answer_a_reminder() {
 
 // Helpers.
 
-/// Acceptor 4 with its disk.
+/// The acceptor under test, which has id 4, with its disk.
 struct Lab {
     storage: StorageId,
     disk: Disk,
@@ -656,6 +657,7 @@ impl Lab {
         Self { storage, disk, durable: Some(durable) }
     }
 
+    /// An acceptor that has joined the first epoch.
     fn formed() -> Self {
         let mut lab = Self::new();
         lab.tell(ToAcceptor::Form { epoch: epoch() });
@@ -684,28 +686,30 @@ impl Lab {
     }
 
     fn turn(&mut self, messages: impl IntoIterator<Item = ToAcceptor>) -> Vec<Reply> {
-        let digest = Some(epoch().id());
-        let requests = messages.into_iter().map(|message| ((), request(digest, message)));
+        let epoch_id = Some(epoch().id());
+        let requests = messages.into_iter().map(|message| ((), request(epoch_id, message)));
         let (durable, replies) = self.durable.take().unwrap().turn(requests).unwrap();
         self.durable = Some(durable);
-        replies.into_iter().map(|((), answer)| answer.reply).collect()
+        replies.into_iter().map(|((), epoch_reply)| epoch_reply.reply).collect()
     }
 
     /// Runs a turn, but the power fails after `syncs` of its syncs. Then restarts.
     fn turn_cut_short(&mut self, messages: impl IntoIterator<Item = ToAcceptor>, syncs: usize) {
-        let digest = Some(epoch().id());
-        let requests = messages.into_iter().map(|message| ((), request(digest, message)));
+        let epoch_id = Some(epoch().id());
+        let requests = messages.into_iter().map(|message| ((), request(epoch_id, message)));
         self.disk.fail_after(syncs);
         drop(self.durable.take().unwrap().turn(requests));
         self.restart();
     }
 
+    /// Sends one message in the first epoch, and returns the reply.
     fn tell(&mut self, message: ToAcceptor) -> Reply {
         self.turn([message]).remove(0)
     }
 
-    fn tell_under(&mut self, digest: Option<EpochId>, message: ToAcceptor) -> Reply {
-        let requests = [((), request(digest, message))];
+    /// Sends one message in the given epoch, and returns the reply.
+    fn tell_under(&mut self, epoch_id: Option<EpochId>, message: ToAcceptor) -> Reply {
+        let requests = [((), request(epoch_id, message))];
         let (durable, mut replies) = self.durable.take().unwrap().turn(requests).unwrap();
         self.durable = Some(durable);
         replies.remove(0).1.reply
@@ -719,13 +723,21 @@ impl Lab {
         self.tell(accept_of(ballot, number, text))
     }
 
-    fn accept_after(&mut self, ballot: Ballot, number: u64, chosen: u64, text: &str) -> Reply {
-        let first_unchosen = slot(chosen);
+    /// Sends `Accept` for the slot `number`, with `first_unchosen` as the leader's progress.
+    fn accept_after(
+        &mut self,
+        ballot: Ballot,
+        number: u64,
+        first_unchosen: u64,
+        text: &str,
+    ) -> Reply {
+        let first_unchosen = slot(first_unchosen);
         let batch = batch(text);
         let slot = slot(number);
         self.tell(ToAcceptor::Accept { ballot, slot, first_unchosen, learner: None, batch })
     }
 
+    /// Reports that learner `id` has the slots through `through` on disk.
     fn durable(&mut self, id: u64, through: u64) -> Reply {
         self.tell(durable_of(id, through))
     }
@@ -746,8 +758,8 @@ impl Lab {
             else {
                 panic!("votes")
             };
-            let told = |Accepted { slot, ballot, batch }| (slot.get(), ballot, batch);
-            all.extend(votes.into_iter().map(told));
+            let as_tuple = |Accepted { slot, ballot, batch }| (slot.get(), ballot, batch);
+            all.extend(votes.into_iter().map(as_tuple));
             from = next_slot;
         }
         all
