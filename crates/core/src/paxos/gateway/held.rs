@@ -1,50 +1,59 @@
-//! Holds writes back while the gateway's window is full. Renewals and cancellations pass them.
+//! Holds writes back while the gateway's window is full.
+//!
+//! This keeps the backlog on a slow link short. Lease renewals and cancellations overtake the held
+//! writes. A held write was never sent, so it can still fail with a certain "not applied".
 
 use std::time::Duration;
 
 use super::{Effect, Gateway, Outcome, Purpose, RejectReason, Session, WriteResult};
 use crate::types::{Bug, Instant, Sequence, planted};
 
-/// Behind such a backlog, calls with the default timeout begin to fail.
+/// With a backlog of this duration, calls with the default timeout begin to fail.
 const LONG_BACKLOG: Duration = Duration::from_secs(2);
 
-/// For how long a write that has waited in vain is worth a report.
+/// How long an overload is still reported after a held write has failed.
 const RECENT: Duration = Duration::from_secs(10);
 
 impl Gateway {
-    /// How long the writes in flight take at least, if others wait long for them, or have just
-    /// waited in vain.
+    /// Returns a lower bound for the duration of the writes in flight, if the gateway is
+    /// overloaded: writes are held behind a long backlog, or a held write has failed recently.
     #[doc(hidden)]
     #[must_use]
     pub fn backlog(&self, now: Instant) -> Option<Duration> {
         let present = self.held.first().map(|_| self.backlog_time(now));
         let recent = self.overload.filter(|(at, _)| now.since(*at) < RECENT);
-        present.filter(|it| *it >= LONG_BACKLOG).or(recent.map(|(_, time)| time))
+        present.filter(|time| *time >= LONG_BACKLOG).or(recent.map(|(_, time)| time))
     }
 
-    /// Call this before a write fails. Refusals empty the queue, so its length would not show them.
+    /// Records an overload if the write `sequence`, which is about to fail, is held back. Failed
+    /// writes leave the queue, so the length of the queue alone would hide the overload.
     pub(super) fn note_overload(&mut self, now: Instant, sequence: Sequence) {
         if self.held.contains(&sequence) && !self.is_cut_off() {
             self.overload = Some((now, self.backlog_time(now)));
         }
     }
 
+    /// Estimates how long the writes in flight take: as measured, or as long as they have already
+    /// gone without a reply.
     fn backlog_time(&self, now: Instant) -> Duration {
         self.window.time_with(0).max(self.window.silence(now))
     }
 
-    /// Whether it is too late for a first attempt. It would hardly be answered before `deadline`,
-    /// and then the gateway could no longer say that the command was certainly not applied.
+    /// Returns whether it is too late for a first attempt. Its outcome would hardly arrive before
+    /// `deadline`, and the gateway could then no longer report a certain "not applied".
     pub(super) fn is_too_late(&self, now: Instant, deadline: Instant) -> bool {
         deadline.since(now) < self.config.settings.retry / 4
     }
 
-    /// The first waiting write, if there is room for it now. Refuses those that could not finish in
-    /// time. Otherwise an overloaded link would carry only writes whose callers give up.
+    /// Returns the first held write, if the window has capacity for it now.
+    ///
+    /// Held writes that could not finish before their deadline fail here. Otherwise an overloaded
+    /// link would carry only writes whose callers time out.
     pub(super) fn next_held(&mut self, now: Instant, out: &mut Vec<Effect>) -> Option<Sequence> {
         loop {
             let &first = self.held.first().filter(|_| self.state == Session::Open)?;
-            let request = self.open.get(&first).filter(|it| self.window.has_room_for(it.bytes))?;
+            let request =
+                self.open.get(&first).filter(|request| self.window.has_room_for(request.bytes))?;
             let Purpose::Caller { deadline } = request.purpose else { return Some(first) };
             let needed = self.window.time_with(request.bytes) * 3 / 2;
             if !self.is_too_late(now + needed, deadline) || planted(Bug::SendTooLate) {
@@ -57,9 +66,12 @@ impl Gateway {
         }
     }
 
-    /// Whether a command may be sent. If not, it waits. Writes that already wait go first.
+    /// Returns whether the command may be sent now, and reserves its share of the window at the
+    /// first attempt. Otherwise the command is held back. Held writes are admitted in the order of
+    /// their arrival.
     pub(super) fn admit(&mut self, now: Instant, sequence: Sequence) -> bool {
         let Some(request) = self.open.get_mut(&sequence) else { return false };
+        // A retry already has its share, and a command without payload needs none.
         if request.bytes > 0 && request.share.is_none() {
             let is_next = self.held.first().is_none_or(|&first| sequence <= first);
             if !is_next || !self.window.has_room_for(request.bytes) {

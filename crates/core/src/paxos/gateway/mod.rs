@@ -1,8 +1,15 @@
-//! The gateway: sends the callers' commands to the leader, and finds out their outcome. It repeats
-//! a command with the same id until the outcome is known. It says "not applied" only if that is
-//! certain. `silence` decides when the gateway is cut off from every leader, and `rollback`
-//! what it does when its machine returns to a snapshot. `retries` has the timers, and `held`
-//! the writes that wait.
+//! The gateway: sends the callers' commands to the leader, and finds out their outcome.
+//!
+//! Messages get lost and leaders change, so a command may have to be sent several times. Yet it
+//! must be applied at most once, and "not applied" must be certain. The gateway therefore gives
+//! each command an id within a *session*, and retries under that id; learners recognize the
+//! duplicates. It also remembers every attempt that no proposer has refused, because such an
+//! attempt may still be chosen. If one remains at the caller's deadline, the outcome is unknown.
+//! The gateway then submits a cancellation, and whichever of the two is delivered first decides.
+//!
+//! `silence` decides when the gateway is cut off from every leader, and `rollback` what it does
+//! when its virtual machine is reverted to a snapshot. `retries` has the timers, and `held` the
+//! flow control.
 
 mod held;
 mod retries;
@@ -32,19 +39,19 @@ use super::window::{Share, Window};
 /// Settings of a gateway.
 #[derive(Debug, Clone)]
 pub struct GatewayConfig {
-    /// The node of this gateway, which is a client or a proposer.
+    /// The node that runs this gateway: a client node or a proposer.
     pub me: NodeId,
     /// Settings that can change while the gateway runs.
     pub settings: GatewaySettings,
 }
 
 /// Settings that can change while the gateway runs. They do not affect commands that it has already
-/// accepted, except how long these wait.
+/// accepted, except for the time between their retries.
 #[derive(Debug, Clone, Copy)]
 pub struct GatewaySettings {
-    /// How long to wait for an answer before an attempt is repeated.
+    /// How long to wait for a reply before an attempt is repeated.
     pub retry: Duration,
-    /// Maximum number of open commands.
+    /// Maximum number of open commands, which are those without a known outcome.
     pub in_flight_max: usize,
     /// Maximum size of a message, in bytes. A message always has room for one command.
     pub message_bytes_max: usize,
@@ -70,9 +77,10 @@ pub enum Input {
     Proposers(BTreeSet<ProposerId>),
     /// The settings have changed.
     Settings(GatewaySettings),
-    /// The election timeout of the cluster. A gateway that does not know it is never cut off.
+    /// The election timeout of the cluster. Until the gateway has this input, it never considers
+    /// itself cut off.
     ElectionTimeout(Duration),
-    /// The leader that this node reaches through another node, if any.
+    /// The leader that this node reaches through a relay, if any.
     Detour(Option<NodeId>),
 }
 
@@ -83,38 +91,41 @@ pub enum Effect {
     Send(Outbound),
     /// Report this event.
     Event(Event),
-    /// Answer the caller. If the first answer was [`Outcome::Unknown`], this is the final one.
+    /// Return a result to the caller. After a result with [`Outcome::Unknown`], a second and final
+    /// `Done` can follow for the same command.
     Done {
         /// The command's id, as the caller knows it.
         id: CommandId,
-        /// The answer.
+        /// The result for the caller.
         answer: WriteResult,
     },
 }
 
-/// The gateway's answer to a caller.
+/// The result of a command, as the gateway returns it to the caller.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WriteResult {
-    /// What became of the command. If it is [`Outcome::Unknown`], the command may have been
-    /// proposed. The gateway then cancels it, and answers again when it knows the outcome.
+    /// The outcome of the command. If it is [`Outcome::Unknown`], the command may have been
+    /// proposed. The gateway then cancels it, and returns a second result when it knows the
+    /// outcome.
     pub outcome: Outcome,
     /// The slot that contains the command, and the ballot at which the slot was chosen. Present if
     /// the command was applied.
     pub chosen: Option<(Slot, Ballot)>,
-    /// The last proposer's reason, if the command was not applied in time.
+    /// The reason for the last refusal by a proposer, if the command was not applied in time.
     pub reason: Option<RejectReason>,
-    /// The encoded answer of the keys. Empty if there is none, or if it is lost.
+    /// The encoded result of a request to the key-value store. Empty if there is none, or if it is
+    /// no longer available.
     pub keys: Bytes,
 }
 
 impl WriteResult {
-    /// An answer without details.
+    /// Creates a result that has only an outcome.
     #[must_use]
     pub const fn of(outcome: Outcome) -> Self {
         Self { outcome, chosen: None, reason: None, keys: Bytes::new() }
     }
 
-    /// The answer for a command that `notice` reports.
+    /// Creates a result with `outcome`, and with the details from a learner's `notice`.
     fn to(outcome: Outcome, notice: &Notice) -> Self {
         let is_applied = matches!(outcome, Outcome::Applied { .. } | Outcome::Keys { .. });
         let chosen = is_applied.then_some((notice.slot, notice.ballot));
@@ -127,24 +138,27 @@ impl WriteResult {
 #[error("{0} commands are already in flight; wait for some to finish")]
 pub struct InFlightError(pub usize);
 
+/// Why the gateway keeps a command open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Purpose {
-    /// Opens the session.
+    /// The command opens the gateway's session.
     Session,
     /// A caller waits for the outcome, until the deadline.
     Caller {
         /// When the caller stops waiting.
         deadline: Instant,
     },
-    /// The caller was told that the outcome is unknown. The command is not sent again.
+    /// The caller was told that the outcome is unknown. The command is not sent again, but stays
+    /// open until a notice or its cancellation settles the outcome.
     Unknown,
-    /// Cancels a command with an unknown outcome, to settle it.
+    /// The command cancels another one whose outcome is unknown, to settle that outcome.
     Resolve {
         /// The command to cancel.
         unknown: Sequence,
     },
 }
 
+/// An open command: one whose outcome the gateway does not know yet.
 #[derive(Debug, Clone)]
 struct Request {
     /// The session in which the command is sent. It changes if the first session is replaced or
@@ -152,54 +166,75 @@ struct Request {
     session: SessionId,
     operation: Operation,
     purpose: Purpose,
-    /// Attempts that were not refused, so each of them may have been proposed. When there are
-    /// [`ATTEMPTS_MAX`], no attempt is added or removed any more.
+    /// The attempts that were not refused, each as proposer and message number. Any of them may
+    /// have been proposed, so the command is certainly not applied only while this set is empty. At
+    /// [`ATTEMPTS_MAX`] the set is frozen, because further attempts are no longer tracked.
     outstanding: BTreeSet<(ProposerId, u64)>,
-    /// Size of the values, in bytes. A renewal has none, so it never waits for the window.
+    /// The size of the payload, in bytes. It is 0 for a lease renewal, so that a renewal never
+    /// waits for the window.
     bytes: usize,
-    /// Its share in the window, from its first attempt on.
+    /// The command's share of the window, from its first attempt on.
     share: Option<Share>,
+    /// When to send the command again.
     retry_at: Instant,
-    /// Until then, its last attempt may wait behind others.
+    /// Until this time, the last attempt may still be queued behind other writes, so a retry would
+    /// not help.
     arrives_by: Instant,
 }
 
+/// The state of the current session. Other commands of the session wait until it is open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Session {
     Opening,
     Open,
 }
 
-/// The gateway of a client or proposer.
+/// The gateway of a client node or a proposer.
+///
+/// The host drives it in rounds:
+///
+/// 1. Pass new commands to [`Gateway::accept`], or to its shorthands `submit`, `request` and
+///    `cancel`. Pass all other inputs to [`Gateway::step`].
+/// 2. Call [`Gateway::tick`] if [`Gateway::deadline`] has passed.
+/// 3. Call [`Gateway::flush`], which sends the commands of the round together, and carry out the
+///    effects.
+///
+/// Every accepted command gets an [`Effect::Done`] by its deadline. The gateway stores nothing on
+/// disk. After a restart, it needs a new seed, so that it does not reuse command ids.
 #[derive(Debug, Clone)]
 pub struct Gateway {
     config: GatewayConfig,
     session: SessionId,
     state: Session,
+    /// The lowest sequence number that the next command can get. It continues across sessions.
     next_sequence: Sequence,
-    /// Whether sequence numbers follow the clock.
+    /// Whether sequence numbers are taken from the clock; see `rollback`.
     has_tags: bool,
+    /// The number of the next `Submit`. A proposer takes each number at most once, so a refusal
+    /// proves that the attempt will never be proposed.
     next_message: u64,
     epoch: Option<EpochId>,
     proposers: BTreeSet<ProposerId>,
+    /// The nodes to which a link is up.
     up: BTreeSet<NodeId>,
     leader: Option<Ballot>,
-    /// Counts the attempts without a known leader. They go to one proposer after the other.
+    /// Counts the attempts without a known leader, which go to the proposers in round-robin order.
     turn: usize,
     /// All commands without a known outcome.
     open: BTreeMap<Sequence, Request>,
     /// Commands to send at the next flush.
     unsent: BTreeSet<Sequence>,
-    /// Writes that wait until others are answered.
+    /// Writes that were never sent, and wait for capacity in the window.
     held: BTreeSet<Sequence>,
-    /// The values that were sent and are not answered yet.
+    /// Flow control for the writes that were sent and have no outcome yet.
     window: Window,
-    /// When a write last waited for the window in vain, and the time of the backlog then.
+    /// When a write last failed while it waited for the window, and the backlog's duration then.
     overload: Option<(Instant, Duration)>,
     /// The next timeout of each command.
     timers: BTreeSet<(Instant, Sequence)>,
+    /// The latest refusal that is not specific to one command. Callers get it when they time out.
     last_reason: Option<RejectReason>,
-    /// How many sessions were replaced since the last one that could be opened.
+    /// The backoff for opening a session. It grows with each session that is replaced unopened.
     renewals: Backoff<5>,
     silence: Silence,
 }
@@ -210,8 +245,8 @@ const OPENING: Sequence = Sequence(0);
 /// Additional bytes that each command needs in a message.
 const SUBMISSION_BYTES: usize = 48;
 
-/// If a write is larger than this, the wait doubles after each attempt. More copies would make a
-/// slow cluster even slower.
+/// For a write larger than this, the retry interval doubles after each attempt. More copies would
+/// make a slow cluster even slower.
 const LARGE_BYTES: usize = 64 << 10;
 
 /// How many attempts of one command the gateway remembers.
@@ -229,14 +264,15 @@ pub struct GatewayStatus {
 }
 
 impl Gateway {
-    /// A gateway that has just started. `seed` determines its first session.
+    /// Creates a gateway that has just started. `seed` determines its session ids, and must differ
+    /// for each start.
     #[must_use]
     pub fn new(config: GatewayConfig, now: Instant, seed: [u8; 32]) -> Self {
-        let mut life = [0; 16];
-        ChaCha8Rng::from_seed(seed).fill_bytes(&mut life);
+        let mut run_id = [0; 16];
+        ChaCha8Rng::from_seed(seed).fill_bytes(&mut run_id);
         let mut gateway = Self {
             config,
-            session: SessionId::first_of(life),
+            session: SessionId::first_of(run_id),
             state: Session::Opening,
             next_sequence: Sequence(1),
             has_tags: false,
@@ -274,7 +310,7 @@ impl Gateway {
         self.accept(now, Operation::Write { key, values }, deadline)
     }
 
-    /// Accepts a request to the keys, encoded, from a caller that waits until `deadline`.
+    /// Accepts an encoded request to the key-value store from a caller that waits until `deadline`.
     ///
     /// # Errors
     /// When there are too many open commands. The request is not accepted then.
@@ -287,7 +323,8 @@ impl Gateway {
         self.accept(now, Operation::Keys { request }, deadline)
     }
 
-    /// Settles the outcome of `target`: if it was not applied yet, it never will be.
+    /// Submits a cancellation, which settles the outcome of `target`: if `target` has not been
+    /// applied by then, it never will be.
     ///
     /// # Errors
     /// When there are too many open commands.
@@ -300,7 +337,8 @@ impl Gateway {
         self.accept(now, Operation::Cancel { target }, deadline)
     }
 
-    /// Accepts any operation of a caller that waits until `deadline`, also one with a pass.
+    /// Accepts any operation, including one that carries the caller's credentials, from a caller
+    /// that waits until `deadline`. Returns the id under which [`Effect::Done`] reports the result.
     ///
     /// # Errors
     /// When there are too many open commands. The operation is not accepted then.
@@ -310,14 +348,17 @@ impl Gateway {
         operation: Operation,
         deadline: Instant,
     ) -> Result<CommandId, InFlightError> {
+        // While no leader is reachable, fail at once, so that the caller can try another node.
         if self.refuses_writes() && !matches!(operation, Operation::Cancel { .. }) {
             return Ok(self.refuse(now));
         }
-        let (open, most) = (self.open.len(), self.config.settings.in_flight_max);
-        // Renewals have as much room again, so that waiting writes cost nobody a lease.
-        let has_own_room = || operation.is_renewal() && !planted(Bug::CrowdOutRenewals);
-        if open >= most && (open / 2 >= most || !has_own_room()) {
-            return Err(InFlightError(most));
+        let open = self.open.len();
+        let limit = self.config.settings.in_flight_max;
+        // Lease renewals may use twice the limit, so that waiting writes cannot make a lease
+        // expire.
+        let may_exceed_limit = || operation.is_renewal() && !planted(Bug::CrowdOutRenewals);
+        if open >= limit && (open / 2 >= limit || !may_exceed_limit()) {
+            return Err(InFlightError(limit));
         }
         Ok(self.add(now, operation, Purpose::Caller { deadline }))
     }
@@ -355,6 +396,8 @@ impl Gateway {
                     self.note_overload(now, sequence);
                     self.give_up(now, sequence, out);
                 }
+                // No attempt is outstanding, so the command is certainly not applied. An attempt
+                // this late would probably turn that into an unknown outcome.
                 Purpose::Caller { deadline }
                     if request.retry_at <= now
                         && request.outstanding.is_empty()
@@ -364,6 +407,7 @@ impl Gateway {
                 }
                 Purpose::Unknown => {}
                 Purpose::Caller { .. } | Purpose::Session | Purpose::Resolve { .. } => {
+                    // A retry would only queue behind an attempt that may still be on its way.
                     if now < request.arrives_by && !request.outstanding.is_empty() {
                         self.retry_at(sequence, request.arrives_by.max(request.retry_at));
                     } else if request.retry_at <= now {
@@ -390,6 +434,7 @@ impl Gateway {
         }
         let unsent = std::mem::take(&mut self.unsent);
         let Some(to) = self.next_proposer() else {
+            // No proposer is reachable. The commands stay open, and their timers try again.
             for sequence in unsent {
                 self.retry_later(now, sequence);
             }
@@ -398,17 +443,24 @@ impl Gateway {
         if unsent.contains(&OPENING) {
             self.renew_session();
         }
-        let lowest_open =
-            self.open.keys().copied().find(|&it| it > OPENING).unwrap_or(self.next_sequence);
-        // Older programs cannot read requests to the keys, so these have messages of their own.
-        let (mut plain, mut keys) = ((Vec::new(), 0), (Vec::new(), 0));
+        // Learners may forget the outcomes of all commands below this number.
+        let lowest_open = self
+            .open
+            .keys()
+            .copied()
+            .find(|&sequence| sequence > OPENING)
+            .unwrap_or(self.next_sequence);
+        // Older binaries cannot read requests to the key-value store, so these go into separate
+        // messages. Each pair holds the commands of one message and their size in bytes.
+        let mut plain = (Vec::new(), 0);
+        let mut keys = (Vec::new(), 0);
         let mut unsent = unsent.into_iter();
         while let Some(sequence) = unsent.next().or_else(|| self.next_held(now, out)) {
             self.retry_later(now, sequence);
             let Some(command) = self.command_to_send(now, sequence, lowest_open) else { continue };
             let is_plain = command.format() == FormatVersion::FIRST;
             let (message, bytes) = if is_plain { &mut plain } else { &mut keys };
-            // A message has room for the longest command, but perhaps not for others with it.
+            // The longest command fits into a message, but perhaps not together with others.
             let length = command.command.len();
             if *bytes + length > self.config.settings.message_bytes_max {
                 self.send(to, std::mem::take(message), out);
@@ -421,7 +473,8 @@ impl Gateway {
         self.send(to, keys.0, out);
     }
 
-    /// Encodes a command for sending. Returns `None` if it must wait.
+    /// Encodes a command for sending. Returns `None` if the command must wait for its session to
+    /// open, or for capacity in the window.
     fn command_to_send(
         &mut self,
         now: Instant,
@@ -431,13 +484,14 @@ impl Gateway {
         let request = self.open.get(&sequence)?;
         assert!(request.purpose != Purpose::Unknown, "a command in doubt is not sent again");
         assert!(sequence == OPENING || lowest_open <= sequence, "an open command is not forgotten");
-        let waits = self.state == Session::Opening && request.session == self.session;
-        if waits && request.purpose != Purpose::Session || !self.admit(now, sequence) {
+        let awaits_session = self.state == Session::Opening && request.session == self.session;
+        if awaits_session && request.purpose != Purpose::Session || !self.admit(now, sequence) {
             return None;
         }
         let request = self.open.get(&sequence)?;
         let id = CommandId { session: request.session, sequence };
-        let (origin, operation) = (self.config.me, request.operation.clone());
+        let origin = self.config.me;
+        let operation = request.operation.clone();
         let command = Command { id, lowest_open, origin, operation }.to_bytes();
         Some(Submission { id, command })
     }
@@ -458,7 +512,8 @@ impl Gateway {
         self.epoch
     }
 
-    /// Sends a message, unless it is empty.
+    /// Sends `commands` in one `Submit`, and records the attempt for each. Does nothing without
+    /// commands.
     fn send(&mut self, to: ProposerId, commands: Vec<Submission>, out: &mut Vec<Effect>) {
         if commands.is_empty() {
             return;
@@ -487,35 +542,40 @@ impl Gateway {
         match message {
             ToGateway::Notices { notices, .. } => {
                 // Notices for the same slot arrive together. Report them as one event.
-                let mut told = None;
+                let mut reported_slot = None;
                 for notice in notices {
-                    let (slot, ballot) = (notice.slot, notice.ballot);
-                    if self.on_notice(now, &notice, out) && told.replace(slot) != Some(slot) {
+                    let Notice { slot, ballot, .. } = notice;
+                    if self.on_notice(now, &notice, out)
+                        && reported_slot.replace(slot) != Some(slot)
+                    {
                         self.silence.end(now);
                         out.push(Effect::Event(Event::Answered { slot, ballot }));
                     }
                 }
             }
             ToGateway::Refused { proposer, number, ids, reason } => {
-                // Retry soon only if another proposer may lead. If the queue or the journals are
-                // full, or if there is no leader, it is better to wait. A new leader announces
-                // itself.
-                let is_elsewhere = matches!(reason, RejectReason::NotLeader { .. });
+                // Retry soon only if another proposer may be the leader. If the queue or the
+                // journals are full, or if there is no leader, it is better to wait: a new leader
+                // announces itself.
+                let is_not_leader = matches!(reason, RejectReason::NotLeader { .. });
                 self.on_returned(now, proposer, reason.clone());
                 for id in ids {
-                    if !self.on_refused((proposer, number), id) {
+                    if !self.on_refused(proposer, number, id) {
                         continue;
                     }
-                    if is_elsewhere {
+                    if is_not_leader {
                         self.retry_soon(now, id.sequence);
                     } else if is_lasting(&reason) {
                         self.on_hopeless(id.sequence, reason.clone(), out);
                     }
                 }
             }
+            // The probe id is no command. With it, a proposer reports the highest message number
+            // that it has seen from this gateway.
             ToGateway::Abandoned { number, ids, .. } if ids == [self.session.probe()] => {
                 self.on_newest_message(now, number, out);
             }
+            // Abandoned commands may still be chosen, so their attempts stay outstanding.
             ToGateway::Abandoned { proposer, ids, reason, .. } => {
                 self.on_returned(now, proposer, reason);
                 for id in ids {
@@ -523,17 +583,21 @@ impl Gateway {
                 }
             }
             ToGateway::Leading { ballot } => {
+                // Only the leader itself is believed.
                 if ballot.proposer.node() == from {
                     self.epoch = epoch;
                     self.on_heartbeat(now, from);
                     self.on_leading(ballot);
                 }
             }
+            // The host passes replies to reads to their callers.
             ToGateway::Pages { .. } => {}
         }
     }
 
     fn on_leading(&mut self, ballot: Ballot) {
+        // The leader repeats its announcement with every heartbeat, and a former leader may not
+        // know yet that it was replaced.
         if Some(ballot) <= self.leader {
             return;
         }
@@ -543,8 +607,11 @@ impl Gateway {
         self.send_all();
     }
 
+    /// Records why `proposer` returned commands, and forgets it as the leader if the `reason` shows
+    /// that it no longer leads.
     fn on_returned(&mut self, now: Instant, proposer: ProposerId, reason: RejectReason) {
         let was_leader = self.leader.is_some_and(|ballot| ballot.proposer == proposer);
+        // Only a leader gives these reasons.
         let is_leader = is_lasting(&reason)
             || matches!(reason, RejectReason::Busy | RejectReason::JournalFull { .. });
         if was_leader && !is_leader {
@@ -559,8 +626,8 @@ impl Gateway {
         }
     }
 
-    /// Answers the caller of a command that the leader will refuse again. If another attempt is
-    /// open, it may still be chosen.
+    /// Fails a command that the leader would refuse again, without waiting for its deadline. Does
+    /// nothing while another attempt is outstanding, because that attempt may still be chosen.
     fn on_hopeless(&mut self, sequence: Sequence, reason: RejectReason, out: &mut Vec<Effect>) {
         let Some(request) = self.open.get(&sequence) else { return };
         if request.outstanding.is_empty() && matches!(request.purpose, Purpose::Caller { .. }) {
@@ -573,13 +640,17 @@ impl Gateway {
         }
     }
 
-    /// Removes a refused attempt. Returns whether its command is still open.
-    fn on_refused(&mut self, attempt: (ProposerId, u64), id: CommandId) -> bool {
+    /// Removes the attempt that `proposer` has refused: the one in the message `number`. Returns
+    /// whether the command `id` is still open in the same session.
+    fn on_refused(&mut self, proposer: ProposerId, number: u64, id: CommandId) -> bool {
         let request = self.open.get_mut(&id.sequence);
-        let Some(request) = request.filter(|it| it.session == id.session) else { return false };
-        // Its bytes still count as sent, because it will soon be sent again.
+        let Some(request) = request.filter(|request| request.session == id.session) else {
+            return false;
+        };
+        // The command keeps its share of the window, because it will soon be sent again. A full set
+        // of attempts is frozen: it is incomplete, so it must never become empty.
         if request.outstanding.len() < ATTEMPTS_MAX {
-            request.outstanding.remove(&attempt);
+            request.outstanding.remove(&(proposer, number));
         }
         true
     }
@@ -592,10 +663,13 @@ impl Gateway {
         }
     }
 
-    /// Returns whether a caller got an answer.
+    /// Handles the outcome that a learner reports. Returns whether it completed the command that
+    /// the notice names, as opposed to opening a session or settling another command.
     fn on_notice(&mut self, now: Instant, notice: &Notice, out: &mut Vec<Effect>) -> bool {
         let sequence = notice.id.sequence;
+        // Several learners can report the same command, so it may be closed already.
         let Some(request) = self.open.get(&sequence) else { return false };
+        // The notice is for an earlier session, or for an earlier run of this gateway.
         if request.session != notice.id.session {
             return false;
         }
@@ -608,6 +682,8 @@ impl Gateway {
                 return false;
             }
             Outcome::Forgotten => {
+                // Learners forget an outcome only after this gateway has reported having it. If the
+                // command is still open here, the gateway must have gone back in time.
                 self.on_rollback(now, out);
                 return false;
             }
@@ -634,7 +710,7 @@ impl Gateway {
         if let Purpose::Resolve { unknown } = request.purpose
             && notice.outcome.is_of_target()
         {
-            // The gateway has cancelled this command of a caller, so its outcome is final now.
+            // This is the gateway's own cancellation, which has settled the outcome of `unknown`.
             self.close(sequence);
             self.finish(unknown, WriteResult::to(notice.outcome.of_target(), notice), out);
             return false;
@@ -643,26 +719,29 @@ impl Gateway {
         true
     }
 
-    /// Handles a command whose session the learners have forgotten. If this was its only attempt,
-    /// it is sent again in a new session. Otherwise another attempt may have been applied, and
-    /// nobody can find out any more.
+    /// Handles a command that was refused because the learners have forgotten its session.
+    ///
+    /// If the refused attempt was the only one, the command is sent again in a new session.
+    /// Otherwise an earlier attempt may have been applied before the eviction, and its outcome is
+    /// lost.
     fn on_evicted(&mut self, now: Instant, sequence: Sequence, out: &mut Vec<Effect>) {
         let Some(request) = self.open.get(&sequence) else { return };
+        // Several commands can report the same eviction. Only the first one opens a new session.
         if request.session == self.session {
             out.push(Effect::Event(Event::SessionEvicted));
             self.open_next_session(now);
         }
         let session = self.session;
         let Some(request) = self.open.get_mut(&sequence) else { return };
-        let repeats_harmlessly = matches!(request.operation, Operation::Cancel { .. });
-        let is_certain = request.outstanding.len() <= 1 || planted(Bug::RenameInDoubt);
-        if !is_certain && !repeats_harmlessly {
+        let is_idempotent = matches!(request.operation, Operation::Cancel { .. });
+        let was_only_attempt = request.outstanding.len() <= 1 || planted(Bug::RenameInDoubt);
+        if !was_only_attempt && !is_idempotent {
             self.finish(sequence, WriteResult::of(Outcome::Forgotten), out);
             return;
         }
         if request.purpose == Purpose::Unknown {
-            // Its only attempt was refused, and the gateway no longer sends it. So it was certainly
-            // not applied.
+            // The only attempt was refused, and the gateway no longer sends the command. So it was
+            // certainly not applied.
             self.finish(sequence, WriteResult::of(Outcome::NotApplied), out);
             return;
         }
@@ -671,34 +750,40 @@ impl Gateway {
         self.unsent.insert(sequence);
     }
 
-    /// Answers a caller whose deadline has passed.
+    /// Returns a result to a caller whose deadline has passed: "not applied" if no attempt is
+    /// outstanding. Otherwise the result is "unknown", and a cancellation is submitted to settle
+    /// it.
     fn give_up(&mut self, now: Instant, sequence: Sequence, out: &mut Vec<Effect>) {
-        // A write that still waits behind others was never sent, so no proposer gave a reason.
+        // A write that is still held back was never sent, so no proposer has given a reason for it.
         let is_held = self.leader.is_some() && self.held.contains(&sequence);
         let reason = if is_held { Some(RejectReason::Busy) } else { self.last_reason.clone() };
         let Some(request) = self.open.get_mut(&sequence) else { return };
         assert!(matches!(request.purpose, Purpose::Caller { .. }), "a caller times out only once");
         if request.outstanding.is_empty() || planted(Bug::DenyInDoubt) {
-            let answer = WriteResult { reason, ..WriteResult::of(Outcome::NotApplied) };
-            self.finish(sequence, answer, out);
+            let result = WriteResult { reason, ..WriteResult::of(Outcome::NotApplied) };
+            self.finish(sequence, result, out);
             return;
         }
         let target = CommandId { session: request.session, sequence };
         let answer = WriteResult { reason, ..WriteResult::of(Outcome::Unknown) };
         out.push(Effect::Done { id: target.request_id(), answer });
+        // A caller's cancellation is harmless if it is chosen late, so it needs no cancellation
+        // itself.
         if matches!(request.operation, Operation::Cancel { .. }) {
             self.close(sequence);
             return;
         }
         request.purpose = Purpose::Unknown;
-        // Its bytes may still be on their way. The cancellation follows them.
+        // The command's bytes may still be in flight, and the cancellation queues behind them. So
+        // the cancellation inherits the share of the window.
         let share = request.share.take();
         let purpose = Purpose::Resolve { unknown: sequence };
         self.unsent.remove(&sequence);
         let cancellation = self.add(now, Operation::Cancel { target }, purpose);
-        self.open.entry(cancellation.sequence).and_modify(|it| it.share = share);
+        self.open.entry(cancellation.sequence).and_modify(|request| request.share = share);
     }
 
+    /// Begins to open a new session, after the learners have evicted the current one.
     fn open_next_session(&mut self, now: Instant) {
         self.session = self.session.successor();
         self.state = Session::Opening;
@@ -706,12 +791,15 @@ impl Gateway {
         self.insert(now, OPENING, Operation::Open, Purpose::Session);
     }
 
-    /// Replaces the session if an attempt to open it may still be chosen. The command that opens a
-    /// session must not be sent twice. A late copy could be chosen after the session was evicted.
-    /// It would open the session again, but without its memory, so late copies of its commands
-    /// could be applied a second time. No other command was sent in the replaced session yet.
+    /// Switches to a new session id, if an attempt to open the current one may still be chosen.
+    ///
+    /// The command that opens a session must not be sent twice. A late copy could be chosen after
+    /// the session was evicted. It would reopen the session without its outcomes, so late copies of
+    /// its commands could be applied a second time. The switch is safe, because no other command
+    /// has been sent in the replaced session yet.
     fn renew_session(&mut self) {
         let Some(opening) = self.open.get_mut(&OPENING) else { return };
+        // All attempts so far were refused, so the same id can be used again.
         if opening.outstanding.is_empty() || planted(Bug::ReopenSession) {
             return;
         }
@@ -719,16 +807,18 @@ impl Gateway {
         self.renewals.grow();
         let former = self.session;
         self.session = former.successor();
-        for request in self.open.values_mut().filter(|it| it.session == former) {
+        for request in self.open.values_mut().filter(|request| request.session == former) {
             request.session = self.session;
         }
     }
 
+    /// Adds an open command under the next sequence number, and returns the id for its caller.
     fn add(&mut self, now: Instant, operation: Operation, purpose: Purpose) -> CommandId {
         let sequence = self.take_sequence(now);
         self.insert(now, sequence, operation, purpose)
     }
 
+    /// Adds an open command, queues it for the next flush, and returns the id for its caller.
     fn insert(
         &mut self,
         now: Instant,
@@ -755,6 +845,7 @@ impl Gateway {
         CommandId { session: self.session, sequence }.request_id()
     }
 
+    /// Closes a command, and returns `answer` to its caller. Does nothing if it is already closed.
     fn finish(&mut self, sequence: Sequence, answer: WriteResult, out: &mut Vec<Effect>) {
         if let Some(request) = self.close(sequence) {
             let id = CommandId { session: request.session, sequence };
@@ -762,6 +853,7 @@ impl Gateway {
         }
     }
 
+    /// Forgets an open command without informing its caller, and frees its share of the window.
     fn close(&mut self, sequence: Sequence) -> Option<Request> {
         self.unsent.remove(&sequence);
         self.held.remove(&sequence);
@@ -774,31 +866,43 @@ impl Gateway {
         Some(request)
     }
 
-    /// The leader, if known. Otherwise one reachable proposer after the other.
+    /// Returns where to send the next attempt: the leader if known, or else the next reachable
+    /// proposer in round-robin order.
     fn next_proposer(&mut self) -> Option<ProposerId> {
         if let Some(ballot) = self.leader {
             return Some(ballot.proposer);
         }
-        let reachable: Vec<ProposerId> =
-            self.proposers.iter().copied().filter(|it| self.up.contains(&it.node())).collect();
+        let reachable: Vec<ProposerId> = self
+            .proposers
+            .iter()
+            .copied()
+            .filter(|proposer| self.up.contains(&proposer.node()))
+            .collect();
         self.turn += 1;
         reachable.get(self.turn % reachable.len().max(1)).copied()
     }
 
+    /// Queues all open commands for the next flush, except those with an unknown outcome. Call this
+    /// when the leader, the route to it, or the state of the session has changed.
     fn send_all(&mut self) {
-        self.window.interrupt(self.open.values_mut().flat_map(|it| &mut it.share));
+        self.window.interrupt(self.open.values_mut().flat_map(|request| &mut request.share));
         let sendable = |request: &Request| request.purpose != Purpose::Unknown;
-        let all = self.open.iter().filter(|(_, request)| sendable(request)).map(|(&it, _)| it);
+        let all = self
+            .open
+            .iter()
+            .filter(|(_, request)| sendable(request))
+            .map(|(&sequence, _)| sequence);
         self.unsent.extend(all);
     }
 }
 
-/// Whether `reason` concerns only the refused commands, and lasts longer than any caller waits.
+/// Returns whether a retry is pointless: `reason` concerns only the refused commands, and lasts
+/// longer than any caller waits.
 const fn is_lasting(reason: &RejectReason) -> bool {
     matches!(reason, RejectReason::OldPrograms | RejectReason::TooLarge | RejectReason::NoSpace)
 }
 
-/// When to check a request again.
+/// Returns when the timer of `request` fires: at its next retry, or at its caller's deadline.
 fn due(request: &Request) -> Instant {
     match request.purpose {
         Purpose::Caller { deadline } => deadline.min(request.retry_at),

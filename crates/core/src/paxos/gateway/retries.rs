@@ -1,19 +1,23 @@
 //! Decides when a gateway sends a command again.
+//!
+//! Each command that can be resent has one entry in `timers`, keyed by its due time. So `retry_at`
+//! must only be changed through `Gateway::retry_at`, which replaces that entry.
 
 use super::{Gateway, GatewaySettings, LARGE_BYTES, OPENING, Purpose, due};
 use crate::types::{Backoff, Instant, Sequence};
 
 impl Gateway {
+    /// Schedules the next retry of a command after the normal interval.
     pub(super) fn retry_later(&mut self, now: Instant, sequence: Sequence) {
         self.retry_at(sequence, self.next_retry_at(now, sequence));
     }
 
-    /// When to repeat an attempt that is made `now`.
+    /// Returns when to repeat an attempt that is made `now`.
     pub(super) fn next_retry_at(&self, now: Instant, sequence: Sequence) -> Instant {
         let retry = self.config.settings.retry;
         now + match self.open.get(&sequence) {
-            // An answer for a replaced session no longer helps, so wait twice as long for each new
-            // one.
+            // Each retry replaces the session, which makes a late reply useless. Double the wait
+            // each time, so that a slow cluster can eventually reply in time.
             _ if sequence == OPENING => self.renewals.wait(retry),
             Some(request) if request.bytes > LARGE_BYTES => {
                 Backoff::<4>::after(request.outstanding.len()).wait(retry)
@@ -32,7 +36,7 @@ impl Gateway {
         }
     }
 
-    /// Retries soon, but not at once. The proposer that refused needs a moment to find the leader.
+    /// Schedules a retry after a short pause, which gives the proposers time to find the leader.
     pub(super) fn retry_soon(&mut self, now: Instant, sequence: Sequence) {
         if let Some(request) = self.open.get_mut(&sequence) {
             request.arrives_by = now;
@@ -47,6 +51,7 @@ impl Gateway {
         }
     }
 
+    /// Sets the time of a command's next retry, and moves its timer.
     pub(super) fn retry_at(&mut self, sequence: Sequence, at: Instant) {
         if let Some(request) = self.open.get_mut(&sequence) {
             self.timers.remove(&(due(request), sequence));
@@ -55,6 +60,8 @@ impl Gateway {
         }
     }
 
+    /// Starts the timer of a command. A command with an unknown outcome has none, because it is
+    /// never resent.
     pub(super) fn set_timer(&mut self, sequence: Sequence) {
         if let Some(request) = self.open.get(&sequence)
             && request.purpose != Purpose::Unknown

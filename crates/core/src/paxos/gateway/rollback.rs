@@ -1,8 +1,9 @@
-//! Keeps a gateway right when its virtual machine returns to a snapshot with its memory.
+//! Keeps a gateway correct when its virtual machine is reverted to a snapshot that includes memory.
 //!
-//! A counter would then give a new command the id of one from the lost time, and its caller would
-//! get the old outcome. So a command's number is a *tag*: the nanoseconds at its arrival.
-//! The clock may show any time. It only serves as a source of chance that no snapshot contains.
+//! A plain counter would then give a new command the id of a command from after the snapshot, and
+//! the caller would get that command's outcome. So a sequence number is a *tag*: the clock's
+//! nanoseconds at the command's arrival. The clock may show any time. It only serves as a source of
+//! randomness that no snapshot contains.
 
 use twox_hash::XxHash3_128;
 
@@ -10,14 +11,15 @@ use super::{Effect, Event, Gateway, OPENING, Outcome, Purpose, Session, WriteRes
 use crate::types::{Backoff, Bug, Instant, Operation, Sequence, SessionId, planted};
 
 impl Gateway {
-    /// The same gateway with tags as sequence numbers, in place of 1, 2, 3, …
+    /// Makes the gateway take its sequence numbers from the clock, instead of counting 1, 2, 3, …
     #[doc(hidden)]
     #[must_use]
     pub fn with_tags(self) -> Self {
         Self { has_tags: !planted(Bug::CountWithoutTags), ..self }
     }
 
-    /// The number of a command that arrives `now`.
+    /// Allocates the sequence number for a command that arrives `now`. The numbers always increase,
+    /// even if the clock does not.
     pub(super) fn take_sequence(&mut self, now: Instant) -> Sequence {
         let tag = Sequence(if self.has_tags { now.as_nanos() } else { 0 });
         let sequence = self.next_sequence.max(tag);
@@ -25,15 +27,18 @@ impl Gateway {
         sequence
     }
 
-    /// A proposer has dropped a message, because it has taken the one with this `number` before.
+    /// Handles a proposer's report that it has dropped a message as outdated, because it has
+    /// already seen the message `number`. If this gateway has not sent that number yet, it was
+    /// reverted.
     pub(super) fn on_newest_message(&mut self, now: Instant, number: u64, out: &mut Vec<Effect>) {
         if number >= self.next_message && !planted(Bug::StayMuteAfterRollback) {
             self.on_rollback(now, out);
         }
     }
 
-    /// The cluster remembers more of this gateway than it does itself. Any open command may have
-    /// been applied in the lost time, so none is sent again. The gateway goes on as after a start.
+    /// Recovers from a revert, which shows when the cluster remembers more of this gateway than the
+    /// gateway itself. Any open command may have been applied before the revert, so none is sent
+    /// again. The gateway continues with new session ids, as after a restart.
     pub(super) fn on_rollback(&mut self, now: Instant, out: &mut Vec<Effect>) {
         while let Some((&sequence, request)) = self.open.first_key_value() {
             match request.purpose {
@@ -43,9 +48,11 @@ impl Gateway {
                 Purpose::Session | Purpose::Resolve { .. } => drop(self.close(sequence)),
             }
         }
-        let life = XxHash3_128::oneshot_with_seed(now.as_nanos(), self.session.0.as_bytes());
-        self.session = SessionId::first_of(life.to_le_bytes());
-        (self.state, self.renewals) = (Session::Opening, Backoff::default());
+        // Mix in the clock, because any random generator was reverted too.
+        let run_id = XxHash3_128::oneshot_with_seed(now.as_nanos(), self.session.0.as_bytes());
+        self.session = SessionId::first_of(run_id.to_le_bytes());
+        self.state = Session::Opening;
+        self.renewals = Backoff::default();
         self.insert(now, OPENING, Operation::Open, Purpose::Session);
         out.push(Effect::Event(Event::SessionEvicted));
     }

@@ -1,7 +1,9 @@
-//! Decides when a gateway is cut off: no leader that it can reach has shown itself for a while.
+//! Decides when a gateway is *cut off*: it has not heard from a reachable leader for a while.
 //!
-//! A leader sends heartbeats only while a quorum answers it, so they prove that it works. Safety
-//! never depends on this: a gateway that is cut off only refuses writes that it has not sent.
+//! A gateway that is cut off refuses new writes at once, so that callers can try another node
+//! instead of waiting for their deadlines. A leader sends heartbeats only while a quorum replies to
+//! it, so heartbeats prove that it works. Safety never depends on this: the gateway only refuses
+//! writes that it has not sent.
 
 use std::time::Duration;
 
@@ -12,18 +14,20 @@ use crate::types::{Bug, CommandId, Instant, NodeId, planted};
 /// A gateway is cut off after this many election timeouts without a leader. A failover takes less.
 const TIMEOUTS: u32 = 3;
 
-/// The shortest silence that cuts a gateway off.
+/// The minimum time without a leader after which a gateway is cut off.
 const SILENCE_MIN: Duration = Duration::from_millis(1_500);
 
-/// Clients of etcd expect their calls to wait out a shorter break.
+/// An outage is long from this duration on. Clients of etcd expect their calls to wait through a
+/// shorter one.
 const LONG_BREAK: Duration = Duration::from_secs(5);
 
-/// The silence is counted in this many checks. If the process stands still, that is one check: the
-/// heartbeats may already wait in its sockets.
+/// A gateway is cut off after this many periodic checks without a leader. Counting checks instead
+/// of time makes a pause of the process count only once: the heartbeats may already be waiting in
+/// its sockets.
 const CHECKS: u32 = 6;
 
-/// A gateway that has never met a leader takes writes for this many checks. Its cluster may be
-/// starting.
+/// A gateway that has never seen a leader accepts writes for this many checks, because its cluster
+/// may still be starting.
 const FIRST_CHECKS: u32 = 20;
 
 /// How long the gateway has been without a leader.
@@ -31,28 +35,28 @@ const FIRST_CHECKS: u32 = 20;
 pub(super) struct Silence {
     /// The time between two checks.
     interval: Duration,
-    /// Absent until the election timeout is known.
+    /// When the next check is due. `None` until the election timeout is known.
     pub(super) check_at: Option<Instant>,
     /// Checks since the last sign of a leader.
     checks: u32,
     has_met_leader: bool,
-    /// The leader that other nodes pass messages on to.
+    /// The leader that this node reaches through a relay, if any.
     detour: Option<NodeId>,
-    /// Why there is no leader, as a proposer has said during this silence.
+    /// Why there is no leader, as a proposer has reported since the last sign of one.
     pub(super) reason: Option<RejectReason>,
-    /// Writes that were refused, and whose callers get their answers at the next flush.
+    /// Writes that were refused. Their callers get their results at the next flush.
     refused: Vec<CommandId>,
 }
 
 impl Silence {
-    /// Sets the election timeout, from which the length of the silence follows.
+    /// Derives the interval between checks from the election timeout.
     pub(super) fn set_timeout(&mut self, now: Instant, timeout: Duration) {
         self.interval = (timeout * TIMEOUTS).max(SILENCE_MIN) / CHECKS;
         let next = now + self.interval;
         self.check_at = Some(self.check_at.map_or(next, |at| at.min(next)));
     }
 
-    /// A leader works.
+    /// Resets the count, because a working leader was seen.
     pub(super) fn end(&mut self, now: Instant) {
         self.check_at = self.check_at.map(|_| now + self.interval);
         self.checks = 0;
@@ -62,13 +66,15 @@ impl Silence {
 }
 
 impl Gateway {
-    /// Whether no leader that works can be reached, directly or through another node.
+    /// Returns whether no working leader has been reachable for a while, directly or through a
+    /// relay.
     #[must_use]
     pub fn is_cut_off(&self) -> bool {
         self.silence.checks >= CHECKS
     }
 
-    /// Whether it has been cut off for so long that no caller waits any more.
+    /// Returns whether the gateway has been cut off for so long that calls should fail instead of
+    /// waiting.
     #[doc(hidden)]
     #[must_use]
     pub fn is_break_long(&self) -> bool {
@@ -76,7 +82,7 @@ impl Gateway {
         self.is_cut_off() && (interval * checks >= LONG_BREAK || planted(Bug::FailInShortBreak))
     }
 
-    /// Whether a new write is answered at once with "not applied", so that its caller can try
+    /// Returns whether a new write fails at once with "not applied", so that its caller can try
     /// another node. Writes that the gateway has already accepted wait until their deadlines.
     #[must_use]
     pub fn refuses_writes(&self) -> bool {
@@ -84,7 +90,8 @@ impl Gateway {
         self.is_cut_off() && !is_starting && !planted(Bug::WaitWhileCutOff)
     }
 
-    /// A heartbeat of `leader` has arrived. It helps only if messages can also go there.
+    /// Handles a heartbeat of `leader`. The heartbeat ends the silence only if the gateway can also
+    /// send to that leader.
     pub(super) fn on_heartbeat(&mut self, now: Instant, leader: NodeId) {
         let can_be_reached = self.up.contains(&leader) || self.silence.detour == Some(leader);
         if can_be_reached && !(self.is_cut_off() && planted(Bug::StayCutOff)) {
@@ -92,14 +99,15 @@ impl Gateway {
         }
     }
 
-    /// Messages can go to `node` now. If it is the leader, earlier ones were probably lost.
+    /// Handles that `node` has become reachable. If it is the leader, resends all commands, because
+    /// earlier attempts were probably lost.
     pub(super) fn on_reachable(&mut self, node: NodeId) {
         if self.leader.is_some_and(|ballot| ballot.proposer.node() == node) {
             self.send_all();
         }
     }
 
-    /// The detour has begun, ended or changed.
+    /// Records which leader is reached through a relay, when relaying begins, ends or changes.
     pub(super) fn on_detour(&mut self, leader: Option<NodeId>) {
         if std::mem::replace(&mut self.silence.detour, leader) != leader
             && let Some(leader) = leader
@@ -108,8 +116,10 @@ impl Gateway {
         }
     }
 
-    /// Counts a check if one is due. Asks a proposer why there is no leader, so that refusals can
-    /// name the cause: a proposer that does not lead answers a message without commands too.
+    /// Counts one more check without a leader, if a check is due.
+    ///
+    /// From halfway to being cut off, also sends an empty `Submit` to each reachable proposer. A
+    /// proposer that does not lead refuses it with a reason, which refused callers then get.
     pub(super) fn check_silence(&mut self, now: Instant, out: &mut Vec<Effect>) {
         if self.silence.check_at.is_none_or(|at| now < at) {
             return;
@@ -120,14 +130,14 @@ impl Gateway {
             return;
         }
         let session = self.session.life();
-        for &to in self.proposers.iter().filter(|it| self.up.contains(&it.node())) {
-            let ask = ToProposer::Submit { session, number: self.next_message, commands: vec![] };
+        for &to in self.proposers.iter().filter(|proposer| self.up.contains(&proposer.node())) {
+            let probe = ToProposer::Submit { session, number: self.next_message, commands: vec![] };
             self.next_message += 1;
-            out.push(Effect::Send(Outbound::Proposer(to, ask)));
+            out.push(Effect::Send(Outbound::Proposer(to, probe)));
         }
     }
 
-    /// Gives a write an id, but never sends it.
+    /// Gives a write an id without ever sending it. The next flush reports it as not applied.
     pub(super) fn refuse(&mut self, now: Instant) -> CommandId {
         let id =
             CommandId { session: self.session, sequence: self.take_sequence(now) }.request_id();
@@ -135,7 +145,7 @@ impl Gateway {
         id
     }
 
-    /// Answers the callers of the refused writes.
+    /// Reports "not applied" to the callers of the writes that were refused while cut off.
     pub(super) fn answer_refused(&mut self, out: &mut Vec<Effect>) {
         for id in self.silence.refused.drain(..) {
             let reason = self.silence.reason.clone();

@@ -1,4 +1,4 @@
-//! Tests of the gateway: what it answers its callers, and that `not applied` is always true.
+//! Tests of the gateway: the results that its callers get, and that `not applied` is always true.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -55,28 +55,28 @@ fn the_command_that_opens_a_session_is_never_sent_twice() {
     // The waits get longer, so that a slow cluster can answer one of them in time.
     assert!((4..8).contains(&opens.len()), "{}", opens.len());
     assert_eq!(lab.notify(opens[2], Outcome::Opened), []);
-    let id_then = lab.write("b");
+    let later_id = lab.write("b");
     let told = lab.notify_opened();
-    let names: Vec<_> = sent(&told)[0].commands.iter().map(|it| it.id).collect();
-    assert_eq!(names, [CommandId { session: opens[opens.len() - 1].session, ..id_then }]);
+    let ids: Vec<_> = sent(&told)[0].commands.iter().map(|it| it.id).collect();
+    assert_eq!(ids, [CommandId { session: opens[opens.len() - 1].session, ..later_id }]);
     assert_eq!(id.session, opens[0].session);
 }
 
 #[test]
 fn a_caller_sees_the_same_id_even_if_the_session_changes() {
     let mut lab = Lab::new();
-    let told = lab.write("a");
+    let caller_id = lab.write("a");
     lab.lead(5, 1);
-    // The attempt to open the session gets no answer in time, so the gateway opens another one.
+    // The attempt to open the session gets no reply in time, so the gateway opens another session.
     lab.pass(RETRY);
     let opened = sent(&lab.seen).pop().unwrap().commands.pop().unwrap();
-    let answer = lab.notify_opened();
-    let command = sent(&answer).pop().unwrap().commands.pop().unwrap();
+    let effects = lab.notify_opened();
+    let command = sent(&effects).pop().unwrap().commands.pop().unwrap();
     assert_eq!(command.id.session, opened.id.session);
-    assert_ne!(command.id, told);
-    assert_eq!(command.id.request_id(), told);
-    assert_eq!(done(&lab.notify(command.id, applied(1))), [(told, applied_answer(1))]);
-    assert_eq!(lab.write("b").session, told.session);
+    assert_ne!(command.id, caller_id);
+    assert_eq!(command.id.request_id(), caller_id);
+    assert_eq!(done(&lab.notify(command.id, applied(1))), [(caller_id, applied_answer(1))]);
+    assert_eq!(lab.write("b").session, caller_id.session);
 }
 
 #[test]
@@ -103,11 +103,11 @@ fn every_retry_has_the_same_id() {
 
 #[test]
 fn a_restarted_gateway_has_another_session() {
-    let lives = [[1; 32], [2; 32]].map(|seed| {
+    let sessions = [[1; 32], [2; 32]].map(|seed| {
         let mut gateway = Gateway::new(config(), at(0), seed).with_tags();
         gateway.submit(at(0), values(&["a"]), None, at(TIMEOUT)).unwrap().session
     });
-    assert_ne!(lives[0], lives[1]);
+    assert_ne!(sessions[0], sessions[1]);
 }
 
 #[test]
@@ -134,7 +134,7 @@ fn many_commands_are_one_message_up_to_its_bytes_and_one_always_fits() {
 }
 
 #[test]
-fn the_answers_from_one_slot_are_one_event() {
+fn the_results_from_one_slot_are_one_event() {
     let mut lab = Lab::open();
     let slots = [50, 50, 51];
     let notices = slots.map(|number| Notice {
@@ -151,7 +151,7 @@ fn the_answers_from_one_slot_are_one_event() {
 }
 
 #[test]
-fn a_request_to_the_keys_gets_their_answer() {
+fn a_key_value_request_returns_its_result() {
     let mut lab = Lab::open();
     let (request, deadline) = (Bytes::from_static(b"request"), lab.deadline());
     let id = lab.gateway.request(at(lab.now), request.clone(), deadline).unwrap();
@@ -166,7 +166,7 @@ fn a_request_to_the_keys_gets_their_answer() {
 }
 
 #[test]
-fn requests_to_the_keys_travel_apart_because_old_programs_cannot_read_them() {
+fn key_value_requests_are_sent_separately_because_old_binaries_cannot_read_them() {
     let mut lab = Lab::open();
     let deadline = lab.deadline();
     lab.gateway.submit(at(lab.now), values(&["a"]), None, deadline).unwrap();
@@ -182,14 +182,14 @@ fn requests_to_the_keys_travel_apart_because_old_programs_cannot_read_them() {
     assert_eq!(formats, [FormatVersion::FIRST, FormatVersion::KEYS]);
     let messages = sent(&told);
     assert_eq!((messages[0].commands.len(), messages[1].commands.len()), (2, 1));
-    // Who asks for the keys hears at once that it is too early. The others still wait.
+    // The key-value request fails at once. The other commands stay open.
     lab.refuse(&messages[1], &RejectReason::OldPrograms);
     assert_eq!(done(&lab.seen), [(id, not_applied(Some(RejectReason::OldPrograms)))]);
     assert_eq!(lab.gateway.status().in_flight, 2);
 }
 
 #[test]
-fn a_request_that_old_programs_refuse_waits_for_its_other_attempts() {
+fn a_request_that_old_binaries_refuse_waits_for_its_other_attempts() {
     let mut lab = Lab::open();
     let deadline = lab.deadline();
     let id = lab.gateway.request(at(lab.now), Bytes::from_static(b"1"), deadline).unwrap();
@@ -210,16 +210,16 @@ fn commands_refused_by_a_full_queue_are_not_repeated_at_once() {
     assert_eq!(sent(&lab.seen).len(), before);
     lab.pass(1);
     assert_eq!(sent(&lab.seen).len(), before + 1);
-    // If another proposer leads, it asks again soon.
+    // If another proposer may lead, the gateway retries soon.
     lab.refuse_last(&RejectReason::NotLeader { leader: None });
     lab.pass(RETRY / 2);
     assert_eq!(sent(&lab.seen).len(), before + 2);
 }
 
-// Answers.
+// Results for callers.
 
 #[test]
-fn a_caller_gets_one_answer_when_its_command_is_delivered() {
+fn a_caller_gets_one_result_when_its_command_is_delivered() {
     let mut lab = Lab::open();
     let id = lab.write("a");
     let told = lab.notify(id, applied(7));
@@ -245,14 +245,14 @@ fn a_key_travels_in_the_command_and_its_outcome_comes_back() {
     let mut lab = Lab::open();
     let key = Some(IdempotencyKey::of(b"order-7"));
     let (first, last) = (Index::new(3), Index::new(4));
-    for (outcome, answer) in [
+    for (outcome, result) in [
         (Outcome::Repeated { first, last }, WriteResult::of(Outcome::Repeated { first, last })),
         (Outcome::KeyReused, WriteResult::of(Outcome::KeyReused)),
     ] {
         let id = lab.gateway.submit(at(lab.now), values(&["a"]), key, lab.deadline()).unwrap();
         let told = lab.flush();
         assert_eq!(operations(&told), [Operation::Write { key, values: values(&["a"]) }]);
-        assert_eq!(done(&lab.notify(id, outcome)), [(id, answer)]);
+        assert_eq!(done(&lab.notify(id, outcome)), [(id, result)]);
     }
 }
 
@@ -335,7 +335,7 @@ fn an_abandoned_attempt_may_still_be_chosen() {
 #[test]
 fn a_command_with_an_unknown_outcome_is_cancelled_to_settle_it() {
     let (first, last) = (Index::new(7), Index::new(7));
-    for (outcome, answer) in [
+    for (outcome, result) in [
         (Outcome::TargetApplied { first, last }, applied_answer(7)),
         (Outcome::TargetNotApplied, not_applied(None)),
         (Outcome::TargetForgotten, WriteResult::of(Outcome::Forgotten)),
@@ -346,7 +346,7 @@ fn a_command_with_an_unknown_outcome_is_cancelled_to_settle_it() {
         assert_eq!(done(&told), [(id, unknown(None))]);
         let cancel = sent(&told).pop().unwrap().commands.pop().unwrap();
         assert_eq!(cancel.operation, Operation::Cancel { target: id });
-        assert_eq!(done(&lab.notify(cancel.id, outcome)), [(id, answer)]);
+        assert_eq!(done(&lab.notify(cancel.id, outcome)), [(id, result)]);
         assert_eq!(lab.gateway.status().in_flight, 0);
     }
 }
@@ -357,8 +357,8 @@ fn a_cancellation_that_was_cancelled_itself_says_nothing_about_its_target() {
     let id = lab.write("a");
     let told = lab.pass(TIMEOUT);
     let cancel = sent(&told).pop().unwrap().commands.pop().unwrap();
-    let told = done(&lab.notify(cancel.id, Outcome::NotApplied));
-    assert!(told.iter().all(|(it, _)| *it != id), "{told:?}");
+    let results = done(&lab.notify(cancel.id, Outcome::NotApplied));
+    assert!(results.iter().all(|(other, _)| *other != id), "{results:?}");
     assert_eq!(done(&lab.notify(id, applied(7))), [(id, applied_answer(7))]);
 }
 
@@ -427,12 +427,12 @@ fn a_new_leader_gets_everything_that_is_open_at_once() {
     let mut lab = Lab::open();
     let ids = ["a", "b", "c"].map(|text| lab.write(text));
     lab.notify(ids[1], applied(1));
-    let told = sent(&lab.lead(6, 2));
-    assert_eq!(told.len(), 1);
-    assert_eq!(told[0].to, proposer(2));
-    let names: Vec<_> = told[0].commands.iter().map(|it| it.id).collect();
-    assert_eq!(names, [ids[0], ids[2]]);
-    // The leader repeats this with every heartbeat. An old leader may also still say it.
+    let messages = sent(&lab.lead(6, 2));
+    assert_eq!(messages.len(), 1);
+    assert_eq!(messages[0].to, proposer(2));
+    let resent_ids: Vec<_> = messages[0].commands.iter().map(|it| it.id).collect();
+    assert_eq!(resent_ids, [ids[0], ids[2]]);
+    // The leader repeats its announcement with every heartbeat, and a former leader may do so too.
     assert_eq!(lab.lead(6, 2), []);
     assert_eq!(lab.lead(5, 1), []);
 }
@@ -509,7 +509,7 @@ fn a_command_sent_once_is_sent_again_after_its_session_was_evicted() {
     let again = sent(&told).pop().unwrap().commands.pop().unwrap();
     assert_ne!(again.id.session, id.session);
     assert_eq!(again.operation, write_of("a"));
-    // The caller gets the answer for the id that it knows.
+    // The caller gets the result under the id that it knows.
     assert_eq!(done(&lab.notify(again.id, applied(1))), [(id, applied_answer(1))]);
 }
 
@@ -527,7 +527,7 @@ fn a_command_sent_more_than_once_may_have_been_applied_before_the_eviction() {
 #[test]
 fn a_refused_command_with_an_unknown_outcome_is_not_applied() {
     let mut lab = Lab::open();
-    // Its only attempt has no answer yet when the caller's deadline passes.
+    // The command's only attempt has no reply yet when the caller's deadline passes.
     let id =
         lab.gateway.submit(at(lab.now), values(&["a"]), None, at(lab.now + RETRY / 2)).unwrap();
     lab.flush();
@@ -559,8 +559,8 @@ fn a_cancellation_continues_in_the_next_session() {
 fn outcomes_of_another_session_are_not_mistaken_for_its_own() {
     let mut lab = Lab::open();
     let id = lab.write("a");
-    let stranger = CommandId { session: SessionId(uuid::Uuid::from_u128(3)), ..id };
-    assert_eq!(lab.notify(stranger, applied(9)), []);
+    let foreign_id = CommandId { session: SessionId(uuid::Uuid::from_u128(3)), ..id };
+    assert_eq!(lab.notify(foreign_id, applied(9)), []);
     assert_eq!(lab.gateway.status().in_flight, 1);
 }
 
@@ -578,14 +578,14 @@ proptest! {
             world.let_happen(fate);
         }
         world.settle();
-        for (id, answers) in &world.told {
+        for (id, results) in &world.results {
             let applied = world.applied.iter().filter(|it| *it == &world.written[id]).count();
             prop_assert!(applied <= 1, "{id} was applied {applied} times");
-            let last = answers.last().unwrap();
-            let before = &answers[..answers.len() - 1];
+            let last = results.last().unwrap();
+            let before = &results[..results.len() - 1];
             prop_assert!(
                 before.len() <= 1 && before.iter().all(|it| it.outcome == Outcome::Unknown),
-                "{answers:?}"
+                "{results:?}"
             );
             if last.outcome != Outcome::Forgotten {
                 let is_applied = matches!(last.outcome, Outcome::Applied { .. });
@@ -593,12 +593,11 @@ proptest! {
                 prop_assert_eq!(applied, usize::from(is_applied));
             }
         }
-        prop_assert_eq!(world.told.len(), world.written.len(), "everyone is answered");
+        prop_assert_eq!(world.results.len(), world.written.len(), "everyone is answered");
     }
 }
 
-/// Something that happens to the gateway or its messages. The number selects one of the messages on
-/// their way.
+/// A random event for the gateway or its messages. A `usize` selects one of the messages in flight.
 #[derive(Debug, Clone, Copy)]
 enum Fate {
     Write,
@@ -606,7 +605,12 @@ enum Fate {
     Elect(u64),
     Refuse(usize),
     Abandon(usize),
-    Choose { message: usize, told: bool },
+    /// The message is chosen. `is_notified` says whether the gateway receives the notices.
+    Choose {
+        message: usize,
+        is_notified: bool,
+    },
+    /// Another gateway writes, which ages this gateway's session.
     OthersWrite,
 }
 
@@ -617,21 +621,22 @@ fn any_fate() -> impl Strategy<Value = Fate> {
         1 => (1..=3_u64).prop_map(Fate::Elect),
         2 => (0..8_usize).prop_map(Fate::Refuse),
         1 => (0..8_usize).prop_map(Fate::Abandon),
-        3 => (0..8_usize, any::<bool>()).prop_map(|(message, told)| Fate::Choose { message, told }),
+        3 => (0..8_usize, any::<bool>()).prop_map(|(message, is_notified)| Fate::Choose { message, is_notified }),
         1 => Just(Fate::OthersWrite),
     ]
 }
 
-/// A gateway, a log that soon forgets sessions, and messages that can take any time.
+/// A gateway, a state machine that evicts sessions quickly, and messages with arbitrary delays.
 struct World {
     lab: Lab,
     log: StateMachine,
     round: u64,
+    /// How many of the gateway's effects have been processed.
     looked_at: usize,
     under_way: Vec<Sent>,
     written: BTreeMap<CommandId, String>,
     applied: Vec<String>,
-    told: BTreeMap<CommandId, Vec<WriteResult>>,
+    results: BTreeMap<CommandId, Vec<WriteResult>>,
 }
 
 impl World {
@@ -650,7 +655,7 @@ impl World {
             under_way: Vec::new(),
             written: BTreeMap::new(),
             applied: Vec::new(),
-            told: BTreeMap::new(),
+            results: BTreeMap::new(),
         };
         world.look();
         world
@@ -679,14 +684,14 @@ impl World {
             }
             Fate::Abandon(message) if message < self.under_way.len() => {
                 let Sent { to: proposer, number, ref commands } = self.under_way[message];
-                let names = commands.iter().map(|it| it.id).collect();
+                let ids = commands.iter().map(|it| it.id).collect();
                 let reason = RejectReason::NotLeader { leader: None };
                 let id = u64::from(proposer.node().get());
-                self.lab.hear(id, ToGateway::Abandoned { proposer, number, ids: names, reason });
+                self.lab.hear(id, ToGateway::Abandoned { proposer, number, ids: ids, reason });
             }
-            Fate::Choose { message, told } if message < self.under_way.len() => {
+            Fate::Choose { message, is_notified } if message < self.under_way.len() => {
                 let message = self.under_way.remove(message);
-                self.choose(&message.commands, told);
+                self.choose(&message.commands, is_notified);
             }
             Fate::Refuse(_) | Fate::Abandon(_) | Fate::Choose { .. } => {}
             Fate::OthersWrite => {
@@ -696,7 +701,7 @@ impl World {
         self.look();
     }
 
-    fn choose(&mut self, commands: &[Command], told: bool) {
+    fn choose(&mut self, commands: &[Command], is_notified: bool) {
         let before = self.log.index();
         let slot = self.log.slot().next();
         let delivered = self.log.deliver(slot, leader_ballot(), Batch::of(commands)).unwrap();
@@ -710,7 +715,7 @@ impl World {
                 self.applied.push(String::from_utf8(values[0].to_vec()).unwrap());
             }
         }
-        for delivery in delivered.deliveries.into_iter().filter(|_| told) {
+        for delivery in delivered.deliveries.into_iter().filter(|_| is_notified) {
             self.lab.notify(delivery.id, delivery.outcome);
         }
     }
@@ -729,11 +734,11 @@ impl World {
 
     /// Records what the gateway has done since the last call.
     fn look(&mut self) {
-        let news = self.lab.seen[self.looked_at..].to_vec();
+        let new_effects = self.lab.seen[self.looked_at..].to_vec();
         self.looked_at = self.lab.seen.len();
-        self.under_way.extend(sent(&news));
-        for (id, answer) in done(&news) {
-            self.told.entry(id).or_default().push(answer);
+        self.under_way.extend(sent(&new_effects));
+        for (id, result) in done(&new_effects) {
+            self.results.entry(id).or_default().push(result);
         }
     }
 }
@@ -771,7 +776,7 @@ fn a_lower_limit_keeps_open_commands_and_refuses_new_ones() {
 // Large values.
 
 #[test]
-fn writes_that_have_waited_in_vain_are_reported_for_a_while() {
+fn a_held_write_that_has_failed_is_reported_as_overload_for_a_while() {
     let mut lab = Lab::open();
     let long = "1".repeat(lab.gateway.window.room());
     let [_, _] = [(); 2].map(|()| lab.write(&long));
@@ -809,10 +814,10 @@ fn a_large_write_that_was_never_sent_is_certainly_not_applied() {
     let mut lab = Lab::open();
     let long = "1".repeat(lab.gateway.window.room());
     let (sent_one, held) = (lab.write(&long), lab.write(&long));
-    let told = done(&lab.pass(TIMEOUT));
-    assert!(told.contains(&(sent_one, unknown(None))), "{told:?}");
-    assert!(told.contains(&(held, not_applied(Some(RejectReason::Busy)))));
-    // Its bytes may still be on their way, until its cancellation is answered.
+    let results = done(&lab.pass(TIMEOUT));
+    assert!(results.contains(&(sent_one, unknown(None))), "{results:?}");
+    assert!(results.contains(&(held, not_applied(Some(RejectReason::Busy)))));
+    // The first write's bytes may be in flight until its cancellation is delivered.
     let cancellation = sent(&lab.seen).last().unwrap().commands.last().unwrap().id;
     assert!(sent(&lab.write_now("1")).is_empty());
     let next = lab.notify(cancellation, Outcome::TargetNotApplied);
@@ -853,11 +858,9 @@ fn with_too_many_unanswered_attempts_the_outcome_stays_unknown() {
     for attempt in &attempts {
         lab.refuse(attempt, &RejectReason::Busy);
     }
-    let told = done(&lab.pass(10 * RETRY));
-    assert_eq!(told, [(id, unknown(Some(RejectReason::Busy)))]);
+    let results = done(&lab.pass(10 * RETRY));
+    assert_eq!(results, [(id, unknown(Some(RejectReason::Busy)))]);
 }
-
-// Helpers.
 
 // Cut off from every leader.
 
@@ -888,7 +891,7 @@ fn a_longer_election_timeout_allows_a_longer_silence() {
 }
 
 #[test]
-fn a_gateway_that_stood_still_is_not_cut_off() {
+fn a_gateway_whose_process_was_paused_is_not_cut_off() {
     let mut lab = Lab::watching();
     lab.now += 60_000;
     lab.pass(1_000);
@@ -896,7 +899,7 @@ fn a_gateway_that_stood_still_is_not_cut_off() {
 }
 
 #[test]
-fn heartbeats_count_only_while_a_link_or_a_detour_leads_back() {
+fn heartbeats_count_only_while_a_link_or_a_relay_leads_back() {
     let mut lab = Lab::watching();
     lab.step(Input::LinkDown(node(1)));
     lab.beat(1_500);
@@ -929,11 +932,11 @@ fn writes_wait_for_a_cluster_that_may_be_starting() {
 
 #[test]
 fn commands_are_sent_again_as_soon_as_the_leader_can_be_reached() {
-    for way in [Input::LinkUp(node(1)), Input::Detour(Some(node(1)))] {
+    for input in [Input::LinkUp(node(1)), Input::Detour(Some(node(1)))] {
         let mut lab = Lab::new();
         assert_eq!(operations(&lab.lead(5, 1)), [Operation::Open], "no link takes it");
-        assert_eq!(operations(&lab.step(way.clone())), [Operation::Open]);
-        assert_eq!(lab.step(way), []);
+        assert_eq!(operations(&lab.step(input.clone())), [Operation::Open]);
+        assert_eq!(lab.step(input), []);
     }
 }
 
@@ -947,7 +950,9 @@ fn a_command_that_is_too_large_for_the_leader_is_not_sent_again() {
     assert_eq!(lab.gateway.status().leader, Some(leader_ballot()));
 }
 
-/// Gateway 9. `seen` contains all its effects.
+// Helpers.
+
+/// The gateway under test, which runs on node 9. `seen` collects all its effects.
 struct Lab {
     gateway: Gateway,
     now: u64,
@@ -963,13 +968,13 @@ struct Sent {
 }
 
 impl Lab {
-    /// It does not know any node yet.
+    /// A gateway that does not know any other node yet.
     fn new() -> Self {
         let gateway = Gateway::new(config(), at(0), [7; 32]).with_tags();
         Self { gateway, now: 0, seen: Vec::new() }
     }
 
-    /// Proposer 1 leads, and the session is open.
+    /// A gateway with an open session, whose leader is proposer 1.
     fn open() -> Self {
         let mut lab = Self::new();
         lab.step(Input::Proposers(proposers()));
@@ -989,7 +994,7 @@ impl Lab {
         lab
     }
 
-    /// Proposer 1 sends heartbeats for this long.
+    /// Lets `ms` milliseconds pass, with regular heartbeats from proposer 1.
     fn beat(&mut self, ms: u64) {
         for _ in 0..ms / 50 {
             self.pass(50);
@@ -1017,7 +1022,7 @@ impl Lab {
         self.step(Input::Received { from: node(from), epoch, message })
     }
 
-    /// Lets time pass.
+    /// Lets `ms` milliseconds pass, and returns the effects of the timers that fire.
     fn pass(&mut self, ms: u64) -> Vec<Effect> {
         let mut out = Vec::new();
         for _ in 0..ms {
@@ -1043,6 +1048,7 @@ impl Lab {
         id
     }
 
+    /// Writes a value, and returns the effects instead of the id.
     fn write_now(&mut self, text: &str) -> Vec<Effect> {
         let before = self.seen.len();
         self.write(text);
@@ -1053,16 +1059,16 @@ impl Lab {
         sent(&self.write_now("next"))[0].commands[0].lowest_open
     }
 
-    /// A proposer says that it leads.
+    /// Delivers the announcement that proposer `id` leads in `round`.
     fn lead(&mut self, round: u64, id: u64) -> Vec<Effect> {
         let ballot = ballot(round, id);
         self.hear(id, ToGateway::Leading { ballot })
     }
 
     /// A learner reports the outcome of a command.
-    fn notify(&mut self, name: CommandId, outcome: Outcome) -> Vec<Effect> {
+    fn notify(&mut self, command_id: CommandId, outcome: Outcome) -> Vec<Effect> {
         let (slot, ballot, keys) = (slot(50), leader_ballot(), Bytes::new());
-        let notice = Notice { id: name, outcome, slot, ballot, keys };
+        let notice = Notice { id: command_id, outcome, slot, ballot, keys };
         self.hear(7, ToGateway::Notices { learner: learner(7), notices: vec![notice] })
     }
 
@@ -1081,10 +1087,10 @@ impl Lab {
     }
 
     fn refuse(&mut self, message: &Sent, reason: &RejectReason) {
-        let names = message.commands.iter().map(|it| it.id).collect();
+        let ids = message.commands.iter().map(|it| it.id).collect();
         let id = u64::from(message.to.node().get());
         let (proposer, number, reason) = (message.to, message.number, reason.clone());
-        self.hear(id, ToGateway::Refused { proposer, number, ids: names, reason });
+        self.hear(id, ToGateway::Refused { proposer, number, ids: ids, reason });
     }
 }
 
@@ -1155,9 +1161,10 @@ fn events(effects: &[Effect]) -> Vec<Event> {
     effects.iter().filter_map(event).collect()
 }
 
+/// Returns the results for callers among `effects`.
 fn done(effects: &[Effect]) -> Vec<(CommandId, WriteResult)> {
-    let answer = |effect: &Effect| {
+    let result = |effect: &Effect| {
         if let Effect::Done { id, answer } = effect { Some((*id, answer.clone())) } else { None }
     };
-    effects.iter().filter_map(answer).collect()
+    effects.iter().filter_map(result).collect()
 }

@@ -1,18 +1,20 @@
-//! Detours: a node that cannot reach the leader exchanges its messages with it through a helper.
+//! Relaying: a node that cannot reach the leader exchanges its messages with it through a third
+//! node, the *relay*.
 //!
-//! A leader keeps its place while a quorum of acceptors answers it, whoever else is cut from it. A
-//! node that reaches a majority of the acceptors reaches one of that quorum, so it always finds a
-//! helper. Proposers help too.
+//! A leader stays in office while a quorum of acceptors replies to it, even if its links to other
+//! nodes are cut. No election would help those nodes. But a node that reaches a majority of the
+//! acceptors reaches a member of that quorum, so it always finds a relay. Proposers act as relays
+//! too.
 //!
 //! ```text
-//!  node ── Seek ──► helper                   no heartbeat for one election timeout
-//!  node ◄─ Offer ── helper                   the helper hears the leader
-//!  node ── Route ─► helper ── Route ─► leader   repeated while the node needs the detour
-//!  node ◄─ Carry ─► helper ◄─ Carry ─► leader   all messages between the two
+//!  node ── Seek ──► relay                      no heartbeat for one election timeout
+//!  node ◄─ Offer ── relay                      the relay receives heartbeats
+//!  node ── Route ─► relay ── Route ─► leader   repeated while the node needs the relay
+//!  node ◄─ Carry ─► relay ◄─ Carry ─► leader   all messages between the two
 //! ```
 //!
-//! The roles do not notice a detour. Like a link, it loses or delays messages, but never repeats
-//! one. Messages to and from acceptors never take one.
+//! The roles do not notice a relay. Like a link, it may lose or delay messages, but never
+//! duplicates one. Messages to and from acceptors are never relayed.
 
 #[cfg(test)]
 mod tests;
@@ -23,16 +25,23 @@ use std::time::Duration;
 use super::message::{Envelope, Message, ToGateway, ToLearner, ToProposer, ToRelay, ToWitness};
 use crate::types::{Ballot, Bug, Instant, NodeId, Role, planted};
 
-/// A leader uses a detour for this many timeouts after the node has asked for it.
+/// A leader's route through a relay expires this many election timeouts after the last `Route`.
 const ROUTE_TIMEOUTS: u32 = 3;
 
-/// Arriving bytes explain the lack of heartbeats for at most so many timeouts.
+/// A long incoming message excuses missing heartbeats for at most this many election timeouts.
 const ARRIVING_TIMEOUTS: u32 = 10;
 
 /// Messages to send over links, each with the node at the other end.
 pub type Hops = Vec<(NodeId, Envelope)>;
 
-/// The detours of one node. Its host passes it the messages that the node sends and receives.
+/// The relay logic of one node, which sits between the node's roles and its links.
+///
+/// The host passes outgoing messages to [`Detours::send`] and incoming ones to
+/// [`Detours::receive`]; [`Detours::concerns`] says which can be skipped. It reports changes of the
+/// links and the peers, calls [`Detours::tick`] at [`Detours::deadline`], and sends the resulting
+/// [`Hops`] directly over its links.
+///
+/// The same type covers all three parts: the node that is cut off, the relay, and the leader.
 #[derive(Debug)]
 #[doc(alias = "relays")]
 pub struct Detours {
@@ -40,34 +49,39 @@ pub struct Detours {
     role: Role,
     /// The election timeout.
     timeout: Duration,
-    /// The acceptors and proposers.
+    /// The nodes that can act as a relay: all other acceptors and proposers.
     helpers: BTreeSet<NodeId>,
+    /// The nodes to which a link is up.
     up: BTreeSet<NodeId>,
     /// The leader whose heartbeats arrive directly, and the time of the last one.
     heard: Option<(Ballot, Instant)>,
     /// When this node last sent a heartbeat as the leader.
     led_at: Option<Instant>,
     way: Way,
-    /// When to look for a detour, or to check the one in use.
+    /// When to look for a relay, or to check the relay in use.
     check_at: Instant,
-    /// The helpers that have offered a detour in vain. Others go first.
+    /// The relays through which no heartbeat arrived. Their offers are ignored while other relays
+    /// offer.
     tried: BTreeSet<NodeId>,
-    /// The nodes that reach this leader through a helper: the helper, and when the route expires.
+    /// On the leader, the nodes that it reaches through a relay: each with the relay, and when the
+    /// route expires.
     routes: BTreeMap<NodeId, (NodeId, Instant)>,
 }
 
 /// How this node reaches the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Way {
+    /// Over its own link.
     Direct,
-    /// It waits for an offer.
+    /// The node has sent `Seek`, and waits for an offer.
     Seeking,
-    /// It has asked the leader to use this helper, and waits for a heartbeat.
+    /// The node has asked the leader to use this relay, and waits for a heartbeat through it.
     Trying(Detour),
-    /// Heartbeats arrive through this helper. The last one came at this time.
+    /// Heartbeats arrive through this relay. The last one arrived at this time.
     Using(Detour, Instant),
 }
 
+/// A path to the leader through a relay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Detour {
     helper: NodeId,
@@ -75,7 +89,7 @@ struct Detour {
 }
 
 impl Detours {
-    /// The detours of a node that has just started. `timeout` is the election timeout.
+    /// Creates the state of a node that has just started. `timeout` is the election timeout.
     #[must_use]
     pub fn new(me: NodeId, role: Role, now: Instant, timeout: Duration) -> Self {
         Self {
@@ -93,8 +107,9 @@ impl Detours {
         }
     }
 
-    /// Whether [`Detours::receive`] must see this message. So must [`Detours::send`], which needs
-    /// to see other messages only while there are [`Detours::routes`].
+    /// Returns whether `message` must be passed to [`Detours::receive`] or [`Detours::send`]. Other
+    /// incoming messages can bypass this type. Other outgoing messages can bypass it while there
+    /// are no [`Detours::routes`].
     #[must_use]
     pub fn concerns(message: &Message) -> bool {
         matches!(message, Message::Relay(_)) || heartbeat(message).is_some()
@@ -106,15 +121,17 @@ impl Detours {
         self.check_at = self.check_at.min(now + timeout);
     }
 
-    /// Names the other nodes, with their roles.
+    /// Sets the other nodes and their roles, which determine the possible relays.
     pub fn set_peers(&mut self, peers: impl IntoIterator<Item = (NodeId, Role)>) {
-        let helps = |role| {
+        let can_relay = |role| {
             role == Role::Proposer || role == Role::Acceptor && !planted(Bug::AskOnlyProposers)
         };
-        self.helpers = peers.into_iter().filter(|&(_, role)| helps(role)).map(|it| it.0).collect();
+        self.helpers =
+            peers.into_iter().filter(|&(_, role)| can_relay(role)).map(|(node, _)| node).collect();
     }
 
-    /// The link to `node` is up, or a link to or from it is broken.
+    /// Records that the link to `node` is up, or that a link to or from it is broken. If `node` was
+    /// the relay, looks for another one at once.
     pub fn on_link(&mut self, now: Instant, node: NodeId, is_up: bool, out: &mut Hops) {
         if is_up {
             self.up.insert(node);
@@ -122,15 +139,17 @@ impl Detours {
         }
         self.up.remove(&node);
         self.routes.retain(|_, (helper, _)| *helper != node);
-        if matches!(self.way, Way::Trying(it) | Way::Using(it, _) if it.helper == node) {
+        if matches!(self.way, Way::Trying(path) | Way::Using(path, _) if path.helper == node) {
             self.seek(now, out);
         }
     }
 
-    /// Sends a message of this node to `to`, over a detour if there is one.
+    /// Sends a message of this node to `to`: through a relay if there is a route, and otherwise
+    /// directly.
     pub fn send(&mut self, now: Instant, to: NodeId, envelope: Envelope, out: &mut Hops) {
         let is_heartbeat = heartbeat(&envelope.message).is_some();
         if is_heartbeat {
+            // This node is the leader, so it needs no relay of its own.
             self.led_at = Some(now);
             self.go_direct(now);
         }
@@ -138,7 +157,7 @@ impl Detours {
             return out.push((to, envelope));
         };
         if is_heartbeat {
-            // It tells the node when the link works again.
+            // Send heartbeats directly too, so that the node notices when the link works again.
             out.push((to, envelope.clone()));
         }
         self.tell(helper, ToRelay::Carry { to, envelope: Box::new(envelope) }, out);
@@ -162,7 +181,8 @@ impl Detours {
             ToRelay::Seek => self.on_seek(now, from, out),
             ToRelay::Offer { leader } => self.on_offer(now, Detour { helper: from, leader }, out),
             ToRelay::Route { node, leader } if leader == self.me => {
-                // When a leader steps down, some nodes miss it a moment before their helpers do.
+                // Accept routes only while leading. When a leader steps down, some nodes notice the
+                // silence a moment before their relays do, and still request a route.
                 if self.led_at.is_some_and(|at| now.since(at) < self.timeout) {
                     self.routes.insert(node, (from, now + self.timeout * ROUTE_TIMEOUTS));
                 }
@@ -171,7 +191,7 @@ impl Detours {
                 self.on_carried(now, from, &envelope);
                 return Some(*envelope);
             }
-            // A helper passes on only what comes from the sender itself, so nothing can circle.
+            // A relay forwards only what it got from the original sender, so no message can loop.
             ToRelay::Route { node, leader } if node == from => self.tell(leader, message, out),
             ToRelay::Carry { to, ref envelope } if envelope.from == from => {
                 self.tell(to, message, out);
@@ -181,12 +201,13 @@ impl Detours {
         None
     }
 
-    /// A long message is arriving at this process. Heartbeats may wait behind it, and a detour
-    /// would only add copies to a full link. Call this before [`Detours::tick`].
+    /// Postpones the search for a relay, because a long message is arriving at this process.
+    /// Heartbeats may be queued behind it, and relaying would only add copies to a saturated link.
+    /// Call this before [`Detours::tick`].
     #[doc(hidden)]
     pub fn on_arriving(&mut self, now: Instant) {
-        let waits = self.way == Way::Direct && !planted(Bug::DetourOnFullLink);
-        if let Some((_, at)) = self.heard.filter(|_| waits) {
+        let may_postpone = self.way == Way::Direct && !planted(Bug::DetourOnFullLink);
+        if let Some((_, at)) = self.heard.filter(|_| may_postpone) {
             let until = (now + self.timeout).min(at + self.timeout * ARRIVING_TIMEOUTS);
             self.check_at = self.check_at.max(until);
         }
@@ -200,36 +221,38 @@ impl Detours {
         }
         match self.way {
             Way::Using(detour, at) if now.since(at) < self.timeout => {
+                // The relay works. Renew the route before it expires at the leader.
                 return self.ask_for(now, detour, out);
             }
             Way::Direct | Way::Using(..) => {}
-            // No other helper has made an offer, so all get another chance.
+            // No untried relay has made an offer, so all get another chance.
             Way::Seeking => self.tried.clear(),
             Way::Trying(detour) => drop(self.tried.insert(detour.helper)),
         }
         self.seek(now, out);
     }
 
-    /// When to call [`Detours::tick`] next. Only a new timeout can make it earlier. An acceptor
-    /// only helps, so nothing is ever due for it.
+    /// Returns when to call [`Detours::tick`] next. Only a change of the timeout can move this
+    /// earlier. An acceptor only acts as a relay, so it has no deadline.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
         let first = self.routes.values().map(|&(_, until)| until).fold(self.check_at, Instant::min);
         (self.role != Role::Acceptor).then_some(first)
     }
 
-    /// The leader, if this node reaches it through a helper.
+    /// Returns the leader, if this node reaches it through a relay.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {
         self.in_use().map(|detour| detour.leader)
     }
 
-    /// The nodes that this one reaches over a detour, each with its helper.
+    /// Returns the nodes that this node reaches through a relay, each with that relay.
     pub fn routes(&self) -> impl Iterator<Item = (NodeId, NodeId)> {
         let own = self.in_use().map(|detour| (detour.leader, detour.helper));
         own.into_iter().chain(self.routes.iter().map(|(&node, &(helper, _))| (node, helper)))
     }
 
+    /// Returns this node's relayed path to the leader, once a heartbeat has confirmed it.
     fn in_use(&self) -> Option<Detour> {
         match self.way {
             Way::Using(detour, _) => Some(detour),
@@ -237,8 +260,9 @@ impl Detours {
         }
     }
 
-    /// A heartbeat has come directly from a leader. If the link back is down, it does not help.
+    /// Handles a heartbeat that arrived directly from a leader, which ends any relaying.
     fn on_heartbeat(&mut self, now: Instant, ballot: Ballot) {
+        // If the link back to the leader is down, the node still needs a relay.
         if !self.up.contains(&ballot.proposer.node()) && !planted(Bug::TrustOneWay) {
             return;
         }
@@ -254,6 +278,7 @@ impl Detours {
         self.tried.clear();
     }
 
+    /// Asks all reachable candidates whether they can relay messages to the leader.
     fn seek(&mut self, now: Instant, out: &mut Hops) {
         self.way = Way::Seeking;
         self.check_at = now + self.timeout;
@@ -267,6 +292,7 @@ impl Detours {
         }
     }
 
+    /// Offers to relay for `node`, if this node has a working link to a live leader.
     fn on_seek(&self, now: Instant, node: NodeId, out: &mut Hops) {
         let Some((ballot, at)) = self.heard else { return };
         let leader = ballot.proposer.node();
@@ -275,6 +301,7 @@ impl Detours {
         }
     }
 
+    /// Takes the first offer from a relay that has not been tried yet.
     fn on_offer(&mut self, now: Instant, detour: Detour, out: &mut Hops) {
         if self.way == Way::Seeking && !self.tried.contains(&detour.helper) {
             self.way = Way::Trying(detour);
@@ -282,16 +309,18 @@ impl Detours {
         }
     }
 
-    /// Asks the leader to send its messages through the helper.
+    /// Asks the leader to send its messages for this node through the relay.
     fn ask_for(&mut self, now: Instant, Detour { helper, leader }: Detour, out: &mut Hops) {
         self.check_at = now + self.timeout;
         self.tell(helper, ToRelay::Route { node: self.me, leader }, out);
     }
 
-    /// A heartbeat through the helper proves that the detour works in both directions.
+    /// Handles a relayed message. A heartbeat through the chosen relay proves that the path works
+    /// in both directions, because the leader must have received the `Route`.
     fn on_carried(&mut self, now: Instant, helper: NodeId, envelope: &Envelope) {
         let detour = Detour { helper, leader: envelope.from };
-        let is_wanted = matches!(self.way, Way::Trying(it) | Way::Using(it, _) if it == detour);
+        let is_wanted =
+            matches!(self.way, Way::Trying(path) | Way::Using(path, _) if path == detour);
         if is_wanted && heartbeat(&envelope.message).is_some() {
             self.way = Way::Using(detour, now);
             self.tried.clear();
@@ -303,7 +332,7 @@ impl Detours {
     }
 }
 
-/// The ballot of the leader, if `message` is a heartbeat for any role.
+/// Returns the leader's ballot, if `message` is a heartbeat for any role.
 fn heartbeat(message: &Message) -> Option<Ballot> {
     if let Message::Witness(ToWitness::Heartbeat { ballot })
     | Message::Proposer(ToProposer::Heartbeat { ballot })

@@ -1,4 +1,4 @@
-//! Tests of detours, on a small network whose ways can be cut.
+//! Tests of relaying, on a small network whose links can be cut in either direction.
 
 use super::*;
 use crate::paxos::fixture::{at, ballot, node};
@@ -18,7 +18,7 @@ fn while_heartbeats_arrive_nothing_else_is_sent() {
 }
 
 #[test]
-fn messages_take_a_detour_in_both_directions_while_the_link_is_cut() {
+fn messages_are_relayed_in_both_directions_while_the_link_is_cut() {
     let mut lab = Lab::new();
     lab.cut = [(LEADER, CLIENT), (CLIENT, LEADER)].into();
     assert!(!lab.reaches(CLIENT, LEADER));
@@ -32,20 +32,20 @@ fn messages_take_a_detour_in_both_directions_while_the_link_is_cut() {
     lab.pass(HEARTBEAT);
     assert_eq!(lab.nodes[&node(CLIENT)].leader(), None);
     lab.pass(4 * TIMEOUT);
-    assert!(lab.nodes.values().all(|it| it.routes().count() == 0));
+    assert!(lab.nodes.values().all(|relays| relays.routes().count() == 0));
 }
 
 #[test]
-fn a_node_that_hears_the_leader_but_has_no_link_to_it_takes_a_detour() {
+fn a_node_that_hears_the_leader_but_has_no_link_to_it_uses_a_relay() {
     let mut lab = Lab::new();
     lab.cut = [(CLIENT, LEADER)].into();
-    lab.act(CLIENT, |it, now, out| it.on_link(now, node(LEADER), false, out));
+    lab.act(CLIENT, |relays, now, out| relays.on_link(now, node(LEADER), false, out));
     lab.pass(TIMEOUT + 2 * HEARTBEAT);
     assert!(lab.reaches(CLIENT, LEADER));
 }
 
 #[test]
-fn another_helper_is_tried_if_an_offer_leads_nowhere() {
+fn another_relay_is_tried_if_an_offer_leads_nowhere() {
     let mut lab = Lab::new();
     lab.cut = [(LEADER, CLIENT), (CLIENT, LEADER), (HELPERS[0], LEADER)].into();
     lab.pass(2 * TIMEOUT + 2 * HEARTBEAT);
@@ -53,7 +53,7 @@ fn another_helper_is_tried_if_an_offer_leads_nowhere() {
 }
 
 #[test]
-fn a_helper_that_fails_is_replaced() {
+fn a_relay_that_fails_is_replaced() {
     for is_noticed in [true, false] {
         let mut lab = Lab::new();
         lab.cut = [(LEADER, CLIENT), (CLIENT, LEADER)].into();
@@ -62,7 +62,7 @@ fn a_helper_that_fails_is_replaced() {
         let failed = u64::from(helper.get());
         lab.cut.extend([(failed, CLIENT), (CLIENT, failed)]);
         if is_noticed {
-            lab.act(CLIENT, |it, now, out| it.on_link(now, helper, false, out));
+            lab.act(CLIENT, |relays, now, out| relays.on_link(now, helper, false, out));
         }
         lab.pass(if is_noticed { HEARTBEAT } else { 2 * TIMEOUT + HEARTBEAT });
         assert!(lab.reaches(CLIENT, LEADER) && lab.reaches(LEADER, CLIENT), "{is_noticed}");
@@ -70,7 +70,7 @@ fn a_helper_that_fails_is_replaced() {
 }
 
 #[test]
-fn nobody_offers_a_detour_to_a_leader_that_is_silent() {
+fn no_node_offers_to_relay_to_a_silent_leader() {
     let mut lab = Lab::new();
     lab.cut = [(LEADER, CLIENT), (LEADER, HELPERS[0]), (LEADER, HELPERS[1])].into();
     lab.pass(5 * TIMEOUT);
@@ -78,13 +78,13 @@ fn nobody_offers_a_detour_to_a_leader_that_is_silent() {
 }
 
 #[test]
-fn a_leader_that_has_stepped_down_takes_no_detour() {
+fn a_leader_that_has_stepped_down_accepts_no_route() {
     let mut lab = Lab::new();
-    // Its last heartbeat is late at a helper, which then makes an offer.
+    // The leader's last heartbeat arrives late at a relay, which therefore still makes an offer.
     lab.now += 1;
     let message = Message::Gateway(ToGateway::Leading { ballot: ballot(1, LEADER) });
     let heartbeat = Envelope::new(node(LEADER), None, message);
-    lab.act(HELPERS[0], |it, now, out| drop(it.receive(now, heartbeat, out)));
+    lab.act(HELPERS[0], |relays, now, out| drop(relays.receive(now, heartbeat, out)));
     lab.now += TIMEOUT - 1;
     lab.act(CLIENT, Detours::tick);
     assert!(matches!(lab.nodes[&node(CLIENT)].way, Way::Trying(_)));
@@ -92,17 +92,17 @@ fn a_leader_that_has_stepped_down_takes_no_detour() {
 }
 
 #[test]
-fn a_message_passes_one_helper_at_most() {
+fn a_message_passes_one_relay_at_most() {
     let mut lab = Lab::new();
-    let envelope = Box::new(question(CLIENT));
+    let envelope = Box::new(plain_message(CLIENT));
     let carry = Message::Relay(ToRelay::Carry { to: node(LEADER), envelope });
-    let from_helper = Envelope::new(node(HELPERS[0]), None, carry);
-    lab.act(HELPERS[1], |it, now, out| assert_eq!(it.receive(now, from_helper, out), None));
+    let from_relay = Envelope::new(node(HELPERS[0]), None, carry);
+    lab.act(HELPERS[1], |relays, now, out| assert_eq!(relays.receive(now, from_relay, out), None));
     assert_eq!(lab.relayed, 0);
 }
 
-/// Any message that is no heartbeat.
-fn question(from: u64) -> Envelope {
+/// An arbitrary message that is not a heartbeat.
+fn plain_message(from: u64) -> Envelope {
     Envelope::new(node(from), None, Message::Proposer(ToProposer::AskEpoch))
 }
 
@@ -110,11 +110,11 @@ fn question(from: u64) -> Envelope {
 struct Lab {
     nodes: BTreeMap<NodeId, Detours>,
     now: u64,
-    /// The ways that lose all messages.
+    /// The directed links, as sender and receiver, that lose all messages.
     cut: BTreeSet<(u64, u64)>,
     /// What the roles of the nodes have received.
     received: Hops,
-    /// How many messages about detours were sent.
+    /// How many `ToRelay` messages were sent.
     relayed: usize,
 }
 
@@ -139,7 +139,7 @@ impl Lab {
         lab
     }
 
-    /// Lets a node act, and delivers all that follows from it.
+    /// Runs `act` on the node `id`, and delivers all messages that result from it.
     fn act(&mut self, id: u64, act: impl FnOnce(&mut Detours, Instant, &mut Hops)) {
         let mut hops = Vec::new();
         act(self.nodes.get_mut(&node(id)).unwrap(), at(self.now), &mut hops);
@@ -154,6 +154,7 @@ impl Lab {
         }
     }
 
+    /// Lets `ms` milliseconds pass, with regular heartbeats from the leader.
     fn pass(&mut self, ms: u64) {
         for _ in 0..ms / HEARTBEAT {
             self.now += HEARTBEAT;
@@ -163,7 +164,7 @@ impl Lab {
             for to in [HELPERS[0], HELPERS[1], CLIENT] {
                 let message = Message::Gateway(ToGateway::Leading { ballot: ballot(1, LEADER) });
                 let heartbeat = Envelope::new(node(LEADER), None, message);
-                self.act(LEADER, |it, now, out| it.send(now, node(to), heartbeat, out));
+                self.act(LEADER, |relays, now, out| relays.send(now, node(to), heartbeat, out));
             }
         }
     }
@@ -171,7 +172,7 @@ impl Lab {
     /// Whether a message of `from` arrives at `to`, once and unchanged.
     fn reaches(&mut self, from: u64, to: u64) -> bool {
         self.received.clear();
-        self.act(from, |it, now, out| it.send(now, node(to), question(from), out));
+        self.act(from, |relays, now, out| relays.send(now, node(to), plain_message(from), out));
         self.received == [(node(to), question(from))]
     }
 }
