@@ -1,12 +1,14 @@
 //! Decides how the members follow an edit of the configuration file.
 //!
-//! An edit is the difference between two files, never that between a file and the members. By
-//! gossip, the proposers tell each other what their files list. The leader begins the change when
-//! all proposers of its file list the same members.
+//! A changed file reaches the proposers at different times, and a file may lag behind changes that
+//! were made by command. So an edit is the difference between two files, never the difference
+//! between a file and the current members. The proposers publish by gossip what their files list.
+//! The leader begins the change when all proposers in its file list the same members.
 //!
-//! Each proposer remembers what changed in its file while it ran, until the cluster has it:
-//! [`Edits`]. From format version 8 on, the log also records the file that was last applied, so an
-//! edit counts although no proposer has seen it happen: [`KnownFile`].
+//! [`Edits`] holds the changes that a proposer has seen in its file while running, until the
+//! cluster has applied them. From format version 8 on, the log also records the file that was last
+//! applied. With that record, [`KnownFile`] detects an edit even if no running proposer has seen it
+//! happen.
 
 mod recorded;
 
@@ -22,16 +24,20 @@ use crate::types::{AcceptorId, Bug, Epoch, LearnerId, NodeId, planted};
 /// The key under which a proposer publishes [`Edits::report`] by gossip.
 pub const REPORT_KEY: &str = "file_members";
 
-/// The most nodes in a report, which has to fit into one value of gossip. The cluster takes further
-/// ones in a second change.
+/// The maximum number of nodes in a report, which must fit into one gossip value. Any further nodes
+/// are applied in a second change.
 const REPORTED_MAX: usize = 20;
 
-/// The members that the file of this proposer lists, and listed before.
+/// Tracks the edits of one proposer's file that the cluster has not applied yet.
+///
+/// The host calls [`Edits::follow`] when the file changes and [`Edits::settle`] for each new epoch,
+/// and publishes [`Edits::report`] by gossip. [`Edits::pending`] then returns the change that the
+/// leader should make.
 #[derive(Debug, Clone)]
 pub struct Edits {
-    /// What the file listed when the cluster last had every edit.
+    /// The members that the file listed when no edit was last pending.
     before: Members,
-    /// What the file lists now.
+    /// The members that the file lists now.
     now: Members,
     /// The newest epoch that this proposer has been in.
     epoch: u64,
@@ -46,23 +52,23 @@ struct Difference {
     removed: BTreeSet<NodeId>,
 }
 
-/// What a proposer tells the others of its file.
+/// What a proposer publishes about its file by gossip.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Report {
     /// A digest of the members that the file lists.
     listed: u64,
-    /// The epoch that does not have this difference yet.
+    /// The number of the epoch in which `difference` is still pending.
     epoch: u64,
     difference: Difference,
 }
 
-/// An edit that the cluster does not have yet.
+/// An edit that the cluster has not applied yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Edit {
-    /// The members that the cluster gets.
+    /// The members after the edit.
     pub next: Members,
-    /// The proposers that run with another file, the new members that are not up, and a leader that
-    /// the file does not list.
+    /// The nodes that delay the edit: proposers that run with another file, new members that are
+    /// not up, and a leader that the file does not list.
     pub waits_for: BTreeSet<NodeId>,
 }
 
@@ -75,18 +81,20 @@ pub struct OtherNodes<'a> {
     pub reports: BTreeMap<NodeId, &'a str>,
     /// The nodes that seem to be up.
     pub up: BTreeSet<NodeId>,
-    /// The leader, if the file does not list it. It runs with another file, and misses the edit.
+    /// The leader, if the file does not list it. Such a leader runs with another file, and does not
+    /// see the edit.
     pub unlisted_leader: Option<NodeId>,
 }
 
 impl Edits {
-    /// The state of a proposer that starts with a file that lists the members `now`.
+    /// Creates the state of a proposer whose file lists the members `now` at its start.
     #[must_use]
     pub fn new(now: Members) -> Self {
         Self { before: now.clone(), now, epoch: 0, voted: BTreeSet::new() }
     }
 
-    /// The file has changed, and lists these members. `epoch` is the proposer's, if it knows one.
+    /// Records that the file now lists the members `listed`. `epoch` is the proposer's epoch, if it
+    /// knows one.
     pub fn follow(&mut self, listed: Members, epoch: Option<&Epoch>) {
         self.now = listed;
         if let Some(epoch) = epoch {
@@ -94,9 +102,11 @@ impl Edits {
         }
     }
 
-    /// The cluster is in this epoch. If the epoch has the edit, the proposer forgets the edit, so
-    /// that a later command can undo it. It also forgets the edit if it has missed an epoch,
-    /// because that epoch may have had the edit.
+    /// Records that the cluster is in `epoch`.
+    ///
+    /// If that epoch already reflects the edit, the edit is forgotten, so that a later command can
+    /// undo it. The edit is also forgotten if the proposer has missed an epoch, because the missed
+    /// epoch may have applied it.
     pub fn settle(&mut self, epoch: &Epoch) {
         let has_missed = self.epoch > 0 && epoch.number() > self.epoch + 1;
         self.epoch = epoch.number();
@@ -116,44 +126,50 @@ impl Edits {
         self.voted.contains(&AcceptorId(acceptor))
     }
 
-    /// What this proposer tells the others about its file, while the cluster is in `epoch`.
+    /// Returns what this proposer publishes about its file by gossip, while the cluster is in
+    /// `epoch`.
     #[must_use]
     pub fn report(&self, epoch: &Epoch) -> String {
         self.own_report(epoch.number()).to_string()
     }
 
-    /// What the file asks for and the cluster does not have, if anything.
+    /// Returns the change of the members that the file asks for, or `None` if `epoch` already
+    /// reflects it.
     #[must_use]
     pub fn pending(&self, epoch: &Epoch, others: &OtherNodes<'_>) -> Option<Edit> {
         let mine = self.own_report(epoch.number());
         let report_of = |node: &NodeId| Some((*node, others.reports.get(node)?.parse().ok()?));
-        let mut alike: BTreeMap<NodeId, Report> =
+        let mut same_file: BTreeMap<NodeId, Report> =
             others.proposers.iter().filter_map(report_of).collect();
-        alike.retain(|_, theirs| theirs.listed == mine.listed);
+        same_file.retain(|_, theirs| theirs.listed == mine.listed);
         let present = Members::of(epoch);
         let mut next = self.applied(&mine.difference, &present);
-        // A leader that has started since the edit hears of it from the others.
-        for theirs in alike.values().filter(|theirs| theirs.epoch == mine.epoch) {
+        // A leader that has started after the edit learns of it from the other proposers' reports.
+        for theirs in same_file.values().filter(|theirs| theirs.epoch == mine.epoch) {
             next = self.applied(&theirs.difference, &next);
         }
         if next == present {
             return None;
         }
-        let differs = |node: &&NodeId| !alike.contains_key(node) && !planted(Bug::FollowOneFile);
-        let new: BTreeSet<NodeId> = nodes(&next).difference(&nodes(&present)).copied().collect();
-        let waits_for = others.proposers.iter().filter(differs).chain(new.difference(&others.up));
+        let differs =
+            |node: &&NodeId| !same_file.contains_key(node) && !planted(Bug::FollowOneFile);
+        let added: BTreeSet<NodeId> = nodes(&next).difference(&nodes(&present)).copied().collect();
+        let waits_for = others.proposers.iter().filter(differs).chain(added.difference(&others.up));
         Some(Edit { waits_for: waits_for.copied().chain(others.unlisted_leader).collect(), next })
     }
 
+    /// Returns the pending edit of this proposer's own file.
     fn difference(&self) -> Difference {
-        let (before, now) = (nodes(&self.before), nodes(&self.now));
+        let before = nodes(&self.before);
+        let now = nodes(&self.now);
         Difference {
             added: now.difference(&before).copied().collect(),
             removed: before.difference(&now).copied().collect(),
         }
     }
 
-    /// The members after this difference, as far as this file agrees with it.
+    /// Returns the `present` members with `difference` applied. Ignores additions that this
+    /// proposer's file does not list, and removals that it still lists.
     fn applied(&self, difference: &Difference, present: &Members) -> Members {
         let mut next = present.clone();
         for &node in &difference.added {
@@ -184,7 +200,8 @@ impl Edits {
 }
 
 impl Edit {
-    /// The change that the leader begins in `epoch`. Absent while the edit waits for a node.
+    /// Returns the change for the leader to begin in `epoch`, or `None` while the edit waits for a
+    /// node.
     #[must_use]
     pub fn change(&self, epoch: &Epoch) -> Option<ChangeMembers> {
         self.waits_for.is_empty().then(|| ChangeMembers {
@@ -194,15 +211,18 @@ impl Edit {
         })
     }
 
-    /// The nodes that are members only after the edit, and those that are only before it.
+    /// Returns the nodes that the edit adds to the members of `epoch`, and the nodes that it
+    /// removes.
     #[must_use]
     pub fn against(&self, epoch: &Epoch) -> (Vec<NodeId>, Vec<NodeId>) {
-        let (present, next) = (nodes(&Members::of(epoch)), nodes(&self.next));
+        let present = nodes(&Members::of(epoch));
+        let next = nodes(&self.next);
         let added = next.difference(&present).copied().collect();
         (added, present.difference(&next).copied().collect())
     }
 }
 
+/// Returns the ids of all acceptors and learners in `members`.
 fn nodes(members: &Members) -> BTreeSet<NodeId> {
     let acceptors = members.acceptors.iter().map(|it| it.node());
     acceptors.chain(members.learners.iter().map(|it| it.node())).collect()
@@ -215,7 +235,10 @@ impl fmt::Display for Report {
         write!(f, "{listed:016x} {epoch}")?;
         let added = difference.added.iter().map(|node| ('+', node));
         let removed = difference.removed.iter().map(|node| ('-', node));
-        added.chain(removed).take(REPORTED_MAX).try_for_each(|(sign, it)| write!(f, " {sign}{it}"))
+        added
+            .chain(removed)
+            .take(REPORTED_MAX)
+            .try_for_each(|(sign, node)| write!(f, " {sign}{node}"))
     }
 }
 
@@ -279,8 +302,8 @@ mod tests {
         }
     }
 
-    /// The pending edit, if the file lists the proposers 2 and 3 too. `nodes` are up, each with the
-    /// report of its file.
+    /// Returns the pending edit, for a file that also lists the proposers 2 and 3. `nodes` are the
+    /// nodes that are up, each with its gossip report.
     fn pending(edits: &Edits, epoch: &Epoch, nodes: &[(u64, Option<Report>)]) -> Option<Edit> {
         let text =
             |(id, report): &(u64, Option<Report>)| Some((node(*id), report.as_ref()?.to_string()));
@@ -327,14 +350,14 @@ mod tests {
 
     #[test]
     fn a_leader_that_started_after_the_edit_hears_of_it() {
-        let (started, witness) = (edited(&[4, 5], &[4, 5]), edited(&[4, 5, 6], &[4, 5]));
+        let (started, saw_edit) = (edited(&[4, 5], &[4, 5]), edited(&[4, 5, 6], &[4, 5]));
         let present = epoch(&[4, 5, 6], &[7]);
         let heard = |epoch: u64| {
-            let reports = [(2, Some(witness.own_report(epoch))), (3, Some(started.own_report(1)))];
+            let reports = [(2, Some(saw_edit.own_report(epoch))), (3, Some(started.own_report(1)))];
             pending(&started, &present, &reports)
         };
         assert_eq!(heard(1).unwrap().next, members(&[4, 5], &[7]));
-        // The other one has not looked at the new epoch yet, and may find its edit done.
+        // A report from an earlier epoch is ignored: its proposer may yet find the edit applied.
         assert_eq!(heard(0), None);
     }
 
@@ -345,7 +368,7 @@ mod tests {
         assert_eq!(edits.difference().added, [node(10)].into());
         edits.settle(&epoch(&[4, 5, 6, 10], &[7]));
         assert_eq!(edits.difference(), Difference::default());
-        // A command removes it again, although the file lists it.
+        // A command removes acceptor 10 again, although the file lists it.
         assert_eq!(edits.pending(&epoch(&[4, 5, 6], &[7]), &OtherNodes::default()), None);
         let mut late = edited(&[4, 5, 6], &[4, 5, 6, 10]);
         let mut third = epoch(&[4, 5, 6], &[7]);

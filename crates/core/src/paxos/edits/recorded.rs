@@ -1,4 +1,9 @@
-//! Compares the file of a proposer with the one that the log has recorded, and plans the change.
+//! Compares a proposer's file with the file that the log has recorded, and plans the change.
+//!
+//! A proposer remembers an edit only while it runs, so an edit that comes with a restart would be
+//! lost. The record in the log preserves the previous file. But a proposer that starts with an old
+//! file also differs from the record. So a majority of the recorded proposers must report the same
+//! file before the difference is applied.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,62 +15,69 @@ use crate::types::{AcceptorId, Bug, Epoch, FileRecord, LearnerId, Listing, NodeI
 /// The key under which a proposer publishes [`KnownFile::report`] by gossip.
 pub const RECORD_KEY: &str = "file_listing";
 
-/// The file of a proposer, and the last record that the proposer has heard of.
+/// A proposer's configuration file, and the last record of the file that it has seen in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct KnownFile {
     pub(in crate::paxos) me: NodeId,
+    /// The proposers, acceptors and learners that the file lists.
     pub(in crate::paxos) listed: Listing,
     pub(in crate::paxos) record: Option<FileRecord>,
-    /// The file at the start, if it had other proposers. They stand in for those of a record.
+    /// The file at the proposer's start, if it listed other proposers. While the log has no record,
+    /// those proposers must confirm an edit in place of the recorded ones.
     pub(in crate::paxos) first: Option<Listing>,
 }
 
-/// What the leader has to do for its file.
+/// The change that the leader must make so that the cluster follows its file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FilePlan {
-    /// The next members, which may be the present ones, and the nodes that they wait for.
+    /// The next members, which may equal the current ones, and the nodes that delay the change.
     pub edit: Edit,
-    /// The proposers of the recorded file that do not report this one, if they are too many.
+    /// The proposers of the recorded file that do not report the new file. Empty if they are a
+    /// minority.
     pub unconfirmed_by: BTreeSet<NodeId>,
-    /// What the log records with the change.
+    /// The listing that the log records with the change.
     pub(in crate::paxos) record: Option<Listing>,
-    /// The epoch and the files for which the plan was made.
+    /// The number of the epoch for which the plan was made.
     pub(in crate::paxos) epoch: u64,
+    /// The file and the record from which the plan was made.
     pub(in crate::paxos) basis: KnownFile,
 }
 
 impl KnownFile {
-    /// The file of the proposer `me`, which has heard of `record`.
+    /// Creates the state of the proposer `me`, whose file lists `listed` and which has seen
+    /// `record`.
     #[must_use]
     pub const fn new(me: NodeId, listed: Listing, record: Option<FileRecord>) -> Self {
         Self { me, listed, record, first: None }
     }
 
-    /// What the file lists.
+    /// The nodes that the file lists.
     #[must_use]
     pub const fn listed(&self) -> Listing {
         self.listed
     }
 
-    /// The same knowledge with another file. A proposer cannot run with a file that removes it, but
-    /// it reports that file.
+    /// Returns a copy with another file. A proposer cannot run with a file that removes it, but it
+    /// still reports that file, to confirm the edit.
     #[doc(hidden)]
     #[must_use]
     pub const fn with_listing(self, listed: Listing) -> Self {
         Self { listed, ..self }
     }
 
-    /// What this proposer tells the others. It names the record, because gossip can be late: what a
-    /// proposer listed before the last edit must not count as the next edit.
+    /// Returns what this proposer publishes by gossip: a digest of its file, and the number of the
+    /// record. The number is included because gossip can be late, and a report from before the last
+    /// edit must not look like the next edit.
     #[must_use]
     pub fn report(&self) -> String {
         let number = self.record.filter(|_| !planted(Bug::CountOldFile)).map_or(0, |it| it.number);
         format!("{:016x} {number}", xxh3_64(self.listed.bytes()))
     }
 
-    /// What the file asks for in `epoch`, if anything. `seen` is the edit that running proposers
-    /// have seen, and `reports` is what the nodes have published under [`RECORD_KEY`].
+    /// Returns the change that the file asks for in `epoch`, if any. `seen` is the edit that
+    /// running proposers have observed, and `reports` is what the nodes have published under
+    /// [`RECORD_KEY`].
     #[must_use]
     pub fn plan(
         &self,
@@ -76,40 +88,47 @@ impl KnownFile {
     ) -> Option<FilePlan> {
         let present = Members::of(epoch);
         let after_seen = seen.as_ref().map_or(&present, |edit| &edit.next).clone();
-        let of_seen = seen.map(|edit| self.plan_of_seen(epoch, edit));
-        let mine = self.report();
-        let lacks = |node: &NodeId| *node != self.me && reports.get(node) != Some(&mine.as_str());
-        // Without a record that differs from the file, only an edit that it has seen can count.
-        let Some(recorded) = self.recorded(&present).filter(|it| *it != self.listed) else {
-            // The edit waits for the listed proposers anyway, and older programs have no report.
-            let lacks = |node: &NodeId| lacks(node) && !others.proposers.contains(node);
+        let seen_plan = seen.map(|edit| self.plan_of_seen(epoch, edit));
+        let own_report = self.report();
+        let disagrees =
+            |node: &NodeId| *node != self.me && reports.get(node) != Some(&own_report.as_str());
+        // Unless the record differs from the file, only an edit that a running proposer has
+        // observed can apply.
+        let Some(recorded) = self.recorded(&present).filter(|listing| *listing != self.listed)
+        else {
+            // Skip the listed proposers: the edit waits for them anyway, and older binaries publish
+            // no such report.
+            let disagrees = |node: &NodeId| disagrees(node) && !others.proposers.contains(node);
             let first = self.first.filter(|_| self.record.is_none());
             let unconfirmed_by =
-                first.map(|it| unconfirmed(it, &present, lacks)).unwrap_or_default();
-            return of_seen.map(|plan| FilePlan { unconfirmed_by, ..plan });
+                first.map(|listing| unconfirmed(listing, &present, disagrees)).unwrap_or_default();
+            return seen_plan.map(|plan| FilePlan { unconfirmed_by, ..plan });
         };
         let next = self.applied(recorded, &after_seen);
-        let new = nodes(&next).into_iter().filter(|it| !is_member(&present, *it));
-        let waits_for = others.proposers.iter().copied().filter(lacks);
-        let waits_for = waits_for.chain(new.filter(|it| !others.up.contains(it)));
+        let added = nodes(&next).into_iter().filter(|node| !is_member(&present, *node));
+        let waits_for = others.proposers.iter().copied().filter(disagrees);
+        let waits_for = waits_for.chain(added.filter(|node| !others.up.contains(node)));
         let waits_for = waits_for.chain(others.unlisted_leader).collect();
-        // A few proposers with an old or wrong file must change nothing, not even the proposers:
-        // their next edit would need only themselves.
-        let mut unconfirmed_by = unconfirmed(recorded, &present, lacks);
+        // A minority of proposers with an old or wrong file must change nothing, not even the
+        // recorded proposers. Otherwise they alone could confirm their next edit.
+        let mut unconfirmed_by = unconfirmed(recorded, &present, disagrees);
         let is_trusted = next == after_seen && planted(Bug::TrustSeenEdit);
         if is_trusted || planted(Bug::FollowWithoutMajority) {
             unconfirmed_by.clear();
         }
-        let of_seen = of_seen.filter(|_| unconfirmed_by.is_empty());
+        let seen_plan = seen_plan.filter(|_| unconfirmed_by.is_empty());
         let edit = Edit { next, waits_for };
-        let (record, epoch) = (Some(self.listed), epoch.number());
-        let whole = FilePlan { edit, unconfirmed_by, record, epoch, basis: *self };
-        // An older difference from the record may wait for long, and must not hold up a new edit.
-        Some(of_seen.filter(|it| it.is_ready() && !whole.is_ready()).unwrap_or(whole))
+        let record = Some(self.listed);
+        let epoch = epoch.number();
+        let full_plan = FilePlan { edit, unconfirmed_by, record, epoch, basis: *self };
+        // An older difference from the record may be blocked for long, and must not delay a new
+        // edit.
+        Some(seen_plan.filter(|plan| plan.is_ready() && !full_plan.is_ready()).unwrap_or(full_plan))
     }
 
-    /// The next record, if a command from the members `present` to `next` contradicts an edit that
-    /// still waits. The command is newer, so that part of the edit counts as applied.
+    /// Returns the listing to record, if a command that changes the members from `present` to
+    /// `next` contradicts a pending edit. The command is newer and wins, so that part of the edit
+    /// is recorded as applied.
     pub(in crate::paxos) fn overruled(&self, present: &Members, next: &Members) -> Option<Listing> {
         let recorded = self.record?.listing;
         let mut listing = recorded;
@@ -123,7 +142,8 @@ impl KnownFile {
         (listing != recorded).then_some(listing)
     }
 
-    /// The plan for `edit` alone. It records only the nodes that it changes.
+    /// Returns the plan for the observed `edit` alone. Its record changes only for the nodes that
+    /// `edit` adds or removes.
     fn plan_of_seen(&self, epoch: &Epoch, edit: Edit) -> FilePlan {
         let (added, removed) = edit.against(epoch);
         let record = self.record.map(|FileRecord { mut listing, .. }| {
@@ -132,10 +152,16 @@ impl KnownFile {
             }
             listing
         });
-        let (unconfirmed_by, epoch) = (BTreeSet::new(), epoch.number());
-        FilePlan { edit, unconfirmed_by, record, epoch, basis: *self }
+        FilePlan {
+            edit,
+            unconfirmed_by: BTreeSet::new(),
+            record,
+            epoch: epoch.number(),
+            basis: *self,
+        }
     }
 
+    /// Returns the listing of the last record, if there is one.
     fn recorded(&self, present: &Members) -> Option<Listing> {
         let mut listing = self.record?.listing;
         if planted(Bug::UndoCommand) {
@@ -146,7 +172,8 @@ impl KnownFile {
         Some(listing)
     }
 
-    /// The `members` with the difference between the `recorded` file and this one.
+    /// Returns `members` with the difference between the `recorded` file and the current one
+    /// applied.
     fn applied(&self, recorded: Listing, members: &Members) -> Members {
         let mut next = members.clone();
         for node in recorded.differences(self.listed).filter(|_| !planted(Bug::ForgetEdit)) {
@@ -161,14 +188,14 @@ impl KnownFile {
 }
 
 impl FilePlan {
-    /// Whether the leader may carry it out now.
+    /// Returns whether the leader may carry out the plan now.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         self.edit.waits_for.is_empty() && self.unconfirmed_by.is_empty()
     }
 
-    /// Whether it waits only for `leader`, whom the file removes. That leader must hand over to
-    /// this proposer, unless the file removes this one too.
+    /// Returns whether the plan waits only for `leader`, which the file removes. That leader must
+    /// then hand over to this proposer. Returns `false` if the file removes this proposer too.
     #[must_use]
     pub fn needs_successor_of(&self, leader: NodeId) -> bool {
         let is_listed = |node| self.basis.listed.role_of(node).is_some();
@@ -178,26 +205,29 @@ impl FilePlan {
             && self.unconfirmed_by.is_empty()
     }
 
-    /// The same plan after a person has confirmed it, in place of the recorded file's proposers.
+    /// Returns the plan after an operator has confirmed it, which replaces the confirmation by the
+    /// recorded proposers.
     #[must_use]
     pub fn confirmed(self) -> Self {
         Self { unconfirmed_by: BTreeSet::new(), ..self }
     }
 }
 
-/// The proposers of the file `before` that lack an edit, unless a majority has it.
+/// Returns the proposers of the file `before` for which `disagrees` holds. Returns none if they are
+/// a minority, which means that a majority has confirmed the edit.
 fn unconfirmed(
     before: Listing,
     present: &Members,
-    lacks: impl Fn(&NodeId) -> bool,
+    disagrees: impl Fn(&NodeId) -> bool,
 ) -> BTreeSet<NodeId> {
     let proposers = confirming_proposers(before, present);
-    let lacking: BTreeSet<NodeId> = proposers.iter().copied().filter(lacks).collect();
-    if 2 * lacking.len() < proposers.len() { BTreeSet::new() } else { lacking }
+    let disagreeing: BTreeSet<NodeId> = proposers.iter().copied().filter(disagrees).collect();
+    if 2 * disagreeing.len() < proposers.len() { BTreeSet::new() } else { disagreeing }
 }
 
-/// The proposers of whom most must have an edit: the recorded ones, running or not. A machine does
-/// not count once a command has removed both its members, because a person has decided that.
+/// Returns the proposers of which a majority must confirm an edit: the recorded ones, running or
+/// not. A proposer is excluded once a command has removed its machine's acceptor and learner,
+/// because an operator has decided that.
 fn confirming_proposers(recorded: Listing, present: &Members) -> BTreeSet<NodeId> {
     let is_removed = |id: u8, role| {
         NodeId::new(id.into())
@@ -207,7 +237,8 @@ fn confirming_proposers(recorded: Listing, present: &Members) -> BTreeSet<NodeId
     let has_left =
         |id| id % 4 == 1 && is_removed(id + 1, Role::Acceptor) && is_removed(id + 2, Role::Learner);
     let all = recorded.with_role(Role::Proposer);
-    let staying: BTreeSet<NodeId> = all.iter().copied().filter(|it| !has_left(it.get())).collect();
+    let staying: BTreeSet<NodeId> =
+        all.iter().copied().filter(|proposer| !has_left(proposer.get())).collect();
     if staying.is_empty() { all } else { staying }
 }
 
@@ -228,8 +259,9 @@ mod tests {
         all.concat().into_iter().collect()
     }
 
-    /// The plan of proposer 1, if the `agreeing` ones have its file. The acceptors 4, 5 and 6 vote,
-    /// and all nodes below 20 are up. The proposers have seen an edit to the acceptors `seen`.
+    /// Returns the plan of proposer 1, if the `agreeing` proposers have the same file. The
+    /// acceptors 4, 5 and 6 vote, and all nodes below 20 are up. `seen` lists the acceptors after
+    /// an observed edit.
     fn plan(
         (recorded, listed): (Listing, Listing),
         agreeing: &[u64],

@@ -1,31 +1,39 @@
-//! Makes the next table and the next members from a call.
+//! Computes the next table of machines and the next members from a member call.
+//!
+//! This module only applies the rules of the table. The leader then checks that the new members are
+//! reachable, and proposes the result in a seal.
 
 use super::{CallRefusal, FileEdit, MemberCall, NewMachine, edit};
 use crate::paxos::proposer::Members;
 use crate::types::machines::{Entry, Machine, MemberId, Table};
 use crate::types::{Bug, Epoch, FormatVersion, planted};
 
-/// The highest number that a configuration takes.
+/// The highest machine number that a configuration file accepts.
 const NUMBER_MAX: u64 = 999_999;
 
-/// The next epoch, before the leader has asked its members.
+/// The table and the members of the next epoch, before the leader has contacted these members.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::paxos) struct Draft {
     pub(in crate::paxos) table: Table,
     pub(in crate::paxos) members: Members,
-    /// The machine that gets its vote.
+    /// The machine that becomes a voting member in this change, if any.
     pub(in crate::paxos) promoted: Option<Machine>,
+    /// The number of the epoch on which the draft is based.
     epoch: u64,
 }
 
 impl Draft {
-    /// The same members as in `epoch`, and the same machines as in `table`.
+    /// Creates a draft without changes: the members of `epoch`, and the machines of `table`.
     pub(in crate::paxos) fn of(epoch: &Epoch, table: &Table) -> Self {
         let table = Table { removed: Vec::new(), ..table.clone() };
         Self { table, members: Members::of(epoch), promoted: None, epoch: epoch.number() }
     }
 
-    /// Applies `call`. If `is_retry`, its own earlier attempt may have done that.
+    /// Applies `call` to the draft. After an error, the draft may be half changed and must be
+    /// discarded.
+    ///
+    /// `is_retry` means that an earlier attempt of the same call may have succeeded. A promotion or
+    /// removal that is already done is then no error.
     pub(in crate::paxos) fn apply(
         &mut self,
         call: &MemberCall,
@@ -46,9 +54,11 @@ impl Draft {
                 }
             }
             MemberCall::Update(id, address) => {
-                let is_taken = self.table.at(address).is_some_and(|it| it.id != *id);
+                let is_taken = self.table.at(address).is_some_and(|other| other.id != *id);
                 let entry = self.entry(*id)?;
                 let old = std::mem::replace(&mut entry.machine.address, address.clone());
+                // Keep the last address at which the machine was known to run, until it responds at
+                // the new one.
                 entry.former = entry.former.take().or(entry.has_started.then_some(old));
                 if is_taken {
                     return Err(CallRefusal::AddressTaken);
@@ -60,9 +70,11 @@ impl Draft {
             }
             MemberCall::Remove(id) if !is_retry || self.table.member(*id).is_some() => {
                 let number = self.entry(*id)?.machine.number;
-                self.remove(|it| it.number == number);
+                self.remove(|machine| machine.number == number);
             }
             MemberCall::Edit(epoch, edit) if *epoch == self.epoch => self.edit(edit)?,
+            // Nothing to do: a read, a repeated addition or removal, or an edit for an earlier
+            // epoch.
             MemberCall::Read
             | MemberCall::Add(_)
             | MemberCall::Remove(_)
@@ -71,59 +83,66 @@ impl Draft {
         if self.members.acceptors.is_empty() || self.members.learners.is_empty() {
             return Err(CallRefusal::LastMember);
         }
+        // Drop each old address that is now the current address of some machine.
         let taken: Vec<_> =
-            self.table.entries.iter().map(|it| it.machine.address.clone()).collect();
+            self.table.entries.iter().map(|entry| entry.machine.address.clone()).collect();
         for entry in &mut self.table.entries {
-            entry.former.take_if(|old| taken.iter().any(|it| it.is(old)));
+            entry.former.take_if(|old| taken.iter().any(|address| address.is(old)));
         }
         self.table.check();
         Ok(())
     }
 
-    /// Leaves out what needs a later version than `format`.
+    /// Removes the old addresses of moving machines, if the `format` in force cannot store them.
     pub(in crate::paxos) fn limit_to(&mut self, format: Option<FormatVersion>) {
         if format < Some(FormatVersion::OPEN_MOVES) {
-            self.table.entries.iter_mut().for_each(|it| it.former = None);
+            self.table.entries.iter_mut().for_each(|entry| entry.former = None);
         }
     }
 
-    /// Gives a machine its vote, and removes those that it replaces.
+    /// Makes a machine a voting member, and removes the machines that it replaces.
     pub(in crate::paxos) fn promote(&mut self, id: MemberId) -> Result<(), CallRefusal> {
         let entry = self.entry(id)?;
         if !entry.has_started {
             return Err(CallRefusal::Behind);
         }
         entry.is_automatic = false;
-        let (machine, replaced) = (entry.machine.clone(), std::mem::take(&mut entry.replaces));
-        self.remove(|it| replaced.contains(&it.number));
+        let machine = entry.machine.clone();
+        let replaced = std::mem::take(&mut entry.replaces);
+        self.remove(|other| replaced.contains(&other.number));
         self.members.acceptors.insert(machine.acceptor());
         self.members.learners.insert(machine.learner());
         self.promoted = Some(machine);
         Ok(())
     }
 
+    /// Adds an entry that neither votes nor is dialled yet, with an unused number, name and node
+    /// ids.
     fn add(&mut self, new: &NewMachine) -> Result<(), CallRefusal> {
         let table = &mut self.table;
-        let model = new.replaces.map_or(table.entries.last(), |number| table.numbered(number));
-        let Entry { machine: model, replaces, .. } = model.ok_or(CallRefusal::NotFound)?;
+        // The new machine copies its ports from the machine that it replaces, or else from the
+        // newest one.
+        let template = new.replaces.map_or(table.entries.last(), |number| table.numbered(number));
+        let Entry { machine: template, replaces, .. } = template.ok_or(CallRefusal::NotFound)?;
         // The replaced machine may itself still wait to replace others.
         let replaces =
             new.replaces.map_or(Vec::new(), |number| [&replaces[..], &[number]].concat());
-        if table.at(&new.address).is_some_and(|it| Some(it.machine.number) != new.replaces) {
+        if table.at(&new.address).is_some_and(|entry| Some(entry.machine.number) != new.replaces) {
             return Err(CallRefusal::AddressTaken);
         }
-        let last = if planted(Bug::ReuseNumber) { model.number } else { table.last_number };
+        let last = if planted(Bug::ReuseNumber) { template.number } else { table.last_number };
         let mut names = (new.number_min.min(NUMBER_MAX / 2).max(last + 1)..=NUMBER_MAX)
-            .map(|it| (it, format!("machine{it}")));
+            .map(|number| (number, format!("machine{number}")));
         let unused =
-            names.find(|(_, name)| table.entries.iter().all(|it| it.machine.name != *name));
+            names.find(|(_, name)| table.entries.iter().all(|entry| entry.machine.name != *name));
         let ((number, name), &nodes) = unused.zip(table.free.first()).ok_or(CallRefusal::Full)?;
         let address = new.address.clone();
-        let machine = Machine { number, name, member_name: None, nodes, address, ..*model };
+        let machine = Machine { number, name, member_name: None, nodes, address, ..*template };
         if planted(Bug::AddAsVoter) {
             self.members.acceptors.insert(machine.acceptor());
         }
-        table.called = Some(table.called.as_ref().map_or(number, |it| *it.start())..=number);
+        table.called =
+            Some(table.called.as_ref().map_or(number, |called| *called.start())..=number);
         let is_automatic = !new.is_learner;
         table.insert(Entry {
             id: new.id,
@@ -136,39 +155,48 @@ impl Draft {
         Ok(())
     }
 
+    /// Marks a machine as started. A repeated call changes nothing.
     fn start(&mut self, id: MemberId, name: Option<&str>) -> Result<(), CallRefusal> {
         let entry = self.entry(id)?;
         if !std::mem::replace(&mut entry.has_started, true) {
             entry.machine.member_name = name.map(str::to_owned);
-            // The machine that it replaces has certainly left this address.
+            // The new machine listens at this address, so a predecessor with the same address has
+            // certainly stopped.
             let machine = entry.machine.clone();
-            self.remove(|it| it.clashes_with(&machine));
+            self.remove(|other| other.clashes_with(&machine));
         }
         Ok(())
     }
 
-    /// A deleted line leaves with the promotion of a new one, if there is one.
+    /// Applies an edit of the configuration file.
+    ///
+    /// If the edit also adds machines, a deleted machine stays until a new one is promoted in its
+    /// place. It is removed at once only if it clashes with one of the new lines.
     fn edit(&mut self, edit: &FileEdit) -> Result<(), CallRefusal> {
-        // Machines of an older version may agree on such an edit.
+        // Validate the edit again, because machines with an older binary may agree on an invalid
+        // one.
         if !edit::void_lines(edit, &self.table).is_empty() {
             return Err(CallRefusal::AddressTaken);
         }
         let is_deleted = |machine: &Machine| edit.get(&machine.number) == Some(&None);
         let lines = || edit.values().flatten();
-        self.remove(|it| is_deleted(it) && lines().any(|line| line.clashes_with(it)));
+        self.remove(|machine| {
+            is_deleted(machine) && lines().any(|line| line.clashes_with(machine))
+        });
         for Entry { machine, .. } in &mut self.table.entries {
             if let Some(Some(line)) = edit.get(&machine.number) {
                 *machine = Machine { nodes: machine.nodes, ..line.clone() };
             }
         }
-        let machines = self.table.entries.iter().map(|it| &it.machine);
+        let machines = self.table.entries.iter().map(|entry| &entry.machine);
         let mut leaving: Vec<u64> =
-            machines.filter(|it| is_deleted(it)).map(|it| it.number).collect();
-        let present = self.table.entries.len();
+            machines.filter(|machine| is_deleted(machine)).map(|machine| machine.number).collect();
+        let old_count = self.table.entries.len();
         for line in lines() {
-            let is_other =
-                |it: &Entry| it.machine.number != line.number && !it.machine.clashes_with(line);
-            if self.table.entries.iter().all(is_other) {
+            let is_unrelated = |entry: &Entry| {
+                entry.machine.number != line.number && !entry.machine.clashes_with(line)
+            };
+            if self.table.entries.iter().all(is_unrelated) {
                 let replaces = Vec::from_iter(leaving.pop());
                 self.table.insert(Entry {
                     is_automatic: true,
@@ -177,28 +205,32 @@ impl Draft {
                 });
             }
         }
-        match self.table.entries.get_mut(present) {
+        // The remaining deletions wait for the first new machine, if there is one.
+        match self.table.entries.get_mut(old_count) {
             Some(new) => new.replaces.extend(leaving),
             None => self.remove(is_deleted),
         }
         Ok(())
     }
 
+    /// Removes the machines for which `leaves` returns `true`, and frees their node ids.
     fn remove(&mut self, leaves: impl Fn(&Machine) -> bool) {
         let Table { entries, removed, free, .. } = &mut self.table;
-        for entry in entries.extract_if(.., |it| leaves(&it.machine)) {
+        for entry in entries.extract_if(.., |entry| leaves(&entry.machine)) {
             self.members.acceptors.remove(&entry.machine.acceptor());
             self.members.learners.remove(&entry.machine.learner());
             free.push(entry.machine.nodes);
             removed.push(entry);
         }
-        // A file may use the number again.
+        // A file may reuse a removed number, and that machine must not be replaced by mistake.
         for entry in entries {
-            entry.replaces.retain(|number| removed.iter().all(|it| it.machine.number != *number));
+            entry
+                .replaces
+                .retain(|number| removed.iter().all(|gone| gone.machine.number != *number));
         }
     }
 
     fn entry(&mut self, id: MemberId) -> Result<&mut Entry, CallRefusal> {
-        self.table.entries.iter_mut().find(|it| it.id == id).ok_or(CallRefusal::NotFound)
+        self.table.entries.iter_mut().find(|entry| entry.id == id).ok_or(CallRefusal::NotFound)
     }
 }

@@ -1,4 +1,9 @@
-//! Finds the edit in a changed file or in changed flags, and checks it as a whole.
+//! Derives an edit of the table from a changed configuration file or changed flags, and validates
+//! it.
+//!
+//! Files may lag behind the table, so only the difference between two files is an edit. An edit
+//! applies completely or not at all. Otherwise an old file could remove a healthy machine, while
+//! the line that should replace it is refused.
 
 use super::{FileEdit, NamedAddress, line_of};
 use crate::types::machines::{Entry, Machine, Table};
@@ -7,25 +12,28 @@ use crate::types::{Bug, planted};
 /// What a configuration file says about the machines.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct File {
-    /// Its lines.
+    /// The machines that the file lists, one *line* for each.
     pub lines: Vec<Machine>,
-    /// The numbers of the machines that its new lines replace. An earlier file may lack them.
+    /// The numbers of the machines that the file's new lines replace. They are named explicitly,
+    /// because the previous file may not have listed them.
     pub replaced: Vec<u64>,
 }
 
-/// A line that the table cannot take. Then nothing of its edit counts.
+/// Why a line of the file cannot be applied to the table. One such line invalidates the whole edit.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum VoidLine {
-    /// With the names of the line and of the other machine.
+    /// The line conflicts with another machine. Holds the names of both.
     #[error("{0} has the name, the ids or the address of {1}")]
     Clash(String, String),
-    /// With the names of the line and of a later machine that the edit deletes.
+    /// The line brings back a removed machine, while the edit deletes one that a call has added.
+    /// This suggests an old file. Holds the names of both machines.
     #[error("{0} has left, and would push out the newer {1}")]
     Older(String, String),
-    /// A machine keeps its node ids.
+    /// The line changes the node ids of a machine, which are permanent.
     #[error("{0} has other ids than in the table")]
     OtherIds(String),
-    /// Only a call gives out such a number, and only once.
+    /// The line has the number of a removed machine that a call had added. Such numbers are never
+    /// reused.
     #[error("{0} was added by a call and has left, so it cannot return")]
     Called(String),
 }
@@ -36,22 +44,26 @@ impl From<&[Machine]> for File {
     }
 }
 
-/// Adds to `edit` what has changed between the lines `before` and `file`.
+/// Adds the differences between the previous lines `before` and the new `file` to `edit`.
 pub(super) fn add_file(edit: &mut FileEdit, table: &Table, before: &[Machine], file: &File) {
-    let is_new = |it: &Machine| it.number > table.last_number;
+    let is_new = |line: &Machine| line.number > table.last_number;
     let has_new = file.lines.iter().any(is_new);
-    // A replacement that is taken back leaves no deletion behind.
+    // If the new machine of a replacement is taken out again, the deletion is withdrawn too.
     if !has_new && before.iter().any(is_new) {
         edit.retain(|_, line| line.is_some());
     }
     let replaced = file.replaced.iter().copied().filter(|_| has_new);
     let former = before.iter().map(|it| it.number).chain(replaced);
-    edit.extend(former.filter(|it| line_of(&file.lines, *it).is_none()).map(|it| (it, None)));
+    edit.extend(
+        former
+            .filter(|number| line_of(&file.lines, *number).is_none())
+            .map(|number| (number, None)),
+    );
     for line in file.lines.iter().filter(|line| !before.contains(line)) {
         let address = match (line_of(before, line.number), wanted(edit, table, line.number)) {
             // A change in the line of a removed machine does not bring it back.
             (Some(_), None) => continue,
-            // Nor does a change of another field bring back an old address.
+            // A change of another field must not bring back an old address from a lagging file.
             (Some(old), Some(current)) if old.address == line.address => &current.address,
             (Some(_) | None, _) => &line.address,
         };
@@ -60,60 +72,77 @@ pub(super) fn add_file(edit: &mut FileEdit, table: &Table, before: &[Machine], f
     }
 }
 
-/// The machines to which etcd's `list` gives other addresses than it did `before`. `None` if it
-/// gives their names to other members, as a tool does that names them by their order. The member
-/// `own` is started as `name`.
+/// Returns the machines whose addresses in etcd's member `list` have changed since `before`, with
+/// their new addresses. The local machine `own` was started under `name`.
+///
+/// Returns `None` if the list has shifted names between members, as a tool does that names members
+/// by their position. Such a list describes no moves.
 pub(super) fn moves(
     machines: &[Machine],
-    (own, name): (&Machine, &str),
-    (before, list): (&[NamedAddress], &[NamedAddress]),
+    own: &Machine,
+    name: &str,
+    before: &[NamedAddress],
+    list: &[NamedAddress],
 ) -> Option<Vec<Machine>> {
-    let named = |name: &str| machines.iter().rfind(|it| it.etcd_name() == name);
-    let is_listed = |machine: &Machine| list.iter().any(|(its, _)| its == machine.etcd_name());
-    let renames = |(its, at): &NamedAddress| {
-        named(its).is_none() && machines.iter().any(|it| it.address.is(at) && is_listed(it))
+    let named = |name: &str| machines.iter().rfind(|machine| machine.etcd_name() == name);
+    let is_listed = |machine: &Machine| list.iter().any(|(name, _)| name == machine.etcd_name());
+    // An unknown name stands at the address of a machine whose own name is listed as well.
+    let renames = |(name, address): &NamedAddress| {
+        named(name).is_none()
+            && machines.iter().any(|machine| machine.address.is(address) && is_listed(machine))
     };
     let is_shifted = name != own.etcd_name() && is_listed(own) || list.iter().any(renames);
-    let changed = list.iter().filter(|it| !before.contains(it)).filter_map(|(its, at)| {
-        let machine = named(its).filter(|it| it.address != *at)?;
-        Some(Machine { address: at.clone(), ..machine.clone() })
-    });
+    let changed =
+        list.iter().filter(|item| !before.contains(item)).filter_map(|(name, address)| {
+            let machine = named(name).filter(|machine| machine.address != *address)?;
+            Some(Machine { address: address.clone(), ..machine.clone() })
+        });
     (!is_shifted || planted(Bug::MoveByShiftedName)).then(|| changed.collect())
 }
 
-/// The line of the machine `number` once the table has `edit`, unless that deletes it.
+/// Returns the machine `number` as `edit` defines it, or else as `table` has it. A deletion in
+/// `edit` is ignored.
 pub(super) fn wanted<'e>(edit: &'e FileEdit, table: &'e Table, number: u64) -> Option<&'e Machine> {
     edit.get(&number).and_then(Option::as_ref).or(table.numbered(number).map(|it| &it.machine))
 }
 
-/// Forgets the changes that the table has, or is about to get by a replacement.
+/// Removes from `edit` the changes that `table` already has, and the deletions that a pending
+/// replacement will make.
 pub(super) fn drop_reflected(edit: &mut FileEdit, table: &Table) {
-    edit.retain(|number, line| line.as_ref() != table.numbered(*number).map(|it| &it.machine));
-    let untouched = table.entries.iter().filter(|it| !edit.contains_key(&it.machine.number));
-    let leaving: Vec<u64> = untouched.flat_map(|it| it.replaces.clone()).collect();
+    edit.retain(|number, line| {
+        line.as_ref() != table.numbered(*number).map(|entry| &entry.machine)
+    });
+    let untouched = table.entries.iter().filter(|entry| !edit.contains_key(&entry.machine.number));
+    let leaving: Vec<u64> = untouched.flat_map(|entry| entry.replaces.clone()).collect();
     edit.retain(|number, line| line.is_some() || !leaving.contains(number));
 }
 
-/// The lines of `edit` that the table cannot take, by their numbers.
+/// Returns the lines of `edit` that cannot be applied to `table`, as machine number and reason.
 pub(super) fn void_lines(edit: &FileEdit, table: &Table) -> Vec<(u64, VoidLine)> {
-    edit.values().flatten().filter_map(|it| Some((it.number, fault(it, edit, table)?))).collect()
+    edit.values()
+        .flatten()
+        .filter_map(|line| Some((line.number, fault(line, edit, table)?)))
+        .collect()
 }
 
+/// Returns why `line` of `edit` cannot be applied to `table`, or `None` if it can.
 fn fault(line: &Machine, edit: &FileEdit, table: &Table) -> Option<VoidLine> {
-    let (name, is_former) = (line.name.clone(), table.has_removed(line.number));
-    let is_in_the_way = |Entry { machine, .. }: &&Entry| match edit.get(&machine.number) {
-        // An old file has the former machine, and lacks the one that took its place.
-        Some(None) => is_former && machine.clashes_with(line) && !planted(Bug::OldLineEvicts),
+    let name = line.name.clone();
+    let was_removed = table.has_removed(line.number);
+    let conflicts = |Entry { machine, .. }: &&Entry| match edit.get(&machine.number) {
+        // The edit deletes this machine, so a new line may take its place. But a removed machine
+        // may not: that is an old file, which lists the predecessor and not its successor.
+        Some(None) => was_removed && machine.clashes_with(line) && !planted(Bug::OldLineEvicts),
         Some(Some(moved)) => moved.clashes_with(line),
         None => machine.clashes_with(line),
     };
-    if let Some(other) = table.entries.iter().find(is_in_the_way) {
+    if let Some(other) = table.entries.iter().find(conflicts) {
         return Some(VoidLine::Clash(name, other.machine.name.clone()));
     }
     let is_evicted =
-        |it: &&Entry| it.id.is_from_call() && edit.get(&it.machine.number) == Some(&None);
+        |entry: &&Entry| entry.id.is_from_call() && edit.get(&entry.machine.number) == Some(&None);
     let evicted = table.entries.iter().find(is_evicted);
-    if let Some(other) = evicted.filter(|_| is_former && !planted(Bug::OldLineEvicts)) {
+    if let Some(other) = evicted.filter(|_| was_removed && !planted(Bug::OldLineEvicts)) {
         return Some(VoidLine::Older(name, other.machine.name.clone()));
     }
     match table.numbered(line.number) {

@@ -1,31 +1,41 @@
 //! Decides whether a running machine serves its callers.
+//!
+//! A machine must turn callers away in two cases. If it was removed, it would keep callers that it
+//! can no longer serve. If it has formed a second, empty cluster by accident, it would serve the
+//! wrong data. Only epochs decide this, never a configuration file.
 
 use crate::types::machines::Machine;
 use crate::types::{Bug, Epoch, EpochId, planted};
 
-/// What a process has learned about the place of its machine in the cluster.
+/// What a process has learned about its machine's membership in the cluster.
+///
+/// The host reports every epoch that it sees through the `on_` methods, and consults
+/// [`Life::refusal`] before it serves a caller.
 #[derive(Debug, Clone, Default)]
 pub struct Life {
-    /// The newest epoch of its own cluster.
+    /// The newest known epoch of the machine's own cluster.
     epoch: Option<Epoch>,
+    /// Whether the machine was a member of some epoch of this cluster. Without a table, only that
+    /// distinguishes a removed machine from one that is still joining.
     was_member: bool,
-    /// The epoch of the last proven peer whose table has this machine.
+    /// The epoch of the last authenticated peer whose table lists this machine's address.
     wanted_in: Option<EpochId>,
     refusal: Option<ServiceRefusal>,
 }
 
-/// Why a machine lets its callers go.
+/// Why a machine refuses to serve callers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{}", self.reason())]
 pub enum ServiceRefusal {
-    /// It lasts until an epoch has the machine again.
+    /// The machine was removed. This lasts until a later epoch includes the machine again.
     Removed,
-    /// It lasts until the process ends.
+    /// The machine has formed a new cluster although an older one lists it. This lasts until the
+    /// process exits.
     SecondCluster,
 }
 
 impl ServiceRefusal {
-    /// For people.
+    /// Returns the explanation for error messages.
     #[must_use]
     pub const fn reason(self) -> &'static str {
         match self {
@@ -39,26 +49,32 @@ impl ServiceRefusal {
 }
 
 impl Life {
-    /// `None` while the machine serves.
+    /// Returns why the machine must refuse callers, or `None` while it may serve them.
     #[must_use]
     pub const fn refusal(&self) -> Option<ServiceRefusal> {
         self.refusal
     }
 
-    /// Whether `epoch` is a later one of this machine's cluster.
+    /// Returns whether `epoch` belongs to this machine's cluster, and is later than the known
+    /// epoch.
     #[must_use]
     pub fn is_news(&self, epoch: &Epoch) -> bool {
         self.beside(epoch).is_some_and(|known| known.number() < epoch.number())
     }
 
-    /// Whether the machine has formed an empty cluster alone, and no member has changed since. A
-    /// restored cluster is meant to be another one.
+    /// Returns whether the machine has formed an empty cluster alone, and the members have not
+    /// changed since. A restored cluster is excluded, because it is meant to differ from the old
+    /// one.
     #[must_use]
     pub fn may_be_second_cluster(&self) -> bool {
-        self.epoch.as_ref().is_some_and(|it| it.succession.is_none() && it.acceptors.len() == 1)
+        self.epoch
+            .as_ref()
+            .is_some_and(|epoch| epoch.succession.is_none() && epoch.acceptors.len() == 1)
     }
 
-    /// A node of the machine `own` is in `epoch`, or a peer has told an epoch that is news.
+    /// Records an epoch that a node of the local machine `own` is in, or that a peer has reported.
+    /// Pass a peer's epoch only if [`Life::is_news`] holds: an epoch of another cluster resets the
+    /// state.
     pub fn on_epoch(&mut self, own: &Machine, epoch: &Epoch) {
         if self.beside(epoch).is_none() {
             *self = Self { wanted_in: self.wanted_in, ..Self::default() };
@@ -70,15 +86,16 @@ impl Life {
         self.notice_second_cluster();
     }
 
-    /// The acceptor of the machine has found `epoch` on its disk. Only a member stores its first
-    /// epoch, so a removal outlasts a restart, even without a table.
+    /// Records the epoch that the local acceptor has found on its disk. Only a member stores a
+    /// first epoch, so the machine was a member. A removal is thus detected after a restart, even
+    /// without a table.
     pub fn on_stored_epoch(&mut self, own: &Machine, epoch: &Epoch) {
         self.on_epoch(own, epoch);
         self.was_member = true;
         self.notice_removal(own);
     }
 
-    /// A caller that has proved to be a node is in the epoch `theirs`.
+    /// Records that a peer, which has authenticated as a node, is in the epoch `theirs`.
     pub fn on_proven_peer(&mut self, own: &Machine, theirs: &Epoch) {
         let entry = theirs.machines.as_ref().and_then(|table| table.at(&own.address));
         if entry.is_some_and(|it| it.has_started) && !planted(Bug::ServeSecondCluster) {
@@ -87,6 +104,7 @@ impl Life {
         }
     }
 
+    /// Sets or clears the refusal for a removed machine, according to the known epoch.
     fn notice_removal(&mut self, own: &Machine) {
         let Some(epoch) = &self.epoch else { return };
         let is_member = own.votes_in(epoch) || epoch.learners.contains(&own.learner());
@@ -101,18 +119,19 @@ impl Life {
         }
     }
 
-    /// The peer may call before the machine has formed its cluster, or after.
+    /// Refuses callers if the machine has formed a cluster alone, but another cluster lists it. The
+    /// peer's call and the formation can happen in either order, so both run this check.
     fn notice_second_cluster(&mut self) {
         let both = self.epoch.as_ref().zip(self.wanted_in);
         if self.may_be_second_cluster()
-            && both.is_some_and(|(own, it)| !own.id().shares_cluster(&it))
+            && both.is_some_and(|(own, theirs)| !own.id().shares_cluster(&theirs))
         {
             self.refusal = Some(ServiceRefusal::SecondCluster);
         }
     }
 
-    /// The known epoch, if it is of the same cluster as `other`.
+    /// Returns the known epoch, if it belongs to the same cluster as `other`.
     fn beside(&self, other: &Epoch) -> Option<&Epoch> {
-        self.epoch.as_ref().filter(|it| it.id().shares_cluster(&other.id()))
+        self.epoch.as_ref().filter(|known| known.id().shares_cluster(&other.id()))
     }
 }

@@ -1,4 +1,9 @@
-//! One machine's copy of the table, and what has changed in its file since.
+//! The local member table: one machine's copy of the table of machines, plus its pending changes.
+//!
+//! The table in the epoch is not enough to decide whom a machine connects to. An edit of the file
+//! needs connections before the cluster can apply it, and a machine that is moving may still run at
+//! its old address. So each machine combines the newest table that it knows, the changes of its
+//! file since, and the old addresses of machines that have not responded at their new ones.
 
 use std::collections::BTreeMap;
 
@@ -11,31 +16,40 @@ use crate::paxos::message::{Outbound, ToAcceptor, ToLearner};
 use crate::types::machines::{Entry, Machine, PeerAddress, SealedTable, Table};
 use crate::types::{Bug, Epoch, NodeId, planted};
 
-/// Says whom a machine dials and admits. The machine keeps it on disk.
+/// The local member table, which decides whom a machine dials and admits.
+///
+/// The host reports new epochs, files, flags and completed moves through the `on_` methods, and
+/// then reads the result from [`Roster::machines`]. It keeps [`Roster::epoch`] and
+/// [`Roster::notes`] on disk, and restores them with [`Roster::stored`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Roster {
     epoch: Epoch,
     table: SealedTable,
     notes: Notes,
-    /// The present file, if it does not count. A later epoch may change that.
+    /// The current file and its invalid line, if the file was refused. A later epoch may make it
+    /// valid.
     void: Option<(File, VoidLine)>,
 }
 
-/// What a machine knows besides the epoch.
+/// The part of the local member table that is stored in addition to the epoch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Notes {
-    /// The machine itself. It still needs its ports after its removal.
+    /// The local machine. It is stored separately, because it still needs its ports after its
+    /// removal from the table.
     own: Machine,
-    /// Its last file that counted. Only a change counts as an edit, so a file may lag for ever.
+    /// The last file that was accepted. Only a difference from it is an edit, so a file may lag
+    /// behind the table forever.
     file: Vec<Machine>,
-    /// The changes that the table does not have.
+    /// The changes of the file or flags that the table does not have yet.
     edit: FileEdit,
-    /// The old addresses of machines whose new ones have not answered yet.
+    /// By machine number, the old addresses of machines that have not responded at their new ones
+    /// yet.
     former: BTreeMap<u64, PeerAddress>,
 }
 
 impl Roster {
-    /// The first roster of the machine `own`. `None` if `epoch` has no table.
+    /// Creates the first local member table of the machine `own`. Returns `None` if `epoch` has no
+    /// table.
     #[must_use]
     pub fn new(epoch: Epoch, own: Machine, file: &[Machine]) -> Option<Self> {
         let notes = Notes { own, file: file.to_vec(), edit: [].into(), former: [].into() };
@@ -45,7 +59,8 @@ impl Roster {
         Some(roster)
     }
 
-    /// A roster from its [`Roster::epoch`] and [`Roster::notes`].
+    /// Restores a local member table from its [`Roster::epoch`] and [`Roster::notes`]. Returns
+    /// `None` if `epoch` has no table.
     #[must_use]
     pub fn stored(epoch: Epoch, notes: Notes) -> Option<Self> {
         Some(Self { table: epoch.machines.clone()?, epoch, notes, void: None })
@@ -57,8 +72,9 @@ impl Roster {
         &self.epoch
     }
 
-    /// What its proposer tells its other nodes, at the start and for each new epoch. In an older
-    /// epoch, they may need a machine that the roster shuts out.
+    /// Returns the messages with which the machine's proposer announces the epoch to the local
+    /// acceptor and learner, at the start and for each new epoch. In an older epoch, these nodes
+    /// may depend on a machine that this table no longer admits.
     #[must_use]
     pub fn announcements(&self) -> [Outbound; 2] {
         [
@@ -76,13 +92,13 @@ impl Roster {
         &self.table
     }
 
-    /// What must be stored beside the epoch.
+    /// Returns the state that must be stored along with the epoch.
     #[must_use]
     pub const fn notes(&self) -> &Notes {
         &self.notes
     }
 
-    /// The machine itself.
+    /// The local machine.
     #[must_use]
     pub const fn own(&self) -> &Machine {
         &self.notes.own
@@ -94,13 +110,14 @@ impl Roster {
         &self.notes.edit
     }
 
-    /// Why the present file does not count, if it does not.
+    /// Returns why the current file was refused, or `None` if it was accepted.
     #[must_use]
     pub fn void_line(&self) -> Option<&VoidLine> {
         self.void.as_ref().map(|(_, line)| line)
     }
 
-    /// Takes `epoch`, if it is a later one of this cluster. Its changes win over earlier edits.
+    /// Switches to `epoch`, if it is a later epoch of this cluster and has a table. Its changes
+    /// override pending edits of the same machines.
     pub fn on_epoch(&mut self, epoch: &Epoch) {
         let is_later = epoch.number() > self.epoch.number()
             && (epoch.id().shares_cluster(&self.epoch.id()) || planted(Bug::EpochFromStranger));
@@ -111,7 +128,8 @@ impl Roster {
         let before = std::mem::replace(&mut self.table, table);
         self.drop_overtaken_lines(&before);
         self.note_moves(&dialled);
-        // It has slept through the change that gave the machine its old address.
+        // Use the table's old address only if this machine has missed the change that assigned it.
+        // Otherwise the local state is more recent.
         self.take_open_moves(|new| {
             before.numbered(new.machine.number).is_none_or(|old| {
                 old.former != new.former && Some(&old.machine.address) != new.former.as_ref()
@@ -122,11 +140,13 @@ impl Roster {
         }
     }
 
-    /// The configuration file lists these machines now. Its edit counts whole, or not at all.
+    /// Handles a new version of the configuration file. Its edit is accepted completely or not at
+    /// all; see [`Roster::void_line`].
     pub fn on_file(&mut self, file: &File) {
-        let (mut before, mut next) = (self.notes.file.clone(), self.edit().clone());
+        let mut before = self.notes.file.clone();
+        let mut next = self.edit().clone();
         if planted(Bug::OldFileIsAnEdit) {
-            before = self.table.entries.iter().map(|it| it.machine.clone()).collect();
+            before = self.table.entries.iter().map(|entry| entry.machine.clone()).collect();
         }
         edit::add_file(&mut next, &self.table, &before, file);
         self.void = self.take_edit(next).err().map(|line| (file.clone(), line));
@@ -135,8 +155,11 @@ impl Roster {
         }
     }
 
-    /// etcd's flags call this member `name`, and have another `list` than `before`. Flags add and
-    /// remove nobody. Returns the machines that they move, or `None` if the list does not count.
+    /// Handles a change of the member list in etcd's flags from `before` to `list`. The flags call
+    /// the local member `name`.
+    ///
+    /// Flags can move machines, but never add or remove any. Returns the moved machines, or `None`
+    /// if the list is ignored as invalid.
     pub fn on_list(
         &mut self,
         name: &str,
@@ -145,12 +168,12 @@ impl Roster {
     ) -> Option<Vec<Machine>> {
         let started = self.table.entries.iter().filter(|it| it.has_started);
         let machines: Vec<Machine> =
-            started.filter_map(|it| self.wanted(it.machine.number)).cloned().collect();
-        let moved = edit::moves(&machines, (self.own(), name), (before, list))?;
+            started.filter_map(|entry| self.wanted(entry.machine.number)).cloned().collect();
+        let moved = edit::moves(&machines, self.own(), name, before, list)?;
         self.take_moves(&moved).ok().map(|()| moved)
     }
 
-    /// etcd's flags give this machine another address.
+    /// Handles a new address for the local machine in etcd's flags.
     pub fn on_own_address(&mut self, address: PeerAddress) {
         let Some(entry) = self.table.numbered(self.own().number) else { return };
         if self.take_moves(&[Machine { address, ..entry.machine.clone() }]).is_ok() {
@@ -158,85 +181,100 @@ impl Roster {
         }
     }
 
-    /// The machines whose new addresses must be tried.
+    /// Returns the machines that are moving, with their new addresses. The host must probe these,
+    /// and report success with [`Roster::on_arrived`].
     pub fn moving(&self) -> impl Iterator<Item = &Machine> {
         self.notes.former.keys().filter_map(|number| self.wanted(*number))
     }
 
-    /// One of them has answered there. Its old address never counts again.
+    /// Records that a moving machine has responded at its new address. Its old address is never
+    /// used again.
     pub fn on_arrived(&mut self, machine: &Machine) {
-        if self.moving().any(|it| it == machine) {
+        if self.moving().any(|moving| moving == machine) {
             self.notes.former.remove(&machine.number);
         }
     }
 
-    /// The machines to dial and to admit, with this one.
+    /// Returns the machines to dial and to admit, including the local one, sorted by number.
     #[must_use]
     pub fn machines(&self) -> Vec<Machine> {
         let Notes { edit, former, file, .. } = &self.notes;
-        let (entries, void) =
-            (self.table.entries.iter(), self.void.iter().flat_map(|it| &it.0.lines));
-        let started = entries.clone().filter(|it| it.has_started || planted(Bug::DialBeforeStart));
-        // This machine may have slept through the start of those that its file lists.
-        let unstarted = entries.filter(|it| !it.has_started).map(|it| &it.machine);
-        let unstarted =
-            unstarted.filter(|it| file.iter().chain(void.clone()).any(|line| line == *it));
-        let unknown = void.clone().filter(|it| it.number > self.table.last_number);
-        let lines = edit.values().flatten().chain(unstarted).chain(started.map(|it| &it.machine));
-        let (moving, mut all): (Vec<_>, Vec<_>) =
-            lines.cloned().partition(|it| former.contains_key(&it.number));
-        // An old address counts unless another machine has it by now.
-        let as_before =
-            |it: &Machine| Some(Machine { address: former.get(&it.number)?.clone(), ..it.clone() });
-        all.extend(moving.iter().filter_map(as_before));
-        all.extend(moving.iter().chain(unknown).cloned());
-        let mut machines = vec![self.own_among(&all)];
-        for machine in all {
-            if machines.iter().all(|it| it.number != machine.number && !it.clashes_with(&machine)) {
+        let entries = self.table.entries.iter();
+        let refused_lines = self.void.iter().flat_map(|(file, _)| &file.lines);
+        let started =
+            entries.clone().filter(|entry| entry.has_started || planted(Bug::DialBeforeStart));
+        // This machine may have been offline when a machine that its file lists has started.
+        let unstarted = entries.filter(|entry| !entry.has_started).map(|entry| &entry.machine);
+        let unstarted = unstarted.filter(|machine| {
+            file.iter().chain(refused_lines.clone()).any(|line| line == *machine)
+        });
+        let unknown = refused_lines.clone().filter(|line| line.number > self.table.last_number);
+        let lines =
+            edit.values().flatten().chain(unstarted).chain(started.map(|entry| &entry.machine));
+        let (moving, mut candidates): (Vec<_>, Vec<_>) =
+            lines.cloned().partition(|machine| former.contains_key(&machine.number));
+        // A moving machine is dialled at its old address, unless another machine has that by now.
+        let at_old_address = |machine: &Machine| {
+            Some(Machine { address: former.get(&machine.number)?.clone(), ..machine.clone() })
+        };
+        candidates.extend(moving.iter().filter_map(at_old_address));
+        candidates.extend(moving.iter().chain(unknown).cloned());
+        // The candidates are in order of priority. Of two that conflict, the first one is kept.
+        let mut machines = vec![self.own_among(&candidates)];
+        for machine in candidates {
+            if machines
+                .iter()
+                .all(|kept| kept.number != machine.number && !kept.clashes_with(&machine))
+            {
                 machines.push(machine);
             }
         }
-        machines.sort_by_key(|it| it.number);
+        machines.sort_by_key(|machine| machine.number);
         machines
     }
 
-    /// Whether `node` may belong to the machine with the number that it has `shown`. A removed
-    /// machine may come back when another one has its node ids.
+    /// Returns whether `node` may belong to the machine whose number it has presented (`shown`).
+    /// The node id alone is not enough, because a removed machine may come back after its node ids
+    /// were given to another one.
     #[must_use]
     pub fn accepts(&self, node: NodeId, shown: Option<u64>) -> bool {
-        let is_edited = |it: &Machine| it.nodes.contains(&node) && shown == Some(it.number);
+        let is_edited = |line: &Machine| line.nodes.contains(&node) && shown == Some(line.number);
         self.table.of_node(node).is_none_or(|entry| {
             shown.map_or(!entry.id.is_from_call(), |number| number == entry.machine.number)
         }) || self.edit().values().flatten().any(is_edited)
             || planted(Bug::AdmitByNodeId)
     }
 
-    /// What this machine tells the others.
+    /// Returns what this machine publishes by gossip: its epoch number and a digest of its pending
+    /// edit.
     #[must_use]
     pub fn report(&self) -> String {
         report(self.epoch.number(), self.edit())
     }
 
-    /// The machines that may lack this epoch. They may know no living machine, so they cannot ask.
+    /// Returns the other machines that have not reported this epoch or a later one. The host must
+    /// send it to them, because they may know no running machine that they could ask.
     #[must_use]
     pub fn sleepers(&self, reports: &Reports<'_>) -> Vec<Machine> {
-        let epoch_of =
-            |it: &Machine| reports.get(&it.proposer().node())?.split(' ').next()?.parse().ok();
+        let epoch_of = |machine: &Machine| {
+            reports.get(&machine.proposer().node())?.split(' ').next()?.parse().ok()
+        };
         let mut machines = self.machines();
-        machines.retain(|it| {
-            it.number != self.own().number && epoch_of(it) < Some(self.epoch.number())
+        machines.retain(|machine| {
+            machine.number != self.own().number && epoch_of(machine) < Some(self.epoch.number())
         });
         if planted(Bug::LeaveSleeperAlone) { Vec::new() } else { machines }
     }
 
-    /// The voting machines that lack `edit`, unless they are a minority.
+    /// Returns the voting machines that do not report `edit`. Returns none if they are a minority.
     #[must_use]
     pub fn unconfirmed_by(&self, edit: &FileEdit, reports: &Reports<'_>) -> Vec<&Machine> {
         let machines = self.table.entries.iter().map(|it| &it.machine);
         unconfirmed(&self.epoch, machines, &report(self.epoch.number(), edit), reports)
     }
 
-    /// The call for the edit of this machine, once most voting machines report the same.
+    /// Returns the call that applies this machine's pending edit, once most voting machines report
+    /// the same edit.
     #[must_use]
     pub fn confirmed_edit(&self, reports: &Reports<'_>) -> Option<MemberCall> {
         let is_confirmed = || {
@@ -246,32 +284,38 @@ impl Roster {
             .then(|| MemberCall::Edit(self.epoch.number(), self.edit().clone()))
     }
 
-    /// The call for a move that is open in the table, although its machine has arrived.
+    /// Returns the call that completes a move, if the table still has the old address of a machine
+    /// that is already dialled at its new one.
     #[must_use]
     pub fn arrival(&self) -> Option<MemberCall> {
-        let (mut open, dialled) =
-            (self.table.entries.iter().filter(|it| it.former.is_some()), self.machines());
-        let entry = open.find(|it| dialled.contains(&it.machine))?;
+        let mut moving = self.table.entries.iter().filter(|entry| entry.former.is_some());
+        let dialled = self.machines();
+        let entry = moving.find(|entry| dialled.contains(&entry.machine))?;
         Some(MemberCall::Arrive(entry.id, entry.machine.address.clone()))
     }
 
+    /// Returns the local machine as `machines` lists it, or else as last stored.
     fn own_among(&self, machines: &[Machine]) -> Machine {
         line_of(machines, self.own().number).unwrap_or(self.own()).clone()
     }
 
+    /// Returns the machine `number` from the pending edit, or else from the table.
     fn wanted(&self, number: u64) -> Option<&Machine> {
         edit::wanted(self.edit(), &self.table, number)
     }
 
+    /// Adds the `moved` machines to the pending edit, unless that would make it invalid.
     fn take_moves(&mut self, moved: &[Machine]) -> Result<(), VoidLine> {
         let mut next = self.edit().clone();
-        next.extend(moved.iter().map(|it| (it.number, Some(it.clone()))));
+        next.extend(moved.iter().map(|machine| (machine.number, Some(machine.clone()))));
         self.take_edit(next)
     }
 
-    /// Makes `next` the edit of this machine, unless it has a void line.
+    /// Replaces the pending edit with `next`. If a line of `next` is invalid, changes nothing and
+    /// returns the reason.
     fn take_edit(&mut self, mut next: FileEdit) -> Result<(), VoidLine> {
-        let (own, dialled) = (self.own().number, self.machines());
+        let own = self.own().number;
+        let dialled = self.machines();
         let moves_itself = next.get(&own) != self.edit().get(&own);
         edit::drop_reflected(&mut next, &self.table);
         for (number, line) in edit::void_lines(&next, &self.table) {
@@ -282,49 +326,61 @@ impl Roster {
         }
         self.notes.edit = next;
         self.note_moves(&dialled);
-        // It listens where its operator says.
+        // The local machine needs no probe: it listens at the address that its operator has set.
         self.notes.former.retain(|number, _| !moves_itself || *number != own);
         Ok(())
     }
 
-    /// Forgets the lines that a call has overtaken since the table `before`, and with them the
-    /// deletions. The other lines stay, because this machine may need them to reach its cluster.
+    /// Drops the pending lines for machines that have changed since the table `before`, and the
+    /// lines that have become invalid.
+    ///
+    /// If any line is dropped, all deletions are dropped too, because they may have been half of a
+    /// replacement. The other lines stay, because this machine may need them to reach its cluster.
     fn drop_overtaken_lines(&mut self, before: &Table) {
-        let (table, lines) = (&*self.table, &mut self.notes.edit);
+        let table = &*self.table;
+        let lines = &mut self.notes.edit;
         edit::drop_reflected(lines, table);
         let count = lines.len();
         lines.retain(|number, _| {
-            let [old, new] = [before, table].map(|it| Some(&it.numbered(*number)?.machine));
+            let [old, new] = [before, table].map(|table| Some(&table.numbered(*number)?.machine));
             old == new
         });
-        let mut is_broken = lines.len() < count;
+        let mut has_dropped_line = lines.len() < count;
         loop {
-            lines.retain(|_, line| line.is_some() || !is_broken);
+            lines.retain(|_, line| line.is_some() || !has_dropped_line);
             let Some((number, _)) = edit::void_lines(lines, table).pop() else { return };
             lines.remove(&number);
-            is_broken = true;
+            has_dropped_line = true;
         }
     }
 
-    /// Keeps the addresses at which machines were `dialled`, where they are to have others.
+    /// Recomputes the old addresses: a machine that should now have another address keeps the one
+    /// at which it was `dialled`, until it responds at the new one.
     fn note_moves(&mut self, dialled: &[Machine]) {
-        let has_moved = |it: &&Machine| {
-            self.table.numbered(it.number).is_some()
-                && self.wanted(it.number).is_some_and(|line| !line.address.is(&it.address))
-                && self.table.at(&it.address).is_none_or(|there| there.machine.number == it.number)
+        let has_moved = |machine: &&Machine| {
+            self.table.numbered(machine.number).is_some()
+                && self
+                    .wanted(machine.number)
+                    .is_some_and(|line| !line.address.is(&machine.address))
+                && self
+                    .table
+                    .at(&machine.address)
+                    .is_none_or(|entry| entry.machine.number == machine.number)
                 && !planted(Bug::MoveAtOnce)
         };
         let moved = dialled.iter().filter(has_moved);
-        self.notes.former = moved.map(|it| (it.number, it.address.clone())).collect();
+        self.notes.former =
+            moved.map(|machine| (machine.number, machine.address.clone())).collect();
     }
 
-    /// Takes the old addresses of other machines from the table, where that `knows_better`.
-    fn take_open_moves(&mut self, knows_better: impl Fn(&Entry) -> bool) {
+    /// Copies the old addresses of other moving machines from the table, for the entries that
+    /// `should_copy` selects.
+    fn take_open_moves(&mut self, should_copy: impl Fn(&Entry) -> bool) {
         let own = self.own().number;
-        let others = self.table.entries.iter().filter(|it| it.machine.number != own);
-        let open = others.filter(|it| knows_better(it) && !planted(Bug::HideOpenMove));
-        self.notes
-            .former
-            .extend(open.filter_map(|it| Some((it.machine.number, it.former.clone()?))));
+        let others = self.table.entries.iter().filter(|entry| entry.machine.number != own);
+        let selected = others.filter(|entry| should_copy(entry) && !planted(Bug::HideOpenMove));
+        self.notes.former.extend(
+            selected.filter_map(|entry| Some((entry.machine.number, entry.former.clone()?))),
+        );
     }
 }

@@ -1,10 +1,16 @@
-//! Decides how calls and edits change the [table of machines](crate::types::machines).
+//! Decides how member calls and file edits change the [table of machines](crate::types::machines).
 //!
-//! - [`MemberCall`] is what an administrator asks for, and `draft` makes the next table from it.
-//!   The leader seals that table: [`Proposer::poll_call`](super::proposer::Proposer::poll_call).
-//! - [`Roster`] is one machine's copy of the table. It says whom that machine dials and admits.
-//!   `edit` finds and checks the changes of its file or flags.
-//! - [`Start`] says whether a machine forms, joins or resumes, and [`Life`] whether it serves.
+//! etcd's tools change the members through API calls, and never touch the configuration of the
+//! other machines. So from the first such call on, each epoch carries a table of the machines and
+//! their addresses, which takes precedence over the files.
+//!
+//! - [`MemberCall`] is an administrator's request, and `draft` computes the next table from it. The
+//!   leader proposes that table in a seal:
+//!   [`Proposer::poll_call`](super::proposer::Proposer::poll_call).
+//! - [`Roster`] is the local member table: one machine's copy, which decides whom that machine
+//!   dials and admits. `edit` finds and validates the changes of its file or flags.
+//! - [`Start`] decides whether a machine forms a cluster, joins one or resumes, and [`Life`]
+//!   whether it serves callers.
 //!
 //! docs/internals/protocol.md, "The table of machines", has the rules.
 
@@ -38,60 +44,65 @@ pub const MACHINES_KEY: &str = "machines";
 /// What the proposers have published under [`MACHINES_KEY`].
 pub type Reports<'a> = BTreeMap<NodeId, &'a str>;
 
-/// The changed lines of a file, by the numbers of their machines. `None` stands for a deleted line.
+/// The changed machine entries (*lines*) of a configuration file, by machine number. `None` stands
+/// for a deleted line.
 pub type FileEdit = BTreeMap<u64, Option<Machine>>;
 
-/// A change of the table.
+/// A request to read or change the table of machines.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MemberCall {
     /// Changes nothing. A quorum confirms that the table is the newest.
     Read,
-    /// Makes an entry for a machine that does not run yet.
+    /// Adds an entry for a machine that is not running yet.
     Add(NewMachine),
-    /// The machine has proved that it listens at its address. It may have a name for etcd's API.
+    /// Marks a machine as started, after it has proved that it listens at its address. The string
+    /// is its name in etcd's API, if it has one.
     Start(MemberId, Option<String>),
-    /// Gives a machine its vote, if it has caught up.
+    /// Makes a machine a voting member, if it has caught up.
     Promote(MemberId),
     /// Gives a machine another address.
     Update(MemberId, PeerAddress),
-    /// The machine has answered at this new address, so the table forgets the old one.
+    /// Completes a move: the machine has responded at this new address, so the table drops the old
+    /// one.
     Arrive(MemberId, PeerAddress),
     /// Takes a machine out of the cluster.
     Remove(MemberId),
-    /// Applies an edit of the file, if the epoch still has this number.
+    /// Applies an edit of the configuration file, if the current epoch still has this number.
     Edit(u64, FileEdit),
 }
 
 /// A machine to add.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewMachine {
-    /// The caller draws it, so a retry finds the entry.
+    /// The id of the new member. The caller picks it at random, so that a retry finds the existing
+    /// entry.
     pub id: MemberId,
-    /// Where it will listen.
+    /// The address at which the machine will listen.
     pub address: PeerAddress,
-    /// Whether only a call promotes it.
+    /// Whether the machine is a learner in etcd's sense: it votes only after an explicit `Promote`.
     pub is_learner: bool,
-    /// The number of the machine that leaves when this one gets its vote.
+    /// The number of the machine that is removed when the new one is promoted.
     pub replaces: Option<u64>,
-    /// Its lowest possible number. Machines that left before the table began may have lower ones.
+    /// The lowest number that the machine may get. Lower numbers may have belonged to machines that
+    /// left before the table existed.
     pub number_min: u64,
 }
 
-/// Why a call has not ended with its change.
+/// Why a [`MemberCall`] has failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
 pub enum CallRefusal {
-    /// The caller must ask the leader.
+    /// This proposer is not the leader, so the caller must ask another one.
     #[error("no leader answers")]
     NotLeader,
-    /// The change may still happen, if the call has begun it.
+    /// The call timed out. If the change had begun, it may still complete.
     #[error("the change has not finished in time")]
     Timeout,
     /// Format version 9 is not in force.
     #[error("not all machines run a version that changes members by call")]
     Format,
-    /// No table can be made from the files.
+    /// The first table cannot be built, because the machines' configuration files disagree.
     #[error("most machines must list the same machines, and all members among them")]
     FilesDiffer,
     /// The table has no such machine.
@@ -103,7 +114,7 @@ pub enum CallRefusal {
     /// All node ids are in use.
     #[error("the cluster has too many machines")]
     Full,
-    /// The machine votes already, or gets its vote by itself.
+    /// The machine already votes, or will be promoted automatically.
     #[error("the machine needs no promotion")]
     NotLearner,
     /// The machine is down, or behind.
@@ -118,35 +129,36 @@ pub enum CallRefusal {
 }
 
 impl fmt::Display for MemberCall {
-    /// For the audit trail.
+    /// Describes the call for the audit trail.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let at = |it: &PeerAddress| {
-            format!("{:.253}, port {}", it.host.escape_debug().to_string(), it.port)
+        let describe = |address: &PeerAddress| {
+            format!("{:.253}, port {}", address.host.escape_debug().to_string(), address.port)
         };
         match self {
             Self::Read => write!(f, "read the members"),
             Self::Add(new) => {
-                write!(f, "add member {} at {}", new.id, at(&new.address))?;
+                write!(f, "add member {} at {}", new.id, describe(&new.address))?;
                 new.replaces.map_or(Ok(()), |number| write!(f, ", in place of machine {number}"))
             }
             Self::Start(id, _) => write!(f, "let member {id} join"),
             Self::Promote(id) => write!(f, "promote member {id}"),
-            Self::Update(id, address) => write!(f, "move member {id} to {}", at(address)),
-            Self::Arrive(id, address) => write!(f, "confirm member {id} at {}", at(address)),
+            Self::Update(id, address) => write!(f, "move member {id} to {}", describe(address)),
+            Self::Arrive(id, address) => write!(f, "confirm member {id} at {}", describe(address)),
             Self::Remove(id) => write!(f, "remove member {id}"),
             Self::Edit(_, edit) => write!(f, "edit the machines {:?}", edit.keys()),
         }
     }
 }
 
-/// What a machine with this `file` tells the others, while it knows no table.
+/// Returns what a machine publishes by gossip while it has no table: a digest of its `file`.
 #[must_use]
 pub fn file_report(file: &[Machine]) -> String {
-    report(0, &file.iter().map(|it| (it.number, Some(it.clone()))).collect())
+    report(0, &file.iter().map(|machine| (machine.number, Some(machine.clone()))).collect())
 }
 
-/// The table with which the first call begins: that of the leader's `file`, if most voting machines
-/// have the same. `groups` is for [`Table::of_file`].
+/// Builds the table for the first member call from the leader's `file`. Returns `None` unless most
+/// voting machines report the same file. `groups` holds the node ids for later machines; see
+/// [`Table::of_file`].
 #[must_use]
 pub fn first_table(
     epoch: &Epoch,
@@ -157,31 +169,35 @@ pub fn first_table(
     (is_agreed || planted(Bug::TableFromOneFile)).then(|| Table::of_file(file, groups))
 }
 
-/// Whether the leader may send the nodes' key to the address of `entry`. Once its machine has
-/// joined, whoever listens there may be somebody else.
+/// Returns whether the leader may send the nodes' shared key to the address of `entry`. It may only
+/// until the machine has joined. After that, a foreign process may be listening there.
 #[must_use]
 pub fn gets_key(entry: &Entry) -> bool {
     !entry.has_started || planted(Bug::KeyAfterStart)
 }
 
-/// It names the epoch, because gossip can be late.
+/// Formats a gossip report: the epoch number and a digest of `lines`. The epoch is included because
+/// gossip can be late, and an old report must not confirm a later edit.
 fn report(epoch: u64, lines: &FileEdit) -> String {
     let json = serde_json::to_vec(lines).expect("lines have only texts and numbers");
     format!("{epoch} {:016x}", xxh3_64(&json))
 }
 
-/// Those of the voting `machines` that do not report `wanted`, unless they are a minority.
+/// Returns the voting `machines` whose report differs from `wanted`. Returns none if they are a
+/// minority, which means that a majority has confirmed.
 fn unconfirmed<'m>(
     epoch: &Epoch,
     machines: impl Iterator<Item = &'m Machine>,
     wanted: &str,
     reports: &Reports<'_>,
 ) -> Vec<&'m Machine> {
-    let lacks = |it: &&Machine| reports.get(&it.proposer().node()) != Some(&wanted);
-    let lacking: Vec<_> = machines.filter(|it| it.votes_in(epoch)).filter(lacks).collect();
-    if 2 * lacking.len() < epoch.acceptors.len() { Vec::new() } else { lacking }
+    let disagrees = |machine: &&Machine| reports.get(&machine.proposer().node()) != Some(&wanted);
+    let disagreeing: Vec<_> =
+        machines.filter(|machine| machine.votes_in(epoch)).filter(disagrees).collect();
+    if 2 * disagreeing.len() < epoch.acceptors.len() { Vec::new() } else { disagreeing }
 }
 
+/// Returns the machine with this `number`.
 fn line_of(machines: &[Machine], number: u64) -> Option<&Machine> {
-    machines.iter().find(|it| it.number == number)
+    machines.iter().find(|machine| machine.number == number)
 }

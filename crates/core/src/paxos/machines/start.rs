@@ -1,4 +1,8 @@
 //! Decides whether a starting machine forms a cluster, joins one, resumes, or refuses to run.
+//!
+//! The danger is a second cluster: a machine that has lost its data, or has stale flags, must not
+//! form a new cluster next to its old one. The command line gathers three facts, from the data
+//! directory, the operator and the peers, and [`Start::decide`] makes the decision.
 
 use crate::types::machines::PeerAddress;
 use crate::types::{Bug, planted};
@@ -6,106 +10,109 @@ use crate::types::{Bug, planted};
 /// A member's name in etcd's API, and its address.
 pub type NamedAddress = (String, PeerAddress);
 
-/// What the data directory says.
+/// The state of the data directory at the start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Directory {
-    /// Nothing.
+    /// The directory has no data, and no trace of a cluster.
     Empty,
     /// The machine has begun to join, and has no data.
     Joining,
-    /// The data is gone, but a table with other machines is left.
+    /// The data is gone, but a stored table that lists other machines remains.
     Wiped,
-    /// It has a snapshot, from which several machines form a cluster.
+    /// The directory has a restored snapshot, from which several machines form a cluster.
     Restored,
-    /// It has a snapshot for a cluster of this machine alone.
+    /// The directory has a restored snapshot for a cluster of this machine alone.
     LoneRestore,
-    /// It has the data of a member.
+    /// The directory has the data of a member.
     Member,
-    /// The same, and its cluster has never had another machine.
+    /// The directory has the data of a member whose cluster has never had another machine.
     LoneMember,
-    /// It has data, and an epoch that has removed the machine.
+    /// The directory has data, and an epoch that has removed this machine.
     Removed,
 }
 
-/// What the operator says, by flags or files.
+/// The operator's instructions, from flags or from the configuration file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Order {
     /// Whether the cluster is new.
     pub intent: Intent,
-    /// Which machines it has.
+    /// Which other machines the operator lists.
     pub list: List,
-    /// See [`is_address_of_another`].
+    /// Whether the machine is told to use another member's address; see [`is_address_of_another`].
     pub has_address_of_another: bool,
 }
 
 /// How a machine without data gets a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Intent {
-    /// The listed machines form one.
+    /// The listed machines form a new cluster.
     New,
-    /// It exists, and an edit of the files adds the machine.
+    /// The cluster exists, and an edit of the configuration files adds this machine.
     JoinByFile,
-    /// It exists, and a member must tell the machine its place.
+    /// The cluster exists, and a member call has added this machine. It must ask a member for its
+    /// entry.
     JoinByCall,
 }
 
-/// Whom the operator lists besides this machine.
+/// Which machines the operator lists besides this one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum List {
-    /// Nobody.
+    /// No other machine.
     Alone,
-    /// Other machines.
+    /// Other machines, none of which is known to be new to the data directory.
     Others,
-    /// Other machines, and the directory has never heard of some.
+    /// Other machines, some of which the data directory has no record of.
     Strangers,
 }
 
-/// What the listed machines say.
+/// The result of asking the listed machines about their cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Peers {
-    /// Nobody has asked them yet.
+    /// The listed machines have not been asked yet.
     NotAsked,
-    /// None has answered.
+    /// No listed machine has responded.
     Silent,
-    /// Their cluster has no table, so the list counts.
+    /// The cluster has no table of machines, so the operator's list applies.
     NoTable,
-    /// Their table has this machine.
+    /// The cluster's table lists this machine.
     Listed,
-    /// Their cluster does not have this machine.
+    /// The cluster does not include this machine.
     NotListed,
 }
 
 /// What a starting machine does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Start {
-    /// It asks the peers, and decides again. Without data, it first stores that it is joining.
+    /// Ask the peers, and decide again. A machine without data first records on disk that it is
+    /// joining.
     Ask,
-    /// It forms a cluster with the listed machines, unless one of them has one.
+    /// Form a cluster with the listed machines, unless one of them already belongs to a cluster.
     Form,
-    /// It takes part only in a cluster that has data: one that runs, or a restored one.
+    /// Take part only in a cluster that has data: a running one, or a restored one.
     Join,
-    /// It goes on with its data.
+    /// Continue with the existing data.
     Resume,
-    /// It does not run.
+    /// Exit with an error.
     Refuse(StartRefusal),
 }
 
 /// Why a machine does not run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum StartRefusal {
-    /// It would have to form a cluster, although it belongs to one.
+    /// The machine belongs to an existing cluster, but has no data and knows no other member.
     #[error("this machine must join a cluster, but there is no data and no other member")]
     NobodyToAsk,
-    /// Nobody has added it, or it was removed.
+    /// The machine was never added to the cluster, or was removed.
     #[error("the cluster does not list this machine")]
     NotListed,
     /// The directory, or the address, is that of another member.
     #[error("the directory belongs to one member, and the address to another")]
     AddressOfAnother,
-    /// Each machine would form a cluster of its own.
+    /// The snapshot was restored for a single machine, but others are listed. Each machine would
+    /// form a cluster of its own.
     #[error("the restore had other members than these flags")]
     LoneRestore,
-    /// Its data is of another cluster than the one that it is told to join.
+    /// The machine's data belongs to another cluster than the one that it is told to join.
     #[error("this member has formed a cluster alone, so it cannot join others")]
     FormedAlone,
 }
@@ -119,7 +126,8 @@ impl Directory {
 }
 
 impl Start {
-    /// The one decision at a start.
+    /// Decides what a starting machine does. After [`Start::Ask`], call this again with the peers'
+    /// response.
     #[must_use]
     pub fn decide(directory: Directory, order: Order, peers: Peers) -> Self {
         if directory.has_data() {
@@ -129,7 +137,8 @@ impl Start {
         }
     }
 
-    /// Data wins over lists. The quorum may need this machine, so it asks at most once.
+    /// Decides for a machine with data, which takes precedence over the operator's list. The quorum
+    /// may need this machine, so it asks its peers at most once and never waits for them.
     fn with_data(directory: Directory, order: Order, peers: Peers) -> Self {
         let is_told_to_join = order.intent != Intent::New && order.list != List::Alone;
         match (directory, peers) {
@@ -150,8 +159,9 @@ impl Start {
         }
     }
 
-    /// What the directory remembers wins over "new". Several machines form a cluster only if all
-    /// are empty, so a wiped one is dangerous only alone.
+    /// Decides for a machine without data. Traces of a cluster in the directory override the intent
+    /// "new". Several machines form a cluster only if all are empty, so a wiped machine is
+    /// dangerous only if it is listed alone.
     fn without_data(directory: Directory, order: Order, peers: Peers) -> Self {
         let must_join = directory == Directory::Joining && !planted(Bug::ForgetJoining)
             || directory == Directory::Wiped && order.list == List::Alone;
@@ -166,21 +176,26 @@ impl Start {
     }
 }
 
-/// Whether the member `own` is told to take the `address` that one of the `others` has in its
-/// directory. That is right only if `list` moves the other one, or has `own` in its place.
+/// Returns whether the member `own` is told to use an `address` that its data directory records for
+/// one of the `others`. That suggests a mix-up of directories. It is legitimate only if `list`
+/// moves the other member, or omits it and has `own` at that address.
 #[must_use]
 pub fn is_address_of_another(
     (own, others): (&NamedAddress, &[NamedAddress]),
     address: &PeerAddress,
     list: &[NamedAddress],
 ) -> bool {
-    let listed = |name: &String| list.iter().find(|(its, _)| its == name).map(|(_, at)| at);
-    let stays = |name| match listed(name) {
-        Some(at) => at.is(address),
-        None => !listed(&own.0).is_some_and(|at| at.is(address)),
+    let address_in_list = |name: &String| {
+        list.iter()
+            .find(|(listed_name, _)| listed_name == name)
+            .map(|(_, listed_address)| listed_address)
+    };
+    let keeps_address = |name| match address_in_list(name) {
+        Some(listed_address) => listed_address.is(address),
+        None => !address_in_list(&own.0).is_some_and(|listed_address| listed_address.is(address)),
     };
     !own.1.is(address)
-        && others.iter().any(|(name, at)| at.is(address) && stays(name))
+        && others.iter().any(|(name, stored)| stored.is(address) && keeps_address(name))
         && !planted(Bug::StartAtAnyAddress)
 }
 
@@ -197,10 +212,10 @@ mod tests {
             let start = Start::decide(directory, order, peers);
             let check = |rule, holds: bool| assert!(holds, "{rule}: {facts:?} gives {start:?}");
             let (is_alone, is_new) = (order.list == List::Alone, order.intent == Intent::New);
-            let has_answer = !matches!(peers, Peers::NotAsked | Peers::Silent);
+            let has_response = !matches!(peers, Peers::NotAsked | Peers::Silent);
             let is_refused = matches!(start, Start::Refuse(_));
             if start == Start::Ask {
-                check("it asks only while that can help", !is_alone && !has_answer);
+                check("it asks only while that can help", !is_alone && !has_response);
                 check("data waits for nobody", !directory.has_data() || peers == Peers::NotAsked);
             }
             if directory.has_data() {
@@ -215,17 +230,14 @@ mod tests {
                 );
                 continue;
             }
-            let knows_no_better = directory == Empty || directory == Wiped && !is_alone;
-            check(
-                "only a new machine forms",
-                (start == Start::Form) == (is_new && knows_no_better),
-            );
+            let may_form = directory == Empty || directory == Wiped && !is_alone;
+            check("only a new machine forms", (start == Start::Form) == (is_new && may_form));
             check("only data resumes", start != Start::Resume);
             if start != Start::Form {
                 let is_welcome = matches!(peers, Peers::Listed | Peers::NoTable) && !is_alone;
                 let may_join = is_welcome || order.intent == Intent::JoinByFile;
                 check("it joins if it may", (start == Start::Join) == may_join);
-                check("silence refuses nobody", !is_refused || is_alone || has_answer);
+                check("silence refuses nobody", !is_refused || is_alone || has_response);
             }
         }
     }
@@ -248,8 +260,8 @@ mod tests {
                 for list in [List::Alone, List::Others, List::Strangers] {
                     for has_address_of_another in [false, true] {
                         let order = Order { intent, list, has_address_of_another };
-                        let answers = [NotAsked, Silent, NoTable, Listed, NotListed];
-                        all.extend(answers.map(|peers| (directory, order, peers)));
+                        let responses = [NotAsked, Silent, NoTable, Listed, NotListed];
+                        all.extend(responses.map(|peers| (directory, order, peers)));
                     }
                 }
             }

@@ -1,4 +1,4 @@
-//! Tests of the rules that the simulator's fleet does not reach.
+//! Tests of the rules for machines that the simulator does not exercise.
 
 use bytes::BytesMut;
 
@@ -68,7 +68,7 @@ fn a_changed_flag_is_a_candidate_until_the_machine_answers_or_the_table_moves_it
 }
 
 #[test]
-fn the_successor_of_a_waiting_machine_replaces_what_that_would_have() {
+fn replacing_a_pending_replacement_also_removes_the_original_machine() {
     let epoch = epoch();
     let mut draft = Draft::of(&epoch, epoch.machines.as_ref().unwrap());
     for number in [4, 5] {
@@ -136,9 +136,9 @@ fn an_old_machine_stops_only_a_lone_cluster_that_began_empty_at_a_listed_address
     let mut lone = fixture::epoch();
     lone.acceptors = lone.acceptors.into_iter().take(1).collect();
     let later = Epoch { acceptors: lone.acceptors.clone(), ..successor(&lone, &[2], 9) };
-    let refusal = |own, its: &Epoch| {
+    let refusal = |own, own_epoch: &Epoch| {
         let mut life = Life::default();
-        life.on_epoch(&line(own), its);
+        life.on_epoch(&line(own), own_epoch);
         life.on_proven_peer(&line(own), &epoch());
         life.refusal()
     };
@@ -169,6 +169,7 @@ fn file(lines: &[Machine]) -> File {
     lines.into()
 }
 
+/// A call that adds machine `new` as the replacement for machine `old`.
 fn replacing(old: u64, new: u64) -> MemberCall {
     MemberCall::Add(NewMachine {
         id: MemberId(100 + new),
@@ -179,17 +180,19 @@ fn replacing(old: u64, new: u64) -> MemberCall {
     })
 }
 
+/// A second epoch, whose table has the machines 1, 2 and 3.
 fn epoch() -> Epoch {
     let table = Table::of_file(&[1, 2, 3].map(line), vec![line(4).nodes, line(5).nodes]);
     Epoch { machines: Some(table.into()), ..successor(&fixture::epoch(), &[2, 6, 10], 9) }
 }
 
+/// The machine `number` as a configuration file lists it.
 fn line(number: u64) -> Machine {
     Machine {
         number,
         name: format!("m{number}"),
         member_name: None,
-        nodes: [3, 2, 1, 0].map(|it| node(4 * number - it)),
+        nodes: [3, 2, 1, 0].map(|offset| node(4 * number - offset)),
         address: PeerAddress { host: format!("host{number}"), port: 7001 },
         caller_port: None,
         monitor_port: None,

@@ -1,12 +1,16 @@
-//! Applies a transaction with extras: to the keys and to the list, or to neither.
+//! Applies a transaction with *extras*: values to append to the list, a condition on the list's
+//! last index, and an idempotency key.
+//!
+//! Extras let a caller store a change of state and its event together. So the transaction changes
+//! both the key-value store and the list, or neither.
 
 use super::receipts::Reused;
 use super::{Outcome, StateMachine};
 use crate::kv::{Answer, Changes, Extras, Receipt, Refusal, Request, TxnAnswer};
 use crate::types::{Bug, CommandId, Index, planted};
 
-/// In the skipped positions of a slot, this bit says that only the first branch of a transaction
-/// was skipped. The values of its other branch are in the list.
+/// A flag in the skipped positions of a slot: only the `then` branch of the transaction was
+/// skipped, and the values of its `else` branch are in the list.
 pub(in crate::paxos) const THEN_SKIPPED: u32 = 1 << 31;
 
 impl StateMachine {
@@ -17,19 +21,20 @@ impl StateMachine {
         self.receipts.len()
     }
 
-    /// How many bytes they take in a checkpoint.
+    /// Returns about how many bytes the remembered transactions take in a checkpoint.
     #[doc(hidden)]
     #[must_use]
     pub fn receipt_bytes(&self) -> u64 {
         u64::try_from(self.receipts.bytes()).unwrap_or(u64::MAX)
     }
 
-    /// Applies a new command, unless its idempotency key is known. A refusal is not remembered,
-    /// so a retry can succeed.
+    /// Applies a transaction with extras, unless its idempotency key was used before. A refusal is
+    /// not recorded under the key, so a retry can succeed.
     pub(super) fn transact(
         &mut self,
         command: CommandId,
-        (extras, txn): (&Extras, &Request),
+        extras: &Extras,
+        txn: &Request,
         changes: &mut Vec<Changes>,
     ) -> Result<Answer, Outcome> {
         if let Some(known) = extras.once.and_then(|once| self.receipts.known(once)) {
@@ -47,7 +52,8 @@ impl StateMachine {
         if !planted(Bug::AgeByTxnValues) {
             self.txn_values += last_index.next().beyond(first);
         }
-        let (succeeded, after) = (answer.succeeded, self.store.revision());
+        let succeeded = answer.succeeded;
+        let after = self.store.revision();
         let receipt = Receipt { succeeded, before, after, last_index, is_repeat: false };
         if let Some(once) = extras.once.filter(|_| succeeded || !planted(Bug::ForgetElse)) {
             self.receipts.insert(once, receipt);
@@ -55,37 +61,48 @@ impl StateMachine {
         Ok(Answer::WithReceipt(receipt.into(), Some(answer)))
     }
 
-    /// The answer to a transaction that was applied before. It has the results of the operations
-    /// if the history has them, and if they are quick to find. Otherwise its gateway asks one
-    /// learner for them, so that retries of a large deletion do not hold up all other writes.
+    /// Rebuilds the result of a transaction that was applied before.
+    ///
+    /// The results of its operations are included only if the history still has them, and they are
+    /// quick to find. Otherwise the gateway requests them from one learner, so that retries of a
+    /// large deletion do not delay all other writes.
     pub(super) fn recall(&self, txn: &Request, receipt: Receipt) -> Answer {
         let branch = Some(txn.branch(receipt.succeeded));
-        let branch = branch.filter(|it| self.store.recalls_quickly(it));
-        let answer = branch.and_then(|it| self.store.recall(&it, receipt.before));
-        Answer::WithReceipt(receipt.into(), answer.and_then(|it| it.of_branch(receipt.succeeded)))
+        let branch = branch.filter(|branch| self.store.recalls_quickly(branch));
+        let answer = branch.and_then(|branch| self.store.recall(&branch, receipt.before));
+        Answer::WithReceipt(
+            receipt.into(),
+            answer.and_then(|result| result.of_branch(receipt.succeeded)),
+        )
     }
 
-    /// The outcome of the transaction that has used the idempotency key of `request` first.
+    /// If the idempotency key of `request` was first used for a different transaction, returns the
+    /// receipt of that transaction.
     pub(super) fn first_outcome(&self, request: Option<&Request>) -> Option<Answer> {
         let Request::WithExtras(extras, _) = request? else { return None };
         let Reused(first) = self.receipts.known(extras.once?)?.err()?;
         (!planted(Bug::HideFirstOutcome)).then(|| Answer::WithReceipt(first.into(), None))
     }
 
-    /// How many values have come from writes to the list alone. A deputy can count only these.
+    /// Returns the number of values that were appended by plain writes, and not by transactions.
+    /// Only these age sessions, because the renewal responder cannot evaluate transactions, and
+    /// must evict the same sessions as its learner.
     pub(super) fn plain_values(&self) -> Index {
         Index::new(self.count() - self.txn_values)
     }
 
+    /// Runs `txn` on the store. If the condition on the list's last index fails, runs only its
+    /// `else` branch.
     fn run(
         &mut self,
         extras: &Extras,
         txn: &Request,
         changes: &mut Vec<Changes>,
     ) -> Result<TxnAnswer, Refusal> {
-        let holds = extras.last_index.is_none_or(|last| last == self.index());
-        // A deputy does not know the last index, and must see the leases of both branches.
-        let answer = if holds || self.store.only_renews() || planted(Bug::IgnoreLastIndex) {
+        let index_matches = extras.last_index.is_none_or(|last| last == self.index());
+        // The renewal responder does not know the last index, and must see the leases of both
+        // branches.
+        let answer = if index_matches || self.store.only_renews() || planted(Bug::IgnoreLastIndex) {
             self.change(txn, changes)?.of_branch(true)
         } else {
             self.change(&txn.branch(false), changes)?.of_branch(false)

@@ -1,13 +1,16 @@
-//! The indices that never get a value, because a restored cluster continues above them.
+//! The indices that never get a value.
+//!
+//! Callers may have seen indices that a backup does not contain. A cluster that is restored from it
+//! continues at a higher index, so that no index ever has two different values.
 
 use crate::types::Index;
 
-/// Indices without a value.
+/// A range of indices without a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Gap {
-    /// The first of them.
+    /// The first index of the gap.
     pub from: Index,
-    /// The index after the last one.
+    /// The first index after the gap.
     pub until: Index,
 }
 
@@ -29,7 +32,7 @@ impl Gaps {
         Some(restored)
     }
 
-    /// Adds a gap, if there is one. It must come after the others.
+    /// Appends `gap`, unless it is `None`. It must lie after all other gaps.
     pub fn extend(&mut self, gap: Option<Gap>) {
         self.0.extend(gap);
     }
@@ -65,13 +68,13 @@ impl Gaps {
         self.0.iter().fold(index, step)
     }
 
-    /// The index after the last one of those from `index` on that have no gap between them.
+    /// Returns the start of the first gap that begins at or after `index`.
     #[must_use]
     pub fn next_gap(&self, index: Index) -> Option<Index> {
         self.0.iter().map(|gap| gap.from).find(|from| *from >= index)
     }
 
-    /// The gap that has `index`.
+    /// Returns the gap that contains `index`, if any.
     #[doc(hidden)]
     #[must_use]
     pub fn around(&self, index: Index) -> Option<Gap> {
@@ -96,12 +99,12 @@ mod tests {
     #[test]
     fn values_are_counted_and_found_around_gaps() {
         let gaps = Gaps::restore([gap((4, 10)), gap((12, 13))]).unwrap();
-        let counts = [3, 4, 9, 10, 11, 12, 13].map(|it| gaps.values_through(Index::new(it)));
+        let counts = [3, 4, 9, 10, 11, 12, 13].map(|index| gaps.values_through(Index::new(index)));
         assert_eq!(counts, [3, 3, 3, 4, 5, 5, 6]);
         assert_eq!(gaps.values_between(Index::new(3), Index::new(11)), 2);
-        let next = [3, 4, 9, 10, 12, 13].map(|it| gaps.next_value(Index::new(it)).get());
+        let next = [3, 4, 9, 10, 12, 13].map(|index| gaps.next_value(Index::new(index)).get());
         assert_eq!(next, [3, 10, 10, 10, 13, 13]);
-        let ends = [1, 4, 5, 13].map(|it| gaps.next_gap(Index::new(it)).map(Index::get));
+        let ends = [1, 4, 5, 13].map(|index| gaps.next_gap(Index::new(index)).map(Index::get));
         assert_eq!(ends, [Some(4), Some(4), Some(12), None]);
         assert_eq!((gaps.end().get(), Gaps::default().end().get()), (13, 1));
     }

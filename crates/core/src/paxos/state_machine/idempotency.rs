@@ -1,4 +1,7 @@
-//! The idempotency keys that were used: a write with the same key happens once.
+//! The idempotency keys of writes to the list.
+//!
+//! A session recognizes only the retries of its own gateway. A caller that retries, perhaps through
+//! another node, creates a new command. With an idempotency key, that write is still applied once.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -6,6 +9,8 @@ use crate::types::{Bug, IdempotencyKey, Index, LogLimits, ValueDigest, planted};
 
 use super::Outcome;
 
+/// The first write with an idempotency key: the digest of its values, and their first and last
+/// index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::paxos) struct KeyUse {
     pub(in crate::paxos) digest: ValueDigest,
@@ -13,21 +18,22 @@ pub(in crate::paxos) struct KeyUse {
     pub(in crate::paxos) last: Index,
 }
 
-/// The keys of the newest writes.
+/// The idempotency keys of the most recent writes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct IdempotencyKeys {
     used: BTreeMap<IdempotencyKey, KeyUse>,
-    /// The keys in the order of their use, with the number of values at that time.
+    /// The keys in the order of their use, each with the number of values in the list at that time.
     order: VecDeque<(Index, IdempotencyKey)>,
 }
 
 impl IdempotencyKeys {
-    /// The keys, the oldest first, each with the number of values at its use.
+    /// Returns the keys, oldest first, each with the number of values in the list at its use.
     pub(super) fn iter(&self) -> impl Iterator<Item = (IdempotencyKey, &KeyUse, Index)> {
         self.order.iter().filter_map(|(values, key)| Some((*key, self.used.get(key)?, *values)))
     }
 
-    /// The outcome of a write whose key was used before. Returns `None` if it was not.
+    /// Returns the outcome for a write whose `key` was used before: a repetition if `digest`
+    /// matches, and otherwise a misuse of the key. Returns `None` for a new key.
     pub(super) fn known(&self, key: IdempotencyKey, digest: ValueDigest) -> Option<Outcome> {
         let used = self.used.get(&key).filter(|_| !planted(Bug::IgnoreKey))?;
         if used.digest == digest || planted(Bug::KeyForAnyValue) {
@@ -36,13 +42,15 @@ impl IdempotencyKeys {
         Some(Outcome::KeyReused)
     }
 
-    /// Remembers that a write has used `key`, when the log had so many `values`.
+    /// Records the first use of `key`. `values` is the number of values in the list after that
+    /// write.
     pub(super) fn insert(&mut self, key: IdempotencyKey, used: KeyUse, values: Index) {
         self.used.insert(key, used);
         self.order.push_back((values, key));
     }
 
-    /// Forgets the keys that were used too many values ago.
+    /// Forgets the keys that were used at least `idempotency_window` values ago. `values` is the
+    /// current number of values.
     pub(super) fn evict(&mut self, values: Index, limits: LogLimits) {
         while let Some(&(at, key)) = self.order.front() {
             if values.beyond(at) < limits.idempotency_window {

@@ -1,9 +1,10 @@
 //! The jump of the revisions with which a restored cluster begins.
 //!
-//! Callers may know revisions that the backup does not have: of the old cluster, or of another one
-//! that began with the same backup. So the revisions rise in two steps. The restore leaves out a
-//! fixed number, which is the same on every learner. Then the first leader proposes a jump in the
-//! first slot. It depends on the leader's clock, so a later restore of the same backup begins
+//! Callers use revisions as fencing tokens, so a revision must not be reused. But they may know
+//! revisions that the backup does not contain: from the old cluster, or from another cluster that
+//! began with the same backup. So the revisions rise in two steps. The restore skips a fixed
+//! number, which is the same on every learner. Then the first leader proposes a jump in the first
+//! slot. Its size depends on the leader's clock, so a later restore of the same backup begins
 //! higher. Paxos chooses one jump, and no clock is read when it is applied.
 
 use crate::kv::Request;
@@ -12,34 +13,36 @@ use crate::types::{
     Sequence, SessionId, Slot, planted,
 };
 
-/// The jump for each millisecond. Hardly a cluster writes so fast for long, and revisions stay
-/// below [`Jump::SHORT_END`] until the year 2083.
+/// How many revisions a jump skips for each elapsed millisecond. Few clusters sustain that many
+/// writes, and revisions stay below [`Jump::SHORT_END`] until the year 2083.
 const REVISIONS_PER_MS: u64 = 50;
 
-/// The same for revisions that are not short anyway. The third release always jumps so far, so it
-/// may have restored such a backup before.
+/// The rate for revisions that are already at [`Jump::SHORT_END`] or above. The third release of
+/// paxosd always jumps at this rate, and may have restored the same backup before.
 const LONG_REVISIONS_PER_MS: u64 = 1_000;
 
-/// The first jump counts the time since the year 2020. Each later one counts the time since the
-/// jump before it, so all together count each millisecond once.
+/// The start of the year 2020, in milliseconds since 1970. The first jump covers the time since
+/// then, and each later jump the time since the previous one. So no millisecond is counted twice.
 const CLOCK_MS_MIN: u64 = 1_577_836_800_000;
 
-/// A clock after the year 2160 is wrong. So all jumps together stay below 2^52.
+/// The start of the year 2160. A later clock reading is treated as wrong, so that all jumps
+/// together stay below 2^52.
 const CLOCK_MS_MAX: u64 = 5_995_814_400_000;
 
-/// A wrong clock gives a jump for less than so many milliseconds. It differs from earlier jumps,
-/// but need not be higher.
+/// With a wrong clock, a jump covers an arbitrary time below this many milliseconds. The result
+/// differs from earlier jumps, but need not be higher.
 const WRONG_CLOCK_MS: u64 = 3_600_000;
 
-/// From this number the session of all jumps is made. No format version has it.
+/// The source of the session id that marks a command as a jump ("jump" in ASCII). It differs from
+/// all format versions, from which other control commands derive their session ids.
 const SESSION: u128 = 0x6a75_6d70 << 96;
 
-/// A jump that a new cluster has to make.
+/// The jump of the revisions that a restored cluster has yet to make.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Jump {
     /// The revision after the restore.
     pub(super) from: Revision,
-    /// The time that earlier jumps have counted, in milliseconds since 1970.
+    /// The time that earlier jumps have already covered, in milliseconds since 1970.
     pub(super) counted_ms: u64,
 }
 
@@ -48,30 +51,32 @@ impl Jump {
     /// they write JSON.
     pub const SHORT_END: Revision = Revision::new(100_000_000_000_000);
 
-    /// The jump after `from`, if earlier ones have counted the time until `counted_ms`.
+    /// Creates the jump from the revision `from`, if earlier jumps have covered the time until
+    /// `counted_ms`.
     pub(super) fn after(from: Revision, counted_ms: u64) -> Self {
         Self { from, counted_ms: counted_ms.max(CLOCK_MS_MIN) }
     }
 
-    /// Writes the jump into the ballot that a restored epoch has for its last slot. Nobody proposed
-    /// that slot, so the ballot has no other use, and older programs pass it on unchanged.
+    /// Encodes the jump in the ballot that a restored epoch records for its last restored slot. No
+    /// leader proposed that slot, so the ballot has no other use, and older binaries pass it on
+    /// unchanged.
     #[must_use]
     pub const fn in_ballot(self, ballot: Ballot) -> Ballot {
         Ballot { round: self.counted_ms, incarnation: Incarnation(self.from.get()), ..ballot }
     }
 
-    /// The jump with which `epoch` begins, and its slot. Only the first epoch of a restored cluster
-    /// has one, unless that keeps its revisions.
+    /// Returns the jump with which `epoch` begins, and the slot for it. Only the first epoch of a
+    /// restored cluster has a jump, unless the restore keeps the revisions.
     #[must_use]
     pub fn of(epoch: &Epoch) -> Option<(Slot, Self)> {
-        let first = epoch.succession.filter(|it| it.number == 1)?;
+        let first = epoch.succession.filter(|succession| succession.number == 1)?;
         let Ballot { round, incarnation, .. } = first.ballot;
         let jump = Self { from: Revision::new(incarnation.0), counted_ms: round };
         (round >= CLOCK_MS_MIN).then_some((first.seal.next(), jump))
     }
 
-    /// The slot that a linearizable read in `epoch` must contain, even if nobody has voted in it
-    /// yet. Zero if there is none.
+    /// Returns the slot of the jump, which a linearizable read in `epoch` must wait for even if no
+    /// acceptor has voted in it yet. Zero if the epoch has no jump.
     #[must_use]
     pub fn slot_for_reads(epoch: &Epoch) -> Slot {
         let jump = Self::of(epoch).filter(|_| !planted(Bug::ReadBeforeJump));
@@ -89,16 +94,16 @@ impl Jump {
         self.from.plus(passed_ms * if is_short { REVISIONS_PER_MS } else { LONG_REVISIONS_PER_MS })
     }
 
-    /// The index at which a restored list can continue, unless the clock is wrong. It grows with
-    /// time as the revisions do.
+    /// Returns the index at which a restored list can continue, or `None` if the clock is wrong.
+    /// The index grows with time at the same rate as the revisions.
     #[doc(hidden)]
     #[must_use]
     pub fn index_at(clock_ms: u64) -> Option<u64> {
-        let is_right = CLOCK_MS_MIN < clock_ms && clock_ms < CLOCK_MS_MAX;
-        is_right.then(|| (clock_ms - CLOCK_MS_MIN) * REVISIONS_PER_MS)
+        let is_plausible = CLOCK_MS_MIN < clock_ms && clock_ms < CLOCK_MS_MAX;
+        is_plausible.then(|| (clock_ms - CLOCK_MS_MIN) * REVISIONS_PER_MS)
     }
 
-    /// The seconds that jumps have counted at `clock_ms`, unless the clock is wrong.
+    /// Returns the seconds from the start of 2020 to `clock_ms`, or `None` if the clock is wrong.
     pub(super) fn seconds_at(clock_ms: u64) -> Option<u64> {
         Some(Self::index_at(clock_ms)? / REVISIONS_PER_MS / 1000)
     }
@@ -109,10 +114,12 @@ impl Jump {
         Self::after(from, 0).revision_at(clock_ms) >= Self::SHORT_END
     }
 
-    /// What the `leader` proposes when its clock shows `clock_ms`.
+    /// Returns the batch that `leader` proposes for the jump when its clock shows `clock_ms`. The
+    /// command's sequence number carries the time that the jump covers.
     #[must_use]
     pub fn batch(self, leader: NodeId, clock_ms: u64) -> Batch {
-        let (session, sequence) = (SessionId::by_hand(SESSION), self.counted_at(clock_ms));
+        let session = SessionId::by_hand(SESSION);
+        let sequence = self.counted_at(clock_ms);
         let request = Request::Skip(self.revision_at(clock_ms)).to_bytes();
         Batch::of(&[Command {
             id: CommandId { session, sequence: Sequence(sequence) },
@@ -122,12 +129,14 @@ impl Jump {
         }])
     }
 
-    /// The time that the command `id` has counted, if it is a jump.
+    /// If the command `id` is a jump, returns the time up to which it covers, in milliseconds since
+    /// 1970.
     pub(super) fn counted_by(id: CommandId) -> Option<u64> {
         (id.session == SessionId::by_hand(SESSION)).then_some(id.sequence.0)
     }
 
-    /// The time that is counted after this jump. A wrong clock adds nothing.
+    /// Returns the time up to which jumps have covered once this one is made at `clock_ms`. A wrong
+    /// clock does not advance it.
     fn counted_at(self, clock_ms: u64) -> u64 {
         if clock_ms < CLOCK_MS_MAX { clock_ms.max(self.counted_ms) } else { self.counted_ms }
     }
@@ -143,7 +152,7 @@ mod tests {
     const NOW_MS: u64 = 1_800_000_000_000;
     const DAY_MS: u64 = 86_400_000;
 
-    /// The log of a cluster that begins with `backup` when the clock shows `clock_ms`.
+    /// The state of a cluster that is restored from `backup` when the clock shows `clock_ms`.
     fn restored(backup: &StateMachine, clock_ms: u64) -> StateMachine {
         let mut log = StateMachine::from_snapshot(LIMITS, backup.snapshot()).unwrap();
         log.change(&log.skip_revisions(), &mut Vec::new()).unwrap();
@@ -171,7 +180,8 @@ mod tests {
     #[test]
     fn a_backup_with_long_revisions_begins_above_its_restore_by_the_third_release() {
         let mut backup = StateMachine::new(LIMITS);
-        // What that release proposed. The log has the revision, and not the rate.
+        // Build the jump that the third release proposed. The command holds the revision, not the
+        // rate.
         let long = Revision::new(1_000_000_001 + (NOW_MS - CLOCK_MS_MIN) * 1_000);
         let mut jump = backup.jump().batch(node(1), NOW_MS).commands().next().unwrap().unwrap();
         jump.operation = Operation::Keys { request: Request::Skip(long).to_bytes() };

@@ -7,9 +7,10 @@ use crate::paxos::log_file::StoredEntry;
 use crate::types::xxh3::Hash128;
 use crate::types::{Bug, CommandId, Index, planted};
 
-/// How long the list is, and a hash over all of it.
+/// The length of the list of values, and a hash over all its values.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct List {
+    /// The highest index that is used or skipped.
     pub(super) index: Index,
     pub(super) hash: u128,
     pub(super) gaps: Gaps,
@@ -26,7 +27,8 @@ impl List {
         (first, self.index)
     }
 
-    /// The next value gets the index `to`, unless the list is longer already.
+    /// Skips indices, so that the next value gets the index `to`. Does nothing if the list is
+    /// already that long.
     pub(super) fn skip_to(&mut self, to: Index) {
         let from = self.index.next();
         if to > from && !planted(Bug::ReuseIndices) {
@@ -36,20 +38,24 @@ impl List {
     }
 }
 
-/// Checks that some entries have the end of a list, each value once and in order. If they have all
-/// of the list, it also checks the hash.
+/// Verifies that stored entries contain a suffix of the list, with each value once and in order. If
+/// they contain the whole list, also verifies its hash.
+///
+/// Pass the entries in order to [`ListCheck::add`], then call [`ListCheck::ends_at`] or
+/// [`ListCheck::leads_to`].
 #[derive(Debug, Clone)]
 pub struct ListCheck {
     gaps: Gaps,
-    /// The index of the first value and that after the last one, once they are known.
+    /// The index of the first value, and the index after the last one so far. `None` until known.
     range: Option<(Index, Index)>,
     hash: u128,
     is_in_order: bool,
+    /// Whether values were skipped, in which case the hash cannot be verified.
     has_skipped: bool,
 }
 
 impl ListCheck {
-    /// A check of the last values in the list of `log`, however many they are.
+    /// Creates a check for a suffix of any length of the list in `log`.
     #[must_use]
     pub fn before(log: &StateMachine) -> Self {
         Self {
@@ -61,13 +67,13 @@ impl ListCheck {
         }
     }
 
-    /// A check of all values from the index `first` on.
+    /// Creates a check for all values from the index `first` on.
     #[must_use]
     pub const fn starting_at(first: Index, gaps: Gaps) -> Self {
         Self { gaps, range: Some((first, first)), hash: 0, is_in_order: true, has_skipped: false }
     }
 
-    /// Takes the values of the next entry.
+    /// Checks the values of the next entry.
     pub fn add(&mut self, entry: &StoredEntry) {
         for value in entry.stored_in(Index::ZERO, Index::new(u64::MAX)) {
             let (_, next) = self.range.get_or_insert((value.index, value.index));
@@ -81,17 +87,20 @@ impl ListCheck {
     pub fn skip(&mut self, first: Index, last: Index) {
         let (_, next) = self.range.get_or_insert((first, first));
         self.is_in_order &= first == self.gaps.next_value(*next) && first <= last;
-        (*next, self.has_skipped) = (last.next(), true);
+        *next = last.next();
+        self.has_skipped = true;
     }
 
-    /// The index of the first value, and how many there were. `None` if there was none.
+    /// Returns the index of the first value and the number of values checked, or `None` if the
+    /// first index is not known yet.
     #[must_use]
     pub fn found(&self) -> Option<(Index, u64)> {
         let (first, next) = self.range?;
         Some((first, self.gaps.values_between(first.previous(), next.previous())))
     }
 
-    /// Whether the values were in order, and none through the index `last` is missing after them.
+    /// Returns whether the values were in order, and end exactly with the last value through the
+    /// index `last`. Also `true` if the check has seen nothing and has no starting index.
     #[must_use]
     pub fn ends_at(&self, last: Index) -> bool {
         let ends = |(_, next): (Index, Index)| {
@@ -100,14 +109,17 @@ impl ListCheck {
         self.is_in_order && self.range.is_none_or(ends)
     }
 
-    /// Whether the values were the last ones in the list of `log`.
+    /// Returns whether the values are a suffix of the list in `log`. If they are the whole list,
+    /// its hash must match too.
     #[must_use]
     pub fn leads_to(&self, log: &StateMachine) -> bool {
-        let is_whole = self.found().is_some_and(|(_, count)| count == log.count());
-        self.ends_at(log.index()) && (!is_whole || self.has_skipped || self.hash == log.list_hash())
+        let is_complete = self.found().is_some_and(|(_, count)| count == log.count());
+        self.ends_at(log.index())
+            && (!is_complete || self.has_skipped || self.hash == log.list_hash())
     }
 }
 
+/// Returns the hash of the list after one more value, given the hash `before` it.
 fn chain(before: u128, index: Index, command: CommandId, value: &[u8]) -> u128 {
     let mut hash = Hash128::default();
     hash.update(&before.to_le_bytes());

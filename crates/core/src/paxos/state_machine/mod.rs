@@ -1,11 +1,14 @@
-//! The log: turns chosen batches into values with indices, and applies each command only once.
+//! The replicated state machine: turns chosen batches into values with indices and into changes of
+//! the key-value store, and applies each command only once.
 //!
-//! It depends only on the chosen batches in slot order. So every learner gets the same indices,
-//! outcomes and hash, also after a restart.
+//! Paxos only decides which batch each slot holds. Gateways retry, so the same command can be
+//! chosen in several slots, and the state machine must recognize the duplicates. Its state depends
+//! only on the chosen batches in slot order, never on a clock or a local setting. So every learner
+//! gets the same indices, outcomes and hash, also after a restart.
 //!
 //! `sessions`, `idempotency` and `receipts` remember what was applied. `list` counts and hashes the
-//! values. Beside the list stands the [`Store`] of the keys, and `extras` changes both at once.
-//! [`StateMachine::deliver`] is the one entrance to all of them.
+//! values. The key-value [`Store`] is separate from the list, and `extras` changes both atomically.
+//! All changes go through [`StateMachine::deliver`].
 
 mod extras;
 mod gaps;
@@ -55,13 +58,14 @@ pub struct Delivery {
     pub origin: NodeId,
     /// The outcome.
     pub outcome: Outcome,
-    /// The answer of the keys, if it was a request to them that was applied.
+    /// The result from the key-value store, if the command was a request to it that was applied.
     pub answer: Option<Box<Answer>>,
 }
 
 impl Delivery {
+    /// Returns whether the command was a transaction with extras that ran its `else` branch.
     fn has_run_else(&self) -> bool {
-        matches!(self.answer.as_deref(), Some(Answer::WithReceipt(it, _)) if !it.succeeded)
+        matches!(self.answer.as_deref(), Some(Answer::WithReceipt(receipt, _)) if !receipt.succeeded)
             && !planted(Bug::StoreWrongBranch)
     }
 }
@@ -77,36 +81,38 @@ pub struct Delivered {
     pub first_index: Index,
     /// The highest index after this slot.
     pub last_index: Index,
-    /// The positions of the commands in the batch that added no value. With its highest bit set, a
-    /// position stands for a transaction that added the values of its second branch.
+    /// The positions in the batch of the commands that added no value. A position with its highest
+    /// bit set stands for a transaction that added the values of its `else` branch.
     pub skipped: Vec<u32>,
     /// The chosen batch.
     pub batch: Batch,
-    /// The outcomes of its commands.
+    /// The outcomes of the batch's commands. Commands for which no gateway waits have none.
     pub deliveries: Vec<Delivery>,
-    /// The format version in force after it.
+    /// The format version in force after this slot.
     pub format: FormatVersion,
-    /// The epoch that begins after it, if it is a seal.
+    /// The epoch that begins after this slot, if the slot contains a seal.
     pub begins: Option<Box<Epoch>>,
-    /// The revisions of the keys that it has written, for the hub of the watches.
+    /// The revisions that this slot has written to the key-value store, for the watches.
     pub changes: Vec<Changes>,
 }
 
 impl Delivered {
-    /// The indices that it leaves without a value.
+    /// Returns the indices that this slot skips, if any. They never get a value.
     #[must_use]
     pub fn gap(&self) -> Option<Gap> {
-        // Only a command that skips indices moves the list without an outcome.
+        // Only `Skip` advances the index without producing an outcome.
         let is_control = self.deliveries.is_empty() && !self.skipped.is_empty();
-        let (from, until) = (self.first_index, self.last_index.next());
+        let from = self.first_index;
+        let until = self.last_index.next();
         (is_control && from < until).then_some(Gap { from, until })
     }
 }
 
-/// A chosen batch needs a newer program. This one must stop: it cannot know the indices after it.
+/// A chosen batch needs a newer binary. This process must stop, because it cannot compute the state
+/// after that slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum UnreadableSlot {
-    /// It contains an unknown operation.
+    /// The batch contains an unknown operation.
     #[error("slot {slot} contains operation {operation}, which {NEWER}")]
     Operation {
         /// The slot.
@@ -114,7 +120,7 @@ pub enum UnreadableSlot {
         /// The number of the operation.
         operation: u8,
     },
-    /// It puts a format version in force that this program does not know.
+    /// The batch puts a format version in force that this binary does not know.
     #[error("slot {slot} begins format version {version}, which {NEWER}")]
     Format {
         /// The slot.
@@ -124,15 +130,24 @@ pub enum UnreadableSlot {
     },
 }
 
+/// The common ending of the messages of [`UnreadableSlot`].
 const NEWER: &str = "this version of paxosd cannot read: run the version of the other nodes";
 
-/// The state after all delivered slots, without the values. These are on disk.
+/// The state after all delivered slots, except for the list's values, which are on disk.
 ///
-/// [`StateMachine::deliver`] is the only way to change it. Sessions and idempotency keys decide
-/// whether a command is applied. Then the list of values applies it, or the store of the keys.
+/// Create it with [`StateMachine::new`] or [`StateMachine::from_snapshot`], and pass each chosen
+/// slot to [`StateMachine::deliver`], in order and without a gap. That is the only way to change
+/// the state. Sessions and idempotency keys decide whether a command is applied. If so, it goes to
+/// the list of values or to the key-value store.
+///
+/// A change to these rules must wait for a new format version. Otherwise learners that run
+/// different binaries would diverge.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StateMachine {
+    /// How long sessions and idempotency keys are remembered. The epoch fixes these limits for all
+    /// learners.
     limits: LogLimits,
+    /// The last delivered slot.
     slot: Slot,
     sessions: Sessions,
     idempotency: IdempotencyKeys,
@@ -141,11 +156,12 @@ pub struct StateMachine {
     /// How many values of the list were appended by transactions.
     txn_values: u64,
     store: Store,
-    /// A hash over all changes of the keys; 0 if there was none.
+    /// A hash over all changes of the key-value store; 0 if there was none.
     keys_hash: u128,
-    /// How many requests to the keys were applied or refused.
+    /// How many requests to the key-value store were applied or refused.
     requests: u64,
-    /// The time that the last [`Jump`] has counted, in milliseconds since 1970, or else 0.
+    /// The time of the last [`Jump`] of the revisions, in milliseconds since 1970. 0 if there was
+    /// none.
     pub(crate) jumped_ms: u64,
     format: FormatVersion,
     /// The last record of the configuration file.
@@ -154,7 +170,7 @@ pub struct StateMachine {
 }
 
 impl StateMachine {
-    /// A log without any delivered slot.
+    /// Creates the state before the first slot.
     #[must_use]
     pub fn new(limits: LogLimits) -> Self {
         Self {
@@ -175,8 +191,8 @@ impl StateMachine {
         }
     }
 
-    /// A log whose first slot has brought the keys of another store. That slot is in no learner's
-    /// files, so the other learners get a snapshot.
+    /// Creates a state whose first slot has imported `store`. That slot is in no learner's files,
+    /// so the other learners get a snapshot instead.
     #[must_use]
     pub(crate) fn with_keys(limits: LogLimits, store: Store) -> Self {
         let keys_hash = store.digest();
@@ -208,20 +224,21 @@ impl StateMachine {
         self.list.gaps.values_through(self.list.index)
     }
 
-    /// The keys.
+    /// The key-value store.
     #[must_use]
     pub fn store(&self) -> &Store {
         &self.store
     }
 
-    /// Whether any request to the keys was delivered.
+    /// Whether any request to the key-value store was delivered.
     #[must_use]
     pub const fn has_requests(&self) -> bool {
         self.requests > 0
     }
 
-    /// A copy whose store [only renews leases](Store::for_renewals). Its sessions admit the same
-    /// commands as these, because no outcome of the keys decides that.
+    /// Returns a copy for the renewal responder, whose store [only renews
+    /// leases](Store::for_renewals). The copy's sessions admit the same commands as the original's,
+    /// because that never depends on a result from the store.
     pub(super) fn for_renewals(&self) -> Self {
         Self {
             sessions: self.sessions.clone(),
@@ -233,18 +250,19 @@ impl StateMachine {
         }
     }
 
-    /// Takes the keys out. The state is of no use afterwards.
+    /// Moves the key-value store out. The state machine must not be used afterwards.
     pub(super) fn take_store(&mut self) -> Store {
         std::mem::take(&mut self.store)
     }
 
-    /// Frees the memory of compacted versions of the keys. The state stays the same.
+    /// Frees the memory of compacted versions in the key-value store, in at most `steps` steps. The
+    /// logical state does not change.
     pub fn free(&mut self, steps: u64) {
         self.store.free(steps);
     }
 
-    /// A number that rises with each value and with each request to the keys. At the same position,
-    /// all learners have the same state.
+    /// Returns a number that rises with each value and with each request to the key-value store.
+    /// Learners at the same position have the same state.
     #[must_use]
     pub fn position(&self) -> Index {
         self.list.index.plus(self.requests)
@@ -256,8 +274,9 @@ impl StateMachine {
         &self.list.gaps
     }
 
-    /// A hash over everything delivered: the list and the keys. It contains no ballots or times,
-    /// because these differ between learners. Two logs have the same one after the same slot.
+    /// Returns a hash over everything delivered: the list and the key-value store. All learners
+    /// have the same hash after the same slot. It covers no ballots or times, because these differ
+    /// between learners.
     #[must_use]
     pub fn hash(&self) -> u128 {
         if self.keys_hash == 0 {
@@ -269,15 +288,15 @@ impl StateMachine {
         hash.digest()
     }
 
-    /// A hash over index, command id and value of everything in the list. Two logs at the same
-    /// [`StateMachine::index`] have the same one.
+    /// Returns a hash over the index, command id and contents of every value in the list. All
+    /// learners have the same hash at the same [`StateMachine::index`].
     #[must_use]
     pub fn list_hash(&self) -> u128 {
         self.list.hash
     }
 
-    /// A hash over all changes of the keys and users. Two logs that have applied the same changes
-    /// have the same one.
+    /// Returns a hash over all changes of the keys and users. Learners that have applied the same
+    /// changes have the same hash.
     #[must_use]
     pub fn keys_hash(&self) -> u128 {
         self.keys_hash
@@ -295,13 +314,15 @@ impl StateMachine {
         self.file
     }
 
-    /// Delivers the batch that was chosen for the next slot.
+    /// Applies the batch that was chosen for the next slot, and returns the outcomes of its
+    /// commands.
     ///
     /// # Errors
-    /// When it needs a newer program. The log is of no use then.
+    /// When the batch needs a newer binary. Part of the batch may have been applied, so the state
+    /// machine must not be used afterwards.
     ///
     /// # Panics
-    /// When `slot` is not the next one. Only a bug can cause such a gap.
+    /// When `slot` is not the next slot. Only a bug can cause such a gap.
     pub fn deliver(
         &mut self,
         slot: Slot,
@@ -325,14 +346,17 @@ impl StateMachine {
             };
             let (pass, operation) = command.operation.split();
             let command = Command { operation, ..command };
+            // Control commands come first. They have no session and no outcome.
             if let Operation::RaiseFormat { version } = command.operation {
                 if version > FormatVersion::NEWEST {
                     return Err(UnreadableSlot::Format { slot, version });
                 }
-                // A new leader may have heard of an older format from a learner that lags.
-                let is_needless = self.format.min(version) >= FormatVersion::TERMS;
+                // A new leader may have heard of an older format from a lagging learner. It then
+                // raises the format instead of beginning a term, so a redundant raise begins one
+                // too.
+                let is_redundant = self.format.min(version) >= FormatVersion::TERMS;
                 self.raise_format(version);
-                if Term::is_begun_by(&command) || is_needless && command.id.session.is_by_hand() {
+                if Term::is_begun_by(&command) || is_redundant && command.id.session.is_by_hand() {
                     self.begin_term(slot, &command);
                 }
                 skipped.push(position);
@@ -368,8 +392,12 @@ impl StateMachine {
             if self.index() == before {
                 skipped.push(position);
             }
-            let (id, origin) = (command.id, command.origin);
-            deliveries.push(Delivery { id, origin, outcome, answer: None });
+            deliveries.push(Delivery {
+                id: command.id,
+                origin: command.origin,
+                outcome,
+                answer: None,
+            });
         }
         self.slot = slot;
         self.evict();
@@ -400,8 +428,9 @@ impl StateMachine {
         self.sessions.look_up(command)
     }
 
-    /// Returns an id if the gateway of a pending command has restarted, so that nobody will send
-    /// the command again. A cancellation with this id settles its outcome.
+    /// Checks whether the gateway of a pending command has restarted, so that the command will
+    /// never be sent again. If so, returns the id that a cancellation must name to settle its
+    /// outcome.
     #[must_use]
     pub fn orphan(&self, command: CommandId) -> Option<CommandId> {
         self.sessions.orphan(command)
@@ -410,12 +439,18 @@ impl StateMachine {
     /// The complete state, for a checkpoint.
     #[must_use]
     pub fn snapshot(&self) -> Snapshot {
-        let key = |(key, used, plain)| snapshot::key(key, used, self.values_at(used).beyond(plain));
+        let key = |(key, used, plain_values)| {
+            snapshot::key(key, used, self.values_at(used).beyond(plain_values))
+        };
         let log = LogBytes {
             slot: self.slot.get(),
             index: self.list.index.get(),
             hash: Bytes::copy_from_slice(&self.list.hash.to_le_bytes()),
-            sessions: self.sessions.iter().map(|(id, it)| snapshot::session(*id, it)).collect(),
+            sessions: self
+                .sessions
+                .iter()
+                .map(|(id, session)| snapshot::session(*id, session))
+                .collect(),
             keys: self.idempotency.iter().map(key).collect(),
             touches: self.sessions.touches(),
             format: if self.format == FormatVersion::FIRST { 0 } else { self.format.get() },
@@ -435,7 +470,8 @@ impl StateMachine {
         Snapshot { log, store: self.store.clone() }
     }
 
-    /// Restores the log from `snapshot`. Returns `None` if this version cannot read it.
+    /// Restores the state from `snapshot`. Returns `None` if the snapshot is invalid, or needs a
+    /// newer binary.
     #[must_use]
     pub fn from_snapshot(limits: LogLimits, snapshot: Snapshot) -> Option<Self> {
         let Snapshot { log: snapshot, store } = snapshot;
@@ -452,31 +488,35 @@ impl StateMachine {
         log.sessions = Sessions::restore(snapshot.touches, sessions.map(snapshot::read_session))?;
         log.requests = snapshot.requests;
         log.jumped_ms = snapshot.jumped_ms;
-        log.file = snapshot.file.map(|mut it| take_file_record(&mut it)).transpose().ok()?;
+        log.file = snapshot.file.map(|mut bytes| take_file_record(&mut bytes)).transpose().ok()?;
         if !snapshot.keys_hash.is_empty() {
             log.keys_hash = u128::from_le_bytes(snapshot.keys_hash.as_ref().try_into().ok()?);
         }
         for stored in snapshot.keys.iter().filter(|_| !planted(Bug::ForgetKeys)) {
             let (key, used) = snapshot::read_key(stored)?;
-            let plain = log.values_at(&used).get().checked_sub(stored.txn_values)?;
-            log.idempotency.insert(key, used, Index::new(plain));
+            let plain_values = log.values_at(&used).get().checked_sub(stored.txn_values)?;
+            log.idempotency.insert(key, used, Index::new(plain_values));
         }
-        log.txn_values = Some(snapshot.txn_values).filter(|it| *it <= log.count())?;
+        log.txn_values = Some(snapshot.txn_values).filter(|count| *count <= log.count())?;
         log.receipts = Receipts::restore(&snapshot.receipts)?;
         log.term = Term::of_numbers(&snapshot.term)?;
         Some(log)
     }
 
+    /// Puts `version` in force, and makes the one-time changes of each version that begins with it.
+    /// The version never decreases.
     fn raise_format(&mut self, version: FormatVersion) {
         let before = self.format;
         let begins = |format| before < format && version >= format;
         self.format = before.max(version);
         if begins(FormatVersion::KEYS) && !self.gaps().is_empty() {
-            // The cluster was restored from a backup without keys. It may have had some.
+            // A gap shows that the cluster was restored from a backup without keys. The original
+            // cluster may have had keys, so callers may know revisions that must not be reused.
             self.change(&self.skip_revisions(), &mut Vec::new()).ok();
         }
-        let is_unseen = begins(FormatVersion::KEYS) || planted(Bug::ChangeClusterId);
-        if is_unseen && begins(FormatVersion::OWN_IDS) {
+        // The cluster id may change only if no caller can have seen it: the store begins now.
+        let is_store_new = begins(FormatVersion::KEYS) || planted(Bug::ChangeClusterId);
+        if is_store_new && begins(FormatVersion::OWN_IDS) {
             self.store.begin_with_own_id();
         }
         if begins(FormatVersion::MANY_KEYS) {
@@ -487,20 +527,22 @@ impl StateMachine {
         }
     }
 
-    /// The age by which sessions are forgotten. It counts delivered values and requests to the
-    /// keys, not time, so all learners forget at the same point. A gap does not count, and a
-    /// transaction counts once. The list's idempotency keys are forgotten by its values alone.
+    /// Returns the logical time by which sessions expire: the number of delivered values and
+    /// key-value requests. It is not real time, so all learners evict at the same point.
+    ///
+    /// A gap adds nothing, and a transaction adds one, even if it appends values. The list's
+    /// idempotency keys expire by [`Self::plain_values`] alone.
     fn age(&self) -> Index {
         self.plain_values().plus(self.requests)
     }
 
-    /// How many values there were when an idempotency key was used.
+    /// Returns how many values the list had just after an idempotency key was used.
     fn values_at(&self, used: &KeyUse) -> Index {
         Index::new(self.list.gaps.values_through(used.last))
     }
 
-    /// Applies a request to the keys, unless it was delivered before. Returns `None` if nobody
-    /// waits for the outcome.
+    /// Applies a request to the key-value store, unless it was delivered before. Returns `None` for
+    /// a request without a session, because no gateway waits for its outcome.
     fn request(
         &mut self,
         command: &Command,
@@ -509,20 +551,23 @@ impl StateMachine {
         changes: &mut Vec<Changes>,
     ) -> Option<Delivery> {
         let deliver = |outcome, answer: Option<Answer>| {
-            let (id, origin, answer) = (command.id, command.origin, answer.map(Box::new));
-            Some(Delivery { id, origin, outcome, answer })
+            let answer = answer.map(Box::new);
+            Some(Delivery { id: command.id, origin: command.origin, outcome, answer })
         };
-        let request = Request::decode(request.clone()).ok().filter(|it| self.is_in_force(it));
+        let request =
+            Request::decode(request.clone()).ok().filter(|decoded| self.is_in_force(decoded));
         if let Some(request) = &request
             && !request.has_session()
         {
-            // Learners have no session. If such a request comes twice, the second one does nothing.
+            // Requests from learners and leaders have no session. They are idempotent, so a
+            // duplicate changes nothing.
             self.change(request, changes).ok();
             self.jumped_ms = Jump::counted_by(command.id).unwrap_or(self.jumped_ms);
             return None;
         }
         let repeats = |known: &Outcome| known.is_of_keys() && planted(Bug::RepeatRequest);
         if let Some(outcome) = self.sessions.known(command).filter(|known| !repeats(known)) {
+            // Sessions store only outcomes, so rebuild the result of a duplicate from the history.
             let answer = match (outcome, &request) {
                 (Outcome::Keys { .. }, Some(Request::WithExtras(_, txn))) => {
                     self.sessions.receipt(command.id).map(|receipt| self.recall(txn, receipt))
@@ -540,7 +585,7 @@ impl StateMachine {
             Some(whole @ Request::WithExtras(extras, txn)) => whole
                 .check()
                 .map_err(Outcome::KeysRefused)
-                .and_then(|()| self.transact(command.id, (extras, txn), changes)),
+                .and_then(|()| self.transact(command.id, extras, txn, changes)),
             Some(request) => self.change(request, changes).map_err(Outcome::KeysRefused),
             None => Err(Outcome::KeysRefused(Refusal::Malformed)),
         };
@@ -559,25 +604,26 @@ impl StateMachine {
         deliver(outcome, applied.ok())
     }
 
-    /// The request after which no revision repeats that a caller may know and the log does not.
+    /// Returns the request with which a restore skips revisions. Callers may have seen revisions
+    /// that the backup does not contain, and these must not be reused.
     #[must_use]
     pub fn skip_revisions(&self) -> Request {
         self.skip_revisions_above(Revision::ZERO)
     }
 
-    /// The same, if callers are known to have seen revisions up to `seen`.
+    /// Like [`Self::skip_revisions`], if callers are known to have seen revisions up to `seen`.
     pub(crate) fn skip_revisions_above(&self, seen: Revision) -> Request {
         Request::Skip(self.store.revision().max(seen).plus(REVISIONS_SKIPPED))
     }
 
-    /// The jump with which a new cluster begins after this log.
+    /// Returns the jump of the revisions for a cluster that is restored from this state.
     #[must_use]
     pub fn jump(&self) -> Jump {
         Jump::after(self.store.revision(), self.jumped_ms)
     }
 
-    /// Whether all learners know `request`. An older program refuses an unknown one as malformed,
-    /// so this one must do the same.
+    /// Returns whether the format version that introduced `request` is in force. Until then, an
+    /// older binary may refuse the request as malformed, so this binary must refuse it too.
     fn is_in_force(&self, request: &Request) -> bool {
         if let Request::Users(edit) = request {
             return self.format >= edit.format();
@@ -604,12 +650,15 @@ impl StateMachine {
         self.format >= needed || planted(Bug::RaiseBeforeFormat)
     }
 
-    /// Only for a new command. A repeated one keeps its outcome, or its gateway would send a write
-    /// again that was applied.
+    /// Returns whether the caller's credentials (`pass`) are valid now. Check this only for a new
+    /// command. A duplicate keeps its first outcome, or its gateway would resend a write that was
+    /// already applied.
     fn admits(&self, pass: Option<Pass>) -> bool {
         self.store.admits(pass) || planted(Bug::ApplyOldVersion)
     }
 
+    /// Applies `request` to the key-value store, updates the hash, and appends the written
+    /// revisions to `changes`.
     fn change(&mut self, request: &Request, changes: &mut Vec<Changes>) -> Result<Answer, Refusal> {
         let before = self.store.revision();
         let answer = self.store.apply_recording(request, changes)?;
@@ -617,14 +666,18 @@ impl StateMachine {
         if let Answer::Txn(_) = answer {
             self.receipts.count();
         } else if let Request::Users(_) = request {
+            // Changes of the users create no revision, so the hash above does not cover them.
             self.keys_hash =
                 xxh3_128(&[&self.keys_hash.to_le_bytes(), &*request.to_bytes()].concat());
         }
         Ok(answer)
     }
 
-    /// Keeps the record of the file in `operation`, if it has the next one. The record of a deposed
-    /// leader can be chosen after a newer one. A seal cannot, because it waits for all other slots.
+    /// Stores the record of the configuration file from `operation`, if it has one.
+    ///
+    /// A `RecordFile` is valid only as the direct successor of the current record, because a
+    /// deposed leader's record can be chosen after a newer one. A seal needs no such check, because
+    /// it waits for all earlier slots.
     fn record_file(&mut self, operation: &Operation) {
         if let Operation::Seal { epoch } = operation
             && let Some(listing) = epoch.file()
@@ -637,6 +690,8 @@ impl StateMachine {
         }
     }
 
+    /// Applies a command that opens a session, appends to the list or cancels, unless it was
+    /// delivered before. Returns its outcome.
     fn apply(&mut self, slot: Slot, command: &Command, pass: Option<Pass>) -> Outcome {
         if command.operation == Operation::Open {
             self.sessions.open(slot, command, self.age());
@@ -655,6 +710,7 @@ impl StateMachine {
             }
             Operation::Write { key, values } => self.write(command.id, *key, values),
             Operation::Cancel { target } => self.sessions.cancel(*target),
+            // `deliver` handles or unwraps these operations before it gets here.
             Operation::RaiseFormat { .. }
             | Operation::Seal { .. }
             | Operation::RecordFile { .. }
@@ -666,6 +722,7 @@ impl StateMachine {
         outcome
     }
 
+    /// Appends `values` to the list, unless the idempotency `key` was used before.
     fn write(
         &mut self,
         command: CommandId,
@@ -685,7 +742,7 @@ impl StateMachine {
         Outcome::Applied { first, last }
     }
 
-    /// Forgets old sessions and keys.
+    /// Forgets expired sessions, idempotency keys and receipts. Runs after each slot.
     fn evict(&mut self) {
         self.sessions.evict(self.age(), self.limits);
         self.idempotency.evict(self.plain_values(), self.limits);

@@ -1,9 +1,9 @@
-//! What became of a command: one type for the log, the gateways and their callers.
+//! The outcome of a command: one type for the state machine, the gateways and their callers.
 
 use crate::kv::Refusal;
 use crate::types::{Index, Revision};
 
-/// What became of a command, as far as it is known.
+/// The outcome of a command, as far as it is known.
 ///
 /// Learners report the outcomes from `Opened` to `TargetForgotten` for commands that they have
 /// delivered, and `Forgotten` for a late copy. The others describe an undelivered command.
@@ -19,30 +19,31 @@ pub enum Outcome {
         last: Index,
     },
     /// An earlier command with the same idempotency key has written the same values, at these
-    /// indices. This one applied nothing.
+    /// indices. This command applied nothing.
     Repeated {
         /// The first index.
         first: Index,
         /// The last index.
         last: Index,
     },
-    /// An earlier command with the same idempotency key has written other values. This one applied
-    /// nothing.
+    /// An earlier command with the same idempotency key has written other values. This command
+    /// applied nothing.
     KeyReused,
-    /// The command was a request to the keys, and was applied.
+    /// The command was a request to the key-value store, and was applied.
     Keys {
-        /// The revision before it.
+        /// The revision before the request.
         before: Revision,
-        /// The revision after it. The same, if it has changed nothing.
+        /// The revision after the request. Equal to `before` if the request changed nothing.
         after: Revision,
     },
-    /// The keys have refused the command, or its pass was not valid. It has changed nothing.
+    /// The key-value store refused the command, or the caller's credentials were not valid. The
+    /// command changed nothing.
     KeysRefused(Refusal),
     /// The command was not applied and never will be. This is certain: it was never proposed, or it
     /// was cancelled first.
     NotApplied,
-    /// The session is not open. This delivery applied nothing. Older learners also say this in
-    /// place of [`Outcome::Forgotten`].
+    /// The command's session is not open, so this delivery applied nothing. Older learners also
+    /// report this in place of [`Outcome::Forgotten`].
     Refused,
     /// The command was a cancellation. Its target was already applied, at these indices.
     TargetApplied {
@@ -51,11 +52,12 @@ pub enum Outcome {
         /// The last index.
         last: Index,
     },
-    /// The command was a cancellation. Its target was a request to the keys, and was applied.
+    /// The command was a cancellation. Its target was a request to the key-value store, and was
+    /// already applied.
     TargetKeys {
-        /// The revision before it.
+        /// The revision before the target.
         before: Revision,
-        /// The revision after it.
+        /// The revision after the target.
         after: Revision,
     },
     /// The command was a cancellation. Its target was not applied, and never will be.
@@ -74,13 +76,15 @@ pub enum Outcome {
 }
 
 impl Outcome {
-    /// Whether the command was a request to the keys, or cancelled one that was applied.
+    /// Returns whether this is the outcome of a request to the key-value store, or of a
+    /// cancellation whose target was such a request and was applied.
     #[must_use]
     pub const fn is_of_keys(self) -> bool {
         matches!(self, Self::Keys { .. } | Self::KeysRefused(_) | Self::TargetKeys { .. })
     }
 
-    /// The outcome of the target, if the command was a cancellation. Otherwise its own.
+    /// Converts the outcome of a cancellation into the outcome of its target. Returns any other
+    /// outcome unchanged.
     #[must_use]
     pub const fn of_target(self) -> Self {
         if let Self::TargetApplied { first, last } = self {
@@ -130,7 +134,8 @@ impl Outcome {
         }
     }
 
-    /// The revision after the command, if it was a request to the keys that was applied.
+    /// Returns the revision after the command or its target, if that was an applied request to the
+    /// key-value store.
     #[must_use]
     pub const fn revision(self) -> Option<Revision> {
         if let Self::Keys { after, .. } | Self::TargetKeys { after, .. } = self {
@@ -140,7 +145,7 @@ impl Outcome {
         }
     }
 
-    /// The word that callers get.
+    /// Returns the name of the outcome in responses to callers.
     #[must_use]
     pub const fn state(self) -> &'static str {
         match self {
@@ -160,7 +165,8 @@ impl Outcome {
         }
     }
 
-    /// The word in the metrics, which tell more outcomes apart.
+    /// Returns the label of the outcome in the metrics, which distinguish more outcomes than
+    /// [`Outcome::state`].
     #[must_use]
     pub const fn label(self) -> &'static str {
         match self {

@@ -1,4 +1,6 @@
-//! The outcomes of the newest transactions with an idempotency key: a retry applies nothing.
+//! The outcomes (*receipts*) of the most recent transactions with an idempotency key.
+//!
+//! A retry with a remembered key applies nothing, and gets the receipt of the first attempt.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -7,38 +9,48 @@ use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use crate::kv::{Once, Receipt};
 use crate::types::{Bug, IdempotencyKey, Index, LogLimits, Revision, planted};
 
-/// The length of one [`Kept`] in a snapshot.
+/// The size of one [`Kept`] in a snapshot, in bytes.
 const KEPT_BYTES: usize = 16 + 4 * 8 + 1;
 
-/// The table. It counts transactions, not time, so all learners forget at the same point. Each
-/// transaction adds at most one key, so the window also bounds the size.
+/// The receipts by idempotency key.
+///
+/// Receipts expire after a number of transactions and not after a time, so all learners forget them
+/// at the same point. Each transaction adds at most one key, so that number also bounds the size of
+/// the table.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Receipts {
-    /// The oldest first, so also in the order of their ages.
+    /// The receipts, oldest first, and therefore sorted by [`Kept::age`].
     kept: VecDeque<Kept>,
-    /// The age of each key.
+    /// The [`Kept::age`] of each key, with which its receipt is found by binary search.
     ages: BTreeMap<IdempotencyKey, u64>,
-    /// The transactions since the table was last empty.
+    /// The table's logical clock: the number of transactions since the table was last empty.
     age: u64,
 }
 
+/// A receipt in its compact form, with its idempotency key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Kept {
     key: IdempotencyKey,
+    /// The digest of the transaction, which distinguishes a retry from a reuse of the key.
     digest: u64,
+    /// The value of the table's logical clock when the transaction was applied.
     age: u64,
+    /// The revision before the transaction.
     before: Revision,
+    /// The last index of the list after the transaction.
     last_index: Index,
     succeeded: bool,
+    /// Whether the transaction created a revision.
     has_written: bool,
 }
 
-/// An idempotency key was used for another request, which had this outcome.
+/// The idempotency key was already used for a different transaction, which had this receipt.
 #[derive(Debug)]
 pub(super) struct Reused(pub(super) Receipt);
 
 impl Receipts {
-    /// The outcome of the first transaction with this key, if it is remembered.
+    /// Returns the receipt of the first transaction with this idempotency key, or `None` if the key
+    /// is unknown. The receipt is an error if that transaction was a different one.
     pub(super) fn known(&self, once: Once) -> Option<Result<Receipt, Reused>> {
         let age = self.ages.get(&once.key).filter(|_| !planted(Bug::IgnoreTxnKey))?;
         let Kept { digest, before, last_index, succeeded, has_written, .. } = self.of_age(*age);
@@ -48,21 +60,23 @@ impl Receipts {
         Some(if is_same { Ok(first) } else { Err(Reused(first)) })
     }
 
-    /// Counts a transaction that was applied, with a key or without.
+    /// Advances the logical clock for an applied transaction, with or without an idempotency key.
+    /// The clock stands still while the table is empty.
     pub(super) fn count(&mut self) {
         self.age += u64::from(!self.kept.is_empty());
     }
 
-    /// Remembers the transaction that was counted last.
+    /// Stores the receipt of the transaction for which the clock was last advanced.
     pub(super) fn insert(&mut self, Once { key, digest }: Once, receipt: Receipt) {
         let Receipt { succeeded, before, after, last_index, .. } = receipt;
         assert!(after.beyond(before) <= 1, "a transaction writes at most one revision");
-        let (age, has_written) = (self.age, after > before);
+        let age = self.age;
+        let has_written = after > before;
         self.keep(Kept { key, digest, age, before, last_index, succeeded, has_written })
             .expect("a transaction is counted before it is remembered");
     }
 
-    /// Forgets the keys that were used too many transactions ago.
+    /// Forgets the keys that were used at least `idempotency_window` transactions ago.
     pub(super) fn evict(&mut self, limits: LogLimits) {
         while let Some(oldest) = self.kept.front() {
             if self.age - oldest.age < limits.idempotency_window {
@@ -71,6 +85,7 @@ impl Receipts {
             self.ages.remove(&oldest.key);
             self.kept.pop_front();
         }
+        // Reset the clock, because a snapshot stores nothing for an empty table.
         self.age = 0;
     }
 
@@ -79,12 +94,12 @@ impl Receipts {
         self.kept.len()
     }
 
-    /// About the length of [`Self::to_bytes`].
+    /// Returns the approximate length of [`Self::to_bytes`].
     pub(super) fn bytes(&self) -> usize {
         self.len() * KEPT_BYTES
     }
 
-    /// The table for a snapshot. An empty table has no bytes.
+    /// Encodes the table for a snapshot. An empty table has no bytes.
     pub(super) fn to_bytes(&self) -> Bytes {
         if self.kept.is_empty() {
             return Bytes::new();
@@ -101,32 +116,36 @@ impl Receipts {
         out.freeze()
     }
 
-    /// The table of a snapshot. Returns `None` if the bytes are not one.
+    /// Decodes the table from a snapshot. Returns `None` if the bytes are invalid.
     pub(super) fn restore(mut bytes: &[u8]) -> Option<Self> {
         if bytes.is_empty() || planted(Bug::ForgetReceipts) {
             return Some(Self::default());
         }
         let mut table = Self { age: bytes.try_get_u64_le().ok()?, ..Self::default() };
-        let (all, []) = bytes.as_chunks::<KEPT_BYTES>() else { return None };
-        for mut one in all.iter().map(|it| &it[..]) {
-            let key = IdempotencyKey(one.get_u128_le());
-            let [digest, age, before, last_index] = [(); 4].map(|()| one.get_u64_le());
-            let (before, last_index) = (Revision::new(before), Index::new(last_index));
-            let flags = one.get_u8();
-            let (succeeded, has_written) = (flags & 1 != 0, flags & 2 != 0);
+        let (records, []) = bytes.as_chunks::<KEPT_BYTES>() else { return None };
+        for mut record in records.iter().map(|chunk| &chunk[..]) {
+            let key = IdempotencyKey(record.get_u128_le());
+            let [digest, age, before, last_index] = [(); 4].map(|()| record.get_u64_le());
+            let before = Revision::new(before);
+            let last_index = Index::new(last_index);
+            let flags = record.get_u8();
+            let succeeded = flags & 1 != 0;
+            let has_written = flags & 2 != 0;
             table.keep(Kept { key, digest, age, before, last_index, succeeded, has_written })?;
         }
         Some(table)
     }
 
     fn of_age(&self, age: u64) -> Kept {
-        let place = self.kept.binary_search_by_key(&age, |it| it.age).ok();
-        *place.and_then(|it| self.kept.get(it)).expect("each key has its receipt")
+        let position = self.kept.binary_search_by_key(&age, |it| it.age).ok();
+        *position.and_then(|position| self.kept.get(position)).expect("each key has its receipt")
     }
 
-    /// Returns `None` if `kept` is not the newest one.
+    /// Appends a receipt. Returns `None` if it is not newer than all others, or is ahead of the
+    /// clock.
     fn keep(&mut self, kept: Kept) -> Option<()> {
-        let is_newest = kept.age <= self.age && self.kept.back().is_none_or(|it| it.age < kept.age);
+        let is_newest =
+            kept.age <= self.age && self.kept.back().is_none_or(|last| last.age < kept.age);
         is_newest.then(|| {
             self.ages.insert(kept.key, kept.age);
             self.kept.push_back(kept);

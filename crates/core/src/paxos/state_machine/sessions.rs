@@ -1,4 +1,9 @@
-//! Remembers which commands were applied, so that a repeated one is not applied again.
+//! Remembers which commands were applied, so that a duplicate is not applied again.
+//!
+//! Each gateway numbers its commands within a *session*, which stores their outcomes. Two rules
+//! bound the memory. Each command carries the lowest number for which its gateway still waits, and
+//! all outcomes below that are dropped. And a session that stays unused is evicted. Its late
+//! commands are refused, because they can no longer be recognized as duplicates.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,34 +13,38 @@ use crate::types::{Command, CommandId, Index, LogLimits, NodeId, Sequence, Sessi
 
 use super::Outcome;
 
-/// The last use of a session. The number orders the uses even if no value was delivered between
-/// them.
+/// The last use of a session, which decides when the session is evicted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(in crate::paxos) struct Touch {
-    /// Counts the uses of all sessions.
+    /// The position among the uses of all sessions. It orders uses that have the same `age`.
     pub(in crate::paxos) number: u64,
-    /// The age of the log at that time.
+    /// The state machine's logical time at that use.
     pub(in crate::paxos) age: Index,
 }
 
+/// What the learners remember of one session of a gateway.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::paxos) struct Session {
+    /// The node of the gateway.
     pub(in crate::paxos) origin: NodeId,
+    /// The slot that opened the session.
     pub(in crate::paxos) opened: Slot,
     pub(in crate::paxos) touched: Touch,
-    /// Whether a command of this session was delivered. Then the gateway knew that its session was
-    /// open.
+    /// Whether a command of this session was delivered, besides the opening one. That proves that
+    /// the gateway was still running after the session opened.
     pub(in crate::paxos) is_used: bool,
+    /// The gateway has the outcomes of all commands below this number, so they are forgotten here.
     pub(in crate::paxos) lowest_open: Sequence,
+    /// The outcomes of the delivered or cancelled commands from `lowest_open` on.
     pub(in crate::paxos) settled: BTreeMap<Sequence, Outcome>,
-    /// For those of the settled commands that are transactions with extras.
+    /// The receipts of those commands in `settled` that are transactions with extras.
     pub(in crate::paxos) receipts: BTreeMap<Sequence, Receipt>,
 }
 
 /// All open sessions.
 ///
-/// Functions that use a session get the *age* of the log, which decides when a session is evicted.
-/// It only rises, and is the same for all learners.
+/// Methods that use a session take the `age` of the state machine: a logical time that decides when
+/// a session is evicted. It only rises, and is the same on all learners.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Sessions {
     open: BTreeMap<SessionId, Session>,
@@ -46,7 +55,8 @@ pub(super) struct Sessions {
 }
 
 impl Sessions {
-    /// The sessions of a snapshot, with the number of their uses.
+    /// Restores the sessions of a snapshot. `touches` is the total number of their uses. Returns
+    /// `None` if any session could not be decoded.
     pub(super) fn restore(
         touches: u64,
         sessions: impl Iterator<Item = Option<(SessionId, Session)>>,
@@ -73,7 +83,7 @@ impl Sessions {
         self.touches
     }
 
-    /// Opens the session of `command`, unless it is open.
+    /// Opens the session of `command`. If it is already open, only marks it as used recently.
     pub(super) fn open(&mut self, slot: Slot, command: &Command, age: Index) {
         let id = command.id.session;
         self.open.entry(id).or_insert_with(|| Session {
@@ -89,7 +99,10 @@ impl Sessions {
     }
 
     /// Returns the outcome of a command that must not be applied, because its session is not open
-    /// or because it was delivered before. Returns `None` for a new command.
+    /// or because it was delivered before.
+    ///
+    /// Returns `None` for a new command, after dropping the outcomes that its gateway no longer
+    /// needs. The caller must then apply the command, and call [`Self::settle`].
     pub(super) fn known(&mut self, command: &Command) -> Option<Outcome> {
         let CommandId { session: id, sequence } = command.id;
         let Some(session) = self.open.get_mut(&id) else { return Some(Outcome::Refused) };
@@ -97,10 +110,13 @@ impl Sessions {
             return Some(outcome);
         }
         if sequence < session.lowest_open {
-            // Its gateway has had the outcome. If it still waits, it has gone back in time.
-            let is_told = !planted(Bug::ResendAfterRollback);
-            return Some(if is_told { Outcome::Forgotten } else { Outcome::Refused });
+            // The gateway has already received this outcome, so this is a late copy. If the gateway
+            // still waits for it, its machine was reverted to a snapshot, and `Forgotten` reveals
+            // that.
+            let reports_forgotten = !planted(Bug::ResendAfterRollback);
+            return Some(if reports_forgotten { Outcome::Forgotten } else { Outcome::Refused });
         }
+        // Never advance past the command itself, or its outcome would be dropped at once.
         session.lowest_open = session.lowest_open.max(command.lowest_open.min(sequence));
         if session.settled.keys().next().is_some_and(|first| *first < session.lowest_open) {
             session.settled = session.settled.split_off(&session.lowest_open);
@@ -131,7 +147,8 @@ impl Sessions {
         self.open.get(&command.session)?.receipts.get(&command.sequence).copied()
     }
 
-    /// Cancels `target`, and returns its final outcome.
+    /// Ensures that `target` is not applied from now on, and returns the outcome of the
+    /// cancellation, which reports what became of `target`.
     pub(super) fn cancel(&mut self, target: CommandId) -> Outcome {
         let Some(session) = self.open.get_mut(&target.session) else {
             return Outcome::TargetForgotten;
@@ -144,6 +161,8 @@ impl Sessions {
             Some(_) => Outcome::TargetNotApplied,
             None if target.sequence < session.lowest_open => Outcome::TargetForgotten,
             None => {
+                // Record an outcome now, so that the target is treated as a duplicate if it is
+                // chosen later.
                 if !planted(Bug::ForgetCancel) {
                     session.settled.insert(target.sequence, Outcome::NotApplied);
                 }
@@ -169,26 +188,31 @@ impl Sessions {
         }
     }
 
-    /// The id with which a pending command must be cancelled, if its gateway has restarted.
+    /// If the gateway of a pending command has restarted, returns the id that a cancellation of the
+    /// command must name.
     pub(super) fn orphan(&self, command: CommandId) -> Option<CommandId> {
         let life = command.session.life();
         let (&id, newest) = self.of_life(command).next()?;
         // A command that opens a session may be chosen long after its gateway stopped. So an open
         // session does not prove that the gateway has restarted. Only a later session that was also
         // used proves it.
-        let is_orphaned = self.open.iter().any(|(other, it)| {
-            let is_later = it.is_used && it.opened > newest.opened;
-            it.origin == newest.origin && other.life() != life && is_later && !other.is_by_hand()
+        let is_orphaned = self.open.iter().any(|(other_id, session)| {
+            let is_later = session.is_used && session.opened > newest.opened;
+            session.origin == newest.origin
+                && other_id.life() != life
+                && is_later
+                && !other_id.is_by_hand()
         });
         is_orphaned.then_some(CommandId { session: id, ..command })
     }
 
-    /// The sessions that the gateway of `command` has opened since it started, the newest first.
+    /// Returns the sessions from the same run of the gateway as `command`, newest first.
     fn of_life(&self, command: CommandId) -> impl Iterator<Item = (&SessionId, &Session)> {
         let life = command.session.life();
         self.open.range(life..=life.last()).rev()
     }
 
+    /// Marks a session as the most recently used one.
     fn touch(&mut self, id: SessionId, age: Index) {
         if let Some(session) = self.open.get_mut(&id) {
             self.recency.remove(&(session.touched, id));
@@ -198,12 +222,14 @@ impl Sessions {
         }
     }
 
-    /// Forgets the sessions that were unused for too long, or that are too many.
+    /// Evicts the sessions that have been unused for too long, and the least recently used ones
+    /// beyond `sessions_max`.
     pub(super) fn evict(&mut self, age: Index, limits: LogLimits) {
         while let Some(&(touched, id)) = self.recency.first() {
-            let is_old = age.beyond(touched.age) > limits.session_window;
-            let is_many = u64::try_from(self.open.len()).is_ok_and(|n| n > limits.sessions_max);
-            if !is_old && !is_many {
+            let is_expired = age.beyond(touched.age) > limits.session_window;
+            let is_over_limit =
+                u64::try_from(self.open.len()).is_ok_and(|n| n > limits.sessions_max);
+            if !is_expired && !is_over_limit {
                 break;
             }
             self.recency.pop_first();

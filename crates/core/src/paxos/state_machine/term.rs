@@ -1,5 +1,8 @@
-//! The term counts the leaders in the log. Clients of etcd know a stale member by its lower term
-//! (ADR 0071). The protocol itself does not use it.
+//! The *term*: a counter of leader changes that is part of the replicated state.
+//!
+//! Clients of etcd recognize a stale member by its lower `raft_term` (ADR 0071). Ballots cannot
+//! serve for that, because two learners can learn one slot at different ballots. The protocol
+//! itself does not use the term.
 
 use super::{Jump, StateMachine};
 use crate::types::{
@@ -7,29 +10,35 @@ use crate::types::{
     SessionId, Slot, planted,
 };
 
-/// From this number the session of these commands is made. No format version has it.
+/// The source of the session id that marks a command as the start of a term ("term" in ASCII). It
+/// differs from all format versions, from which other `RaiseFormat` commands derive their session
+/// ids.
 const SESSION: u128 = 0x7465_726d << 96;
 
-/// A restore adds at least so many terms, even if the leader's clock is wrong.
+/// A restore raises the term by at least this much, even if the leader's clock is wrong.
 const RESTORE_TERMS: u64 = 1000;
 
-/// A term, and where it has begun.
+/// A term, and the point at which it began.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Term {
-    /// It is 1 until the first change of the leader.
+    /// The number of the term, which is 1 until the leader first changes.
     pub number: u64,
-    /// The revision of the keys at its start.
+    /// The revision of the key-value store when the term began.
     pub revision: Revision,
+    /// The slot that began the term.
     pub(in crate::paxos) slot: Slot,
 }
 
 impl Term {
-    /// The term of a new log, and of one in an older format.
+    /// The term of a new cluster, and of a cluster whose format version has no terms.
     pub const FIRST: Self = Self { number: 1, revision: Revision::ZERO, slot: Slot::ZERO };
 
-    /// What a new `leader` proposes before its writes: it confirms the format in force. After a
-    /// restore, the two sequences of the command name the lowest term and the first new slot.
+    /// Returns the batch with which a new `leader` begins its term, before any write: a
+    /// `RaiseFormat` to a version that is already in force.
+    ///
+    /// In a restored cluster, the command's `sequence` carries the lowest allowed term, and its
+    /// `lowest_open` the first slot after the restore.
     #[must_use]
     pub fn batch(leader: NodeId, epoch: &Epoch, clock_ms: u64) -> Batch {
         let first_slot = Self::first_slot_after_restore(epoch);
@@ -48,12 +57,15 @@ impl Term {
         command.id.session == SessionId::by_hand(SESSION)
     }
 
-    /// The first slot of `epoch`, if a restore has begun it.
+    /// Returns the first slot of `epoch`, if that is the first epoch of a restored cluster.
     pub(in crate::paxos) fn first_slot_after_restore(epoch: &Epoch) -> Option<Slot> {
-        epoch.succession.filter(|it| it.number == 1).map(|it| it.seal.next())
+        epoch
+            .succession
+            .filter(|succession| succession.number == 1)
+            .map(|succession| succession.seal.next())
     }
 
-    /// Its numbers in a snapshot. The first term has none.
+    /// Encodes the term for a snapshot. The first term is encoded as no numbers.
     pub(super) fn to_numbers(self) -> Vec<u64> {
         if self == Self::FIRST || planted(Bug::ForgetTerm) {
             return Vec::new();
@@ -61,6 +73,7 @@ impl Term {
         vec![self.number, self.revision.get(), self.slot.get()]
     }
 
+    /// Decodes the result of [`Self::to_numbers`]. Returns `None` if the count of numbers is wrong.
     pub(super) fn of_numbers(numbers: &[u64]) -> Option<Self> {
         let &[number, revision, slot] = numbers else {
             return numbers.is_empty().then_some(Self::FIRST);
@@ -77,8 +90,10 @@ impl StateMachine {
         self.term
     }
 
-    /// Applies the command of [`Term::batch`].
+    /// Begins the next term, for a command from [`Term::batch`].
     pub(super) fn begin_term(&mut self, slot: Slot, command: &Command) {
+        // A term that began before the restore comes from the backup. The original cluster may have
+        // had later terms, so skip ahead.
         let is_of_backup = self.term.slot.get() < command.lowest_open.0;
         let number = if is_of_backup && !planted(Bug::RepeatTerms) {
             self.term.number.saturating_add(RESTORE_TERMS).max(command.id.sequence.0)

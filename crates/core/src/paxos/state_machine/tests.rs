@@ -1,4 +1,5 @@
-//! Tests of the log: each command is applied once, each index is used once, and all learners agree.
+//! Tests of the state machine: each command is applied once, each index is used once, and all
+//! learners agree.
 
 use proptest::prelude::*;
 
@@ -101,7 +102,7 @@ fn a_command_that_is_chosen_twice_is_applied_once() {
 fn a_session_that_was_never_opened_is_refused() {
     let mut story = Story::begin();
     assert_eq!(story.deliver(&[write(2, 1, &["a"])]), [Outcome::Refused]);
-    // The log does not remember the refusal, so the id can be used when the session is open.
+    // The refusal is not remembered, so the id can be used once the session is open.
     assert_eq!(story.deliver(&[open(2), write(2, 1, &["a"])]), [Outcome::Opened, applied(1, 1)]);
 }
 
@@ -120,7 +121,7 @@ fn commands_below_the_lowest_open_sequence_are_forgotten_and_refused() {
     story.deliver(&[from(3, write(1, 3, &["c"]))]);
     assert_eq!(story.log.look_up(command_id(1, 1)), Outcome::Forgotten);
     assert_eq!(story.deliver(&[write(1, 1, &["a"])]), [Outcome::Forgotten]);
-    // An old retry has an old lowest open sequence, which does not count.
+    // A late retry carries an outdated `lowest_open`, which must not lower the session's.
     assert_eq!(
         story.deliver(&[write(1, 4, &["d"]), write(1, 2, &["b"])]),
         [applied(4, 4), Outcome::Forgotten]
@@ -226,7 +227,8 @@ fn a_command_is_absent_until_delivered_and_orphaned_when_its_gateway_restarts() 
 #[test]
 fn a_session_that_was_opened_late_orphans_no_command() {
     let mut story = Story::begin();
-    // The gateway is still running. An earlier run of it, and a person, opened these sessions.
+    // The gateway is still running. These sessions were opened by an earlier run of it, and by a
+    // manual proposal.
     story.deliver(&[open(2)]);
     let by_hand = SessionId::by_hand(77);
     story.deliver(&[renamed(by_hand, open(3)), renamed(by_hand, write(3, 1, &["a"]))]);
@@ -236,19 +238,19 @@ fn a_session_that_was_opened_late_orphans_no_command() {
 #[test]
 fn a_command_is_found_in_any_session_of_its_gateway() {
     let mut story = Story::begin();
-    let told = command_id(2, 7);
+    let caller_id = command_id(2, 7);
     story.deliver(&[open(2)]);
     let used = session(2).successor();
     story.deliver(&[from(7, renamed(used, open(2)))]);
     let sent = renamed(used, write(2, 7, &["a"]));
-    assert_eq!(pending(&story, told), None);
+    assert_eq!(pending(&story, caller_id), None);
     // Another session of the same run does not orphan the command, but a new run does. Then the
     // cancellation must name the session in which the command would be sent.
     story.deliver(&[open(3), write(3, 1, &["theirs"])]);
-    assert_eq!(pending(&story, told), Some(sent.id));
+    assert_eq!(pending(&story, caller_id), Some(sent.id));
     assert_eq!(story.deliver(std::slice::from_ref(&sent)), [applied(2, 2)]);
-    assert_eq!(story.log.look_up(told), applied(2, 2));
-    assert_ne!(sent.id, told);
+    assert_eq!(story.log.look_up(caller_id), applied(2, 2));
+    assert_ne!(sent.id, caller_id);
 }
 
 #[test]
@@ -264,7 +266,7 @@ fn a_new_session_does_not_make_old_commands_look_absent() {
     assert_eq!(story.deliver(&[retry]), [Outcome::Forgotten]);
 }
 
-// Requests to the keys.
+// Requests to the key-value store.
 
 #[test]
 fn a_request_to_the_keys_is_applied_once_and_takes_no_index() {
@@ -286,17 +288,17 @@ fn a_request_to_the_keys_is_applied_once_and_takes_no_index() {
 }
 
 #[test]
-fn a_repeated_request_gets_the_answer_that_it_had() {
+fn a_repeated_request_gets_its_first_result() {
     let mut story = Story::begin();
-    let answer = |story: &mut Story, command: &Command| story.deliver_one(command).answer;
-    answer(&mut story, &put(1, 1, "a", "1"));
+    let result_of = |story: &mut Story, command: &Command| story.deliver_one(command).answer;
+    result_of(&mut story, &put(1, 1, "a", "1"));
     let second = put(1, 2, "a", "2");
-    let first = answer(&mut story, &second);
+    let first = result_of(&mut story, &second);
     assert!(first.is_some());
-    answer(&mut story, &put(1, 3, "a", "3"));
-    assert_eq!(answer(&mut story, &second), first);
+    result_of(&mut story, &put(1, 3, "a", "3"));
+    assert_eq!(result_of(&mut story, &second), first);
     story.deliver(&[request(1, 4, &Request::Compact(revision(4)))]);
-    assert_eq!(answer(&mut story, &second), None);
+    assert_eq!(result_of(&mut story, &second), None);
 }
 
 #[test]
@@ -356,8 +358,8 @@ fn a_receipt_outlives_the_history_and_is_aged_by_transactions_alone() {
     story.deliver(&[request(1, 11, &Request::Compact(revision(4)))]);
     assert_eq!(story.receipt(&order(2, 1, 7, "a")), Ok(Receipt { is_repeat: true, ..first }));
     let reused = story.deliver_one(&order(2, 2, 7, "b"));
-    let told = Answer::WithReceipt(Receipt { is_repeat: true, ..first }.into(), None);
-    assert_eq!((reused.outcome, reused.answer.as_deref()), (Outcome::KeyReused, Some(&told)));
+    let expected = Answer::WithReceipt(Receipt { is_repeat: true, ..first }.into(), None);
+    assert_eq!((reused.outcome, reused.answer.as_deref()), (Outcome::KeyReused, Some(&expected)));
     assert_eq!((story.log.index(), story.log.store().revision()), (index(8), revision(4)));
     story.deliver(&[put(1, 12, "a", "4")]);
     assert_eq!(story.log.receipt_count(), 0);
@@ -376,7 +378,11 @@ fn learners_do_not_walk_a_range_of_a_large_store_again_for_a_retry() {
         matches!(answer.as_deref(), Some(Answer::WithReceipt(_, Some(_))))
     };
     assert!(has_results(&mut story, 1) && has_results(&mut story, 2));
-    story.deliver(&(3..5000).map(|it| put(1, it, &format!("k{it}"), "")).collect::<Vec<_>>());
+    story.deliver(
+        &(3..5000)
+            .map(|sequence| put(1, sequence, &format!("k{sequence}"), ""))
+            .collect::<Vec<_>>(),
+    );
     assert!(!has_results(&mut story, 5000));
 }
 
@@ -554,12 +560,12 @@ fn any_command() -> impl Strategy<Value = Command> {
 
 // Helpers.
 
-/// The same command in another session.
+/// Moves `command` into another session.
 fn renamed(session: SessionId, command: Command) -> Command {
     Command { id: CommandId { session, ..command.id }, ..command }
 }
 
-/// A log to which a test delivers one slot after the other.
+/// A state machine to which a test delivers consecutive slots.
 struct Story {
     log: StateMachine,
 }
@@ -587,7 +593,7 @@ impl Story {
         self.log.deliver(next, ballot(5, 1), batch).unwrap().deliveries.remove(0)
     }
 
-    /// Delivers one transaction with extras.
+    /// Delivers one transaction with extras, and returns its receipt, or else its outcome.
     fn receipt(&mut self, command: &Command) -> Result<Receipt, Outcome> {
         let delivery = self.deliver_one(command);
         let Some(Answer::WithReceipt(receipt, _)) = delivery.answer.as_deref() else {
@@ -597,20 +603,21 @@ impl Story {
     }
 }
 
-/// A transaction that writes `key` and appends it, under the idempotency key `once`.
+/// A transaction that writes `key` and appends it to the list, under the idempotency key `once`.
 fn order(life: u128, sequence: u64, once: u128, key: &str) -> Command {
     let txn = Txn::of(vec![Op::Put(Put::new(key.to_owned(), "ordered"))]);
     let extras = Extras { then: values(&[key]), ..Extras::default() };
     request(life, sequence, &extras.once(IdempotencyKey(once), &txn).around(Request::Txn(txn)))
 }
 
-/// The id with which a pending command must be cancelled, if it is orphaned.
+/// Asserts that `command` is pending. If its gateway has restarted, returns the id that a
+/// cancellation must name.
 fn pending(story: &Story, command: CommandId) -> Option<CommandId> {
     assert_eq!(story.log.look_up(command), Outcome::Pending);
     story.log.orphan(command)
 }
 
-/// The same command, sent when `lowest` was the lowest open sequence.
+/// Sets the `lowest_open` sequence number of `command`.
 fn from(lowest: u64, command: Command) -> Command {
     Command { lowest_open: Sequence(lowest), ..command }
 }
@@ -635,6 +642,7 @@ fn target_applied(first: u64, last: u64) -> Outcome {
     Outcome::TargetApplied { first: index(first), last: index(last) }
 }
 
+/// A command that puts the format `version` in force.
 fn raise(version: u32) -> Command {
     let version = FormatVersion::new(version);
     Command { operation: Operation::RaiseFormat { version }, ..open(1) }
@@ -707,7 +715,7 @@ fn the_keys_of_a_restored_list_begin_at_a_high_revision() {
 }
 
 #[test]
-fn a_slot_for_newer_programs_stops_this_one() {
+fn a_slot_that_needs_a_newer_binary_stops_the_state_machine() {
     let later = FormatVersion::NEWEST.get() + 1;
     let refused =
         StateMachine::new(LIMITS).deliver(slot(1), ballot(5, 1), Batch::of(&[raise(later)]));
@@ -725,7 +733,7 @@ fn a_slot_for_newer_programs_stops_this_one() {
 }
 
 #[test]
-fn the_keys_get_more_room_only_with_format_version_6() {
+fn the_store_limit_rises_only_with_format_version_6() {
     let mut log =
         StateMachine::new(LogLimits { idempotency_window: 1, session_window: 1, sessions_max: 1 });
     for (version, mebibytes) in [(FormatVersion::KEYS, 64), (FormatVersion::MANY_KEYS, 512)] {
