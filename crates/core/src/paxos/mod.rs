@@ -20,7 +20,11 @@
 //!                     └───────────────────────────────────────────────────────┘
 //! ```
 //!
-//! If the link between the leader and another node is cut, their messages take [`detours`].
+//! `witness` in the chart is the acceptor's pre-vote responder. If the link between the leader and
+//! another node is cut, their messages go through a relay; see [`detours`].
+//!
+//! A role performs no I/O. Its *host*, which is the daemon or the simulator, passes it inputs and
+//! the current time, and carries out the effects that it returns.
 
 pub mod acceptor;
 pub mod codec;

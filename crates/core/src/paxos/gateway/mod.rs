@@ -31,7 +31,9 @@ use crate::types::{
     NodeId, Operation, ProposerId, Sequence, SessionId, planted,
 };
 
-pub use self::interface::{Effect, GatewayConfig, GatewaySettings, GatewayStatus, InFlightError, Input, WriteResult};
+pub use self::interface::{
+    Effect, GatewayConfig, GatewaySettings, GatewayStatus, InFlightError, Input, WriteResult,
+};
 use self::silence::Silence;
 use super::event::Event;
 use super::message::{Notice, Outbound, RejectReason, Submission, ToGateway, ToProposer};
