@@ -14,10 +14,10 @@ use super::scrub::{Check, Expected, FileId};
 use super::witness::Voter;
 
 /// The maximum size of a journal record in bytes, not counting the batch or epoch in it.
-const RECORD_BYTES: usize = 64;
+const RECORD_BYTES_MAX: usize = 64;
 
 /// The maximum size of an encoded epoch, in bytes.
-const EPOCH_BYTES: usize = 4 << 10;
+const EPOCH_BYTES_MAX: usize = 4 << 10;
 
 /// An acceptor reports that it is short of space when its disk has less free space than this many
 /// segments.
@@ -25,7 +25,7 @@ const RESERVED_SEGMENTS: u64 = 2;
 
 /// A journal may exceed its size limit by the limit divided by this number. Within that margin,
 /// commands that add no data are still allowed.
-const OVERFLOW_PART: u64 = 4;
+const OVERFLOW_DIVISOR: u64 = 4;
 
 /// An acceptor that stores its promises and votes in a journal before it replies.
 ///
@@ -47,7 +47,7 @@ pub struct Durable<S> {
     /// The damaged segments that [`Durable::repair`] has yet to replace.
     damaged: BTreeSet<FileId>,
     /// Whether the disk was short of space at the last call of [`Durable::space`].
-    is_short: bool,
+    is_short_of_space: bool,
     recalls: Recalls,
 }
 
@@ -63,7 +63,7 @@ impl<S: Storage> Durable<S> {
         journal.note_end();
         let damaged = BTreeSet::new();
         let recalls = Recalls::default();
-        Ok((Self { acceptor, journal, damaged, is_short: false, recalls }, recovery))
+        Ok((Self { acceptor, journal, damaged, is_short_of_space: false, recalls }, recovery))
     }
 
     /// Handles all `requests` together: writes their records, syncs once, and returns all replies
@@ -79,11 +79,11 @@ impl<S: Storage> Durable<S> {
         requests: impl IntoIterator<Item = (C, Request)>,
     ) -> Result<(Self, Vec<(C, EpochReply)>), JournalError> {
         let mut requests: Vec<(C, Request)> = requests.into_iter().collect();
-        self.drop_beyond_space(&mut requests);
+        self.drop_requests_without_space(&mut requests);
         self.journal.use_format(self.acceptor.format());
         // When the disk is short of space, pretend that the journal is long, so that the acceptor
         // trims at every opportunity.
-        self.acceptor.on_journal(if self.is_short {
+        self.acceptor.set_segment_count(if self.is_short_of_space {
             usize::MAX
         } else {
             self.journal.segments().len()
@@ -107,7 +107,7 @@ impl<S: Storage> Durable<S> {
                 // A later request of this turn may have begun a new epoch. Its votes must not be
                 // added to a reply that was made in the previous one.
                 if epoch == acceptor.epoch() {
-                    self.recalls.fill(from, &mut reply, acceptor, &journal);
+                    self.recalls.add_trimmed_votes(from, &mut reply, acceptor, &journal);
                 }
                 (companion, EpochReply { epoch, reply })
             })
@@ -173,8 +173,8 @@ impl<S: Storage> Durable<S> {
         if self.damaged.is_empty() {
             return Ok(self);
         }
-        let (bytes, votes) = self.acceptor.voted();
-        let bytes = wide(bytes + votes * RECORD_BYTES);
+        let (bytes, votes) = self.acceptor.vote_bytes_and_count();
+        let bytes = to_u64(bytes + votes * RECORD_BYTES_MAX);
         if self.journal.has_next_segment() && self.journal.has_space_for_commands(bytes) {
             self.journal =
                 self.journal.replace(&self.acceptor.records(), self.acceptor.summary())?;
@@ -186,10 +186,10 @@ impl<S: Storage> Durable<S> {
     /// Returns which commands the acceptor can still store, given the `free_bytes` on its disk and
     /// the size limit of its journal. While space is short, later turns trim as early as possible.
     pub fn space(&mut self, free_bytes: u64, journal_bytes_max: u64) -> Space {
-        self.is_short = free_bytes < RESERVED_SEGMENTS * self.journal.segment_bytes();
-        if self.journal_bytes() >= journal_bytes_max + journal_bytes_max / OVERFLOW_PART {
+        self.is_short_of_space = free_bytes < RESERVED_SEGMENTS * self.journal.segment_bytes();
+        if self.journal_bytes() >= journal_bytes_max + journal_bytes_max / OVERFLOW_DIVISOR {
             Space::JournalFull
-        } else if self.is_short {
+        } else if self.is_short_of_space {
             self.journal.space_in_reserve()
         } else {
             Space::Enough
@@ -198,9 +198,9 @@ impl<S: Storage> Durable<S> {
 
     /// Drops the `Accept` requests if the disk has no space for them. If the remaining requests do
     /// not fit either, drops every request that would write a record.
-    fn drop_beyond_space<C>(&mut self, requests: &mut Vec<(C, Request)>) {
+    fn drop_requests_without_space<C>(&mut self, requests: &mut Vec<(C, Request)>) {
         let bytes = |requests: &[(C, Request)]| {
-            wide(requests.iter().map(|(_, request)| record_bytes(request)).sum())
+            to_u64(requests.iter().map(|(_, request)| record_bytes(request)).sum())
         };
         if self.journal.has_space_for_commands(bytes(requests)) {
             return;
@@ -215,9 +215,9 @@ impl<S: Storage> Durable<S> {
 /// Returns the maximum number of bytes that `request` adds to the journal.
 fn record_bytes(request: &Request) -> usize {
     match &request.message {
-        ToAcceptor::Accept { batch, .. } => RECORD_BYTES + batch.len(),
-        ToAcceptor::Form { .. } | ToAcceptor::Begun { .. } => EPOCH_BYTES,
-        ToAcceptor::Prepare { .. } | ToAcceptor::Durable { .. } => RECORD_BYTES,
+        ToAcceptor::Accept { batch, .. } => RECORD_BYTES_MAX + batch.len(),
+        ToAcceptor::Form { .. } | ToAcceptor::Begun { .. } => EPOCH_BYTES_MAX,
+        ToAcceptor::Prepare { .. } | ToAcceptor::Durable { .. } => RECORD_BYTES_MAX,
         ToAcceptor::Identify { .. }
         | ToAcceptor::HighestVote { .. }
         | ToAcceptor::Fetch { .. }
@@ -225,6 +225,6 @@ fn record_bytes(request: &Request) -> usize {
     }
 }
 
-fn wide(bytes: usize) -> u64 {
+fn to_u64(bytes: usize) -> u64 {
     u64::try_from(bytes).unwrap_or(u64::MAX)
 }

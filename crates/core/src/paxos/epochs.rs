@@ -54,7 +54,7 @@ impl Discovery {
     /// Returns the newest epoch of `cluster` that any acceptor reports as in force. No quorum may
     /// have confirmed it yet.
     pub(super) fn heard(&self, cluster: &str) -> Option<&Epoch> {
-        self.begun(cluster).max_by_key(|epoch| epoch.number())
+        self.epochs_in_force(cluster).max_by_key(|epoch| epoch.number())
     }
 
     /// Returns the newest epoch of `cluster` that is in force, and that a phase-1 quorum of its own
@@ -70,7 +70,8 @@ impl Discovery {
             let answered = answered.map(|(&id, _)| id).collect();
             epoch.quorum().is_ok_and(|quorum| quorum.is_phase1(&answered))
         };
-        let found = self.begun(cluster).filter(confirmed).max_by_key(|epoch| epoch.number())?;
+        let found =
+            self.epochs_in_force(cluster).filter(confirmed).max_by_key(|epoch| epoch.number())?;
         Membership::new(found.clone()).ok()
     }
 
@@ -94,7 +95,7 @@ impl Discovery {
     }
 
     /// Returns the epochs of `cluster` that acceptors report as in force, with duplicates.
-    fn begun(&self, cluster: &str) -> impl Iterator<Item = &Epoch> {
+    fn epochs_in_force(&self, cluster: &str) -> impl Iterator<Item = &Epoch> {
         let active = self.identities.values().filter(|identity| identity.active);
         active
             .filter_map(|identity| identity.epoch.as_ref())

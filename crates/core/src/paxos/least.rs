@@ -11,35 +11,35 @@ pub(super) const FAR: Duration = Duration::from_millis(1);
 
 /// The number of samples in a group. The minimum covers the last complete group and the current
 /// one, so at least this many samples and fewer than twice as many.
-const SAMPLES: u8 = 16;
+const GROUP_SAMPLES: u8 = 16;
 
 /// The minimum of the most recent duration samples.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Least {
     /// The minimum of the last complete group of samples.
-    full: Option<Duration>,
+    previous_group: Option<Duration>,
     /// The minimum of the group that is being filled.
-    open: Option<Duration>,
+    current_group: Option<Duration>,
     /// The number of samples in the group that is being filled.
     count: u8,
 }
 
 impl Least {
     pub(super) fn add(&mut self, sample: Duration) {
-        self.open = Some(self.open.map_or(sample, |minimum| minimum.min(sample)));
+        self.current_group = Some(self.current_group.map_or(sample, |minimum| minimum.min(sample)));
         self.count += 1;
-        if self.count == SAMPLES {
-            *self = Self { full: self.open, ..Self::default() };
+        if self.count == GROUP_SAMPLES {
+            *self = Self { previous_group: self.current_group, ..Self::default() };
         }
     }
 
     /// Returns the minimum, however few samples it is based on. `None` if there is no sample.
     pub(super) fn so_far(self) -> Option<Duration> {
-        self.full.into_iter().chain(self.open).min()
+        self.previous_group.into_iter().chain(self.current_group).min()
     }
 
     /// Returns the minimum once a whole group of samples has been collected, and zero before.
     pub(super) fn certain(self) -> Duration {
-        self.full.and(self.so_far()).unwrap_or_default()
+        self.previous_group.and(self.so_far()).unwrap_or_default()
     }
 }

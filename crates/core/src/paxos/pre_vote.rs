@@ -48,12 +48,12 @@ pub struct Witness {
     timeout: Duration,
     /// The end of the grace period after a start. Until then, the responder reports a leader if one
     /// can exist, because a healthy leader may not have reached it yet.
-    quiet_until: Instant,
+    grace_until: Instant,
     /// The epoch in which the responder last replied.
     epoch: Option<EpochId>,
     promised: Option<Ballot>,
     /// The ballot and the arrival time of the last heartbeat that was not ignored.
-    heard: Option<(Ballot, Instant)>,
+    last_heartbeat: Option<(Ballot, Instant)>,
     /// The highest ballot whose leader has resigned. Its late heartbeats are void.
     resigned: Option<Ballot>,
 }
@@ -65,10 +65,10 @@ impl Witness {
     pub fn new(now: Instant, timeout: Duration) -> Self {
         Self {
             timeout,
-            quiet_until: now + timeout,
+            grace_until: now + timeout,
             epoch: None,
             promised: None,
-            heard: None,
+            last_heartbeat: None,
             resigned: None,
         }
     }
@@ -126,7 +126,7 @@ impl Witness {
                 acceptor: me,
                 nonce,
                 led: self.leader(now).is_some()
-                    || now < self.quiet_until && self.knows_rival_of(from),
+                    || now < self.grace_until && self.may_have_other_leader_than(from),
                 promised: self.promised,
             }),
             ToWitness::Resign { ballot } => {
@@ -142,13 +142,13 @@ impl Witness {
         // Restart the heartbeat's timer only for a shorter timeout. Otherwise repeated changes of
         // the settings would keep a dead leader alive.
         if timeout < self.timeout
-            && let Some((_, at)) = &mut self.heard
+            && let Some((_, at)) = &mut self.last_heartbeat
             && now.since(*at) <= self.timeout
         {
             *at = now;
         }
         self.timeout = timeout;
-        self.quiet_until = self.quiet_until.min(now + timeout);
+        self.grace_until = self.grace_until.min(now + timeout);
     }
 
     /// Records that the acceptor has promised `ballot`. Call this once the promise is on disk.
@@ -161,9 +161,9 @@ impl Witness {
         // A lower ballot replaces a higher one only if the higher one has been silent for a
         // timeout.
         let is_better =
-            |(heard, at): (Ballot, Instant)| ballot >= heard || now.since(at) > self.timeout;
-        if self.heard.is_none_or(is_better) {
-            self.heard = Some((ballot, now));
+            |(last, at): (Ballot, Instant)| ballot >= last || now.since(at) > self.timeout;
+        if self.last_heartbeat.is_none_or(is_better) {
+            self.last_heartbeat = Some((ballot, now));
         }
     }
 
@@ -175,15 +175,15 @@ impl Witness {
     /// Records that the link from `node` is broken. If `node` is the leader, the responder forgets
     /// it at once, without waiting for the timeout.
     pub fn on_link_down(&mut self, node: NodeId) {
-        if self.heard.is_some_and(|(ballot, _)| ballot.proposer.node() == node) {
-            self.heard = None;
+        if self.last_heartbeat.is_some_and(|(ballot, _)| ballot.proposer.node() == node) {
+            self.last_heartbeat = None;
         }
     }
 
     /// The ballot of the leader, if there is one.
     #[must_use]
     pub fn leader(&self, now: Instant) -> Option<Ballot> {
-        let (ballot, at) = self.heard?;
+        let (ballot, at) = self.last_heartbeat?;
         let is_fresh = now.since(at) <= self.timeout;
         let is_current = Some(ballot) >= self.promised && Some(ballot) > self.resigned;
         (is_fresh && is_current).then_some(ballot)
@@ -193,7 +193,7 @@ impl Witness {
     /// proposer must not start an election then.
     #[must_use]
     pub fn is_led(&self, now: Instant) -> bool {
-        self.leader(now).is_some() || now < self.quiet_until
+        self.leader(now).is_some() || now < self.grace_until
     }
 
     /// Returns the highest promised ballot that the responder knows of.
@@ -207,7 +207,7 @@ impl Witness {
     ///
     /// A leader has the promises of a quorum, so at least one responder in every quorum knows its
     /// ballot. But an epoch after the first has a leader before it has promises.
-    fn knows_rival_of(&self, asker: NodeId) -> bool {
+    fn may_have_other_leader_than(&self, asker: NodeId) -> bool {
         let is_later = self.epoch.is_some_and(|epoch| epoch.number > 1);
         let is_rival = |promised: Ballot| promised.proposer.node() != asker;
         self.promised.map_or(is_later, is_rival) && !planted(Bug::ForgetLeaderAtStart)
@@ -252,7 +252,7 @@ mod tests {
         Ballot { round, proposer, incarnation: Incarnation(1) }
     }
 
-    fn settled() -> Witness {
+    fn just_started() -> Witness {
         Witness::new(at(0), TIMEOUT)
     }
 
@@ -264,7 +264,7 @@ mod tests {
         let reply_for = |mine: Option<&Membership>, theirs: &Membership| {
             let voter = Voter { membership: mine.cloned(), votes: true, ..Voter::default() };
             let sender = (node(1), Some(theirs.id()));
-            settled().reply_for(at(1), (acceptor(4), &voter), sender, &heartbeat)
+            just_started().answer(at(1), (acceptor(4), &voter), sender, &heartbeat)
         };
         let asks = Some(Outbound::Proposer(proposer(1), ToProposer::AskEpoch));
         assert_eq!(reply_for(Some(&first), &second), asks);
@@ -276,7 +276,7 @@ mod tests {
 
     #[test]
     fn after_a_start_a_leader_is_assumed_for_one_timeout() {
-        let witness = settled();
+        let witness = just_started();
         assert!(witness.is_led(at(299)));
         assert!(!witness.is_led(at(300)));
     }
@@ -289,7 +289,7 @@ mod tests {
             let membership = Some(membership);
             let voter = Voter { membership, votes: true, promised, ..Voter::default() };
             let request = ToWitness::IsLeaderAlive { nonce: 1 };
-            match settled().answer(at(1), (acceptor(4), &voter), sender, &request) {
+            match just_started().answer(at(1), (acceptor(4), &voter), sender, &request) {
                 Some(Outbound::Proposer(_, ToProposer::LeaderAlive { led, .. })) => led,
                 other => panic!("{other:?}"),
             }
@@ -302,7 +302,7 @@ mod tests {
 
     #[test]
     fn a_heartbeat_counts_for_one_timeout() {
-        let mut witness = settled();
+        let mut witness = just_started();
         witness.on_heartbeat(at(1000), ballot(5));
         assert!(witness.is_led(at(1300)));
         assert!(!witness.is_led(at(1301)));
@@ -310,7 +310,7 @@ mod tests {
 
     #[test]
     fn a_shorter_timeout_keeps_a_leader_that_was_in_time() {
-        let mut witness = settled();
+        let mut witness = just_started();
         witness.on_heartbeat(at(1000), ballot(5));
         witness.set_timeout(at(1290), TIMEOUT / 3);
         assert!(witness.is_led(at(1390)));
@@ -323,7 +323,7 @@ mod tests {
 
     #[test]
     fn a_heartbeat_below_the_promise_does_not_count() {
-        let mut witness = settled();
+        let mut witness = just_started();
         witness.on_promise(ballot(6));
         witness.on_heartbeat(at(1000), ballot(5));
         assert!(!witness.is_led(at(1000)));
@@ -331,7 +331,7 @@ mod tests {
 
     #[test]
     fn a_leader_counts_again_when_the_higher_ballot_is_silent() {
-        let mut witness = settled();
+        let mut witness = just_started();
         witness.on_heartbeat(at(1000), ballot(6));
         witness.on_heartbeat(at(1300), ballot(5));
         assert_eq!(witness.leader(at(1300)), Some(ballot(6)));
@@ -341,7 +341,7 @@ mod tests {
 
     #[test]
     fn a_leader_that_resigned_does_not_count() {
-        let mut witness = settled();
+        let mut witness = just_started();
         witness.on_heartbeat(at(1000), ballot(5));
         witness.on_resign(ballot(5));
         witness.on_heartbeat(at(1001), ballot(5));
@@ -352,7 +352,7 @@ mod tests {
 
     #[test]
     fn a_leader_whose_link_is_broken_does_not_count() {
-        let mut witness = settled();
+        let mut witness = just_started();
         witness.on_heartbeat(at(1000), ballot(5));
         witness.on_link_down(NodeId::new(2).unwrap());
         assert!(witness.is_led(at(1000)));

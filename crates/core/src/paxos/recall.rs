@@ -15,22 +15,22 @@ use crate::types::{Batch, Bug, NodeId, Slot, planted};
 
 /// A learner must fetch the same slot this many times before the journal is read for it. Reading
 /// delays the acceptor's votes, and another learner may send the slot in the meantime.
-const QUESTIONS_FIRST: u32 = 4;
+const REQUESTS_BEFORE_READ: u32 = 4;
 
 /// The number of segments that are searched for one page. A later vote in the same slot is usually
 /// close to the first one, so the search need not go further.
-const SEGMENTS_READ: usize = 2;
+const SEGMENTS_READ_MAX: usize = 2;
 
 /// The bytes that each vote adds to the size of a page, besides its batch.
-const VOTE_BYTES: usize = 64;
+const VOTE_OVERHEAD_BYTES: usize = 64;
 
 /// The latest `Fetch` of trimmed slots from each learner.
 #[derive(Debug, Default)]
-pub(super) struct Recalls(BTreeMap<NodeId, Asked>);
+pub(super) struct Recalls(BTreeMap<NodeId, FetchHistory>);
 
 /// One learner's repeated requests for a trimmed slot.
 #[derive(Debug, Default)]
-struct Asked {
+struct FetchHistory {
     /// The first slot that the learner requested.
     slot: Slot,
     /// How many times in a row the learner requested `slot`.
@@ -42,7 +42,7 @@ struct Asked {
 impl Recalls {
     /// If `reply` is for a `Fetch` of trimmed slots, and `learner` keeps requesting them, replaces
     /// the page in `reply` with votes from the journal.
-    pub(super) fn fill<S: Storage>(
+    pub(super) fn add_trimmed_votes<S: Storage>(
         &mut self,
         learner: NodeId,
         reply: &mut Reply,
@@ -54,22 +54,22 @@ impl Recalls {
         if from_slot > trimmed_slot || planted(Bug::HideTrimmedVotes) {
             return;
         }
-        let asked = self.0.entry(learner).or_default();
-        asked.times = match *from_slot {
-            slot if slot == asked.slot => asked.times.saturating_add(1),
+        let history = self.0.entry(learner).or_default();
+        history.times = match *from_slot {
+            slot if slot == history.slot => history.times.saturating_add(1),
             // The learner has used the last page and wants the next one, so it need not wait again.
-            slot if (asked.slot..=asked.page_end).contains(&slot) => QUESTIONS_FIRST,
+            slot if (history.slot..=history.page_end).contains(&slot) => REQUESTS_BEFORE_READ,
             _ => 1,
         };
-        asked.slot = *from_slot;
+        history.slot = *from_slot;
         // Read only for the 4th, 8th, 16th, ... request, because the journal may not have the slot.
-        if asked.times < QUESTIONS_FIRST || !asked.times.is_power_of_two() {
+        if history.times < REQUESTS_BEFORE_READ || !history.times.is_power_of_two() {
             return;
         }
         let page = read_page(acceptor, journal, *from_slot);
         // A page without the requested slot would not let the learner continue.
         if let Some(last) = page.keys().next_back().filter(|_| page.contains_key(from_slot)) {
-            asked.page_end = last.next();
+            history.page_end = last.next();
             *next_slot = Some(last.next()).filter(|next| *next <= acceptor.highest_vote());
             *votes = page.into_values().collect();
         }
@@ -83,12 +83,12 @@ fn read_page<S: Storage>(
     journal: &Journal<S>,
     from: Slot,
 ) -> BTreeMap<Slot, Accepted> {
-    let size = |vote: &Accepted| vote.batch.len() + VOTE_BYTES;
+    let size = |vote: &Accepted| vote.batch.len() + VOTE_OVERHEAD_BYTES;
     let mut page = BTreeMap::new();
     let mut bytes = 0;
     let mut last = acceptor.trimmed_slot();
     let segments = journal.segments().iter().filter(|(_, info)| info.highest_vote >= from);
-    let batches = segments.take(SEGMENTS_READ).flat_map(|&(generation, _)| {
+    let batches = segments.take(SEGMENTS_READ_MAX).flat_map(|&(generation, _)| {
         let first = journal.read(Position { generation, offset: 0 }).ok();
         std::iter::successors(first, |batch| journal.read(batch.next).ok())
     });

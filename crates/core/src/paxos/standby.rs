@@ -18,7 +18,7 @@ use super::message::ToAcceptor;
 use crate::types::{AcceptorId, Backoff, Bug, Instant, StorageId, planted};
 
 /// The first wait before unreadable files are read again.
-const REREAD_FIRST: Duration = Duration::from_millis(500);
+const FIRST_REREAD_DELAY: Duration = Duration::from_millis(500);
 
 /// The standby identity, as the host stores it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -86,7 +86,7 @@ impl Rereads {
     /// Starts the schedule after the first read has failed at `now`.
     #[must_use]
     pub fn after(now: Instant) -> Self {
-        Self { at: now + REREAD_FIRST, backoff: Backoff::default() }
+        Self { at: now + FIRST_REREAD_DELAY, backoff: Backoff::default() }
     }
 
     /// Returns when the next retry is due.
@@ -100,7 +100,7 @@ impl Rereads {
         let is_due = now >= self.at;
         if is_due {
             self.backoff.grow();
-            self.at = now + self.backoff.wait(REREAD_FIRST);
+            self.at = now + self.backoff.wait(FIRST_REREAD_DELAY);
         }
         is_due && !planted(Bug::NeverReread)
     }

@@ -15,13 +15,13 @@ use crate::types::{Backoff, Bug, Instant, Revision, planted};
 
 /// The request number of an announcement. No read has this number, so older binaries drop the page
 /// as an unexpected reply.
-const NO_QUESTION: u64 = 0;
+const ANNOUNCEMENT_NUMBER: u64 = 0;
 
 /// How many terms a client node remembers. A response from before all of them gets the first term.
 const TERMS_MAX: usize = 16;
 
 /// The first wait before an announcement is repeated.
-const REPEAT: Duration = Duration::from_secs(1);
+const FIRST_REPEAT_DELAY: Duration = Duration::from_secs(1);
 
 /// Decides when a learner announces its term.
 ///
@@ -41,7 +41,7 @@ impl Announcer {
             return false;
         }
         let mut repeats = last.map(|(.., repeats)| repeats).unwrap_or_default();
-        let until = now + repeats.wait(REPEAT);
+        let until = now + repeats.wait(FIRST_REPEAT_DELAY);
         repeats.grow();
         self.0 = Some((term, until, repeats));
         true
@@ -58,13 +58,16 @@ impl KnownTerms {
     #[must_use]
     pub fn announcement(term: Term) -> ReadPage {
         let body = [term.number, term.revision.get()].map(u64::to_le_bytes);
-        ReadPage { number: NO_QUESTION, body: Some(Bytes::copy_from_slice(body.as_flattened())) }
+        ReadPage {
+            number: ANNOUNCEMENT_NUMBER,
+            body: Some(Bytes::copy_from_slice(body.as_flattened())),
+        }
     }
 
     /// Returns the term and its first revision, if `page` is an announcement.
     #[must_use]
     pub fn announced(page: &ReadPage) -> Option<(u64, Revision)> {
-        let mut body = page.body.as_deref().filter(|_| page.number == NO_QUESTION)?;
+        let mut body = page.body.as_deref().filter(|_| page.number == ANNOUNCEMENT_NUMBER)?;
         Some((body.try_get_u64_le().ok()?, Revision::new(body.try_get_u64_le().ok()?)))
     }
 
@@ -105,8 +108,9 @@ mod tests {
         let mut announcer = Announcer::default();
         let mut term = Term::FIRST;
         term.number += 1;
-        let is_due =
-            |&second: &u32| announcer.announces(Instant::default() + second * REPEAT, term);
+        let is_due = |&second: &u32| {
+            announcer.announces(Instant::default() + second * FIRST_REPEAT_DELAY, term)
+        };
         assert_eq!((0..50).filter(is_due).collect::<Vec<_>>(), [0, 1, 3, 7, 15, 31, 47]);
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::types::{Bug, Instant, planted};
 
 /// The window is sized so that its backlog takes this much longer than a single small write.
-const BACKLOG: Duration = Duration::from_secs(1);
+const BACKLOG_TARGET: Duration = Duration::from_secs(1);
 
 /// The largest window. The queues of the links hold little more than this.
 pub(super) const BYTES_MAX: usize = 16 << 20;
@@ -22,13 +22,13 @@ const BYTES_MIN: usize = 128 << 10;
 const SMALL_BYTES: usize = BYTES_MIN / 2;
 
 /// The window before the first measurement.
-const FIRST_BYTES: usize = 2 * BYTES_MIN;
+const INITIAL_BYTES: usize = 2 * BYTES_MIN;
 
 /// The largest window without a recent measurement.
-const UNMEASURED_BYTES: usize = 1 << 20;
+const UNMEASURED_BYTES_MAX: usize = 1 << 20;
 
 /// The minimum time for which a measurement of the throughput stays valid.
-const RECENT: Duration = Duration::from_secs(2);
+const MEASUREMENT_LIFETIME: Duration = Duration::from_secs(2);
 
 /// The window grows to at most this multiple of the measured bytes, because links let short bursts
 /// pass faster than they can sustain.
@@ -87,7 +87,7 @@ pub(super) struct Share {
     /// measured. `None` after an outage, which makes the measurement meaningless.
     backlog: Option<(usize, Instant)>,
     /// Whether the window was at [`BYTES_MIN`] when the write was sent.
-    is_of_smallest: bool,
+    is_in_smallest_window: bool,
 }
 
 impl Share {
@@ -100,7 +100,7 @@ impl Default for Window {
     fn default() -> Self {
         Self {
             bytes: 0,
-            limit: FIRST_BYTES,
+            limit: INITIAL_BYTES,
             progress_at: None,
             latency: Duration::ZERO,
             measured: None,
@@ -132,11 +132,11 @@ impl Window {
         self.progress_at = Some(since);
         // The link may have changed since an expired measurement, so be cautious again.
         if self.measured.take_if(|measured| measured.expires_at < now).is_some() {
-            self.limit = self.limit.min(UNMEASURED_BYTES);
+            self.limit = self.limit.min(UNMEASURED_BYTES_MAX);
         }
         self.bytes += bytes;
         let backlog = Some((self.bytes.max(SMALL_BYTES), since));
-        Share { bytes, backlog, is_of_smallest: self.limit == BYTES_MIN }
+        Share { bytes, backlog, is_in_smallest_window: self.limit == BYTES_MIN }
     }
 
     /// Updates the latency and the limit, now that the reply for the write with `share` has
@@ -145,7 +145,7 @@ impl Window {
         self.progress_at = Some(now);
         let Some((bytes, since)) = share.backlog else { return };
         let took = now.since(since);
-        let latency_max = if share.is_of_smallest && bytes <= BYTES_MIN {
+        let latency_max = if share.is_in_smallest_window && bytes <= BYTES_MIN {
             // Even the smallest window took this long, so the time is latency and not backlog. A
             // still smaller window would not help.
             took
@@ -159,11 +159,14 @@ impl Window {
         self.latency = took.min(latency_max).min(LATENCY_MAX);
         if bytes > SMALL_BYTES {
             let bytes_in_target_time =
-                bytes.saturating_mul(millis(BACKLOG + self.latency)) / millis(took).max(1);
-            let growth_limit = UNMEASURED_BYTES.max(bytes * GROWTH_MAX);
+                bytes.saturating_mul(millis(BACKLOG_TARGET + self.latency)) / millis(took).max(1);
+            let growth_limit = UNMEASURED_BYTES_MAX.max(bytes * GROWTH_MAX);
             self.limit = bytes_in_target_time.min(growth_limit).clamp(BYTES_MIN, BYTES_MAX);
-            self.measured =
-                Some(Measurement { bytes, took, expires_at: now + RECENT.max(took * 2) });
+            self.measured = Some(Measurement {
+                bytes,
+                took,
+                expires_at: now + MEASUREMENT_LIFETIME.max(took * 2),
+            });
         }
     }
 
@@ -181,14 +184,14 @@ impl Window {
 
     /// Estimates how long the writes in flight plus `extra_bytes` will take. The estimate is at
     /// most the duration of the last measurement, and zero without one.
-    pub(super) fn time_with(&self, extra_bytes: usize) -> Duration {
+    pub(super) fn estimated_time(&self, extra_bytes: usize) -> Duration {
         let Some(Measurement { bytes, took, .. }) = self.measured else { return Duration::ZERO };
         let percent = (self.bytes + extra_bytes).min(bytes) * 100 / bytes;
         took * u32::try_from(percent).unwrap_or(100) / 100
     }
 
     /// Returns how long the writes in flight have gone without any reply.
-    pub(super) fn silence(&self, now: Instant) -> Duration {
+    pub(super) fn time_without_reply(&self, now: Instant) -> Duration {
         self.progress_at.map_or(Duration::ZERO, |at| now.since(at))
     }
 
@@ -199,13 +202,13 @@ impl Window {
             return Duration::ZERO;
         }
         let unmeasured_time = TIME_PER_BYTE * u32::try_from(self.bytes).unwrap_or(u32::MAX);
-        let is_large = self.measured.is_none() && self.bytes > UNMEASURED_BYTES / 2;
+        let is_large = self.measured.is_none() && self.bytes > UNMEASURED_BYTES_MAX / 2;
         let timeout_max = if is_large { BACKLOG_TIMEOUT_MAX } else { TIMEOUT_MAX };
         let usual = timeout_max.min(unmeasured_time).max(self.latency * 2);
         if self.bytes <= SMALL_BYTES {
             return usual;
         }
-        usual.max(BACKLOG_TIMEOUT_MAX.min(self.time_with(0) * 2))
+        usual.max(BACKLOG_TIMEOUT_MAX.min(self.estimated_time(0) * 2))
     }
 }
 
@@ -232,19 +235,19 @@ mod tests {
         assert_eq!(settle(|bytes| bytes / 1000), BYTES_MAX);
         assert!((499_000..501_000).contains(&settle(|bytes| bytes * 2)));
         assert_eq!(settle(|_| 1_600_000), BYTES_MAX);
-        window.enter(now + RECENT * 3, 0);
-        assert_eq!(window.room(), UNMEASURED_BYTES, "the link may have changed meanwhile");
-        assert_eq!(window.time_with(BYTES_MAX), Duration::ZERO);
+        window.enter(now + MEASUREMENT_LIFETIME * 3, 0);
+        assert_eq!(window.room(), UNMEASURED_BYTES_MAX, "the link may have changed meanwhile");
+        assert_eq!(window.estimated_time(BYTES_MAX), Duration::ZERO);
     }
 
     #[test]
     fn the_first_writes_of_a_long_message_do_not_look_like_slow_syncs() {
         let (mut window, now) = (Window::default(), Instant::default());
-        for share in [FIRST_BYTES / 8; 8].map(|bytes| window.enter(now, bytes)) {
-            window.measure(now + BACKLOG * 2, share);
+        for share in [INITIAL_BYTES / 8; 8].map(|bytes| window.enter(now, bytes)) {
+            window.measure(now + BACKLOG_TARGET * 2, share);
             window.leave(share);
         }
-        assert_eq!(window.room(), FIRST_BYTES / 2);
+        assert_eq!(window.room(), INITIAL_BYTES / 2);
     }
 
     #[test]
@@ -256,12 +259,12 @@ mod tests {
 
     #[test]
     fn an_outage_is_no_measurement() {
-        let (mut window, end) = (Window::default(), Instant::default() + 15 * RECENT);
+        let (mut window, end) = (Window::default(), Instant::default() + 15 * MEASUREMENT_LIFETIME);
         let mut before = window.enter(Instant::default(), BYTES_MIN);
         window.interrupt([&mut before].into_iter());
         for share in [before, window.enter(end, BYTES_MIN)] {
             window.measure(end, share);
-            assert_eq!(window.time_with(0), Duration::ZERO);
+            assert_eq!(window.estimated_time(0), Duration::ZERO);
         }
     }
 }

@@ -51,7 +51,7 @@ mod tests {
         let (ballot, first_unchosen, batch) = (ballot(5, 1), slot(1), batch("a"));
         let accept =
             ToAcceptor::Accept { ballot, slot: slot(3), first_unchosen, learner: None, batch };
-        tell(&mut member, accept);
+        send(&mut member, accept);
         let idle = IdleAcceptor::of(&member);
 
         assert_eq!(
@@ -68,7 +68,7 @@ mod tests {
     fn an_acceptor_that_does_not_vote_answers_nothing() {
         let wiped = formed_with(empty_directory(4));
         let mut outdated = formed_with(directory(4));
-        tell(&mut outdated, ToAcceptor::Remembered { ballot: ballot(5, 1), slot: slot(1) });
+        send(&mut outdated, ToAcceptor::Remembered { ballot: ballot(5, 1), slot: slot(1) });
         for acceptor in [wiped, outdated] {
             assert_eq!(IdleAcceptor::of(&acceptor).answer(&highest_vote_request()), None);
         }
@@ -85,11 +85,11 @@ mod tests {
             trim_slots: 1,
             asks_to_vote: false,
         });
-        tell(&mut formed, ToAcceptor::Form { epoch: epoch() });
+        send(&mut formed, ToAcceptor::Form { epoch: epoch() });
         formed
     }
 
-    fn tell(acceptor: &mut Acceptor, message: ToAcceptor) {
+    fn send(acceptor: &mut Acceptor, message: ToAcceptor) {
         drop(acceptor.step(&request_of(message)));
     }
 

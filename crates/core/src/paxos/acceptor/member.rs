@@ -34,7 +34,7 @@ impl Acceptor {
     /// Whether the acceptor is a voting member.
     #[must_use]
     pub fn standing(&self) -> Standing {
-        match (&self.membership, self.stranger_to) {
+        match (&self.membership, self.excluded_by) {
             (Some(membership), _) if self.outdated.is_some() => Standing::Outdated(membership.id()),
             (Some(membership), _) if self.is_named_by(membership.epoch()) => {
                 Standing::Member(membership.id())
@@ -64,7 +64,7 @@ impl Acceptor {
     /// Returns whether the acceptor has no data although its cluster exists, and asks to be
     /// readmitted.
     pub(super) fn asks_to_vote(&self) -> bool {
-        self.config.asks_to_vote && self.membership.is_none() && self.stranger_to.is_some()
+        self.config.asks_to_vote && self.membership.is_none() && self.excluded_by.is_some()
     }
 
     /// Returns whether `epoch` lists this acceptor with its current storage identity.
@@ -73,7 +73,7 @@ impl Acceptor {
     }
 
     /// Returns whether the acceptor is a voting member of `epoch`, and so handles its messages.
-    pub(super) fn acts_in(&self, epoch: Option<EpochId>) -> bool {
+    pub(super) fn is_voter_in(&self, epoch: Option<EpochId>) -> bool {
         self.outdated.is_none()
             && self.membership.as_ref().is_some_and(|membership| {
                 membership.relation(epoch) == Relation::Same && self.is_named_by(membership.epoch())
@@ -82,7 +82,7 @@ impl Acceptor {
 
     /// Returns the reply to a message that the acceptor ignores, because the message is from
     /// another epoch or the acceptor does not vote.
-    pub(super) fn other_epoch(&mut self, from: NodeId, epoch: Option<EpochId>) -> Reply {
+    pub(super) fn reply_to_ignored(&mut self, from: NodeId, epoch: Option<EpochId>) -> Reply {
         let Some(membership) = &self.membership else {
             // A new member may have missed that its epoch has begun.
             let is_later = epoch.is_some_and(|epoch| epoch.number > 1);
@@ -125,7 +125,7 @@ impl Acceptor {
         // A quarantined journal shows that the cluster is not new, so the acceptor must not help to
         // form one.
         if epoch.cluster != self.config.cluster || !self.is_named_by(epoch) || self.has_lost_votes {
-            self.stranger_to = Some(epoch.id());
+            self.excluded_by = Some(epoch.id());
             return Pending::in_order(Reply::Identity(self.identity(0)));
         }
         // Joining only once ensures that two first epochs cannot both come into force.
@@ -135,12 +135,12 @@ impl Acceptor {
         {
             self.join(membership, false);
         }
-        self.confirm(epoch)
+        self.confirm_epoch(epoch)
     }
 
     /// Replies with the acceptor's identity. If the acceptor has joined `epoch`, the epoch is
     /// written to the journal before the reply is sent.
-    pub(super) fn confirm(&self, epoch: &Epoch) -> Pending<Reply> {
+    pub(super) fn confirm_epoch(&self, epoch: &Epoch) -> Pending<Reply> {
         let identity = Reply::Identity(self.identity(0));
         if self.formed() == Some(epoch) {
             let record = Record::Epoch { epoch: epoch.clone(), active: self.active };
@@ -163,9 +163,9 @@ impl Acceptor {
         if is_next && let Ok(membership) = Membership::new(epoch.clone()) {
             self.join(membership, true);
         } else if self.membership.is_none() {
-            self.stranger_to = Some(epoch.id());
+            self.excluded_by = Some(epoch.id());
         }
-        self.confirm(epoch)
+        self.confirm_epoch(epoch)
     }
 
     /// Enters an epoch, and keeps the promise. If the epoch begins after a seal or a restore, all
@@ -179,7 +179,7 @@ impl Acceptor {
         };
         self.membership = Some(membership);
         self.active = active;
-        self.stranger_to = None;
+        self.excluded_by = None;
         self.has_lost_votes = false;
         self.outdated = None;
         if seal > Slot::ZERO {
@@ -189,8 +189,8 @@ impl Acceptor {
                 self.votes.clear();
                 self.highest_voted = seal;
             }
-            self.led.clear();
-            self.durable.clear();
+            self.replaced_ballots.clear();
+            self.learner_reports.clear();
         }
     }
 }

@@ -152,7 +152,7 @@ pub struct Acceptor {
     active: bool,
     /// An epoch that the acceptor was offered but did not join, usually because the epoch names
     /// another directory for it.
-    stranger_to: Option<EpochId>,
+    excluded_by: Option<EpochId>,
     /// `Some` while the acceptor runs on an old copy of its directory. Holds the nodes that have
     /// already been informed of that.
     outdated: Option<BTreeSet<NodeId>>,
@@ -162,22 +162,22 @@ pub struct Acceptor {
     votes: BTreeMap<Slot, Accepted>,
     /// For each slot whose vote is for a manual ballot (`POST /accept`), the last leader's ballot
     /// that was accepted there before. A new leader needs it to recognize a void seal.
-    led: BTreeMap<Slot, Ballot>,
+    replaced_ballots: BTreeMap<Slot, Ballot>,
     highest_voted: Slot,
     /// The last trimmed slot. Every slot through it is chosen.
     trimmed: Slot,
     /// Each learner's latest report: its storage identity, and the last slot on its disk.
-    durable: BTreeMap<LearnerId, (StorageId, Slot)>,
+    learner_reports: BTreeMap<LearnerId, (StorageId, Slot)>,
     /// The format version in force, as reported by the learners.
     format: FormatVersion,
     /// Whether the journal is so long that trimming can free whole segments.
-    is_long: bool,
+    is_journal_long: bool,
     /// Whether a damaged journal was quarantined, and the acceptor has not joined an epoch since.
     has_lost_votes: bool,
 }
 
 /// With this many segments or more, the acceptor trims whenever it can, even a single slot.
-const SEGMENTS_LONG: usize = 3;
+const LONG_JOURNAL_SEGMENTS: usize = 3;
 
 impl Acceptor {
     /// An acceptor that has not promised or accepted anything yet.
@@ -187,16 +187,16 @@ impl Acceptor {
             config,
             membership: None,
             active: false,
-            stranger_to: None,
+            excluded_by: None,
             outdated: None,
             promised: None,
             votes: BTreeMap::new(),
-            led: BTreeMap::new(),
+            replaced_ballots: BTreeMap::new(),
             highest_voted: Slot::ZERO,
             trimmed: Slot::ZERO,
-            durable: BTreeMap::new(),
+            learner_reports: BTreeMap::new(),
             format: FormatVersion::FIRST,
-            is_long: false,
+            is_journal_long: false,
             has_lost_votes: false,
         }
     }
@@ -287,7 +287,8 @@ impl Acceptor {
             .iter()
             .copied()
             .filter(|learner| {
-                let through = self.durable.get(learner).map_or(Slot::ZERO, |&(_, slot)| slot);
+                let through =
+                    self.learner_reports.get(learner).map_or(Slot::ZERO, |&(_, slot)| slot);
                 self.highest_voted.beyond(through) > lag_max
             })
             .collect()
@@ -307,8 +308,8 @@ impl Acceptor {
     }
 
     /// Records how many segments the journal has now. A long journal is trimmed sooner.
-    pub(super) fn on_journal(&mut self, segments: usize) {
-        self.is_long = segments >= SEGMENTS_LONG;
+    pub(super) fn set_segment_count(&mut self, segments: usize) {
+        self.is_journal_long = segments >= LONG_JOURNAL_SEGMENTS;
     }
 
     /// Handles one request. The state changes at once, but the reply is withheld until its record
@@ -323,7 +324,7 @@ impl Acceptor {
             ToAcceptor::Begun { epoch } => self.on_begun(epoch),
             // Do not ask for the epoch here. The sender would follow the epoch with another
             // reminder, and an acceptor that cannot join would loop forever.
-            ToAcceptor::Remembered { .. } if !self.acts_in(request.epoch) => {
+            ToAcceptor::Remembered { .. } if !self.is_voter_in(request.epoch) => {
                 Pending::in_order(Reply::OtherEpoch)
             }
             // Quorums are defined per epoch, so these requests are valid only in the acceptor's
@@ -333,9 +334,9 @@ impl Acceptor {
             | ToAcceptor::HighestVote { .. }
             | ToAcceptor::Fetch { .. }
             | ToAcceptor::Durable { .. }
-                if !self.acts_in(request.epoch) =>
+                if !self.is_voter_in(request.epoch) =>
             {
-                Pending::in_order(self.other_epoch(request.from, request.epoch))
+                Pending::in_order(self.reply_to_ignored(request.from, request.epoch))
             }
             ToAcceptor::Remembered { ballot, slot } => {
                 Pending::in_order(self.on_remembered(request.from, *ballot, *slot))
@@ -348,7 +349,7 @@ impl Acceptor {
                 Pending::in_order(Reply::HighestVote { nonce: *nonce, slot: self.highest_vote() })
             }
             ToAcceptor::Fetch { from_slot } => {
-                let (votes, next_slot) = self.page(*from_slot);
+                let (votes, next_slot) = self.vote_page(*from_slot);
                 Pending::in_order(Reply::Votes {
                     from_slot: *from_slot,
                     votes,
@@ -386,15 +387,15 @@ impl Acceptor {
                 format,
             }) => {
                 self.format = self.format.max(format);
-                check(storage == self.config.storage, "it belongs to another storage directory")?;
+                ensure(storage == self.config.storage, "it belongs to another storage directory")?;
                 if let Some((epoch, active)) = epoch {
-                    self.rejoin(epoch, active)?;
+                    self.replay_epoch(epoch, active)?;
                 }
                 self.promised = self.promised.max(promised);
                 self.highest_voted = self.highest_voted.max(highest_voted);
-                self.forget_through(trimmed_slot.max(self.trimmed));
+                self.trim_through(trimmed_slot.max(self.trimmed));
             }
-            Record::Epoch { epoch, active } => self.rejoin(epoch, active)?,
+            Record::Epoch { epoch, active } => self.replay_epoch(epoch, active)?,
             Record::Promise { .. } if planted(Bug::ForgetPromise) => {}
             Record::Promise { ballot } => {
                 self.raise_promise(self.promised.map_or(ballot, |promised| promised.max(ballot)));
@@ -410,11 +411,11 @@ impl Acceptor {
                 }
                 self.highest_voted = self.highest_voted.max(slot);
                 if slot > self.trimmed {
-                    self.keep(Accepted { slot, ballot, batch });
+                    self.store_vote(Accepted { slot, ballot, batch });
                 }
             }
             Record::Trim { .. } if planted(Bug::ForgetTrim) => {}
-            Record::Trim { slot } => self.forget_through(slot.max(self.trimmed)),
+            Record::Trim { slot } => self.trim_through(slot.max(self.trimmed)),
             Record::Format { version } => self.format = self.format.max(version),
             Record::Summary(Summary::Learner { .. }) | Record::Entry { .. } => {
                 return Err("it is a learner's record".to_owned());
@@ -424,7 +425,7 @@ impl Acceptor {
     }
 
     /// Replays a record or a summary that names `epoch`. Fails if that epoch is of another cluster.
-    fn rejoin(&mut self, epoch: Epoch, active: bool) -> Result<(), String> {
+    fn replay_epoch(&mut self, epoch: Epoch, active: bool) -> Result<(), String> {
         let membership = Membership::new(epoch).map_err(|error| error.to_string())?;
         let Some(joined) = &self.membership else {
             self.join(membership, active);
@@ -465,10 +466,10 @@ impl Acceptor {
             return nack(ballot, None, Refusal::Promised(promised));
         }
         self.raise_promise(ballot);
-        let (accepted, next_slot) = self.page(from_slot);
+        let (accepted, next_slot) = self.vote_page(from_slot);
         let led = accepted
             .iter()
-            .filter_map(|vote| Some((vote.slot, *self.led.get(&vote.slot)?)))
+            .filter_map(|vote| Some((vote.slot, *self.replaced_ballots.get(&vote.slot)?)))
             .collect();
         let trimmed_slot = self.trimmed;
         Pending::after(
@@ -489,7 +490,7 @@ impl Acceptor {
         if let Some(refusal) = self.refuses(ballot, slot, first_unchosen, batch) {
             return nack(ballot, Some(slot), refusal);
         }
-        self.vote(Accepted { slot, ballot, batch: batch.clone() });
+        self.cast_vote(Accepted { slot, ballot, batch: batch.clone() });
         assert!(self.promised == Some(ballot), "an accept raises the promise");
         let vote = Vote { acceptor: self.config.me, slot, ballot, digest: batch.digest() };
         let epoch = self.epoch().map_or(1, |epoch| epoch.number);
@@ -545,26 +546,26 @@ impl Acceptor {
     fn on_durable(&mut self, learner: LearnerId, storage: StorageId, slot: Slot) -> Pending<Reply> {
         // Replace the previous report, even by a lower slot: the learner may have lost its
         // directory.
-        self.durable.insert(learner, (storage, slot));
-        let through = self.majority_durable();
+        self.learner_reports.insert(learner, (storage, slot));
+        let through = self.majority_durable_slot();
         // A few slots with large batches can fill the journal, so a long journal does not wait for
         // `trim_slots`.
-        let slots_min = if self.is_long { 1 } else { self.config.trim_slots.max(1) };
+        let slots_min = if self.is_journal_long { 1 } else { self.config.trim_slots.max(1) };
         if through.beyond(self.trimmed) < slots_min {
             return Pending::in_order(Reply::Noted { trimmed: None });
         }
-        self.forget_through(through);
+        self.trim_through(through);
         Pending::after(Record::Trim { slot: through }, Reply::Noted { trimmed: Some(through) })
     }
 
     /// Returns the highest slot that a majority of the voting learners has on disk.
-    fn majority_durable(&self) -> Slot {
+    fn majority_durable_slot(&self) -> Slot {
         let Some(membership) = &self.membership else { return Slot::ZERO };
         let mut slots: Vec<Slot> = membership
             .epoch()
             .learners
             .iter()
-            .map(|learner| self.durable.get(learner).map_or(Slot::ZERO, |&(_, slot)| slot))
+            .map(|learner| self.learner_reports.get(learner).map_or(Slot::ZERO, |&(_, slot)| slot))
             .collect();
         slots.sort_unstable_by(|a, b| b.cmp(a));
         let majority_index = membership.epoch().learner_majority() - 1;
@@ -581,39 +582,39 @@ impl Acceptor {
     }
 
     /// Casts a vote. A vote is also a promise not to accept lower ballots.
-    fn vote(&mut self, accepted: Accepted) {
+    fn cast_vote(&mut self, accepted: Accepted) {
         if !planted(Bug::AcceptWithoutPromise) {
             self.raise_promise(accepted.ballot);
         }
         self.highest_voted = self.highest_voted.max(accepted.slot);
-        self.keep(accepted);
+        self.store_vote(accepted);
     }
 
     /// Stores a vote in place of the earlier vote in its slot. If a manual ballot replaces a
     /// leader's ballot, the leader's ballot is remembered.
-    fn keep(&mut self, accepted: Accepted) {
+    fn store_vote(&mut self, accepted: Accepted) {
         let slot = accepted.slot;
         let is_manual = accepted.ballot.is_manual();
         let before = self.votes.insert(slot, accepted).map(|before| before.ballot);
         if !is_manual {
-            self.led.remove(&slot);
+            self.replaced_ballots.remove(&slot);
         } else if let Some(before) = before.filter(|ballot| !ballot.is_manual()) {
-            self.led.insert(slot, before);
+            self.replaced_ballots.insert(slot, before);
         }
     }
 
     /// Trims the votes in all slots through `slot`.
-    fn forget_through(&mut self, slot: Slot) {
+    fn trim_through(&mut self, slot: Slot) {
         assert!(slot >= self.trimmed, "trimmed slots only rise");
         self.trimmed = slot;
         let kept = if planted(Bug::TrimOneTooMany) { slot.plus(2) } else { slot.next() };
         self.votes = self.votes.split_off(&kept);
-        self.led = self.led.split_off(&slot.next());
+        self.replaced_ballots = self.replaced_ballots.split_off(&slot.next());
     }
 
     /// Returns one page of the votes from `from_slot` on, and the first slot of the next page, if
     /// there is one. A page has at least one vote, however large.
-    fn page(&self, from_slot: Slot) -> (Vec<Accepted>, Option<Slot>) {
+    fn vote_page(&self, from_slot: Slot) -> (Vec<Accepted>, Option<Slot>) {
         let mut page: Vec<Accepted> = Vec::new();
         let mut bytes = 0;
         for (slot, accepted) in self.votes.range(from_slot..) {
@@ -630,7 +631,7 @@ impl Acceptor {
 }
 
 /// Returns the error `otherwise` unless the condition `holds`.
-fn check(holds: bool, otherwise: &str) -> Result<(), String> {
+fn ensure(holds: bool, otherwise: &str) -> Result<(), String> {
     if holds { Ok(()) } else { Err(otherwise.to_owned()) }
 }
 

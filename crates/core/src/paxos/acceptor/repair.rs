@@ -43,7 +43,7 @@ impl Acceptor {
         for Accepted { slot, ballot, batch } in self.votes.values() {
             // If a manual ballot has replaced a leader's vote, write that vote first. Only its
             // ballot matters, so it can reuse the batch.
-            let ballots = self.led.get(slot).into_iter().chain([ballot]);
+            let ballots = self.replaced_ballots.get(slot).into_iter().chain([ballot]);
             let vote = |&ballot| Record::Vote { epoch, ballot, slot: *slot, batch: batch.clone() };
             records.extend(ballots.map(vote).filter(|_| !planted(Bug::RewriteWithoutVotes)));
         }
@@ -53,7 +53,7 @@ impl Acceptor {
     }
 
     /// Returns the total bytes of the untrimmed votes' batches, and the number of these votes.
-    pub(in crate::paxos) fn voted(&self) -> (usize, usize) {
+    pub(in crate::paxos) fn vote_bytes_and_count(&self) -> (usize, usize) {
         (self.votes.values().map(|vote| vote.batch.len()).sum(), self.votes.len())
     }
 }

@@ -26,7 +26,7 @@ pub const REPORT_KEY: &str = "file_members";
 
 /// The maximum number of nodes in a report, which must fit into one gossip value. Any further nodes
 /// are applied in a second change.
-const REPORTED_MAX: usize = 20;
+const REPORTED_NODES_MAX: usize = 20;
 
 /// Tracks the edits of one proposer's file that the cluster has not applied yet.
 ///
@@ -112,7 +112,7 @@ impl Edits {
         self.epoch = epoch.number();
         self.voted.extend(epoch.acceptors.keys());
         let present = Members::of(epoch);
-        if has_missed || self.applied(&self.difference(), &present) == present {
+        if has_missed || self.apply_difference(&self.difference(), &present) == present {
             self.before = self.now.clone();
         }
         if planted(Bug::FollowUneditedFile) {
@@ -143,10 +143,10 @@ impl Edits {
             others.proposers.iter().filter_map(report_of).collect();
         same_file.retain(|_, theirs| theirs.listed == mine.listed);
         let present = Members::of(epoch);
-        let mut next = self.applied(&mine.difference, &present);
+        let mut next = self.apply_difference(&mine.difference, &present);
         // A leader that has started after the edit learns of it from the other proposers' reports.
         for theirs in same_file.values().filter(|theirs| theirs.epoch == mine.epoch) {
-            next = self.applied(&theirs.difference, &next);
+            next = self.apply_difference(&theirs.difference, &next);
         }
         if next == present {
             return None;
@@ -170,7 +170,7 @@ impl Edits {
 
     /// Returns the `present` members with `difference` applied. Ignores additions that this
     /// proposer's file does not list, and removals that it still lists.
-    fn applied(&self, difference: &Difference, present: &Members) -> Members {
+    fn apply_difference(&self, difference: &Difference, present: &Members) -> Members {
         let mut next = present.clone();
         for &node in &difference.added {
             if self.now.acceptors.contains(&AcceptorId(node)) {
@@ -237,7 +237,7 @@ impl fmt::Display for Report {
         let removed = difference.removed.iter().map(|node| ('-', node));
         added
             .chain(removed)
-            .take(REPORTED_MAX)
+            .take(REPORTED_NODES_MAX)
             .try_for_each(|(sign, node)| write!(f, " {sign}{node}"))
     }
 }

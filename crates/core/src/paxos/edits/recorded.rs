@@ -88,7 +88,7 @@ impl KnownFile {
     ) -> Option<FilePlan> {
         let present = Members::of(epoch);
         let after_seen = seen.as_ref().map_or(&present, |edit| &edit.next).clone();
-        let seen_plan = seen.map(|edit| self.plan_of_seen(epoch, edit));
+        let seen_plan = seen.map(|edit| self.plan_for_seen_edit(epoch, edit));
         let own_report = self.report();
         let disagrees =
             |node: &NodeId| *node != self.me && reports.get(node) != Some(&own_report.as_str());
@@ -104,7 +104,7 @@ impl KnownFile {
                 first.map(|listing| unconfirmed(listing, &present, disagrees)).unwrap_or_default();
             return seen_plan.map(|plan| FilePlan { unconfirmed_by, ..plan });
         };
-        let next = self.applied(recorded, &after_seen);
+        let next = self.apply_difference(recorded, &after_seen);
         let added = nodes(&next).into_iter().filter(|node| !is_member(&present, *node));
         let waits_for = others.proposers.iter().copied().filter(disagrees);
         let waits_for = waits_for.chain(added.filter(|node| !others.up.contains(node)));
@@ -144,7 +144,7 @@ impl KnownFile {
 
     /// Returns the plan for the observed `edit` alone. Its record changes only for the nodes that
     /// `edit` adds or removes.
-    fn plan_of_seen(&self, epoch: &Epoch, edit: Edit) -> FilePlan {
+    fn plan_for_seen_edit(&self, epoch: &Epoch, edit: Edit) -> FilePlan {
         let (added, removed) = edit.against(epoch);
         let record = self.record.map(|FileRecord { mut listing, .. }| {
             for node in added.into_iter().chain(removed) {
@@ -174,7 +174,7 @@ impl KnownFile {
 
     /// Returns `members` with the difference between the `recorded` file and the current one
     /// applied.
-    fn applied(&self, recorded: Listing, members: &Members) -> Members {
+    fn apply_difference(&self, recorded: Listing, members: &Members) -> Members {
         let mut next = members.clone();
         for node in recorded.differences(self.listed).filter(|_| !planted(Bug::ForgetEdit)) {
             let role = self.listed.role_of(node);

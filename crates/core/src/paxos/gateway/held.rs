@@ -5,14 +5,14 @@
 
 use std::time::Duration;
 
-use super::{Effect, Gateway, Outcome, Purpose, RejectReason, Session, WriteResult};
+use super::{Effect, Gateway, Outcome, Purpose, RejectReason, SessionState, WriteResult};
 use crate::types::{Bug, Instant, Sequence, planted};
 
 /// With a backlog of this duration, calls with the default timeout begin to fail.
 const LONG_BACKLOG: Duration = Duration::from_secs(2);
 
 /// How long an overload is still reported after a held write has failed.
-const RECENT: Duration = Duration::from_secs(10);
+const OVERLOAD_REPORT_TIME: Duration = Duration::from_secs(10);
 
 impl Gateway {
     /// Returns a lower bound for the duration of the writes in flight, if the gateway is
@@ -21,7 +21,7 @@ impl Gateway {
     #[must_use]
     pub fn backlog(&self, now: Instant) -> Option<Duration> {
         let present = self.held.first().map(|_| self.backlog_time(now));
-        let recent = self.overload.filter(|(at, _)| now.since(*at) < RECENT);
+        let recent = self.overload.filter(|(at, _)| now.since(*at) < OVERLOAD_REPORT_TIME);
         present.filter(|time| *time >= LONG_BACKLOG).or(recent.map(|(_, time)| time))
     }
 
@@ -36,7 +36,7 @@ impl Gateway {
     /// Estimates how long the writes in flight take: as measured, or as long as they have already
     /// gone without a reply.
     fn backlog_time(&self, now: Instant) -> Duration {
-        self.window.time_with(0).max(self.window.silence(now))
+        self.window.estimated_time(0).max(self.window.time_without_reply(now))
     }
 
     /// Returns whether it is too late for a first attempt. Its outcome would hardly arrive before
@@ -51,11 +51,11 @@ impl Gateway {
     /// link would carry only writes whose callers time out.
     pub(super) fn next_held(&mut self, now: Instant, out: &mut Vec<Effect>) -> Option<Sequence> {
         loop {
-            let &first = self.held.first().filter(|_| self.state == Session::Open)?;
+            let &first = self.held.first().filter(|_| self.state == SessionState::Open)?;
             let request =
                 self.open.get(&first).filter(|request| self.window.has_room_for(request.bytes))?;
             let Purpose::Caller { deadline } = request.purpose else { return Some(first) };
-            let needed = self.window.time_with(request.bytes) * 3 / 2;
+            let needed = self.window.estimated_time(request.bytes) * 3 / 2;
             if !self.is_too_late(now + needed, deadline) || planted(Bug::SendTooLate) {
                 return Some(first);
             }

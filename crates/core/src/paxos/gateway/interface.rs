@@ -100,7 +100,7 @@ impl WriteResult {
     }
 
     /// Creates a result with `outcome`, and with the details from a learner's `notice`.
-    pub(super) fn to(outcome: Outcome, notice: &Notice) -> Self {
+    pub(super) fn from_notice(outcome: Outcome, notice: &Notice) -> Self {
         let is_applied = matches!(outcome, Outcome::Applied { .. } | Outcome::Keys { .. });
         let chosen = is_applied.then_some((notice.slot, notice.ballot));
         Self { chosen, keys: notice.keys.clone(), ..Self::of(outcome) }

@@ -44,7 +44,7 @@ use super::window::{Share, Window};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Purpose {
     /// The command opens the gateway's session.
-    Session,
+    OpenSession,
     /// A caller waits for the outcome, until the deadline.
     Caller {
         /// When the caller stops waiting.
@@ -62,7 +62,7 @@ enum Purpose {
 
 /// An open command: one whose outcome the gateway does not know yet.
 #[derive(Debug, Clone)]
-struct Request {
+struct OpenCommand {
     /// The session in which the command is sent. It changes if the first session is replaced or
     /// evicted.
     session: SessionId,
@@ -86,7 +86,7 @@ struct Request {
 
 /// The state of the current session. Other commands of the session wait until it is open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Session {
+enum SessionState {
     Opening,
     Open,
 }
@@ -107,7 +107,7 @@ enum Session {
 pub struct Gateway {
     config: GatewayConfig,
     session: SessionId,
-    state: Session,
+    state: SessionState,
     /// The lowest sequence number that the next command can get. It continues across sessions.
     next_sequence: Sequence,
     /// Whether sequence numbers are taken from the clock; see `rollback`.
@@ -118,12 +118,12 @@ pub struct Gateway {
     epoch: Option<EpochId>,
     proposers: BTreeSet<ProposerId>,
     /// The nodes to which a link is up.
-    up: BTreeSet<NodeId>,
+    links_up: BTreeSet<NodeId>,
     leader: Option<Ballot>,
     /// Counts the attempts without a known leader, which go to the proposers in round-robin order.
-    turn: usize,
+    round_robin: usize,
     /// All commands without a known outcome.
-    open: BTreeMap<Sequence, Request>,
+    open: BTreeMap<Sequence, OpenCommand>,
     /// Commands to send at the next flush.
     unsent: BTreeSet<Sequence>,
     /// Writes that were never sent, and wait for capacity in the window.
@@ -137,19 +137,19 @@ pub struct Gateway {
     /// The latest refusal that is not specific to one command. Callers get it when they time out.
     last_reason: Option<RejectReason>,
     /// The backoff for opening a session. It grows with each session that is replaced unopened.
-    renewals: Backoff<5>,
+    open_backoff: Backoff<5>,
     silence: Silence,
 }
 
 /// The sequence number of the command that opens a session.
-const OPENING: Sequence = Sequence(0);
+const OPENING_SEQUENCE: Sequence = Sequence(0);
 
 /// Additional bytes that each command needs in a message.
-const SUBMISSION_BYTES: usize = 48;
+const SUBMISSION_OVERHEAD_BYTES: usize = 48;
 
 /// For a write larger than this, the retry interval doubles after each attempt. More copies would
 /// make a slow cluster even slower.
-const LARGE_BYTES: usize = 64 << 10;
+const LARGE_WRITE_BYTES: usize = 64 << 10;
 
 /// How many attempts of one command the gateway remembers.
 const ATTEMPTS_MAX: usize = 32;
@@ -164,15 +164,15 @@ impl Gateway {
         let mut gateway = Self {
             config,
             session: SessionId::first_of(run_id),
-            state: Session::Opening,
+            state: SessionState::Opening,
             next_sequence: Sequence(1),
             has_tags: false,
             next_message: 1,
             epoch: None,
             proposers: BTreeSet::new(),
-            up: BTreeSet::new(),
+            links_up: BTreeSet::new(),
             leader: None,
-            turn: 0,
+            round_robin: 0,
             open: BTreeMap::new(),
             unsent: BTreeSet::new(),
             held: BTreeSet::new(),
@@ -180,10 +180,10 @@ impl Gateway {
             overload: None,
             timers: BTreeSet::new(),
             last_reason: None,
-            renewals: Backoff::default(),
+            open_backoff: Backoff::default(),
             silence: Silence::default(),
         };
-        gateway.insert(now, OPENING, Operation::Open, Purpose::Session);
+        gateway.insert(now, OPENING_SEQUENCE, Operation::Open, Purpose::OpenSession);
         gateway
     }
 
@@ -261,7 +261,7 @@ impl Gateway {
                 self.receive(now, from, epoch, message, out);
             }
             Input::LinkUp(node) => {
-                if self.up.insert(node) {
+                if self.links_up.insert(node) {
                     self.on_reachable(node);
                 }
             }
@@ -269,7 +269,7 @@ impl Gateway {
             Input::Proposers(proposers) => self.proposers = proposers,
             Input::Settings(settings) => self.on_settings(now, settings),
             Input::ElectionTimeout(timeout) => self.silence.set_timeout(now, timeout),
-            Input::Detour(leader) => self.on_detour(leader),
+            Input::Detour(leader) => self.on_relay_change(leader),
         }
     }
 
@@ -297,7 +297,7 @@ impl Gateway {
                     self.retry_at(sequence, deadline);
                 }
                 Purpose::Unknown => {}
-                Purpose::Caller { .. } | Purpose::Session | Purpose::Resolve { .. } => {
+                Purpose::Caller { .. } | Purpose::OpenSession | Purpose::Resolve { .. } => {
                     // A retry would only queue behind an attempt that may still be on its way.
                     if now < request.arrives_by && !request.outstanding.is_empty() {
                         self.retry_at(sequence, request.arrives_by.max(request.retry_at));
@@ -319,7 +319,7 @@ impl Gateway {
 
     /// Sends all waiting commands in as few messages as possible.
     pub fn flush(&mut self, now: Instant, out: &mut Vec<Effect>) {
-        self.answer_refused(out);
+        self.report_refused_writes(out);
         if self.next_held(now, out).is_none() && self.unsent.is_empty() {
             return;
         }
@@ -331,7 +331,7 @@ impl Gateway {
             }
             return;
         };
-        if unsent.contains(&OPENING) {
+        if unsent.contains(&OPENING_SEQUENCE) {
             self.renew_session();
         }
         // Learners may forget the outcomes of all commands below this number.
@@ -339,7 +339,7 @@ impl Gateway {
             .open
             .keys()
             .copied()
-            .find(|&sequence| sequence > OPENING)
+            .find(|&sequence| sequence > OPENING_SEQUENCE)
             .unwrap_or(self.next_sequence);
         // Older binaries cannot read requests to the key-value store, so these go into separate
         // messages. Each pair holds the commands of one message and their size in bytes.
@@ -357,7 +357,7 @@ impl Gateway {
                 self.send(to, std::mem::take(message), out);
                 *bytes = 0;
             }
-            *bytes += length + SUBMISSION_BYTES;
+            *bytes += length + SUBMISSION_OVERHEAD_BYTES;
             message.push(command);
         }
         self.send(to, plain.0, out);
@@ -374,9 +374,12 @@ impl Gateway {
     ) -> Option<Submission> {
         let request = self.open.get(&sequence)?;
         assert!(request.purpose != Purpose::Unknown, "a command in doubt is not sent again");
-        assert!(sequence == OPENING || lowest_open <= sequence, "an open command is not forgotten");
-        let awaits_session = self.state == Session::Opening && request.session == self.session;
-        if awaits_session && request.purpose != Purpose::Session || !self.admit(now, sequence) {
+        assert!(
+            sequence == OPENING_SEQUENCE || lowest_open <= sequence,
+            "an open command is not forgotten"
+        );
+        let awaits_session = self.state == SessionState::Opening && request.session == self.session;
+        if awaits_session && request.purpose != Purpose::OpenSession || !self.admit(now, sequence) {
             return None;
         }
         let request = self.open.get(&sequence)?;
@@ -393,7 +396,7 @@ impl Gateway {
         GatewayStatus {
             in_flight: self.open.len(),
             leader: self.leader,
-            ready: self.state == Session::Open,
+            ready: self.state == SessionState::Open,
         }
     }
 
@@ -439,7 +442,7 @@ impl Gateway {
                     if self.on_notice(now, &notice, out)
                         && reported_slot.replace(slot) != Some(slot)
                     {
-                        self.silence.end(now);
+                        self.silence.reset(now);
                         out.push(Effect::Event(Event::Answered { slot, ballot }));
                     }
                 }
@@ -449,26 +452,26 @@ impl Gateway {
                 // journals are full, or if there is no leader, it is better to wait: a new leader
                 // announces itself.
                 let is_not_leader = matches!(reason, RejectReason::NotLeader { .. });
-                self.on_returned(now, proposer, reason.clone());
+                self.on_commands_returned(now, proposer, reason.clone());
                 for id in ids {
                     if !self.on_refused(proposer, number, id) {
                         continue;
                     }
                     if is_not_leader {
                         self.retry_soon(now, id.sequence);
-                    } else if is_lasting(&reason) {
-                        self.on_hopeless(id.sequence, reason.clone(), out);
+                    } else if is_permanent(&reason) {
+                        self.fail_without_retry(id.sequence, reason.clone(), out);
                     }
                 }
             }
             // The probe id is no command. With it, a proposer reports the highest message number
             // that it has seen from this gateway.
             ToGateway::Abandoned { number, ids, .. } if ids == [self.session.probe()] => {
-                self.on_newest_message(now, number, out);
+                self.on_dropped_message(now, number, out);
             }
             // Abandoned commands may still be chosen, so their attempts stay outstanding.
             ToGateway::Abandoned { proposer, ids, reason, .. } => {
-                self.on_returned(now, proposer, reason);
+                self.on_commands_returned(now, proposer, reason);
                 for id in ids {
                     self.retry_soon(now, id.sequence);
                 }
@@ -495,15 +498,15 @@ impl Gateway {
         self.leader = Some(ballot);
         // Send everything that is open to the new leader. A command is applied only once, even if
         // it is sent twice.
-        self.send_all();
+        self.resend_all();
     }
 
     /// Records why `proposer` returned commands, and forgets it as the leader if the `reason` shows
     /// that it no longer leads.
-    fn on_returned(&mut self, now: Instant, proposer: ProposerId, reason: RejectReason) {
+    fn on_commands_returned(&mut self, now: Instant, proposer: ProposerId, reason: RejectReason) {
         let was_leader = self.leader.is_some_and(|ballot| ballot.proposer == proposer);
         // Only a leader gives these reasons.
-        let is_leader = is_lasting(&reason)
+        let is_leader = is_permanent(&reason)
             || matches!(reason, RejectReason::Busy | RejectReason::JournalFull { .. });
         if was_leader && !is_leader {
             self.leader = None;
@@ -512,14 +515,19 @@ impl Gateway {
         if !is_leader {
             self.silence.reason = Some(reason.clone());
         }
-        if !is_lasting(&reason) {
+        if !is_permanent(&reason) {
             self.last_reason = Some(reason);
         }
     }
 
     /// Fails a command that the leader would refuse again, without waiting for its deadline. Does
     /// nothing while another attempt is outstanding, because that attempt may still be chosen.
-    fn on_hopeless(&mut self, sequence: Sequence, reason: RejectReason, out: &mut Vec<Effect>) {
+    fn fail_without_retry(
+        &mut self,
+        sequence: Sequence,
+        reason: RejectReason,
+        out: &mut Vec<Effect>,
+    ) {
         let Some(request) = self.open.get(&sequence) else { return };
         if request.outstanding.is_empty() && matches!(request.purpose, Purpose::Caller { .. }) {
             let reason = Some(reason);
@@ -547,7 +555,7 @@ impl Gateway {
     }
 
     fn on_link_down(&mut self, now: Instant, node: NodeId) {
-        self.up.remove(&node);
+        self.links_up.remove(&node);
         if self.leader.is_some_and(|ballot| ballot.proposer.node() == node) {
             self.leader = None;
             self.retry_all_soon(now);
@@ -579,9 +587,9 @@ impl Gateway {
                 return false;
             }
             Outcome::Opened => {
-                self.state = Session::Open;
+                self.state = SessionState::Open;
                 self.close(sequence);
-                self.send_all();
+                self.resend_all();
                 out.push(Effect::Event(Event::SessionOpened));
                 return false;
             }
@@ -603,10 +611,10 @@ impl Gateway {
         {
             // This is the gateway's own cancellation, which has settled the outcome of `unknown`.
             self.close(sequence);
-            self.finish(unknown, WriteResult::to(notice.outcome.of_target(), notice), out);
+            self.finish(unknown, WriteResult::from_notice(notice.outcome.of_target(), notice), out);
             return false;
         }
-        self.finish(sequence, WriteResult::to(notice.outcome, notice), out);
+        self.finish(sequence, WriteResult::from_notice(notice.outcome, notice), out);
         true
     }
 
@@ -677,9 +685,9 @@ impl Gateway {
     /// Begins to open a new session, after the learners have evicted the current one.
     fn open_next_session(&mut self, now: Instant) {
         self.session = self.session.successor();
-        self.state = Session::Opening;
-        self.renewals = Backoff::default();
-        self.insert(now, OPENING, Operation::Open, Purpose::Session);
+        self.state = SessionState::Opening;
+        self.open_backoff = Backoff::default();
+        self.insert(now, OPENING_SEQUENCE, Operation::Open, Purpose::OpenSession);
     }
 
     /// Switches to a new session id, if an attempt to open the current one may still be chosen.
@@ -689,13 +697,13 @@ impl Gateway {
     /// its commands could be applied a second time. The switch is safe, because no other command
     /// has been sent in the replaced session yet.
     fn renew_session(&mut self) {
-        let Some(opening) = self.open.get_mut(&OPENING) else { return };
+        let Some(opening) = self.open.get_mut(&OPENING_SEQUENCE) else { return };
         // All attempts so far were refused, so the same id can be used again.
         if opening.outstanding.is_empty() || planted(Bug::ReopenSession) {
             return;
         }
         opening.outstanding.clear();
-        self.renewals.grow();
+        self.open_backoff.grow();
         let former = self.session;
         self.session = former.successor();
         for request in self.open.values_mut().filter(|request| request.session == former) {
@@ -719,7 +727,7 @@ impl Gateway {
     ) -> CommandId {
         let values = if operation.is_renewal() { &[] } else { operation.payload() };
         let bytes = values.iter().map(Bytes::len).sum();
-        let request = Request {
+        let request = OpenCommand {
             session: self.session,
             operation,
             purpose,
@@ -730,7 +738,10 @@ impl Gateway {
             arrives_by: now,
         };
         let replaced = self.open.insert(sequence, request);
-        assert!(replaced.is_none() || sequence == OPENING, "a sequence number is used once");
+        assert!(
+            replaced.is_none() || sequence == OPENING_SEQUENCE,
+            "a sequence number is used once"
+        );
         self.unsent.insert(sequence);
         self.set_timer(sequence);
         CommandId { session: self.session, sequence }.request_id()
@@ -745,7 +756,7 @@ impl Gateway {
     }
 
     /// Forgets an open command without informing its caller, and frees its share of the window.
-    fn close(&mut self, sequence: Sequence) -> Option<Request> {
+    fn close(&mut self, sequence: Sequence) -> Option<OpenCommand> {
         self.unsent.remove(&sequence);
         self.held.remove(&sequence);
         let request = self.open.remove(&sequence)?;
@@ -753,7 +764,7 @@ impl Gateway {
             self.window.leave(share);
         }
         assert!(!self.open.is_empty() || self.window.bytes() == 0, "only open commands count");
-        self.timers.remove(&(due(&request), sequence));
+        self.timers.remove(&(timer_deadline(&request), sequence));
         Some(request)
     }
 
@@ -767,17 +778,17 @@ impl Gateway {
             .proposers
             .iter()
             .copied()
-            .filter(|proposer| self.up.contains(&proposer.node()))
+            .filter(|proposer| self.links_up.contains(&proposer.node()))
             .collect();
-        self.turn += 1;
-        reachable.get(self.turn % reachable.len().max(1)).copied()
+        self.round_robin += 1;
+        reachable.get(self.round_robin % reachable.len().max(1)).copied()
     }
 
     /// Queues all open commands for the next flush, except those with an unknown outcome. Call this
     /// when the leader, the route to it, or the state of the session has changed.
-    fn send_all(&mut self) {
+    fn resend_all(&mut self) {
         self.window.interrupt(self.open.values_mut().flat_map(|request| &mut request.share));
-        let sendable = |request: &Request| request.purpose != Purpose::Unknown;
+        let sendable = |request: &OpenCommand| request.purpose != Purpose::Unknown;
         let all = self
             .open
             .iter()
@@ -789,14 +800,14 @@ impl Gateway {
 
 /// Returns whether a retry is pointless: `reason` concerns only the refused commands, and lasts
 /// longer than any caller waits.
-const fn is_lasting(reason: &RejectReason) -> bool {
+const fn is_permanent(reason: &RejectReason) -> bool {
     matches!(reason, RejectReason::OldPrograms | RejectReason::TooLarge | RejectReason::NoSpace)
 }
 
 /// Returns when the timer of `request` fires: at its next retry, or at its caller's deadline.
-fn due(request: &Request) -> Instant {
+fn timer_deadline(request: &OpenCommand) -> Instant {
     match request.purpose {
         Purpose::Caller { deadline } => deadline.min(request.retry_at),
-        Purpose::Session | Purpose::Unknown | Purpose::Resolve { .. } => request.retry_at,
+        Purpose::OpenSession | Purpose::Unknown | Purpose::Resolve { .. } => request.retry_at,
     }
 }

@@ -3,7 +3,9 @@
 //! Each command that can be resent has one entry in `timers`, keyed by its due time. So `retry_at`
 //! must only be changed through `Gateway::retry_at`, which replaces that entry.
 
-use super::{Gateway, GatewaySettings, LARGE_BYTES, OPENING, Purpose, due};
+use super::{
+    Gateway, GatewaySettings, LARGE_WRITE_BYTES, OPENING_SEQUENCE, Purpose, timer_deadline,
+};
 use crate::types::{Backoff, Instant, Sequence};
 
 impl Gateway {
@@ -18,8 +20,8 @@ impl Gateway {
         now + match self.open.get(&sequence) {
             // Each retry replaces the session, which makes a late reply useless. Double the wait
             // each time, so that a slow cluster can eventually reply in time.
-            _ if sequence == OPENING => self.renewals.wait(retry),
-            Some(request) if request.bytes > LARGE_BYTES => {
+            _ if sequence == OPENING_SEQUENCE => self.open_backoff.wait(retry),
+            Some(request) if request.bytes > LARGE_WRITE_BYTES => {
                 Backoff::<4>::after(request.outstanding.len()).wait(retry)
             }
             Some(_) | None => retry,
@@ -54,7 +56,7 @@ impl Gateway {
     /// Sets the time of a command's next retry, and moves its timer.
     pub(super) fn retry_at(&mut self, sequence: Sequence, at: Instant) {
         if let Some(request) = self.open.get_mut(&sequence) {
-            self.timers.remove(&(due(request), sequence));
+            self.timers.remove(&(timer_deadline(request), sequence));
             request.retry_at = at;
             self.set_timer(sequence);
         }
@@ -66,7 +68,7 @@ impl Gateway {
         if let Some(request) = self.open.get(&sequence)
             && request.purpose != Purpose::Unknown
         {
-            self.timers.insert((due(request), sequence));
+            self.timers.insert((timer_deadline(request), sequence));
         }
     }
 }

@@ -7,7 +7,9 @@
 
 use twox_hash::XxHash3_128;
 
-use super::{Effect, Event, Gateway, OPENING, Outcome, Purpose, Session, WriteResult};
+use super::{
+    Effect, Event, Gateway, OPENING_SEQUENCE, Outcome, Purpose, SessionState, WriteResult,
+};
 use crate::types::{Backoff, Bug, Instant, Operation, Sequence, SessionId, planted};
 
 impl Gateway {
@@ -30,7 +32,7 @@ impl Gateway {
     /// Handles a proposer's report that it has dropped a message as outdated, because it has
     /// already seen the message `number`. If this gateway has not sent that number yet, it was
     /// reverted.
-    pub(super) fn on_newest_message(&mut self, now: Instant, number: u64, out: &mut Vec<Effect>) {
+    pub(super) fn on_dropped_message(&mut self, now: Instant, number: u64, out: &mut Vec<Effect>) {
         if number >= self.next_message && !planted(Bug::StayMuteAfterRollback) {
             self.on_rollback(now, out);
         }
@@ -45,15 +47,15 @@ impl Gateway {
                 Purpose::Caller { .. } | Purpose::Unknown => {
                     self.finish(sequence, WriteResult::of(Outcome::Forgotten), out);
                 }
-                Purpose::Session | Purpose::Resolve { .. } => drop(self.close(sequence)),
+                Purpose::OpenSession | Purpose::Resolve { .. } => drop(self.close(sequence)),
             }
         }
         // Mix in the clock, because any random generator was reverted too.
         let run_id = XxHash3_128::oneshot_with_seed(now.as_nanos(), self.session.0.as_bytes());
         self.session = SessionId::first_of(run_id.to_le_bytes());
-        self.state = Session::Opening;
-        self.renewals = Backoff::default();
-        self.insert(now, OPENING, Operation::Open, Purpose::Session);
+        self.state = SessionState::Opening;
+        self.open_backoff = Backoff::default();
+        self.insert(now, OPENING_SEQUENCE, Operation::Open, Purpose::OpenSession);
         out.push(Effect::Event(Event::SessionEvicted));
     }
 }

@@ -12,23 +12,23 @@ use crate::paxos::message::{Outbound, RejectReason, ToProposer};
 use crate::types::{Bug, CommandId, Instant, NodeId, planted};
 
 /// A gateway is cut off after this many election timeouts without a leader. A failover takes less.
-const TIMEOUTS: u32 = 3;
+const CUT_OFF_TIMEOUTS: u32 = 3;
 
 /// The minimum time without a leader after which a gateway is cut off.
 const SILENCE_MIN: Duration = Duration::from_millis(1_500);
 
 /// An outage is long from this duration on. Clients of etcd expect their calls to wait through a
 /// shorter one.
-const LONG_BREAK: Duration = Duration::from_secs(5);
+const LONG_OUTAGE: Duration = Duration::from_secs(5);
 
 /// A gateway is cut off after this many periodic checks without a leader. Counting checks instead
 /// of time makes a pause of the process count only once: the heartbeats may already be waiting in
 /// its sockets.
-const CHECKS: u32 = 6;
+const CUT_OFF_CHECKS: u32 = 6;
 
 /// A gateway that has never seen a leader accepts writes for this many checks, because its cluster
 /// may still be starting.
-const FIRST_CHECKS: u32 = 20;
+const STARTUP_CHECKS: u32 = 20;
 
 /// How long the gateway has been without a leader.
 #[derive(Debug, Clone, Default)]
@@ -39,9 +39,9 @@ pub(super) struct Silence {
     pub(super) check_at: Option<Instant>,
     /// Checks since the last sign of a leader.
     checks: u32,
-    has_met_leader: bool,
+    has_seen_leader: bool,
     /// The leader that this node reaches through a relay, if any.
-    detour: Option<NodeId>,
+    relayed_leader: Option<NodeId>,
     /// Why there is no leader, as a proposer has reported since the last sign of one.
     pub(super) reason: Option<RejectReason>,
     /// Writes that were refused. Their callers get their results at the next flush.
@@ -51,16 +51,16 @@ pub(super) struct Silence {
 impl Silence {
     /// Derives the interval between checks from the election timeout.
     pub(super) fn set_timeout(&mut self, now: Instant, timeout: Duration) {
-        self.interval = (timeout * TIMEOUTS).max(SILENCE_MIN) / CHECKS;
+        self.interval = (timeout * CUT_OFF_TIMEOUTS).max(SILENCE_MIN) / CUT_OFF_CHECKS;
         let next = now + self.interval;
         self.check_at = Some(self.check_at.map_or(next, |at| at.min(next)));
     }
 
     /// Resets the count, because a working leader was seen.
-    pub(super) fn end(&mut self, now: Instant) {
+    pub(super) fn reset(&mut self, now: Instant) {
         self.check_at = self.check_at.map(|_| now + self.interval);
         self.checks = 0;
-        self.has_met_leader = true;
+        self.has_seen_leader = true;
         self.reason = None;
     }
 }
@@ -70,7 +70,7 @@ impl Gateway {
     /// relay.
     #[must_use]
     pub fn is_cut_off(&self) -> bool {
-        self.silence.checks >= CHECKS
+        self.silence.checks >= CUT_OFF_CHECKS
     }
 
     /// Returns whether the gateway has been cut off for so long that calls should fail instead of
@@ -79,23 +79,24 @@ impl Gateway {
     #[must_use]
     pub fn is_break_long(&self) -> bool {
         let Silence { interval, checks, .. } = self.silence;
-        self.is_cut_off() && (interval * checks >= LONG_BREAK || planted(Bug::FailInShortBreak))
+        self.is_cut_off() && (interval * checks >= LONG_OUTAGE || planted(Bug::FailInShortBreak))
     }
 
     /// Returns whether a new write fails at once with "not applied", so that its caller can try
     /// another node. Writes that the gateway has already accepted wait until their deadlines.
     #[must_use]
     pub fn refuses_writes(&self) -> bool {
-        let is_starting = !self.silence.has_met_leader && self.silence.checks < FIRST_CHECKS;
+        let is_starting = !self.silence.has_seen_leader && self.silence.checks < STARTUP_CHECKS;
         self.is_cut_off() && !is_starting && !planted(Bug::WaitWhileCutOff)
     }
 
     /// Handles a heartbeat of `leader`. The heartbeat ends the silence only if the gateway can also
     /// send to that leader.
     pub(super) fn on_heartbeat(&mut self, now: Instant, leader: NodeId) {
-        let can_be_reached = self.up.contains(&leader) || self.silence.detour == Some(leader);
+        let can_be_reached =
+            self.links_up.contains(&leader) || self.silence.relayed_leader == Some(leader);
         if can_be_reached && !(self.is_cut_off() && planted(Bug::StayCutOff)) {
-            self.silence.end(now);
+            self.silence.reset(now);
         }
     }
 
@@ -103,13 +104,13 @@ impl Gateway {
     /// earlier attempts were probably lost.
     pub(super) fn on_reachable(&mut self, node: NodeId) {
         if self.leader.is_some_and(|ballot| ballot.proposer.node() == node) {
-            self.send_all();
+            self.resend_all();
         }
     }
 
     /// Records which leader is reached through a relay, when relaying begins, ends or changes.
-    pub(super) fn on_detour(&mut self, leader: Option<NodeId>) {
-        if std::mem::replace(&mut self.silence.detour, leader) != leader
+    pub(super) fn on_relay_change(&mut self, leader: Option<NodeId>) {
+        if std::mem::replace(&mut self.silence.relayed_leader, leader) != leader
             && let Some(leader) = leader
         {
             self.on_reachable(leader);
@@ -126,11 +127,12 @@ impl Gateway {
         }
         self.silence.check_at = Some(now + self.silence.interval);
         self.silence.checks = self.silence.checks.saturating_add(1);
-        if self.silence.checks < CHECKS / 2 {
+        if self.silence.checks < CUT_OFF_CHECKS / 2 {
             return;
         }
         let session = self.session.life();
-        for &to in self.proposers.iter().filter(|proposer| self.up.contains(&proposer.node())) {
+        for &to in self.proposers.iter().filter(|proposer| self.links_up.contains(&proposer.node()))
+        {
             let probe = ToProposer::Submit { session, number: self.next_message, commands: vec![] };
             self.next_message += 1;
             out.push(Effect::Send(Outbound::Proposer(to, probe)));
@@ -146,7 +148,7 @@ impl Gateway {
     }
 
     /// Reports "not applied" to the callers of the writes that were refused while cut off.
-    pub(super) fn answer_refused(&mut self, out: &mut Vec<Effect>) {
+    pub(super) fn report_refused_writes(&mut self, out: &mut Vec<Effect>) {
         for id in self.silence.refused.drain(..) {
             let reason = self.silence.reason.clone();
             let answer = WriteResult { reason, ..WriteResult::of(Outcome::NotApplied) };

@@ -5,7 +5,7 @@
 //! applies completely or not at all. Otherwise an old file could remove a healthy machine, while
 //! the line that should replace it is refused.
 
-use super::{FileEdit, NamedAddress, line_of};
+use super::{FileEdit, NamedAddress, find_machine};
 use crate::types::machines::{Entry, Machine, Table};
 use crate::types::{Bug, planted};
 
@@ -45,7 +45,12 @@ impl From<&[Machine]> for File {
 }
 
 /// Adds the differences between the previous lines `before` and the new `file` to `edit`.
-pub(super) fn add_file(edit: &mut FileEdit, table: &Table, before: &[Machine], file: &File) {
+pub(super) fn add_file_changes(
+    edit: &mut FileEdit,
+    table: &Table,
+    before: &[Machine],
+    file: &File,
+) {
     let is_new = |line: &Machine| line.number > table.last_number;
     let has_new = file.lines.iter().any(is_new);
     // If the new machine of a replacement is taken out again, the deletion is withdrawn too.
@@ -56,17 +61,18 @@ pub(super) fn add_file(edit: &mut FileEdit, table: &Table, before: &[Machine], f
     let former = before.iter().map(|it| it.number).chain(replaced);
     edit.extend(
         former
-            .filter(|number| line_of(&file.lines, *number).is_none())
+            .filter(|number| find_machine(&file.lines, *number).is_none())
             .map(|number| (number, None)),
     );
     for line in file.lines.iter().filter(|line| !before.contains(line)) {
-        let address = match (line_of(before, line.number), wanted(edit, table, line.number)) {
-            // A change in the line of a removed machine does not bring it back.
-            (Some(_), None) => continue,
-            // A change of another field must not bring back an old address from a lagging file.
-            (Some(old), Some(current)) if old.address == line.address => &current.address,
-            (Some(_) | None, _) => &line.address,
-        };
+        let address =
+            match (find_machine(before, line.number), desired_line(edit, table, line.number)) {
+                // A change in the line of a removed machine does not bring it back.
+                (Some(_), None) => continue,
+                // A change of another field must not bring back an old address from a lagging file.
+                (Some(old), Some(current)) if old.address == line.address => &current.address,
+                (Some(_) | None, _) => &line.address,
+            };
         let line = Machine { address: address.clone(), ..line.clone() };
         edit.insert(line.number, Some(line));
     }
@@ -102,13 +108,17 @@ pub(super) fn moves(
 
 /// Returns the machine `number` as `edit` defines it, or else as `table` has it. A deletion in
 /// `edit` is ignored.
-pub(super) fn wanted<'e>(edit: &'e FileEdit, table: &'e Table, number: u64) -> Option<&'e Machine> {
+pub(super) fn desired_line<'e>(
+    edit: &'e FileEdit,
+    table: &'e Table,
+    number: u64,
+) -> Option<&'e Machine> {
     edit.get(&number).and_then(Option::as_ref).or(table.numbered(number).map(|it| &it.machine))
 }
 
 /// Removes from `edit` the changes that `table` already has, and the deletions that a pending
 /// replacement will make.
-pub(super) fn drop_reflected(edit: &mut FileEdit, table: &Table) {
+pub(super) fn drop_applied(edit: &mut FileEdit, table: &Table) {
     edit.retain(|number, line| {
         line.as_ref() != table.numbered(*number).map(|entry| &entry.machine)
     });
@@ -121,12 +131,12 @@ pub(super) fn drop_reflected(edit: &mut FileEdit, table: &Table) {
 pub(super) fn void_lines(edit: &FileEdit, table: &Table) -> Vec<(u64, VoidLine)> {
     edit.values()
         .flatten()
-        .filter_map(|line| Some((line.number, fault(line, edit, table)?)))
+        .filter_map(|line| Some((line.number, line_error(line, edit, table)?)))
         .collect()
 }
 
 /// Returns why `line` of `edit` cannot be applied to `table`, or `None` if it can.
-fn fault(line: &Machine, edit: &FileEdit, table: &Table) -> Option<VoidLine> {
+fn line_error(line: &Machine, edit: &FileEdit, table: &Table) -> Option<VoidLine> {
     let name = line.name.clone();
     let was_removed = table.has_removed(line.number);
     let conflicts = |Entry { machine, .. }: &&Entry| match edit.get(&machine.number) {

@@ -19,7 +19,7 @@ pub struct Life {
     /// distinguishes a removed machine from one that is still joining.
     was_member: bool,
     /// The epoch of the last authenticated peer whose table lists this machine's address.
-    wanted_in: Option<EpochId>,
+    listed_in: Option<EpochId>,
     refusal: Option<ServiceRefusal>,
 }
 
@@ -59,7 +59,7 @@ impl Life {
     /// epoch.
     #[must_use]
     pub fn is_news(&self, epoch: &Epoch) -> bool {
-        self.beside(epoch).is_some_and(|known| known.number() < epoch.number())
+        self.known_in_same_cluster(epoch).is_some_and(|known| known.number() < epoch.number())
     }
 
     /// Returns whether the machine has formed an empty cluster alone, and the members have not
@@ -76,14 +76,14 @@ impl Life {
     /// Pass a peer's epoch only if [`Life::is_news`] holds: an epoch of another cluster resets the
     /// state.
     pub fn on_epoch(&mut self, own: &Machine, epoch: &Epoch) {
-        if self.beside(epoch).is_none() {
-            *self = Self { wanted_in: self.wanted_in, ..Self::default() };
+        if self.known_in_same_cluster(epoch).is_none() {
+            *self = Self { listed_in: self.listed_in, ..Self::default() };
         } else if !self.is_news(epoch) {
             return;
         }
         self.epoch = Some(epoch.clone());
-        self.notice_removal(own);
-        self.notice_second_cluster();
+        self.check_removal(own);
+        self.check_second_cluster();
     }
 
     /// Records the epoch that the local acceptor has found on its disk. Only a member stores a
@@ -92,20 +92,20 @@ impl Life {
     pub fn on_stored_epoch(&mut self, own: &Machine, epoch: &Epoch) {
         self.on_epoch(own, epoch);
         self.was_member = true;
-        self.notice_removal(own);
+        self.check_removal(own);
     }
 
     /// Records that a peer, which has authenticated as a node, is in the epoch `theirs`.
     pub fn on_proven_peer(&mut self, own: &Machine, theirs: &Epoch) {
         let entry = theirs.machines.as_ref().and_then(|table| table.at(&own.address));
         if entry.is_some_and(|it| it.has_started) && !planted(Bug::ServeSecondCluster) {
-            self.wanted_in = Some(theirs.id());
-            self.notice_second_cluster();
+            self.listed_in = Some(theirs.id());
+            self.check_second_cluster();
         }
     }
 
     /// Sets or clears the refusal for a removed machine, according to the known epoch.
-    fn notice_removal(&mut self, own: &Machine) {
+    fn check_removal(&mut self, own: &Machine) {
         let Some(epoch) = &self.epoch else { return };
         let is_member = own.votes_in(epoch) || epoch.learners.contains(&own.learner());
         self.was_member |= is_member;
@@ -121,8 +121,8 @@ impl Life {
 
     /// Refuses callers if the machine has formed a cluster alone, but another cluster lists it. The
     /// peer's call and the formation can happen in either order, so both run this check.
-    fn notice_second_cluster(&mut self) {
-        let both = self.epoch.as_ref().zip(self.wanted_in);
+    fn check_second_cluster(&mut self) {
+        let both = self.epoch.as_ref().zip(self.listed_in);
         if self.may_be_second_cluster()
             && both.is_some_and(|(own, theirs)| !own.id().shares_cluster(&theirs))
         {
@@ -131,7 +131,7 @@ impl Life {
     }
 
     /// Returns the known epoch, if it belongs to the same cluster as `other`.
-    fn beside(&self, other: &Epoch) -> Option<&Epoch> {
+    fn known_in_same_cluster(&self, other: &Epoch) -> Option<&Epoch> {
         self.epoch.as_ref().filter(|known| known.id().shares_cluster(&other.id()))
     }
 }

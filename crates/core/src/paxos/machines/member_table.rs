@@ -10,7 +10,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    File, FileEdit, MemberCall, NamedAddress, Reports, VoidLine, edit, line_of, report, unconfirmed,
+    File, FileEdit, MemberCall, NamedAddress, Reports, VoidLine, edit, find_machine, report,
+    unconfirmed,
 };
 use crate::paxos::message::{Outbound, ToAcceptor, ToLearner};
 use crate::types::machines::{Entry, Machine, PeerAddress, SealedTable, Table};
@@ -28,7 +29,7 @@ pub struct Roster {
     notes: Notes,
     /// The current file and its invalid line, if the file was refused. A later epoch may make it
     /// valid.
-    void: Option<(File, VoidLine)>,
+    refused_file: Option<(File, VoidLine)>,
 }
 
 /// The part of the local member table that is stored in addition to the epoch.
@@ -54,8 +55,8 @@ impl Roster {
     pub fn new(epoch: Epoch, own: Machine, file: &[Machine]) -> Option<Self> {
         let notes = Notes { own, file: file.to_vec(), edit: [].into(), former: [].into() };
         let mut roster = Self::stored(epoch, notes)?;
-        roster.note_moves(file);
-        roster.take_open_moves(|_| true);
+        roster.update_former_addresses(file);
+        roster.copy_former_addresses(|_| true);
         Some(roster)
     }
 
@@ -63,7 +64,7 @@ impl Roster {
     /// `None` if `epoch` has no table.
     #[must_use]
     pub fn stored(epoch: Epoch, notes: Notes) -> Option<Self> {
-        Some(Self { table: epoch.machines.clone()?, epoch, notes, void: None })
+        Some(Self { table: epoch.machines.clone()?, epoch, notes, refused_file: None })
     }
 
     /// The newest epoch that the machine knows.
@@ -113,7 +114,7 @@ impl Roster {
     /// Returns why the current file was refused, or `None` if it was accepted.
     #[must_use]
     pub fn void_line(&self) -> Option<&VoidLine> {
-        self.void.as_ref().map(|(_, line)| line)
+        self.refused_file.as_ref().map(|(_, line)| line)
     }
 
     /// Switches to `epoch`, if it is a later epoch of this cluster and has a table. Its changes
@@ -123,19 +124,19 @@ impl Roster {
             && (epoch.id().shares_cluster(&self.epoch.id()) || planted(Bug::EpochFromStranger));
         let Some(table) = epoch.machines.clone().filter(|_| is_later) else { return };
         let dialled = self.machines();
-        self.notes.own = self.own_among(&dialled);
+        self.notes.own = self.local_machine_in(&dialled);
         self.epoch = epoch.clone();
         let before = std::mem::replace(&mut self.table, table);
-        self.drop_overtaken_lines(&before);
-        self.note_moves(&dialled);
+        self.drop_superseded_lines(&before);
+        self.update_former_addresses(&dialled);
         // Use the table's old address only if this machine has missed the change that assigned it.
         // Otherwise the local state is more recent.
-        self.take_open_moves(|new| {
+        self.copy_former_addresses(|new| {
             before.numbered(new.machine.number).is_none_or(|old| {
                 old.former != new.former && Some(&old.machine.address) != new.former.as_ref()
             })
         });
-        if let Some((file, _)) = self.void.clone() {
+        if let Some((file, _)) = self.refused_file.clone() {
             self.on_file(&file);
         }
     }
@@ -148,9 +149,9 @@ impl Roster {
         if planted(Bug::OldFileIsAnEdit) {
             before = self.table.entries.iter().map(|entry| entry.machine.clone()).collect();
         }
-        edit::add_file(&mut next, &self.table, &before, file);
-        self.void = self.take_edit(next).err().map(|line| (file.clone(), line));
-        if self.void.is_none() {
+        edit::add_file_changes(&mut next, &self.table, &before, file);
+        self.refused_file = self.try_set_edit(next).err().map(|line| (file.clone(), line));
+        if self.refused_file.is_none() {
             self.notes.file.clone_from(&file.lines);
         }
     }
@@ -168,15 +169,15 @@ impl Roster {
     ) -> Option<Vec<Machine>> {
         let started = self.table.entries.iter().filter(|it| it.has_started);
         let machines: Vec<Machine> =
-            started.filter_map(|entry| self.wanted(entry.machine.number)).cloned().collect();
+            started.filter_map(|entry| self.desired_line(entry.machine.number)).cloned().collect();
         let moved = edit::moves(&machines, self.own(), name, before, list)?;
-        self.take_moves(&moved).ok().map(|()| moved)
+        self.try_add_moves(&moved).ok().map(|()| moved)
     }
 
     /// Handles a new address for the local machine in etcd's flags.
     pub fn on_own_address(&mut self, address: PeerAddress) {
         let Some(entry) = self.table.numbered(self.own().number) else { return };
-        if self.take_moves(&[Machine { address, ..entry.machine.clone() }]).is_ok() {
+        if self.try_add_moves(&[Machine { address, ..entry.machine.clone() }]).is_ok() {
             self.notes.former.remove(&self.notes.own.number);
         }
     }
@@ -184,7 +185,7 @@ impl Roster {
     /// Returns the machines that are moving, with their new addresses. The host must probe these,
     /// and report success with [`Roster::on_arrived`].
     pub fn moving(&self) -> impl Iterator<Item = &Machine> {
-        self.notes.former.keys().filter_map(|number| self.wanted(*number))
+        self.notes.former.keys().filter_map(|number| self.desired_line(*number))
     }
 
     /// Records that a moving machine has responded at its new address. Its old address is never
@@ -200,7 +201,7 @@ impl Roster {
     pub fn machines(&self) -> Vec<Machine> {
         let Notes { edit, former, file, .. } = &self.notes;
         let entries = self.table.entries.iter();
-        let refused_lines = self.void.iter().flat_map(|(file, _)| &file.lines);
+        let refused_lines = self.refused_file.iter().flat_map(|(file, _)| &file.lines);
         let started =
             entries.clone().filter(|entry| entry.has_started || planted(Bug::DialBeforeStart));
         // This machine may have been offline when a machine that its file lists has started.
@@ -220,7 +221,7 @@ impl Roster {
         candidates.extend(moving.iter().filter_map(at_old_address));
         candidates.extend(moving.iter().chain(unknown).cloned());
         // The candidates are in order of priority. Of two that conflict, the first one is kept.
-        let mut machines = vec![self.own_among(&candidates)];
+        let mut machines = vec![self.local_machine_in(&candidates)];
         for machine in candidates {
             if machines
                 .iter()
@@ -295,29 +296,29 @@ impl Roster {
     }
 
     /// Returns the local machine as `machines` lists it, or else as last stored.
-    fn own_among(&self, machines: &[Machine]) -> Machine {
-        line_of(machines, self.own().number).unwrap_or(self.own()).clone()
+    fn local_machine_in(&self, machines: &[Machine]) -> Machine {
+        find_machine(machines, self.own().number).unwrap_or(self.own()).clone()
     }
 
     /// Returns the machine `number` from the pending edit, or else from the table.
-    fn wanted(&self, number: u64) -> Option<&Machine> {
-        edit::wanted(self.edit(), &self.table, number)
+    fn desired_line(&self, number: u64) -> Option<&Machine> {
+        edit::desired_line(self.edit(), &self.table, number)
     }
 
     /// Adds the `moved` machines to the pending edit, unless that would make it invalid.
-    fn take_moves(&mut self, moved: &[Machine]) -> Result<(), VoidLine> {
+    fn try_add_moves(&mut self, moved: &[Machine]) -> Result<(), VoidLine> {
         let mut next = self.edit().clone();
         next.extend(moved.iter().map(|machine| (machine.number, Some(machine.clone()))));
-        self.take_edit(next)
+        self.try_set_edit(next)
     }
 
     /// Replaces the pending edit with `next`. If a line of `next` is invalid, changes nothing and
     /// returns the reason.
-    fn take_edit(&mut self, mut next: FileEdit) -> Result<(), VoidLine> {
+    fn try_set_edit(&mut self, mut next: FileEdit) -> Result<(), VoidLine> {
         let own = self.own().number;
         let dialled = self.machines();
         let moves_itself = next.get(&own) != self.edit().get(&own);
-        edit::drop_reflected(&mut next, &self.table);
+        edit::drop_applied(&mut next, &self.table);
         for (number, line) in edit::void_lines(&next, &self.table) {
             if !planted(Bug::ApplyHalfAnEdit) {
                 return Err(line);
@@ -325,7 +326,7 @@ impl Roster {
             next.remove(&number);
         }
         self.notes.edit = next;
-        self.note_moves(&dialled);
+        self.update_former_addresses(&dialled);
         // The local machine needs no probe: it listens at the address that its operator has set.
         self.notes.former.retain(|number, _| !moves_itself || *number != own);
         Ok(())
@@ -336,10 +337,10 @@ impl Roster {
     ///
     /// If any line is dropped, all deletions are dropped too, because they may have been half of a
     /// replacement. The other lines stay, because this machine may need them to reach its cluster.
-    fn drop_overtaken_lines(&mut self, before: &Table) {
+    fn drop_superseded_lines(&mut self, before: &Table) {
         let table = &*self.table;
         let lines = &mut self.notes.edit;
-        edit::drop_reflected(lines, table);
+        edit::drop_applied(lines, table);
         let count = lines.len();
         lines.retain(|number, _| {
             let [old, new] = [before, table].map(|table| Some(&table.numbered(*number)?.machine));
@@ -356,11 +357,11 @@ impl Roster {
 
     /// Recomputes the old addresses: a machine that should now have another address keeps the one
     /// at which it was `dialled`, until it responds at the new one.
-    fn note_moves(&mut self, dialled: &[Machine]) {
+    fn update_former_addresses(&mut self, dialled: &[Machine]) {
         let has_moved = |machine: &&Machine| {
             self.table.numbered(machine.number).is_some()
                 && self
-                    .wanted(machine.number)
+                    .desired_line(machine.number)
                     .is_some_and(|line| !line.address.is(&machine.address))
                 && self
                     .table
@@ -375,7 +376,7 @@ impl Roster {
 
     /// Copies the old addresses of other moving machines from the table, for the entries that
     /// `should_copy` selects.
-    fn take_open_moves(&mut self, should_copy: impl Fn(&Entry) -> bool) {
+    fn copy_former_addresses(&mut self, should_copy: impl Fn(&Entry) -> bool) {
         let own = self.own().number;
         let others = self.table.entries.iter().filter(|entry| entry.machine.number != own);
         let selected = others.filter(|entry| should_copy(entry) && !planted(Bug::HideOpenMove));

@@ -198,6 +198,6 @@ fn unconfirmed<'m>(
 }
 
 /// Returns the machine with this `number`.
-fn line_of(machines: &[Machine], number: u64) -> Option<&Machine> {
+fn find_machine(machines: &[Machine], number: u64) -> Option<&Machine> {
     machines.iter().find(|machine| machine.number == number)
 }

@@ -30,7 +30,7 @@ fn a_machine_at_the_same_address_leaves_only_when_its_successor_listens_there() 
     let mut draft = Draft::of(&epoch, epoch.machines.as_ref().unwrap());
     let new = NewMachine {
         id,
-        address: line(3).address,
+        address: machine(3).address,
         is_learner: false,
         replaces: None,
         number_min: 7,
@@ -45,21 +45,21 @@ fn a_machine_at_the_same_address_leaves_only_when_its_successor_listens_there() 
 
 #[test]
 fn a_line_with_the_ids_of_another_machine_is_no_edit() {
-    let mut roster = Roster::new(epoch(), line(1), &[line(1)]).unwrap();
-    roster.on_file(&file(&[line(1), Machine { nodes: line(3).nodes, ..line(4) }]));
-    assert_eq!(roster.machines(), [1, 2, 3].map(line));
+    let mut roster = Roster::new(epoch(), machine(1), &[machine(1)]).unwrap();
+    roster.on_file(&file(&[machine(1), Machine { nodes: machine(3).nodes, ..machine(4) }]));
+    assert_eq!(roster.machines(), [1, 2, 3].map(machine));
     assert!(roster.edit().is_empty());
 }
 
 #[test]
 fn a_changed_flag_is_a_candidate_until_the_machine_answers_or_the_table_moves_it() {
-    let mut roster = Roster::new(epoch(), line(1), &[]).unwrap();
-    let flagged = roster.on_list("m1", &[], &[("m2".to_owned(), line(8).address)]).unwrap();
-    assert_eq!(roster.machines()[1], line(2));
+    let mut roster = Roster::new(epoch(), machine(1), &[]).unwrap();
+    let flagged = roster.on_list("m1", &[], &[("m2".to_owned(), machine(8).address)]).unwrap();
+    assert_eq!(roster.machines()[1], machine(2));
     roster.on_arrived(&flagged[0]);
-    assert_eq!(roster.machines()[1].address, line(8).address);
-    let moved = Machine { address: line(9).address, ..line(2) };
-    let table = Table::of_file(&[line(1), moved.clone(), line(3)], Vec::new());
+    assert_eq!(roster.machines()[1].address, machine(8).address);
+    let moved = Machine { address: machine(9).address, ..machine(2) };
+    let table = Table::of_file(&[machine(1), moved.clone(), machine(3)], Vec::new());
     roster
         .on_epoch(&Epoch { machines: Some(table.into()), ..successor(&epoch(), &[2, 6, 10], 12) });
     assert!(roster.edit().is_empty());
@@ -85,33 +85,34 @@ fn a_machine_that_seems_not_to_have_started_is_admitted_if_the_file_lists_it() {
     draft.apply(&replacing(3, 4), false).unwrap();
     let new = draft.table.numbered(4).unwrap().machine.clone();
     let mut roster =
-        Roster::new(Epoch { machines: Some(draft.table.into()), ..epoch() }, line(1), &[]).unwrap();
+        Roster::new(Epoch { machines: Some(draft.table.into()), ..epoch() }, machine(1), &[])
+            .unwrap();
     assert!(!roster.machines().contains(&new));
-    roster.on_file(&file(&[line(1), line(2), new.clone()]));
+    roster.on_file(&file(&[machine(1), machine(2), new.clone()]));
     assert!(roster.machines().contains(&new) && roster.edit().is_empty());
 }
 
 #[test]
 fn an_edit_of_another_field_keeps_the_address_of_the_table() {
-    let lagging = Machine { address: line(9).address, ..line(2) };
-    let mut roster = Roster::new(epoch(), line(1), std::slice::from_ref(&lagging)).unwrap();
+    let lagging = Machine { address: machine(9).address, ..machine(2) };
+    let mut roster = Roster::new(epoch(), machine(1), std::slice::from_ref(&lagging)).unwrap();
     roster.on_file(&file(&[Machine { monitor_port: Some(8000), ..lagging }]));
-    assert_eq!(roster.edit()[&2], Some(Machine { monitor_port: Some(8000), ..line(2) }));
+    assert_eq!(roster.edit()[&2], Some(Machine { monitor_port: Some(8000), ..machine(2) }));
 }
 
 #[test]
 fn two_machines_swap_their_addresses() {
-    let mut roster = Roster::new(epoch(), line(1), &[1, 2, 3].map(line)).unwrap();
-    let at = |number, other| Machine { address: line(other).address, ..line(number) };
-    roster.on_file(&file(&[at(1, 2), at(2, 1), line(3)]));
-    assert_eq!(roster.machines(), [at(1, 2), at(2, 1), line(3)]);
+    let mut roster = Roster::new(epoch(), machine(1), &[1, 2, 3].map(machine)).unwrap();
+    let at = |number, other| Machine { address: machine(other).address, ..machine(number) };
+    roster.on_file(&file(&[at(1, 2), at(2, 1), machine(3)]));
+    assert_eq!(roster.machines(), [at(1, 2), at(2, 1), machine(3)]);
 }
 
 #[test]
 fn a_file_replaces_a_machine_that_the_last_one_lacked_also_at_its_address() {
-    let new = Machine { address: line(3).address, ..line(4) };
-    let mut roster = Roster::new(epoch(), line(1), &[line(1)]).unwrap();
-    let next = file(&[line(1), new.clone()]);
+    let new = Machine { address: machine(3).address, ..machine(4) };
+    let mut roster = Roster::new(epoch(), machine(1), &[machine(1)]).unwrap();
+    let next = file(&[machine(1), new.clone()]);
     roster.on_file(&next);
     assert_eq!(roster.void_line(), Some(&VoidLine::Clash("m4".to_owned(), "m3".to_owned())));
     roster.on_file(&File { replaced: vec![3], ..next });
@@ -121,12 +122,12 @@ fn a_file_replaces_a_machine_that_the_last_one_lacked_also_at_its_address() {
 #[test]
 fn the_table_has_an_old_address_only_from_format_10_and_until_the_arrival() {
     let mut draft = Draft::of(&epoch(), &epoch().machines.unwrap());
-    draft.apply(&MemberCall::Update(MemberId(4), line(8).address), false).unwrap();
-    draft.apply(&MemberCall::Arrive(MemberId(4), line(9).address), false).unwrap();
-    assert_eq!(draft.table.entries[0].former, Some(line(1).address));
+    draft.apply(&MemberCall::Update(MemberId(4), machine(8).address), false).unwrap();
+    draft.apply(&MemberCall::Arrive(MemberId(4), machine(9).address), false).unwrap();
+    assert_eq!(draft.table.entries[0].former, Some(machine(1).address));
     let mut older = draft.clone();
     older.limit_to(Some(FormatVersion::MACHINES));
-    draft.apply(&MemberCall::Arrive(MemberId(4), line(8).address), false).unwrap();
+    draft.apply(&MemberCall::Arrive(MemberId(4), machine(8).address), false).unwrap();
     assert_eq!(draft, older);
     assert!(!serde_json::to_string(&older.table).unwrap().contains("former"));
 }
@@ -138,8 +139,8 @@ fn an_old_machine_stops_only_a_lone_cluster_that_began_empty_at_a_listed_address
     let later = Epoch { acceptors: lone.acceptors.clone(), ..successor(&lone, &[2], 9) };
     let refusal = |own, own_epoch: &Epoch| {
         let mut life = Life::default();
-        life.on_epoch(&line(own), own_epoch);
-        life.on_proven_peer(&line(own), &epoch());
+        life.on_epoch(&machine(own), own_epoch);
+        life.on_proven_peer(&machine(own), &epoch());
         life.refusal()
     };
     assert_eq!(refusal(1, &lone), Some(ServiceRefusal::SecondCluster));
@@ -148,20 +149,20 @@ fn an_old_machine_stops_only_a_lone_cluster_that_began_empty_at_a_listed_address
 
 #[test]
 fn a_replacement_that_is_taken_back_deletes_nobody() {
-    let mut roster = Roster::new(epoch(), line(1), &[line(1)]).unwrap();
-    roster.on_file(&File { replaced: vec![3], ..file(&[line(1), line(4)]) });
+    let mut roster = Roster::new(epoch(), machine(1), &[machine(1)]).unwrap();
+    roster.on_file(&File { replaced: vec![3], ..file(&[machine(1), machine(4)]) });
     assert_eq!(roster.edit().len(), 2);
-    roster.on_file(&file(&[line(1)]));
+    roster.on_file(&file(&[machine(1)]));
     assert!(roster.edit().is_empty());
 }
 
 #[test]
 fn an_old_file_evicts_no_successor_at_another_address() {
-    let mut table = Table::of_file(&[1, 2].map(line), Vec::new());
-    table.insert(Entry { id: MemberId::from_random(0), ..Entry::of_file(line(4)) });
+    let mut table = Table::of_file(&[1, 2].map(machine), Vec::new());
+    table.insert(Entry { id: MemberId::from_random(0), ..Entry::of_file(machine(4)) });
     let epoch = Epoch { machines: Some(table.into()), ..epoch() };
-    let mut roster = Roster::new(epoch, line(1), &[1, 2, 4].map(line)).unwrap();
-    roster.on_file(&file(&[1, 2, 3].map(line)));
+    let mut roster = Roster::new(epoch, machine(1), &[1, 2, 4].map(machine)).unwrap();
+    roster.on_file(&file(&[1, 2, 3].map(machine)));
     assert!(roster.edit().is_empty() && matches!(roster.void_line(), Some(VoidLine::Older(..))));
 }
 
@@ -173,7 +174,7 @@ fn file(lines: &[Machine]) -> File {
 fn replacing(old: u64, new: u64) -> MemberCall {
     MemberCall::Add(NewMachine {
         id: MemberId(100 + new),
-        address: line(new).address,
+        address: machine(new).address,
         is_learner: false,
         replaces: Some(old),
         number_min: 0,
@@ -182,12 +183,12 @@ fn replacing(old: u64, new: u64) -> MemberCall {
 
 /// A second epoch, whose table has the machines 1, 2 and 3.
 fn epoch() -> Epoch {
-    let table = Table::of_file(&[1, 2, 3].map(line), vec![line(4).nodes, line(5).nodes]);
+    let table = Table::of_file(&[1, 2, 3].map(machine), vec![machine(4).nodes, machine(5).nodes]);
     Epoch { machines: Some(table.into()), ..successor(&fixture::epoch(), &[2, 6, 10], 9) }
 }
 
 /// The machine `number` as a configuration file lists it.
-fn line(number: u64) -> Machine {
+fn machine(number: u64) -> Machine {
     Machine {
         number,
         name: format!("m{number}"),

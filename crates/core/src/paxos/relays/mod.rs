@@ -26,10 +26,10 @@ use super::message::{Envelope, Message, ToGateway, ToLearner, ToProposer, ToRela
 use crate::types::{Ballot, Bug, Instant, NodeId, Role, planted};
 
 /// A leader's route through a relay expires this many election timeouts after the last `Route`.
-const ROUTE_TIMEOUTS: u32 = 3;
+const ROUTE_LIFETIME_TIMEOUTS: u32 = 3;
 
 /// A long incoming message excuses missing heartbeats for at most this many election timeouts.
-const ARRIVING_TIMEOUTS: u32 = 10;
+const LONG_MESSAGE_TIMEOUTS: u32 = 10;
 
 /// Messages to send over links, each with the node at the other end.
 pub type Hops = Vec<(NodeId, Envelope)>;
@@ -50,14 +50,14 @@ pub struct Detours {
     /// The election timeout.
     timeout: Duration,
     /// The nodes that can act as a relay: all other acceptors and proposers.
-    helpers: BTreeSet<NodeId>,
+    candidates: BTreeSet<NodeId>,
     /// The nodes to which a link is up.
-    up: BTreeSet<NodeId>,
+    links_up: BTreeSet<NodeId>,
     /// The leader whose heartbeats arrive directly, and the time of the last one.
-    heard: Option<(Ballot, Instant)>,
+    last_heartbeat: Option<(Ballot, Instant)>,
     /// When this node last sent a heartbeat as the leader.
-    led_at: Option<Instant>,
-    way: Way,
+    heartbeat_sent_at: Option<Instant>,
+    path: Path,
     /// When to look for a relay, or to check the relay in use.
     check_at: Instant,
     /// The relays through which no heartbeat arrived. Their offers are ignored while other relays
@@ -70,21 +70,21 @@ pub struct Detours {
 
 /// How this node reaches the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Way {
+enum Path {
     /// Over its own link.
     Direct,
     /// The node has sent `Seek`, and waits for an offer.
     Seeking,
     /// The node has asked the leader to use this relay, and waits for a heartbeat through it.
-    Trying(Detour),
+    Trying(RelayedPath),
     /// Heartbeats arrive through this relay. The last one arrived at this time.
-    Using(Detour, Instant),
+    Using(RelayedPath, Instant),
 }
 
 /// A path to the leader through a relay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Detour {
-    helper: NodeId,
+struct RelayedPath {
+    relay: NodeId,
     leader: NodeId,
 }
 
@@ -96,11 +96,11 @@ impl Detours {
             me,
             role,
             timeout,
-            helpers: BTreeSet::new(),
-            up: BTreeSet::new(),
-            heard: None,
-            led_at: None,
-            way: Way::Direct,
+            candidates: BTreeSet::new(),
+            links_up: BTreeSet::new(),
+            last_heartbeat: None,
+            heartbeat_sent_at: None,
+            path: Path::Direct,
             check_at: now + timeout,
             tried: BTreeSet::new(),
             routes: BTreeMap::new(),
@@ -112,7 +112,7 @@ impl Detours {
     /// are no [`Detours::routes`].
     #[must_use]
     pub fn concerns(message: &Message) -> bool {
-        matches!(message, Message::Relay(_)) || heartbeat(message).is_some()
+        matches!(message, Message::Relay(_)) || heartbeat_ballot(message).is_some()
     }
 
     /// Changes the election timeout.
@@ -126,7 +126,7 @@ impl Detours {
         let can_relay = |role| {
             role == Role::Proposer || role == Role::Acceptor && !planted(Bug::AskOnlyProposers)
         };
-        self.helpers =
+        self.candidates =
             peers.into_iter().filter(|&(_, role)| can_relay(role)).map(|(node, _)| node).collect();
     }
 
@@ -134,12 +134,12 @@ impl Detours {
     /// the relay, looks for another one at once.
     pub fn on_link(&mut self, now: Instant, node: NodeId, is_up: bool, out: &mut Hops) {
         if is_up {
-            self.up.insert(node);
+            self.links_up.insert(node);
             return;
         }
-        self.up.remove(&node);
-        self.routes.retain(|_, (helper, _)| *helper != node);
-        if matches!(self.way, Way::Trying(path) | Way::Using(path, _) if path.helper == node) {
+        self.links_up.remove(&node);
+        self.routes.retain(|_, (relay, _)| *relay != node);
+        if matches!(self.path, Path::Trying(via) | Path::Using(via, _) if via.relay == node) {
             self.seek(now, out);
         }
     }
@@ -147,20 +147,20 @@ impl Detours {
     /// Sends a message of this node to `to`: through a relay if there is a route, and otherwise
     /// directly.
     pub fn send(&mut self, now: Instant, to: NodeId, envelope: Envelope, out: &mut Hops) {
-        let is_heartbeat = heartbeat(&envelope.message).is_some();
+        let is_heartbeat = heartbeat_ballot(&envelope.message).is_some();
         if is_heartbeat {
             // This node is the leader, so it needs no relay of its own.
-            self.led_at = Some(now);
-            self.go_direct(now);
+            self.heartbeat_sent_at = Some(now);
+            self.use_direct_link(now);
         }
-        let Some((_, helper)) = self.routes().find(|&(node, _)| node == to) else {
+        let Some((_, relay)) = self.routes().find(|&(node, _)| node == to) else {
             return out.push((to, envelope));
         };
         if is_heartbeat {
             // Send heartbeats directly too, so that the node notices when the link works again.
             out.push((to, envelope.clone()));
         }
-        self.tell(helper, ToRelay::Carry { to, envelope: Box::new(envelope) }, out);
+        self.send_relay_message(relay, ToRelay::Carry { to, envelope: Box::new(envelope) }, out);
     }
 
     /// Handles a message from a link. Returns the message for a role of this node, if there is one.
@@ -172,19 +172,21 @@ impl Detours {
     ) -> Option<Envelope> {
         let Envelope { from, epoch, message } = envelope;
         let Message::Relay(message) = message else {
-            if let Some(ballot) = heartbeat(&message) {
+            if let Some(ballot) = heartbeat_ballot(&message) {
                 self.on_heartbeat(now, ballot);
             }
             return Some(Envelope { from, epoch, message });
         };
         match message {
             ToRelay::Seek => self.on_seek(now, from, out),
-            ToRelay::Offer { leader } => self.on_offer(now, Detour { helper: from, leader }, out),
+            ToRelay::Offer { leader } => {
+                self.on_offer(now, RelayedPath { relay: from, leader }, out);
+            }
             ToRelay::Route { node, leader } if leader == self.me => {
                 // Accept routes only while leading. When a leader steps down, some nodes notice the
                 // silence a moment before their relays do, and still request a route.
-                if self.led_at.is_some_and(|at| now.since(at) < self.timeout) {
-                    self.routes.insert(node, (from, now + self.timeout * ROUTE_TIMEOUTS));
+                if self.heartbeat_sent_at.is_some_and(|at| now.since(at) < self.timeout) {
+                    self.routes.insert(node, (from, now + self.timeout * ROUTE_LIFETIME_TIMEOUTS));
                 }
             }
             ToRelay::Carry { to, envelope } if to == self.me => {
@@ -192,9 +194,11 @@ impl Detours {
                 return Some(*envelope);
             }
             // A relay forwards only what it got from the original sender, so no message can loop.
-            ToRelay::Route { node, leader } if node == from => self.tell(leader, message, out),
+            ToRelay::Route { node, leader } if node == from => {
+                self.send_relay_message(leader, message, out);
+            }
             ToRelay::Carry { to, ref envelope } if envelope.from == from => {
-                self.tell(to, message, out);
+                self.send_relay_message(to, message, out);
             }
             ToRelay::Route { .. } | ToRelay::Carry { .. } => {}
         }
@@ -206,9 +210,9 @@ impl Detours {
     /// Call this before [`Detours::tick`].
     #[doc(hidden)]
     pub fn on_arriving(&mut self, now: Instant) {
-        let may_postpone = self.way == Way::Direct && !planted(Bug::DetourOnFullLink);
-        if let Some((_, at)) = self.heard.filter(|_| may_postpone) {
-            let until = (now + self.timeout).min(at + self.timeout * ARRIVING_TIMEOUTS);
+        let may_postpone = self.path == Path::Direct && !planted(Bug::DetourOnFullLink);
+        if let Some((_, at)) = self.last_heartbeat.filter(|_| may_postpone) {
+            let until = (now + self.timeout).min(at + self.timeout * LONG_MESSAGE_TIMEOUTS);
             self.check_at = self.check_at.max(until);
         }
     }
@@ -219,15 +223,15 @@ impl Detours {
         if now < self.check_at {
             return;
         }
-        match self.way {
-            Way::Using(detour, at) if now.since(at) < self.timeout => {
+        match self.path {
+            Path::Using(relayed, at) if now.since(at) < self.timeout => {
                 // The relay works. Renew the route before it expires at the leader.
-                return self.ask_for(now, detour, out);
+                return self.request_route(now, relayed, out);
             }
-            Way::Direct | Way::Using(..) => {}
+            Path::Direct | Path::Using(..) => {}
             // No untried relay has made an offer, so all get another chance.
-            Way::Seeking => self.tried.clear(),
-            Way::Trying(detour) => drop(self.tried.insert(detour.helper)),
+            Path::Seeking => self.tried.clear(),
+            Path::Trying(relayed) => drop(self.tried.insert(relayed.relay)),
         }
         self.seek(now, out);
     }
@@ -243,97 +247,105 @@ impl Detours {
     /// Returns the leader, if this node reaches it through a relay.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {
-        self.in_use().map(|detour| detour.leader)
+        self.confirmed_path().map(|relayed| relayed.leader)
     }
 
     /// Returns the nodes that this node reaches through a relay, each with that relay.
     pub fn routes(&self) -> impl Iterator<Item = (NodeId, NodeId)> {
-        let own = self.in_use().map(|detour| (detour.leader, detour.helper));
-        own.into_iter().chain(self.routes.iter().map(|(&node, &(helper, _))| (node, helper)))
+        let own = self.confirmed_path().map(|relayed| (relayed.leader, relayed.relay));
+        own.into_iter().chain(self.routes.iter().map(|(&node, &(relay, _))| (node, relay)))
     }
 
     /// Returns this node's relayed path to the leader, once a heartbeat has confirmed it.
-    fn in_use(&self) -> Option<Detour> {
-        match self.way {
-            Way::Using(detour, _) => Some(detour),
-            Way::Direct | Way::Seeking | Way::Trying(_) => None,
+    fn confirmed_path(&self) -> Option<RelayedPath> {
+        match self.path {
+            Path::Using(relayed, _) => Some(relayed),
+            Path::Direct | Path::Seeking | Path::Trying(_) => None,
         }
     }
 
     /// Handles a heartbeat that arrived directly from a leader, which ends any relaying.
     fn on_heartbeat(&mut self, now: Instant, ballot: Ballot) {
         // If the link back to the leader is down, the node still needs a relay.
-        if !self.up.contains(&ballot.proposer.node()) && !planted(Bug::TrustOneWay) {
+        if !self.links_up.contains(&ballot.proposer.node()) && !planted(Bug::TrustOneWay) {
             return;
         }
-        if self.heard.is_none_or(|(heard, at)| ballot >= heard || now.since(at) > self.timeout) {
-            self.heard = Some((ballot, now));
+        if self
+            .last_heartbeat
+            .is_none_or(|(last, at)| ballot >= last || now.since(at) > self.timeout)
+        {
+            self.last_heartbeat = Some((ballot, now));
         }
-        self.go_direct(now);
+        self.use_direct_link(now);
     }
 
-    fn go_direct(&mut self, now: Instant) {
-        self.way = Way::Direct;
+    fn use_direct_link(&mut self, now: Instant) {
+        self.path = Path::Direct;
         self.check_at = now + self.timeout;
         self.tried.clear();
     }
 
     /// Asks all reachable candidates whether they can relay messages to the leader.
     fn seek(&mut self, now: Instant, out: &mut Hops) {
-        self.way = Way::Seeking;
+        self.path = Path::Seeking;
         self.check_at = now + self.timeout;
         if self.role == Role::Client && planted(Bug::WriteWithoutDetour)
             || self.role == Role::Learner && planted(Bug::TickWithoutDetour)
         {
             return;
         }
-        for &helper in self.helpers.intersection(&self.up) {
-            self.tell(helper, ToRelay::Seek, out);
+        for &relay in self.candidates.intersection(&self.links_up) {
+            self.send_relay_message(relay, ToRelay::Seek, out);
         }
     }
 
     /// Offers to relay for `node`, if this node has a working link to a live leader.
     fn on_seek(&self, now: Instant, node: NodeId, out: &mut Hops) {
-        let Some((ballot, at)) = self.heard else { return };
+        let Some((ballot, at)) = self.last_heartbeat else { return };
         let leader = ballot.proposer.node();
-        if now.since(at) < self.timeout && self.up.contains(&leader) && leader != node {
-            self.tell(node, ToRelay::Offer { leader }, out);
+        if now.since(at) < self.timeout && self.links_up.contains(&leader) && leader != node {
+            self.send_relay_message(node, ToRelay::Offer { leader }, out);
         }
     }
 
     /// Takes the first offer from a relay that has not been tried yet.
-    fn on_offer(&mut self, now: Instant, detour: Detour, out: &mut Hops) {
-        if self.way == Way::Seeking && !self.tried.contains(&detour.helper) {
-            self.way = Way::Trying(detour);
-            self.ask_for(now, detour, out);
+    fn on_offer(&mut self, now: Instant, relayed: RelayedPath, out: &mut Hops) {
+        if self.path == Path::Seeking && !self.tried.contains(&relayed.relay) {
+            self.path = Path::Trying(relayed);
+            self.request_route(now, relayed, out);
         }
     }
 
     /// Asks the leader to send its messages for this node through the relay.
-    fn ask_for(&mut self, now: Instant, Detour { helper, leader }: Detour, out: &mut Hops) {
+    fn request_route(
+        &mut self,
+        now: Instant,
+        RelayedPath { relay, leader }: RelayedPath,
+        out: &mut Hops,
+    ) {
         self.check_at = now + self.timeout;
-        self.tell(helper, ToRelay::Route { node: self.me, leader }, out);
+        self.send_relay_message(relay, ToRelay::Route { node: self.me, leader }, out);
     }
 
     /// Handles a relayed message. A heartbeat through the chosen relay proves that the path works
     /// in both directions, because the leader must have received the `Route`.
-    fn on_carried(&mut self, now: Instant, helper: NodeId, envelope: &Envelope) {
-        let detour = Detour { helper, leader: envelope.from };
+    fn on_carried(&mut self, now: Instant, relay: NodeId, envelope: &Envelope) {
+        let relayed = RelayedPath { relay, leader: envelope.from };
         let is_wanted =
-            matches!(self.way, Way::Trying(path) | Way::Using(path, _) if path == detour);
-        if is_wanted && heartbeat(&envelope.message).is_some() {
-            self.way = Way::Using(detour, now);
+            matches!(self.path, Path::Trying(via) | Path::Using(via, _) if via == relayed);
+        if is_wanted && heartbeat_ballot(&envelope.message).is_some() {
+            self.path = Path::Using(relayed, now);
             self.tried.clear();
         }
     }
 
-    fn tell(&self, to: NodeId, message: ToRelay, out: &mut Hops) {
+    fn send_relay_message(&self, to: NodeId, message: ToRelay, out: &mut Hops) {
         out.push((to, Envelope::new(self.me, None, Message::Relay(message))));
     }
 }
 
 /// Returns the leader's ballot, if `message` is a heartbeat for any role.
-fn heartbeat(message: &Message) -> Option<Ballot> {
+fn heartbeat_ballot(message: &Message) -> Option<Ballot> {
     if let Message::Witness(ToWitness::Heartbeat { ballot })
     | Message::Proposer(ToProposer::Heartbeat { ballot })
     | Message::Learner(ToLearner::Heartbeat { ballot, .. })

@@ -3,102 +3,103 @@
 use super::*;
 use crate::paxos::fixture::{at, ballot, node};
 
-const TIMEOUT: u64 = 300;
-const HEARTBEAT: u64 = 50;
+const TIMEOUT_MS: u64 = 300;
+const HEARTBEAT_MS: u64 = 50;
 
 const LEADER: u64 = 1;
-const HELPERS: [u64; 2] = [4, 5];
+const RELAYS: [u64; 2] = [4, 5];
 const CLIENT: u64 = 9;
 
 #[test]
 fn while_heartbeats_arrive_nothing_else_is_sent() {
-    let mut lab = Lab::new();
-    lab.pass(10 * TIMEOUT);
-    assert_eq!(lab.relayed, 0);
+    let mut network = Network::new();
+    network.advance(10 * TIMEOUT_MS);
+    assert_eq!(network.relayed, 0);
 }
 
 #[test]
 fn messages_are_relayed_in_both_directions_while_the_link_is_cut() {
-    let mut lab = Lab::new();
-    lab.cut = [(LEADER, CLIENT), (CLIENT, LEADER)].into();
-    assert!(!lab.reaches(CLIENT, LEADER));
-    lab.pass(TIMEOUT + 2 * HEARTBEAT);
+    let mut network = Network::new();
+    network.cut = [(LEADER, CLIENT), (CLIENT, LEADER)].into();
+    assert!(!network.reaches(CLIENT, LEADER));
+    network.advance(TIMEOUT_MS + 2 * HEARTBEAT_MS);
     for _ in 0..10 {
-        assert!(lab.reaches(CLIENT, LEADER) && lab.reaches(LEADER, CLIENT));
-        assert_eq!(lab.nodes[&node(CLIENT)].leader(), Some(node(LEADER)));
-        lab.pass(TIMEOUT);
+        assert!(network.reaches(CLIENT, LEADER) && network.reaches(LEADER, CLIENT));
+        assert_eq!(network.nodes[&node(CLIENT)].leader(), Some(node(LEADER)));
+        network.advance(TIMEOUT_MS);
     }
-    lab.cut.clear();
-    lab.pass(HEARTBEAT);
-    assert_eq!(lab.nodes[&node(CLIENT)].leader(), None);
-    lab.pass(4 * TIMEOUT);
-    assert!(lab.nodes.values().all(|relays| relays.routes().count() == 0));
+    network.cut.clear();
+    network.advance(HEARTBEAT_MS);
+    assert_eq!(network.nodes[&node(CLIENT)].leader(), None);
+    network.advance(4 * TIMEOUT_MS);
+    assert!(network.nodes.values().all(|relays| relays.routes().count() == 0));
 }
 
 #[test]
 fn a_node_that_hears_the_leader_but_has_no_link_to_it_uses_a_relay() {
-    let mut lab = Lab::new();
-    lab.cut = [(CLIENT, LEADER)].into();
-    lab.act(CLIENT, |relays, now, out| relays.on_link(now, node(LEADER), false, out));
-    lab.pass(TIMEOUT + 2 * HEARTBEAT);
-    assert!(lab.reaches(CLIENT, LEADER));
+    let mut network = Network::new();
+    network.cut = [(CLIENT, LEADER)].into();
+    network.act(CLIENT, |relays, now, out| relays.on_link(now, node(LEADER), false, out));
+    network.advance(TIMEOUT_MS + 2 * HEARTBEAT_MS);
+    assert!(network.reaches(CLIENT, LEADER));
 }
 
 #[test]
 fn another_relay_is_tried_if_an_offer_leads_nowhere() {
-    let mut lab = Lab::new();
-    lab.cut = [(LEADER, CLIENT), (CLIENT, LEADER), (HELPERS[0], LEADER)].into();
-    lab.pass(2 * TIMEOUT + 2 * HEARTBEAT);
-    assert!(lab.reaches(CLIENT, LEADER) && lab.reaches(LEADER, CLIENT));
+    let mut network = Network::new();
+    network.cut = [(LEADER, CLIENT), (CLIENT, LEADER), (RELAYS[0], LEADER)].into();
+    network.advance(2 * TIMEOUT_MS + 2 * HEARTBEAT_MS);
+    assert!(network.reaches(CLIENT, LEADER) && network.reaches(LEADER, CLIENT));
 }
 
 #[test]
 fn a_relay_that_fails_is_replaced() {
     for is_noticed in [true, false] {
-        let mut lab = Lab::new();
-        lab.cut = [(LEADER, CLIENT), (CLIENT, LEADER)].into();
-        lab.pass(2 * TIMEOUT);
-        let (_, helper) = lab.nodes[&node(CLIENT)].routes().next().unwrap();
-        let failed = u64::from(helper.get());
-        lab.cut.extend([(failed, CLIENT), (CLIENT, failed)]);
+        let mut network = Network::new();
+        network.cut = [(LEADER, CLIENT), (CLIENT, LEADER)].into();
+        network.advance(2 * TIMEOUT_MS);
+        let (_, relay) = network.nodes[&node(CLIENT)].routes().next().unwrap();
+        let failed = u64::from(relay.get());
+        network.cut.extend([(failed, CLIENT), (CLIENT, failed)]);
         if is_noticed {
-            lab.act(CLIENT, |relays, now, out| relays.on_link(now, helper, false, out));
+            network.act(CLIENT, |relays, now, out| relays.on_link(now, relay, false, out));
         }
-        lab.pass(if is_noticed { HEARTBEAT } else { 2 * TIMEOUT + HEARTBEAT });
-        assert!(lab.reaches(CLIENT, LEADER) && lab.reaches(LEADER, CLIENT), "{is_noticed}");
+        network.advance(if is_noticed { HEARTBEAT_MS } else { 2 * TIMEOUT_MS + HEARTBEAT_MS });
+        assert!(network.reaches(CLIENT, LEADER) && network.reaches(LEADER, CLIENT), "{is_noticed}");
     }
 }
 
 #[test]
 fn no_node_offers_to_relay_to_a_silent_leader() {
-    let mut lab = Lab::new();
-    lab.cut = [(LEADER, CLIENT), (LEADER, HELPERS[0]), (LEADER, HELPERS[1])].into();
-    lab.pass(5 * TIMEOUT);
-    assert_eq!(lab.nodes[&node(CLIENT)].way, Way::Seeking);
+    let mut network = Network::new();
+    network.cut = [(LEADER, CLIENT), (LEADER, RELAYS[0]), (LEADER, RELAYS[1])].into();
+    network.advance(5 * TIMEOUT_MS);
+    assert_eq!(network.nodes[&node(CLIENT)].path, Path::Seeking);
 }
 
 #[test]
 fn a_leader_that_has_stepped_down_accepts_no_route() {
-    let mut lab = Lab::new();
+    let mut network = Network::new();
     // The leader's last heartbeat arrives late at a relay, which therefore still makes an offer.
-    lab.now += 1;
+    network.now += 1;
     let message = Message::Gateway(ToGateway::Leading { ballot: ballot(1, LEADER) });
     let heartbeat = Envelope::new(node(LEADER), None, message);
-    lab.act(HELPERS[0], |relays, now, out| drop(relays.receive(now, heartbeat, out)));
-    lab.now += TIMEOUT - 1;
-    lab.act(CLIENT, Detours::tick);
-    assert!(matches!(lab.nodes[&node(CLIENT)].way, Way::Trying(_)));
-    assert_eq!(lab.nodes[&node(LEADER)].routes().count(), 0);
+    network.act(RELAYS[0], |relays, now, out| drop(relays.receive(now, heartbeat, out)));
+    network.now += TIMEOUT_MS - 1;
+    network.act(CLIENT, Detours::tick);
+    assert!(matches!(network.nodes[&node(CLIENT)].path, Path::Trying(_)));
+    assert_eq!(network.nodes[&node(LEADER)].routes().count(), 0);
 }
 
 #[test]
 fn a_message_passes_one_relay_at_most() {
-    let mut lab = Lab::new();
+    let mut network = Network::new();
     let envelope = Box::new(plain_message(CLIENT));
     let carry = Message::Relay(ToRelay::Carry { to: node(LEADER), envelope });
-    let from_relay = Envelope::new(node(HELPERS[0]), None, carry);
-    lab.act(HELPERS[1], |relays, now, out| assert_eq!(relays.receive(now, from_relay, out), None));
-    assert_eq!(lab.relayed, 0);
+    let from_relay = Envelope::new(node(RELAYS[0]), None, carry);
+    network
+        .act(RELAYS[1], |relays, now, out| assert_eq!(relays.receive(now, from_relay, out), None));
+    assert_eq!(network.relayed, 0);
 }
 
 /// An arbitrary message that is not a heartbeat.
@@ -107,7 +108,7 @@ fn plain_message(from: u64) -> Envelope {
 }
 
 /// A leader, two acceptors and a client. Messages take no time.
-struct Lab {
+struct Network {
     nodes: BTreeMap<NodeId, Detours>,
     now: u64,
     /// The directed links, as sender and receiver, that lose all messages.
@@ -118,25 +119,25 @@ struct Lab {
     relayed: usize,
 }
 
-impl Lab {
+impl Network {
     fn new() -> Self {
         let roles = [
             (node(LEADER), Role::Proposer),
-            (node(HELPERS[0]), Role::Acceptor),
-            (node(HELPERS[1]), Role::Acceptor),
+            (node(RELAYS[0]), Role::Acceptor),
+            (node(RELAYS[1]), Role::Acceptor),
             (node(CLIENT), Role::Client),
         ];
         let nodes = roles.map(|(me, role)| {
-            let mut detours = Detours::new(me, role, at(0), Duration::from_millis(TIMEOUT));
+            let mut relays = Detours::new(me, role, at(0), Duration::from_millis(TIMEOUT_MS));
             let others = roles.into_iter().filter(|&(other, _)| other != me);
-            detours.set_peers(others.clone());
-            others.for_each(|(other, _)| detours.on_link(at(0), other, true, &mut Vec::new()));
-            (me, detours)
+            relays.set_peers(others.clone());
+            others.for_each(|(other, _)| relays.on_link(at(0), other, true, &mut Vec::new()));
+            (me, relays)
         });
         let (cut, received) = (BTreeSet::new(), Vec::new());
-        let mut lab = Self { nodes: nodes.into(), now: 0, cut, received, relayed: 0 };
-        lab.pass(HEARTBEAT);
-        lab
+        let mut network = Self { nodes: nodes.into(), now: 0, cut, received, relayed: 0 };
+        network.advance(HEARTBEAT_MS);
+        network
     }
 
     /// Runs `act` on the node `id`, and delivers all messages that result from it.
@@ -147,21 +148,21 @@ impl Lab {
             let (to, envelope) = hops.remove(0);
             self.relayed += usize::from(matches!(envelope.message, Message::Relay(_)));
             if !self.cut.contains(&(envelope.from.get().into(), to.get().into())) {
-                let detours = self.nodes.get_mut(&to).unwrap();
-                let received = detours.receive(at(self.now), envelope, &mut hops);
+                let relays = self.nodes.get_mut(&to).unwrap();
+                let received = relays.receive(at(self.now), envelope, &mut hops);
                 self.received.extend(received.map(|envelope| (to, envelope)));
             }
         }
     }
 
     /// Lets `ms` milliseconds pass, with regular heartbeats from the leader.
-    fn pass(&mut self, ms: u64) {
-        for _ in 0..ms / HEARTBEAT {
-            self.now += HEARTBEAT;
+    fn advance(&mut self, ms: u64) {
+        for _ in 0..ms / HEARTBEAT_MS {
+            self.now += HEARTBEAT_MS;
             for id in [LEADER, CLIENT] {
                 self.act(id, Detours::tick);
             }
-            for to in [HELPERS[0], HELPERS[1], CLIENT] {
+            for to in [RELAYS[0], RELAYS[1], CLIENT] {
                 let message = Message::Gateway(ToGateway::Leading { ballot: ballot(1, LEADER) });
                 let heartbeat = Envelope::new(node(LEADER), None, message);
                 self.act(LEADER, |relays, now, out| relays.send(now, node(to), heartbeat, out));
@@ -173,6 +174,6 @@ impl Lab {
     fn reaches(&mut self, from: u64, to: u64) -> bool {
         self.received.clear();
         self.act(from, |relays, now, out| relays.send(now, node(to), plain_message(from), out));
-        self.received == [(node(to), question(from))]
+        self.received == [(node(to), plain_message(from))]
     }
 }

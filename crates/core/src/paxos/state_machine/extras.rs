@@ -30,18 +30,18 @@ impl StateMachine {
 
     /// Applies a transaction with extras, unless its idempotency key was used before. A refusal is
     /// not recorded under the key, so a retry can succeed.
-    pub(super) fn transact(
+    pub(super) fn apply_with_extras(
         &mut self,
         command: CommandId,
         extras: &Extras,
         txn: &Request,
         changes: &mut Vec<Changes>,
     ) -> Result<Answer, Outcome> {
-        if let Some(known) = extras.once.and_then(|once| self.receipts.known(once)) {
-            return Ok(self.recall(txn, known.map_err(|_| Outcome::KeyReused)?));
+        if let Some(known) = extras.once.and_then(|once| self.receipts.known_outcome(once)) {
+            return Ok(self.rebuild_result(txn, known.map_err(|_| Outcome::KeyReused)?));
         }
         let before = self.store.revision();
-        let answer = self.run(extras, txn, changes).inspect_err(|_| {
+        let answer = self.run_txn(extras, txn, changes).inspect_err(|_| {
             if planted(Bug::AppendWhenRefused) {
                 self.list.append(command, &extras.then);
             }
@@ -66,7 +66,7 @@ impl StateMachine {
     /// The results of its operations are included only if the history still has them, and they are
     /// quick to find. Otherwise the gateway requests them from one learner, so that retries of a
     /// large deletion do not delay all other writes.
-    pub(super) fn recall(&self, txn: &Request, receipt: Receipt) -> Answer {
+    pub(super) fn rebuild_result(&self, txn: &Request, receipt: Receipt) -> Answer {
         let branch = Some(txn.branch(receipt.succeeded));
         let branch = branch.filter(|branch| self.store.recalls_quickly(branch));
         let answer = branch.and_then(|branch| self.store.recall(&branch, receipt.before));
@@ -78,22 +78,22 @@ impl StateMachine {
 
     /// If the idempotency key of `request` was first used for a different transaction, returns the
     /// receipt of that transaction.
-    pub(super) fn first_outcome(&self, request: Option<&Request>) -> Option<Answer> {
+    pub(super) fn first_receipt(&self, request: Option<&Request>) -> Option<Answer> {
         let Request::WithExtras(extras, _) = request? else { return None };
-        let Reused(first) = self.receipts.known(extras.once?)?.err()?;
+        let Reused(first) = self.receipts.known_outcome(extras.once?)?.err()?;
         (!planted(Bug::HideFirstOutcome)).then(|| Answer::WithReceipt(first.into(), None))
     }
 
     /// Returns the number of values that were appended by plain writes, and not by transactions.
     /// Only these age sessions, because the renewal responder cannot evaluate transactions, and
     /// must evict the same sessions as its learner.
-    pub(super) fn plain_values(&self) -> Index {
+    pub(super) fn plain_value_count(&self) -> Index {
         Index::new(self.count() - self.txn_values)
     }
 
     /// Runs `txn` on the store. If the condition on the list's last index fails, runs only its
     /// `else` branch.
-    fn run(
+    fn run_txn(
         &mut self,
         extras: &Extras,
         txn: &Request,
@@ -103,9 +103,9 @@ impl StateMachine {
         // The renewal responder does not know the last index, and must see the leases of both
         // branches.
         let answer = if index_matches || self.store.only_renews() || planted(Bug::IgnoreLastIndex) {
-            self.change(txn, changes)?.of_branch(true)
+            self.apply_to_store(txn, changes)?.of_branch(true)
         } else {
-            self.change(&txn.branch(false), changes)?.of_branch(false)
+            self.apply_to_store(&txn.branch(false), changes)?.of_branch(false)
         };
         Ok(answer.expect("extras stand only around a transaction"))
     }

@@ -34,7 +34,11 @@ impl IdempotencyKeys {
 
     /// Returns the outcome for a write whose `key` was used before: a repetition if `digest`
     /// matches, and otherwise a misuse of the key. Returns `None` for a new key.
-    pub(super) fn known(&self, key: IdempotencyKey, digest: ValueDigest) -> Option<Outcome> {
+    pub(super) fn known_outcome(
+        &self,
+        key: IdempotencyKey,
+        digest: ValueDigest,
+    ) -> Option<Outcome> {
         let used = self.used.get(&key).filter(|_| !planted(Bug::IgnoreKey))?;
         if used.digest == digest || planted(Bug::KeyForAnyValue) {
             return Some(Outcome::Repeated { first: used.first, last: used.last });

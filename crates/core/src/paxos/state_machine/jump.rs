@@ -35,7 +35,7 @@ const WRONG_CLOCK_MS: u64 = 3_600_000;
 
 /// The source of the session id that marks a command as a jump ("jump" in ASCII). It differs from
 /// all format versions, from which other control commands derive their session ids.
-const SESSION: u128 = 0x6a75_6d70 << 96;
+const JUMP_SESSION_SEED: u128 = 0x6a75_6d70 << 96;
 
 /// The jump of the revisions that a restored cluster has yet to make.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -118,7 +118,7 @@ impl Jump {
     /// command's sequence number carries the time that the jump covers.
     #[must_use]
     pub fn batch(self, leader: NodeId, clock_ms: u64) -> Batch {
-        let session = SessionId::by_hand(SESSION);
+        let session = SessionId::by_hand(JUMP_SESSION_SEED);
         let sequence = self.counted_at(clock_ms);
         let request = Request::Skip(self.revision_at(clock_ms)).to_bytes();
         Batch::of(&[Command {
@@ -132,7 +132,7 @@ impl Jump {
     /// If the command `id` is a jump, returns the time up to which it covers, in milliseconds since
     /// 1970.
     pub(super) fn counted_by(id: CommandId) -> Option<u64> {
-        (id.session == SessionId::by_hand(SESSION)).then_some(id.sequence.0)
+        (id.session == SessionId::by_hand(JUMP_SESSION_SEED)).then_some(id.sequence.0)
     }
 
     /// Returns the time up to which jumps have covered once this one is made at `clock_ms`. A wrong
@@ -155,7 +155,7 @@ mod tests {
     /// The state of a cluster that is restored from `backup` when the clock shows `clock_ms`.
     fn restored(backup: &StateMachine, clock_ms: u64) -> StateMachine {
         let mut log = StateMachine::from_snapshot(LIMITS, backup.snapshot()).unwrap();
-        log.change(&log.skip_revisions(), &mut Vec::new()).unwrap();
+        log.apply_to_store(&log.skip_revisions(), &mut Vec::new()).unwrap();
         let batch = log.jump().batch(node(1), clock_ms);
         log.deliver(log.slot().next(), ballot(5, 1), batch).unwrap();
         assert_eq!(log.store().compacted(), log.store().revision());

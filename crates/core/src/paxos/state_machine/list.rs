@@ -22,7 +22,7 @@ impl List {
         let first = self.index.next();
         for value in values {
             self.index = self.index.next();
-            self.hash = chain(self.hash, self.index, command, value);
+            self.hash = chain_hash(self.hash, self.index, command, value);
         }
         (first, self.index)
     }
@@ -79,7 +79,7 @@ impl ListCheck {
             let (_, next) = self.range.get_or_insert((value.index, value.index));
             self.is_in_order &= value.index == self.gaps.next_value(*next);
             *next = value.index.next();
-            self.hash = chain(self.hash, value.index, value.id, &value.value);
+            self.hash = chain_hash(self.hash, value.index, value.id, &value.value);
         }
     }
 
@@ -120,7 +120,7 @@ impl ListCheck {
 }
 
 /// Returns the hash of the list after one more value, given the hash `before` it.
-fn chain(before: u128, index: Index, command: CommandId, value: &[u8]) -> u128 {
+fn chain_hash(before: u128, index: Index, command: CommandId, value: &[u8]) -> u128 {
     let mut hash = Hash128::default();
     hash.update(&before.to_le_bytes());
     hash.update(&index.get().to_le_bytes());

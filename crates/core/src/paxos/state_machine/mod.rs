@@ -64,8 +64,9 @@ pub struct Delivery {
 
 impl Delivery {
     /// Returns whether the command was a transaction with extras that ran its `else` branch.
-    fn has_run_else(&self) -> bool {
-        matches!(self.answer.as_deref(), Some(Answer::WithReceipt(receipt, _)) if !receipt.succeeded)
+    fn ran_else_branch(&self) -> bool {
+        let answer = self.answer.as_deref();
+        matches!(answer, Some(Answer::WithReceipt(receipt, _)) if !receipt.succeeded)
             && !planted(Bug::StoreWrongBranch)
     }
 }
@@ -113,7 +114,7 @@ impl Delivered {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum UnreadableSlot {
     /// The batch contains an unknown operation.
-    #[error("slot {slot} contains operation {operation}, which {NEWER}")]
+    #[error("slot {slot} contains operation {operation}, which {NEEDS_NEWER_BINARY}")]
     Operation {
         /// The slot.
         slot: Slot,
@@ -121,7 +122,7 @@ pub enum UnreadableSlot {
         operation: u8,
     },
     /// The batch puts a format version in force that this binary does not know.
-    #[error("slot {slot} begins format version {version}, which {NEWER}")]
+    #[error("slot {slot} begins format version {version}, which {NEEDS_NEWER_BINARY}")]
     Format {
         /// The slot.
         slot: Slot,
@@ -131,7 +132,8 @@ pub enum UnreadableSlot {
 }
 
 /// The common ending of the messages of [`UnreadableSlot`].
-const NEWER: &str = "this version of paxosd cannot read: run the version of the other nodes";
+const NEEDS_NEWER_BINARY: &str =
+    "this version of paxosd cannot read: run the version of the other nodes";
 
 /// The state after all delivered slots, except for the list's values, which are on disk.
 ///
@@ -346,7 +348,7 @@ impl StateMachine {
             };
             let (pass, operation) = command.operation.split();
             let command = Command { operation, ..command };
-            // Control commands come first. They have no session and no outcome.
+            // Control commands, from here to `Skip`, have no session and no outcome.
             if let Operation::RaiseFormat { version } = command.operation {
                 if version > FormatVersion::NEWEST {
                     return Err(UnreadableSlot::Format { slot, version });
@@ -379,10 +381,10 @@ impl StateMachine {
             }
             let before = self.index();
             if let Operation::Keys { request } = &command.operation {
-                let delivery = self.request(&command, pass, request, &mut changes);
+                let delivery = self.apply_keys_request(&command, pass, request, &mut changes);
                 if self.index() == before {
                     skipped.push(position);
-                } else if delivery.as_ref().is_some_and(Delivery::has_run_else) {
+                } else if delivery.as_ref().is_some_and(Delivery::ran_else_branch) {
                     skipped.push(position | THEN_SKIPPED);
                 }
                 deliveries.extend(delivery);
@@ -439,8 +441,8 @@ impl StateMachine {
     /// The complete state, for a checkpoint.
     #[must_use]
     pub fn snapshot(&self) -> Snapshot {
-        let key = |(key, used, plain_values)| {
-            snapshot::key(key, used, self.values_at(used).beyond(plain_values))
+        let key = |(key, used, plain_value_count)| {
+            snapshot::key(key, used, self.values_at(used).beyond(plain_value_count))
         };
         let log = LogBytes {
             slot: self.slot.get(),
@@ -494,12 +496,12 @@ impl StateMachine {
         }
         for stored in snapshot.keys.iter().filter(|_| !planted(Bug::ForgetKeys)) {
             let (key, used) = snapshot::read_key(stored)?;
-            let plain_values = log.values_at(&used).get().checked_sub(stored.txn_values)?;
-            log.idempotency.insert(key, used, Index::new(plain_values));
+            let plain_value_count = log.values_at(&used).get().checked_sub(stored.txn_values)?;
+            log.idempotency.insert(key, used, Index::new(plain_value_count));
         }
         log.txn_values = Some(snapshot.txn_values).filter(|count| *count <= log.count())?;
         log.receipts = Receipts::restore(&snapshot.receipts)?;
-        log.term = Term::of_numbers(&snapshot.term)?;
+        log.term = Term::from_numbers(&snapshot.term)?;
         Some(log)
     }
 
@@ -512,7 +514,7 @@ impl StateMachine {
         if begins(FormatVersion::KEYS) && !self.gaps().is_empty() {
             // A gap shows that the cluster was restored from a backup without keys. The original
             // cluster may have had keys, so callers may know revisions that must not be reused.
-            self.change(&self.skip_revisions(), &mut Vec::new()).ok();
+            self.apply_to_store(&self.skip_revisions(), &mut Vec::new()).ok();
         }
         // The cluster id may change only if no caller can have seen it: the store begins now.
         let is_store_new = begins(FormatVersion::KEYS) || planted(Bug::ChangeClusterId);
@@ -520,7 +522,7 @@ impl StateMachine {
             self.store.begin_with_own_id();
         }
         if begins(FormatVersion::MANY_KEYS) {
-            self.change(&Request::Limit(Limits::raised()), &mut Vec::new()).ok();
+            self.apply_to_store(&Request::Limit(Limits::raised()), &mut Vec::new()).ok();
         }
         if begins(FormatVersion::QUOTAS) || planted(Bug::QuotaBeforeFormat) {
             self.store.begin_quota();
@@ -531,9 +533,9 @@ impl StateMachine {
     /// key-value requests. It is not real time, so all learners evict at the same point.
     ///
     /// A gap adds nothing, and a transaction adds one, even if it appends values. The list's
-    /// idempotency keys expire by [`Self::plain_values`] alone.
+    /// idempotency keys expire by [`Self::plain_value_count`] alone.
     fn age(&self) -> Index {
-        self.plain_values().plus(self.requests)
+        self.plain_value_count().plus(self.requests)
     }
 
     /// Returns how many values the list had just after an idempotency key was used.
@@ -543,7 +545,7 @@ impl StateMachine {
 
     /// Applies a request to the key-value store, unless it was delivered before. Returns `None` for
     /// a request without a session, because no gateway waits for its outcome.
-    fn request(
+    fn apply_keys_request(
         &mut self,
         command: &Command,
         pass: Option<Pass>,
@@ -561,19 +563,21 @@ impl StateMachine {
         {
             // Requests from learners and leaders have no session. They are idempotent, so a
             // duplicate changes nothing.
-            self.change(request, changes).ok();
+            self.apply_to_store(request, changes).ok();
             self.jumped_ms = Jump::counted_by(command.id).unwrap_or(self.jumped_ms);
             return None;
         }
         let repeats = |known: &Outcome| known.is_of_keys() && planted(Bug::RepeatRequest);
-        if let Some(outcome) = self.sessions.known(command).filter(|known| !repeats(known)) {
+        if let Some(outcome) = self.sessions.known_outcome(command).filter(|known| !repeats(known))
+        {
             // Sessions store only outcomes, so rebuild the result of a duplicate from the history.
             let answer = match (outcome, &request) {
-                (Outcome::Keys { .. }, Some(Request::WithExtras(_, txn))) => {
-                    self.sessions.receipt(command.id).map(|receipt| self.recall(txn, receipt))
-                }
+                (Outcome::Keys { .. }, Some(Request::WithExtras(_, txn))) => self
+                    .sessions
+                    .receipt(command.id)
+                    .map(|receipt| self.rebuild_result(txn, receipt)),
                 (Outcome::Keys { before, .. }, Some(request)) => self.store.recall(request, before),
-                (Outcome::KeyReused, request) => self.first_outcome(request.as_ref()),
+                (Outcome::KeyReused, request) => self.first_receipt(request.as_ref()),
                 _ => None,
             };
             return deliver(outcome, answer);
@@ -585,8 +589,8 @@ impl StateMachine {
             Some(whole @ Request::WithExtras(extras, txn)) => whole
                 .check()
                 .map_err(Outcome::KeysRefused)
-                .and_then(|()| self.transact(command.id, extras, txn, changes)),
-            Some(request) => self.change(request, changes).map_err(Outcome::KeysRefused),
+                .and_then(|()| self.apply_with_extras(command.id, extras, txn, changes)),
+            Some(request) => self.apply_to_store(request, changes).map_err(Outcome::KeysRefused),
             None => Err(Outcome::KeysRefused(Refusal::Malformed)),
         };
         let outcome = match &applied {
@@ -599,7 +603,7 @@ impl StateMachine {
         };
         self.sessions.settle(command.id, outcome, self.age());
         if matches!(outcome, Outcome::KeyReused) {
-            return deliver(outcome, self.first_outcome(request.as_ref()));
+            return deliver(outcome, self.first_receipt(request.as_ref()));
         }
         deliver(outcome, applied.ok())
     }
@@ -659,12 +663,16 @@ impl StateMachine {
 
     /// Applies `request` to the key-value store, updates the hash, and appends the written
     /// revisions to `changes`.
-    fn change(&mut self, request: &Request, changes: &mut Vec<Changes>) -> Result<Answer, Refusal> {
+    fn apply_to_store(
+        &mut self,
+        request: &Request,
+        changes: &mut Vec<Changes>,
+    ) -> Result<Answer, Refusal> {
         let before = self.store.revision();
         let answer = self.store.apply_recording(request, changes)?;
         self.keys_hash = self.store.chain(self.keys_hash, before);
         if let Answer::Txn(_) = answer {
-            self.receipts.count();
+            self.receipts.advance_clock();
         } else if let Request::Users(_) = request {
             // Changes of the users create no revision, so the hash above does not cover them.
             self.keys_hash =
@@ -700,7 +708,7 @@ impl StateMachine {
         if planted(Bug::ApplyForEvicted) {
             self.sessions.open(slot, command, self.age());
         }
-        if let Some(outcome) = self.sessions.known(command) {
+        if let Some(outcome) = self.sessions.known_outcome(command) {
             return outcome;
         }
         let outcome = match &command.operation {
@@ -734,18 +742,18 @@ impl StateMachine {
             return Outcome::Applied { first, last };
         };
         let digest = Operation::value_digest(values);
-        if let Some(outcome) = self.idempotency.known(key, digest) {
+        if let Some(outcome) = self.idempotency.known_outcome(key, digest) {
             return outcome;
         }
         let (first, last) = self.list.append(command, values);
-        self.idempotency.insert(key, KeyUse { digest, first, last }, self.plain_values());
+        self.idempotency.insert(key, KeyUse { digest, first, last }, self.plain_value_count());
         Outcome::Applied { first, last }
     }
 
     /// Forgets expired sessions, idempotency keys and receipts. Runs after each slot.
     fn evict(&mut self) {
         self.sessions.evict(self.age(), self.limits);
-        self.idempotency.evict(self.plain_values(), self.limits);
+        self.idempotency.evict(self.plain_value_count(), self.limits);
         self.receipts.evict(self.limits);
     }
 }

@@ -9,8 +9,8 @@ use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use crate::kv::{Once, Receipt};
 use crate::types::{Bug, IdempotencyKey, Index, LogLimits, Revision, planted};
 
-/// The size of one [`Kept`] in a snapshot, in bytes.
-const KEPT_BYTES: usize = 16 + 4 * 8 + 1;
+/// The size of one [`StoredReceipt`] in a snapshot, in bytes.
+const STORED_RECEIPT_BYTES: usize = 16 + 4 * 8 + 1;
 
 /// The receipts by idempotency key.
 ///
@@ -19,9 +19,9 @@ const KEPT_BYTES: usize = 16 + 4 * 8 + 1;
 /// the table.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Receipts {
-    /// The receipts, oldest first, and therefore sorted by [`Kept::age`].
-    kept: VecDeque<Kept>,
-    /// The [`Kept::age`] of each key, with which its receipt is found by binary search.
+    /// The receipts, oldest first, and therefore sorted by [`StoredReceipt::age`].
+    stored: VecDeque<StoredReceipt>,
+    /// The [`StoredReceipt::age`] of each key, with which its receipt is found by binary search.
     ages: BTreeMap<IdempotencyKey, u64>,
     /// The table's logical clock: the number of transactions since the table was last empty.
     age: u64,
@@ -29,7 +29,7 @@ pub(super) struct Receipts {
 
 /// A receipt in its compact form, with its idempotency key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Kept {
+struct StoredReceipt {
     key: IdempotencyKey,
     /// The digest of the transaction, which distinguishes a retry from a reuse of the key.
     digest: u64,
@@ -51,9 +51,10 @@ pub(super) struct Reused(pub(super) Receipt);
 impl Receipts {
     /// Returns the receipt of the first transaction with this idempotency key, or `None` if the key
     /// is unknown. The receipt is an error if that transaction was a different one.
-    pub(super) fn known(&self, once: Once) -> Option<Result<Receipt, Reused>> {
+    pub(super) fn known_outcome(&self, once: Once) -> Option<Result<Receipt, Reused>> {
         let age = self.ages.get(&once.key).filter(|_| !planted(Bug::IgnoreTxnKey))?;
-        let Kept { digest, before, last_index, succeeded, has_written, .. } = self.of_age(*age);
+        let StoredReceipt { digest, before, last_index, succeeded, has_written, .. } =
+            self.stored_at(*age);
         let after = before.plus(has_written.into());
         let first = Receipt { succeeded, before, after, last_index, is_repeat: true };
         let is_same = digest == once.digest || planted(Bug::KeyForAnyTxn);
@@ -62,8 +63,8 @@ impl Receipts {
 
     /// Advances the logical clock for an applied transaction, with or without an idempotency key.
     /// The clock stands still while the table is empty.
-    pub(super) fn count(&mut self) {
-        self.age += u64::from(!self.kept.is_empty());
+    pub(super) fn advance_clock(&mut self) {
+        self.age += u64::from(!self.stored.is_empty());
     }
 
     /// Stores the receipt of the transaction for which the clock was last advanced.
@@ -72,18 +73,18 @@ impl Receipts {
         assert!(after.beyond(before) <= 1, "a transaction writes at most one revision");
         let age = self.age;
         let has_written = after > before;
-        self.keep(Kept { key, digest, age, before, last_index, succeeded, has_written })
+        self.push(StoredReceipt { key, digest, age, before, last_index, succeeded, has_written })
             .expect("a transaction is counted before it is remembered");
     }
 
     /// Forgets the keys that were used at least `idempotency_window` transactions ago.
     pub(super) fn evict(&mut self, limits: LogLimits) {
-        while let Some(oldest) = self.kept.front() {
+        while let Some(oldest) = self.stored.front() {
             if self.age - oldest.age < limits.idempotency_window {
                 return;
             }
             self.ages.remove(&oldest.key);
-            self.kept.pop_front();
+            self.stored.pop_front();
         }
         // Reset the clock, because a snapshot stores nothing for an empty table.
         self.age = 0;
@@ -91,27 +92,28 @@ impl Receipts {
 
     /// How many keys are remembered.
     pub(super) fn len(&self) -> usize {
-        self.kept.len()
+        self.stored.len()
     }
 
     /// Returns the approximate length of [`Self::to_bytes`].
     pub(super) fn bytes(&self) -> usize {
-        self.len() * KEPT_BYTES
+        self.len() * STORED_RECEIPT_BYTES
     }
 
     /// Encodes the table for a snapshot. An empty table has no bytes.
     pub(super) fn to_bytes(&self) -> Bytes {
-        if self.kept.is_empty() {
+        if self.stored.is_empty() {
             return Bytes::new();
         }
         let mut out = BytesMut::with_capacity(8 + self.bytes());
         out.put_u64_le(self.age);
-        for kept in &self.kept {
-            out.put_u128_le(kept.key.0);
-            for number in [kept.digest, kept.age, kept.before.get(), kept.last_index.get()] {
+        for stored in &self.stored {
+            out.put_u128_le(stored.key.0);
+            for number in [stored.digest, stored.age, stored.before.get(), stored.last_index.get()]
+            {
                 out.put_u64_le(number);
             }
-            out.put_u8(u8::from(kept.succeeded) | u8::from(kept.has_written) << 1);
+            out.put_u8(u8::from(stored.succeeded) | u8::from(stored.has_written) << 1);
         }
         out.freeze()
     }
@@ -122,7 +124,7 @@ impl Receipts {
             return Some(Self::default());
         }
         let mut table = Self { age: bytes.try_get_u64_le().ok()?, ..Self::default() };
-        let (records, []) = bytes.as_chunks::<KEPT_BYTES>() else { return None };
+        let (records, []) = bytes.as_chunks::<STORED_RECEIPT_BYTES>() else { return None };
         for mut record in records.iter().map(|chunk| &chunk[..]) {
             let key = IdempotencyKey(record.get_u128_le());
             let [digest, age, before, last_index] = [(); 4].map(|()| record.get_u64_le());
@@ -131,24 +133,32 @@ impl Receipts {
             let flags = record.get_u8();
             let succeeded = flags & 1 != 0;
             let has_written = flags & 2 != 0;
-            table.keep(Kept { key, digest, age, before, last_index, succeeded, has_written })?;
+            table.push(StoredReceipt {
+                key,
+                digest,
+                age,
+                before,
+                last_index,
+                succeeded,
+                has_written,
+            })?;
         }
         Some(table)
     }
 
-    fn of_age(&self, age: u64) -> Kept {
-        let position = self.kept.binary_search_by_key(&age, |it| it.age).ok();
-        *position.and_then(|position| self.kept.get(position)).expect("each key has its receipt")
+    fn stored_at(&self, age: u64) -> StoredReceipt {
+        let position = self.stored.binary_search_by_key(&age, |it| it.age).ok();
+        *position.and_then(|position| self.stored.get(position)).expect("each key has its receipt")
     }
 
     /// Appends a receipt. Returns `None` if it is not newer than all others, or is ahead of the
     /// clock.
-    fn keep(&mut self, kept: Kept) -> Option<()> {
+    fn push(&mut self, stored: StoredReceipt) -> Option<()> {
         let is_newest =
-            kept.age <= self.age && self.kept.back().is_none_or(|last| last.age < kept.age);
+            stored.age <= self.age && self.stored.back().is_none_or(|last| last.age < stored.age);
         is_newest.then(|| {
-            self.ages.insert(kept.key, kept.age);
-            self.kept.push_back(kept);
+            self.ages.insert(stored.key, stored.age);
+            self.stored.push_back(stored);
         })
     }
 }

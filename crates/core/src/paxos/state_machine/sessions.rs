@@ -103,7 +103,7 @@ impl Sessions {
     ///
     /// Returns `None` for a new command, after dropping the outcomes that its gateway no longer
     /// needs. The caller must then apply the command, and call [`Self::settle`].
-    pub(super) fn known(&mut self, command: &Command) -> Option<Outcome> {
+    pub(super) fn known_outcome(&mut self, command: &Command) -> Option<Outcome> {
         let CommandId { session: id, sequence } = command.id;
         let Some(session) = self.open.get_mut(&id) else { return Some(Outcome::Refused) };
         if let Some(&outcome) = session.settled.get(&sequence) {
@@ -175,7 +175,7 @@ impl Sessions {
     /// any of its sessions since it started.
     pub(super) fn look_up(&self, command: CommandId) -> Outcome {
         let mut newest = None;
-        for (_, session) in self.of_life(command) {
+        for (_, session) in self.sessions_of_run(command) {
             if let Some(&outcome) = session.settled.get(&command.sequence) {
                 return outcome;
             }
@@ -192,7 +192,7 @@ impl Sessions {
     /// command must name.
     pub(super) fn orphan(&self, command: CommandId) -> Option<CommandId> {
         let life = command.session.life();
-        let (&id, newest) = self.of_life(command).next()?;
+        let (&id, newest) = self.sessions_of_run(command).next()?;
         // A command that opens a session may be chosen long after its gateway stopped. So an open
         // session does not prove that the gateway has restarted. Only a later session that was also
         // used proves it.
@@ -207,7 +207,7 @@ impl Sessions {
     }
 
     /// Returns the sessions from the same run of the gateway as `command`, newest first.
-    fn of_life(&self, command: CommandId) -> impl Iterator<Item = (&SessionId, &Session)> {
+    fn sessions_of_run(&self, command: CommandId) -> impl Iterator<Item = (&SessionId, &Session)> {
         let life = command.session.life();
         self.open.range(life..=life.last()).rev()
     }

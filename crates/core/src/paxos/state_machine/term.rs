@@ -13,10 +13,10 @@ use crate::types::{
 /// The source of the session id that marks a command as the start of a term ("term" in ASCII). It
 /// differs from all format versions, from which other `RaiseFormat` commands derive their session
 /// ids.
-const SESSION: u128 = 0x7465_726d << 96;
+const TERM_SESSION_SEED: u128 = 0x7465_726d << 96;
 
 /// A restore raises the term by at least this much, even if the leader's clock is wrong.
-const RESTORE_TERMS: u64 = 1000;
+const RESTORE_TERMS_MIN: u64 = 1000;
 
 /// A term, and the point at which it began.
 #[doc(hidden)]
@@ -44,7 +44,10 @@ impl Term {
         let first_slot = Self::first_slot_after_restore(epoch);
         let lowest = first_slot.and(Jump::seconds_at(clock_ms)).unwrap_or(0);
         Batch::of(&[Command {
-            id: CommandId { session: SessionId::by_hand(SESSION), sequence: Sequence(lowest) },
+            id: CommandId {
+                session: SessionId::by_hand(TERM_SESSION_SEED),
+                sequence: Sequence(lowest),
+            },
             lowest_open: Sequence(first_slot.map_or(0, Slot::get)),
             origin: leader,
             operation: Operation::RaiseFormat { version: FormatVersion::TERMS },
@@ -54,7 +57,7 @@ impl Term {
     /// Whether `command` begins a term.
     #[must_use]
     pub fn is_begun_by(command: &Command) -> bool {
-        command.id.session == SessionId::by_hand(SESSION)
+        command.id.session == SessionId::by_hand(TERM_SESSION_SEED)
     }
 
     /// Returns the first slot of `epoch`, if that is the first epoch of a restored cluster.
@@ -74,7 +77,7 @@ impl Term {
     }
 
     /// Decodes the result of [`Self::to_numbers`]. Returns `None` if the count of numbers is wrong.
-    pub(super) fn of_numbers(numbers: &[u64]) -> Option<Self> {
+    pub(super) fn from_numbers(numbers: &[u64]) -> Option<Self> {
         let &[number, revision, slot] = numbers else {
             return numbers.is_empty().then_some(Self::FIRST);
         };
@@ -96,7 +99,7 @@ impl StateMachine {
         // had later terms, so skip ahead.
         let is_of_backup = self.term.slot.get() < command.lowest_open.0;
         let number = if is_of_backup && !planted(Bug::RepeatTerms) {
-            self.term.number.saturating_add(RESTORE_TERMS).max(command.id.sequence.0)
+            self.term.number.saturating_add(RESTORE_TERMS_MIN).max(command.id.sequence.0)
         } else {
             self.term.number.saturating_add(1)
         };

@@ -18,22 +18,22 @@ use crate::types::{
 
 #[test]
 fn the_revision_is_raised_only_when_every_learner_knows_the_request() {
-    let mut story = Story::begin();
+    let mut harness = Harness::begin();
     let import = |sequence| request(1, sequence, &Request::Raise(Revision::new(70)));
-    story.deliver(&[raise(6)]);
-    assert_eq!(story.deliver(&[import(1)]), [Outcome::KeysRefused(Refusal::Malformed)]);
-    story.deliver(&[raise(7)]);
+    harness.deliver(&[raise(6)]);
+    assert_eq!(harness.deliver(&[import(1)]), [Outcome::KeysRefused(Refusal::Malformed)]);
+    harness.deliver(&[raise(7)]);
     let (before, after) = (Revision::FIRST, Revision::new(1_000_000_070));
-    assert_eq!(story.deliver(&[import(2)]), [Outcome::Keys { before, after }]);
+    assert_eq!(harness.deliver(&[import(2)]), [Outcome::Keys { before, after }]);
 }
 
 #[test]
 fn a_lease_is_checked_against_prefixes_only_when_every_learner_knows_the_request() {
-    let mut story = Story::begin();
+    let mut harness = Harness::begin();
     let revoke = Request::Within(Vec::new(), Box::new(Request::Revoke(LeaseId::new(1).unwrap())));
     for (format, refusal) in [(6, Refusal::Malformed), (7, Refusal::LeaseNotFound)] {
-        story.deliver(&[raise(format)]);
-        let outcomes = story.deliver(&[request(1, (format - 5).into(), &revoke)]);
+        harness.deliver(&[raise(format)]);
+        let outcomes = harness.deliver(&[request(1, (format - 5).into(), &revoke)]);
         assert_eq!(outcomes, [Outcome::KeysRefused(refusal)]);
     }
 }
@@ -42,24 +42,24 @@ fn a_lease_is_checked_against_prefixes_only_when_every_learner_knows_the_request
 
 #[test]
 fn only_values_get_indices_and_without_a_gap() {
-    let mut story = Story::begin();
-    assert_eq!(story.deliver(&[write(1, 1, &["a"])]), [applied(1, 1)]);
-    assert_eq!(story.deliver(&[]), []);
-    assert_eq!(story.deliver(&[open(2)]), [Outcome::Opened]);
-    assert_eq!(story.deliver(&[cancel(1, 2, command_id(1, 1))]), [target_applied(1, 1)]);
-    assert_eq!(story.deliver(&[write(1, 1, &["a"])]), [applied(1, 1)]);
-    assert_eq!(story.deliver(&[write(9, 1, &["stranger"])]), [Outcome::Refused]);
+    let mut harness = Harness::begin();
+    assert_eq!(harness.deliver(&[write(1, 1, &["a"])]), [applied(1, 1)]);
+    assert_eq!(harness.deliver(&[]), []);
+    assert_eq!(harness.deliver(&[open(2)]), [Outcome::Opened]);
+    assert_eq!(harness.deliver(&[cancel(1, 2, command_id(1, 1))]), [target_applied(1, 1)]);
+    assert_eq!(harness.deliver(&[write(1, 1, &["a"])]), [applied(1, 1)]);
+    assert_eq!(harness.deliver(&[write(9, 1, &["stranger"])]), [Outcome::Refused]);
     assert_eq!(
-        story.deliver(&[write(2, 1, &["b"]), write(1, 3, &["c"])]),
+        harness.deliver(&[write(2, 1, &["b"]), write(1, 3, &["c"])]),
         [applied(2, 2), applied(3, 3)]
     );
-    assert_eq!(story.log.index(), index(3));
+    assert_eq!(harness.log.index(), index(3));
 }
 
 #[test]
 fn the_values_of_one_command_are_next_to_each_other() {
-    let mut story = Story::begin();
-    let outcomes = story.deliver(&[write(1, 1, &["a", "b", "c"]), write(1, 2, &["d"])]);
+    let mut harness = Harness::begin();
+    let outcomes = harness.deliver(&[write(1, 1, &["a", "b", "c"]), write(1, 2, &["d"])]);
     assert_eq!(outcomes, [applied(1, 3), applied(4, 4)]);
 }
 
@@ -92,103 +92,103 @@ fn an_invalid_command_ends_its_batch_for_every_learner() {
 
 #[test]
 fn a_command_that_is_chosen_twice_is_applied_once() {
-    let mut story = Story::begin();
-    assert_eq!(story.deliver(&[write(1, 1, &["a"]), write(1, 1, &["a"])]), [applied(1, 1); 2]);
-    assert_eq!(story.deliver(&[write(1, 1, &["a"])]), [applied(1, 1)]);
-    assert_eq!(story.log.index(), index(1));
+    let mut harness = Harness::begin();
+    assert_eq!(harness.deliver(&[write(1, 1, &["a"]), write(1, 1, &["a"])]), [applied(1, 1); 2]);
+    assert_eq!(harness.deliver(&[write(1, 1, &["a"])]), [applied(1, 1)]);
+    assert_eq!(harness.log.index(), index(1));
 }
 
 #[test]
 fn a_session_that_was_never_opened_is_refused() {
-    let mut story = Story::begin();
-    assert_eq!(story.deliver(&[write(2, 1, &["a"])]), [Outcome::Refused]);
+    let mut harness = Harness::begin();
+    assert_eq!(harness.deliver(&[write(2, 1, &["a"])]), [Outcome::Refused]);
     // The refusal is not remembered, so the id can be used once the session is open.
-    assert_eq!(story.deliver(&[open(2), write(2, 1, &["a"])]), [Outcome::Opened, applied(1, 1)]);
+    assert_eq!(harness.deliver(&[open(2), write(2, 1, &["a"])]), [Outcome::Opened, applied(1, 1)]);
 }
 
 #[test]
 fn opening_twice_forgets_nothing() {
-    let mut story = Story::begin();
-    story.deliver(&[write(1, 1, &["a"])]);
-    assert_eq!(story.deliver(&[open(1), write(1, 1, &["a"])]), [Outcome::Opened, applied(1, 1)]);
+    let mut harness = Harness::begin();
+    harness.deliver(&[write(1, 1, &["a"])]);
+    assert_eq!(harness.deliver(&[open(1), write(1, 1, &["a"])]), [Outcome::Opened, applied(1, 1)]);
 }
 
 #[test]
 fn commands_below_the_lowest_open_sequence_are_forgotten_and_refused() {
-    let mut story = Story::begin();
-    story.deliver(&[write(1, 1, &["a"]), write(1, 2, &["b"])]);
-    assert_eq!(story.log.look_up(command_id(1, 1)), applied(1, 1));
-    story.deliver(&[from(3, write(1, 3, &["c"]))]);
-    assert_eq!(story.log.look_up(command_id(1, 1)), Outcome::Forgotten);
-    assert_eq!(story.deliver(&[write(1, 1, &["a"])]), [Outcome::Forgotten]);
+    let mut harness = Harness::begin();
+    harness.deliver(&[write(1, 1, &["a"]), write(1, 2, &["b"])]);
+    assert_eq!(harness.log.look_up(command_id(1, 1)), applied(1, 1));
+    harness.deliver(&[with_lowest_open(3, write(1, 3, &["c"]))]);
+    assert_eq!(harness.log.look_up(command_id(1, 1)), Outcome::Forgotten);
+    assert_eq!(harness.deliver(&[write(1, 1, &["a"])]), [Outcome::Forgotten]);
     // A late retry carries an outdated `lowest_open`, which must not lower the session's.
     assert_eq!(
-        story.deliver(&[write(1, 4, &["d"]), write(1, 2, &["b"])]),
+        harness.deliver(&[write(1, 4, &["d"]), write(1, 2, &["b"])]),
         [applied(4, 4), Outcome::Forgotten]
     );
 }
 
 #[test]
 fn a_command_cannot_put_itself_below_the_lowest_open_sequence() {
-    let mut story = Story::begin();
-    assert_eq!(story.deliver(&[from(99, write(1, 2, &["a"]))]), [applied(1, 1)]);
-    assert_eq!(story.deliver(&[write(1, 2, &["a"])]), [applied(1, 1)]);
-    assert_eq!(story.deliver(&[write(1, 3, &["b"])]), [applied(2, 2)]);
+    let mut harness = Harness::begin();
+    assert_eq!(harness.deliver(&[with_lowest_open(99, write(1, 2, &["a"]))]), [applied(1, 1)]);
+    assert_eq!(harness.deliver(&[write(1, 2, &["a"])]), [applied(1, 1)]);
+    assert_eq!(harness.deliver(&[write(1, 3, &["b"])]), [applied(2, 2)]);
 }
 
 // Idempotency keys.
 
 #[test]
 fn an_idempotency_key_works_across_gateways() {
-    let mut story = Story::begin();
-    story.deliver(&[open(2), write_once(1, 1, "order-7", &["a", "b"])]);
-    assert_eq!(story.deliver(&[write_once(2, 1, "order-7", &["a", "b"])]), [repeated(1, 2)]);
-    assert_eq!(story.log.index(), index(2));
+    let mut harness = Harness::begin();
+    harness.deliver(&[open(2), write_once(1, 1, "order-7", &["a", "b"])]);
+    assert_eq!(harness.deliver(&[write_once(2, 1, "order-7", &["a", "b"])]), [repeated(1, 2)]);
+    assert_eq!(harness.log.index(), index(2));
 }
 
 #[test]
 fn a_key_with_another_value_is_refused_and_applies_nothing() {
-    let mut story = Story::begin();
-    story.deliver(&[write_once(1, 1, "order-7", &["a"])]);
-    assert_eq!(story.deliver(&[write_once(1, 2, "order-7", &["b"])]), [Outcome::KeyReused]);
+    let mut harness = Harness::begin();
+    harness.deliver(&[write_once(1, 1, "order-7", &["a"])]);
+    assert_eq!(harness.deliver(&[write_once(1, 2, "order-7", &["b"])]), [Outcome::KeyReused]);
     // The digest also depends on where each value ends.
-    story.deliver(&[write_once(1, 3, "order-8", &["ab", "c"])]);
-    assert_eq!(story.deliver(&[write_once(1, 4, "order-8", &["a", "bc"])]), [Outcome::KeyReused]);
+    harness.deliver(&[write_once(1, 3, "order-8", &["ab", "c"])]);
+    assert_eq!(harness.deliver(&[write_once(1, 4, "order-8", &["a", "bc"])]), [Outcome::KeyReused]);
 }
 
 #[test]
 fn a_key_expires_after_a_number_of_indices() {
-    let mut story = Story::with(LogLimits { idempotency_window: 3, ..LIMITS });
-    story.deliver(&[write_once(1, 1, "k", &["a"])]);
-    story.deliver(&[write(1, 2, &["b"]), write(1, 3, &["c"])]);
-    assert_eq!(story.deliver(&[write_once(1, 4, "k", &["a"])]), [repeated(1, 1)]);
+    let mut harness = Harness::with(LogLimits { idempotency_window: 3, ..LIMITS });
+    harness.deliver(&[write_once(1, 1, "k", &["a"])]);
+    harness.deliver(&[write(1, 2, &["b"]), write(1, 3, &["c"])]);
+    assert_eq!(harness.deliver(&[write_once(1, 4, "k", &["a"])]), [repeated(1, 1)]);
     for _ in 0..10 {
-        story.deliver(&[]);
+        harness.deliver(&[]);
     }
-    assert_eq!(story.deliver(&[write_once(1, 5, "k", &["a"])]), [repeated(1, 1)]);
+    assert_eq!(harness.deliver(&[write_once(1, 5, "k", &["a"])]), [repeated(1, 1)]);
     // A repeated write does not extend the window.
-    story.deliver(&[write(1, 6, &["d"])]);
-    assert_eq!(story.deliver(&[write_once(1, 7, "k", &["a"])]), [applied(5, 5)]);
+    harness.deliver(&[write(1, 6, &["d"])]);
+    assert_eq!(harness.deliver(&[write_once(1, 7, "k", &["a"])]), [applied(5, 5)]);
 }
 
 // Cancellation.
 
 #[test]
 fn a_command_cancelled_first_is_never_applied() {
-    let mut story = Story::begin();
-    assert_eq!(story.deliver(&[cancel(1, 2, command_id(1, 1))]), [Outcome::TargetNotApplied]);
-    assert_eq!(story.deliver(&[write(1, 1, &["a"])]), [Outcome::NotApplied]);
-    assert_eq!(story.deliver(&[write(1, 1, &["a"])]), [Outcome::NotApplied]);
-    assert_eq!(story.log.index(), Index::ZERO);
-    assert_eq!(story.log.look_up(command_id(1, 1)), Outcome::NotApplied);
+    let mut harness = Harness::begin();
+    assert_eq!(harness.deliver(&[cancel(1, 2, command_id(1, 1))]), [Outcome::TargetNotApplied]);
+    assert_eq!(harness.deliver(&[write(1, 1, &["a"])]), [Outcome::NotApplied]);
+    assert_eq!(harness.deliver(&[write(1, 1, &["a"])]), [Outcome::NotApplied]);
+    assert_eq!(harness.log.index(), Index::ZERO);
+    assert_eq!(harness.log.look_up(command_id(1, 1)), Outcome::NotApplied);
 }
 
 #[test]
 fn a_late_cancellation_returns_the_indices_of_the_values() {
-    let mut story = Story::begin();
-    story.deliver(&[open(2), write(1, 1, &["a", "b"]), write_once(1, 2, "k", &["c"])]);
-    story.deliver(&[write_once(1, 3, "k", &["c"]), write_once(1, 4, "k", &["other"])]);
-    let outcomes = story.deliver(&[
+    let mut harness = Harness::begin();
+    harness.deliver(&[open(2), write(1, 1, &["a", "b"]), write_once(1, 2, "k", &["c"])]);
+    harness.deliver(&[write_once(1, 3, "k", &["c"]), write_once(1, 4, "k", &["other"])]);
+    let outcomes = harness.deliver(&[
         cancel(2, 1, command_id(1, 1)),
         cancel(2, 2, command_id(1, 3)),
         cancel(2, 3, command_id(1, 4)),
@@ -198,211 +198,223 @@ fn a_late_cancellation_returns_the_indices_of_the_values() {
 
 #[test]
 fn a_cancellation_of_a_forgotten_command_says_so() {
-    let mut story = Story::begin();
-    story.deliver(&[write(1, 1, &["a"]), from(2, write(1, 2, &["b"]))]);
-    let outcomes = story.deliver(&[cancel(1, 3, command_id(1, 1)), cancel(1, 4, command_id(7, 1))]);
+    let mut harness = Harness::begin();
+    harness.deliver(&[write(1, 1, &["a"]), with_lowest_open(2, write(1, 2, &["b"]))]);
+    let outcomes =
+        harness.deliver(&[cancel(1, 3, command_id(1, 1)), cancel(1, 4, command_id(7, 1))]);
     assert_eq!(outcomes, [Outcome::TargetForgotten; 2]);
 }
 
 #[test]
 fn a_repeated_cancellation_has_the_same_outcome() {
-    let mut story = Story::begin();
-    assert_eq!(story.deliver(&[cancel(1, 2, command_id(1, 1))]), [Outcome::TargetNotApplied]);
-    story.deliver(&[write(1, 1, &["a"])]);
-    assert_eq!(story.deliver(&[cancel(1, 2, command_id(1, 1))]), [Outcome::TargetNotApplied]);
+    let mut harness = Harness::begin();
+    assert_eq!(harness.deliver(&[cancel(1, 2, command_id(1, 1))]), [Outcome::TargetNotApplied]);
+    harness.deliver(&[write(1, 1, &["a"])]);
+    assert_eq!(harness.deliver(&[cancel(1, 2, command_id(1, 1))]), [Outcome::TargetNotApplied]);
 }
 
 // Looking up commands.
 
 #[test]
 fn a_command_is_absent_until_delivered_and_orphaned_when_its_gateway_restarts() {
-    let mut story = Story::begin();
-    assert_eq!(pending(&story, command_id(1, 5)), None);
-    assert_eq!(story.log.look_up(command_id(2, 1)), Outcome::Unknown);
-    story.deliver(&[open(2), write(2, 2, &["a"])]);
-    assert_eq!(pending(&story, command_id(1, 5)), Some(command_id(1, 5)));
-    assert_eq!(pending(&story, command_id(2, 1)), None);
+    let mut harness = Harness::begin();
+    assert_eq!(orphan_of_pending(&harness, command_id(1, 5)), None);
+    assert_eq!(harness.log.look_up(command_id(2, 1)), Outcome::Unknown);
+    harness.deliver(&[open(2), write(2, 2, &["a"])]);
+    assert_eq!(orphan_of_pending(&harness, command_id(1, 5)), Some(command_id(1, 5)));
+    assert_eq!(orphan_of_pending(&harness, command_id(2, 1)), None);
 }
 
 #[test]
 fn a_session_that_was_opened_late_orphans_no_command() {
-    let mut story = Story::begin();
+    let mut harness = Harness::begin();
     // The gateway is still running. These sessions were opened by an earlier run of it, and by a
     // manual proposal.
-    story.deliver(&[open(2)]);
+    harness.deliver(&[open(2)]);
     let by_hand = SessionId::by_hand(77);
-    story.deliver(&[renamed(by_hand, open(3)), renamed(by_hand, write(3, 1, &["a"]))]);
-    assert_eq!(pending(&story, command_id(1, 5)), None);
+    harness.deliver(&[in_session(by_hand, open(3)), in_session(by_hand, write(3, 1, &["a"]))]);
+    assert_eq!(orphan_of_pending(&harness, command_id(1, 5)), None);
 }
 
 #[test]
 fn a_command_is_found_in_any_session_of_its_gateway() {
-    let mut story = Story::begin();
+    let mut harness = Harness::begin();
     let caller_id = command_id(2, 7);
-    story.deliver(&[open(2)]);
+    harness.deliver(&[open(2)]);
     let used = session(2).successor();
-    story.deliver(&[from(7, renamed(used, open(2)))]);
-    let sent = renamed(used, write(2, 7, &["a"]));
-    assert_eq!(pending(&story, caller_id), None);
+    harness.deliver(&[with_lowest_open(7, in_session(used, open(2)))]);
+    let sent = in_session(used, write(2, 7, &["a"]));
+    assert_eq!(orphan_of_pending(&harness, caller_id), None);
     // Another session of the same run does not orphan the command, but a new run does. Then the
     // cancellation must name the session in which the command would be sent.
-    story.deliver(&[open(3), write(3, 1, &["theirs"])]);
-    assert_eq!(pending(&story, caller_id), Some(sent.id));
-    assert_eq!(story.deliver(std::slice::from_ref(&sent)), [applied(2, 2)]);
-    assert_eq!(story.log.look_up(caller_id), applied(2, 2));
+    harness.deliver(&[open(3), write(3, 1, &["theirs"])]);
+    assert_eq!(orphan_of_pending(&harness, caller_id), Some(sent.id));
+    assert_eq!(harness.deliver(std::slice::from_ref(&sent)), [applied(2, 2)]);
+    assert_eq!(harness.log.look_up(caller_id), applied(2, 2));
     assert_ne!(sent.id, caller_id);
 }
 
 #[test]
 fn a_new_session_does_not_make_old_commands_look_absent() {
-    let mut story = Story::with(LogLimits { session_window: 3, ..LIMITS });
-    story.deliver(&[open(2), write(2, 1, &["a"])]);
-    story.deliver(&[write(1, 1, &["b", "c", "d", "e"])]);
-    assert_eq!(story.log.look_up(command_id(2, 1)), Outcome::Unknown);
+    let mut harness = Harness::with(LogLimits { session_window: 3, ..LIMITS });
+    harness.deliver(&[open(2), write(2, 1, &["a"])]);
+    harness.deliver(&[write(1, 1, &["b", "c", "d", "e"])]);
+    assert_eq!(harness.log.look_up(command_id(2, 1)), Outcome::Unknown);
     let next = session(2).successor();
-    story.deliver(&[from(2, renamed(next, open(2)))]);
-    assert_eq!(story.log.look_up(command_id(2, 1)), Outcome::Forgotten);
-    let retry = renamed(next, write(2, 1, &["a"]));
-    assert_eq!(story.deliver(&[retry]), [Outcome::Forgotten]);
+    harness.deliver(&[with_lowest_open(2, in_session(next, open(2)))]);
+    assert_eq!(harness.log.look_up(command_id(2, 1)), Outcome::Forgotten);
+    let retry = in_session(next, write(2, 1, &["a"]));
+    assert_eq!(harness.deliver(&[retry]), [Outcome::Forgotten]);
 }
 
 // Requests to the key-value store.
 
 #[test]
 fn a_request_to_the_keys_is_applied_once_and_takes_no_index() {
-    let mut story = Story::begin();
+    let mut harness = Harness::begin();
     let keys = |before, after| Outcome::Keys { before: revision(before), after: revision(after) };
     assert_eq!(
-        story.deliver(&[put(1, 1, "a", "1"), write(1, 2, &["v"])]),
+        harness.deliver(&[put(1, 1, "a", "1"), write(1, 2, &["v"])]),
         [keys(1, 2), applied(1, 1)]
     );
-    assert_eq!(story.deliver(&[put(1, 3, "a", "2")]), [keys(2, 3)]);
+    assert_eq!(harness.deliver(&[put(1, 3, "a", "2")]), [keys(2, 3)]);
     assert_eq!(
-        story.deliver(&[put(1, 3, "a", "2"), put(9, 1, "a", "9")]),
+        harness.deliver(&[put(1, 3, "a", "2"), put(9, 1, "a", "9")]),
         [keys(2, 3), Outcome::Refused]
     );
-    assert_eq!(story.deliver(&[put(1, 4, "", "2")]), [Outcome::KeysRefused(Refusal::EmptyKey)]);
-    assert_eq!(story.log.look_up(command_id(1, 3)), keys(2, 3));
-    assert_eq!((story.log.index(), story.log.count()), (index(1), 1));
-    assert_eq!((story.log.position(), story.log.store().revision()), (index(4), revision(3)));
+    assert_eq!(harness.deliver(&[put(1, 4, "", "2")]), [Outcome::KeysRefused(Refusal::EmptyKey)]);
+    assert_eq!(harness.log.look_up(command_id(1, 3)), keys(2, 3));
+    assert_eq!((harness.log.index(), harness.log.count()), (index(1), 1));
+    assert_eq!((harness.log.position(), harness.log.store().revision()), (index(4), revision(3)));
 }
 
 #[test]
 fn a_repeated_request_gets_its_first_result() {
-    let mut story = Story::begin();
-    let result_of = |story: &mut Story, command: &Command| story.deliver_one(command).answer;
-    result_of(&mut story, &put(1, 1, "a", "1"));
+    let mut harness = Harness::begin();
+    let result_of = |harness: &mut Harness, command: &Command| harness.deliver_one(command).answer;
+    result_of(&mut harness, &put(1, 1, "a", "1"));
     let second = put(1, 2, "a", "2");
-    let first = result_of(&mut story, &second);
+    let first = result_of(&mut harness, &second);
     assert!(first.is_some());
-    result_of(&mut story, &put(1, 3, "a", "3"));
-    assert_eq!(result_of(&mut story, &second), first);
-    story.deliver(&[request(1, 4, &Request::Compact(revision(4)))]);
-    assert_eq!(result_of(&mut story, &second), None);
+    result_of(&mut harness, &put(1, 3, "a", "3"));
+    assert_eq!(result_of(&mut harness, &second), first);
+    harness.deliver(&[request(1, 4, &Request::Compact(revision(4)))]);
+    assert_eq!(result_of(&mut harness, &second), None);
 }
 
 #[test]
 fn a_late_cancellation_of_a_request_returns_its_revisions() {
-    let mut story = Story::begin();
-    story.deliver(&[put(1, 1, "a", "1")]);
+    let mut harness = Harness::begin();
+    harness.deliver(&[put(1, 1, "a", "1")]);
     let (before, after) = (revision(1), revision(2));
-    let outcomes = story.deliver(&[cancel(1, 2, command_id(1, 1)), cancel(1, 3, command_id(1, 4))]);
+    let outcomes =
+        harness.deliver(&[cancel(1, 2, command_id(1, 1)), cancel(1, 3, command_id(1, 4))]);
     assert_eq!(outcomes, [Outcome::TargetKeys { before, after }, Outcome::TargetNotApplied]);
     assert_eq!(outcomes[0].of_target(), Outcome::Keys { before, after });
-    assert_eq!(story.deliver(&[put(1, 4, "a", "2")]), [Outcome::NotApplied]);
+    assert_eq!(harness.deliver(&[put(1, 4, "a", "2")]), [Outcome::NotApplied]);
 }
 
 #[test]
 fn a_tick_needs_no_session_and_counts_once() {
-    let mut story = Story::begin();
+    let mut harness = Harness::begin();
     let tick = request(9, 1, &Request::Tick(Tick { after: 0, clock: 1, reading_us: 1 }));
-    assert_eq!(story.deliver(&[tick.clone(), tick]), []);
-    assert_eq!((story.log.store().ticks(), story.log.position()), (1, index(0)));
+    assert_eq!(harness.deliver(&[tick.clone(), tick]), []);
+    assert_eq!((harness.log.store().ticks(), harness.log.position()), (1, index(0)));
 }
 
 #[test]
 fn requests_to_the_keys_let_sessions_expire_but_no_idempotency_key() {
     let limits = LogLimits { session_window: 3, idempotency_window: 3, ..LIMITS };
-    let mut story = Story::with(limits);
-    story.deliver(&[open(2), write_once(2, 1, "k", &["a"])]);
-    story.deliver(&[put(1, 1, "a", "1"), put(1, 2, "a", "2"), put(1, 3, "a", "3")]);
+    let mut harness = Harness::with(limits);
+    harness.deliver(&[open(2), write_once(2, 1, "k", &["a"])]);
+    harness.deliver(&[put(1, 1, "a", "1"), put(1, 2, "a", "2"), put(1, 3, "a", "3")]);
     let mut restored =
-        Story { log: StateMachine::from_snapshot(limits, story.log.snapshot()).unwrap() };
-    for story in [&mut story, &mut restored] {
-        assert_eq!(story.log.look_up(command_id(2, 1)), applied(1, 1));
-        story.deliver(&[put(1, 4, "a", "4")]);
-        assert_eq!(story.log.look_up(command_id(2, 1)), Outcome::Unknown);
-        assert_eq!(story.deliver(&[write_once(1, 5, "k", &["a"])]), [repeated(1, 1)]);
+        Harness { log: StateMachine::from_snapshot(limits, harness.log.snapshot()).unwrap() };
+    for harness in [&mut harness, &mut restored] {
+        assert_eq!(harness.log.look_up(command_id(2, 1)), applied(1, 1));
+        harness.deliver(&[put(1, 4, "a", "4")]);
+        assert_eq!(harness.log.look_up(command_id(2, 1)), Outcome::Unknown);
+        assert_eq!(harness.deliver(&[write_once(1, 5, "k", &["a"])]), [repeated(1, 1)]);
     }
 }
 
 #[test]
 fn a_transaction_appends_only_when_every_learner_knows_extras() {
-    let mut story = Story::begin();
-    story.deliver(&[raise(8)]);
-    assert_eq!(story.receipt(&order(1, 1, 7, "a")), Err(Outcome::KeysRefused(Refusal::Malformed)));
-    assert_eq!((story.log.index(), story.log.store().revision()), (index(0), revision(1)));
-    story.deliver(&[raise(9)]);
-    let receipt = story.receipt(&order(1, 2, 7, "a")).unwrap();
+    let mut harness = Harness::begin();
+    harness.deliver(&[raise(8)]);
+    assert_eq!(
+        harness.receipt(&appending_txn(1, 1, 7, "a")),
+        Err(Outcome::KeysRefused(Refusal::Malformed))
+    );
+    assert_eq!((harness.log.index(), harness.log.store().revision()), (index(0), revision(1)));
+    harness.deliver(&[raise(9)]);
+    let receipt = harness.receipt(&appending_txn(1, 2, 7, "a")).unwrap();
     assert_eq!((receipt.last_index, receipt.after), (index(1), revision(2)));
 }
 
 #[test]
 fn a_receipt_outlives_the_history_and_is_aged_by_transactions_alone() {
-    let mut story = Story::with(LogLimits { idempotency_window: 3, ..LIMITS });
-    story.deliver(&[raise(9), open(2)]);
-    let first = story.receipt(&order(1, 1, 7, "a")).unwrap();
+    let mut harness = Harness::with(LogLimits { idempotency_window: 3, ..LIMITS });
+    harness.deliver(&[raise(9), open(2)]);
+    let first = harness.receipt(&appending_txn(1, 1, 7, "a")).unwrap();
     let values = (2..9).map(|sequence| write(1, sequence, &["v"]));
-    story.deliver(&values.collect::<Vec<_>>());
-    story.deliver(&[put(1, 9, "a", "2"), put(1, 10, "a", "3")]);
-    story.deliver(&[request(1, 11, &Request::Compact(revision(4)))]);
-    assert_eq!(story.receipt(&order(2, 1, 7, "a")), Ok(Receipt { is_repeat: true, ..first }));
-    let reused = story.deliver_one(&order(2, 2, 7, "b"));
+    harness.deliver(&values.collect::<Vec<_>>());
+    harness.deliver(&[put(1, 9, "a", "2"), put(1, 10, "a", "3")]);
+    harness.deliver(&[request(1, 11, &Request::Compact(revision(4)))]);
+    assert_eq!(
+        harness.receipt(&appending_txn(2, 1, 7, "a")),
+        Ok(Receipt { is_repeat: true, ..first })
+    );
+    let reused = harness.deliver_one(&appending_txn(2, 2, 7, "b"));
     let expected = Answer::WithReceipt(Receipt { is_repeat: true, ..first }.into(), None);
     assert_eq!((reused.outcome, reused.answer.as_deref()), (Outcome::KeyReused, Some(&expected)));
-    assert_eq!((story.log.index(), story.log.store().revision()), (index(8), revision(4)));
-    story.deliver(&[put(1, 12, "a", "4")]);
-    assert_eq!(story.log.receipt_count(), 0);
-    assert!(!story.receipt(&order(2, 3, 7, "b")).unwrap().is_repeat);
+    assert_eq!((harness.log.index(), harness.log.store().revision()), (index(8), revision(4)));
+    harness.deliver(&[put(1, 12, "a", "4")]);
+    assert_eq!(harness.log.receipt_count(), 0);
+    assert!(!harness.receipt(&appending_txn(2, 3, 7, "b")).unwrap().is_repeat);
 }
 
 #[test]
 fn learners_do_not_walk_a_range_of_a_large_store_again_for_a_retry() {
-    let mut story = Story::with(LogLimits { idempotency_window: 10_000, ..LIMITS });
-    story.deliver(&[raise(9)]);
+    let mut harness = Harness::with(LogLimits { idempotency_window: 10_000, ..LIMITS });
+    harness.deliver(&[raise(9)]);
     let all = Delete { keys: KeyRange::prefix("k".into()), returns_previous: false };
     let txn = Txn::of(vec![Op::Delete(all)]);
     let once = Extras::default().once(IdempotencyKey(7), &txn).around(Request::Txn(txn));
-    let has_results = |story: &mut Story, sequence| {
-        let answer = story.deliver_one(&request(1, sequence, &once)).answer;
+    let has_results = |harness: &mut Harness, sequence| {
+        let answer = harness.deliver_one(&request(1, sequence, &once)).answer;
         matches!(answer.as_deref(), Some(Answer::WithReceipt(_, Some(_))))
     };
-    assert!(has_results(&mut story, 1) && has_results(&mut story, 2));
-    story.deliver(
+    assert!(has_results(&mut harness, 1) && has_results(&mut harness, 2));
+    harness.deliver(
         &(3..5000)
             .map(|sequence| put(1, sequence, &format!("k{sequence}"), ""))
             .collect::<Vec<_>>(),
     );
-    assert!(!has_results(&mut story, 5000));
+    assert!(!has_results(&mut harness, 5000));
 }
 
 #[test]
 fn the_values_of_transactions_do_not_age_the_keys_of_the_list() {
-    let mut story = Story::with(LogLimits { idempotency_window: 2, ..LIMITS });
-    story.deliver(&[raise(9), write_once(1, 1, "k", &["a"])]);
-    story.deliver(&[order(1, 2, 1, "b"), order(1, 3, 2, "c"), order(1, 4, 3, "d")]);
-    assert_eq!(story.deliver(&[write_once(1, 5, "k", &["a"])]), [repeated(1, 1)]);
+    let mut harness = Harness::with(LogLimits { idempotency_window: 2, ..LIMITS });
+    harness.deliver(&[raise(9), write_once(1, 1, "k", &["a"])]);
+    harness.deliver(&[
+        appending_txn(1, 2, 1, "b"),
+        appending_txn(1, 3, 2, "c"),
+        appending_txn(1, 4, 3, "d"),
+    ]);
+    assert_eq!(harness.deliver(&[write_once(1, 5, "k", &["a"])]), [repeated(1, 1)]);
 }
 
 #[test]
 fn the_keys_have_a_hash_of_their_own() {
     let log = |value| {
-        let mut story = Story::begin();
-        story.deliver(&[write(1, 1, &["a"])]);
+        let mut harness = Harness::begin();
+        harness.deliver(&[write(1, 1, &["a"])]);
         if let Some(value) = value {
-            story.deliver(&[put(1, 2, "a", value)]);
+            harness.deliver(&[put(1, 2, "a", value)]);
         }
-        story.log
+        harness.log
     };
     let (without, one, other) = (log(None), log(Some("1")), log(Some("2")));
     assert_eq!(one.hash(), log(Some("1")).hash());
@@ -417,35 +429,35 @@ fn the_keys_have_a_hash_of_their_own() {
 
 #[test]
 fn a_session_idle_for_too_many_indices_is_evicted_and_its_late_commands_are_refused() {
-    let mut story = Story::with(LogLimits { session_window: 3, ..LIMITS });
-    story.deliver(&[open(2), write(2, 1, &["a"])]);
-    story.deliver(&[write(1, 1, &["b", "c", "d"])]);
-    assert_eq!(story.log.look_up(command_id(2, 1)), applied(1, 1));
-    story.deliver(&[write(1, 2, &["e"])]);
-    assert_eq!(story.log.look_up(command_id(2, 1)), Outcome::Unknown);
-    assert_eq!(story.deliver(&[write(2, 1, &["a"]), write(2, 2, &["f"])]), [Outcome::Refused; 2]);
-    assert_eq!(story.deliver(&[write(1, 3, &["g"])]), [applied(6, 6)]);
+    let mut harness = Harness::with(LogLimits { session_window: 3, ..LIMITS });
+    harness.deliver(&[open(2), write(2, 1, &["a"])]);
+    harness.deliver(&[write(1, 1, &["b", "c", "d"])]);
+    assert_eq!(harness.log.look_up(command_id(2, 1)), applied(1, 1));
+    harness.deliver(&[write(1, 2, &["e"])]);
+    assert_eq!(harness.log.look_up(command_id(2, 1)), Outcome::Unknown);
+    assert_eq!(harness.deliver(&[write(2, 1, &["a"]), write(2, 2, &["f"])]), [Outcome::Refused; 2]);
+    assert_eq!(harness.deliver(&[write(1, 3, &["g"])]), [applied(6, 6)]);
 }
 
 #[test]
 fn with_too_many_sessions_the_least_recently_used_is_evicted() {
-    let mut story = Story::with(LogLimits { sessions_max: 2, ..LIMITS });
-    story.deliver(&[write(1, 1, &["a"]), open(2), write(2, 1, &["b"])]);
-    story.deliver(&[write(1, 2, &["c"]), open(3)]);
-    assert_eq!(story.log.look_up(command_id(2, 1)), Outcome::Unknown);
-    assert_eq!(story.log.look_up(command_id(1, 1)), applied(1, 1));
-    assert_eq!(story.deliver(&[write(3, 1, &["d"])]), [applied(4, 4)]);
+    let mut harness = Harness::with(LogLimits { sessions_max: 2, ..LIMITS });
+    harness.deliver(&[write(1, 1, &["a"]), open(2), write(2, 1, &["b"])]);
+    harness.deliver(&[write(1, 2, &["c"]), open(3)]);
+    assert_eq!(harness.log.look_up(command_id(2, 1)), Outcome::Unknown);
+    assert_eq!(harness.log.look_up(command_id(1, 1)), applied(1, 1));
+    assert_eq!(harness.deliver(&[write(3, 1, &["d"])]), [applied(4, 4)]);
 }
 
 #[test]
 fn sessions_are_evicted_by_use_even_at_the_same_index() {
-    let mut story = Story::with(LogLimits { sessions_max: 2, ..LIMITS });
-    story.deliver(&[open(9), open(8), open(2)]);
-    assert_eq!(story.log.look_up(command_id(9, 1)), Outcome::Unknown);
-    story.deliver(&[cancel(8, 1, command_id(1, 1)), open(3)]);
-    assert_eq!(story.log.look_up(command_id(2, 1)), Outcome::Unknown);
+    let mut harness = Harness::with(LogLimits { sessions_max: 2, ..LIMITS });
+    harness.deliver(&[open(9), open(8), open(2)]);
+    assert_eq!(harness.log.look_up(command_id(9, 1)), Outcome::Unknown);
+    harness.deliver(&[cancel(8, 1, command_id(1, 1)), open(3)]);
+    assert_eq!(harness.log.look_up(command_id(2, 1)), Outcome::Unknown);
     assert_eq!(
-        story.deliver(&[write(8, 2, &["a"]), write(3, 1, &["b"])]),
+        harness.deliver(&[write(8, 2, &["a"]), write(3, 1, &["b"])]),
         [applied(1, 1), applied(2, 2)]
     );
 }
@@ -483,9 +495,9 @@ fn the_hash_depends_on_order_id_and_value_only() {
 
 #[test]
 fn a_snapshot_of_another_version_is_refused() {
-    let mut story = Story::begin();
-    story.deliver(&[write_once(1, 1, "k", &["a"])]);
-    let mut short = story.log.snapshot();
+    let mut harness = Harness::begin();
+    harness.deliver(&[write_once(1, 1, "k", &["a"])]);
+    let mut short = harness.log.snapshot();
     short.log.hash = short.log.hash.slice(..15);
     assert_eq!(StateMachine::from_snapshot(LIMITS, short), None);
 }
@@ -498,27 +510,27 @@ proptest! {
         before in batches(), after in batches(),
     ) {
         let limits = LogLimits { idempotency_window: 4, session_window: 6, sessions_max: 3 };
-        let mut story = Story { log: StateMachine::new(limits) };
-        story.deliver(&[raise(9)]);
+        let mut harness = Harness { log: StateMachine::new(limits) };
+        harness.deliver(&[raise(9)]);
         for batch in before {
-            story.deliver(&batch);
+            harness.deliver(&batch);
         }
-        let log = StateMachine::from_snapshot(limits, story.log.snapshot()).unwrap();
-        let mut restarted = Story { log };
-        prop_assert_eq!(&restarted.log, &story.log);
+        let log = StateMachine::from_snapshot(limits, harness.log.snapshot()).unwrap();
+        let mut restarted = Harness { log };
+        prop_assert_eq!(&restarted.log, &harness.log);
         for batch in after {
-            prop_assert_eq!(restarted.deliver(&batch), story.deliver(&batch));
+            prop_assert_eq!(restarted.deliver(&batch), harness.deliver(&batch));
         }
-        prop_assert_eq!(&restarted.log, &story.log);
+        prop_assert_eq!(&restarted.log, &harness.log);
     }
 
     #[test]
     fn indices_have_no_gap_and_no_command_is_applied_twice(batches in batches()) {
-        let mut story = Story { log: StateMachine::new(LIMITS) };
+        let mut harness = Harness { log: StateMachine::new(LIMITS) };
         let mut applied = std::collections::BTreeMap::new();
         let mut next = Index::FIRST;
         for batch in batches {
-            for (command, outcome) in batch.iter().zip(story.deliver(&batch)) {
+            for (command, outcome) in batch.iter().zip(harness.deliver(&batch)) {
                 let Outcome::Applied { first, last } = outcome else { continue };
                 if *applied.entry(command.id).or_insert((first, last)) == (first, last)
                     && first >= next
@@ -529,7 +541,7 @@ proptest! {
                 prop_assert_eq!(applied[&command.id], (first, last));
             }
         }
-        prop_assert_eq!(story.log.index().next(), next);
+        prop_assert_eq!(harness.log.index().next(), next);
     }
 }
 
@@ -544,14 +556,14 @@ fn any_command() -> impl Strategy<Value = Command> {
         2 => (1..5_u128).prop_map(open),
         4 => (names(), 1..4_u64, texts())
             .prop_map(|((life, sequence), lowest, texts)| {
-                from(lowest, write(life, sequence, &texts))
+                with_lowest_open(lowest, write(life, sequence, &texts))
             }),
         2 => (names(), prop::sample::select(vec!["k", "l"]), texts())
             .prop_map(|((life, sequence), key, texts)| write_once(life, sequence, key, &texts)),
         3 => (names(), prop::sample::select(vec!["", "a", "b"]))
             .prop_map(|((life, sequence), key)| put(life, sequence, key, "value")),
         3 => (names(), 1..4_u128, prop::sample::select(vec!["", "a", "b"]))
-            .prop_map(|((life, sequence), once, key)| order(life, sequence, once, key)),
+            .prop_map(|((life, sequence), once, key)| appending_txn(life, sequence, once, key)),
         1 => (names(), names()).prop_map(|((life, sequence), (other, target))| {
             cancel(life, sequence, command_id(other, target))
         }),
@@ -561,25 +573,25 @@ fn any_command() -> impl Strategy<Value = Command> {
 // Helpers.
 
 /// Moves `command` into another session.
-fn renamed(session: SessionId, command: Command) -> Command {
+fn in_session(session: SessionId, command: Command) -> Command {
     Command { id: CommandId { session, ..command.id }, ..command }
 }
 
 /// A state machine to which a test delivers consecutive slots.
-struct Story {
+struct Harness {
     log: StateMachine,
 }
 
-impl Story {
+impl Harness {
     /// Starts with session 1 open.
     fn begin() -> Self {
         Self::with(LIMITS)
     }
 
     fn with(limits: LogLimits) -> Self {
-        let mut story = Self { log: StateMachine::new(limits) };
-        story.deliver(&[open(1)]);
-        story
+        let mut harness = Self { log: StateMachine::new(limits) };
+        harness.deliver(&[open(1)]);
+        harness
     }
 
     fn deliver(&mut self, commands: &[Command]) -> Vec<Outcome> {
@@ -604,7 +616,7 @@ impl Story {
 }
 
 /// A transaction that writes `key` and appends it to the list, under the idempotency key `once`.
-fn order(life: u128, sequence: u64, once: u128, key: &str) -> Command {
+fn appending_txn(life: u128, sequence: u64, once: u128, key: &str) -> Command {
     let txn = Txn::of(vec![Op::Put(Put::new(key.to_owned(), "ordered"))]);
     let extras = Extras { then: values(&[key]), ..Extras::default() };
     request(life, sequence, &extras.once(IdempotencyKey(once), &txn).around(Request::Txn(txn)))
@@ -612,13 +624,13 @@ fn order(life: u128, sequence: u64, once: u128, key: &str) -> Command {
 
 /// Asserts that `command` is pending. If its gateway has restarted, returns the id that a
 /// cancellation must name.
-fn pending(story: &Story, command: CommandId) -> Option<CommandId> {
-    assert_eq!(story.log.look_up(command), Outcome::Pending);
-    story.log.orphan(command)
+fn orphan_of_pending(harness: &Harness, command: CommandId) -> Option<CommandId> {
+    assert_eq!(harness.log.look_up(command), Outcome::Pending);
+    harness.log.orphan(command)
 }
 
 /// Sets the `lowest_open` sequence number of `command`.
-fn from(lowest: u64, command: Command) -> Command {
+fn with_lowest_open(lowest: u64, command: Command) -> Command {
     Command { lowest_open: Sequence(lowest), ..command }
 }
 
