@@ -13,9 +13,9 @@ pub enum Event {
         /// The id of the epoch.
         epoch: EpochId,
     },
-    /// The cluster is not formed yet, because some acceptors or learners have not answered.
+    /// The cluster is not formed yet, because some acceptors or learners have not replied.
     FormationWaits {
-        /// The nodes that have not answered.
+        /// The nodes that have not replied.
         missing: Vec<NodeId>,
     },
     /// No empty cluster is formed, because a learner was set up to join an existing one.

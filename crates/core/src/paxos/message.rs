@@ -740,7 +740,7 @@ pub struct Reading {
 pub struct Question {
     /// The gateway's number for this read, which the reply repeats.
     pub number: u64,
-    /// What to read.
+    /// The values or keys to read.
     pub subject: Subject,
 }
 

@@ -27,7 +27,7 @@ pub struct GatewaySettings {
     pub retry: Duration,
     /// Maximum number of open commands, which are those without a known outcome.
     pub in_flight_max: usize,
-    /// Maximum size of a message, in bytes. A message always has room for one command.
+    /// Maximum size of a message, in bytes. A single command is sent even if it is larger.
     pub message_bytes_max: usize,
 }
 
