@@ -1,4 +1,5 @@
-//! The encoded records of one commit. A long batch is not copied, but written from where it is.
+//! Collects the encoded records of one commit. A large batch of commands is not copied: the write
+//! to the storage refers to the buffer that already holds it.
 
 use std::ops::Range;
 
@@ -7,15 +8,18 @@ use bytes::{BufMut, Bytes, BytesMut};
 use super::frame;
 use crate::paxos::codec::record::Record;
 
-/// Copying a shorter batch costs less than another part in the write.
+/// A batch of commands below this size is copied, because that costs less than one more part in the
+/// vectored write.
 const SHARED_BYTES_MIN: usize = 16 << 10;
 
-/// Records, each after its length.
+/// The payload of a commit: a sequence of encoded records, each preceded by its length.
 #[derive(Debug, Default)]
 pub(super) struct Body {
+    /// All bytes of the payload, except for the batches in `shared`.
     copied: BytesMut,
-    /// The long batches, each with the offset in `copied` where it belongs.
+    /// The large batches of commands, each with the offset in `copied` at which it belongs.
     shared: Vec<(usize, Bytes)>,
+    /// The total length of the batches in `shared`.
     shared_bytes: usize,
 }
 
@@ -40,7 +44,7 @@ impl Body {
         }
     }
 
-    /// Appends the bytes in `range` to `parts`.
+    /// Appends to `parts` the slices that make up the byte range `range` of the payload.
     pub(super) fn list<'a>(&'a self, range: Range<usize>, parts: &mut Vec<&'a [u8]>) {
         let mut start = 0;
         let mut add = |part: &'a [u8]| {
@@ -80,7 +84,7 @@ mod tests {
             lengths in prop::collection::vec(select(&LENGTHS), 0..6),
             ends: [Index; 2],
         ) {
-            let (mut body, mut whole, mut parts) = (Body::default(), BytesMut::new(), Vec::new());
+            let mut body = Body::default(); let mut whole = BytesMut::new(); let mut parts = Vec::new();
             for (length, byte) in lengths.into_iter().zip(1..) {
                 let record = vote(vec![byte; length].into());
                 body.push(&record);
@@ -97,7 +101,8 @@ mod tests {
     #[test]
     fn a_long_batch_is_shared_until_the_body_is_cleared() {
         let batch = Bytes::from(vec![7; SHARED_BYTES_MIN]);
-        let (mut body, mut parts) = (Body::default(), Vec::new());
+        let mut body = Body::default();
+        let mut parts = Vec::new();
         body.push(&vote(batch.clone()));
         body.list(0..body.len(), &mut parts);
         assert_eq!(parts[1].as_ptr(), batch.as_ptr());

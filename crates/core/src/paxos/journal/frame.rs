@@ -1,20 +1,30 @@
-//! The layout of a batch on disk: one header with one checksum for all records of a commit.
+//! The byte format of a batch on disk, called a *frame*: a header of 40 bytes, and a payload with
+//! the records. One checksum covers all records, so a torn write loses the whole batch or nothing.
 //!
-//! ```text
-//! magic 4 | crc32c 4 | payload length 4 | version 4 |
-//! generation 8 | sequence 8 | floor 8 | payload
-//! ```
+//! | offset | bytes | field |
+//! |---|---|---|
+//! | 0 | 4 | magic number: `FF 50 58 FE` |
+//! | 4 | 4 | CRC-32C of everything from offset 8 to the end of the payload |
+//! | 8 | 4 | length of the payload, in bytes |
+//! | 12 | 4 | version of this layout: 1 |
+//! | 16 | 8 | generation of the segment |
+//! | 24 | 8 | sequence number of the batch in the journal |
+//! | 32 | 8 | retention floor: the generation of the oldest segment that is still needed |
+//! | 40 | | payload: the records, each preceded by its length (4 bytes) |
 //!
-//! All numbers are little-endian. The checksum covers everything after itself, to the end of the
-//! payload. The payload contains the records, each after its length (4 bytes).
+//! All numbers are little-endian.
 //!
-//! A value can contain any bytes, also those of a frame. So from format version 8 on, all frames of
-//! a journal carry its *salt*, 63 random bits that no caller knows. The version then has its
-//! highest bit set, and the upper bits of the salt. The floor has the lower 32 bits of the salt,
-//! above its distance from the generation.
+//! A client's value can contain any bytes, including those of a valid frame. So from format version
+//! 8 on, all frames of a journal carry the journal's *salt*: 63 random bits that no client knows,
+//! below a highest bit that is always set. A salted header changes two fields:
 //!
-//! A frame starts at a multiple of eight bytes. Zeros with the size of a header are written after
-//! it. In a reused file, they separate the last batch from old data.
+//! - The version field holds the upper 32 bits of the salt, so its highest bit is set.
+//! - The floor field holds the lower 32 bits of the salt in its upper half, and the generation
+//!   minus the floor in its lower half.
+//!
+//! A frame is padded with zeros to a multiple of eight bytes. In a segment, 40 more zeros follow
+//! it, which the next frame overwrites. In a reused file, they separate the last batch from stale
+//! data.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
@@ -26,29 +36,36 @@ use crate::types::{Bug, planted};
 pub(super) const HEADER: usize = 40;
 /// Frames start at multiples of this many bytes.
 pub(super) const ALIGNMENT: usize = 8;
-/// The first bytes of a frame. They are not valid UTF-8, so no value of the list contains them.
+/// The first bytes of a frame. They are not valid UTF-8, so no value of the list, which is JSON,
+/// contains them. The values of keys can contain them.
 pub(super) const MAGIC: [u8; 4] = [0xFF, b'P', b'X', 0xFE];
-/// Bytes to read at once.
+/// The size of each read when a whole segment is scanned, in bytes.
 pub(super) const WINDOW: usize = 1 << 20;
 
+/// The version of the frame layout in a header without a salt. This is not the cluster's format
+/// version.
 const VERSION: u32 = 1;
-/// The bit that is set in every salt.
+/// The bit that is set in every salt. It distinguishes a salted header from one with a version.
 const SALTED: u64 = 1 << 63;
+/// The mask for the lower 32 bits of a number.
 const LOWER_HALF: u64 = 0xffff_ffff;
 /// The offset in the header from which the checksum covers the frame.
 const CHECKED: usize = 8;
 
-/// The fields of a header, except the length and the checksum.
+/// The header fields that identify a frame: its journal, its segment, and its place in the sequence
+/// of batches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Stamp {
     pub(super) generation: Generation,
+    /// The number of the batch in the journal, counted from 1 across all segments.
     pub(super) sequence: u64,
     /// The oldest segment that is still needed.
     pub(super) floor: Generation,
     pub(super) salt: Option<Salt>,
 }
 
-/// The random number by which a journal tells its own frames from the bytes of values.
+/// A random number in every header of a journal. Clients do not know it, so they cannot store a
+/// value that recovery would mistake for a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Salt(u64);
 
@@ -58,7 +75,7 @@ impl Salt {
     }
 }
 
-/// What is known of the batch that should be at some offset.
+/// What a reader expects in the header of the next batch. `None` means that any value is accepted.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Due {
     pub(super) generation: Generation,
@@ -67,7 +84,11 @@ pub(super) struct Due {
 }
 
 impl Due {
-    /// Whether this journal can have written a frame with `stamp` so many bytes further on.
+    /// Returns whether this journal can have written a frame with `stamp` at `distance` bytes after
+    /// the expected batch.
+    ///
+    /// The generation and the salt must match. The sequence number may be higher than expected, but
+    /// only by the number of batches that fit into `distance`.
     pub(super) fn admits(self, stamp: Stamp, distance: u64) -> bool {
         let batches_max = distance / u64::try_from(HEADER).unwrap_or(1);
         let follows = |due| stamp.sequence.checked_sub(due).is_some_and(|it| it <= batches_max);
@@ -88,10 +109,10 @@ pub(super) struct Sealed {
     pub(super) end: u64,
 }
 
-/// What is at an offset of a segment.
+/// The result of examining one offset of a segment.
 #[derive(Debug)]
 pub(super) enum Scanned {
-    /// A frame.
+    /// A complete frame with a correct checksum.
     Sealed(Sealed),
     /// Zeros, or too few bytes for a header.
     Blank,
@@ -99,7 +120,7 @@ pub(super) enum Scanned {
     Bad { reason: &'static str, stamp: Option<Stamp> },
 }
 
-/// What proves that a bad batch was once complete: a later batch, and its offset.
+/// A later batch that was found after a bad batch. It proves that the bad batch was once synced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Behind {
     /// A complete frame.
@@ -124,20 +145,21 @@ pub(super) const fn frame_bytes(payload: usize) -> usize {
     (HEADER + payload).next_multiple_of(ALIGNMENT)
 }
 
-/// Clears `frame` and leaves room for the header.
+/// Clears `frame` and reserves space for the header, which [`seal`] fills in.
 pub(super) fn begin(frame: &mut BytesMut) {
     frame.clear();
     frame.put_bytes(0, HEADER);
 }
 
-/// Appends `record`, after its length.
+/// Appends the length of `record`, and then the encoded record.
 pub(super) fn push(frame: &mut BytesMut, record: &Record) {
     if let Some(batch) = push_head(frame, record) {
         frame.put_slice(batch);
     }
 }
 
-/// The same, but returns the record's batch, which must follow.
+/// Appends `record` like [`push`], but without its batch of commands. Returns that batch, if the
+/// record has one. The length includes the batch, so the caller must write it next.
 #[expect(clippy::unwrap_in_result, reason = "`None` is a record without a batch, not a failure")]
 pub(super) fn push_head<'a>(frame: &mut BytesMut, record: &'a Record) -> Option<&'a Bytes> {
     let start = frame.len();
@@ -159,7 +181,7 @@ pub(super) fn seal(frame: &mut BytesMut, stamp: Stamp) {
     frame.put_bytes(0, frame.len().next_multiple_of(ALIGNMENT) - frame.len());
 }
 
-/// The header of a frame whose payload has these parts.
+/// Returns the header of a frame whose payload is the concatenation of these parts.
 pub(super) fn header_of(payload: &[&[u8]], stamp: Stamp) -> [u8; HEADER] {
     let mut bytes = [0; HEADER];
     let (mut front, checked) = bytes.split_at_mut(CHECKED);
@@ -187,11 +209,12 @@ struct Header {
 }
 
 impl Header {
-    /// Decodes `bytes`, of which there are enough.
+    /// Decodes a header. `bytes` must have at least [`HEADER`] bytes.
     fn of(mut bytes: &[u8]) -> Self {
         let [_magic, crc, length, version] = [(); 4].map(|()| bytes.get_u32_le());
         let [generation, sequence, floor] = [(); 3].map(|()| bytes.get_u64_le());
-        let salt = Some(Salt(u64::from(version) << 32 | floor >> 32)).filter(|it| it.0 >= SALTED);
+        let salt =
+            Some(Salt(u64::from(version) << 32 | floor >> 32)).filter(|salt| salt.0 >= SALTED);
         let floor = salt.map_or(floor, |_| generation.saturating_sub(floor & LOWER_HALF));
         let [generation, floor] = [generation, floor].map(Generation::new);
         Self { crc, length, version, stamp: Stamp { generation, sequence, floor, salt } }
@@ -218,13 +241,18 @@ impl Sealed {
     }
 }
 
-/// Reads a segment in large pieces. `read` reads at any offset, and returns fewer bytes only at the
-/// end of the file.
+/// A buffered reader for the frames of one segment.
+///
+/// `read(offset, length)` reads from the file, and must return fewer bytes only at the end of the
+/// file.
 #[derive(Debug)]
 pub(super) struct Window<F> {
     read: F,
+    /// The minimum size of a read from the file, in bytes.
     piece: usize,
+    /// The buffer, with the bytes of the last read.
     bytes: Bytes,
+    /// The offset of the buffer in the file.
     start: u64,
 }
 
@@ -243,13 +271,14 @@ impl<F: FnMut(u64, usize) -> Result<Bytes, StorageError>> Window<F> {
         Ok(self.bytes.slice(..length.min(self.bytes.len())))
     }
 
+    /// Returns the requested bytes if the buffer has all of them.
     fn held(&self, offset: u64, length: usize) -> Option<Bytes> {
         let from = usize::try_from(offset.checked_sub(self.start)?).ok()?;
         let to = from.checked_add(length)?;
         (to <= self.bytes.len()).then(|| self.bytes.slice(from..to))
     }
 
-    /// Checks what is at `offset`.
+    /// Reads the frame at `offset`, and verifies its checksum.
     pub(super) fn examine(&mut self, offset: u64) -> Result<Scanned, StorageError> {
         let header = self.get(offset, HEADER)?;
         if header.len() < HEADER || header.iter().all(|byte| *byte == 0) {
@@ -273,14 +302,18 @@ impl<F: FnMut(u64, usize) -> Result<Bytes, StorageError>> Window<F> {
         Ok(Scanned::Sealed(Sealed { stamp, version, payload: frame.slice(HEADER..), end }))
     }
 
-    /// The stamp that the header at `offset` claims, if there is a header.
+    /// Returns the stamp in the header at `offset` without verifying the checksum. `None` if there
+    /// is no header.
     pub(super) fn stamp_at(&mut self, offset: u64) -> Result<Option<Stamp>, StorageError> {
         let header = self.get(offset, HEADER)?;
         Ok((header.len() == HEADER && header.starts_with(&MAGIC))
             .then(|| Header::of(&header).stamp))
     }
 
-    /// Where the damaged frame at `offset` ends, if the header of the very next batch is there.
+    /// Returns the offset at which the damaged frame at `offset` ends, according to its header.
+    ///
+    /// The length in that header is unverified. So the result is `None` unless the header matches
+    /// `due`, and the header with the next sequence number is found at the computed end.
     pub(super) fn step_over(&mut self, offset: u64, due: Due) -> Option<u64> {
         let bad = self.stamp_at(offset).ok()?.filter(|stamp| due.admits(*stamp, 0))?;
         let length = usize::try_from(Header::of(&self.get(offset, HEADER).ok()?).length).ok()?;
@@ -289,23 +322,26 @@ impl<F: FnMut(u64, usize) -> Result<Bytes, StorageError>> Window<F> {
         next.admits(self.stamp_at(end).ok()??, 0).then_some(end)
     }
 
-    /// Searches from `from` on for a frame that proves that the batch that is `due` there was
-    /// synced. Returns it, and the offset of the end of the file.
+    /// Searches from the offset `from` on for a frame that proves that the batch `due` at `from`
+    /// was synced. Returns the frame and its offset, or else `None` and the length of the file.
     ///
-    /// A complete frame of this journal proves it. An incomplete frame proves it if it has a later
-    /// number: the due batch was synced before the incomplete one was started.
+    /// Any complete frame of this journal is proof. An incomplete frame is proof only if it has a
+    /// later sequence number, because a batch is started only after the batch before it is synced.
     pub(super) fn search(
         &mut self,
         from: u64,
         due: Due,
     ) -> Result<(Option<Behind>, u64), StorageError> {
-        // If the first batch of a file is lost, the last ones of the file before it may be too.
-        let (mut offset, before) = (from, if from == 0 { LOWER_HALF } else { 0 });
+        // If the first batch of a file is lost, the last batches of the previous file may be lost
+        // too. So at the start of a file, allow a much larger jump in the sequence number.
+        let extra_distance = if from == 0 { LOWER_HALF } else { 0 };
+        let mut offset = from;
         loop {
             let piece = self.get(offset, self.piece)?;
             for (offset, word) in (offset..).step_by(ALIGNMENT).zip(piece.chunks(ALIGNMENT)) {
-                // The checksum comes last: a value could make each false header cost megabytes.
-                let is_ours = |stamp| due.admits(stamp, before + offset - from);
+                // Check the stamp before the checksum. A client's value can contain many fake
+                // headers, and each could claim megabytes to read and checksum.
+                let is_ours = |stamp| due.admits(stamp, extra_distance + offset - from);
                 if !word.starts_with(&MAGIC) || !self.stamp_at(offset)?.is_some_and(is_ours) {
                     continue;
                 }

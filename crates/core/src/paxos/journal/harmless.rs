@@ -1,8 +1,13 @@
-//! Decides which damage has cost an acceptor's journal nothing.
+//! Recognizes damage to an acceptor's journal that has lost no data.
 //!
-//! Damage is harmless in two places: beyond a readable end, and in a closed segment that a later,
-//! intact summary shows as trimmed. An unreadable block directly after the last good batch may hide
-//! another batch, so it is a loss.
+//! An acceptor that cannot open its journal must stop voting under its identity, so recovery
+//! tolerates damage in two places:
+//!
+//! - after the last batch of a segment, if the zeros that mark the end of the batches are readable;
+//! - in an old segment whose votes are all trimmed, according to a later, intact summary.
+//!
+//! An unreadable block directly after the last good batch may hide another batch, so it counts as
+//! data loss.
 
 use std::cell::RefCell;
 
@@ -13,15 +18,16 @@ use super::{Extent, FIRST_READ, Generation, JournalError, Position, READ, Storag
 use crate::paxos::codec::record::{Record, Summary};
 use crate::types::{Bug, Slot, planted};
 
-/// What one bad sector makes unreadable.
+/// The number of bytes that one bad sector makes unreadable.
 const BLOCK: u64 = 4096;
 
-/// The first unreadable block of a segment, with its error.
+/// Records the offset of the first unreadable block of a segment, and the error of its read.
 #[derive(Debug, Default)]
 pub(super) struct BadSectors(RefCell<Option<(u64, StorageError)>>);
 
 impl BadSectors {
-    /// Reads block by block, with zeros for the unreadable ones.
+    /// Reads `length` bytes block by block, and substitutes zeros for unreadable blocks. The caller
+    /// must call [`Self::are_harmless`] before it trusts those zeros.
     pub(super) fn read_around(
         &self,
         storage: &impl Storage,
@@ -29,7 +35,8 @@ impl BadSectors {
         length: usize,
     ) -> Result<Bytes, StorageError> {
         let (Extent::Whole(end) | Extent::Cut(end)) = storage.extent(generation)?;
-        let (end, mut bytes) = (end.min(offset.saturating_add(wide(length))), Vec::new());
+        let end = end.min(offset.saturating_add(wide(length)));
+        let mut bytes = Vec::new();
         while offset < end {
             let next = (offset + 1).next_multiple_of(BLOCK).min(end);
             let length = usize::try_from(next - offset).map_err(StorageError::new)?;
@@ -48,11 +55,14 @@ impl BadSectors {
         Ok(bytes.into())
     }
 
-    /// Whether there are bad sectors, all beyond the `end` of the batches. `is_blank` says that no
-    /// batch seems to begin there.
+    /// Returns `true` if there are bad sectors and all are harmless, and `false` if there are none.
+    ///
+    /// `end` is the position after the last good batch, and `is_blank` says that no batch seems to
+    /// begin there. Bad sectors are harmless only if that blank header was really read from the
+    /// disk.
     ///
     /// # Errors
-    /// When they may hide a batch.
+    /// When a bad sector may hide a batch.
     pub(super) fn are_harmless(&self, end: Position, is_blank: bool) -> Result<bool, JournalError> {
         let Some((offset, error)) = self.0.take() else { return Ok(false) };
         if is_blank && offset >= end.offset + wide(HEADER) || planted(Bug::UnreadableIsEnd) {
@@ -62,13 +72,14 @@ impl BadSectors {
     }
 }
 
-/// Whether a file of so many `bytes` has a whole segment, and the word of its mark.
+/// Returns whether a file of length `bytes` is as long as a segment and its end mark of eight
+/// bytes.
 pub(super) fn has_full_length(storage: &impl Storage, bytes: u64) -> bool {
     bytes == storage.segment_bytes() + wide(ALIGNMENT)
 }
 
-/// The first segment that may have a vote that is not trimmed. Its summary has all else that the
-/// segments before it say.
+/// Returns the oldest segment that recovery must read. All votes in earlier segments are trimmed,
+/// and the summary of the returned segment repeats everything else that they contain.
 pub(super) fn first_needed(storage: &impl Storage) -> Generation {
     let mut trimmed = Slot::ZERO;
     for generation in storage.segments().into_iter().rev() {
@@ -84,6 +95,8 @@ pub(super) fn first_needed(storage: &impl Storage) -> Generation {
     Generation::FIRST
 }
 
+/// Returns the summary at the start of a segment. `None` if it cannot be read, or is left over from
+/// an earlier use of the file.
 fn summary_of(storage: &impl Storage, generation: Generation) -> Option<Summary> {
     let read = |offset, length| storage.read(generation, offset, length);
     let Scanned::Sealed(first) = Window::new(read, FIRST_READ).examine(0).ok()? else {

@@ -1,4 +1,5 @@
-//! A storage in memory for tests. A crash loses what was not synced, and syncs can be made to fail.
+//! An in-memory [`Storage`] for tests. A crash loses unsynced writes, and syncs can be made to
+//! fail.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +15,7 @@ pub(crate) struct Segment {
 }
 
 impl Segment {
-    /// What a read returns before a crash.
+    /// Returns the bytes that a read sees before a crash, including the unsynced writes.
     fn seen(&self) -> Vec<u8> {
         let mut bytes = self.durable.clone();
         for (offset, written) in &self.unsynced {
@@ -28,6 +29,7 @@ impl Segment {
 pub(crate) struct MemoryStorage {
     pub(crate) segment_bytes: usize,
     pub(crate) segments: BTreeMap<Generation, Segment>,
+    /// The contents of retired segments, which new segments reuse.
     pub(crate) spares: Vec<Vec<u8>>,
     pub(crate) writes: usize,
     pub(crate) last_write: Option<(Generation, usize, Vec<u8>)>,
@@ -42,7 +44,7 @@ impl MemoryStorage {
         Self { segment_bytes, ..Self::default() }
     }
 
-    /// The storage after a crash: without everything that was not synced.
+    /// Returns the storage as a crash would leave it, without the unsynced writes.
     pub(crate) fn crashed(&self) -> Self {
         let mut after = self.clone();
         after.syncs_left = None;
@@ -50,8 +52,8 @@ impl MemoryStorage {
         after
     }
 
-    /// The storage after a crash during the last write of `after`. Of that write, only the bytes
-    /// for which `kept` returns true are on disk.
+    /// Returns the storage as a crash during the last write of `after` would leave it. Of that
+    /// write, only the bytes for whose index `kept` returns true are on disk.
     pub(crate) fn torn(&self, after: &Self, kept: impl Fn(usize) -> bool) -> Self {
         let mut torn = self.crashed();
         let (generation, offset, written) = after.last_write.clone().unwrap();

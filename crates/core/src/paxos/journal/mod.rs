@@ -1,15 +1,24 @@
-//! The journal: makes records durable, and releases a reply only after its record is on disk.
+//! The journal: a write-ahead log that releases a reply only after its record is on disk.
 //!
-//! A role returns each reply sealed, as a [`Pending`]. Only [`Journal::commit`] can open it, after
-//! the sync. All replies that wait form one batch, with one contiguous write and one sync.
+//! Paxos is safe only if an acceptor never forgets a promise or a vote that it has reported. The
+//! types enforce this. A role returns each reply wrapped in a [`Pending`], and only
+//! [`Journal::commit`] can unwrap it, after the sync. The records of all waiting replies form one
+//! *batch*, which takes one contiguous write and one sync. Batches are stored in numbered files of
+//! a fixed size, called *segments*. Each segment begins with a summary of the state, so that the
+//! segments before it can be deleted. A learner stores its log in the same kind of journal.
 //!
-//! Batch n+1 is written only after batch n is synced. So after a crash, the journal can tell two
-//! cases apart. If a bad batch is followed by a good one, or by the header of one, the journal is
-//! *damaged*, and is refused. If the last batch is bad, it is a *torn tail*: a crash interrupted
-//! the write, nobody got an answer for it, and it is removed.
+//! Batch n+1 is written only after batch n is synced. So recovery can distinguish two cases:
 //!
-//! If only the last batch is damaged, or everything from some batch to the end, it looks like a
-//! torn tail. The journal detects this only before an end that its storage has noted.
+//! - If a bad batch is followed by a good batch, or by the header of a later batch, the bad batch
+//!   was once durable. The journal is *damaged*, and recovery refuses it.
+//! - If the last batch is bad, it is a *torn tail*: a crash interrupted the write. No reply was
+//!   sent for that batch, so recovery removes it.
+//!
+//! Damage to only the last batch, or to everything from some batch to the end, looks like a torn
+//! tail. Recovery detects such damage only before the position that was last recorded with
+//! [`Storage::note_end`].
+//!
+//! `frame.rs` describes the byte format, and `recovery.rs` opens a journal after a restart.
 
 mod body;
 mod frame;
@@ -41,26 +50,27 @@ use crate::paxos::codec::record::{Record, Summary};
 use crate::types::{Ballot, Bug, Index, Slot, planted};
 
 /// The number of a segment: 1, 2, 3, … A number is never used twice, even if the file is reused.
+/// Each batch stores this number, which distinguishes it from stale batches in a reused file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Generation(u64);
 
 impl Generation {
-    /// The first segment.
+    /// The number of the first segment.
     pub const FIRST: Self = Self(1);
 
-    /// The segment with this number.
+    /// Returns the generation with this number.
     #[must_use]
     pub const fn new(number: u64) -> Self {
         Self(number)
     }
 
-    /// The number as a plain integer.
+    /// Returns the number as a plain integer.
     #[must_use]
     pub const fn get(self) -> u64 {
         self.0
     }
 
-    /// The segment after this one.
+    /// Returns the generation of the next segment.
     #[must_use]
     pub const fn next(self) -> Self {
         Self(self.0.saturating_add(1))
@@ -73,7 +83,7 @@ impl fmt::Display for Generation {
     }
 }
 
-/// The position of a batch.
+/// The position of a batch in a journal: a segment, and a byte offset in that segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Position {
     /// The segment that contains the batch.
@@ -88,8 +98,10 @@ impl fmt::Display for Position {
     }
 }
 
-/// The acts of a start that only read.
+/// The `act` of a [`JournalError::Storage`] when recovery fails to read a segment. Only this act
+/// and `MEASURE` can indicate damage; see [`JournalError::is_damage`].
 const READ: &str = "read a segment";
+/// The `act` of a [`JournalError::Storage`] when recovery fails to get the size of a segment.
 const MEASURE: &str = "measure a segment";
 
 /// The reason why a journal cannot continue. The disk has everything up to the last successful
@@ -122,7 +134,8 @@ pub enum JournalError {
         /// The missing segment.
         segment: Generation,
     },
-    /// A record contradicts the earlier ones, or belongs to another node.
+    /// The caller of [`Journal::open`] refused a record, because the record contradicts the earlier
+    /// ones or belongs to another node.
     #[error("the journal has an invalid record at {position}: {reason}")]
     Refused {
         /// The position of the record's batch.
@@ -135,10 +148,10 @@ pub enum JournalError {
     TooLarge {
         /// Size of the record, in bytes.
         bytes: usize,
-        /// Bytes that a segment has for it.
+        /// The space that an empty segment has for records, in bytes.
         capacity: usize,
     },
-    /// The segment size is not possible.
+    /// The configured segment size is out of range.
     #[error("segments cannot have {bytes} bytes; use at least 256 bytes and less than 4 GiB")]
     SegmentSize {
         /// The configured size.
@@ -147,7 +160,8 @@ pub enum JournalError {
 }
 
 impl JournalError {
-    /// Whether the files are not as this program writes them. Trying again does not help then.
+    /// Returns whether the files are damaged, missing or inconsistent, so that a retry cannot help.
+    /// Other errors, such as a timeout or a missing permission, say nothing about the files.
     #[must_use]
     pub fn is_damage(&self) -> bool {
         match self {
@@ -159,6 +173,7 @@ impl JournalError {
         }
     }
 
+    /// Returns a function for `map_err` that adds the operation and position to a storage error.
     fn storage(act: &'static str, position: Position) -> impl FnOnce(StorageError) -> Self {
         move |source| Self::Storage { act, position, source }
     }
@@ -169,10 +184,11 @@ impl JournalError {
     }
 }
 
-/// A sealed reply. Only [`Journal::commit`] can open it, once its record is durable.
+/// A reply that must not be sent yet. Only [`Journal::commit`] can unwrap it, once its record is
+/// durable.
 ///
-/// A repeated positive reply carries its record again, because the first record may not be synced
-/// yet. Other code cannot read the reply early:
+/// A positive reply to a repeated request carries its record again, because the first copy of the
+/// record may not be synced yet. Other code cannot read the reply early:
 ///
 /// ```compile_fail,E0616
 /// fn early<T>(pending: paxosd_core::paxos::journal::Pending<T>) -> T {
@@ -186,30 +202,31 @@ pub struct Pending<T> {
 }
 
 impl<T> fmt::Debug for Pending<T> {
-    /// Shows only the record, because the reply must not leave as text either.
+    /// Shows only the record, so that the reply cannot leak early as debug text either.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Pending").field("record", &self.record).finish_non_exhaustive()
     }
 }
 
 impl<T> Pending<T> {
-    /// A reply that may leave after `record` is durable.
+    /// Wraps a reply that may be sent after `record` is durable.
     pub const fn after(record: Record, reply: T) -> Self {
         Self { record: Some(record), reply }
     }
 
-    /// A reply without a record, such as a refusal. It still waits for the replies before it.
+    /// Wraps a reply that needs no record, such as a refusal. The reply still waits for the commit,
+    /// so that it cannot overtake earlier replies.
     pub const fn in_order(reply: T) -> Self {
         Self { record: None, reply }
     }
 
-    /// Adds `companion` to the sealed reply, for example the connection that waits for it.
+    /// Attaches `companion` to the wrapped reply, for example the connection that waits for it.
     pub fn with<U>(self, companion: U) -> Pending<(U, T)> {
         Pending { record: self.record, reply: (companion, self.reply) }
     }
 }
 
-/// What the journal knows about a segment without reading it again.
+/// The facts about a segment that the journal keeps in memory, to avoid reading the segment again.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SegmentInfo {
     /// The summary at the beginning of the segment.
@@ -227,14 +244,21 @@ pub struct Frame {
     /// The records in the order in which they were committed. A segment's first record is its
     /// summary.
     pub records: Vec<Record>,
-    /// The position of the next batch in this segment, if there is one.
+    /// The position directly after this batch, where the next batch of the segment begins if there
+    /// is one.
     pub next: Position,
 }
 
-/// A journal, stored in segments.
+/// An open journal, which appends batches of records to the segments of a [`Storage`].
 ///
-/// A failed commit consumes the journal, so nobody can repeat a failed sync. Only a restart can
-/// find out what is on the disk then.
+/// - [`Journal::open`] recovers the journal and replays its records.
+/// - [`Journal::commit`] and [`Journal::append`] write records and sync them. Both block until the
+///   records are durable.
+/// - [`Journal::release_before`] and [`Journal::release_votes`] mark old segments as unneeded. The
+///   next commit that has records makes this durable, and only then deletes the segments.
+///
+/// A failed commit consumes the journal, so that the caller cannot retry. After a failed sync, the
+/// contents of the disk are unknown, and only a restart can find them out.
 ///
 /// ```
 /// use paxosd_core::paxos::journal::{Journal, JournalError, Pending, Storage};
@@ -267,32 +291,41 @@ pub struct Journal<S> {
     segments: Vec<(Generation, SegmentInfo)>,
     /// The position of the next batch. At offset 0, the segment exists but is still empty.
     tail: Option<Position>,
-    /// Size of the segment of `tail`. The configured size may have changed since it was created.
+    /// The size of the segment that contains `tail`, in bytes. The configured size may have changed
+    /// since that segment was created.
     tail_bytes: u64,
-    /// The number of the last durable batch. The first one has number 1.
+    /// The sequence number of the last durable batch. The first batch of a journal has number 1.
     sequence: u64,
-    /// The oldest segment that is still needed. This becomes durable with the last batch of the
-    /// next commit.
+    /// The oldest segment that the owner still needs. The last batch of the next commit makes this
+    /// value durable, as its `floor`.
     needed: Generation,
-    /// The oldest needed segment according to the last durable batch. Older ones may be deleted.
+    /// The oldest needed segment according to the last durable batch. Older segments may be
+    /// deleted.
     floor: Generation,
     /// The highest durable promise.
     promised: Option<Ballot>,
+    /// The salt that is written into each batch header. `None` before format version 8.
     salt: Option<Salt>,
-    /// The number of the first batch in each segment.
+    /// The sequence number of the first batch in each segment.
     first_batches: BTreeMap<Generation, u64>,
-    /// No later segment was found damaged.
+    /// The newest segment that may be damaged. Its file and all older files are never reused.
     damaged_through: Option<Generation>,
+    /// The encoded records of the current commit.
     body: Body,
+    /// The encoded summary record with which the current commit begins a new segment.
     opening: BytesMut,
+    /// One item for each record in `body`, in order.
     staged: Vec<Staged>,
 }
 
-/// A record of the current commit, encoded in `body`.
+/// Describes a record of the current commit, whose bytes are in `Journal::body`.
 #[derive(Debug, Clone, Copy)]
 struct Staged {
+    /// The offset in the body at which the record ends.
     end: usize,
+    /// The slot of the record if it is a vote, and zero otherwise.
     vote: Slot,
+    /// The slot and first index of the record if it is a learner's entry.
     entry: Option<(Slot, Index)>,
 }
 
@@ -316,6 +349,7 @@ impl SegmentInfo {
         Self { summary, first_entry: None, highest_vote: Slot::ZERO }
     }
 
+    /// Updates the information for one more record in the segment.
     fn note(&mut self, staged: Staged) {
         self.highest_vote = self.highest_vote.max(staged.vote);
         self.first_entry = self.first_entry.or(staged.entry);
@@ -325,9 +359,10 @@ impl SegmentInfo {
 impl<S: Storage> Journal<S> {
     /// Writes the records of `batch`, syncs once, and returns the replies.
     ///
-    /// `summary` returns the state after this batch. It is called only if a new segment is needed.
-    /// If no reply has a record, nothing is written. If the records do not fit into one segment,
-    /// they are written in parts, each synced before the next. The replies wait for the last part.
+    /// `summary` must return the state after this batch. It is called only if the commit may need a
+    /// new segment. If no reply has a record, nothing is written. If the records do not fit into
+    /// one segment, they are written in parts, each synced before the next. The replies wait for
+    /// the last part.
     ///
     /// # Errors
     /// When the storage fails, or a single record does not fit into a segment. The journal is
@@ -335,7 +370,7 @@ impl<S: Storage> Journal<S> {
     ///
     /// # Panics
     /// When a record has a lower ballot than the highest promise. An acceptor with such a bug must
-    /// not answer.
+    /// not reply.
     pub fn commit<T>(
         mut self,
         batch: Vec<Pending<T>>,
@@ -350,10 +385,11 @@ impl<S: Storage> Journal<S> {
     /// record's batch.
     ///
     /// # Errors
-    /// The same as for [`Journal::commit`].
+    /// When the storage fails, or a single record does not fit into a segment. The journal is
+    /// consumed.
     ///
     /// # Panics
-    /// The same as for [`Journal::commit`].
+    /// When a record has a lower ballot than the highest promise.
     pub fn append(
         mut self,
         records: &[Record],
@@ -375,38 +411,39 @@ impl<S: Storage> Journal<S> {
         })
     }
 
-    /// Segments that contain a durable batch, in ascending order.
+    /// Returns the segments that contain a durable batch, in ascending order.
     #[must_use]
     pub fn segments(&self) -> &[(Generation, SegmentInfo)] {
         &self.segments
     }
 
-    /// The total size of all segments that are still needed, in bytes.
+    /// Returns the total size of all segments that are still needed, in bytes.
     #[must_use]
     pub fn bytes_in_use(&self) -> u64 {
         let live = self.tail.map_or(0, |tail| tail.generation.get() + 1 - self.needed.get());
         live.saturating_mul(self.storage.segment_bytes())
     }
 
-    /// The size of a new segment, in bytes.
+    /// Returns the size of a new segment, in bytes.
     #[must_use]
     pub fn segment_bytes(&self) -> u64 {
         self.storage.segment_bytes()
     }
 
-    /// Allows the journal to delete the segments before `needed`. It always keeps the current
-    /// segment.
+    /// Allows the journal to delete the segments before `needed`. The current segment is always
+    /// kept.
     ///
-    /// They are deleted after the next commit with records, when the disk says that they are no
-    /// longer needed. So if a file disappears for another reason, the journal notices it.
+    /// The segments are deleted only after the next commit with records, whose batch stores the
+    /// release durably. So recovery can distinguish a released segment from a lost file.
     pub fn release_before(&mut self, needed: Generation) {
         if let Some((current, _)) = self.segments.last() {
             self.needed = self.needed.max(needed.min(*current));
         }
     }
 
-    /// Allows the journal to delete the votes through `slot`. [`Journal::release_before`] releases
-    /// the oldest segments that contain no higher vote. Commit the [`Record::Trim`] next.
+    /// Allows the journal to delete the votes through `slot`, by releasing the oldest segments that
+    /// contain no higher vote (see [`Journal::release_before`]). The caller must commit the
+    /// [`Record::Trim`] next.
     pub fn release_votes(&mut self, slot: Slot) {
         let needed = self.segments.iter().find(|(_, info)| info.highest_vote > slot);
         if let Some((generation, _)) = needed.or(self.segments.last()) {
@@ -414,15 +451,16 @@ impl<S: Storage> Journal<S> {
         }
     }
 
-    /// Lets the next commit begin a new segment.
+    /// Creates an empty segment, so that the next commit does not write into the current one. Does
+    /// nothing if the current segment is still empty.
     ///
     /// # Errors
-    /// When the storage fails. The journal must not be used any more then.
+    /// When the storage fails. The journal must not be used after that.
     pub fn begin_segment(&mut self) -> Result<(), JournalError> {
         self.next_segment().map(|_| ())
     }
 
-    /// Encodes each record once.
+    /// Encodes the records of a commit into `body`, and checks that no record lowers the promise.
     fn stage<'a>(&mut self, records: impl Iterator<Item = &'a Record>) {
         self.staged.clear();
         for record in records {
@@ -435,7 +473,8 @@ impl<S: Storage> Journal<S> {
         }
     }
 
-    /// Writes the staged records, as one batch if they fit.
+    /// Writes the staged records, as one batch if they fit into a segment. Calls `written` once for
+    /// each record, with the position of its batch.
     fn write_staged(
         &mut self,
         summary: impl FnOnce() -> Summary,
@@ -448,12 +487,15 @@ impl<S: Storage> Journal<S> {
             let open = self.tail.filter(|tail| tail.offset > 0);
             let left = open.map_or(0, |tail| free_bytes(self.tail_bytes, tail.offset));
             let rest = self.body.len() - self.start_of(from);
+            // Choose where the next batch goes, and which records (`from..until`) it takes.
             let (position, until) = match open {
                 Some(tail) if rest <= left => (tail, count),
                 Some(_) | None => {
                     let promised = self.promised;
                     let bytes = summary.encoded(&mut self.opening, promised);
                     let fresh = free_bytes(self.fresh_bytes(), 0).saturating_sub(bytes);
+                    // Prefer one batch in a new segment, which takes one sync. Fill up the current
+                    // segment only if the records must be split anyway.
                     match open {
                         Some(tail) if rest > fresh && self.fitting(from, left) > from => {
                             (tail, self.fitting(from, left))
@@ -478,7 +520,8 @@ impl<S: Storage> Journal<S> {
         Ok(())
     }
 
-    /// Writes one batch, syncs it, and deletes the segments that are no longer needed.
+    /// Writes the staged records `from..until` as one batch, syncs it, and deletes the segments
+    /// that are no longer needed.
     fn write_batch<F>(
         &mut self,
         position: Position,
@@ -487,8 +530,9 @@ impl<S: Storage> Journal<S> {
         summary: &Opening<F>,
     ) -> Result<(), JournalError> {
         let Position { generation, offset } = position;
-        // The record that makes a segment unnecessary may be in the last part of this commit. If
-        // the process crashes after an earlier part, it still needs every segment.
+        // Only the last batch of a commit may release segments. The record that makes a segment
+        // unnecessary may be in that batch, so a crash after an earlier batch must find every
+        // segment.
         if until == self.staged.len() || planted(Bug::ReleaseWithFirstPart) {
             self.floor = self.needed;
         }
@@ -518,8 +562,8 @@ impl<S: Storage> Journal<S> {
         self.retire_released()
     }
 
-    /// Writes a frame with this range of the body, and returns where it ends. In a new segment, it
-    /// begins with the summary.
+    /// Writes a frame with this byte range of the body, and returns the offset at which the frame
+    /// ends. The first frame of a segment begins with the summary.
     fn write_frame(&mut self, at: Position, range: Range<usize>) -> Result<u64, StorageError> {
         let Position { generation, offset } = at;
         let opening: &[u8] = if offset == 0 { &self.opening } else { &[] };
@@ -534,19 +578,22 @@ impl<S: Storage> Journal<S> {
 
         let end = offset + u64::try_from(frame::frame_bytes(payload)).unwrap_or(u64::MAX);
         let behind = usize::try_from(self.tail_bytes.saturating_sub(end)).unwrap_or(usize::MAX);
+        // Pad the frame to the alignment, and add a header of zeros if the segment has space for
+        // it. The zeros separate this batch from stale data in a reused file.
         let zeros = payload.next_multiple_of(ALIGNMENT) - payload + behind.min(HEADER);
         parts.push([0; ALIGNMENT + HEADER].split_at(zeros).0);
         self.storage.write_parts(generation, offset, &parts)?;
         Ok(end)
     }
 
-    /// Releases the segments that are no longer needed according to the disk, the oldest first.
+    /// Hands the segments before the durable `floor` back to the storage, the oldest first.
     fn retire_released(&mut self) -> Result<(), JournalError> {
         let released = self.segments.partition_point(|(generation, _)| *generation < self.floor);
         for (generation, _) in self.segments.drain(..released) {
             let position = Position { generation, offset: 0 };
             self.first_batches.remove(&generation);
-            // Without a salt, the old values in a reused file could pass for batches.
+            // Reuse a file only if the journal has a salt. Without one, the bytes of an old value
+            // in the file could be mistaken for a batch.
             let may_reuse = self.salt.is_some() && Some(generation) > self.damaged_through;
             let release = if may_reuse { S::retire } else { S::discard };
             release(&mut self.storage, generation)
@@ -555,7 +602,7 @@ impl<S: Storage> Journal<S> {
         Ok(())
     }
 
-    /// The start of an empty segment. Creates one if necessary.
+    /// Returns the start of an empty segment, which is created unless the current segment is empty.
     fn next_segment(&mut self) -> Result<Position, JournalError> {
         let generation = match self.tail {
             Some(tail) if tail.offset == 0 => return Ok(tail),
@@ -571,7 +618,7 @@ impl<S: Storage> Journal<S> {
         Ok(position)
     }
 
-    /// The size of the segment that [`Self::next_segment`] will return.
+    /// Returns the size in bytes of the segment that [`Self::next_segment`] will return.
     fn fresh_bytes(&self) -> u64 {
         match self.tail {
             Some(tail) if tail.offset == 0 => self.tail_bytes,
@@ -579,8 +626,8 @@ impl<S: Storage> Journal<S> {
         }
     }
 
-    /// The end of the longest run of staged records from `from` on that fits into `free_bytes`
-    /// bytes.
+    /// Returns the largest `until` for which the staged records `from..until` fit into
+    /// `free_bytes`. That is `from` if not even one record fits.
     fn fitting(&self, from: usize, free_bytes: usize) -> usize {
         let start = self.start_of(from);
         self.staged
@@ -588,29 +635,32 @@ impl<S: Storage> Journal<S> {
             .max(from)
     }
 
+    /// Returns the offset in the body at which the staged record with this index begins.
     fn start_of(&self, staged: usize) -> usize {
         staged.checked_sub(1).map_or(0, |before| self.end_of(before))
     }
 
+    /// Returns the offset in the body at which the staged record with this index ends.
     fn end_of(&self, staged: usize) -> usize {
         self.staged.get(staged).map_or(self.body.len(), |staged| staged.end)
     }
 }
 
-/// How many bytes of payload fit after `offset` in a segment of `segment_bytes` bytes.
+/// Returns how many bytes of payload a frame at `offset` can have in a segment of `segment_bytes`.
 fn free_bytes(segment_bytes: u64, offset: u64) -> usize {
     let bytes = usize::try_from(segment_bytes.saturating_sub(offset)).unwrap_or(usize::MAX);
     (bytes / ALIGNMENT * ALIGNMENT).saturating_sub(HEADER)
 }
 
-/// The summary for a new segment. The caller's function runs at most once for each commit.
+/// The summary for a new segment, computed on first use. Most commits need no summary, and the
+/// caller's function runs at most once for each commit.
 enum Opening<F> {
     Uncalled(Option<F>),
     Called(Box<Summary>),
 }
 
 impl<F: FnOnce() -> Summary> Opening<F> {
-    /// Encodes the summary into `opening` the first time it is needed, and returns its length.
+    /// Encodes the summary into `opening` on the first call, and returns its length in bytes.
     fn encoded(&mut self, opening: &mut BytesMut, promised: Option<Ballot>) -> usize {
         if let Self::Uncalled(ask) = self
             && let Some(ask) = ask.take()
@@ -630,7 +680,8 @@ impl<F: FnOnce() -> Summary> Opening<F> {
     }
 }
 
-/// The bytes of a batch for a file that is written as a whole, and read like a segment.
+/// Encodes `records` as one batch of a value file. Such a file is written at once and read like a
+/// segment, so its batches need neither a sequence number nor a salt.
 pub(crate) fn batch_of(generation: Generation, records: &[Record]) -> BytesMut {
     let mut batch = BytesMut::new();
     frame::begin(&mut batch);
@@ -641,10 +692,11 @@ pub(crate) fn batch_of(generation: Generation, records: &[Record]) -> BytesMut {
     batch
 }
 
-/// How many bytes to read first. Most batches are shorter.
+/// The size of the first read of a single batch. Most batches are shorter, and need no second read.
 const FIRST_READ: usize = 16 << 10;
 
-/// Reads and checks the batch at `position`. `read` reads at any offset of the segment.
+/// Reads and checks the batch at `position`. `read(offset, length)` must read from the file that
+/// `position` names.
 ///
 /// # Errors
 /// When the batch cannot be read or is damaged, or when its segment has been released or reused.
@@ -656,10 +708,11 @@ pub fn read_batch(
     frame.ok_or_else(|| JournalError::damaged(position, "there is no batch here"))
 }
 
-/// The same as [`read_batch`], but returns `None` if the segment has no more batches at `position`.
+/// Reads the batch at `position` like [`read_batch`], but returns `None` if the batches of the file
+/// end there.
 ///
 /// # Errors
-/// The same as for [`read_batch`].
+/// When the batch cannot be read or is damaged, or when its segment has been released or reused.
 pub fn find_batch(
     position: Position,
     mut read: impl FnMut(u64, usize) -> Result<Bytes, StorageError>,
@@ -669,7 +722,8 @@ pub fn find_batch(
         .map_err(JournalError::storage("read a batch", position))?;
     let sealed = match found {
         Scanned::Sealed(sealed) => sealed,
-        // A volume has at least one batch, and no zeros after the last one.
+        // A value file has at least one batch, and no zeros after its last batch. So a blank header
+        // is damage, unless the file really ends here.
         Scanned::Blank
             if Volume::number_of(position.generation).is_some()
                 && (position.offset == 0

@@ -1,4 +1,17 @@
-//! Opens a journal: reads everything that was durable, removes a torn tail, and refuses damage.
+//! Opens a journal after a restart: replays the durable records, removes a torn tail, and refuses
+//! damage.
+//!
+//! Recovery must never drop a batch that was synced, because a reply may have been sent for it. But
+//! it must drop a batch that a crash interrupted, or no node could restart after a power failure.
+//! Both appear as a bad checksum. Batches are written strictly one after another, so a bad batch is
+//! a torn tail only if all of these hold:
+//!
+//! - it is in the last segment;
+//! - no later batch, and no header of one, follows it in the file;
+//! - it is not before the end that the storage has recorded ([`Storage::noted_end`]).
+//!
+//! Recovery also checks that segments and sequence numbers have no gaps, and that the promise never
+//! decreases.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +27,7 @@ use super::{
 use crate::paxos::codec::record::{Record, Summary};
 use crate::types::{Ballot, Bug, planted};
 
-/// What the journal found when it was opened.
+/// Statistics on what [`Journal::open`] has read and repaired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Recovery {
     /// Segments that contain a durable batch, including the skipped ones.
@@ -23,7 +36,7 @@ pub struct Recovery {
     pub batches: u64,
     /// Number of records read, including summaries.
     pub records: u64,
-    /// The batch that a crash interrupted, if there was one. Nobody got an answer for it.
+    /// The batch that a crash interrupted, if there was one. No reply was sent for that batch.
     pub torn: Option<Torn>,
 }
 
@@ -42,12 +55,13 @@ impl<S: Storage> Journal<S> {
     /// Opens the journal in `storage`, which may be empty, and passes every durable record to
     /// `visit`, in order.
     ///
-    /// Reads only the first batch of the segments before `from`, and does not pass it to `visit`.
-    /// [`Journal::segments`] tells what these segments contain. `visit` can return an error to
-    /// refuse a record.
+    /// If `from` is given, the segments before it are skipped: only their first batch is read, for
+    /// [`Journal::segments`], and its records are not passed to `visit`. `visit` can return an
+    /// error to refuse a record.
     ///
-    /// Overwrites a torn tail with zeros and syncs the last segment, because what was read may not
-    /// be on disk yet. Deletes the segments that were released before a crash.
+    /// Overwrites a torn tail with zeros. Always syncs the last segment, because a batch that was
+    /// read may so far exist only in the page cache. Deletes the segments that were released before
+    /// a crash.
     ///
     /// # Errors
     /// When a durable batch cannot be read, a segment is missing, `visit` refuses a record, or the
@@ -57,23 +71,26 @@ impl<S: Storage> Journal<S> {
         from: Option<Generation>,
         visit: impl FnMut(Position, Record) -> Result<(), String>,
     ) -> Result<(Self, Recovery), JournalError> {
-        Self::open_with(storage, (from, None), visit)
+        Self::open_with(storage, from, None, visit)
     }
 
-    /// The same for an acceptor, which must not lose its identity to [harmless](super::harmless)
-    /// damage.
+    /// Opens the journal of an acceptor like [`Journal::open`], but tolerates
+    /// [harmless](super::harmless) damage. Such damage must not cost the acceptor its identity.
     pub(crate) fn open_votes(
         storage: S,
         visit: impl FnMut(Position, Record) -> Result<(), String>,
     ) -> Result<(Self, Recovery), JournalError> {
         let first_needed = harmless::first_needed(&storage);
-        Self::open_with(storage, (None, Some(first_needed)), visit)
+        Self::open_with(storage, None, Some(first_needed), visit)
     }
 
-    /// With `first_needed`, the segments before it are not read, and bad sectors may be harmless.
+    /// Opens a journal. Of the segments before `from`, only the first batch is read. If
+    /// `first_needed` is given, the segments before it are not read at all, and harmless damage is
+    /// tolerated.
     fn open_with(
         mut storage: S,
-        (from, first_needed): (Option<Generation>, Option<Generation>),
+        from: Option<Generation>,
+        first_needed: Option<Generation>,
         visit: impl FnMut(Position, Record) -> Result<(), String>,
     ) -> Result<(Self, Recovery), JournalError> {
         let bytes = storage.segment_bytes();
@@ -81,12 +98,18 @@ impl<S: Storage> Journal<S> {
             return Err(JournalError::SegmentSize { bytes });
         }
         let all = storage.segments();
-        let (spent, generations) = all.split_at(all.partition_point(|it| Some(*it) < first_needed));
+        let (spent, generations) =
+            all.split_at(all.partition_point(|generation| Some(*generation) < first_needed));
         check_contiguous(generations, from)?;
         let is_tolerant = first_needed.is_some();
         let mut tail_bytes = check_whole(&storage, generations, is_tolerant)?;
-        let (past, found) = (Past::default(), Recovery::default());
-        let mut replay = Replay { visit, past, found, is_tolerant, flawed: None };
+        let mut replay = Replay {
+            visit,
+            past: Past::default(),
+            found: Recovery::default(),
+            is_tolerant,
+            flawed: None,
+        };
         let mut tail = None;
         if let Some((last, before)) = generations.split_last() {
             for generation in before {
@@ -110,12 +133,13 @@ impl<S: Storage> Journal<S> {
             return Err(JournalError::Missing { segment: needed });
         }
         if let Some((_, SegmentInfo { summary, .. })) = past.segments.first().cloned() {
-            // They stay in the list until a durable batch releases them.
-            past.segments
-                .splice(..0, spent.iter().map(|it| (*it, SegmentInfo::new(summary.clone()))));
+            // The unread segments stay in the list until a durable batch releases them. Their own
+            // summaries are unknown, so they borrow the first summary that was read.
+            let unread = spent.iter().map(|old| (*old, SegmentInfo::new(summary.clone())));
+            past.segments.splice(..0, unread);
         }
         if let Some(tail) = tail.filter(|tail| Some(tail.generation) == flawed && tail.offset > 0) {
-            // The segment counts as full, so that no batch goes onto its bad sectors.
+            // Treat the segment as full, so that no new batch is written onto its bad sectors.
             tail_bytes = tail.offset;
         }
         let mut journal = Self {
@@ -157,8 +181,9 @@ fn check_contiguous(
     }
 }
 
-/// Refuses a segment that was cut short, even by a few bytes. A crash cannot do this, and nobody
-/// knows what the missing part contained. Returns the size of the last segment.
+/// Refuses a segment that was truncated, even by a few bytes. Segments have their full length
+/// before they are used, so a crash cannot cause this, and the missing part may have held batches.
+/// Returns the size of the last segment, in bytes.
 fn check_whole<S: Storage>(
     storage: &S,
     generations: &[Generation],
@@ -171,7 +196,7 @@ fn check_whole<S: Storage>(
             storage.extent(generation).map_err(JournalError::storage(MEASURE, position))?;
         match extent {
             Extent::Whole(bytes) => last = bytes,
-            // Only the mark after the segment is damaged.
+            // The file has its full length, so only its end mark is damaged and no batch is lost.
             Extent::Cut(bytes) if is_tolerant && harmless::has_full_length(storage, bytes) => {
                 last = storage.segment_bytes();
             }
@@ -184,24 +209,31 @@ fn check_whole<S: Storage>(
     Ok(last)
 }
 
-/// The state after the batches that were read so far.
+/// The state after the batches that were read so far, against which the next batch is checked.
 #[derive(Debug, Default)]
 struct Past {
     segments: Vec<(Generation, SegmentInfo)>,
+    /// The sequence number of the last batch that was read.
     sequence: Option<u64>,
-    /// Whether the last read batch is followed by skipped ones.
+    /// Whether the batches after the last read batch were skipped, so that the next sequence number
+    /// may be higher than usual.
     skipped: bool,
+    /// The oldest needed segment, according to the last batch that was read.
     floor: Option<Generation>,
     salt: Option<Salt>,
+    /// The sequence number of the first batch in each segment.
     first_batches: BTreeMap<Generation, u64>,
     /// The highest promise in a record.
     promised: Option<Ballot>,
-    /// The highest promise in a summary. It can be higher than in the records of the same commit.
+    /// The highest promise in a summary. A summary describes the state after its commit, so it can
+    /// have a higher promise than records that follow it. Records are therefore not compared with
+    /// this ballot.
     summed: Option<Ballot>,
 }
 
 impl Past {
-    /// Checks that a batch follows the earlier ones, and remembers it.
+    /// Checks that the header of a batch continues the earlier batches, and records it. `skipping`
+    /// says that the rest of this segment will not be read. The error describes the damage.
     fn follow(
         &mut self,
         position: Position,
@@ -221,7 +253,7 @@ impl Past {
                 ));
             }
         }
-        if self.salt.zip(stamp.salt).is_some_and(|(known, its)| known != its) {
+        if self.salt.zip(stamp.salt).is_some_and(|(known, found)| known != found) {
             return Err("this batch belongs to another journal".to_owned());
         }
         if Some(stamp.floor) < self.floor {
@@ -235,18 +267,22 @@ impl Past {
         Ok(())
     }
 
-    /// Whether a frame can only be a part of a value. No value lies at the beginning of a file.
+    /// Returns whether a valid frame has the wrong generation or salt, and so must be part of a
+    /// client's value. No value is stored at offset 0, so a mismatch there is damage instead.
     fn is_foreign(&self, Position { generation, offset }: Position, sealed: &Sealed) -> bool {
         offset > 0 && !Due { generation, sequence: None, salt: self.salt }.admits(sealed.stamp, 0)
     }
 
-    /// The number that the batch at `position` must have, or its minimum if batches were skipped.
+    /// Returns the sequence number that the batch at `position` must have, or its minimum if
+    /// batches were skipped. `None` for the first batch that is read after older segments were
+    /// deleted.
     fn expected(&self, position: Position) -> Option<u64> {
         let first = position.generation == Generation::FIRST && position.offset == 0;
         if first { Some(1) } else { self.sequence.map(|before| before + 1) }
     }
 
-    /// Checks that a record does not contradict the earlier ones, and remembers it.
+    /// Checks that a record does not contradict the earlier records, and updates the state. `opens`
+    /// says that the record is the first of its segment, which must be the segment's only summary.
     fn note(&mut self, opens: bool, generation: Generation, record: &Record) -> Result<(), String> {
         if let Record::Summary(summary) = record {
             if !opens {
@@ -279,21 +315,23 @@ impl Past {
     }
 }
 
-/// The end of the batches in a segment, and what is wrong there.
+/// Where the good batches of a segment end.
 struct End {
     position: Position,
+    /// Why the bytes at `position` are not a batch. `None` if the segment ends cleanly there.
     bad: Option<&'static str>,
+    /// The length of the segment, in bytes.
     length: u64,
 }
 
-/// Reads one journal.
+/// Reads the segments of one journal in order, and passes their records to `visit`.
 struct Replay<V> {
     visit: V,
     past: Past,
     found: Recovery,
-    /// Whether bad sectors beyond a readable end are harmless.
+    /// Whether bad sectors after the readable end of a segment's batches are tolerated.
     is_tolerant: bool,
-    /// The last segment with such sectors.
+    /// The newest segment in which harmless bad sectors were found.
     flawed: Option<Generation>,
 }
 
@@ -332,14 +370,18 @@ impl<V: FnMut(Position, Record) -> Result<(), String>> Replay<V> {
         }
     }
 
-    /// Reads the last segment and overwrites a torn tail with zeros. This includes all bytes after
-    /// the torn header, because none of them may ever be taken for a later batch.
+    /// Reads the last segment, removes a torn tail, and returns the position for the next batch.
+    ///
+    /// A torn tail is overwritten with zeros through the end of the segment, so that none of its
+    /// bytes can ever be mistaken for a later batch.
     fn read_last<S: Storage>(
         &mut self,
         storage: &mut S,
         generation: Generation,
     ) -> Result<Position, JournalError> {
         let End { position, bad, length: file_end } = self.read_segment(storage, generation)?;
+        // Everything before the noted end was synced. If the batches end earlier, they were lost,
+        // and this only looks like a torn tail.
         if let Some(end) =
             storage.noted_end().filter(|end| *end > position && !planted(Bug::LostTailIsTorn))
         {
@@ -360,20 +402,24 @@ impl<V: FnMut(Position, Record) -> Result<(), String>> Replay<V> {
             let bytes = file_end - position.offset;
             self.found.torn = Some(Torn { position, bytes, reason });
         }
+        // Sync even without a torn tail. If only the process crashed, the last batch may have been
+        // read from the page cache, and replies will depend on it from now on.
         storage
             .sync(generation)
             .map_err(JournalError::storage("sync what was recovered", position))?;
         Ok(position)
     }
 
-    /// Reads the batches of a segment, and checks that no other batch follows after their end.
+    /// Replays the batches of a segment, and returns where they end. Fails if another batch follows
+    /// after that end, because the end is then damage and not a torn tail.
     fn read_segment<S: Storage>(
         &mut self,
         storage: &S,
         generation: Generation,
     ) -> Result<End, JournalError> {
         let mut position = Position { generation, offset: 0 };
-        let (sectors, is_tolerant) = (BadSectors::default(), self.is_tolerant);
+        let sectors = BadSectors::default();
+        let is_tolerant = self.is_tolerant;
         let read = |offset, length| match storage.read(generation, offset, length) {
             Err(error) if is_tolerant && error.is_bad_sector() => {
                 sectors.read_around(storage, Position { generation, offset }, length)
@@ -385,8 +431,10 @@ impl<V: FnMut(Position, Record) -> Result<(), String>> Replay<V> {
             let found =
                 window.examine(position.offset).map_err(JournalError::storage(READ, position))?;
             match found {
+                // A stale batch from the previous use of this file: the current batches end here.
                 Scanned::Sealed(sealed) if sealed.stamp.generation < generation => break None,
-                // A crash has lost the zeros after the last batch, and old bytes show through.
+                // A crash lost the zeros after the last batch, and exposed an old value that looks
+                // like a frame.
                 Scanned::Sealed(sealed) if self.past.is_foreign(position, &sealed) => {
                     break Some("a batch of another journal");
                 }

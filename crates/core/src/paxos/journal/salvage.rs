@@ -1,4 +1,8 @@
-//! Checks the bytes of a segment or a volume, and reads what is sound in a damaged one.
+//! Verifies segments and value files for the scrubber, and extracts the intact records of a damaged
+//! file for a repair.
+//!
+//! Unlike recovery, salvage continues after damage. It must then find the next frame without
+//! mistaking a client's value for one, which is what the salt is for.
 
 use bytes::Bytes;
 
@@ -6,53 +10,61 @@ use super::frame::{ALIGNMENT, Behind, Due, Salt, Scanned, Sealed, WINDOW, Window
 use super::{Generation, StorageError};
 use crate::paxos::codec::record::Record;
 
-/// How far a segment was written.
+/// How far a segment was written at one moment. The scrubber verifies the file against this.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SegmentEnd {
     pub(crate) generation: Generation,
+    /// The sequence number of the last batch in the segment.
     pub(super) last_batch: u64,
-    /// If not, more batches may follow by now.
+    /// Whether a later segment exists. If not, more batches may have been appended since.
     pub(super) is_closed: bool,
     pub(super) salt: Option<Salt>,
 }
 
 impl SegmentEnd {
-    /// Whether `file` has all batches of the segment.
+    /// Returns whether `file` has all batches of the segment, undamaged.
     pub(crate) fn is_reached_by(self, file: &Bytes) -> bool {
         let mut batches = batches_of(file, self.generation);
         batches
             .find(|batch| batch.stamp.sequence == self.last_batch)
             .filter(|last| last.stamp.salt.is_none() || last.stamp.salt == self.salt)
             .is_some_and(|last| {
-                // A start would refuse anything bad after the last batch.
+                // Recovery would refuse a bad frame after the last batch of a closed segment. In
+                // the open segment, such a frame may be a write in progress.
                 !self.is_closed
                     || !matches!(window_of(file).examine(last.end), Ok(Scanned::Bad { .. }))
             })
     }
 }
 
-/// Whether `file` consists of sound batches of a volume with so many bytes.
+/// Returns whether `file` has the length `bytes`, and consists only of intact batches of the value
+/// file `generation`.
 pub(crate) fn is_whole_volume(file: &Bytes, generation: Generation, bytes: u64) -> bool {
     u64::try_from(file.len()) == Ok(bytes)
         && batches_of(file, generation).last().is_some_and(|last| last.end == bytes)
 }
 
-/// What is sound in a file.
+/// The intact contents of a segment or value file that may be damaged.
 #[derive(Debug, Default)]
 pub(crate) struct Salvaged {
-    /// In the order of the file. Others may be missing between them.
+    /// The intact records, in the order of the file. Lost records may be missing between them.
     pub(crate) records: Vec<Record>,
-    /// Whether a sound batch has records that this program does not know.
+    /// Whether an intact batch has records that this binary cannot decode, which means that a newer
+    /// binary wrote it.
     pub(crate) is_newer: bool,
-    /// Whether damage shows before, between or directly after the records.
+    /// Whether damage was found before, between or directly after the records.
     pub(crate) has_gaps: bool,
-    /// The salt of its journal, as far as it is known.
+    /// The salt of the journal that wrote the file, if it is known.
     pub(crate) salt: Option<Salt>,
 }
 
 impl Salvaged {
-    /// Reads a segment. `salt` is that of its neighbours, in case its first header is lost. Without
-    /// any salt, the bytes after a damaged header could be a caller's, and do not count.
+    /// Salvages a segment. `salt` is the salt of the neighbouring segments, in case the first
+    /// header of this segment is lost. If `salt` yields no record, the salt in that header is
+    /// tried.
+    ///
+    /// Without any salt, a frame after a damaged header could be part of a client's value, so
+    /// salvage stops at such a header.
     pub(crate) fn of_segment(file: &Bytes, generation: Generation, salt: Option<Salt>) -> Self {
         let claimed = window_of(file).stamp_at(0).ok().flatten().and_then(|stamp| stamp.salt);
         let found = Self::read(file, generation, salt.or(claimed), false);
@@ -63,19 +75,24 @@ impl Salvaged {
         }
     }
 
-    /// The salt in the first batch of a segment, if that is sound.
+    /// Returns the salt in the first batch of a segment, if that batch is intact and has a salt.
     pub(crate) fn salt_in(file: &Bytes, generation: Generation) -> Option<Salt> {
         batches_of(file, generation).next()?.stamp.salt
     }
 
-    /// Reads a volume. It has only JSON, which cannot look like a batch.
+    /// Salvages a value file. Its values are JSON, which cannot look like a frame, so no salt is
+    /// needed.
     pub(crate) fn of_volume(file: &Bytes, generation: Generation) -> Self {
         Self::read(file, generation, None, true)
     }
 
+    /// Collects the records of all intact batches. `is_text` says that no value in the file can
+    /// contain a frame.
     fn read(file: &Bytes, generation: Generation, salt: Option<Salt>, is_text: bool) -> Self {
-        let (mut found, mut window) = (Self { salt, ..Self::default() }, window_of(file));
-        let (mut offset, mut due) = (0, Due { generation, sequence: None, salt: None });
+        let mut found = Self { salt, ..Self::default() };
+        let mut window = window_of(file);
+        let mut offset = 0;
+        let mut due = Due { generation, sequence: None, salt: None };
         loop {
             if let Ok(Scanned::Sealed(batch)) = window.examine(offset)
                 && due.admits(batch.stamp, 0)
@@ -84,7 +101,8 @@ impl Salvaged {
                     Ok(records) => found.records.extend(records),
                     Err(_) => found.is_newer = true,
                 }
-                (offset, due.salt) = (batch.end, batch.stamp.salt);
+                offset = batch.end;
+                due.salt = batch.stamp.salt;
                 found.salt = due.salt.or(found.salt);
                 continue;
             }
@@ -93,6 +111,8 @@ impl Salvaged {
                 offset = next;
                 continue;
             }
+            // Only a search can find the next frame. Without a salt, the search could hit a forged
+            // frame inside a value, so give up the rest of the file.
             if found.salt.is_none() && !is_text {
                 return found;
             }
@@ -101,14 +121,16 @@ impl Salvaged {
             let Ok((Some(Behind::Whole { offset: next }), _)) = window.search(after, due) else {
                 return found;
             };
-            (offset, found.has_gaps) = (next, true);
+            offset = next;
+            found.has_gaps = true;
         }
     }
 }
 
-/// The batches of `file` up to the first damage.
+/// Returns the batches of `file` up to the first damage, or the first batch of another generation.
 fn batches_of(file: &Bytes, generation: Generation) -> impl Iterator<Item = Sealed> {
-    let (mut window, mut offset) = (window_of(file), 0);
+    let mut window = window_of(file);
+    let mut offset = 0;
     std::iter::from_fn(move || {
         let Ok(Scanned::Sealed(batch)) = window.examine(offset) else { return None };
         offset = batch.end;

@@ -1,4 +1,5 @@
-//! What a journal needs from a disk.
+//! The interface between a journal and the disk. The core does no I/O itself, so the storage crate,
+//! the simulator and the tests each implement [`Storage`].
 
 use std::error::Error;
 use std::{fmt, io, iter};
@@ -7,11 +8,12 @@ use bytes::Bytes;
 
 use super::{Generation, Position};
 
-/// The errors with which Linux says that bytes are lost.
+/// The Linux error numbers that mean that stored bytes are lost.
 ///
-/// The block layer's other errors concern the device or the way to it, and are no damage:
-/// `ETIMEDOUT`, `ENOLINK`, `EREMOTEIO`, `EBADE`, `EREMCHG` and `ENODEV`. Nor are its refusals, such
-/// as `ENOSPC`, `ENOMEM`, `EBUSY`, `EAGAIN`, `EOPNOTSUPP` and those of zoned devices.
+/// The block layer's other errors concern the device or the connection to it, and do not indicate
+/// damage: `ETIMEDOUT`, `ENOLINK`, `EREMOTEIO`, `EBADE`, `EREMCHG` and `ENODEV`. Neither do refused
+/// requests, such as `ENOSPC`, `ENOMEM`, `EBUSY`, `EAGAIN`, `EOPNOTSUPP` and the errors of zoned
+/// devices.
 const BAD_SECTOR: [i32; 5] = [
     5,   // EIO: any failed read through the page cache, and a wrong checksum of btrfs
     61,  // ENODATA: a medium error in a direct read
@@ -31,18 +33,21 @@ impl StorageError {
         Self(source.into())
     }
 
-    /// The wrapped error or one of its causes, if it has the type `E`.
+    /// Returns the first error of type `E` among the wrapped error and its sources.
     #[must_use]
     pub fn cause<E: Error + 'static>(&self) -> Option<&E> {
         let first: &(dyn Error + 'static) = &*self.0;
-        iter::successors(Some(first), |&error| error.source()).find_map(|it| it.downcast_ref())
+        iter::successors(Some(first), |&error| error.source())
+            .find_map(|error| error.downcast_ref())
     }
 
-    /// Whether the disk says that it has lost the bytes. A lack of rights or of open files is no
-    /// damage.
+    /// Returns whether the disk reports that the bytes are lost. Other errors, such as a missing
+    /// permission or too many open files, do not indicate damage.
     #[must_use]
     pub fn is_bad_sector(&self) -> bool {
-        self.cause().and_then(io::Error::raw_os_error).is_some_and(|it| BAD_SECTOR.contains(&it))
+        self.cause()
+            .and_then(io::Error::raw_os_error)
+            .is_some_and(|code| BAD_SECTOR.contains(&code))
     }
 }
 
@@ -55,24 +60,28 @@ pub enum Extent {
     Cut(u64),
 }
 
-/// What the journal needs from a disk: numbered segments of the same size, with reads and writes at
-/// any position.
+/// The disk of a journal: numbered segments of a fixed size, with reads and writes at any offset.
+///
+/// The journal creates segments in ascending order, writes only to the newest segment, and retires
+/// the oldest segment first. Recovery relies on two guarantees: a segment has its full size from
+/// its creation on, and a write is durable once [`Storage::sync`] has succeeded. A crash may keep
+/// any part of an unsynced write.
 pub trait Storage: fmt::Debug {
-    /// All segments, in ascending order.
+    /// Returns all segments, in ascending order.
     fn segments(&self) -> Vec<Generation>;
 
-    /// The size of a new segment, in bytes.
+    /// Returns the size of a new segment, in bytes.
     fn segment_bytes(&self) -> u64;
 
-    /// Whether a segment is complete. If it was cut short, the journal is refused, because somebody
-    /// may have got an answer for the missing part.
+    /// Returns the size of a segment, and whether it is complete. Recovery refuses a truncated
+    /// segment, because replies may have been sent for the batches in the missing part.
     ///
     /// # Errors
     /// When the segment does not exist or cannot be read.
     fn extent(&self, generation: Generation) -> Result<Extent, StorageError>;
 
-    /// Reads up to `length` bytes from `offset`, and fewer only at the end of the segment. A torn
-    /// header may ask for 4 GiB, so never allocate more than the segment has.
+    /// Reads up to `length` bytes from `offset`, and fewer only at the end of the segment. `length`
+    /// can come from a torn header and be up to 4 GiB, so never allocate more than the segment has.
     ///
     /// # Errors
     /// When the segment does not exist or cannot be read.
@@ -83,7 +92,8 @@ pub trait Storage: fmt::Debug {
         length: usize,
     ) -> Result<Bytes, StorageError>;
 
-    /// The journal reads this whole segment now, and then the later ones. It writes only the last.
+    /// Announces that recovery will now read this whole segment, and then the later segments, so
+    /// that the storage can read ahead. Recovery writes only to the last segment.
     #[doc(hidden)]
     fn on_replay(&mut self, _generation: Generation) {}
 
@@ -94,8 +104,8 @@ pub trait Storage: fmt::Debug {
     /// When the disk returns an error, for example because it is full.
     fn create(&mut self, generation: Generation) -> Result<(), StorageError>;
 
-    /// Writes `bytes` at `offset`. They are durable only after [`Storage::sync`]. The rest of their
-    /// last block of 4096 bytes may then contain zeros.
+    /// Writes `bytes` at `offset`. The bytes are durable only after [`Storage::sync`]. The storage
+    /// may overwrite the rest of the last 4096-byte block of the write with zeros.
     ///
     /// # Errors
     /// When the disk returns an error.
@@ -120,46 +130,51 @@ pub trait Storage: fmt::Debug {
     /// Makes all writes to the segment durable.
     ///
     /// # Errors
-    /// When the disk returns an error. Nobody knows then which writes since the last sync are on
-    /// disk.
+    /// When the disk returns an error. It is then unknown which of the writes since the last sync
+    /// are on disk.
     fn sync(&mut self, generation: Generation) -> Result<(), StorageError>;
 
-    /// Releases a segment that is no longer needed. It may be deleted later, but never before an
-    /// older one.
+    /// Releases a segment that is no longer needed. The storage may reuse its file or delete it
+    /// later, but never before an older segment.
     ///
     /// # Errors
     /// When the disk returns an error, or has returned one for an earlier segment.
     fn retire(&mut self, generation: Generation) -> Result<(), StorageError>;
 
-    /// Like [`Storage::retire`], but no later segment contains its old data.
+    /// Releases a segment like [`Storage::retire`], but its data must not reappear in a later
+    /// segment.
     ///
     /// # Errors
-    /// The same as for [`Storage::retire`].
+    /// When the disk returns an error, or has returned one for an earlier segment.
     fn discard(&mut self, generation: Generation) -> Result<(), StorageError> {
         self.retire(generation)
     }
 
-    /// Takes the space for so many new segments. Returns `false` if the disk is too full for that.
+    /// Reserves disk space for this many new segments. Returns `false` if the disk is too full.
     fn reserve(&mut self, _segments: usize) -> bool {
         true
     }
 
-    /// Whether so many bytes can be written into segments that exist. On a file system that copies
-    /// on write, they need free space.
+    /// Returns whether this many bytes can be written into existing segments. On a copy-on-write
+    /// file system, even an overwrite needs free space.
     #[doc(hidden)]
     fn can_overwrite(&self, _bytes: u64) -> bool {
         true
     }
 
-    /// All before `end` is synced. The storage may keep that apart from the segments, at any time.
+    /// Reports that everything before `end` is synced. The storage may persist this position
+    /// outside the segments, at any later time, so that recovery can detect the loss of the last
+    /// batches.
     fn note_end(&mut self, _end: Position) {}
 
-    /// An end that was noted before the storage was opened. It need not be the last one.
+    /// Returns a position that was passed to [`Storage::note_end`] before the storage was opened.
+    /// It need not be the most recent one.
     fn noted_end(&self) -> Option<Position> {
         None
     }
 
-    /// A random number that no caller can know. Without one, the journal has no salt.
+    /// Returns a random number that no client can know, for the salt of the journal. With `None`,
+    /// the journal has no salt.
     fn draw_salt(&mut self) -> Option<u64> {
         None
     }

@@ -315,7 +315,7 @@ fn recovered_batches_are_synced_before_they_count() {
         .unwrap();
     let written = journal.storage.last_write.unwrap().2;
     // The process died between the write and the sync. The machine still runs, so a read returns
-    // the unsynced data.
+    // the unsynced data from the page cache.
     cached.write(generation, offset, &written).unwrap();
     let (journal, found, _) = reopen(cached).unwrap();
     assert_eq!(found, [vote(1, 9), vote(2, 9)]);
@@ -478,6 +478,7 @@ proptest! {
     }
 }
 
+/// Opens a journal on an empty storage.
 fn fresh<S: Storage>(storage: S) -> Journal<S> {
     let (journal, recovery) =
         Journal::open(storage, None, |_, _| unreachable!("nothing is there")).unwrap();
@@ -512,7 +513,8 @@ impl Harm {
     }
 }
 
-/// One copy of the disk for each of the `bits` in each byte of each segment, with that bit flipped.
+/// Returns one copy of the disk for each of the `bits` in each byte of each segment, with that bit
+/// flipped.
 pub(crate) fn flips(
     storage: &MemoryStorage,
     bits: impl Fn(usize) -> Range<u32>,
@@ -520,26 +522,29 @@ pub(crate) fn flips(
     harms(storage, move |byte| bits(byte).map(|bit| Some(1 << bit)).collect())
 }
 
-/// One bit of each byte, each time a different one. Flipping all bits would take too long.
+/// Selects one bit of each byte for [`flips`], rotating through the eight positions. Flipping all
+/// bits would take too long.
 pub(crate) fn one_bit(byte: usize) -> Range<u32> {
     let bit = u32::try_from(byte % 8).unwrap();
     bit..bit + 1
 }
 
-/// One copy of the disk for each byte of each segment, cut short at that byte.
+/// Returns one copy of the disk for each byte of each segment, truncated at that byte.
 pub(crate) fn cuts(storage: &MemoryStorage) -> impl Iterator<Item = Harm> {
     harms(storage, |_| vec![None])
 }
 
-/// One copy of the disk for each byte of each segment and each mask. Without a mask, the segment is
-/// cut short there.
+/// Returns one copy of the disk for each byte of each segment and each mask. A mask selects the
+/// bits to flip in that byte, and `None` truncates the segment there.
 fn harms(
     storage: &MemoryStorage,
     masks: impl Fn(usize) -> Vec<Option<u8>>,
 ) -> impl Iterator<Item = Harm> {
     let bytes = storage.segment_bytes;
-    let places =
-        storage.segments().into_iter().flat_map(move |it| (0..bytes).map(move |at| (it, at)));
+    let places = storage
+        .segments()
+        .into_iter()
+        .flat_map(move |generation| (0..bytes).map(move |byte| (generation, byte)));
     places.flat_map(move |(generation, byte)| {
         let harmed = |mask| {
             let mut disk = storage.clone();
@@ -554,7 +559,7 @@ fn harms(
     })
 }
 
-/// The batches of a journal, without the summaries.
+/// Returns the batches of a journal with their positions, without the summaries.
 fn batches_of(storage: &MemoryStorage) -> Vec<(Position, Vec<Record>)> {
     let mut batches: Vec<(Position, Vec<Record>)> = Vec::new();
     Journal::open(storage.clone(), None, |position, record| {
@@ -582,8 +587,8 @@ fn goes_on(journal: Journal<MemoryStorage>, found: &[Record]) {
     assert_eq!(&again[..again.len() - 1], found);
 }
 
-/// A journal in reused files. The last one has several batches, followed by an old batch from its
-/// earlier use.
+/// Builds a journal in reused files. The last file has several batches, followed by a stale batch
+/// from its earlier use.
 fn recycled() -> MemoryStorage {
     let (mut journal, _, _) = reopen(recorded(MemoryStorage::new(SEGMENT)).0).unwrap();
     let newest = journal.segments().last().unwrap().0;
@@ -604,7 +609,8 @@ fn recycled() -> MemoryStorage {
     unreachable!("spares are used before new files are made")
 }
 
-/// A journal with a few segments. The last one has several batches.
+/// Writes a journal of a few segments, of which the last has several batches. Returns the disk and
+/// the batches.
 fn recorded(storage: MemoryStorage) -> (MemoryStorage, Vec<Vec<Record>>) {
     let mut journal = fresh(storage);
     let mut batches = Vec::new();
@@ -625,7 +631,7 @@ fn batch(bytes: usize) -> Batch {
     Batch::from_bytes(Bytes::from(vec![b'v'; bytes]))
 }
 
-/// A vote. Its round increases slowly with its slot.
+/// Returns a vote with a batch of `bytes` bytes. The round of its ballot rises every eight slots.
 fn vote(slot: u64, bytes: usize) -> Record {
     Record::Vote { epoch: 1, ballot: ballot(slot / 8), slot: Slot::new(slot), batch: batch(bytes) }
 }
@@ -642,7 +648,7 @@ fn entry(slot: u64) -> Record {
     }
 }
 
-/// A promise for the same ballot as a vote in `slot`.
+/// Returns an acceptor's summary whose promise is the ballot of `vote(slot, _)`.
 fn summary(slot: u64) -> Summary {
     Summary::Acceptor {
         storage: StorageId(Uuid::from_u128(5)),

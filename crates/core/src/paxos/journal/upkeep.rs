@@ -1,4 +1,7 @@
-//! What the owner of a journal does between commits, for a disk that is full or damaged.
+//! Maintenance that the owner of a journal does between commits: checks for free disk space, and
+//! the handling of damaged segments.
+//!
+//! A failed write ends the process, so the owner checks for space before it commits.
 
 use super::{
     Generation, Journal, JournalError, Salt, SegmentEnd, Storage, StorageError, free_bytes,
@@ -7,11 +10,13 @@ use crate::paxos::codec::record::{Record, Summary};
 use crate::paxos::message::Space;
 use crate::types::{Bug, FormatVersion, planted};
 
-/// This part of a segment stays free for promises, epochs and releases.
+/// Commands must leave one sixteenth of a segment free, so that a full disk can still take the
+/// records of promises, epochs and releases.
 const CONTROL_PART: u64 = 16;
 
 impl<S: Storage> Journal<S> {
-    /// Writes all further batches as the format version `in_force` allows.
+    /// Reports the cluster's current format version. From version 8 on, all further batches are
+    /// salted.
     pub(crate) fn use_format(&mut self, in_force: FormatVersion) {
         if self.salt.is_none() && in_force >= FormatVersion::REPAIRS {
             self.salt = self.storage.draw_salt().map(Salt::new);
@@ -22,64 +27,69 @@ impl<S: Storage> Journal<S> {
         self.salt
     }
 
-    /// Lets an empty journal begin with the segment `first`.
+    /// Sets the generation of the first segment of an empty journal.
     pub(crate) fn begin_with(&mut self, first: Generation) {
         assert!(self.tail.is_none(), "the journal is empty");
-        (self.needed, self.floor) = (first, first);
+        self.needed = first;
+        self.floor = first;
     }
 
-    /// Deletes a journal that has nothing of value.
+    /// Deletes all segments. The caller must be sure that the journal holds no needed data.
     pub(crate) fn discard(mut self) -> Result<(), StorageError> {
-        self.storage.segments().into_iter().try_for_each(|it| self.storage.discard(it))
+        self.storage.segments().into_iter().try_for_each(|segment| self.storage.discard(segment))
     }
 
-    /// Lets the storage remember the end, so that a start does not take its loss for a torn write.
+    /// Passes the synced end of the journal to the storage, so that recovery does not mistake the
+    /// loss of the last batches for a torn write.
     pub(crate) fn note_end(&mut self) {
         if let Some(end) = self.tail {
             self.storage.note_end(end);
         }
     }
 
-    /// Whether the disk has space for records of so many bytes.
+    /// Returns whether the disk has space for records with a total size of `bytes`. Reserves new
+    /// segments if the records do not fit into the current one.
     pub(crate) fn has_space(&mut self, bytes: u64) -> bool {
         let segment = self.segment_bytes();
         let left = self.tail.map_or(0, |tail| free_bytes(self.tail_bytes, tail.offset));
-        // Records are not split, so many of them may fill only half of each segment.
+        // A record never spans two segments, so large records may fill only half of each segment.
         let segments = if bytes <= segment / 4 * 3 { 1 } else { 2 * bytes / segment + 1 };
         let has_files = usize::try_from(bytes).is_ok_and(|bytes| bytes <= left)
             || self.storage.reserve(usize::try_from(segments).unwrap_or(usize::MAX));
         has_files && self.storage.can_overwrite(bytes) || planted(Bug::NoReserve)
     }
 
-    /// The same for one record.
+    /// Returns whether the disk has space for `record`.
     pub(crate) fn has_space_for(&mut self, record: &Record) -> bool {
         let mut bytes = bytes::BytesMut::new();
         super::frame::push(&mut bytes, record);
         self.has_space(u64::try_from(bytes.len()).unwrap_or(u64::MAX))
     }
 
-    /// The same for commands, which leave some space for other records.
+    /// Returns whether the disk has space for `bytes` of commands, in addition to the space that is
+    /// kept free for promises, epochs and releases.
     pub(crate) fn has_space_for_commands(&mut self, bytes: u64) -> bool {
         self.has_space(bytes + self.segment_bytes() / CONTROL_PART)
     }
 
-    /// Whether the disk has space for one more segment.
+    /// Returns whether the disk has space for one more segment, and reserves that segment.
     pub(crate) fn has_next_segment(&mut self) -> bool {
         self.storage.reserve(1) && self.storage.can_overwrite(self.segment_bytes() / CONTROL_PART)
     }
 
-    /// What the journal can take while its disk has less than it should keep free. The spare
-    /// segment is a reserve that no other program can use up.
+    /// Returns the space to report while the disk has less free space than it should: `Short` as
+    /// long as half a segment can still be written, and then `Exhausted`. The spare segment is
+    /// preallocated, so no other process can use it up.
     pub(crate) fn space_in_reserve(&mut self) -> Space {
         if self.has_space(self.segment_bytes() / 2) { Space::Short } else { Space::Exhausted }
     }
 
-    /// Whether released segments wait for a commit, after which they are deleted.
+    /// Returns whether segments were released since the last commit. The next commit deletes them.
     pub(crate) fn has_released(&self) -> bool {
         self.needed > self.floor
     }
 
-    /// The segments that are needed, and where each of them ends now.
+    /// Returns the current end of each needed segment, for the scrubber to verify.
     pub(crate) fn ends(&self) -> impl Iterator<Item = SegmentEnd> {
         self.first_batches.range(self.needed..).map(|(&generation, _)| {
             let next = self.first_batches.get(&generation.next());
@@ -95,10 +105,12 @@ impl<S: Storage> Journal<S> {
         generation >= self.needed
     }
 
-    /// Replaces all segments with new ones that contain `records`, in the order of their ballots.
+    /// Replaces all segments with new segments that contain `records`, which must be in the order
+    /// of their ballots.
     ///
-    /// The ballots fall between the old segments and the new ones. So after a crash in between, the
-    /// journal counts as damaged. Use this only for one that is.
+    /// Use this only for a journal that is already damaged. The first new record has a lower ballot
+    /// than the last old record, so after a crash during the replacement, recovery refuses the
+    /// journal.
     pub(crate) fn replace(
         mut self,
         records: &[Record],
