@@ -1,5 +1,9 @@
-//! Lets the log begin at a later cut, so that old writes of keys leave the disk. The values of the
-//! list move into volumes first. This needs no new checkpoint.
+//! The background job that moves the start of the log to a later cut.
+//!
+//! The list and the keys share one log. Old writes of keys are redundant, because the snapshot at a
+//! cut has their result, but the values of the list must stay. So this job copies the values before
+//! the cut into value files and replaces the file `start`. The old segments can then be deleted. No
+//! new checkpoint is needed.
 
 use std::collections::VecDeque;
 
@@ -10,34 +14,40 @@ use crate::paxos::journal::{JournalError, Position, Storage, StorageError};
 use crate::paxos::state_machine::ListCheck;
 use crate::types::{FormatVersion, Slot};
 
-/// A volume of less than this part of a segment is written again, together with the next values.
-/// So a few values among many keys do not need many files.
+/// A value file that is smaller than the segment size divided by this number is rewritten together
+/// with the next values. Otherwise a few values among many keys would need many small files.
 const SMALL_PART: u64 = 4;
 
-/// The work that is left until the log has its new start.
+/// A move of the log's start that is in progress.
 #[derive(Debug)]
 pub(super) struct Advance {
+    /// The cut at which the log will begin.
     cut: Cut,
-    /// The old volumes that stay, and in the end the new ones too.
+    /// The existing value files that stay. The last step adds the new files.
     volumes: Vec<Volume>,
-    /// What must be read: where each part begins, and the slot before which it ends.
+    /// The ranges of the log that are still to be copied: the mark at which each range begins, and
+    /// the slot before which it ends.
     parts: VecDeque<(Mark, Slot)>,
     packer: Packer,
+    /// Verifies that no value is missing from the copy, before the originals are deleted.
     check: ListCheck,
 }
 
 impl<S: Storage> LogFile<S> {
-    /// Whether the log loses its old slots by [`Advance`]. Older programs do not know volumes.
+    /// Returns whether old slots are deleted by an [`Advance`]. That needs format version 7,
+    /// because older binaries cannot read value files.
     pub(super) fn advances(&self) -> bool {
         self.format >= FormatVersion::VOLUMES
     }
 
-    /// Whether it is worth deleting the slots before `cut`: they have writes of keys, or no values.
+    /// Returns whether deleting the slots before `cut` is likely to free space: the log may have
+    /// writes of keys, or those slots have no values. A log with only values would just be copied.
     pub(super) fn is_worth_moving(&self, cut: Cut) -> bool {
         self.last_request > self.cuts.deleted().slot || self.cuts.is_empty_before(cut, &self.gaps)
     }
 
-    /// The next advance, if one is due. The log is at `here`.
+    /// Returns the next move of the log's start, if one is due. `here` is the end of the log.
+    /// Unless `may_copy` is set, only a move that copies no values is planned.
     pub(super) fn plan_advance(
         &self,
         here: Cut,
@@ -49,12 +59,14 @@ impl<S: Storage> LogFile<S> {
             return None;
         }
         let segment_bytes = self.journal.segment_bytes();
-        let volumes = self.cuts.volumes_to_keep(here, (segment_bytes, &self.gaps), retention);
+        let volumes = self.cuts.volumes_to_keep(here, segment_bytes, &self.gaps, retention);
         let volumes = self.without_forgotten_hole(volumes, retention);
-        // A crash can leave a cut without its checkpoint. A restart then needs older slots.
+        // Never move past the checkpoint. A crash can leave a snapshot whose checkpoint was not
+        // written, and a restart then replays from the older checkpoint.
         let last = self.held.map_or(self.checkpointed, |held| held.min(self.checkpointed));
-        // Usually a checkpoint applies the limits. On a full disk there may be none.
-        let exceeded = self.cuts.exceeded(here, (segment_bytes, &self.gaps), retention);
+        // Usually a checkpoint applies the retention limits. A nearly full disk may have no space
+        // for a checkpoint, so apply them here.
+        let exceeded = self.cuts.exceeded(here, segment_bytes, &self.gaps, retention);
         if let Some(cut) = exceeded.filter(|cut| self.usage.is_tight && cut.slot <= last) {
             let check = ListCheck::starting_at(cut.index.next(), self.gaps.clone());
             return Some(Advance {
@@ -72,7 +84,8 @@ impl<S: Storage> LogFile<S> {
                 && (may_copy && !self.repairs.has_damaged_log()
                     || self.cuts.is_empty_before(**cut, &self.gaps))
         };
-        // A long list moves in several steps, each of which frees its segments.
+        // Prefer the newest due cut whose values fit on the disk, and otherwise take the oldest. So
+        // a long list moves in several jobs, each of which frees its segments.
         let fits = |cut: &&Cut| self.can_copy_segments(self.segments_with_values(old, **cut).len());
         let due = || self.cuts.all().iter().filter(is_due);
         let cut = due().rfind(fits).or_else(|| due().next()).copied().unwrap_or(old);
@@ -80,9 +93,11 @@ impl<S: Storage> LogFile<S> {
             return None;
         }
         let mut volumes = volumes.to_vec();
-        let (mut parts, mut first) = (VecDeque::new(), old.index.next());
+        let mut parts = VecDeque::new();
+        let mut first = old.index.next();
         if !self.cuts.is_empty_before(cut, &self.gaps) {
-            // A limit deletes whole volumes. One that keeps getting new values would never go.
+            // A retention limit deletes only whole value files. A file that kept getting new values
+            // would never be deleted, so do not merge files under such a limit.
             let may_join = retention.values.is_none() && retention.age_ms.is_none();
             let is_small =
                 |last: &mut Volume| !last.is_hole() && last.bytes < segment_bytes / SMALL_PART;
@@ -96,7 +111,8 @@ impl<S: Storage> LogFile<S> {
         Some(Advance { cut, volumes, parts, packer: self.packer(), check })
     }
 
-    /// The parts of the log between two cuts that may have values.
+    /// Returns one range for each segment between the two cuts that may have values: the mark at
+    /// which the range begins, and the slot before which it ends.
     pub(super) fn segments_with_values(&self, after: Cut, through: Cut) -> Vec<(Mark, Slot)> {
         let firsts = self.journal.segments().iter().filter_map(|(generation, info)| {
             let (slot, index) = first_entry(info)?;
@@ -117,13 +133,15 @@ impl<S: Storage> LogFile<S> {
 }
 
 impl Advance {
-    /// Moves the values of one segment. Returns whether more is left.
+    /// Copies the values of one segment or, as the last step, replaces the file `start`. Returns
+    /// whether more steps are left.
     pub(super) fn step(
         &mut self,
         files: &mut impl Files,
         reader: &impl LogReader,
     ) -> Result<bool, StorageError> {
         let Some((mark, end)) = self.parts.pop_front() else {
+            // The new start lets the old segments be deleted, so the copy must be complete.
             if !self.check.ends_at(self.cut.index) {
                 let reason = format!("the log lacks values through index {}", self.cut.index);
                 let position = Position { generation: self.cut.segment(), offset: 0 };
@@ -143,7 +161,7 @@ impl Advance {
         packed.map(|()| true)
     }
 
-    /// The start of the log, when no step is left.
+    /// Returns the new start of the log. It is complete only after the last step.
     pub(super) fn start(&self) -> LogStart {
         LogStart { cut: self.cut, volumes: self.volumes.as_slice().into() }
     }

@@ -1,7 +1,14 @@
-//! Encodes and decodes a learner's checkpoint piece by piece, because the keys can make it large.
+//! Encodes and decodes a learner's checkpoint as a stream. The keys can make a checkpoint so large
+//! that its bytes must not be in memory all at once.
 //!
-//! Another learner gets the same bytes as a snapshot. They are one Protobuf message, and without
-//! keys it is the one that every earlier version reads and writes.
+//! A snapshot, on disk or sent to another learner, has the same bytes. They form one Protobuf
+//! message, with its fields in this order:
+//!
+//! 1. The *head*: the fields of `CheckpointBytes`, which hold everything except the keys.
+//! 2. Field 6, once for each *piece* of the key-value store.
+//! 3. Field 7: the 128-bit XXH3 digest of all bytes before this field, little-endian.
+//!
+//! Without keys, this is the message that every earlier version reads and writes.
 
 use std::fmt;
 
@@ -18,25 +25,29 @@ use crate::paxos::state_machine::StateMachine;
 use crate::types::xxh3::Hash128;
 use crate::types::{Epoch, Index, Slot, StorageId};
 
-/// The field with a piece of the keys.
+/// The Protobuf field number of a piece of the key-value store.
 const PIECE: u32 = 6;
 
 /// The length of the digest at the end, which covers all fields before it.
 const DIGEST_BYTES: usize = 16;
 
-/// What makes the digest a field, with the number 7. Snapshots of format versions 4 and 5 lack it.
+/// The Protobuf tag (field 7, length-delimited) and the length that precede the digest. Snapshots
+/// of format versions 4 and 5 end with the bare digest, without these bytes.
 const DIGEST_HEAD: [u8; 2] = [7 << 3 | 2, 16];
 
-/// A checkpoint that is being written. Each item is the next part of its bytes.
+/// Encodes a checkpoint incrementally. Each item of the iterator is the next chunk of its bytes.
 #[derive(Debug)]
 pub(super) struct Encoder {
-    /// What is left of the first fields.
+    /// The encoded head, until the iterator has returned it.
     head: Option<Vec<u8>>,
     keys: Option<kv::Pieces>,
+    /// The digest of the bytes so far. `None` after the iterator has returned the digest.
     digest: Option<Digest>,
 }
 
 impl Encoder {
+    /// Creates an encoder for a snapshot that belongs to no directory: its storage identity is nil,
+    /// and it names no deleted slots or value files.
     pub(super) fn without_directory(epoch: &Epoch, log: &Snapshot) -> Self {
         let mut summary = BytesMut::new();
         Record::Summary(Summary::Learner {
@@ -83,12 +94,13 @@ impl Iterator for Encoder {
     }
 }
 
-/// The parts of a snapshot of `log`, which belongs to no directory.
+/// Encodes a snapshot of the state `log` that belongs to no directory, and returns its bytes in
+/// chunks.
 pub fn snapshot_parts(epoch: &Epoch, log: &Snapshot) -> impl Iterator<Item = Vec<u8>> + use<> {
     Encoder::without_directory(epoch, log)
 }
 
-/// The digest of what was written or read so far.
+/// The running digest of the bytes that were written or read so far.
 #[derive(Default)]
 struct Digest(Box<Hash128>);
 
@@ -104,37 +116,41 @@ impl fmt::Debug for Digest {
     }
 }
 
-/// The bytes are damaged, or a later version wrote them.
+/// The error for a checkpoint or another file that is damaged, or that a later version wrote.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("it is damaged, or a later version wrote it")]
 pub struct Unreadable;
 
-/// One decoded field of a checkpoint. Decoding is most of the work of loading, and needs no other
-/// field. So a host can do it on several threads.
+/// One decoded Protobuf field of a checkpoint. Decoding is most of the work of loading a
+/// checkpoint, and each field decodes independently, so a host can use several threads.
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct Field(Content);
 
 #[derive(Debug)]
 enum Content {
-    /// One of the first fields, as it was written.
+    /// A field of the head, still encoded.
     Head(Bytes),
+    /// A decoded piece of the key-value store.
     Keys(Piece),
 }
 
-/// What the first bytes of a field say.
+/// The kind and size of a field, according to its Protobuf tag and length prefix.
 struct Layout {
     is_piece: bool,
-    /// Where its contents begin.
+    /// The offset in the field at which its contents begin.
     contents: usize,
+    /// The length of the whole field, including its tag, in bytes.
     length: usize,
 }
 
 impl Field {
-    /// So many bytes of a field always tell its length.
+    /// The maximum size of a field's tag and length prefix. This many bytes are always enough for
+    /// [`Field::length`].
     pub const HEAD_BYTES_MAX: usize = 20;
 
-    /// The length of the field that `bytes` begin with, if they tell it.
+    /// Returns the total length of the field at the start of `bytes`. `None` if `bytes` are too
+    /// short to tell, or are not a field.
     #[must_use]
     pub fn length(bytes: &[u8]) -> Option<usize> {
         Some(Layout::of(bytes).ok()??.length)
@@ -143,9 +159,10 @@ impl Field {
     /// Decodes exactly one field.
     ///
     /// # Errors
-    /// When `bytes` are anything else.
+    /// When `bytes` are not exactly one valid field.
     pub fn decode(bytes: Bytes) -> Result<Self, Unreadable> {
-        let layout = Layout::of(&bytes)?.filter(|it| it.length == bytes.len()).ok_or(Unreadable)?;
+        let layout =
+            Layout::of(&bytes)?.filter(|layout| layout.length == bytes.len()).ok_or(Unreadable)?;
         if !layout.is_piece {
             return Ok(Self(Content::Head(bytes)));
         }
@@ -155,7 +172,7 @@ impl Field {
 }
 
 impl Layout {
-    /// `None` if more bytes are needed.
+    /// Parses the tag and length at the start of `bytes`. Returns `None` if more bytes are needed.
     fn of(bytes: &[u8]) -> Result<Option<Self>, Unreadable> {
         let mut after = bytes;
         let key = decode_key(&mut after);
@@ -176,12 +193,16 @@ impl Layout {
     }
 }
 
-/// Reads a checkpoint while its bytes arrive. It keeps the state, but not the bytes.
+/// Decodes a checkpoint or snapshot while its bytes arrive. The decoder builds up the state, and
+/// does not keep the bytes.
+///
+/// Call [`Decoder::add`] with all bytes in order, and then [`Decoder::finish`].
 #[derive(Debug, Default)]
 pub struct Decoder {
-    /// The beginning of a field that has not arrived completely, and what may be the digest.
+    /// The bytes that are not decoded yet: an incomplete field, and the last 16 bytes, which may be
+    /// the digest.
     rest: BytesMut,
-    /// The first fields.
+    /// The encoded fields of the head, which are decoded at the end.
     head: Vec<u8>,
     keys: Option<Restoring>,
     skips_keys: bool,
@@ -190,32 +211,34 @@ pub struct Decoder {
 }
 
 impl Decoder {
-    /// A decoder that checks the digest, and returns a state without keys.
+    /// Returns a decoder that verifies the digest, but skips the keys. The decoded state has an
+    /// empty key-value store.
     #[must_use]
     pub fn without_keys() -> Self {
         Self { skips_keys: true, ..Self::default() }
     }
 
-    /// A faster decoder, for bytes that have a checksum of their own. Only
-    /// [`finish_checked`](Self::finish_checked) returns its state.
+    /// Returns a faster decoder that does not compute the digest, for bytes that have a checksum of
+    /// their own. Finish it with [`finish_checked`](Self::finish_checked).
     #[must_use]
     pub fn without_digest() -> Self {
         Self { skips_digest: true, ..Self::default() }
     }
 
-    /// Takes the next bytes.
+    /// Decodes the next bytes.
     ///
     /// # Errors
-    /// When they cannot be read. Nothing more can be added then.
+    /// When the bytes cannot be decoded. The decoder must not be used after that.
     pub fn add(&mut self, bytes: &[u8]) -> Result<(), Unreadable> {
         self.rest.extend_from_slice(bytes);
         self.read_fields(DIGEST_BYTES)
     }
 
-    /// Takes the next field, in place of its bytes. It does not count for the digest.
+    /// Adds the next field in decoded form, instead of its bytes. The field is not included in the
+    /// digest.
     ///
     /// # Errors
-    /// When no checkpoint can have it there. Nothing more can be added then.
+    /// When the field is not valid at this position. The decoder must not be used after that.
     #[doc(hidden)]
     pub fn add_field(&mut self, Field(content): Field) -> Result<(), Unreadable> {
         match (content, &mut self.keys) {
@@ -228,7 +251,7 @@ impl Decoder {
         Ok(())
     }
 
-    /// The checkpoint, if all of it has arrived and its digest is right.
+    /// Returns the checkpoint. `None` if it is incomplete or invalid, or its digest is wrong.
     #[must_use]
     pub fn finish(mut self) -> Option<Checkpoint> {
         let rest = self.rest.split();
@@ -238,8 +261,9 @@ impl Decoder {
         }
     }
 
-    /// The same for bytes that are known to be complete and correct. Older versions write no
-    /// digest into their checkpoints, but the file has a checksum.
+    /// Returns the checkpoint without verifying its digest, for bytes that the caller has verified.
+    /// Older versions write no digest into their checkpoints, but the file has a checksum. `None`
+    /// if the checkpoint is incomplete or invalid.
     #[must_use]
     pub fn finish_checked(mut self) -> Option<Checkpoint> {
         self.read_fields(0).ok().filter(|()| self.rest.is_empty())?;
@@ -260,17 +284,19 @@ impl Decoder {
         };
         let log = StateMachine::from_snapshot(epoch.limits, Snapshot { log: head.log?, store })?;
         let generation = Generation::new(head.generation);
-        let (slot, index) = (Slot::new(head.deleted_slot), Index::new(head.deleted_index));
+        let slot = Slot::new(head.deleted_slot);
+        let index = Index::new(head.deleted_index);
         let volumes = head.volumes.iter().map(Volume::decoded).collect();
         let start = LogStart { cut: Cut { slot, index, ..Cut::default() }, volumes };
         Some(Checkpoint { generation, storage, epoch, log, start })
     }
 
-    /// Reads the fields that end before the last `spared` bytes.
+    /// Decodes all complete fields in the buffer that end before its last `spared` bytes.
     fn read_fields(&mut self, spared: usize) -> Result<(), Unreadable> {
         loop {
             let (known, _) = self.rest.split_at(self.rest.len().saturating_sub(spared));
-            let Some(layout) = Layout::of(known)?.filter(|it| it.length <= known.len()) else {
+            let Some(layout) = Layout::of(known)?.filter(|layout| layout.length <= known.len())
+            else {
                 return Ok(());
             };
             let field = self.rest.split_to(layout.length).freeze();
@@ -284,21 +310,23 @@ impl Decoder {
     }
 }
 
-/// A checkpoint that was read.
+/// A decoded checkpoint or snapshot.
 #[derive(Debug, Clone)]
 pub struct Checkpoint {
-    /// The segment from which to replay. It means nothing to other learners.
+    /// The segment from which to replay. This is meaningful only in the directory that wrote the
+    /// checkpoint.
     pub(super) generation: Generation,
-    /// The directory that has written it.
+    /// The identity of the directory that wrote the checkpoint.
     pub(super) storage: StorageId,
     pub(in crate::paxos) epoch: Epoch,
     pub(in crate::paxos) log: StateMachine,
-    /// Where the log began. Of the cut, only the slot and the index are known.
+    /// Where the log began when the checkpoint was written. Only the slot and the index of the cut
+    /// are stored.
     pub(super) start: LogStart,
 }
 
 impl Checkpoint {
-    /// The state at the checkpoint.
+    /// Returns the state at the checkpoint.
     #[must_use]
     pub fn into_log(self) -> StateMachine {
         self.log

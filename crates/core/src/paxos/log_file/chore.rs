@@ -1,7 +1,9 @@
-//! The slow work beside a log: checkpoints, moving old values, repairs, and deleting files.
+//! Background jobs: the slow work on a log's files, which must not delay appends. Jobs write
+//! checkpoints, move old values, repair damage and delete files.
 //!
-//! A chore needs nothing of the log while it runs. So the host can run it on another thread, and
-//! goes on appending. There is one chore at a time.
+//! A job does not borrow the log while it runs, so the host can run it on another thread and
+//! continue to append. Only one job may exist at a time, because each job is planned from the
+//! current set of files.
 
 use super::advance::Advance;
 use super::value_repair::ValueRepair;
@@ -9,45 +11,59 @@ use super::{Cut, Files, LogFile, LogReader, LogStart, Retention, Saving};
 use crate::paxos::codec::snapshot::Snapshot;
 use crate::paxos::journal::{Generation, Storage, StorageError};
 
-/// Some slow work. Call [`Chore::step`] until it is done, and then [`LogFile::finish_chore`]. A
-/// chore can be dropped at any step, as by a crash; only [`LogFile::restore`] may follow then.
+/// A background job on the files of a log.
+///
+/// Call [`Chore::step`] until it returns `false`, and then [`LogFile::finish_chore`]. If a step
+/// fails because of damage or a full disk, call [`LogFile::abandon_chore`].
+///
+/// A job can be dropped after any step, which leaves the files as a crash would. Only
+/// [`LogFile::restore`] may follow then.
 #[derive(Debug)]
 #[doc(alias = "background job")]
 pub struct Chore(pub(super) Work);
 
 #[derive(Debug)]
 pub(super) enum Work {
+    /// Writes a checkpoint.
     Save(Box<Saving>),
+    /// Moves the start of the log to a later cut.
     Advance(Box<Advance>),
+    /// Deletes the snapshots and value files that are no longer needed.
     Tidy(Needed),
+    /// Replaces damaged files, or fills holes in the list.
     ValueRepair(Box<ValueRepair>),
-    /// Writes the start again.
+    /// Rewrites the damaged file `start`.
     Start(LogStart),
-    /// Deletes what was set aside.
+    /// Deletes all quarantined files, at the end of a repair.
     Release,
-    /// Deletes some of it.
+    /// Deletes these quarantined files, whose contents the log has recovered.
     Drop(Vec<Generation>),
 }
 
-/// After a chore has failed, the next one copies no values. Otherwise a copy that does not fit
-/// would for ever block the deletions that make space for it.
+/// Makes the job after a failed job copy no values. Otherwise a copy that does not fit on the disk
+/// would be retried forever, and would block the deletions that make space for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Setback {
+    /// Jobs may copy values.
     None,
+    /// The last job has failed, so the next job must not copy values.
     Failed,
-    /// That next chore is being chosen, or runs.
+    /// The job that must not copy values is being planned, or is running.
     Yielding,
 }
 
-/// The snapshots and volumes that a log still needs.
+/// The snapshots and value files that a log still needs. All others can be deleted.
 #[derive(Debug)]
 pub(super) struct Needed {
     cuts: Vec<Cut>,
+    /// The numbers of the value files, in ascending order.
     volumes: Vec<u64>,
 }
 
 impl<S: Storage> LogFile<S> {
-    /// The chore that does what [`LogFile::save`] does. `None` if there is nothing to do.
+    /// Returns a job that writes a checkpoint of `log`, as [`LogFile::save`] does. If a segment or
+    /// the first snapshot is damaged, the job also makes the log begin at this checkpoint. `None`
+    /// if some slots of `log` are not durable yet.
     #[must_use]
     pub fn checkpoint_chore(&self, log: &Snapshot, keep: Retention, now_ms: u64) -> Option<Chore> {
         if let Some(repair) =
@@ -58,9 +74,13 @@ impl<S: Storage> LogFile<S> {
         Some(Chore(Work::Save(Box::new(self.plan_save(log, keep, now_ms)?))))
     }
 
-    /// The next chore that needs no checkpoint, if one is due. Tell the readers where the log
-    /// starts before you run it: it may delete files.
+    /// Returns the next due job that needs no checkpoint: a deletion, a repair, or a move of the
+    /// log's start.
+    ///
+    /// The job may delete files, so pass the current [`LogFile::start`] to all readers before you
+    /// run it.
     pub fn next_chore(&mut self, retention: Retention, now_ms: u64) -> Option<Chore> {
+        // Value files have arrived that no start names yet. A cleanup would delete them.
         if self.arrived.is_some() {
             return None;
         }
@@ -81,13 +101,14 @@ impl<S: Storage> LogFile<S> {
         Some(Chore(work))
     }
 
-    /// The next chore, if it only deletes files. It need not wait after another one has failed.
+    /// Returns the next job that only deletes files, if one is due. Unlike other jobs, it may run
+    /// immediately after a job has failed.
     pub fn tidy_chore(&mut self) -> Option<Chore> {
         let tidy = self.arrived.is_none().then(|| self.take_untidy())?.map(Work::Tidy);
         tidy.or_else(|| self.plan_drop()).map(Chore)
     }
 
-    /// Takes over the result of a chore that has no step left.
+    /// Applies the result of a job whose last step has succeeded.
     pub fn finish_chore(&mut self, Chore(work): Chore) {
         match work {
             Work::Save(saving) => self.finish_save(*saving),
@@ -101,14 +122,15 @@ impl<S: Storage> LogFile<S> {
         self.forget_repaired();
     }
 
-    /// Gives up a chore that has met damage or a full disk before anything of it counted.
+    /// Reports that a job failed because of damage or a full disk, before any of its changes took
+    /// effect. A later job deletes the files that it has left behind.
     pub const fn abandon_chore(&mut self) {
         self.is_untidy = true;
         self.setback =
             if matches!(self.setback, Setback::None) { Setback::Failed } else { Setback::None };
     }
 
-    /// The file `start` has this start now.
+    /// Makes the log begin at `start`, after a job has written it to the file `start`.
     pub(super) fn begin_at(&mut self, start: LogStart) {
         self.journal.release_before(start.cut.segment());
         self.count_volumes(&start.volumes);
@@ -117,7 +139,7 @@ impl<S: Storage> LogFile<S> {
         self.is_untidy = true;
     }
 
-    /// What is needed, if there may be other files too.
+    /// If the directory may have unneeded files, returns the files to keep, and clears that flag.
     pub(super) fn take_untidy(&mut self) -> Option<Needed> {
         std::mem::take(&mut self.is_untidy).then(|| {
             let mut volumes: Vec<u64> = self.start().volumes.iter().map(|it| it.number).collect();
@@ -128,7 +150,7 @@ impl<S: Storage> LogFile<S> {
 }
 
 impl Chore {
-    /// Whether it writes a checkpoint.
+    /// Returns whether the job writes a checkpoint.
     #[must_use]
     pub const fn is_checkpoint(&self) -> bool {
         match &self.0 {
@@ -140,10 +162,11 @@ impl Chore {
         }
     }
 
-    /// Does the next part of the work. Returns whether more is left.
+    /// Does the next step of the job. Returns whether more steps are left.
     ///
     /// # Errors
-    /// When the disk returns an error, or the log is damaged. The files on disk are still good.
+    /// When the disk returns an error, or the log is damaged. The job has not harmed any file that
+    /// the log needs.
     pub fn step(
         &mut self,
         files: &mut impl Files,
@@ -156,7 +179,7 @@ impl Chore {
             Work::ValueRepair(repair) => repair.step(files, reader),
             Work::Start(start) => files.write_start(&start.to_bytes()).map(|()| false),
             Work::Drop(spent) => {
-                spent.iter().try_for_each(|it| files.drop_aside(*it)).map(|()| false)
+                spent.iter().try_for_each(|file| files.drop_aside(*file)).map(|()| false)
             }
             Work::Release => files.release_aside().map(|()| false),
         }

@@ -1,4 +1,8 @@
-//! A delivered slot as it is stored, and the values that it has added to the list.
+//! A delivered slot as it is stored, and the extraction of the values that it has added to the
+//! list.
+//!
+//! An entry stores the chosen batch unchanged, and which of its commands added no value. So the
+//! list can be read from the log without the state machine.
 
 use bytes::Bytes;
 
@@ -11,7 +15,7 @@ use crate::types::{
     Ballot, Batch, Bug, Command, CommandId, Index, NodeId, Operation, Slot, planted,
 };
 
-/// A delivered value and its details.
+/// A value of the list, with its index and the command and slot that added it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ValueAt {
     /// The value's index.
@@ -26,8 +30,8 @@ pub struct ValueAt {
     pub slot: Slot,
     /// The ballot at which the slot was chosen.
     pub ballot: Ballot,
-    /// When the leader proposed it, in milliseconds since 1970. Before format version 10, when this
-    /// learner delivered it.
+    /// When the leader proposed the value, in milliseconds since 1970. Before format version 10,
+    /// this is when this learner delivered the value.
     pub at_ms: u64,
 }
 
@@ -36,11 +40,12 @@ pub struct ValueAt {
 pub struct StoredEntry {
     /// The delivered slot.
     pub slot: Slot,
-    /// The ballot at which it was chosen.
+    /// The ballot at which the slot was chosen.
     pub ballot: Ballot,
-    /// The index of its first value. If it has no value, the next free index.
+    /// The index of the slot's first value, or the next free index if the slot has no value.
     pub first_index: Index,
-    /// The commands that added no value, as in [`Delivered::skipped`].
+    /// The positions in the batch of the commands that added no value, as in
+    /// [`Delivered::skipped`].
     pub skipped: Vec<u32>,
     /// The time of delivery, in milliseconds since 1970.
     pub at_ms: u64,
@@ -49,7 +54,7 @@ pub struct StoredEntry {
 }
 
 impl StoredEntry {
-    /// Converts `record`, if it is an entry.
+    /// Converts a [`Record::Entry`]. Returns `None` for any other record.
     #[must_use]
     pub fn from_record(record: Record) -> Option<Self> {
         match record {
@@ -65,39 +70,40 @@ impl StoredEntry {
         }
     }
 
-    /// The record from which it was made.
+    /// Converts the entry back into a [`Record::Entry`].
     #[must_use]
     pub fn into_record(self) -> Record {
         let Self { slot, ballot, first_index, skipped, at_ms, batch } = self;
         Record::Entry { slot, ballot, first_index, skipped, delivered_at_ms: at_ms, batch }
     }
 
-    /// The values of this slot, in order.
+    /// Returns the values of this slot, in order.
     #[must_use]
     pub fn values(&self) -> Vec<ValueAt> {
         self.values_in(Index::ZERO, Index::new(u64::MAX))
     }
 
-    /// The values of this slot from the index `from` on and before `until`, in order. Most reads
-    /// want only the newest value, so the commands before it are not decoded.
+    /// Returns the values of this slot whose indices are in `from..until`, in order. Most reads
+    /// want only the newest value, so the commands before `from` are not decoded.
     #[must_use]
     pub fn values_in(&self, from: Index, until: Index) -> Vec<ValueAt> {
         let mut values = self.stored_in(from, until);
-        for it in values.iter_mut().filter(|_| !planted(Bug::ShowNameAsValue)) {
-            it.value = Named::json_of(std::mem::take(&mut it.value));
+        for stored in values.iter_mut().filter(|_| !planted(Bug::ShowNameAsValue)) {
+            stored.value = Named::json_of(std::mem::take(&mut stored.value));
         }
         values
     }
 
-    /// The same values. Each comes with its name if that is among `names`. A reader of these names
-    /// passes over the others.
+    /// Returns the values whose indices are in `from..until`, for a reader that selects values by
+    /// name. A value whose name is in `names` comes with that name. Any other value comes with
+    /// `None` and an empty text, so that the reader can advance past its index.
     #[doc(hidden)]
     pub fn events_in(
         &self,
         names: &KeyRange,
         (from, until): (Index, Index),
     ) -> impl Iterator<Item = (Option<Bytes>, ValueAt)> {
-        let matches = |it: &Named| names.contains(&it.name) || planted(Bug::MatchAnyName);
+        let matches = |named: &Named| names.contains(&named.name) || planted(Bug::MatchAnyName);
         self.stored_in(from, until).into_iter().map(move |value| {
             match Named::of(&value.value).filter(matches) {
                 Some(Named { name, json }) => (Some(name), ValueAt { value: json, ..value }),
@@ -106,10 +112,12 @@ impl StoredEntry {
         })
     }
 
-    /// The same values with their names in them, as the hash of the list covers them.
+    /// Returns the values whose indices are in `from..until` in their stored form, which includes a
+    /// value's name. The hash of the list covers this form.
     pub(in crate::paxos) fn stored_in(&self, from: Index, until: Index) -> Vec<ValueAt> {
         let mut values = Vec::new();
-        let (mut next, mut time) = (self.first_index, None);
+        let mut next = self.first_index;
+        let mut time = None;
         for write in self.writes() {
             if next >= until {
                 break;
@@ -132,18 +140,20 @@ impl StoredEntry {
         values
     }
 
-    /// The entry with only the commands that have added values, and the index of the last value.
-    /// `None` if there is none.
+    /// Returns a copy of the entry with only the commands that added values, as a value file stores
+    /// it, and the index of the last value. `None` if the slot added no value.
     #[must_use]
     pub fn list_only(&self) -> Option<(Self, Index)> {
-        let (mut batch, mut count) = (BatchBuilder::default(), 0);
+        let mut batch = BatchBuilder::default();
+        let mut count = 0;
         let moves = |write: &Write<'_>| write.of_txn.is_none() || !planted(Bug::DropTxnValues);
         let all = Self { skipped: Vec::new(), batch: self.batch.clone(), ..*self };
         for write in
             if planted(Bug::MoveRefusedValues) { &all } else { self }.writes().filter(moves)
         {
             let values = write.count;
-            // Delivery has stopped at a command that cannot be decoded.
+            // Delivery stopped at a command that cannot be decoded, so later commands added
+            // nothing.
             let Some(command) = write.decode() else { break };
             count += values;
             batch.push(&command.to_bytes());
@@ -153,7 +163,7 @@ impl StoredEntry {
         (!batch.is_empty()).then(|| (Self { batch: batch.finish_at(stamp_ms()), ..all }, last))
     }
 
-    /// The commands that have added values, in order.
+    /// Returns the commands that added values, in order.
     fn writes(&self) -> impl Iterator<Item = Write<'_>> {
         (0_u32..).zip(self.batch.encoded()).filter_map(|(position, command)| {
             let of_txn = command.extras().filter(Extras::appends).map(|extras| {
@@ -171,13 +181,15 @@ impl StoredEntry {
 /// A command that has added values.
 struct Write<'b> {
     command: Encoded<'b>,
-    /// Its values, if it is a transaction.
+    /// If the command is a transaction, the values that its executed branch has appended.
     of_txn: Option<Vec<Bytes>>,
+    /// The number of values that the command has added.
     count: u64,
 }
 
 impl Write<'_> {
-    /// A transaction becomes a plain write, so that no volume keeps the values of its keys.
+    /// Decodes the command. A transaction becomes a plain write of its appended values, so that no
+    /// value file keeps the values of keys. `None` if the command cannot be decoded.
     fn decode(self) -> Option<Command> {
         let command = self.command.decode().ok()?;
         let Some(values) = self.of_txn else { return Some(command) };

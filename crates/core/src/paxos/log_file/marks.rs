@@ -1,13 +1,14 @@
-//! Remembers where slots are in the log files, so that a read need not begin at the start.
+//! A sparse in-memory index from slots and list indices to positions in the log's files, so that a
+//! read need not scan from the start.
 
 use super::{Cut, LogStart, Mark, Volume};
 use crate::types::{Index, Slot};
 
-/// The least distance between two marks in a segment, in bytes. After a restart there is only one
-/// mark for each old segment, until scans find more.
+/// The minimum distance between two marks in a file, in bytes. After a restart, each old segment
+/// has only one mark, until scans add more.
 const EVERY_BYTES: u64 = 64 << 10;
 
-/// Marks, in the order of their slots.
+/// A sparse index of a log: a list of [`Mark`]s, in the order of their slots.
 #[derive(Debug, Clone, Default)]
 pub struct Marks {
     marks: Vec<Mark>,
@@ -15,40 +16,44 @@ pub struct Marks {
 }
 
 impl Marks {
-    /// Adds a mark, unless it is close to the previous one, or leads to what is deleted.
+    /// Adds a mark, unless it is close to the previous mark, or points to deleted data.
     pub fn add(&mut self, mark: Mark) {
-        let at = self.marks.partition_point(|known| known.slot < mark.slot);
-        let is_known = self.marks.get(at).is_some_and(|known| known.slot == mark.slot);
-        let before = at.checked_sub(1).and_then(|at| self.marks.get(at));
+        let place = self.marks.partition_point(|known| known.slot < mark.slot);
+        let is_known = self.marks.get(place).is_some_and(|known| known.slot == mark.slot);
+        let before = place.checked_sub(1).and_then(|place| self.marks.get(place));
         let is_far = before.is_none_or(|before| {
             before.position.generation != mark.position.generation
                 || mark.position.offset >= before.position.offset + EVERY_BYTES
         });
         if is_far && !is_known && self.start.has(mark) {
-            self.marks.insert(at, mark);
+            self.marks.insert(place, mark);
         }
     }
 
-    /// The mark at which a scan for `slot` begins. `None` if all marks are after that slot.
+    /// Returns the mark at which a scan for `slot` must begin. `None` if all marks are after that
+    /// slot.
     #[must_use]
     pub fn before(&self, slot: Slot) -> Option<Mark> {
         let after = self.marks.partition_point(|mark| mark.slot <= slot);
         after.checked_sub(1).and_then(|at| self.marks.get(at)).copied()
     }
 
-    /// The marks that lead to the values from `index` on. For `ZERO`, all marks.
+    /// Returns the marks that a scan of the values from `index` on needs. For [`Index::ZERO`],
+    /// these are all marks.
     #[must_use]
     pub fn from(&self, index: Index) -> &[Mark] {
         let after = self.marks.partition_point(|mark| mark.index <= index);
         self.marks.get(after.saturating_sub(1)..).unwrap_or_default()
     }
 
-    /// The log begins at `start` now, unless a later start is known. `durable` is the last slot on
-    /// disk. Returns whether anything has changed.
+    /// Updates the marks for a log that now begins at `start`. `durable` is the last slot on disk.
+    /// Returns `false`, and changes nothing, if this start or a later one is already known.
     pub fn begin_at(&mut self, start: &LogStart, durable: Slot) -> bool {
         if *start == self.start || start.is_before(&self.start) {
             return false;
         }
+        // Rebuild the marks in value files: one at the start of each file, and those inside the
+        // files that still exist.
         let is_moved = |mark: &Mark| Volume::number_of(mark.position.generation).is_some();
         let mut moved: Vec<Mark> = self.marks.extract_if(.., |mark| is_moved(mark)).collect();
         moved.retain(|mark| start.has(*mark) && mark.position.offset > 0);
@@ -60,13 +65,13 @@ impl Marks {
         true
     }
 
-    /// Where the log begins.
+    /// Returns where the log begins.
     #[must_use]
     pub const fn start(&self) -> &LogStart {
         &self.start
     }
 
-    /// Forgets the marks of segments that lead only to the slots before `cut`.
+    /// Removes the marks in segments that lead only to slots before `cut`.
     fn delete_before(&mut self, cut: Cut, durable: Slot) {
         if durable <= cut.slot {
             return self.marks.clear();
@@ -75,13 +80,15 @@ impl Marks {
         let first = self.marks.partition_point(|mark| mark.slot <= next).saturating_sub(1);
         self.marks.drain(..first);
         self.marks.retain(|mark| mark.position.generation.get() >= cut.segment);
-        // Its batch may begin before the cut, but those values are in the volumes, or deleted.
+        // The batch of the first mark may begin before the cut. Those earlier values are in value
+        // files or deleted, so a scan must skip them.
         if let Some(first) = self.marks.first_mut().filter(|first| first.slot < next) {
-            (first.slot, first.index) = (next, cut.index.next());
+            first.slot = next;
+            first.index = cut.index.next();
         }
     }
 
-    /// All marks.
+    /// Returns all marks, in the order of their slots.
     #[must_use]
     pub fn all(&self) -> &[Mark] {
         &self.marks
@@ -93,7 +100,8 @@ mod tests {
     use super::*;
     use crate::paxos::journal::{Generation, Position};
 
-    /// The mark of the batch at `offset`, which begins with the slot of that number.
+    /// Returns a mark for the batch at `offset`. Its slot and index are derived from the position,
+    /// so they ascend with it.
     fn mark(generation: u64, offset: u64) -> Mark {
         let position = Position { generation: Generation::new(generation), offset };
         let number = (generation << 32) + offset;

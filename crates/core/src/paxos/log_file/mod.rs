@@ -1,12 +1,22 @@
-//! A learner's log on disk. It has one record for each delivered slot, in the same kind of journal
-//! as an acceptor's votes. After a restart, the learner loads its checkpoint and replays only the
-//! newer slots.
+//! A learner's log on disk, from which the learner restarts and serves old values of the list.
 //!
-//! Old slots are deleted before a [`Cut`], at which there is a snapshot. Their values move into
-//! volumes, unless the learner's retention lets them go too.
+//! The log has one *entry* for each delivered slot, in the same kind of journal as an acceptor's
+//! votes. A log that only grew would fill the disk and make restarts slow, so the learner's
+//! directory has these files:
 //!
-//! `opening` and `repairs` decide what to do about damage, and `value_repair` does it. `space` lets
-//! the use of the disk follow the size of the data.
+//! - The *segments* of the journal hold the entries.
+//! - The *checkpoint* holds a recent state. A restart loads it, and replays only the newer slots.
+//! - A *snapshot* is a copy of a checkpoint that is kept at a [`Cut`]. Slots are deleted only
+//!   before a cut, so a learner that needs deleted slots can get the snapshot instead.
+//! - *Value files* ([`Volume`]) keep the list's values from deleted slots, unless a retention limit
+//!   deletes the values too. A *hole* takes the place of a value file whose values were lost.
+//! - The file `start` ([`LogStart`]) names the cut at which the log begins, and the value files.
+//!
+//! Every change writes its new files first, then takes effect by replacing the checkpoint or
+//! `start`, and deletes old files last. So a crash at any point leaves a log that opens.
+//!
+//! `opening` and `repairs` decide what to do about damage, and `value_repair` does it. `space`
+//! adapts the use of the disk to the size of the data and to the free space.
 
 mod advance;
 mod checkpoint;
@@ -63,18 +73,18 @@ pub use self::stream::StateStream;
 pub use self::transfer::{ReadAt, Transfer, TransferSource, Unpacked};
 pub use self::volume::{Packer, Volume};
 
-/// What a learner finds on disk when it starts.
+/// The state that a learner recovers from disk when it starts.
 #[derive(Debug)]
 pub struct Kept {
-    /// The epoch, and the state after the last durable slot.
+    /// The epoch, and the state after the last durable slot. `None` if no epoch was stored yet.
     pub state: Option<(Epoch, StateMachine)>,
     /// The positions of entries in ascending order, with at least one for each segment.
     pub marks: Vec<Mark>,
-    /// What the journal found when it was opened.
+    /// Statistics on the recovery of the journal.
     pub recovery: Recovery,
 }
 
-/// The position of a batch of entries, with its first slot and index.
+/// An index entry for the log: the position of a batch on disk, with its first slot and index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Mark {
     /// The slot of the batch's first entry.
@@ -85,7 +95,7 @@ pub struct Mark {
     pub position: Position,
 }
 
-/// A delivered slot with its time.
+/// A delivered slot with its time of delivery, to be appended to the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
     /// The delivered slot.
@@ -94,45 +104,67 @@ pub struct Entry {
     pub at_ms: u64,
 }
 
-/// A learner's log on disk. A failed write consumes it, like a journal.
+/// A learner's log on disk.
+///
+/// The *host* (the node's log thread, or the simulator) uses it as follows:
+///
+/// 1. Open the log with [`LogFile::open_directory`].
+/// 2. Store the epoch with [`LogFile::keep_epoch`], and then [`LogFile::append`] the delivered
+///    slots in order. Check [`LogFile::has_space_for`] first, because a failed write is fatal.
+/// 3. Get slow work from [`LogFile::next_chore`] and [`LogFile::checkpoint_chore`], run one job at
+///    a time, and return it with [`LogFile::finish_chore`]. Appends may continue meanwhile.
+/// 4. To continue from another learner's state, call [`LogFile::unpack`] and then
+///    [`LogFile::restore`].
+/// 5. Run the [`LogFile::checks`] from time to time, and report each failure with
+///    [`LogFile::on_damage`]. Later jobs repair the file.
+///
+/// A failed write consumes the log, as it does a [`Journal`]: only a restart can find out what is
+/// on the disk.
 #[derive(Debug)]
 pub struct LogFile<S> {
     journal: Journal<S>,
+    /// The identity of the directory, which is stored in each summary and checkpoint.
     storage: StorageId,
     epoch: Option<Epoch>,
+    /// The last durable slot.
     slot: Slot,
+    /// The highest index of the list after `slot`.
     index: Index,
     format: FormatVersion,
+    /// The ranges of indices that the list has skipped, and that have no values.
     gaps: Gaps,
     cuts: Cuts,
-    /// The slot of the checkpoint.
+    /// The last slot that the checkpoint on disk covers.
     checkpointed: Slot,
-    /// What was replayed after it when the log was opened.
+    /// Counts the slots that were replayed after the checkpoint when the log was opened.
     replayed: CheckpointSchedule,
-    /// No later slot has a request to the keys.
+    /// An upper bound for the last slot that has a request to the key-value store.
     last_request: Slot,
-    /// How many segments old the writes of keys get at most before they are deleted.
+    /// The maximum age of writes of keys before they are deleted, counted in segments.
     key_segments: u64,
-    /// Another learner needs the slots after this one.
+    /// If set, the slots after this slot must not be deleted, because another learner is fetching
+    /// them.
     held: Option<Slot>,
-    /// The number of the next volume. No number is used twice while readers may know it.
+    /// The number of the next value file. A number is never reused while a reader may still refer
+    /// to it.
     next_volume: u64,
-    /// The volumes for the next restore, while that is expected.
+    /// The value files for the next [`LogFile::restore`]. Set only while that call is expected.
     arrived: Option<Vec<Volume>>,
-    /// Whether there may be snapshots or volumes that are not needed.
+    /// Whether the directory may have snapshots or value files that are no longer needed.
     is_untidy: bool,
-    /// The last slot that the segments had when the log was opened.
+    /// The last slot that was found in the segments when the log was opened.
     last_found: Slot,
     repairs: Repairs,
     setback: Setback,
-    /// Whether no limit deletes values, as far as the host has said.
+    /// Whether the host last passed a [`Retention`] without any limit, so that no value is deleted.
     keeps_all: bool,
     usage: Usage,
 }
 
 impl<S: Storage> LogFile<S> {
-    /// Loads the checkpoint, if there is one, and replays the newer entries. Call
+    /// Continues from `checkpoint`, if there is one, and replays the newer entries. Call
     /// [`LogFile::with_start`] and [`LogFile::with_snapshots`] next, if there may be such files.
+    /// [`LogFile::open_directory`] does all of this, and also handles damage.
     ///
     /// # Errors
     /// When the journal is damaged or contradicts the checkpoint.
@@ -142,8 +174,8 @@ impl<S: Storage> LogFile<S> {
         checkpoint: Option<Checkpoint>,
     ) -> Result<(Self, Kept), JournalError> {
         let from = checkpoint.as_ref().map(|checkpoint| checkpoint.generation);
-        let start = checkpoint.as_ref().map(|it| it.start.clone()).unwrap_or_default();
-        let checkpointed = checkpoint.as_ref().map_or(Slot::ZERO, |it| it.log.slot());
+        let start = checkpoint.as_ref().map(|saved| saved.start.clone()).unwrap_or_default();
+        let checkpointed = checkpoint.as_ref().map_or(Slot::ZERO, |saved| saved.log.slot());
         let mut state = checkpoint.map(|checkpoint| (checkpoint.epoch, checkpoint.log));
         let mut marks: Vec<Mark> = Vec::new();
         let mut replayed = CheckpointSchedule::after(checkpointed);
@@ -152,9 +184,11 @@ impl<S: Storage> LogFile<S> {
             if let Record::Entry { slot, .. } = &record {
                 last_entry = Some(*slot);
             }
-            replay(storage_id, &mut state, (&mut marks, &mut replayed), position, record)
+            replay(storage_id, &mut state, &mut marks, &mut replayed, position, record)
         })?;
         let slot = state.as_ref().map_or(Slot::ZERO, |(_, log)| log.slot());
+        // The segments before the checkpoint were not replayed. Give each segment a mark at its
+        // start.
         for (generation, info) in journal.segments() {
             if let Some((first, index)) = first_entry(info)
                 && first <= slot
@@ -163,7 +197,8 @@ impl<S: Storage> LogFile<S> {
                 marks.push(Mark { slot: first, index, position });
             }
         }
-        // If two marks have the same slot, the later one is exact.
+        // If two marks have the same slot, keep the one at the later position: it points exactly at
+        // the entry.
         marks.sort_by_key(|mark| (mark.slot, Reverse(mark.position)));
         marks.dedup_by_key(|mark| mark.slot);
         let has_requests = state.as_ref().is_some_and(|(_, log)| log.has_requests());
@@ -196,7 +231,8 @@ impl<S: Storage> LogFile<S> {
         Ok((store.with_start(Some(start)), Kept { state, marks, recovery }))
     }
 
-    /// Takes over what [`Files::write_start`] has stored, unless the checkpoint is newer.
+    /// Applies the start that [`Files::write_start`] has stored, unless the checkpoint names the
+    /// same start or a later one.
     #[must_use]
     pub fn with_start(mut self, stored: Option<LogStart>) -> Self {
         if let Some(start) = stored.filter(|start| self.cuts.start().is_before(start)) {
@@ -206,14 +242,15 @@ impl<S: Storage> LogFile<S> {
         self
     }
 
-    /// Takes over the snapshots that are on disk.
+    /// Registers the snapshots that were `found` on disk, as the cuts of this log.
     #[must_use]
     pub fn with_snapshots(mut self, found: &[Cut]) -> Self {
         let mut start = self.start().clone();
         let first = self.journal.segments().first().and_then(|(_, info)| first_entry(info));
         if let Some((first, _)) = first.filter(|(first, _)| *first > start.cut.slot.next()) {
-            // The checkpoint was lost, and an older snapshot has taken its place. More was deleted
-            // since then.
+            // The segments begin later than the start says. The checkpoint was lost and an older
+            // snapshot has taken its place, but more slots were deleted after that snapshot. Begin
+            // at the first cut whose following slots still exist.
             let begins = found.iter().filter(|cut| cut.slot.next() >= first).min();
             start = begins.map_or(start, |&cut| LogStart { cut, ..LogStart::default() });
         }
@@ -221,14 +258,16 @@ impl<S: Storage> LogFile<S> {
         self
     }
 
-    /// Deletes the writes of keys when they are so many segments old. The simulator needs few.
+    /// Sets the maximum age of writes of keys before they are deleted, counted in segments. The
+    /// simulator uses a small number.
     #[must_use]
     pub fn with_key_segments(self, key_segments: u64) -> Self {
         Self { key_segments, ..self }
     }
 
-    /// Keeps the slots after `slot` for another learner. If the log begins there, it also keeps the
-    /// snapshot and the volumes.
+    /// Prevents the deletion of the slots after `slot`, which another learner is fetching. If the
+    /// log begins at that slot, the snapshot and the value files are kept too. `None` ends the
+    /// hold.
     pub const fn hold(&mut self, slot: Option<Slot>) {
         self.held = slot;
     }
@@ -237,20 +276,20 @@ impl<S: Storage> LogFile<S> {
     /// epoch is appended.
     ///
     /// # Errors
-    /// When the disk fails. The store is consumed.
+    /// When the disk fails. The log is consumed.
     pub fn keep_epoch(mut self, epoch: Epoch) -> Result<Self, JournalError> {
         self.epoch = Some(epoch.clone());
         let (store, _) = self.write(&[Record::Epoch { epoch, active: true }])?;
         Ok(store)
     }
 
-    /// Writes `entries`, syncs once, and returns their positions.
+    /// Writes `entries`, syncs them, and returns one mark for each batch that was written.
     ///
     /// # Errors
-    /// When the disk fails. The store is consumed.
+    /// When the disk fails. The log is consumed.
     ///
     /// # Panics
-    /// When the entries do not follow the ones before them.
+    /// When the slots of the entries do not continue the log without a gap.
     pub fn append(mut self, entries: &[Entry]) -> Result<(Self, Vec<Mark>), JournalError> {
         if let Some(Entry { delivered, .. }) = entries.last() {
             self = self.raise_format(delivered.format)?;
@@ -287,60 +326,64 @@ impl<S: Storage> LogFile<S> {
         Ok((store, marks))
     }
 
-    /// The last durable slot.
+    /// Returns the last durable slot.
     #[must_use]
     pub fn slot(&self) -> Slot {
         self.slot
     }
 
-    /// The total size of the log's segments, in bytes.
+    /// Returns the total size of the log's segments, in bytes.
     #[must_use]
     pub fn bytes_in_use(&self) -> u64 {
         self.journal.bytes_in_use()
     }
 
-    /// The cut before which all slots are deleted. Its slot is 0 if none is.
+    /// Returns the cut before which all slots are deleted. Its slot is 0 if no slot is deleted.
     #[must_use]
     pub const fn deleted(&self) -> Cut {
         self.cuts.deleted()
     }
 
-    /// The schedule with which a learner starts. It counts what was replayed, or a learner that
-    /// restarts often would never write a checkpoint.
+    /// Returns the checkpoint schedule with which the learner starts. The schedule includes the
+    /// replayed slots; otherwise a learner that restarts often would never write a checkpoint.
     #[must_use]
     pub fn schedule(&self) -> CheckpointSchedule {
         self.replayed.clone()
     }
 
-    /// Where the log begins.
+    /// Returns where the log begins.
     #[must_use]
     pub const fn start(&self) -> &LogStart {
         self.cuts.start()
     }
 
-    /// A packer for the next volumes.
+    /// Returns a packer that writes new value files, with numbers that are not in use.
     #[must_use]
     pub fn packer(&self) -> Packer {
         Packer::new(self.next_volume, self.journal.segment_bytes())
     }
 
-    /// The next [`LogFile::restore`] keeps these volumes. There are no chores until then.
+    /// Announces a [`LogFile::restore`] that will keep these value files. No background job is
+    /// planned until then, because it would delete them as unreferenced.
     pub fn expect_restore(&mut self, volumes: Vec<Volume>) {
         self.count_volumes(&volumes);
         self.arrived = Some(volumes);
     }
 
+    /// Raises the number for the next value file above the numbers of `volumes`.
     fn count_volumes(&mut self, volumes: &[Volume]) {
-        self.next_volume = volumes.iter().map(|it| it.number + 1).fold(self.next_volume, u64::max);
+        self.next_volume =
+            volumes.iter().map(|file| file.number + 1).fold(self.next_volume, u64::max);
     }
 
-    /// The end of the log, as a cut. `None` if nothing was written yet.
+    /// Returns the end of the log, as a cut. `None` if nothing was written yet.
     fn here(&self, now_ms: u64) -> Option<Cut> {
         let (newest, _) = self.journal.segments().last()?;
         Some(Cut { slot: self.slot, index: self.index, segment: newest.get(), at_ms: now_ms })
     }
 
-    /// Before entries that an older program could misread, writes a record that it refuses.
+    /// Writes a `Format` record if `version` is higher than the log's. An older binary refuses that
+    /// record, and so never reaches later entries that it could misread.
     fn raise_format(mut self, version: FormatVersion) -> Result<Self, JournalError> {
         if version > self.format {
             self.format = version;
@@ -360,11 +403,12 @@ impl<S: Storage> LogFile<S> {
     }
 
     fn write(mut self, records: &[Record]) -> Result<(Self, Vec<Position>), JournalError> {
-        // An older program must be able to read the record that tells it to stop.
+        // Do not begin to salt batches with a `Format` record. An older binary must be able to read
+        // the record that tells it to stop.
         if !matches!(records, [Record::Format { .. }]) {
             self.journal.use_format(self.format);
         }
-        // Only a new segment needs the summary, with its copy of the epoch.
+        // Build the summary lazily: it clones the epoch, and only a new segment needs it.
         let Self { storage, ref epoch, slot, index, format, .. } = self;
         let summary = || Summary::Learner { storage, epoch: epoch.clone(), slot, index, format };
         let (journal, positions) = self.journal.append(records, summary)?;
@@ -372,10 +416,13 @@ impl<S: Storage> LogFile<S> {
     }
 }
 
+/// Applies one record of the journal to `state`, and adds a mark for each batch of entries. The
+/// error says why the record cannot belong to this log.
 fn replay(
     storage: StorageId,
     state: &mut Option<(Epoch, StateMachine)>,
-    (marks, replayed): (&mut Vec<Mark>, &mut CheckpointSchedule),
+    marks: &mut Vec<Mark>,
+    replayed: &mut CheckpointSchedule,
     position: Position,
     record: Record,
 ) -> Result<(), String> {
@@ -400,6 +447,7 @@ fn replay(
             if marks.last().is_none_or(|last| last.position != position) {
                 marks.push(Mark { slot, index: first_index, position });
             }
+            // The replay begins at the start of a segment, so the checkpoint may include this slot.
             if slot <= log.slot() {
                 return Ok(());
             }
@@ -418,8 +466,8 @@ fn replay(
     }
 }
 
-/// The slot and first index of the first entry in a segment. If its first batch has no entry, they
-/// follow from its summary.
+/// Returns the slot and first index of the first entry in a segment. If no entry of the segment is
+/// known, they are derived from its summary.
 fn first_entry(info: &SegmentInfo) -> Option<(Slot, Index)> {
     info.first_entry.or(match info.summary {
         Summary::Learner { slot, index, .. } => Some((slot.next(), index.next())),
@@ -427,7 +475,8 @@ fn first_entry(info: &SegmentInfo) -> Option<(Slot, Index)> {
     })
 }
 
-/// The log continues in `epoch`, unless it is in a later one already.
+/// Makes `epoch` the current epoch, unless the state is already in this epoch or a later one. An
+/// epoch without members, as in a restored backup, is always replaced.
 fn enter(state: &mut Option<(Epoch, StateMachine)>, epoch: Epoch) {
     match state {
         None => {

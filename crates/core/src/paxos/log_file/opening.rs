@@ -1,8 +1,12 @@
-//! Opens the directory of a learner, whatever is damaged or missing in it.
+//! Opens the directory of a learner, even if files in it are damaged or missing.
 //!
-//! If the segments do not lead from the start to the newest state, they are set aside. A new log
-//! then begins at the newest sound checkpoint, with a hole for their values. Chores take values and
-//! slots from the files aside, and the other learners send the rest. Nothing is deleted until then.
+//! A learner with one bad sector may still have the last copy of everything else, so opening
+//! deletes nothing. If the segments do not lead from the log's start to the newest state, they are
+//! *quarantined*: moved out of the log, but kept. A new log then begins at the newest intact
+//! checkpoint, with a hole in place of the values of those segments.
+//!
+//! Background jobs later recover values and slots from the quarantined files, and other learners
+//! send the rest (see `repairs`). Only then are the quarantined files deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,80 +15,88 @@ use crate::paxos::journal::{Generation, JournalError, Storage, StorageError};
 use crate::paxos::scrub::{FileId, may_repair};
 use crate::types::{Bug, FormatVersion, Slot, StorageId, planted};
 
-/// The volumes of a directory begin at one of so many numbers, which are so far apart.
+/// Each directory numbers its value files from its own base. This is both the number of possible
+/// bases and the distance between two of them.
 const VOLUME_NUMBERS: u64 = 100_000;
 
-/// The directory of a learner, as a start sees it.
+/// The operations on a learner's directory that are needed to open it, in addition to [`Files`].
 #[expect(clippy::missing_errors_doc, reason = "each fails when the disk returns an error")]
 pub trait LogDirectory: Files {
     /// Lists the files.
     fn inventory(&self) -> Result<Inventory, StorageError>;
 
-    /// Reads the checkpoint or a snapshot. `None` if it is missing or damaged.
+    /// Reads the checkpoint or a snapshot. Returns `None` if the file is missing or damaged.
     fn load(&self, file: FileId) -> Result<Option<Checkpoint>, StorageError>;
 
-    /// Moves files out of the way: the segments first, from the oldest on.
+    /// Moves files into quarantine. The segments must move first, beginning with the oldest.
     fn set_aside(&mut self, files: SetAside) -> Result<(), StorageError>;
 
-    /// Turns [`SetAside::Everything`] into [`SetAside::Segments`], if a checkpoint or snapshot that
-    /// was set aside can be read now, and no newer one exists.
+    /// Undoes [`SetAside::Everything`] except for the segments, if a quarantined checkpoint or
+    /// snapshot can now be read and the directory has no newer one. A read error may have been
+    /// temporary.
     #[doc(hidden)]
     fn take_back(&mut self) -> Result<(), StorageError> {
         Ok(())
     }
 }
 
-/// The files of a learner.
+/// A listing of the files in a learner's directory.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct Inventory {
     /// The segments, in ascending order.
     pub segments: Vec<Generation>,
-    /// The length of each volume, by its number.
+    /// The length in bytes of each value file, by its number.
     pub volumes: BTreeMap<u64, u64>,
     /// The cuts with a snapshot, in ascending order.
     pub cuts: Vec<Cut>,
-    /// Whether there is a checkpoint, sound or not.
+    /// Whether a checkpoint file exists. It may be damaged.
     pub has_checkpoint: bool,
-    /// The segments and volumes that were set aside.
+    /// The quarantined segments and value files.
     pub aside: BTreeSet<Generation>,
 }
 
-/// Which files to set aside.
+/// Selects the files that [`LogDirectory::set_aside`] moves into quarantine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SetAside {
-    /// The segments.
+    /// Only the segments.
     Segments,
-    /// Also the volumes, the snapshots, the checkpoint and the start.
+    /// The segments, the value files, the snapshots, the checkpoint and the file `start`.
     Everything,
 }
 
-/// A log that is ready for use.
+/// The result of [`LogFile::open_directory`].
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Opened<S> {
-    /// The log.
+    /// The log, ready for appends.
     pub log: LogFile<S>,
-    /// What it contains.
+    /// The state that was recovered from the log.
     pub kept: Kept,
-    /// Why the segments were set aside, if they were.
+    /// Why the segments were quarantined, if they were.
     pub damage: Option<JournalError>,
 }
 
-/// The newest sound state on disk, and the start in its own file.
+/// The saved state of a directory, apart from its segments and value files.
 struct Found {
+    /// The checkpoint or, if that is lost, the newest intact snapshot.
     checkpoint: Option<Checkpoint>,
+    /// The contents of the file `start`, if it exists and is intact.
     start: Option<LogStart>,
+    /// The files that should have been readable, but were missing or damaged.
     damaged: Vec<FileId>,
 }
 
 impl<S: Storage> LogFile<S> {
-    /// Opens the log in `directory`, which `reader` reads, and whose `segments` it may open twice.
-    /// Ask [`LogFile::may_lack_slots`] next.
+    /// Opens the log in `directory`, and begins a new log if the segments are damaged.
+    ///
+    /// `reader` must read the same directory. `segments` opens the storage of the segments, and is
+    /// called a second time after they were quarantined. Call [`LogFile::may_lack_slots`] next, to
+    /// find out whether the learner must catch up.
     ///
     /// # Errors
-    /// When the disk returns an error, or the files are those of another directory or a newer
-    /// program.
+    /// When the disk returns an error, or the files belong to another directory or were written by
+    /// a newer binary.
     pub fn open_directory<D: LogDirectory>(
         storage: StorageId,
         (directory, reader): (&mut D, &impl LogReader),
@@ -110,19 +122,22 @@ impl<S: Storage> LogFile<S> {
                 Opened { log, kept, damage: None }
             }
             Err(damage) if damage.is_damage() && may_repair(reader, &files.segments, storage)? => {
-                Self::begin_again(storage, (directory, reader), segments, damage, now_ms)?
+                Self::begin_again(storage, directory, reader, segments, damage, now_ms)?
             }
             Err(error) => return Err(StorageError::new(error)),
         };
-        // Each batch of a volume has its number. So a file from elsewhere fails at its first read.
+        // Number the value files from a base that depends on the directory. Each batch contains the
+        // number of its file, so a file that was copied from another directory fails at its first
+        // read.
         let first = (storage.0.as_u64_pair().1 % VOLUME_NUMBERS) * VOLUME_NUMBERS + 1;
         opened.log.next_volume = opened.log.next_volume.max(first);
         opened.log.note_missing(&directory.inventory()?);
         Ok(opened)
     }
 
-    /// Whether a stuck log should drop its saved state, and take back this snapshot that it has set
-    /// aside. It may have taken an older one from a learner that was behind.
+    /// Returns whether a log that cannot catch up should drop its saved state, and return to the
+    /// quarantined snapshot `aside`. This happens if the log has since installed an older snapshot,
+    /// from a learner that was behind.
     #[doc(hidden)]
     #[must_use]
     pub fn is_outdated_by(&self, aside: &Checkpoint) -> bool {
@@ -130,16 +145,20 @@ impl<S: Storage> LogFile<S> {
         is_newer && aside.storage == self.storage && !planted(Bug::KeepOlderState)
     }
 
-    /// Takes over the other files, and checks that the segments have all slots after the start.
+    /// Applies the stored start and the snapshots, and checks that the segments have all slots from
+    /// the start to the recovered state. An error means that the segments are damaged or missing.
     fn with_files(
         mut self,
         start: Option<LogStart>,
         files: &Inventory,
         has_lost_checkpoint: bool,
     ) -> Result<Self, JournalError> {
-        self.repairs.needs_start = start.as_ref().is_some_and(|it| self.start().is_before(it));
+        self.repairs.needs_start =
+            start.as_ref().is_some_and(|stored| self.start().is_before(stored));
         self = self.with_start(start);
         let Some((oldest, info)) = self.journal.segments().first() else {
+            // Only a new directory has no segments. Any trace of an earlier log means that they
+            // were lost.
             let is_new = files.aside.is_empty()
                 && files.volumes.is_empty()
                 && self.deleted().slot == Slot::ZERO;
@@ -149,8 +168,11 @@ impl<S: Storage> LogFile<S> {
                 Err(JournalError::Missing { segment: Generation::FIRST })
             };
         };
-        let (segment, first) = (*oldest, first_entry(info).map_or(Slot::ZERO, |(slot, _)| slot));
-        // Only a checkpoint records what a limit has deleted. Volumes show that none has.
+        let segment = *oldest;
+        let first = first_entry(info).map_or(Slot::ZERO, |(slot, _)| slot);
+        // Only the checkpoint records which slots a retention limit has deleted. If it is lost, the
+        // log may begin later than any file says. But such a deletion also removes all value files,
+        // so it cannot explain missing slots while there are value files.
         let may_begin_later =
             has_lost_checkpoint && files.volumes.is_empty() && self.start().volumes.is_empty()
                 || planted(Bug::TidyWithoutStart);
@@ -167,10 +189,12 @@ impl<S: Storage> LogFile<S> {
         Err(JournalError::Damaged { segment, offset: 0, reason })
     }
 
-    /// Sets the segments aside, and begins a new log with what is sound.
+    /// Quarantines the segments, and begins a new log at the newest intact checkpoint or snapshot.
+    /// If there is no usable state, quarantines all files and returns an empty log.
     fn begin_again<D: LogDirectory>(
         storage: StorageId,
-        (directory, reader): (&mut D, &impl LogReader),
+        directory: &mut D,
+        reader: &impl LogReader,
         segments: impl Fn(&D) -> Result<S, StorageError>,
         damage: JournalError,
         now_ms: u64,
@@ -178,11 +202,12 @@ impl<S: Storage> LogFile<S> {
         let Found { checkpoint, start, damaged } =
             Found::read(storage, directory, reader, &directory.inventory()?)?;
         let newest = checkpoint.as_ref().map(|checkpoint| checkpoint.generation);
-        // An older format has no holes. Such a learner begins empty, like one without a state.
+        // The new log needs a hole, which needs format version 8, and a state that is not older
+        // than the stored start. Otherwise the learner begins empty, as if it had no state.
         let files = directory.inventory()?;
-        let state = checkpoint.filter(|it| {
-            (it.log.format() >= FormatVersion::REPAIRS || files.has_salt(reader))
-                && start.as_ref().is_none_or(|start| start.cut.slot <= it.log.slot())
+        let state = checkpoint.filter(|saved| {
+            (saved.log.format() >= FormatVersion::REPAIRS || files.has_salt(reader))
+                && start.as_ref().is_none_or(|start| start.cut.slot <= saved.log.slot())
         });
         directory.set_aside(if state.is_some() {
             SetAside::Segments
@@ -192,25 +217,30 @@ impl<S: Storage> LogFile<S> {
         let files = directory.inventory()?;
         let (mut log, mut kept) =
             Self::open(storage, segments(directory)?, None).map_err(StorageError::new)?;
-        let segments = files.aside.iter().copied().filter(|it| Volume::number_of(*it).is_none());
+        let segments =
+            files.aside.iter().copied().filter(|file| Volume::number_of(*file).is_none());
+        // Number the new segments after all old ones, because a generation is never used twice.
         log.journal
             .begin_with(segments.chain(newest).max().map_or(Generation::FIRST, Generation::next));
         let Some(Checkpoint { epoch, log: state, start: its_start, .. }) = state else {
             log.note_aside(files.aside);
             return Ok(Opened { log, kept, damage: Some(damage) });
         };
-        (log.slot, log.index, log.format) = (state.slot(), state.index(), state.format());
-        (log.gaps, log.replayed) =
-            (state.gaps().clone(), super::CheckpointSchedule::after(state.slot()));
+        log.slot = state.slot();
+        log.index = state.index();
+        log.format = state.format();
+        log.gaps = state.gaps().clone();
+        log.replayed = super::CheckpointSchedule::after(state.slot());
         log = log.with_start(Some(its_start)).with_start(start);
         log.keep_unnamed(directory, &files)?;
         let old = log.start().clone();
-        let hole = Volume::hole((old.cut.slot, old.cut.index), log.index, now_ms, &log.gaps);
+        let hole = Volume::hole(old.cut.slot, old.cut.index, log.index, now_ms, &log.gaps);
         let hole = hole.map(|hole| log.packer().numbered(hole));
         log.expect_restore(old.volumes.iter().copied().chain(hole).collect());
         log = log.keep_epoch(epoch.clone()).map_err(StorageError::new)?;
         if let Err(error) = log.begin_after(directory, &state.snapshot(), now_ms) {
-            // On a full disk, each attempt would otherwise set one more segment aside.
+            // Delete the new segment. On a full disk, each failed attempt would otherwise add one
+            // more segment to the quarantine.
             return log.journal.discard().and(Err(error));
         }
         if damaged.contains(&FileId::Start) {
@@ -220,7 +250,9 @@ impl<S: Storage> LogFile<S> {
         Ok(Opened { log, kept, damage: Some(damage) })
     }
 
-    /// Sets aside the volumes that the start does not name. A lost start may have named them.
+    /// Quarantines the value files that the log's start does not name, so that no cleanup deletes
+    /// them. A start that was lost may have named them. Also registers the files that are already
+    /// quarantined.
     fn keep_unnamed(
         &mut self,
         directory: &mut impl Files,
@@ -236,10 +268,13 @@ impl<S: Storage> LogFile<S> {
         Ok(())
     }
 
-    /// Notes the volumes and the snapshot that are missing or too short.
+    /// Records as damaged each value file that is missing or has the wrong length, and the snapshot
+    /// at the log's start if it is missing.
     fn note_missing(&mut self, files: &Inventory) {
         let LogStart { cut, volumes } = self.start().clone();
-        for volume in volumes.iter().filter(|it| files.volumes.get(&it.number) != Some(&it.bytes)) {
+        for volume in
+            volumes.iter().filter(|file| files.volumes.get(&file.number) != Some(&file.bytes))
+        {
             self.on_damage(FileId::Log(volume.generation()));
         }
         if !files.cuts.contains(&cut) {
@@ -249,33 +284,39 @@ impl<S: Storage> LogFile<S> {
 }
 
 impl Inventory {
-    /// Whether a segment has a salt. Then format version 8 has begun, whatever a checkpoint says.
+    /// Returns whether any segment, quarantined or not, has a salt. That proves that format version
+    /// 8 is in force, even if the checkpoint is older.
     fn has_salt(&self, reader: &impl LogReader) -> bool {
         let aside = self.aside.range(..Volume::generation_of(0)).copied().map(FileId::Aside);
         let segments = aside.chain(self.segments.iter().copied().map(FileId::Log));
         let mut found = segments.rev().filter_map(|file| file.salvage(reader, None).ok());
-        found.any(|it| it.salt.is_some() && !it.records.is_empty())
+        found.any(|salvaged| salvaged.salt.is_some() && !salvaged.records.is_empty())
     }
 }
 
 impl Found {
+    /// Loads the checkpoint or, failing that, the newest intact snapshot. Also reads the file
+    /// `start`.
     fn read(
         storage: StorageId,
         directory: &impl LogDirectory,
         reader: &impl LogReader,
         files: &Inventory,
     ) -> Result<Self, StorageError> {
-        let (mut checkpoint, mut damaged) = (None, Vec::new());
-        // A crash can leave the first snapshot without its checkpoint. Nothing is deleted then.
+        let mut checkpoint = None;
+        let mut damaged = Vec::new();
+        // A crash can leave the first snapshot without its checkpoint. No segment was deleted in
+        // that case, so the missing checkpoint is not damage.
         let is_whole = files.segments.first() == Some(&Generation::FIRST);
         let is_expected = files.has_checkpoint || !files.cuts.is_empty() && !is_whole;
         let snapshots = files.cuts.iter().rev().copied().map(FileId::Snapshot);
         for file in [FileId::Checkpoint].into_iter().chain(snapshots).filter(|_| is_expected) {
-            // Without segments, a directory that has lost its id cannot know its own files.
-            let is_own = |it: &Checkpoint| {
-                it.storage == storage
+            // Refuse the state of another directory. A directory without segments is exempt: it may
+            // have lost its identity, and then cannot recognize its own files.
+            let is_own = |saved: &Checkpoint| {
+                saved.storage == storage
                     || files.segments.is_empty()
-                    || it.log.format() < FormatVersion::VOLUMES
+                    || saved.log.format() < FormatVersion::VOLUMES
             };
             checkpoint = directory.load(file)?.filter(is_own);
             if checkpoint.is_some() {

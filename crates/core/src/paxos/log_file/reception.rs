@@ -1,7 +1,8 @@
-//! Checks the snapshot in a transfer while its parts arrive.
+//! Verifies the snapshot in a transfer from another learner while its parts arrive.
 //!
-//! A learner with few keys also loads it meanwhile, and so writes it only once, as its checkpoint.
-//! Any other learner keeps it on disk, because two states may not fit into its memory.
+//! A receiver with few keys of its own also loads the snapshot as it arrives, and so writes it only
+//! once, as its checkpoint. Any other receiver stores the snapshot on disk and loads it later,
+//! because the old and the new state may not fit into memory together.
 
 use std::ops::Range;
 
@@ -13,23 +14,27 @@ use super::transfer::reader_of;
 use super::{Decoder, LogStart, ReadAt, Transfer};
 use crate::types::Slot;
 
-/// The most bytes of old keys that stay in memory beside the new ones.
+/// The maximum size of the receiver's own keys at which it loads the new keys while it still has
+/// the old ones in memory.
 const OWN_BYTES_MAX: u64 = 16 << 20;
 
-/// A transfer of which some parts have arrived.
+/// The receiving end of a transfer. Call [`Reception::add`] with each part in order, and then
+/// [`Reception::check`].
 #[derive(Debug)]
 pub struct Reception {
-    /// The first bytes, until they tell where the snapshot begins.
+    /// Buffers the first bytes of the transfer, until they are enough to compute `layout`.
     head: Vec<u8>,
+    /// The offsets of the value files and of the snapshot, once they are known.
     layout: Option<Transfer>,
+    /// The number of bytes that have arrived.
     received: u64,
-    /// Absent after damage.
+    /// The decoder of the snapshot. `None` once the transfer has turned out to be damaged.
     snapshot: Option<Decoder>,
     loads_keys: bool,
 }
 
 impl Reception {
-    /// For a learner whose own keys and their history take `keys_bytes`.
+    /// Begins a reception for a learner whose own keys, with their history, take `keys_bytes`.
     #[must_use]
     pub fn beside(keys_bytes: u64) -> Self {
         let loads_keys = keys_bytes <= OWN_BYTES_MAX;
@@ -37,7 +42,7 @@ impl Reception {
         Self { head: Vec::new(), layout: None, received: 0, snapshot, loads_keys }
     }
 
-    /// Takes the next part. Returns whether the host must keep it.
+    /// Processes the next part. Returns whether the host must store the part on disk.
     pub fn add(&mut self, part: &[u8]) -> bool {
         let offset = self.received;
         self.received += length_of(part);
@@ -57,14 +62,15 @@ impl Reception {
         true
     }
 
-    /// How many bytes have arrived.
+    /// Returns the number of bytes that have arrived.
     #[must_use]
     pub const fn bytes(&self) -> u64 {
         self.received
     }
 
-    /// As [`Transfer::check`], after the last part. It reads only the volumes. Those in the bytes
-    /// that the host has `dropped` become holes.
+    /// Verifies the transfer after its last part, like [`Transfer::check`], but reads back only the
+    /// value files. A value file that begins in the byte range `dropped`, which the host did not
+    /// store, becomes a hole.
     #[must_use]
     pub fn check(self, slot: Slot, read: &impl ReadAt, dropped: &Range<u64>) -> Option<Transfer> {
         let state = self.snapshot?.finish()?;
@@ -73,6 +79,8 @@ impl Reception {
         Some(transfer)
     }
 
+    /// Passes to the decoder those of `bytes` that belong to the snapshot. `bytes` begin at
+    /// `offset` in the transfer.
     fn decode(&mut self, offset: u64, bytes: &[u8]) {
         self.snapshot = self.snapshot.take().and_then(|mut snapshot| {
             let before = self.layout.as_ref()?.snapshot_at.saturating_sub(offset);

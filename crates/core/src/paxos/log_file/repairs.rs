@@ -1,14 +1,18 @@
-//! Decides how a running learner repairs its files, from the cheapest sound source.
+//! Decides how a running learner repairs its files, from the cheapest intact source.
 //!
-//! | damaged | repair |
+//! | damaged file | repair |
 //! |---|---|
-//! | the checkpoint, the start | is written again from memory |
-//! | a later snapshot | is deleted |
+//! | the checkpoint, the file `start` | the file is written again from memory |
+//! | a snapshot after the first | the snapshot is deleted |
 //! | a segment, the first snapshot | the log begins again at a new snapshot from memory |
-//! | a volume | its sound batches move into new volumes |
+//! | a value file | its intact batches move into new value files |
 //!
-//! The last two can leave holes, and so need format version 8. A repair deletes each old file
-//! as soon as the log has all that is in it, so it needs the space of only a few files.
+//! The last two repairs can leave *holes*: ranges of the list whose values are missing. Holes need
+//! format version 8. They are filled from the damaged files, which stay in quarantine meanwhile,
+//! and then with values from other learners.
+//!
+//! A repair deletes each old file as soon as the log has all of its contents, so it needs free
+//! space for only a few files.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
@@ -22,34 +26,41 @@ use crate::paxos::journal::{Generation, JournalError, Salt, Storage, StorageErro
 use crate::paxos::scrub::{Check, Expected, FileId};
 use crate::types::{Bug, Epoch, FormatVersion, Index, Slot, planted};
 
-/// What is damaged, and what may help.
+/// Tracks the damaged files of a log, and the sources from which they can be repaired.
 #[derive(Debug, Default)]
 pub(super) struct Repairs {
+    /// The damaged files that the log needs and has not replaced yet.
     damaged: BTreeSet<FileId>,
-    /// Whether damage was found since the last checkpoint, in a file that a start reads.
+    /// Whether a file that a restart reads was found damaged since the last checkpoint.
     is_at_risk: bool,
-    /// Whether the file `start` is newer than the checkpoint.
+    /// Whether a restart needs the file `start`, because it is newer than the start in the
+    /// checkpoint.
     pub(super) needs_start: bool,
-    /// The files that were set aside, each with its runs of slots that the log has not reached.
-    /// `None` until the file is read.
+    /// The quarantined files. Each has the ranges of its slots that the log has not reached yet, or
+    /// `None` if the file has not been read.
     aside: BTreeMap<Generation, Option<Vec<RangeInclusive<Slot>>>>,
-    /// Those of them that were read, and show no damage.
+    /// The quarantined files that were read and showed no damage, each with the range that it
+    /// covers.
     intact: BTreeMap<Generation, Span>,
-    /// Those of them that are due to be read again.
+    /// The quarantined files that are due to be read again, because a read error may have been
+    /// temporary.
     rereads: BTreeSet<Generation>,
-    /// The salt of the file that was read last.
+    /// The salt of the file that a repair read last.
     salt: Option<Salt>,
-    /// Slots from these files, for the learner to deliver.
+    /// Slots that were recovered from quarantined files, for the learner to deliver.
     slots: Vec<StoredEntry>,
+    /// Values from another learner, with which the next job fills holes.
     fetched: Vec<StoredEntry>,
     /// All other learners have deleted the values through this index.
     forgotten: Index,
+    /// Whether the learner has reported [`Supply::CaughtUp`]. Until then, a quarantined segment may
+    /// have the only copy of a slot.
     has_caught_up: bool,
-    /// How many files were found damaged.
+    /// How many files were found damaged since the log was opened.
     found: u64,
 }
 
-/// The state of a learner's files.
+/// The health of a learner's files.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[non_exhaustive]
 #[expect(clippy::struct_excessive_bools, reason = "they do not depend on each other")]
@@ -58,19 +69,20 @@ pub struct Condition {
     pub damaged: Vec<FileId>,
     /// How many damaged files were replaced since the log was opened.
     pub repaired: u64,
-    /// The indices whose values are missing.
+    /// The ranges of indices whose values are missing.
     pub holes: Vec<RangeInclusive<Index>>,
-    /// Whether only other learners can have these values.
+    /// Whether all local sources were read, so that only other learners can fill the holes.
     pub needs_others: bool,
     /// Whether a restart might not find all durable slots.
     pub is_at_risk: bool,
-    /// Whether files are set aside.
+    /// Whether any files are in quarantine.
     pub has_aside: bool,
-    /// Whether the log has a restored backup, but not yet the epoch that has begun with it.
+    /// Whether the log holds a restored backup, but not yet the epoch of the cluster that begins
+    /// with that backup.
     pub awaits_epoch: bool,
 }
 
-/// What a learner has found out for the repair of its log.
+/// Data or facts that the learner passes to its log for a repair; see [`LogFile::supply`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Supply {
@@ -80,31 +92,38 @@ pub enum Supply {
     Forgotten(Index),
     /// The log has every write that was confirmed before it was opened.
     CaughtUp,
-    /// No other node sends what the log lacks. A read error in its own files may have passed.
+    /// No other node sends the data that the log is missing. The log reads its quarantined files
+    /// again, because a read error may have been temporary.
     Stuck,
 }
 
 impl Repairs {
+    /// Returns whether a segment or a value file is damaged.
     pub(super) fn has_damaged_log(&self) -> bool {
         self.damaged.iter().any(|file| matches!(file, FileId::Log(_)))
     }
 
+    /// Records that a new checkpoint is durable.
     pub(super) fn on_checkpoint(&mut self) {
         self.damaged.remove(&FileId::Checkpoint);
-        (self.is_at_risk, self.needs_start) = (false, false);
+        self.is_at_risk = false;
+        self.needs_start = false;
     }
 
+    /// Records that the file `start` was written.
     pub(super) fn on_start(&mut self) {
         self.damaged.remove(&FileId::Start);
         self.needs_start = true;
     }
 
+    /// Records that all quarantined files were deleted.
     pub(super) fn on_release(&mut self) {
         self.aside.clear();
         self.intact.clear();
         self.rereads.clear();
     }
 
+    /// Records that these quarantined files were deleted.
     pub(super) fn on_dropped(&mut self, files: &[Generation]) {
         for file in files {
             self.aside.remove(file);
@@ -113,7 +132,8 @@ impl Repairs {
         }
     }
 
-    /// The last index in the intact files that are set aside, if their journal had a salt.
+    /// Returns the highest index in the intact quarantined files. `None` if their journal had no
+    /// salt, because format version 8 may then not be in force.
     pub(super) fn last_index_aside(&self) -> Option<Index> {
         self.intact
             .values()
@@ -122,7 +142,7 @@ impl Repairs {
             .filter(|_| self.salt.is_some())
     }
 
-    /// The newest damaged segment.
+    /// Returns the newest damaged segment.
     fn segment(&self) -> Option<Generation> {
         let before_volumes =
             self.damaged.range(..FileId::Log(Volume::generation_of(0))).next_back();
@@ -131,7 +151,8 @@ impl Repairs {
 }
 
 impl<S: Storage> LogFile<S> {
-    /// The checks of all files that the log needs.
+    /// Returns a check for each file that the log needs. The host runs them to find damage early,
+    /// and reports each failure with [`LogFile::on_damage`].
     #[must_use]
     pub fn checks(&self) -> Vec<Check> {
         let start = self.start();
@@ -149,10 +170,11 @@ impl<S: Storage> LogFile<S> {
             .collect()
     }
 
-    /// The check of `file` has failed. Returns whether that is news, and the file is needed.
+    /// Records that `file` is damaged. Returns `false` if that was already known, or if the log no
+    /// longer needs the file.
     pub fn on_damage(&mut self, file: FileId) -> bool {
         let is_needed =
-            file == FileId::Checkpoint || self.checks().iter().any(|it| it.file() == file);
+            file == FileId::Checkpoint || self.checks().iter().any(|check| check.file() == file);
         if !is_needed || !self.repairs.damaged.insert(file) {
             return false;
         }
@@ -165,10 +187,10 @@ impl<S: Storage> LogFile<S> {
         true
     }
 
-    /// Takes what the learner has found out.
+    /// Accepts data or a fact from the learner, for use by later repair jobs.
     pub fn supply(&mut self, supply: Supply) {
         match supply {
-            // The learner asks again for what is dropped here.
+            // This may overwrite entries that no job has used yet. The learner requests them again.
             Supply::Values(entries) => self.repairs.fetched = entries,
             Supply::Forgotten(index) => self.repairs.forgotten = index,
             Supply::Stuck => {
@@ -182,11 +204,12 @@ impl<S: Storage> LogFile<S> {
         }
     }
 
-    /// The state of the files. The host passes it on to the learner.
+    /// Returns the health of the files. The host passes it on to the learner.
     #[must_use]
     pub fn condition(&self) -> Condition {
         let Repairs { damaged, is_at_risk, aside, found, .. } = &self.repairs;
-        // Readers use the volumes of a transfer before its snapshot is written.
+        // Readers switch to the value files of a transfer before its snapshot is written, so report
+        // the holes among those files.
         let volumes = self.arrived.as_deref().unwrap_or(&self.start().volumes);
         Condition {
             damaged: damaged.iter().copied().collect(),
@@ -203,32 +226,37 @@ impl<S: Storage> LogFile<S> {
         }
     }
 
-    /// Whether the log may have had more slots before it was opened. Its learner must catch up.
+    /// Returns whether segments are in quarantine, so that the log may have lost slots that it had
+    /// before it was opened. The learner must then catch up.
     #[must_use]
     pub fn may_lack_slots(&self) -> bool {
         self.repairs.aside.keys().any(|file| Volume::number_of(*file).is_none())
     }
 
-    /// The slots that a chore has found in files that were set aside. The learner delivers them.
+    /// Returns the slots that a job has recovered from quarantined files. The learner must deliver
+    /// them.
     pub fn take_salvaged(&mut self) -> Vec<StoredEntry> {
         std::mem::take(&mut self.repairs.slots)
     }
 
-    /// Whether [`LogFile::settle`] has something to write.
+    /// Returns whether [`LogFile::settle`] has something to write.
     #[must_use]
     pub fn is_unsettled(&self) -> bool {
         self.epoch.is_some() && (self.journal.has_released() || self.is_tail_damaged())
     }
 
-    /// Does what would otherwise wait for the next entry: deletes released segments, and leaves a
-    /// damaged one. Tell the readers first where the log starts.
+    /// Does the work that would otherwise wait for the next append: deletes released segments, and
+    /// moves on from a damaged last segment to a new one. Does nothing if the disk has no space for
+    /// that. Pass the current [`LogFile::start`] to all readers first.
     ///
     /// # Errors
-    /// When the disk fails. The store is consumed.
+    /// When the disk fails. The log is consumed.
     pub fn settle(mut self) -> Result<Self, JournalError> {
         let Some(epoch) = self.epoch.as_ref().filter(|_| self.is_unsettled()).cloned() else {
             return Ok(self);
         };
+        // Only a commit with a record deletes segments or fills a new one. Repeating the current
+        // epoch changes nothing else.
         let record = Record::Epoch { epoch, active: true };
         if self.is_tail_damaged() && self.journal.has_next_segment() {
             self.journal.begin_segment()?;
@@ -238,16 +266,20 @@ impl<S: Storage> LogFile<S> {
         self.write(&[record]).map(|(log, _)| log)
     }
 
+    /// Returns whether a repair is waiting for a checkpoint. A new start must lie after the damaged
+    /// segment, so it also waits until [`LogFile::settle`] has left a damaged last segment.
     pub(super) fn needs_checkpoint_for_repair(&self) -> bool {
         self.repairs.is_at_risk || self.needs_new_start() && !self.is_tail_damaged()
     }
 
-    /// The repair that lets the log begin at `log`, if it needs a new start and that will do.
+    /// Plans the repair that makes the log begin at a new snapshot of `log`. `None` if no new start
+    /// is needed, or if the slots after `log` would begin in or before a damaged segment.
     pub(super) fn plan_new_start(&self, log: &Snapshot, now_ms: u64) -> Option<ValueRepair> {
         let is_sound = |segment: &Generation| Some(*segment) > self.repairs.segment();
-        let segment = self.replay_from(log).filter(|it| self.needs_new_start() && is_sound(it))?;
+        let segment =
+            self.replay_from(log).filter(|first| self.needs_new_start() && is_sound(first))?;
         let old = self.deleted();
-        // The name of the new snapshot must differ from that of the damaged one.
+        // The time is part of the file name, which must differ from that of the damaged snapshot.
         let cut = Cut::of(log, segment, now_ms.max(old.at_ms + 1));
         let fits = self.can_copy_segments(self.segment_files(cut).count());
         let source = |(file, indices)| {
@@ -258,13 +290,14 @@ impl<S: Storage> LogFile<S> {
             }
         };
         let mut repair = self.repair(self.segment_files(cut).map(source).collect());
-        let hole = Volume::hole((old.slot, old.index), cut.index, now_ms, &self.gaps);
+        let hole = Volume::hole(old.slot, old.index, cut.index, now_ms, &self.gaps);
         repair.volumes.extend(hole.map(|hole| repair.packer.numbered(hole)));
         let ending = Ending::Snapshot(Box::new((log.clone(), self.summary())));
         (log.format() >= FormatVersion::REPAIRS).then_some(ValueRepair { cut, ending, ..repair })
     }
 
-    /// The next repair that needs no checkpoint.
+    /// Plans the next repair that needs no checkpoint. Damaged files come first, then the filling
+    /// of holes, and last the deletion of the quarantined files.
     pub(super) fn plan_repair(&mut self) -> Option<Work> {
         for file in self.repairs.damaged.clone() {
             match file {
@@ -285,14 +318,16 @@ impl<S: Storage> LogFile<S> {
         if let Some(source) = self.next_source() {
             return Some(Work::ValueRepair(Box::new(self.repair([source].into()))));
         }
+        // Delete the quarantined files only when nothing in them can be the last copy.
         let Repairs { damaged, aside, has_caught_up, .. } = &self.repairs;
         let is_whole =
             || *has_caught_up && damaged.is_empty() && self.start().holes().next().is_none();
         (!aside.is_empty() && is_whole()).then_some(Work::Release)
     }
 
-    /// The deletion of the files aside that have nothing that the log lacks. The last one goes with
-    /// the end of the repair.
+    /// Plans the deletion of the intact quarantined files whose slots and values the log already
+    /// has. One file always stays until the end of the repair, so that a restart still knows of the
+    /// repair.
     pub(super) fn plan_drop(&self) -> Option<Work> {
         let Repairs { damaged, aside, intact, .. } = &self.repairs;
         let is_spent = |span: &Span| {
@@ -304,12 +339,15 @@ impl<S: Storage> LogFile<S> {
             .then_some(Work::Drop(spent))
     }
 
+    /// Returns whether a file with this span may have values that are missing from the log.
     fn touches_hole(&self, span: &Span) -> bool {
         self.start().holes().any(|hole| overlaps(hole, &span.indices))
     }
 
+    /// Applies the result of a repair job whose last step has succeeded.
     pub(super) fn finish_mend(&mut self, repair: ValueRepair) {
-        let (start, Found { kept, read, deferred, intact, slots }) = (repair.start(), repair.found);
+        let start = repair.start();
+        let Found { kept, read, deferred, intact, slots } = repair.found;
         self.count_volumes(&start.volumes);
         match repair.ending {
             Ending::Saving(saving) => self.finish_save(*saving),
@@ -335,7 +373,8 @@ impl<S: Storage> LogFile<S> {
         }
     }
 
-    /// Before the log begins at `start`, sets aside the files that may fill the holes there.
+    /// Quarantines the log's files that may fill a hole in `start`. Call this before the log begins
+    /// at `start`, which would delete those files.
     pub(super) fn keep_what_is_lacking(
         &mut self,
         files: &mut impl Files,
@@ -343,50 +382,58 @@ impl<S: Storage> LogFile<S> {
     ) -> Result<(), StorageError> {
         let volumes = self.start().volumes.iter().filter(|volume| !volume.is_hole());
         let own = volumes
-            .map(|it| (it.generation(), it.first..=it.last))
+            .map(|volume| (volume.generation(), volume.first..=volume.last))
             .chain(self.segment_files(start.cut));
         let helps = |(file, indices): &(Generation, _)| {
             *file != start.cut.segment() && start.holes().any(|hole| overlaps(hole, indices))
         };
         let helping: Vec<Generation> = own.filter(helps).map(|(file, _)| file).collect();
         helping.iter().try_for_each(|file| files.keep_aside(*file))?;
+        // The holes and the next slot change, so all quarantined files must be read again.
         self.repairs.aside.values_mut().for_each(|runs| *runs = None);
         self.repairs.intact.clear();
         self.note_aside(helping);
         Ok(())
     }
 
-    /// These files are set aside, and not read yet.
+    /// Registers these files as quarantined and not yet read.
     pub(super) fn note_aside(&mut self, files: impl IntoIterator<Item = Generation>) {
         for file in files {
-            self.next_volume = self.next_volume.max(Volume::number_of(file).map_or(0, |it| it + 1));
+            self.next_volume =
+                self.next_volume.max(Volume::number_of(file).map_or(0, |number| number + 1));
             self.repairs.aside.insert(file, None);
             self.repairs.intact.remove(&file);
         }
     }
 
-    /// `volumes` without a first hole whose values the limits have deleted everywhere.
+    /// Returns `volumes` without a leading hole that can never be filled, because all other
+    /// learners have deleted its values. A learner without a retention limit keeps the hole.
     pub(super) fn without_forgotten_hole<'a>(
         &self,
         volumes: &'a [Volume],
         retention: Retention,
     ) -> &'a [Volume] {
-        let is_forgotten = |it: &Volume| it.is_hole() && it.last <= self.repairs.forgotten;
+        let is_forgotten =
+            |volume: &Volume| volume.is_hole() && volume.last <= self.repairs.forgotten;
         match volumes {
             [first, rest @ ..] if is_forgotten(first) && retention != Retention::default() => rest,
             _ => volumes,
         }
     }
 
+    /// Returns whether the format version in force allows holes.
     fn has_holes_in_force(&self) -> bool {
         self.format >= FormatVersion::REPAIRS
     }
 
+    /// Returns whether the log must begin again at a new snapshot, because a segment or the
+    /// snapshot at its start is damaged.
     fn needs_new_start(&self) -> bool {
         let has_snapshot = !self.repairs.damaged.contains(&FileId::Snapshot(self.deleted()));
         self.has_holes_in_force() && (self.repairs.segment().is_some() || !has_snapshot)
     }
 
+    /// Returns whether the segment to which the log appends is damaged.
     fn is_tail_damaged(&self) -> bool {
         self.journal
             .segments()
@@ -394,7 +441,8 @@ impl<S: Storage> LogFile<S> {
             .is_some_and(|(last, _)| Some(*last) == self.repairs.segment())
     }
 
-    /// The segments with values before `cut`, each with the indices that it should have.
+    /// Returns the segments that have values before `cut`, each with the indices that it should
+    /// contain.
     fn segment_files(&self, cut: Cut) -> impl Iterator<Item = (Generation, RangeInclusive<Index>)> {
         let parts = self.segments_with_values(self.deleted(), cut);
         let lasts: Vec<Index> = parts
@@ -409,6 +457,8 @@ impl<S: Storage> LogFile<S> {
             .map(|((mark, _), last)| (mark.position.generation, mark.index..=last))
     }
 
+    /// Plans the repair of a damaged value file: the file becomes a hole, which is then filled from
+    /// the file's own intact batches.
     fn plan_volume(&self, file: Generation) -> Option<ValueRepair> {
         let mut repair = self.repair(VecDeque::new());
         let volume = repair.volumes.iter_mut().find(|volume| volume.generation() == file)?;
@@ -417,12 +467,15 @@ impl<S: Storage> LogFile<S> {
         Some(ValueRepair { has_changed: true, ..repair })
     }
 
-    /// Fetched values, or else a file aside that is not read yet or has the next slot.
+    /// Returns the next source for a repair, in this order: values from another learner, a
+    /// quarantined file that is unread or has the log's next slot, and a file that is due to be
+    /// read again.
     fn next_source(&mut self) -> Option<RepairSource> {
         if !self.repairs.fetched.is_empty() {
             return Some(RepairSource::Fetched(std::mem::take(&mut self.repairs.fetched)));
         }
-        // A learner delivers nothing until it knows the members.
+        // A learner delivers nothing until it knows the members of its epoch, so recovered slots
+        // would be of no use yet.
         self.epoch.as_ref().filter(|epoch| epoch.has_members())?;
         let has_next = |runs: &Vec<RangeInclusive<Slot>>| {
             runs.iter().any(|run| run.contains(&self.slot.next()))
@@ -433,8 +486,10 @@ impl<S: Storage> LogFile<S> {
         next.or_else(|| self.repairs.rereads.pop_first()).map(RepairSource::Aside)
     }
 
+    /// Creates a repair job that reads `sources` and keeps the log's current cut.
     fn repair(&self, sources: VecDeque<RepairSource>) -> ValueRepair {
-        // A file that a start has set aside belongs to an earlier journal.
+        // A file that was quarantined when the log was opened belongs to an earlier journal, with
+        // another salt.
         let is_aside = matches!(sources.front(), Some(RepairSource::Aside(_)));
         ValueRepair {
             cut: self.deleted(),

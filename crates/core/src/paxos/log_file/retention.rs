@@ -1,7 +1,8 @@
 //! Decides which old slots a learner deletes.
 //!
-//! A learner can only delete what comes before a [`Cut`]: there it has a snapshot of its state. So
-//! a learner that lacks deleted slots takes that snapshot instead, and then the slots after it.
+//! Another learner may still need any slot that this learner deletes. So a learner deletes only the
+//! slots before a [`Cut`], at which it has a snapshot of its state. A learner that needs deleted
+//! slots gets that snapshot instead, and then the slots after it.
 
 use super::{LogStart, Volume};
 use crate::paxos::codec::snapshot::Snapshot;
@@ -9,19 +10,23 @@ use crate::paxos::journal::{Generation, StorageError};
 use crate::paxos::state_machine::Gaps;
 use crate::types::{Index, Slot};
 
-/// Cuts kept at the same time. Each takes as much room on disk as a checkpoint.
+/// The maximum number of cuts at any time. The snapshot of each cut takes as much disk space as a
+/// checkpoint.
 const CUTS_MAX: usize = 12;
 
-/// A learner makes a new cut after this part of what it keeps, so it keeps at most that much more.
+/// A learner makes a new cut each time its log has grown by a retention limit divided by this
+/// number. So the log exceeds the limit by at most that fraction.
 const CUTS_PER_LIMIT: u64 = 8;
 
-/// Commands that add no value are deleted when they are so many segments old, at the latest. That
-/// is 1 GiB, unless segments have another size. They only have what the snapshots also have: the
-/// keys, for example. A learner that is away for less needs no snapshot.
+/// The maximum age, counted in segments, of commands that add no value to the list. That is 1 GiB
+/// with the default segment size.
+///
+/// A snapshot has the whole effect of such commands, for example of writes of keys. They are kept
+/// for a while only so that a learner that was briefly away can catch up without a snapshot.
 pub(super) const EMPTY_SEGMENTS: u64 = 64;
 
-/// How much a learner keeps. It deletes what exceeds any of these limits. Without a limit, it keeps
-/// all values.
+/// The limits on how much of the list a learner keeps. The learner deletes whatever exceeds any one
+/// of them. Without any limit, it keeps all values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Retention {
     /// How many of the newest values to keep.
@@ -46,9 +51,13 @@ pub struct Cut {
     pub at_ms: u64,
 }
 
-/// The files that a learner has beside its segments. Each is written completely or not at all.
+/// Write access to the files of a learner other than its segments: the checkpoint, the snapshots,
+/// the value files, the file `start`, and the quarantine.
+///
+/// Each write must be atomic: after a crash, a file is either complete or unchanged.
 pub trait Files {
-    /// Begins a new checkpoint. If another one was begun, it is dropped.
+    /// Begins to write a new checkpoint. An earlier checkpoint that was begun but not finished is
+    /// discarded.
     ///
     /// # Errors
     /// When the disk returns an error.
@@ -60,11 +69,11 @@ pub trait Files {
     /// When the disk returns an error.
     fn add_to_checkpoint(&mut self, bytes: &[u8]) -> Result<(), StorageError>;
 
-    /// Replaces the checkpoint with the new one, which is complete now. First keeps a copy as the
-    /// snapshot at `cut`, if one is given. Both are durable when this returns.
+    /// Replaces the checkpoint with the new one, which is now complete. If `cut` is given, first
+    /// stores a copy as the snapshot at that cut. Both files are durable when this returns.
     ///
     /// # Errors
-    /// When the disk returns an error. The old checkpoint is still there then.
+    /// When the disk returns an error. The old checkpoint then still exists.
     fn finish_checkpoint(&mut self, cut: Option<Cut>) -> Result<(), StorageError>;
 
     /// Deletes all snapshots except those at `cuts`.
@@ -73,15 +82,16 @@ pub trait Files {
     /// When the disk returns an error.
     fn keep_snapshots(&mut self, cuts: &[Cut]) -> Result<(), StorageError>;
 
-    /// Writes the volume with this number, in place of any other. It is durable when this returns.
+    /// Writes the value file with this number, replacing any existing one. The file is durable when
+    /// this returns.
     ///
     /// # Errors
-    /// When the disk returns an error, or these files cannot have volumes.
+    /// When the disk returns an error, or the implementation does not support value files.
     fn write_volume(&mut self, _number: u64, _bytes: &[u8]) -> Result<(), StorageError> {
         Err(StorageError::new("these files cannot have volumes"))
     }
 
-    /// Deletes all volumes except those with these ascending numbers.
+    /// Deletes all value files except those with these numbers, which are in ascending order.
     ///
     /// # Errors
     /// When the disk returns an error.
@@ -89,24 +99,26 @@ pub trait Files {
         Ok(())
     }
 
-    /// Replaces the encoded [`LogStart`]. It is durable when this returns.
+    /// Replaces the file `start` with this encoded [`LogStart`]. The file is durable when this
+    /// returns.
     ///
     /// # Errors
-    /// When the disk returns an error, or these files cannot have a start.
+    /// When the disk returns an error, or the implementation does not support this file.
     fn write_start(&mut self, _bytes: &[u8]) -> Result<(), StorageError> {
         Err(StorageError::new("these files cannot have a start"))
     }
 
-    /// Keeps a segment or a volume under a second name, which deleting it does not remove. That is
-    /// durable when this returns. Does nothing if the file is missing.
+    /// Quarantines a segment or a value file under a second name, so that its contents survive the
+    /// deletion of the first name. The second name is durable when this returns. Does nothing if
+    /// the file is missing.
     ///
     /// # Errors
-    /// When the disk returns an error, or these files cannot be kept.
+    /// When the disk returns an error, or the implementation has no quarantine.
     fn keep_aside(&mut self, _file: Generation) -> Result<(), StorageError> {
         Err(StorageError::new("these files cannot be set aside"))
     }
 
-    /// Deletes one segment or volume that was set aside.
+    /// Deletes one quarantined segment or value file.
     ///
     /// # Errors
     /// When the disk returns an error.
@@ -115,7 +127,7 @@ pub trait Files {
         Ok(())
     }
 
-    /// Deletes all files that were set aside because of damage.
+    /// Deletes all files that were quarantined because of damage.
     ///
     /// # Errors
     /// When the disk returns an error.
@@ -124,20 +136,22 @@ pub trait Files {
     }
 }
 
-/// The cuts of a log, and what was deleted.
+/// The start of a log, and the cuts at which it has snapshots.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Cuts {
     start: LogStart,
-    /// In ascending order. The first one is that of `start`, unless its snapshot is lost.
+    /// The cuts, in ascending order. The first is the cut of `start`, unless its snapshot is lost.
     all: Vec<Cut>,
 }
 
 impl Cuts {
-    /// The cuts that are left after a restart. A crash may have left some that do not count.
+    /// Rebuilds the cuts after a restart from the snapshots that were `found` on disk. A crash may
+    /// have left snapshots before `start` or after the `last` durable slot, which are ignored.
     pub(super) fn restore(found: &[Cut], mut start: LogStart, last: Slot) -> Self {
         let mut all: Vec<Cut> = found.to_vec();
         all.retain(|cut| (start.cut.slot..=last).contains(&cut.slot) && cut.slot > Slot::ZERO);
         all.sort_unstable();
+        // A stored start has only the slot and the index. The snapshot supplies the other fields.
         if let Some(first) = all.first().filter(|first| first.slot == start.cut.slot) {
             start.cut = *first;
         }
@@ -148,17 +162,17 @@ impl Cuts {
         &self.start
     }
 
-    /// The cut before which all slots are deleted.
+    /// Returns the cut before which all slots are deleted.
     pub(super) const fn deleted(&self) -> Cut {
         self.start.cut
     }
 
-    /// The newest cut.
+    /// Returns the newest cut.
     pub(super) fn last(&self) -> Cut {
         self.all.last().copied().unwrap_or(self.deleted())
     }
 
-    /// How many segments were begun between the last cut and `here`.
+    /// Returns how many segments were begun between the newest cut and `here`.
     pub(super) fn segments_since_last(&self, here: Cut) -> u64 {
         here.segment.saturating_sub(self.last().segment)
     }
@@ -167,11 +181,12 @@ impl Cuts {
         &self.all
     }
 
-    /// Whether `retention` needs a new cut `here`.
+    /// Returns whether `retention` needs a new cut at `here`, the end of the log.
     pub(super) fn is_due(
         &self,
         here: Cut,
-        (segment_bytes, gaps): (u64, &Gaps),
+        segment_bytes: u64,
+        gaps: &Gaps,
         retention: Retention,
     ) -> bool {
         let last = self.last();
@@ -181,22 +196,26 @@ impl Cuts {
         let has_grown = |limit: Option<u64>, by: u64| {
             limit.is_some_and(|limit| by >= (limit / CUTS_PER_LIMIT).max(1))
         };
-        // Only whole segments are deleted, so more cuts would not help.
+        // Only whole segments are deleted, so the limits on values and bytes need at most one cut
+        // for each segment.
         let segments = here.segment.saturating_sub(last.segment);
         let bytes = segments.saturating_mul(segment_bytes);
-        // If the clock was ahead when the last cut was made, it would seem new for too long.
+        // Use the absolute difference of the times. If the clock was ahead when the last cut was
+        // made, the next cut would otherwise be delayed until the clock has caught up.
         has_grown(retention.age_ms, here.at_ms.abs_diff(last.at_ms))
             || segments > 0
                 && (has_grown(retention.values, gaps.values_between(last.index, here.index))
                     || has_grown(retention.bytes, bytes))
     }
 
-    /// Adds a cut. If there are too many, removes the one that is nearest to its neighbours.
+    /// Adds a cut. If there are too many, removes the inner cut whose two neighbours are closest
+    /// together.
     pub(super) fn add(&mut self, cut: Cut) {
         self.all.push(cut);
         if self.all.len() > CUTS_MAX {
             let gaps = self.all.windows(3).enumerate().filter_map(|(at, three)| {
-                let (first, last) = (three.first()?, three.last()?);
+                let first = three.first()?;
+                let last = three.last()?;
                 Some((last.slot.beyond(first.slot), at + 1))
             });
             if let Some((_, nearest)) = gaps.min() {
@@ -205,11 +224,13 @@ impl Cuts {
         }
     }
 
-    /// The newest cut before which everything exceeds a limit, if it lies after what is deleted.
+    /// Returns the newest cut before which everything exceeds a retention limit. `None` if there is
+    /// no such cut after the log's start.
     pub(super) fn exceeded(
         &self,
         here: Cut,
-        (segment_bytes, gaps): (u64, &Gaps),
+        segment_bytes: u64,
+        gaps: &Gaps,
         retention: Retention,
     ) -> Option<Cut> {
         self.newest(|cut| {
@@ -219,7 +240,8 @@ impl Cuts {
         })
     }
 
-    /// The newest old cut that has no value before it, if it lies after what is deleted.
+    /// Returns the newest cut that is at least [`EMPTY_SEGMENTS`] old, and before which the log has
+    /// no values. `None` if there is no such cut after the log's start.
     pub(super) fn empty(&self, here: Cut, gaps: &Gaps) -> Option<Cut> {
         self.newest(|cut| {
             here.segment.saturating_sub(cut.segment) >= EMPTY_SEGMENTS
@@ -232,11 +254,12 @@ impl Cuts {
         newest.filter(|cut| cut.slot > self.deleted().slot)
     }
 
-    /// The volumes that exceed no limit.
+    /// Returns the value files that exceed no retention limit, which are the newest ones.
     pub(super) fn volumes_to_keep(
         &self,
         here: Cut,
-        (segment_bytes, gaps): (u64, &Gaps),
+        segment_bytes: u64,
+        gaps: &Gaps,
         retention: Retention,
     ) -> &[Volume] {
         let segments = here.segment.saturating_sub(self.deleted().segment);
@@ -253,17 +276,17 @@ impl Cuts {
         volumes.split_at(volumes.len() - kept).1
     }
 
-    /// Whether the slots before `cut` that are not deleted have no value.
+    /// Returns whether the slots between the log's start and `cut` have added no value.
     pub(super) fn is_empty_before(&self, cut: Cut, gaps: &Gaps) -> bool {
         gaps.values_between(self.deleted().index, cut.index) == 0
     }
 
-    /// Everything before `cut` is deleted from now on.
+    /// Moves the start of the log to `cut`, and drops all value files.
     pub(super) fn delete_before(&mut self, cut: Cut) {
         self.advance(LogStart { cut, ..LogStart::default() });
     }
 
-    /// The log begins at `start` from now on.
+    /// Moves the start of the log forward to `start`, and forgets the cuts before it.
     pub(super) fn advance(&mut self, start: LogStart) {
         assert!(self.start.is_before(&start), "what is deleted does not come back");
         self.all.retain(|other| other.slot >= start.cut.slot);
@@ -275,14 +298,15 @@ impl Cuts {
         self.all.retain(|other| *other != cut);
     }
 
-    /// The log begins at `start`, whatever there was before.
+    /// Makes the log begin at `start`, and forgets all other cuts.
     pub(super) fn begin_at(&mut self, start: LogStart) {
         *self = Self { all: vec![start.cut], start };
     }
 }
 
 impl Retention {
-    /// Whether something can be deleted that has this age, and so many values and bytes after it.
+    /// Returns whether data may be deleted that is `age_ms` old, and is followed by this many newer
+    /// values and bytes.
     fn is_exceeded(self, values: u64, bytes: u64, age_ms: u64) -> bool {
         let limits = [(self.values, values), (self.bytes, bytes), (self.age_ms, age_ms)];
         limits.iter().any(|(limit, found)| limit.is_some_and(|most| *found >= most))
@@ -290,7 +314,7 @@ impl Retention {
 }
 
 impl Cut {
-    /// The cut at which `log` is the state.
+    /// Returns the cut directly after the state `log`, whose next slot is in `segment`.
     pub(super) fn of(log: &Snapshot, segment: Generation, at_ms: u64) -> Self {
         Self { slot: log.slot(), index: log.index(), segment: segment.get(), at_ms }
     }
@@ -307,12 +331,13 @@ mod tests {
 
     const SEGMENT: u64 = 100;
 
-    /// The size of a segment, for a list without gaps.
+    /// Returns the size of a segment, and the gaps of a list that has none.
     fn whole() -> (u64, Gaps) {
         (SEGMENT, Gaps::default())
     }
 
-    /// A cut after `number` slots, one value and one millisecond each, ten in a segment.
+    /// Returns the cut after `number` slots. Each slot has one value and takes one millisecond, and
+    /// a segment has ten slots.
     fn cut(number: u64) -> Cut {
         let (slot, index) = (Slot::new(number), Index::new(number));
         Cut { slot, index, segment: 1 + number / 10, at_ms: number }
@@ -322,15 +347,16 @@ mod tests {
         Retention { values: Some(most), ..Retention::default() }
     }
 
-    /// Lets a log grow to `last`, and returns the most values that it had at any time.
+    /// Lets a log grow to slot `last`. Returns its cuts, and the most values that it had at any
+    /// time.
     fn grow(retention: Retention, last: u64) -> (Cuts, u64) {
         let (mut cuts, mut most) = (Cuts::default(), 0);
         let (segment, gaps) = whole();
         for here in (1..=last).map(cut) {
-            if cuts.is_due(here, (segment, &gaps), retention) {
+            if cuts.is_due(here, segment, &gaps, retention) {
                 cuts.add(here);
             }
-            if let Some(exceeded) = cuts.exceeded(here, (segment, &gaps), retention) {
+            if let Some(exceeded) = cuts.exceeded(here, segment, &gaps, retention) {
                 cuts.delete_before(exceeded);
             }
             most = most.max(here.index.beyond(cuts.deleted().index));
@@ -365,11 +391,11 @@ mod tests {
         let mut cuts = Cuts::default();
         cuts.add(Cut { at_ms: 1_000_000, ..cut(100) });
         for here in (101..=1_000).map(cut) {
-            if cuts.is_due(here, (segment, &gaps), age) {
+            if cuts.is_due(here, segment, &gaps, age) {
                 cuts.add(here);
             }
         }
-        assert_eq!(cuts.exceeded(cut(1_000), (segment, &gaps), age), Some(cut(101)));
+        assert_eq!(cuts.exceeded(cut(1_000), segment, &gaps, age), Some(cut(101)));
     }
 
     #[test]
@@ -388,9 +414,9 @@ mod tests {
         let here = Cut { index: Index::new(9_000), ..cut(200) };
         let gap = Gap { from: Index::new(150), until: Index::new(8_950) };
         let gaps = Gaps::restore([gap]).unwrap();
-        assert_eq!(cuts.exceeded(here, (SEGMENT, &gaps), values(101)), None);
-        assert_eq!(cuts.exceeded(here, (SEGMENT, &gaps), values(100)), Some(cut(100)));
-        assert!(!cuts.is_due(here, (SEGMENT, &gaps), values(8_000)));
+        assert_eq!(cuts.exceeded(here, SEGMENT, &gaps, values(101)), None);
+        assert_eq!(cuts.exceeded(here, SEGMENT, &gaps, values(100)), Some(cut(100)));
+        assert!(!cuts.is_due(here, SEGMENT, &gaps, values(8_000)));
     }
 
     #[test]
@@ -422,10 +448,10 @@ mod tests {
         let (mut cuts, retention) = (cuts, values(100_000));
         let (segment, gaps) = whole();
         for here in (1_001..100_000).map(cut) {
-            if cuts.is_due(here, (segment, &gaps), values(100)) {
+            if cuts.is_due(here, segment, &gaps, values(100)) {
                 cuts.add(here);
             }
-            assert_eq!(cuts.exceeded(here, (segment, &gaps), retention), None);
+            assert_eq!(cuts.exceeded(here, segment, &gaps, retention), None);
             assert!(cuts.all().len() <= CUTS_MAX);
         }
         let slots: Vec<u64> = cuts.all().iter().map(|cut| cut.slot.get()).collect();

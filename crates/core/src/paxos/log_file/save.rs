@@ -1,4 +1,8 @@
-//! Saves a learner's state to disk (a checkpoint), deletes old slots, and installs snapshots.
+//! Writes checkpoints, applies the retention limits, and installs another learner's snapshot.
+//!
+//! A checkpoint also names the log's start. So replacing the checkpoint is the one atomic step by
+//! which a deletion or an installed snapshot takes effect. Segments are released only after that
+//! step.
 
 use super::checkpoint::Encoder;
 use super::retention::{Cuts, EMPTY_SEGMENTS};
@@ -9,39 +13,43 @@ use crate::paxos::codec::snapshot::{CheckpointBytes, Snapshot};
 use crate::paxos::journal::{Generation, JournalError, Position, Storage, StorageError};
 use crate::types::{Bug, FormatVersion, Slot, planted};
 
-/// A checkpoint that is being written. With many keys this takes a while, and the log grows
-/// meanwhile.
+/// A checkpoint that is being written, in steps. With many keys this takes a while, and the log may
+/// grow meanwhile.
 #[derive(Debug)]
 pub struct Saving {
+    /// The last slot that the checkpoint covers.
     slot: Slot,
-    /// The keys, until the first step has checked them.
+    /// The key-value store, until the first step has verified its checksum. A store that was
+    /// corrupted in memory must not replace a good checkpoint.
     unchecked: Option<Store>,
     bytes: Encoder,
-    /// The cuts that there will be.
+    /// The cuts and the start that the log will have once the checkpoint is durable.
     cuts: Cuts,
-    /// The new one.
+    /// The new cut at which the checkpoint is also stored as a snapshot, if there is one.
     cut: Option<Cut>,
-    /// The first segment that is still needed then, if any is not.
+    /// If the checkpoint deletes slots, the oldest segment that is still needed afterwards.
     needed: Option<Generation>,
 }
 
-/// The keys in memory are not as they were written. The learner must load them from its disk again.
+/// The error for a key-value store that was corrupted in memory. The learner must load it from disk
+/// again.
 #[derive(Debug, Clone, Copy, Default, thiserror::Error)]
 #[error("the keys in memory do not match their checksum")]
 #[non_exhaustive]
 pub struct WrongMemory;
 
 impl Saving {
-    /// A checkpoint of `log` that is also the snapshot with which the log begins.
+    /// Prepares a checkpoint of `log` that is also the snapshot at the log's new `start`.
     pub(super) fn as_start(log: &Snapshot, summary: Summary, start: LogStart) -> Self {
-        let (cut, mut cuts) = (start.cut, Cuts::default());
+        let cut = start.cut;
+        let mut cuts = Cuts::default();
         cuts.begin_at(start);
-        let (bytes, unchecked) =
-            (encoder(summary, cut.segment(), log, &cuts), Some(log.store.clone()));
+        let bytes = encoder(summary, cut.segment(), log, &cuts);
+        let unchecked = Some(log.store.clone());
         Self { slot: cut.slot, unchecked, bytes, cuts, cut: Some(cut), needed: Some(cut.segment()) }
     }
 
-    /// Writes the next part. Returns whether more is left.
+    /// Writes the next part of the checkpoint. Returns whether more steps are left.
     pub(super) fn step(&mut self, files: &mut impl Files) -> Result<bool, StorageError> {
         if let Some(keys) = self.unchecked.take() {
             if !keys.is_intact() {
@@ -57,8 +65,8 @@ impl Saving {
 }
 
 impl<S: Storage> LogFile<S> {
-    /// Whether a checkpoint is needed now, to delete something, to make a new cut for that, or to
-    /// repair damage.
+    /// Returns whether a checkpoint is needed now: to delete slots, to make a cut for a later
+    /// deletion, or to repair damage.
     #[must_use]
     pub fn is_save_due(&self, retention: Retention, now_ms: u64) -> bool {
         self.here(now_ms).is_some_and(|here| {
@@ -87,7 +95,8 @@ impl<S: Storage> LogFile<S> {
         Ok(())
     }
 
-    /// Begins to do what [`LogFile::save`] does. Returns `None` if there is nothing to do.
+    /// Begins [`LogFile::save`] in steps, which [`LogFile::continue_save`] carries out. Returns
+    /// `None` if some slots of `log` are not durable yet.
     ///
     /// # Errors
     /// When the disk returns an error.
@@ -103,8 +112,8 @@ impl<S: Storage> LogFile<S> {
         Ok(Some(saving))
     }
 
-    /// Writes the next part of a checkpoint. Returns what is left to do. Only this and
-    /// [`LogFile::append`] may be called in between.
+    /// Writes the next part of a checkpoint. Returns the remaining work, or `None` when the
+    /// checkpoint is durable. Until then, only this function and [`LogFile::append`] may be called.
     ///
     /// # Errors
     /// When the disk returns an error.
@@ -121,11 +130,14 @@ impl<S: Storage> LogFile<S> {
         Ok(None)
     }
 
+    /// Plans a checkpoint of `log`: whether it becomes a cut, and which slots it deletes. `None` if
+    /// some slots of `log` are not durable yet.
     pub(super) fn plan_save(&self, log: &Snapshot, keep: Retention, now_ms: u64) -> Option<Saving> {
         let generation = self.replay_from(log)?;
         let here = Cut::of(log, generation, now_ms);
         let mut cuts = self.cuts.clone();
-        // Old writes of keys force no checkpoint: it could be far larger than they are.
+        // Old writes of keys turn a checkpoint into a cut, but never cause a checkpoint themselves,
+        // because it could be far larger than they are.
         let is_for_keys = self.advances()
             && cuts.segments_since_last(here) >= self.kept_segments().max(1)
             && here.slot > cuts.last().slot
@@ -151,46 +163,48 @@ impl<S: Storage> LogFile<S> {
         })
     }
 
-    /// The checkpoint is on disk.
+    /// Applies a checkpoint that has become durable.
     pub(super) fn finish_save(&mut self, Saving { slot, cuts, cut, needed, .. }: Saving) {
-        (self.checkpointed, self.cuts) = (slot, cuts);
+        self.checkpointed = slot;
+        self.cuts = cuts;
         self.repairs.on_checkpoint();
-        // Only now, because a restart from the old checkpoint needs what is deleted here.
+        // Release the segments only now, because a restart from the old checkpoint needed them.
         if let Some(needed) = needed {
             self.journal.release_before(needed);
         }
         self.is_untidy |= cut.is_some() || needed.is_some();
     }
 
-    /// Whether there must be a new cut `here`.
+    /// Returns whether a new cut is required at `here`, the end of the log.
     fn needs_cut(&self, here: Cut, retention: Retention) -> bool {
         let is_empty = !self.advances()
             && self.cuts.segments_since_last(here) >= EMPTY_SEGMENTS
             && here.slot > self.cuts.last().slot
             && self.cuts.is_empty_before(here, &self.gaps);
-        let extent = (self.journal.segment_bytes(), &self.gaps);
         self.deletes()
             && (is_empty
                 || self.needs_cut_for_space(here)
-                || self.cuts.is_due(here, extent, retention))
+                || self.cuts.is_due(here, self.journal.segment_bytes(), &self.gaps, retention))
     }
 
-    /// The cut before which a checkpoint `here` deletes everything.
+    /// Returns the cut before which a checkpoint at `here` deletes everything, if there is one.
+    /// Slots that are held for another learner are not deleted.
     fn exceeded(&self, cuts: &Cuts, here: Cut, retention: Retention) -> Option<Cut> {
-        let exceeded = cuts.exceeded(here, (self.journal.segment_bytes(), &self.gaps), retention);
+        let exceeded = cuts.exceeded(here, self.journal.segment_bytes(), &self.gaps, retention);
         let empty = cuts.empty(here, &self.gaps).filter(|_| !self.advances());
         let is_free = |cut: &Cut| self.held.is_none_or(|held| cut.slot <= held);
         exceeded.max(empty).filter(|cut| self.deletes() && is_free(cut))
     }
 
-    /// Continues after the snapshot `log`, which came from another learner. Everything before it is
-    /// deleted, except for the volumes of [`LogFile::expect_restore`].
+    /// Installs the snapshot `log`, which came from another learner, and continues the log after
+    /// it. Everything before the snapshot is deleted, except for the value files that were passed
+    /// to [`LogFile::expect_restore`].
     ///
     /// # Errors
-    /// When the disk fails. The store is consumed.
+    /// When the disk fails. The log is consumed.
     ///
     /// # Panics
-    /// When the store already has a later slot, or no epoch.
+    /// When the log already has the snapshot's slot, or has no epoch.
     pub fn restore(
         mut self,
         files: &mut impl Files,
@@ -204,7 +218,9 @@ impl<S: Storage> LogFile<S> {
         // notice what is missing between them.
         self.journal.begin_segment()?;
         (self, _) = self.write(&[Record::Epoch { epoch, active: true }])?;
-        (self.slot, self.index, self.gaps) = (log.slot(), log.index(), log.gaps());
+        self.slot = log.slot();
+        self.index = log.index();
+        self.gaps = log.gaps();
         self.begin_after(files, log, now_ms).map_err(|source| {
             let generation = self.here(now_ms).unwrap_or_default().segment();
             let position = Position { generation, offset: 0 };
@@ -213,7 +229,9 @@ impl<S: Storage> LogFile<S> {
         Ok(self)
     }
 
-    /// Lets the log begin with `log` in its newest segment, after the volumes that have arrived.
+    /// Writes `log` as the checkpoint and as the snapshot at which the log now begins, in its
+    /// newest segment. The value files before the snapshot are those of
+    /// [`LogFile::expect_restore`].
     pub(super) fn begin_after(
         &mut self,
         files: &mut impl Files,
@@ -223,7 +241,8 @@ impl<S: Storage> LogFile<S> {
         let cut = self.here(now_ms).unwrap_or_default();
         let start = LogStart { cut, volumes: self.arrived.take().unwrap_or_default().into() };
         self.keep_what_is_lacking(files, &start)?;
-        // With the checkpoint, the snapshot counts. A crash before that leaves the old state.
+        // The snapshot takes effect when the checkpoint is replaced. A crash before that leaves the
+        // old state.
         let mut saving = Saving::as_start(log, self.summary(), start);
         while saving.step(files)? {}
         self.finish_save(saving);
@@ -232,13 +251,15 @@ impl<S: Storage> LogFile<S> {
         self.take_untidy().map_or(Ok(()), |needed| needed.delete_others(files))
     }
 
-    /// Whether this learner may delete slots. All others must be able to take a snapshot then.
+    /// Returns whether this learner may delete slots. That needs format version 4, in which all
+    /// other learners can install a snapshot instead.
     fn deletes(&self) -> bool {
         self.format >= FormatVersion::SNAPSHOTS
     }
 
-    /// The segment from which to replay after a checkpoint of `log`: it must be no later than the
-    /// one with the next entry. `None` if some slots of `log` are not durable yet.
+    /// Returns the segment from which a restart must replay after a checkpoint of `log`. It is no
+    /// later than the segment with the next entry. `None` if some slots of `log` are not durable
+    /// yet.
     pub(super) fn replay_from(&self, log: &Snapshot) -> Option<Generation> {
         if log.slot() > self.slot {
             return None;
@@ -250,6 +271,8 @@ impl<S: Storage> LogFile<S> {
     }
 }
 
+/// Creates the encoder for a checkpoint of `log`, after which a restart replays from the segment
+/// `generation`.
 fn encoder(of_log: Summary, generation: Generation, log: &Snapshot, cuts: &Cuts) -> Encoder {
     let mut summary = bytes::BytesMut::new();
     Record::Summary(of_log).encode(&mut summary);

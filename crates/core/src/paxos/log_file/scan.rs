@@ -1,4 +1,7 @@
-//! Reads the entries of a learner's log back from disk, from a known position on.
+//! Reads the entries of a learner's log back from disk, beginning at a [`Mark`].
+//!
+//! Lost data can look like the regular end of a file. So a scan checks that slots are consecutive
+//! across segments, and that a value file has its full length.
 
 use bytes::Bytes;
 
@@ -7,7 +10,7 @@ use crate::paxos::journal::{Frame, Generation, JournalError, Position, StorageEr
 use crate::paxos::scrub::FileId;
 use crate::types::{Bug, Slot, planted};
 
-/// Read access to the segments and volumes of a log, while its learner goes on writing.
+/// Read access to the files of a log, which works while the learner continues to write.
 pub trait LogReader {
     /// Reads and checks the batch at `position`. Returns `None` if the segment ends there.
     ///
@@ -15,45 +18,54 @@ pub trait LogReader {
     /// When the batch cannot be read, is damaged, or was deleted.
     fn batch_at(&self, position: Position) -> Result<Option<Frame>, JournalError>;
 
-    /// Reads a whole file from the disk itself, with 0xff for bad sectors. `None` if missing.
+    /// Reads a whole file from the disk itself, not from a cache. The bytes of bad sectors are
+    /// returned as 0xff. Returns `None` if the file is missing.
     ///
     /// # Errors
-    /// When it cannot be read for another reason than damage.
+    /// When the file cannot be read for a reason other than damage.
     fn read_file(&self, _file: FileId) -> Result<Option<Bytes>, StorageError> {
         Err(StorageError::new("this reader cannot read whole files"))
     }
 
-    /// Whether a segment has its full size, or a checkpoint or a snapshot the right checksum.
+    /// Returns whether a segment has its full size, or whether a checkpoint or snapshot has the
+    /// right checksum.
     ///
     /// # Errors
-    /// The same as for [`LogReader::read_file`].
+    /// When the file cannot be read for a reason other than damage.
     fn is_complete(&self, _file: FileId) -> Result<bool, StorageError> {
         Err(StorageError::new("this reader cannot check files"))
     }
 
-    /// How long the volume with this number must be, if the reader knows that.
+    /// Returns the expected length in bytes of the value file with this number, if the reader knows
+    /// it.
     fn volume_bytes(&self, _number: u64) -> Option<u64> {
         None
     }
 
-    /// Asks for a check of `file`, because a read has failed there.
+    /// Requests a check of `file` for damage, because a read of it has failed.
     fn suspect(&self, _file: FileId) {}
 
-    /// Passes the entries from `mark` on to `visit`, until it returns `false`. It must do so no
-    /// later than at the last durable entry. A scan of a volume also ends with that volume. Returns
-    /// the marks of the batches that were read.
+    /// Passes the entries from `mark` on to `visit`, until `visit` returns `false`. Returns the
+    /// marks of the batches that were read.
+    ///
+    /// `visit` must return `false` at the last durable entry at the latest, because the scan would
+    /// otherwise continue into a segment that does not exist. A scan of a value file also stops at
+    /// the end of that file.
     ///
     /// # Errors
-    /// The same as for [`LogReader::batch_at`].
+    /// When a batch cannot be read, is damaged or was deleted, or when a slot is missing.
     fn scan(
         &self,
         mark: Mark,
         mut visit: impl FnMut(StoredEntry) -> bool,
     ) -> Result<Vec<Mark>, JournalError> {
-        let (mut position, mut passed) = (mark.position, Vec::new());
+        let mut position = mark.position;
+        let mut passed = Vec::new();
         let is_volume = Volume::number_of(position.generation).is_some();
-        // The slot that must come next, and the segment that should have it.
-        let (mut due, mut last_read) = (None, position.generation);
+        // The slot that must come next, and the last segment in which an entry was found. If the
+        // slot is missing, that segment has lost its end.
+        let mut due = None;
+        let mut last_read = position.generation;
         loop {
             let found = self.batch_at(position).inspect_err(|_| {
                 self.suspect(FileId::Log(last_read));
@@ -67,7 +79,8 @@ pub trait LogReader {
                     }
                     return Ok(passed);
                 }
-                // The wanted entries are durable, so another segment follows.
+                // The caller wants more entries, and asks only for durable ones. So they must be in
+                // the next segment.
                 position = Position { generation: position.generation.next(), offset: 0 };
                 due = due.or(Some(mark.slot));
                 continue;
@@ -75,7 +88,8 @@ pub trait LogReader {
             let records = frame.records.into_iter();
             let mut entries = records.filter_map(StoredEntry::from_record).peekable();
             if let Some(StoredEntry { slot, first_index, .. }) = entries.peek() {
-                // Zeros in place of a batch look like the end of a segment.
+                // Zeros in place of a lost batch look like the end of a segment. Only the gap in
+                // the slots reveals the loss.
                 if let Some(due) = due.filter(|due| slot > due && !planted(Bug::ZerosEndSegment)) {
                     for generation in last_read.get()..position.generation.get() {
                         self.suspect(FileId::Log(Generation::new(generation)));
@@ -89,6 +103,7 @@ pub trait LogReader {
                 last_read = position.generation;
             }
             for entry in entries {
+                // A value file omits the slots without values, so gaps in it are normal.
                 due = (!is_volume).then(|| entry.slot.next());
                 if entry.slot >= mark.slot && !visit(entry) {
                     return Ok(passed);
@@ -98,10 +113,11 @@ pub trait LogReader {
         }
     }
 
-    /// The same for the entries before the slot `end`, all of which are durable.
+    /// Scans like [`LogReader::scan`], but stops before the slot `end`. All slots before `end` must
+    /// be durable.
     ///
     /// # Errors
-    /// The same as for [`LogReader::batch_at`].
+    /// When a batch cannot be read, is damaged or was deleted, or when a slot is missing.
     fn scan_before(
         &self,
         mark: Mark,

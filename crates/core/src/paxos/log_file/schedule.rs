@@ -1,44 +1,51 @@
 //! Decides when a learner writes a checkpoint. A checkpoint contains all keys and their history, so
-//! it can be expensive; but a restart must apply everything after it again.
+//! it can be expensive. But a restart must apply all slots after the checkpoint again.
 //!
-//! So a checkpoint waits until the new slots are as large as it is. Then it at most doubles what is
-//! written, and a restart replays no more than it loads.
+//! So a checkpoint waits until the slots since the last checkpoint are as large as the keys.
+//! Checkpoints then at most double the bytes that are written, and a restart replays no more than
+//! it loads.
 
 use crate::paxos::state_machine::Delivered;
 use crate::types::{Bug, Slot, planted};
 
-/// A restart replays requests to the keys slowly. So after this many bytes of them a checkpoint can
-/// be due, however few slots they take.
+/// After this many bytes of slots with requests to the keys, a checkpoint can be due however few
+/// slots there are, because a restart replays such requests slowly.
 const RESTART_BYTES: u64 = 48 << 20;
 
-/// To replay a request takes as long as to load so many bytes, however short it is.
+/// The fixed cost of replaying one request to the keys, as the number of checkpoint bytes that load
+/// in the same time.
 const REQUEST_BYTES: u64 = 512;
 
-/// Counts what was delivered since the last checkpoint, and says when the next one begins.
+/// Counts what was delivered since the last checkpoint, and decides when the next checkpoint
+/// begins.
 #[derive(Debug, Clone, Default)]
 pub struct CheckpointSchedule {
+    /// The last slot that the last checkpoint covers.
     slot: Slot,
-    /// Bytes of all slots after it, and of those with requests to the keys.
+    /// The bytes of all slots since the last checkpoint, plus [`REQUEST_BYTES`] for each request.
     bytes: u64,
+    /// The part of `bytes` from slots with requests to the keys.
     request_bytes: u64,
-    /// How many checkpoints the log writer has got, and how many it has finished.
+    /// How many checkpoints were handed to the log writer.
     begun: u64,
+    /// How many checkpoints the log writer has finished.
     written: u64,
-    /// Whether the log writer needs one to delete old slots.
+    /// Whether the log writer needs a checkpoint, for example to delete old slots.
     is_wanted: bool,
-    /// By how many eighths this learner waits longer.
+    /// This learner raises its byte thresholds by this many eighths; see [`Self::stagger`].
     eighths: u64,
 }
 
 impl CheckpointSchedule {
-    /// The schedule of a learner that starts after `slot`.
+    /// Returns the schedule of a learner whose last checkpoint is at `slot`.
     #[must_use]
     pub fn after(slot: Slot) -> Self {
         Self { slot, ..Self::default() }
     }
 
-    /// Lets the learner at this `place` wait a little longer than the one before it. All learners
-    /// count the same bytes, and would otherwise keep all their disks busy at the same time.
+    /// Raises the thresholds by up to a quarter, depending on `place`, the learner's position among
+    /// the learners. All learners count the same bytes, and would otherwise all write their
+    /// checkpoints at the same time.
     #[doc(hidden)]
     pub fn stagger(&mut self, place: usize) {
         self.eighths = u64::try_from(place % 3).unwrap_or(0);
@@ -47,7 +54,8 @@ impl CheckpointSchedule {
     /// Counts a delivered slot.
     pub fn on_delivered(&mut self, delivered: &Delivered) {
         let count = |number: usize| u64::try_from(number).unwrap_or(u64::MAX);
-        let requests = delivered.deliveries.iter().filter(|it| it.outcome.is_of_keys()).count();
+        let requests =
+            delivered.deliveries.iter().filter(|delivery| delivery.outcome.is_of_keys()).count();
         let bytes = count(delivered.batch.len()) + count(requests) * REQUEST_BYTES;
         self.bytes += bytes;
         if requests > 0 {
@@ -55,23 +63,28 @@ impl CheckpointSchedule {
         }
     }
 
-    /// The log writer has finished so many checkpoints, and says whether it needs another one.
+    /// Records the log writer's report: how many checkpoints it has finished in total, and whether
+    /// it needs another one.
     ///
     /// # Panics
-    /// When it has finished more checkpoints than have begun.
+    /// When the writer has finished more checkpoints than have begun.
     pub fn on_written(&mut self, written: u64, is_wanted: bool) {
         assert!(written <= self.begun, "only a checkpoint that has begun is written");
         (self.written, self.is_wanted) = (written, is_wanted);
     }
 
-    /// Whether a checkpoint begins now, at `slot`. Usually there is one `every` so many slots.
-    /// The host must then write one, after the slots that are delivered so far.
+    /// Returns whether a checkpoint begins now, at `slot`. If so, the host must write one, after
+    /// the slots that were delivered so far.
+    ///
+    /// `every` is the usual number of slots between checkpoints, and `keys_bytes` is the size of
+    /// the keys with their history.
     pub fn begins(&mut self, slot: Slot, every: u64, keys_bytes: u64) -> bool {
         let own = |bytes: u64| bytes.saturating_add(bytes / 8 * self.eighths);
         let is_long = slot.beyond(self.slot) >= every || self.request_bytes >= own(RESTART_BYTES);
         let is_due = self.is_wanted && !planted(Bug::SkipWantedCheckpoint)
             || is_long && self.bytes >= own(keys_bytes);
-        // A second one would wait for the first one, and keep old values in memory meanwhile.
+        // Do not begin a checkpoint while another is being written. It would only wait, and
+        // meanwhile keep overwritten values in memory.
         if !is_due || self.written < self.begun && !planted(Bug::OverlapCheckpoints) {
             return false;
         }
@@ -80,7 +93,7 @@ impl CheckpointSchedule {
         true
     }
 
-    /// A checkpoint or a snapshot covers everything through `slot`.
+    /// Restarts the counts, because a checkpoint or a snapshot covers everything through `slot`.
     pub fn count_from(&mut self, slot: Slot) {
         let Self { begun, written, eighths, .. } = *self;
         *self = Self { begun, written, eighths, ..Self::after(slot) };
@@ -96,9 +109,10 @@ mod tests {
         let begins_at = |place| {
             (0..2000).find(|mib| {
                 let (bytes, request_bytes) = (mib << 20, mib << 20);
-                let mut it = CheckpointSchedule { bytes, request_bytes, ..Default::default() };
-                it.stagger(place);
-                it.begins(Slot::FIRST, 10_000, 800 << 20)
+                let mut schedule =
+                    CheckpointSchedule { bytes, request_bytes, ..Default::default() };
+                schedule.stagger(place);
+                schedule.begins(Slot::FIRST, 10_000, 800 << 20)
             })
         };
         assert_eq!([0, 1, 2].map(begins_at), [800, 900, 1000].map(Some));

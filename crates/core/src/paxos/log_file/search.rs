@@ -1,4 +1,4 @@
-//! Searches a learner's log for a command, or for the values that another learner lacks.
+//! Searches a learner's log for a command, or for values that another learner is missing.
 
 use std::sync::Arc;
 
@@ -8,7 +8,8 @@ use crate::paxos::journal::JournalError;
 use crate::paxos::state_machine::Outcome;
 use crate::types::{Ballot, CommandId, Index, Slot};
 
-/// Where the delivered slots are, from some index on.
+/// The locations of the delivered slots from some index on, on disk and in memory. This is a copy,
+/// so a slow search can run outside the learner's task.
 #[derive(Debug, Clone)]
 pub struct Search {
     /// The positions on disk, in ascending order.
@@ -22,18 +23,19 @@ pub struct Search {
 /// A command that was found in the delivered slots.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FoundCommand {
-    /// `Applied`, or `Unknown` if it added no value: it repeated another request, was cancelled or
-    /// was refused.
+    /// `Applied`, or `Unknown` if the command added no value because it repeated another request,
+    /// was cancelled or was refused.
     pub outcome: Outcome,
-    /// The slot that contains it.
+    /// The slot that contains the command.
     pub slot: Slot,
     /// The ballot at which the slot was chosen.
     pub ballot: Ballot,
 }
 
 impl Search {
-    /// The first entries with values from `from` through `last`, without their other commands, for
-    /// another learner. They take about `bytes_max` bytes. What cannot be read is left out.
+    /// Returns the first entries whose first index is in `from..=last`, for another learner that
+    /// fills a hole. The entries keep only the commands that added values, and take about
+    /// `bytes_max` bytes. Entries that cannot be read are left out.
     #[must_use]
     pub fn values(
         &self,
@@ -41,7 +43,8 @@ impl Search {
         bytes_max: usize,
         reader: &impl LogReader,
     ) -> Vec<StoredEntry> {
-        let (mut entries, mut bytes) = (Vec::new(), 0);
+        let mut entries = Vec::new();
+        let mut bytes = 0;
         let mut add = |entry: &StoredEntry| {
             let is_wanted = (from..=last).contains(&entry.first_index);
             if let Some((entry, _)) = is_wanted.then(|| entry.list_only()).flatten() {
@@ -52,11 +55,13 @@ impl Search {
             }
             bytes < bytes_max && entry.first_index <= last
         };
-        let (disk_end, mut wants_more) = (self.disk_end(), true);
+        let disk_end = self.disk_end();
+        let mut wants_more = true;
         let ends = self.marks.iter().skip(1).map(|next| next.slot.min(disk_end)).chain([disk_end]);
         for (&mark, end) in self.marks.iter().zip(ends) {
             if wants_more && mark.slot < end && mark.index <= last {
-                // The reader has noted the damage, and the next mark may be sound.
+                // Ignore an error: the reader has recorded the damage, and the batches at the next
+                // mark may be intact.
                 drop(reader.scan_before(mark, end, |entry| {
                     wants_more = add(&entry);
                     wants_more
@@ -69,15 +74,19 @@ impl Search {
         entries
     }
 
-    /// The slot before which a scan of the disk must stop. It is in memory, or not written yet.
+    /// Returns the slot before which a scan of the disk must stop, because that slot is in memory
+    /// or not written yet.
     #[must_use]
     pub fn disk_end(&self) -> Slot {
         let unwritten = self.durable.next();
         self.tail.first().map_or(unwritten, |entry| entry.slot.min(unwritten))
     }
 
-    /// Looks for the command with this request id. It begins with the newest slots, because callers
-    /// mostly ask about recent writes. It ends at a mark that was deleted meanwhile (`is_deleted`).
+    /// Searches for the command with this request id, from the newest slot backwards, because
+    /// callers mostly ask about recent writes.
+    ///
+    /// The search ends without an error if a read fails at a mark that `is_deleted` reports as
+    /// deleted meanwhile.
     ///
     /// # Errors
     /// When the log cannot be read back as it was written.
@@ -88,10 +97,10 @@ impl Search {
         is_deleted: impl Fn(Mark) -> bool,
     ) -> Result<Option<FoundCommand>, JournalError> {
         let mut end = self.disk_end();
-        // A retry may have been chosen a second time, and then applied nothing. So go on until the
-        // slot in which the command was applied.
+        // A retry of the command may have been chosen in a later slot, where it applied nothing. So
+        // continue until the slot in which the command was applied.
         let mut found = None;
-        // This frees the entries before the scan of the disk, which may take long.
+        // Consuming `tail` frees its entries before the scan of the disk, which may take long.
         for entry in self.tail.into_iter().rev() {
             found = find_in(&entry, request).or(found);
             if is_applied(found) {
@@ -122,7 +131,7 @@ fn is_applied(found: Option<FoundCommand>) -> bool {
     found.is_some_and(|found| found.outcome.indices().is_some())
 }
 
-/// The command with this request id, if `entry` contains it.
+/// Returns the command with this request id, if `entry` contains it.
 fn find_in(entry: &StoredEntry, request: CommandId) -> Option<FoundCommand> {
     let found = |outcome| FoundCommand { outcome, slot: entry.slot, ballot: entry.ballot };
     let values = entry.values();
@@ -132,6 +141,7 @@ fn find_in(entry: &StoredEntry, request: CommandId) -> Option<FoundCommand> {
         let last = indices.next_back().unwrap_or(first);
         return Some(found(Outcome::Applied { first, last }));
     }
-    let is_here = entry.batch.commands().flatten().any(|it| it.id.request_id() == request);
+    let is_here =
+        entry.batch.commands().flatten().any(|command| command.id.request_id() == request);
     is_here.then(|| found(Outcome::Unknown))
 }

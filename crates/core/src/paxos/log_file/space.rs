@@ -1,4 +1,10 @@
-//! Lets a learner's use of its disk follow the size of its data, and says when space is short.
+//! Manages a learner's disk space: keeps its use proportional to the size of the data, and reports
+//! when space is short.
+//!
+//! Freeing space takes space, because a checkpoint or value files must be written before any
+//! segment is deleted. So the learner keeps a *reserve* for that work. Below twice the reserve,
+//! space is *tight*, and old writes of keys are deleted as early as possible. Below the reserve,
+//! the learner reports that it is short of space.
 
 use super::{Cut, Entry, LogFile, Mark};
 use crate::paxos::codec::record::Record;
@@ -6,45 +12,51 @@ use crate::paxos::journal::{JournalError, Storage};
 use crate::paxos::message::Space;
 use crate::types::{Bug, Epoch, planted};
 
-/// Bytes that an entry takes besides its batch and its skipped commands, at most.
+/// An upper bound for the size of an entry without its batch and its list of skipped commands.
 const ENTRY_BYTES: usize = 128;
 
-/// Bytes that are enough for one part of a backlog. A part has one checksum, so a reader of one
-/// entry must read all of it.
+/// A backlog of entries is written in parts of about this many bytes. Each part has one checksum,
+/// so a reader of one entry must read the whole part.
 const PART_BYTES: u64 = 2 << 20;
 
-/// Parts are small enough that so many fit into a segment. A part that spans segments would reserve
-/// twice its size, and take the space of a checkpoint.
+/// Parts of a backlog are small enough that this many fit into a segment. A part that spans
+/// segments would reserve twice its size, and use up the space for a checkpoint.
 const PARTS_PER_SEGMENT: u64 = 4;
 
-/// Segments in the reserve, for the writes that are on their way.
+/// The number of segments that the reserve includes for writes that are already in flight.
 const RESERVED_SEGMENTS: u64 = 2;
 
-/// A repair has at most so many segments twice at a time.
+/// The maximum number of segments whose data a repair holds twice at the same time.
 const REPAIR_SEGMENTS: u64 = 4;
 
-/// When space is tight, a new cut is due after this part of the size of a checkpoint.
+/// When space is tight, a new cut is due once the log has grown by the size of a checkpoint divided
+/// by this number.
 const TIGHT_PART: u64 = 4;
 
-/// A list that fills its disk has about so many cuts, unless they would take more than this part.
+/// Aim for this many cuts when the list fills the disk. Cuts are also at least this many checkpoint
+/// sizes apart, so that snapshots take only a small share of the disk.
 const LIST_CUTS: u64 = 10;
 
-/// What the host has measured.
+/// The disk usage at the last call of [`LogFile::space`]. The options are `None` before the first
+/// call.
 #[derive(Debug, Default)]
 pub(super) struct Usage {
-    /// What another learner needs in place of deleted slots: the keys and the volumes.
+    /// The size of a transfer to another learner in place of deleted slots: the keys and the value
+    /// files.
     transfer_bytes: Option<u64>,
+    /// The size of the keys with their history, which is about the size of a checkpoint.
     keys_bytes: u64,
     free_bytes: Option<u64>,
-    /// The bytes of the segments, and the free ones.
+    /// The space that the segments can use in total: their current size plus the free bytes.
     room_bytes: Option<u64>,
-    /// Whether the reserve will soon be reached.
+    /// Whether the free space is less than twice the reserve.
     pub(super) is_tight: bool,
 }
 
 impl<S: Storage> LogFile<S> {
-    /// What the learner can take, now that its disk has `free_bytes`, and its keys with their
-    /// history take `keys_bytes`. It keeps the space for one checkpoint and one move into volumes.
+    /// Records the disk's `free_bytes` and the size of the keys with their history, and returns
+    /// whether the learner can accept more writes. The learner reserves space for one checkpoint,
+    /// and for one move of values into value files.
     pub fn space(&mut self, free_bytes: u64, keys_bytes: u64) -> Space {
         let volumes: u64 = self.start().volumes.iter().map(|volume| volume.bytes).sum();
         self.usage = Usage {
@@ -62,7 +74,8 @@ impl<S: Storage> LogFile<S> {
         if free_bytes < reserve { self.journal.space_in_reserve() } else { Space::Enough }
     }
 
-    /// How many free bytes a repair would lack: it writes one more snapshot, and some files.
+    /// Returns how many more free bytes a repair would need, or 0 if there are enough. A repair
+    /// writes one more snapshot and copies a few segments.
     #[doc(hidden)]
     #[must_use]
     pub fn repair_lacks_bytes(&self) -> u64 {
@@ -70,7 +83,8 @@ impl<S: Storage> LogFile<S> {
         self.usage.free_bytes.map_or(0, |free| (self.usage.keys_bytes + files).saturating_sub(free))
     }
 
-    /// Whether a copy of so many `bytes` leaves half of the free space, and that of a checkpoint.
+    /// Returns whether a copy of this many `bytes`, together with a checkpoint, takes at most half
+    /// of the free space.
     pub(super) fn can_copy(&self, bytes: u64) -> bool {
         self.usage
             .free_bytes
@@ -81,8 +95,9 @@ impl<S: Storage> LogFile<S> {
         u64::try_from(count).is_ok_and(|count| self.can_copy(count * self.journal.segment_bytes()))
     }
 
-    /// Appends as much of `backlog` as the disk has space for, and removes that from it. Each part
-    /// takes one sync. Unless the entries have waited, they are nearly always one part.
+    /// Appends as many entries of `backlog` as the disk has space for, and removes them from
+    /// `backlog`. The entries are written in parts, with one sync for each part. There is nearly
+    /// always only one part, unless entries have piled up.
     ///
     /// # Errors
     /// When the disk fails. The log is consumed.
@@ -92,7 +107,9 @@ impl<S: Storage> LogFile<S> {
         backlog: &mut Vec<Entry>,
     ) -> Result<(Self, Vec<Mark>), JournalError> {
         let enough = PART_BYTES.min(self.journal.segment_bytes() / PARTS_PER_SEGMENT);
-        let (mut marks, mut written, mut bytes) = (Vec::new(), 0, 0);
+        let mut marks = Vec::new();
+        let mut written = 0;
+        let mut bytes = 0;
         let ends_part = |entry: &Entry| {
             bytes += bytes_of(entry);
             let is_enough = bytes >= enough && !planted(Bug::WriteBacklogAtOnce);
@@ -114,23 +131,24 @@ impl<S: Storage> LogFile<S> {
         Ok((self, marks))
     }
 
-    /// Whether the disk has space for `entries`. If not, the host keeps them and tries again later.
+    /// Returns whether the disk has space for `entries`. If not, the host must keep them and try
+    /// again later.
     pub fn has_space_for(&mut self, entries: &[Entry]) -> bool {
         self.journal.has_space_for_commands(entries.iter().map(bytes_of).sum())
     }
 
-    /// The same for [`LogFile::keep_epoch`].
+    /// Returns whether the disk has space for the record that [`LogFile::keep_epoch`] writes.
     pub fn has_space_for_epoch(&mut self, epoch: &Epoch) -> bool {
         self.journal.has_space_for(&Record::Epoch { epoch: epoch.clone(), active: true })
     }
 
-    /// Whether the disk has space for the new segment of [`LogFile::restore`].
+    /// Returns whether the disk has space for the new segment that [`LogFile::restore`] begins.
     pub fn has_space_to_restore(&mut self) -> bool {
         self.journal.has_next_segment()
     }
 
-    /// How many segments old the writes of keys get. To keep more of them than a transfer has bytes
-    /// would not help a learner that is behind.
+    /// Returns for how many segments the writes of keys are kept. They let a learner that is behind
+    /// catch up without a transfer, so there is no point in keeping more bytes than a transfer has.
     pub(super) fn kept_segments(&self) -> u64 {
         match self.usage.transfer_bytes {
             _ if self.usage.is_tight => 0,
@@ -139,17 +157,20 @@ impl<S: Storage> LogFile<S> {
         }
     }
 
-    /// Whether a cut must come before the next checkpoint: so that old writes of keys can go, or
-    /// so that a retention limit frees space at once when the list has filled the disk.
+    /// Returns whether disk space requires a cut before the next regular checkpoint. Such a cut
+    /// lets old writes of keys be deleted, or lets a new retention limit free space at once when
+    /// the list has filled the disk.
     pub(super) fn needs_cut_for_space(&self, here: Cut) -> bool {
         let Usage { keys_bytes, is_tight, room_bytes, .. } = self.usage;
+        // The number of bytes by which the log must have grown since the last cut.
         let least = match (self.is_worth_moving(here), is_tight) {
             (true, true) => keys_bytes / TIGHT_PART,
+            // There is no hurry: a regular checkpoint will make the cut.
             (true, false) => return false,
             (false, true) => keys_bytes * LIST_CUTS,
-            (false, false) => {
-                room_bytes.map_or(u64::MAX, |it| it / LIST_CUTS).max(keys_bytes * LIST_CUTS)
-            }
+            (false, false) => room_bytes
+                .map_or(u64::MAX, |capacity| capacity / LIST_CUTS)
+                .max(keys_bytes * LIST_CUTS),
         };
         self.advances()
             && here.slot > self.cuts.last().slot
@@ -157,6 +178,7 @@ impl<S: Storage> LogFile<S> {
     }
 }
 
+/// Returns an upper bound for the size of an entry on disk.
 fn bytes_of(Entry { delivered, .. }: &Entry) -> u64 {
     let bytes = ENTRY_BYTES + delivered.batch.len() + size_of_val(&delivered.skipped[..]);
     u64::try_from(bytes).unwrap_or(u64::MAX)

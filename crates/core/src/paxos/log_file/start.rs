@@ -1,4 +1,15 @@
-//! Where a learner's log begins: a cut, and the volumes with the values from before it.
+//! Where a learner's log begins: a cut, and the value files with the list's values from before it.
+//!
+//! The checkpoint contains the start too. The separate file `start` lets the start move without a
+//! new checkpoint, and the later of the two applies. The file, and a transfer that has value files,
+//! begin with these bytes:
+//!
+//! | offset | bytes | field |
+//! |---|---|---|
+//! | 0 | 8 | magic number: `PXSTART1` |
+//! | 8 | 4 | length of the body, little-endian |
+//! | 12 | 4 | CRC-32C of the body, little-endian |
+//! | 16 | | body: the Protobuf message `StartBytes` |
 
 use std::sync::Arc;
 
@@ -8,60 +19,63 @@ use super::{Cut, Mark, Volume};
 use crate::paxos::codec::snapshot::StartBytes;
 use crate::types::{Index, Slot};
 
-/// The first bytes of an encoded start. No checkpoint begins like this.
+/// The first bytes of an encoded start. No checkpoint begins with them, so a receiver can tell
+/// whether a transfer begins with a start or with its snapshot.
 const MAGIC: [u8; 8] = *b"PXSTART1";
 
-/// The magic number, the length of what follows, and its checksum.
+/// The size of the header: the magic number, the length of the body, and the checksum of the body.
 pub(super) const HEADER_BYTES: usize = 16;
 
-/// The beginning of a log. The slots through the cut are deleted, but their values may be in
-/// volumes.
+/// The beginning of a log. The slots through the cut are deleted, but their values may be kept in
+/// value files.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LogStart {
-    /// Its slot is 0 if the log has all slots.
+    /// The cut after which the log has all slots. Its slot is 0 if no slot is deleted.
     pub cut: Cut,
-    /// In ascending order. With the holes, they cover all values from the first one to the cut.
+    /// The value files and holes, in ascending order. Together they cover all values from the first
+    /// retained value to the cut.
     pub volumes: Arc<[Volume]>,
 }
 
 impl LogStart {
-    /// The highest index that is deleted.
+    /// Returns the highest index whose value is deleted, or 0 if no value is deleted.
     #[must_use]
     pub fn deleted_index(&self) -> Index {
         self.volumes.first().map_or(self.cut.index, |volume| volume.first.previous())
     }
 
-    /// Whether the log began here before it began at `other`.
+    /// Returns whether this start is older than `other`, where both are starts of the same log.
     #[must_use]
     pub fn is_before(&self, other: &Self) -> bool {
-        let place = |it: &Self| (it.cut.slot, it.deleted_index());
-        // A repair changes only the volumes, and gives them new numbers.
-        let newest = |it: &Self| it.volumes.iter().map(|volume| volume.number).max();
+        let place = |start: &Self| (start.cut.slot, start.deleted_index());
+        // A repair changes only the value files, and gives the new files higher numbers.
+        let newest = |start: &Self| start.volumes.iter().map(|volume| volume.number).max();
         place(self) < place(other)
             || place(self) == place(other)
                 && !Arc::ptr_eq(&self.volumes, &other.volumes)
                 && newest(self) < newest(other)
     }
 
-    /// The holes among its volumes.
+    /// Returns the holes among the value files.
     pub fn holes(&self) -> impl Iterator<Item = &Volume> {
         self.volumes.iter().filter(|volume| volume.is_hole())
     }
 
-    /// Whether the log can still be read at `mark`.
+    /// Returns whether `mark` points to data that the log still has.
     #[must_use]
     pub fn has(&self, mark: Mark) -> bool {
         match Volume::number_of(mark.position.generation) {
             Some(number) => {
-                let (before, _) =
-                    self.volumes.split_at(self.volumes.partition_point(|it| it.slot <= mark.slot));
+                let (before, _) = self
+                    .volumes
+                    .split_at(self.volumes.partition_point(|volume| volume.slot <= mark.slot));
                 before.last().is_some_and(|volume| volume.number == number)
             }
             None => mark.slot > self.cut.slot,
         }
     }
 
-    /// The bytes for [`Files::write_start`](super::Files::write_start).
+    /// Encodes the start for [`Files::write_start`](super::Files::write_start).
     pub(super) fn to_bytes(&self) -> Vec<u8> {
         let body = StartBytes {
             slot: self.cut.slot.get(),
@@ -73,14 +87,15 @@ impl LogStart {
         [&MAGIC[..], &length.to_le_bytes(), &crc32c::crc32c(&body).to_le_bytes(), &body].concat()
     }
 
-    /// The length of the encoded start that begins with `header`, if one does.
+    /// Returns the total length of the encoded start that begins with `header`. `None` if `header`
+    /// is too short or lacks the magic number.
     pub(super) fn length_of(header: &[u8]) -> Option<usize> {
         let length = u32::from_le_bytes(*header.strip_prefix(&MAGIC)?.first_chunk()?);
         usize::try_from(length).ok()?.checked_add(HEADER_BYTES)
     }
 
-    /// Reads what [`Files::write_start`](super::Files::write_start) has stored. Of the cut, that is
-    /// only the slot and the index. Returns `None` if the bytes are damaged.
+    /// Decodes the bytes that [`Files::write_start`](super::Files::write_start) has stored. Only
+    /// the slot and the index of the cut are stored. Returns `None` if the bytes are damaged.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let (header, body) = bytes.split_at_checked(HEADER_BYTES)?;

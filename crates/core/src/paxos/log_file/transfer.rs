@@ -1,8 +1,12 @@
-//! What a learner sends in place of deleted slots: its start, its volumes and its snapshot, as one
-//! series of bytes. Without volumes it is the snapshot alone, as in earlier format versions.
+//! A *transfer*: the bytes that a learner sends to another learner that needs deleted slots.
 //!
-//! `stream` makes one from the current state. The receiver checks it (`reception`) before it drops
-//! its own state.
+//! A transfer is the concatenation of the encoded [`LogStart`], the value files that it lists, and
+//! the snapshot at its cut. Without value files, it is the snapshot alone, as in earlier format
+//! versions.
+//!
+//! The sender reads these bytes from its files, or generates them from its current state
+//! (`stream`). The receiver verifies the whole transfer (`reception`) before it drops its own
+//! state.
 
 use std::ops::Range;
 
@@ -15,22 +19,22 @@ use crate::paxos::scrub::FileId;
 use crate::paxos::state_machine::{ListCheck, StateMachine};
 use crate::types::{Epoch, FormatVersion, Index, Slot};
 
-/// Bytes of a snapshot that are read at once.
+/// The size of each read of a snapshot, in bytes.
 const READ_BYTES: usize = 1 << 20;
 
 /// Where the sender finds a part of a transfer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TransferSource {
-    /// These are the bytes, through the end of the encoded start.
+    /// The part is in the encoded start. These are its bytes from the requested offset to its end.
     Start(Bytes),
-    /// In this volume, from this offset on.
+    /// The part is in this value file, at this offset.
     Volume(Generation, u64),
-    /// In the snapshot at the cut, from this offset on.
+    /// The part is in the snapshot at the cut, at this offset.
     Snapshot(u64),
 }
 
 impl LogStart {
-    /// The files that the sender needs for the part of a transfer at `offset`.
+    /// Returns the files that the sender needs for the part of a transfer at `offset`.
     pub fn files_at(&self, offset: u64) -> impl Iterator<Item = FileId> + use<> {
         let volume = match self.source_of(offset).0 {
             TransferSource::Volume(volume, _) => Some(FileId::Log(volume)),
@@ -39,7 +43,8 @@ impl LogStart {
         volume.into_iter().chain([FileId::Snapshot(self.cut)])
     }
 
-    /// Where the transfer has the byte `offset`, and how many bytes come before the snapshot.
+    /// Returns where the sender finds the byte at `offset` of the transfer, and the offset in the
+    /// transfer at which the snapshot begins.
     #[must_use]
     pub fn source_of(&self, offset: u64) -> (TransferSource, u64) {
         let head = Bytes::from(if self.volumes.is_empty() { Vec::new() } else { self.to_bytes() });
@@ -57,23 +62,24 @@ impl LogStart {
     }
 }
 
-/// Reads up to so many bytes from an offset of a transfer that has arrived. It returns fewer only
-/// at the end.
+/// A function `(offset, length)` that reads from a received transfer. It must return fewer than
+/// `length` bytes only at the end of the transfer.
 pub trait ReadAt: Fn(u64, usize) -> Result<Bytes, StorageError> {}
 
 impl<F: Fn(u64, usize) -> Result<Bytes, StorageError>> ReadAt for F {}
 
+/// Returns a [`ReadAt`] for a transfer that is in memory.
 pub(super) fn reader_of(bytes: &Bytes) -> impl ReadAt {
     |offset: u64, length: usize| {
-        let begin = usize::try_from(offset).map_or(bytes.len(), |it| it.min(bytes.len()));
+        let begin = usize::try_from(offset).map_or(bytes.len(), |offset| offset.min(bytes.len()));
         Ok(bytes.slice(begin..begin.saturating_add(length).min(bytes.len())))
     }
 }
 
-/// A transfer that has arrived, and was checked.
+/// The layout of a transfer that was received and verified. Pass it to [`LogFile::unpack`].
 #[derive(Debug)]
 pub struct Transfer {
-    /// The sender's volumes, each with the offset at which it begins.
+    /// The sender's value files, each with the offset in the transfer at which it begins.
     volumes: Vec<(u64, Volume)>,
     /// The offset at which the snapshot begins.
     pub(super) snapshot_at: u64,
@@ -81,25 +87,26 @@ pub struct Transfer {
     pub(super) loaded: Option<Box<Checkpoint>>,
 }
 
-/// A part of the list in a transfer.
+/// One item of the list in a transfer: an entry with values, or a hole.
 #[derive(Clone, Copy)]
 enum Piece<'a> {
     Entry(&'a StoredEntry),
     Hole(Volume),
 }
 
-/// What a learner continues with after a transfer.
+/// The state with which a learner continues after a transfer.
 #[derive(Debug)]
 pub struct Unpacked {
     pub(in crate::paxos) epoch: Epoch,
     pub(in crate::paxos) log: StateMachine,
-    /// Where the log begins from now on. Its volumes can be read, but its snapshot is not written.
+    /// The new start of the log. Its value files can already be read, but its snapshot is not
+    /// written until [`LogFile::restore`].
     pub start: LogStart,
 }
 
 impl Unpacked {
-    /// The state in the whole `transfer` of the snapshot at `slot`, without the older values.
-    /// Returns `None` if it is damaged.
+    /// Decodes the state from a complete `transfer` in memory, whose snapshot must be at `slot`.
+    /// The value files are verified, but not kept. Returns `None` if the transfer is damaged.
     pub(in crate::paxos) fn in_memory(slot: Slot, transfer: &Bytes) -> Option<Self> {
         let read = reader_of(transfer);
         let checkpoint = Transfer::check(slot, &read)?.snapshot(Decoder::default(), &read).ok()?;
@@ -113,8 +120,8 @@ impl Unpacked {
 }
 
 impl Transfer {
-    /// Reads all of a transfer with the snapshot at `slot`, and keeps little of it in memory.
-    /// Returns `None` if it is damaged, or if its values are not those of the snapshot's list.
+    /// Verifies a complete transfer whose snapshot must be at `slot`, using little memory. Returns
+    /// `None` if the transfer is damaged, or if its values do not match the list in the snapshot.
     #[must_use]
     pub fn check(slot: Slot, read: &impl ReadAt) -> Option<Self> {
         let transfer = Self::unchecked(read)?;
@@ -122,7 +129,7 @@ impl Transfer {
         transfer.checked(slot, &log, read)
     }
 
-    /// Makes holes of the volumes in the bytes `dropped`.
+    /// Turns each value file that begins in the byte range `dropped` into a hole.
     pub(super) fn without(mut self, dropped: &Range<u64>) -> Self {
         for (_, volume) in self.volumes.iter_mut().filter(|(at, _)| dropped.contains(at)) {
             volume.bytes = 0;
@@ -130,7 +137,8 @@ impl Transfer {
         self
     }
 
-    /// The transfer, if its snapshot `log` is at `slot`, and its values are those of that list.
+    /// Returns the transfer if its snapshot, the state `log`, is at `slot`, and its value files
+    /// match the list in that state.
     pub(super) fn checked(
         self,
         slot: Slot,
@@ -145,11 +153,12 @@ impl Transfer {
             }
             Ok(())
         });
-        // A snapshot of another slot than announced could take the learner back.
+        // A snapshot at another slot than the announced one could move the learner backwards.
         (log.slot() == slot && checked.is_ok() && values.leads_to(log)).then_some(self)
     }
 
-    /// Reads only where the volumes and the snapshot are.
+    /// Reads the offsets of the value files and of the snapshot, without verifying their contents.
+    /// `None` if the encoded start is damaged or cannot be read.
     pub(super) fn unchecked(read: &impl ReadAt) -> Option<Self> {
         let mut transfer = Self { volumes: Vec::new(), snapshot_at: 0, loaded: None };
         if let Some(length) = LogStart::length_of(&read(0, HEADER_BYTES).ok()?) {
@@ -162,11 +171,12 @@ impl Transfer {
         Some(transfer)
     }
 
-    /// Whether its sender has lost values after `index`.
+    /// Returns whether the transfer is missing values after `index`.
     pub(in crate::paxos) fn has_hole_after(&self, index: Index) -> bool {
         self.volumes.iter().any(|(_, volume)| volume.is_hole() && volume.last > index)
     }
 
+    /// Decodes the snapshot with the decoder `state`, unless it was loaded while it arrived.
     fn snapshot(&self, mut state: Decoder, read: &impl ReadAt) -> Result<Checkpoint, StorageError> {
         if let Some(loaded) = self.loaded.as_deref() {
             return Ok(loaded.clone());
@@ -182,7 +192,7 @@ impl Transfer {
         }
     }
 
-    /// Passes the entries of all volumes, and the holes between them, to `visit`.
+    /// Passes the entries of all value files, and the holes between them, to `visit`, in order.
     fn visit(
         &self,
         read: &impl ReadAt,
@@ -209,24 +219,30 @@ impl Transfer {
 }
 
 impl<S: Storage> LogFile<S> {
-    /// The bytes that the host should drop from a transfer that has begun to arrive: volumes with
-    /// values that this learner has, if its disk is too full to have them twice.
+    /// Returns the byte range that the host should not store from a transfer that has begun to
+    /// arrive. If the disk is too full for a second copy, these are the value files whose values
+    /// this learner already has. They become holes, which its old files fill.
     #[doc(hidden)]
     pub fn needless_bytes(&self, read: &impl ReadAt) -> Option<Range<u64>> {
         let Transfer { volumes, snapshot_at, .. } = Transfer::unchecked(read)?;
-        // Holes need format version 8, and so does a salt.
+        // Holes need format version 8. A salt in the quarantined files proves that version too.
         let in_log = (self.format >= FormatVersion::REPAIRS).then_some(self.index);
         let own =
             self.start().deleted_index().next()..=in_log.max(self.repairs.last_index_aside())?;
-        let known =
-            || volumes.iter().filter(|(_, it)| own.contains(&it.first) && own.contains(&it.last));
+        let known = || {
+            volumes
+                .iter()
+                .filter(|(_, volume)| own.contains(&volume.first) && own.contains(&volume.last))
+        };
         let ((from, _), (at, last)) = known().next().zip(known().next_back())?;
         (!self.can_copy(snapshot_at)).then_some(*from..at + last.bytes)
     }
 
-    /// Loads the state in `transfer`, and writes its values into volumes. Nothing of this counts
-    /// until [`LogFile::restore`], which must follow. No chore may be running. It never reads
-    /// before an earlier offset, so the host may free those bytes.
+    /// Loads the state in `transfer`, and writes its values into new value files. None of this
+    /// takes effect until [`LogFile::restore`], which must follow. No background job may be
+    /// running.
+    ///
+    /// The transfer is read front to back, so the host may free the bytes that were read.
     ///
     /// # Errors
     /// When the disk returns an error, or the keys cannot be read.
@@ -241,15 +257,16 @@ impl<S: Storage> LogFile<S> {
             Piece::Entry(entry) => packer.add(files, entry),
             Piece::Hole(hole) => packer.skip(files, Some(hole)),
         })?;
-        let (mut volumes, state) =
-            (packer.finish(files)?, transfer.snapshot(Decoder::default(), read)?);
-        let deleted = volumes.first().map_or(state.log.index(), |it| it.first.previous());
-        // Values that only this learner has kept become a hole, which its old files fill. If more
-        // are missing after them, nobody could fill it.
+        let mut volumes = packer.finish(files)?;
+        let state = transfer.snapshot(Decoder::default(), read)?;
+        let deleted = volumes.first().map_or(state.log.index(), |volume| volume.first.previous());
+        // The sender may have deleted values that this learner keeps. They become a hole, which
+        // this learner's old files fill. That works only if its own values reach up to the
+        // sender's; otherwise no learner could fill the rest.
         if self.keeps_all && deleted <= self.index && state.log.format() >= FormatVersion::REPAIRS {
-            let before = (Slot::ZERO, self.start().deleted_index());
-            let hole =
-                Volume::hole(before, deleted, volumes.first().map_or(0, |it| it.at_ms), &self.gaps);
+            let own_deleted = self.start().deleted_index();
+            let at_ms = volumes.first().map_or(0, |it| it.at_ms);
+            let hole = Volume::hole(Slot::ZERO, own_deleted, deleted, at_ms, &self.gaps);
             volumes.splice(..0, hole.map(|hole| packer.numbered(hole)));
         }
         let unpacked = Unpacked::of(state, &volumes);

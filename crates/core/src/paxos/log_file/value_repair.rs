@@ -1,8 +1,14 @@
-//! The chore that repairs the values of a log: it fills holes with whatever sound entries it gets.
+//! The background job that repairs the values of a log, by filling holes with intact entries from
+//! any source.
 //!
-//! Every repair takes this form. A damaged volume becomes a hole, which its own sound batches fill.
-//! Damaged segments become one too, before a new snapshot from memory. What is still missing then
-//! comes later, from files that were set aside or from other learners.
+//! Learners end their files at different slots, so they cannot repair each other block by block.
+//! Instead, every repair first declares the affected values a hole:
+//!
+//! - A damaged value file becomes a hole, which the file's own intact batches fill.
+//! - If a segment is damaged, the log begins at a new snapshot from memory. The values of all
+//!   segments before that snapshot become a hole, which those segments fill.
+//!
+//! Later jobs fill what is still missing, from quarantined files or from other learners.
 
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
@@ -15,34 +21,37 @@ use crate::paxos::scrub::FileId;
 use crate::paxos::state_machine::Gaps;
 use crate::types::{Bug, EpochId, Index, Slot, planted};
 
-/// Where sound entries may be.
+/// A place in which a repair looks for intact entries.
 #[derive(Debug)]
 pub(super) enum RepairSource {
-    /// A file that this repair replaces, and the indices that it should have.
+    /// A file that this repair replaces, and the indices that the file should contain.
     Replaced(Generation, RangeInclusive<Index>),
-    /// A file that this repair only sets aside, because the disk has no space for all copies.
+    /// A file that this repair only quarantines, because the disk has no space for all copies. A
+    /// later job reads it.
     Deferred(Generation),
-    /// A file that was set aside.
+    /// A quarantined file.
     Aside(Generation),
-    /// Entries of another learner.
+    /// Entries that another learner has sent.
     Fetched(Vec<StoredEntry>),
 }
 
-/// The step with which a repair counts.
+/// The final write, by which a repair takes effect.
 #[derive(Debug)]
 pub(super) enum Ending {
-    /// The file `start` names the new volumes, if there are any.
+    /// Replace the file `start`, if the value files have changed.
     Start,
-    /// A new snapshot is due, from this state.
+    /// Write a new snapshot of this state, at which the log then begins.
     Snapshot(Box<(Snapshot, Summary)>),
-    /// That snapshot is being written.
+    /// The new snapshot is being written.
     Saving(Box<Saving>),
 }
 
-/// A repair, and what it has found so far.
+/// A repair job. It reads its `sources` one per step, and then writes its `ending`.
 #[derive(Debug)]
 pub(super) struct ValueRepair {
+    /// The cut at which the log begins after the repair.
     pub(super) cut: Cut,
+    /// The value files and holes that the log will have, updated as holes are filled.
     pub(super) volumes: Vec<Volume>,
     /// Whether `volumes` differ from those of the log.
     pub(super) has_changed: bool,
@@ -50,33 +59,40 @@ pub(super) struct ValueRepair {
     pub(super) ending: Ending,
     pub(super) packer: Packer,
     pub(super) gaps: Gaps,
+    /// The salt that the next segment to be read is expected to have.
     pub(super) salt: Option<Salt>,
+    /// The log's epoch, by which files from another cluster are recognized.
     pub(super) epoch: Option<EpochId>,
-    /// The first slot that the log lacks.
+    /// The slot after the log's last durable slot.
     pub(super) next_slot: Slot,
     pub(super) found: Found,
 }
 
-/// What a repair has learned of its sources.
+/// What a repair has found out about its sources, for the log to record when the job finishes.
 #[derive(Debug, Default)]
 pub(super) struct Found {
-    /// The replaced files that it has set aside, because some of their values are still missing.
+    /// The replaced files that were quarantined, because some of their values are still missing.
     pub(super) kept: Vec<Generation>,
-    /// The files aside that it has read, each with its runs of slots that the log cannot take yet.
+    /// The quarantined files that were read, each with the ranges of its slots that do not directly
+    /// continue the log yet.
     pub(super) read: Vec<(Generation, Vec<RangeInclusive<Slot>>)>,
-    /// The replaced files that it has set aside unread.
+    /// The replaced files that were quarantined without being read.
     pub(super) deferred: Vec<Generation>,
-    /// The files aside in which no damage shows.
+    /// The quarantined files that were read and showed no damage.
     pub(super) intact: Vec<(Generation, Span)>,
-    /// The slots with which the log continues.
+    /// Recovered slots that directly continue the log, for the learner to deliver.
     pub(super) slots: Vec<StoredEntry>,
 }
 
-/// What a file has, with one more index on each side and one more slot at its end. A lost end can
-/// look like a true one, so the file may have those too.
+/// The range that a quarantined file may cover: its indices, with one more on each side, and the
+/// slot after its last slot.
+///
+/// The margin is needed because a lost end can look like the real end of a file. The file is kept
+/// until the log has the neighbouring data too.
 #[derive(Debug)]
 pub(super) struct Span {
     pub(super) indices: RangeInclusive<Index>,
+    /// The slot after the last slot that was read from the file.
     pub(super) slot: Slot,
 }
 
@@ -89,15 +105,17 @@ impl Span {
 }
 
 impl ValueRepair {
+    /// Returns whether the repair ends by writing a checkpoint.
     pub(super) const fn is_checkpoint(&self) -> bool {
         !matches!(self.ending, Ending::Start)
     }
 
+    /// Returns the start that the log has after the repair.
     pub(super) fn start(&self) -> LogStart {
         LogStart { cut: self.cut, volumes: self.volumes.as_slice().into() }
     }
 
-    /// Reads one source, or writes a part of the ending. Returns whether more is left.
+    /// Reads one source, or writes a part of the ending. Returns whether more steps are left.
     pub(super) fn step(
         &mut self,
         files: &mut impl Files,
@@ -121,6 +139,7 @@ impl ValueRepair {
         }
     }
 
+    /// Fills holes from one source, and quarantines a replaced file that may still be needed.
     fn take(
         &mut self,
         source: RepairSource,
@@ -132,7 +151,8 @@ impl ValueRepair {
             RepairSource::Replaced(file, indices) => {
                 let entries = self.entries_of(FileId::Log(file), reader)?;
                 self.fill(files, &entries)?;
-                if self.volumes.iter().any(|it| it.is_hole() && overlaps(it, &indices)) {
+                if self.volumes.iter().any(|volume| volume.is_hole() && overlaps(volume, &indices))
+                {
                     files.keep_aside(file)?;
                     self.found.kept.push(file);
                 }
@@ -144,8 +164,11 @@ impl ValueRepair {
             RepairSource::Aside(file) => {
                 let mut entries = self.entries_of(FileId::Aside(file), reader)?;
                 self.fill(files, &entries)?;
-                // The entries of a volume lack the writes of keys, so they are no slots.
-                entries.retain(|it| it.slot >= self.next_slot && Volume::number_of(file).is_none());
+                // The entries of a value file omit the writes of keys, so they must never be
+                // delivered as slots.
+                entries.retain(|entry| {
+                    entry.slot >= self.next_slot && Volume::number_of(file).is_none()
+                });
                 self.note_slots(file, &entries);
             }
             RepairSource::Fetched(entries) => self.fill(files, &entries)?,
@@ -153,7 +176,7 @@ impl ValueRepair {
         Ok(())
     }
 
-    /// The sound entries of a file, unless it belongs to another cluster.
+    /// Returns the intact entries of a file, or none if the file belongs to another cluster.
     fn entries_of(
         &mut self,
         file: FileId,
@@ -161,10 +184,10 @@ impl ValueRepair {
     ) -> Result<Vec<StoredEntry>, StorageError> {
         let found = file.salvage(reader, self.salt)?;
         self.salt = found.salt;
-        if let Some(Record::Summary(Summary::Learner { epoch: Some(its), .. })) =
+        if let Some(Record::Summary(Summary::Learner { epoch: Some(theirs), .. })) =
             found.records.first()
-            && its.has_members()
-            && !self.epoch.is_some_and(|ours| ours.shares_cluster(&its.id()))
+            && theirs.has_members()
+            && !self.epoch.is_some_and(|ours| ours.shares_cluster(&theirs.id()))
         {
             return Ok(Vec::new());
         }
@@ -178,6 +201,8 @@ impl ValueRepair {
         Ok(entries)
     }
 
+    /// Splits the `entries` of a quarantined file into runs of consecutive slots. The run that
+    /// continues the log is kept for delivery. Of the other runs, only the ranges are recorded.
     fn note_slots(&mut self, file: Generation, entries: &[StoredEntry]) {
         let mut later = Vec::new();
         for run in entries.chunk_by(|one, next| one.slot.next() == next.slot) {
@@ -191,7 +216,8 @@ impl ValueRepair {
         self.found.read.push((file, later));
     }
 
-    /// Writes those of the ascending `entries` into volumes that belong into a hole.
+    /// Writes each of the `entries` that belongs in a hole into a new value file. The entries must
+    /// be in ascending order.
     fn fill(
         &mut self,
         files: &mut impl Files,
@@ -206,14 +232,17 @@ impl ValueRepair {
         Ok(())
     }
 
-    /// The volumes and smaller holes in the place of `hole`. `None` if no entry belongs there.
+    /// Fills `hole` from `entries`, and returns the value files and smaller holes that replace it.
+    /// `None` if no entry belongs in the hole.
     fn fill_one(
         &mut self,
         files: &mut impl Files,
         hole: Volume,
         entries: &[StoredEntry],
     ) -> Result<Option<Vec<Volume>>, StorageError> {
-        let (mut slot, mut index) = (hole.slot.previous(), hole.first.previous());
+        // The slot and index through which the hole has been processed.
+        let mut slot = hole.slot.previous();
+        let mut index = hole.first.previous();
         for entry in entries {
             let is_next =
                 entry.slot > slot && (index.next()..=hole.last).contains(&entry.first_index);
@@ -222,20 +251,21 @@ impl ValueRepair {
                 continue;
             };
             let before =
-                Volume::hole((slot, index), entry.first_index.previous(), entry.at_ms, &self.gaps);
+                Volume::hole(slot, index, entry.first_index.previous(), entry.at_ms, &self.gaps);
             self.packer.skip(files, before)?;
             self.packer.add(files, &entry)?;
-            (slot, index) = (entry.slot, last);
+            slot = entry.slot;
+            index = last;
         }
         if index < hole.first {
             return Ok(None);
         }
-        self.packer.skip(files, Volume::hole((slot, index), hole.last, hole.at_ms, &self.gaps))?;
+        self.packer.skip(files, Volume::hole(slot, index, hole.last, hole.at_ms, &self.gaps))?;
         self.packer.finish(files).map(Some)
     }
 }
 
-/// Whether `volume` covers any of these `indices`.
+/// Returns whether `volume` covers any of these `indices`.
 pub(super) fn overlaps(volume: &Volume, indices: &RangeInclusive<Index>) -> bool {
     volume.first <= *indices.end() && *indices.start() <= volume.last
 }

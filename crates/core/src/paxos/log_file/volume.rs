@@ -1,9 +1,11 @@
-//! Volumes: files with old values of the list, without the other commands of their slots.
+//! Value files: files with old values of the list, without the other commands of their slots.
 //!
-//! A volume has batches of entries, as a segment has, so readers treat both alike. But it lacks the
-//! writes of keys. So its entries are no slots, and must never be delivered.
+//! A value file consists of batches of entries in the same format as a segment, so readers treat
+//! both alike. It has no summary, and ends directly after its last batch. Its entries omit the
+//! writes of keys, so they are not complete slots and must never be delivered.
 //!
-//! A *hole* stands in the list of volumes for values that were lost to damage. It has no file.
+//! A *hole* is an item in the list of value files that stands for values that were lost to damage.
+//! It has no file.
 
 use super::stream::length_of;
 use super::{Files, Mark, StoredEntry};
@@ -13,57 +15,63 @@ use crate::paxos::journal::{Generation, Position, StorageError, batch_of};
 use crate::paxos::state_machine::Gaps;
 use crate::types::{Index, Slot};
 
-/// In a position, this bit tells a volume from a segment.
+/// The bit in a [`Generation`] that marks it as the number of a value file instead of a segment.
 const VOLUME: u64 = 1 << 63;
 
-/// A batch ends when its entries have so many bytes. A reader of one value reads its whole batch.
+/// A batch ends once its entries have this many bytes. Batches are small because a reader of one
+/// value must read the whole batch.
 const BATCH_BYTES: usize = 64 << 10;
 
-/// A full volume has at least so many batches, so one bad sector does not take all of it.
+/// A full value file has at least this many batches, so that one bad sector does not destroy all of
+/// it.
 const BATCHES_MIN: usize = 4;
 
-/// Bytes of an entry besides its commands, roughly.
+/// The approximate size of an entry without its commands, in bytes.
 pub(super) const ENTRY_BYTES: usize = 64;
 
-/// A file with old values. It has at least one, and never changes.
+/// Describes a value file, which holds old values of the list, or a hole in place of such a file. A
+/// value file has at least one value, and never changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[doc(alias = "value file")]
 pub struct Volume {
-    /// The number of its file. A volume that was written later has a higher number.
+    /// The number of the file. A file that was written later has a higher number.
     pub number: u64,
-    /// The slot of its first value.
+    /// The slot of the first value. For a hole, a lower bound for that slot.
     pub slot: Slot,
-    /// The index of its first value.
+    /// The index of the first value.
     pub first: Index,
-    /// The index of its last value.
+    /// The index of the last value.
     pub last: Index,
-    /// The length of its file; 0 for a hole.
+    /// The length of the file in bytes, or 0 for a hole.
     pub bytes: u64,
-    /// When its last value was delivered, in milliseconds since 1970.
+    /// When the last value was delivered, in milliseconds since 1970.
     pub at_ms: u64,
 }
 
 impl Volume {
-    /// The number of the volume for which `generation` stands. `None` if it is a segment.
+    /// Returns the number of the value file that `generation` stands for. `None` if it stands for a
+    /// segment.
     #[must_use]
     pub const fn number_of(generation: Generation) -> Option<u64> {
         generation.get().checked_sub(VOLUME)
     }
 
-    /// The mark of its first value.
+    /// Returns the mark of the file's first value.
     #[must_use]
     pub const fn mark(&self) -> Mark {
         let position = Position { generation: self.generation(), offset: 0 };
         Mark { slot: self.slot, index: self.first, position }
     }
 
-    /// The generation that stands for the volume with this number.
+    /// Returns the generation that stands for the value file with this number, in positions and
+    /// batch headers.
     #[must_use]
     pub const fn generation_of(number: u64) -> Generation {
         Generation::new(VOLUME | number)
     }
 
-    /// Whether its values are missing, until another learner sends them.
+    /// Returns whether this is a hole: there is no file, and the values are missing until a repair
+    /// recovers them.
     #[must_use]
     pub const fn is_hole(&self) -> bool {
         self.bytes == 0
@@ -73,10 +81,14 @@ impl Volume {
         Self::generation_of(self.number)
     }
 
-    /// The hole for the values after index `after`, through `last`. They are in later slots than
-    /// `slot`, and not newer than `at_ms`. `None` if there is no such value.
+    /// Returns a hole for the values after the index `after`, through `last`. `None` if that range
+    /// has no values.
+    ///
+    /// The values must be in slots after `slot`, and not newer than `at_ms`. The hole gets its
+    /// number later, from [`Packer::numbered`].
     pub(super) fn hole(
-        (slot, after): (Slot, Index),
+        slot: Slot,
+        after: Index,
         last: Index,
         at_ms: u64,
         gaps: &Gaps,
@@ -99,22 +111,30 @@ impl Volume {
 
     pub(super) fn decoded(stored: &VolumeBytes) -> Self {
         let VolumeBytes { number, slot, first, last, bytes, at_ms } = *stored;
-        let (slot, first, last) = (Slot::new(slot), Index::new(first), Index::new(last));
+        let slot = Slot::new(slot);
+        let first = Index::new(first);
+        let last = Index::new(last);
         Self { number, slot, first, last, bytes, at_ms }
     }
 }
 
-/// Writes the values of entries into new volumes. They count only when a start names them.
+/// Writes the values of entries into new value files. Call [`Packer::add`] with the entries in
+/// ascending order, and then [`Packer::finish`]. The files become part of the log only when a
+/// [`LogStart`](super::LogStart) names them.
 #[derive(Debug)]
 pub struct Packer {
+    /// The size at which a value file is full.
     volume_bytes: usize,
     next_number: u64,
+    /// The value files that were written, and the holes between them.
     written: Vec<Volume>,
-    /// The volume that is being filled, and its complete batches.
+    /// The value file that is being filled.
     open: Option<Volume>,
+    /// The encoded, complete batches of the open file.
     bytes: Vec<u8>,
-    /// Its next batch, and roughly how long that is.
+    /// The entries for the next batch of the open file.
     batch: Vec<Record>,
+    /// The approximate size of `batch`, in bytes.
     batch_bytes: usize,
 }
 
@@ -131,7 +151,8 @@ impl Packer {
         }
     }
 
-    /// Adds the values of `entry`, if it has any.
+    /// Adds the values of `entry`, if it has any, and writes the current value file if that is now
+    /// full.
     ///
     /// # Errors
     /// When the disk returns an error.
@@ -139,7 +160,8 @@ impl Packer {
         if self.fill(entry) { self.end_volume(files) } else { Ok(()) }
     }
 
-    /// The same without writing. Returns whether the volume is full, and must be taken.
+    /// Adds the values of `entry` in memory only. Returns whether the value file is now full, in
+    /// which case the caller must call [`Packer::take`].
     pub(super) fn fill(&mut self, entry: &StoredEntry) -> bool {
         let Some((entry, last)) = entry.list_only() else { return false };
         let StoredEntry { slot, first_index: first, at_ms, .. } = entry;
@@ -154,7 +176,8 @@ impl Packer {
         is_full
     }
 
-    /// Ends the volume that is being filled, and returns it with its bytes.
+    /// Ends the value file that is being filled, and returns it with its bytes. `None` if it has no
+    /// values.
     pub(super) fn take(&mut self) -> Option<(Volume, Vec<u8>)> {
         self.end_batch();
         let volume = Volume { bytes: length_of(&self.bytes), ..self.open.take()? };
@@ -162,7 +185,7 @@ impl Packer {
         Some((volume, std::mem::take(&mut self.bytes)))
     }
 
-    /// Adds a hole, if there is one.
+    /// Ends the current value file and adds `hole` after it. Does nothing for `None`.
     pub(super) fn skip(
         &mut self,
         files: &mut impl Files,
@@ -175,13 +198,13 @@ impl Packer {
         Ok(())
     }
 
-    /// A hole in the place of `volume`, with a new number.
+    /// Returns a hole that covers the range of `volume`, with the next unused number.
     pub(super) const fn numbered(&mut self, volume: Volume) -> Volume {
         self.next_number += 1;
         Volume { number: self.next_number - 1, bytes: 0, ..volume }
     }
 
-    /// Writes the last volume, and returns all of them.
+    /// Writes the last value file, and returns all files and holes since the previous call.
     ///
     /// # Errors
     /// When the disk returns an error.

@@ -33,7 +33,7 @@ fn a_restart_restores_the_epoch_and_the_log() {
     let kept = lab.restart(None);
     assert_eq!(kept.state, Some((epoch(), lab.log.clone())));
     assert_eq!(lab.store().slot(), slot(30));
-    // It can continue from there.
+    // The restarted log accepts more slots.
     lab.deliver(5);
     assert_eq!(lab.restart(None).state.unwrap().1, lab.log);
 }
@@ -133,11 +133,11 @@ fn a_damaged_disk_is_refused_or_loses_at_most_the_last_write() {
 #[test]
 fn entries_are_found_through_their_marks() {
     let mut lab = Lab::formed();
-    let told = lab.deliver(12);
-    assert_eq!(told[0].slot, slot(1));
+    let marks = lab.deliver(12);
+    assert_eq!(marks[0].slot, slot(1));
     let kept = lab.restart(None);
-    assert_eq!(kept.marks, told);
-    let frame = lab.store().journal.read(told[7].position).unwrap();
+    assert_eq!(kept.marks, marks);
+    let frame = lab.store().journal.read(marks[7].position).unwrap();
     let found = frame.records.iter().find_map(|record| {
         if let Record::Entry { slot, first_index, .. } = record {
             Some((*slot, *first_index))
@@ -145,7 +145,7 @@ fn entries_are_found_through_their_marks() {
             None
         }
     });
-    assert_eq!(found, Some((told[7].slot, told[7].index)));
+    assert_eq!(found, Some((marks[7].slot, marks[7].index)));
 }
 
 #[test]
@@ -225,7 +225,7 @@ fn old_slots_are_deleted_and_stay_deleted_after_a_restart() {
     assert_eq!(kept.state, Some((epoch(), lab.log.clone())));
     assert_eq!(lab.store().deleted(), deleted);
     assert!(segments(&lab) < 20, "{} segments", segments(&lab));
-    // Where the next slot is, can still be found.
+    // The first slot after the deleted ones can still be found through a mark.
     assert!(kept.marks.iter().any(|mark| mark.slot <= deleted.slot.next()));
 }
 
@@ -333,7 +333,7 @@ fn keep(values: u64) -> Retention {
     Retention { values: Some(values), ..Retention::default() }
 }
 
-/// The files beside the log.
+/// An in-memory implementation of [`Files`], which can simulate a crash at any write.
 #[derive(Debug, Default)]
 pub(in crate::paxos) struct MemoryFiles {
     draft: Vec<u8>,
@@ -341,7 +341,7 @@ pub(in crate::paxos) struct MemoryFiles {
     snapshots: BTreeMap<Cut, Vec<u8>>,
     volumes: BTreeMap<u64, Vec<u8>>,
     start: Option<Vec<u8>>,
-    /// How many more changes succeed; all of them if absent.
+    /// How many more writes succeed before one fails. `None` means that all succeed.
     writes_left: Option<usize>,
 }
 
@@ -401,12 +401,12 @@ impl Files for MemoryFiles {
     }
 }
 
-/// Up to `length` of the `bytes`, from `offset` on.
+/// Returns up to `length` of the `bytes`, from `offset` on.
 pub(in crate::paxos) fn part_at(bytes: &[u8], offset: u64, length: usize) -> Bytes {
     bytes.iter().copied().skip(usize::try_from(offset).unwrap()).take(length).collect()
 }
 
-/// Learner 7 with its disk.
+/// A test fixture: the log of learner 7, with its disk, its other files and its state.
 struct Lab {
     disk: Disk,
     files: MemoryFiles,
@@ -443,7 +443,7 @@ impl Lab {
         store.save(&mut self.files, &self.log.snapshot(), retention, now_ms)
     }
 
-    /// The bytes of a checkpoint of `log`, if there can be one.
+    /// Returns the bytes of a checkpoint of `log`. `None` if some slots of `log` are not durable.
     #[expect(clippy::unwrap_in_result, reason = "an error of the disk fails the test")]
     fn checkpoint_of(&mut self, log: &Snapshot) -> Option<Vec<u8>> {
         let mut files = MemoryFiles::default();
@@ -498,7 +498,7 @@ fn open_disk(
     LogFile::open(directory(7), disk.clone(), checkpoint.and_then(decode))
 }
 
-/// Reads a checkpoint that comes byte by byte.
+/// Decodes a checkpoint, feeding it to the decoder one byte at a time.
 fn decode(bytes: &[u8]) -> Option<Checkpoint> {
     let mut decoder = Decoder::default();
     bytes.chunks(1).try_for_each(|byte| decoder.add(byte)).ok()?;

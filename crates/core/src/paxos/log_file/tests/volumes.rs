@@ -1,4 +1,5 @@
-//! Tests of a log with keys and values: the writes of keys leave, and the values stay.
+//! Tests of a log with both keys and list values: old writes of keys are deleted, and the values
+//! move into value files.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,7 @@ use crate::paxos::log_file::{
 use crate::paxos::state_machine::ListCheck;
 use crate::types::{Batch, Index, Slot};
 
-/// The text of all values of keys.
+/// The value of every key, by which a test finds writes of keys in a file.
 const SECRET: &str = "a secret";
 
 #[test]
@@ -24,7 +25,8 @@ fn old_writes_of_keys_leave_the_disk_and_the_values_stay() {
     let start = lab.store().start().clone();
     assert!(start.cut.slot > slot(250) && start.deleted_index() == Index::ZERO, "{start:?}");
     assert_eq!(lab.files.volumes.len(), start.volumes.len());
-    let has_secret = |it: &Vec<u8>| it.windows(SECRET.len()).any(|it| it == SECRET.as_bytes());
+    let has_secret =
+        |file: &Vec<u8>| file.windows(SECRET.len()).any(|bytes| bytes == SECRET.as_bytes());
     assert!(!lab.files.volumes.values().any(has_secret));
     assert_eq!(lab.restart_and_read(), (Index::FIRST, 300));
     assert_eq!(lab.store().start(), &start);
@@ -144,7 +146,7 @@ fn a_transfer_brings_the_values_and_any_changed_byte_is_noticed() {
         let mut changed = bytes.clone();
         changed[*at] ^= 1;
         assert!(check(&bytes[..*at]).is_none(), "{at} bytes");
-        // Only the zeros between two batches mean nothing.
+        // Only a change in the padding between two batches may go unnoticed.
         check(&changed).is_none() || bytes[*at] == 0
     });
     assert_eq!(noticed.count(), bytes.len().div_ceil(3));
@@ -197,7 +199,7 @@ fn formed() -> Lab {
     lab
 }
 
-/// The segments and volumes of a lab at one moment.
+/// A reader for the segments and value files of a fixture, as they are at one moment.
 struct Readable(Disk, BTreeMap<u64, Vec<u8>>);
 
 impl LogReader for Readable {
@@ -210,14 +212,16 @@ impl LogReader for Readable {
 }
 
 impl Lab {
-    /// Five slots with keys and values, a checkpoint, and the chores.
+    /// Delivers five slots with keys and values, writes a checkpoint, and runs all due background
+    /// jobs.
     fn round(&mut self, retention: Retention) -> Result<(), StorageError> {
         self.mixed(5, true);
         self.save(retention)?;
         self.chores(retention)
     }
 
-    /// Delivers slots that write a key. A value comes twice, and counts once.
+    /// Delivers slots that each write a key. With `has_values`, each slot also has the same write
+    /// of a value twice, which adds the value once.
     fn mixed(&mut self, slots: usize, has_values: bool) {
         for _ in 0..slots {
             let number = 2 * self.log.slot().get();
@@ -244,7 +248,7 @@ impl Lab {
         Ok(())
     }
 
-    /// All that another learner gets.
+    /// Returns the complete transfer that another learner would receive.
     fn transfer(&self) -> Vec<u8> {
         let (start, mut bytes) = (self.store().start(), Vec::new());
         loop {
@@ -262,8 +266,8 @@ impl Lab {
         }
     }
 
-    /// Restarts, and checks the values that the marks lead to. Returns the index of the first one,
-    /// and how many there are.
+    /// Restarts, and verifies the values that the marks lead to. Returns the index of the first
+    /// value, and the number of values.
     fn restart_and_read(&mut self) -> (Index, u64) {
         let kept = self.restart_with_files();
         self.store = self.store.take().map(|store| store.with_key_segments(2));
