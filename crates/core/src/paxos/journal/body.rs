@@ -35,7 +35,7 @@ impl Body {
     }
 
     pub(super) fn push(&mut self, record: &Record) {
-        let Some(batch) = frame::push_head(&mut self.copied, record) else { return };
+        let Some(batch) = frame::push_without_commands(&mut self.copied, record) else { return };
         if batch.len() < SHARED_BYTES_MIN {
             self.copied.put_slice(batch);
         } else {
@@ -45,7 +45,7 @@ impl Body {
     }
 
     /// Appends to `parts` the slices that make up the byte range `range` of the payload.
-    pub(super) fn list<'a>(&'a self, range: Range<usize>, parts: &mut Vec<&'a [u8]>) {
+    pub(super) fn append_slices<'a>(&'a self, range: Range<usize>, parts: &mut Vec<&'a [u8]>) {
         let mut start = 0;
         let mut add = |part: &'a [u8]| {
             let within = |offset: usize| offset.saturating_sub(start).min(part.len());
@@ -93,7 +93,7 @@ mod tests {
             prop_assert_eq!(body.len(), whole.len());
             let [one, other] = ends.map(|end| end.index(whole.len() + 1));
             let range = one.min(other)..one.max(other);
-            body.list(range.clone(), &mut parts);
+            body.append_slices(range.clone(), &mut parts);
             prop_assert!(parts.concat() == whole[range]);
         }
     }
@@ -104,7 +104,7 @@ mod tests {
         let mut body = Body::default();
         let mut parts = Vec::new();
         body.push(&vote(batch.clone()));
-        body.list(0..body.len(), &mut parts);
+        body.append_slices(0..body.len(), &mut parts);
         assert_eq!(parts[1].as_ptr(), batch.as_ptr());
         body.clear();
         assert!(batch.is_unique());

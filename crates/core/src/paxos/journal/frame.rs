@@ -33,24 +33,24 @@ use crate::paxos::codec::record::{Record, RecordError};
 use crate::types::{Bug, planted};
 
 /// Size of a header, in bytes.
-pub(super) const HEADER: usize = 40;
+pub(super) const HEADER_BYTES: usize = 40;
 /// Frames start at multiples of this many bytes.
 pub(super) const ALIGNMENT: usize = 8;
 /// The first bytes of a frame. They are not valid UTF-8, so no value of the list, which is JSON,
 /// contains them. The values of keys can contain them.
 pub(super) const MAGIC: [u8; 4] = [0xFF, b'P', b'X', 0xFE];
 /// The size of each read when a whole segment is scanned, in bytes.
-pub(super) const WINDOW: usize = 1 << 20;
+pub(super) const SCAN_READ_BYTES: usize = 1 << 20;
 
 /// The version of the frame layout in a header without a salt. This is not the cluster's format
 /// version.
 const VERSION: u32 = 1;
 /// The bit that is set in every salt. It distinguishes a salted header from one with a version.
-const SALTED: u64 = 1 << 63;
+const SALT_MARKER_BIT: u64 = 1 << 63;
 /// The mask for the lower 32 bits of a number.
 const LOWER_HALF: u64 = 0xffff_ffff;
 /// The offset in the header from which the checksum covers the frame.
-const CHECKED: usize = 8;
+const CHECKSUMMED_FROM: usize = 8;
 
 /// The header fields that identify a frame: its journal, its segment, and its place in the sequence
 /// of batches.
@@ -60,7 +60,7 @@ pub(super) struct Stamp {
     /// The number of the batch in the journal, counted from 1 across all segments.
     pub(super) sequence: u64,
     /// The oldest segment that is still needed.
-    pub(super) floor: Generation,
+    pub(super) retention_floor: Generation,
     pub(super) salt: Option<Salt>,
 }
 
@@ -71,27 +71,28 @@ pub(crate) struct Salt(u64);
 
 impl Salt {
     pub(super) const fn new(random: u64) -> Self {
-        Self(random | SALTED)
+        Self(random | SALT_MARKER_BIT)
     }
 }
 
 /// What a reader expects in the header of the next batch. `None` means that any value is accepted.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Due {
+pub(super) struct ExpectedBatch {
     pub(super) generation: Generation,
     pub(super) sequence: Option<u64>,
     pub(super) salt: Option<Salt>,
 }
 
-impl Due {
+impl ExpectedBatch {
     /// Returns whether this journal can have written a frame with `stamp` at `distance` bytes after
     /// the expected batch.
     ///
     /// The generation and the salt must match. The sequence number may be higher than expected, but
     /// only by the number of batches that fit into `distance`.
-    pub(super) fn admits(self, stamp: Stamp, distance: u64) -> bool {
-        let batches_max = distance / u64::try_from(HEADER).unwrap_or(1);
-        let follows = |due| stamp.sequence.checked_sub(due).is_some_and(|it| it <= batches_max);
+    pub(super) fn allows(self, stamp: Stamp, distance: u64) -> bool {
+        let batches_max = distance / u64::try_from(HEADER_BYTES).unwrap_or(1);
+        let follows =
+            |expected| stamp.sequence.checked_sub(expected).is_some_and(|it| it <= batches_max);
         stamp.generation == self.generation
             && self.sequence.is_none_or(follows)
             && (self.salt.is_none() || stamp.salt == self.salt)
@@ -101,7 +102,7 @@ impl Due {
 
 /// A complete frame with a correct checksum.
 #[derive(Debug)]
-pub(super) struct Sealed {
+pub(super) struct ValidFrame {
     pub(super) stamp: Stamp,
     version: u32,
     payload: Bytes,
@@ -113,7 +114,7 @@ pub(super) struct Sealed {
 #[derive(Debug)]
 pub(super) enum Scanned {
     /// A complete frame with a correct checksum.
-    Sealed(Sealed),
+    ValidFrame(ValidFrame),
     /// Zeros, or too few bytes for a header.
     Blank,
     /// The bytes are not a valid frame. If they contain a readable header, `stamp` has its fields.
@@ -122,7 +123,7 @@ pub(super) enum Scanned {
 
 /// A later batch that was found after a bad batch. It proves that the bad batch was once synced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Behind {
+pub(super) enum LaterBatch {
     /// A complete frame.
     Whole { offset: u64 },
     /// An incomplete frame with a readable header.
@@ -142,18 +143,18 @@ pub(super) enum PayloadError {
 
 /// The size of a frame with `payload` bytes of payload, without the zeros after it.
 pub(super) const fn frame_bytes(payload: usize) -> usize {
-    (HEADER + payload).next_multiple_of(ALIGNMENT)
+    (HEADER_BYTES + payload).next_multiple_of(ALIGNMENT)
 }
 
 /// Clears `frame` and reserves space for the header, which [`seal`] fills in.
 pub(super) fn begin(frame: &mut BytesMut) {
     frame.clear();
-    frame.put_bytes(0, HEADER);
+    frame.put_bytes(0, HEADER_BYTES);
 }
 
 /// Appends the length of `record`, and then the encoded record.
 pub(super) fn push(frame: &mut BytesMut, record: &Record) {
-    if let Some(batch) = push_head(frame, record) {
+    if let Some(batch) = push_without_commands(frame, record) {
         frame.put_slice(batch);
     }
 }
@@ -161,7 +162,10 @@ pub(super) fn push(frame: &mut BytesMut, record: &Record) {
 /// Appends `record` like [`push`], but without its batch of commands. Returns that batch, if the
 /// record has one. The length includes the batch, so the caller must write it next.
 #[expect(clippy::unwrap_in_result, reason = "`None` is a record without a batch, not a failure")]
-pub(super) fn push_head<'a>(frame: &mut BytesMut, record: &'a Record) -> Option<&'a Bytes> {
+pub(super) fn push_without_commands<'a>(
+    frame: &mut BytesMut,
+    record: &'a Record,
+) -> Option<&'a Bytes> {
     let start = frame.len();
     frame.put_u32_le(0);
     let batch = record.encode_head(frame);
@@ -176,25 +180,26 @@ pub(super) fn push_head<'a>(frame: &mut BytesMut, record: &'a Record) -> Option<
 
 /// Fills in the header of the frame, and pads the frame to a multiple of eight bytes.
 pub(super) fn seal(frame: &mut BytesMut, stamp: Stamp) {
-    let (room, payload) = frame.split_at_mut(HEADER);
-    room.copy_from_slice(&header_of(&[payload], stamp));
+    let (header, payload) = frame.split_at_mut(HEADER_BYTES);
+    header.copy_from_slice(&header_of(&[payload], stamp));
     frame.put_bytes(0, frame.len().next_multiple_of(ALIGNMENT) - frame.len());
 }
 
 /// Returns the header of a frame whose payload is the concatenation of these parts.
-pub(super) fn header_of(payload: &[&[u8]], stamp: Stamp) -> [u8; HEADER] {
-    let mut bytes = [0; HEADER];
-    let (mut front, checked) = bytes.split_at_mut(CHECKED);
+pub(super) fn header_of(payload: &[&[u8]], stamp: Stamp) -> [u8; HEADER_BYTES] {
+    let mut bytes = [0; HEADER_BYTES];
+    let (mut front, checked) = bytes.split_at_mut(CHECKSUMMED_FROM);
     let length: usize = payload.iter().map(|part| part.len()).sum();
     let mut header = &mut *checked;
     header.put_u32_le(u32::try_from(length).expect("a segment is below 4 GiB"));
-    let (version, floor) = stamp.salt.map_or((VERSION.into(), stamp.floor.get()), |Salt(salt)| {
-        (salt >> 32, salt << 32 | (stamp.generation.get() - stamp.floor.get()))
-    });
+    let (version, retention_floor) =
+        stamp.salt.map_or((VERSION.into(), stamp.retention_floor.get()), |Salt(salt)| {
+            (salt >> 32, salt << 32 | (stamp.generation.get() - stamp.retention_floor.get()))
+        });
     header.put_uint_le(version, 4);
     header.put_u64_le(stamp.generation.get());
     header.put_u64_le(stamp.sequence);
-    header.put_u64_le(floor);
+    header.put_u64_le(retention_floor);
     front.put_slice(&MAGIC);
     front.put_u32_le(payload.iter().copied().fold(crc32c::crc32c(checked), crc32c::crc32c_append));
     bytes
@@ -209,19 +214,20 @@ struct Header {
 }
 
 impl Header {
-    /// Decodes a header. `bytes` must have at least [`HEADER`] bytes.
+    /// Decodes a header. `bytes` must have at least [`HEADER_BYTES`] bytes.
     fn of(mut bytes: &[u8]) -> Self {
         let [_magic, crc, length, version] = [(); 4].map(|()| bytes.get_u32_le());
-        let [generation, sequence, floor] = [(); 3].map(|()| bytes.get_u64_le());
-        let salt =
-            Some(Salt(u64::from(version) << 32 | floor >> 32)).filter(|salt| salt.0 >= SALTED);
-        let floor = salt.map_or(floor, |_| generation.saturating_sub(floor & LOWER_HALF));
-        let [generation, floor] = [generation, floor].map(Generation::new);
-        Self { crc, length, version, stamp: Stamp { generation, sequence, floor, salt } }
+        let [generation, sequence, retention_floor] = [(); 3].map(|()| bytes.get_u64_le());
+        let salt = Some(Salt(u64::from(version) << 32 | retention_floor >> 32))
+            .filter(|salt| salt.0 >= SALT_MARKER_BIT);
+        let retention_floor = salt
+            .map_or(retention_floor, |_| generation.saturating_sub(retention_floor & LOWER_HALF));
+        let [generation, retention_floor] = [generation, retention_floor].map(Generation::new);
+        Self { crc, length, version, stamp: Stamp { generation, sequence, retention_floor, salt } }
     }
 }
 
-impl Sealed {
+impl ValidFrame {
     /// Decodes the records, which share the memory of the frame.
     pub(super) fn records(&self) -> Result<Vec<Record>, PayloadError> {
         if self.version != VERSION && self.stamp.salt.is_none() {
@@ -246,33 +252,33 @@ impl Sealed {
 /// `read(offset, length)` reads from the file, and must return fewer bytes only at the end of the
 /// file.
 #[derive(Debug)]
-pub(super) struct Window<F> {
+pub(super) struct FrameReader<F> {
     read: F,
     /// The minimum size of a read from the file, in bytes.
-    piece: usize,
+    read_bytes: usize,
     /// The buffer, with the bytes of the last read.
     bytes: Bytes,
     /// The offset of the buffer in the file.
     start: u64,
 }
 
-impl<F: FnMut(u64, usize) -> Result<Bytes, StorageError>> Window<F> {
-    pub(super) fn new(read: F, piece: usize) -> Self {
-        Self { read, piece, bytes: Bytes::new(), start: 0 }
+impl<F: FnMut(u64, usize) -> Result<Bytes, StorageError>> FrameReader<F> {
+    pub(super) fn new(read: F, read_bytes: usize) -> Self {
+        Self { read, read_bytes, bytes: Bytes::new(), start: 0 }
     }
 
     /// Returns `length` bytes from `offset`, and fewer only at the end of the file.
     pub(super) fn get(&mut self, offset: u64, length: usize) -> Result<Bytes, StorageError> {
-        if let Some(bytes) = self.held(offset, length) {
+        if let Some(bytes) = self.buffered(offset, length) {
             return Ok(bytes);
         }
-        self.bytes = (self.read)(offset, length.max(self.piece))?;
+        self.bytes = (self.read)(offset, length.max(self.read_bytes))?;
         self.start = offset;
         Ok(self.bytes.slice(..length.min(self.bytes.len())))
     }
 
     /// Returns the requested bytes if the buffer has all of them.
-    fn held(&self, offset: u64, length: usize) -> Option<Bytes> {
+    fn buffered(&self, offset: u64, length: usize) -> Option<Bytes> {
         let from = usize::try_from(offset.checked_sub(self.start)?).ok()?;
         let to = from.checked_add(length)?;
         (to <= self.bytes.len()).then(|| self.bytes.slice(from..to))
@@ -280,8 +286,8 @@ impl<F: FnMut(u64, usize) -> Result<Bytes, StorageError>> Window<F> {
 
     /// Reads the frame at `offset`, and verifies its checksum.
     pub(super) fn examine(&mut self, offset: u64) -> Result<Scanned, StorageError> {
-        let header = self.get(offset, HEADER)?;
-        if header.len() < HEADER || header.iter().all(|byte| *byte == 0) {
+        let header = self.get(offset, HEADER_BYTES)?;
+        if header.len() < HEADER_BYTES || header.iter().all(|byte| *byte == 0) {
             return Ok(Scanned::Blank);
         }
         if !header.starts_with(&MAGIC) {
@@ -291,73 +297,85 @@ impl<F: FnMut(u64, usize) -> Result<Bytes, StorageError>> Window<F> {
         let Ok(length) = usize::try_from(length) else {
             return Ok(Scanned::Bad { reason: "an impossible length", stamp: None });
         };
-        let frame = self.get(offset, HEADER + length)?;
-        let is_whole = frame.len() == HEADER + length
-            && (crc32c::crc32c(&frame.slice(CHECKED..)) == crc || planted(Bug::IgnoreChecksum));
+        let frame = self.get(offset, HEADER_BYTES + length)?;
+        let is_whole = frame.len() == HEADER_BYTES + length
+            && (crc32c::crc32c(&frame.slice(CHECKSUMMED_FROM..)) == crc
+                || planted(Bug::IgnoreChecksum));
         if !is_whole {
             let stamp = (version == VERSION || stamp.salt.is_some()).then_some(stamp);
             return Ok(Scanned::Bad { reason: "a wrong checksum", stamp });
         }
         let end = offset + u64::try_from(frame_bytes(length)).unwrap_or(u64::MAX);
-        Ok(Scanned::Sealed(Sealed { stamp, version, payload: frame.slice(HEADER..), end }))
+        Ok(Scanned::ValidFrame(ValidFrame {
+            stamp,
+            version,
+            payload: frame.slice(HEADER_BYTES..),
+            end,
+        }))
     }
 
     /// Returns the stamp in the header at `offset` without verifying the checksum. `None` if there
     /// is no header.
     pub(super) fn stamp_at(&mut self, offset: u64) -> Result<Option<Stamp>, StorageError> {
-        let header = self.get(offset, HEADER)?;
-        Ok((header.len() == HEADER && header.starts_with(&MAGIC))
+        let header = self.get(offset, HEADER_BYTES)?;
+        Ok((header.len() == HEADER_BYTES && header.starts_with(&MAGIC))
             .then(|| Header::of(&header).stamp))
     }
 
     /// Returns the offset at which the damaged frame at `offset` ends, according to its header.
     ///
     /// The length in that header is unverified. So the result is `None` unless the header matches
-    /// `due`, and the header with the next sequence number is found at the computed end.
-    pub(super) fn step_over(&mut self, offset: u64, due: Due) -> Option<u64> {
-        let bad = self.stamp_at(offset).ok()?.filter(|stamp| due.admits(*stamp, 0))?;
-        let length = usize::try_from(Header::of(&self.get(offset, HEADER).ok()?).length).ok()?;
+    /// `expected`, and the header with the next sequence number is found at the computed end.
+    pub(super) fn skip_damaged_frame(
+        &mut self,
+        offset: u64,
+        expected: ExpectedBatch,
+    ) -> Option<u64> {
+        let bad = self.stamp_at(offset).ok()?.filter(|stamp| expected.allows(*stamp, 0))?;
+        let length =
+            usize::try_from(Header::of(&self.get(offset, HEADER_BYTES).ok()?).length).ok()?;
         let end = offset + u64::try_from(frame_bytes(length)).ok()?;
-        let next = Due { sequence: Some(bad.sequence.checked_add(1)?), ..due };
-        next.admits(self.stamp_at(end).ok()??, 0).then_some(end)
+        let next = ExpectedBatch { sequence: Some(bad.sequence.checked_add(1)?), ..expected };
+        next.allows(self.stamp_at(end).ok()??, 0).then_some(end)
     }
 
-    /// Searches from the offset `from` on for a frame that proves that the batch `due` at `from`
-    /// was synced. Returns the frame and its offset, or else `None` and the length of the file.
+    /// Searches from the offset `from` on for a frame that proves that the batch `expected` at
+    /// `from` was synced. Returns the frame and its offset, or else `None` and the length of the
+    /// file.
     ///
     /// Any complete frame of this journal is proof. An incomplete frame is proof only if it has a
     /// later sequence number, because a batch is started only after the batch before it is synced.
     pub(super) fn search(
         &mut self,
         from: u64,
-        due: Due,
-    ) -> Result<(Option<Behind>, u64), StorageError> {
+        expected: ExpectedBatch,
+    ) -> Result<(Option<LaterBatch>, u64), StorageError> {
         // If the first batch of a file is lost, the last batches of the previous file may be lost
         // too. So at the start of a file, allow a much larger jump in the sequence number.
         let extra_distance = if from == 0 { LOWER_HALF } else { 0 };
         let mut offset = from;
         loop {
-            let piece = self.get(offset, self.piece)?;
-            for (offset, word) in (offset..).step_by(ALIGNMENT).zip(piece.chunks(ALIGNMENT)) {
+            let chunk = self.get(offset, self.read_bytes)?;
+            for (offset, word) in (offset..).step_by(ALIGNMENT).zip(chunk.chunks(ALIGNMENT)) {
                 // Check the stamp before the checksum. A client's value can contain many fake
                 // headers, and each could claim megabytes to read and checksum.
-                let is_ours = |stamp| due.admits(stamp, extra_distance + offset - from);
+                let is_ours = |stamp| expected.allows(stamp, extra_distance + offset - from);
                 if !word.starts_with(&MAGIC) || !self.stamp_at(offset)?.is_some_and(is_ours) {
                     continue;
                 }
-                let behind = match self.examine(offset)? {
-                    Scanned::Sealed(_) => Behind::Whole { offset },
+                let later_batch = match self.examine(offset)? {
+                    Scanned::ValidFrame(_) => LaterBatch::Whole { offset },
                     Scanned::Bad { stamp: Some(Stamp { sequence, .. }), .. }
-                        if due.sequence.is_some_and(|due| sequence > due) =>
+                        if expected.sequence.is_some_and(|expected| sequence > expected) =>
                     {
-                        Behind::Torn { offset, sequence }
+                        LaterBatch::Torn { offset, sequence }
                     }
                     Scanned::Blank | Scanned::Bad { .. } => continue,
                 };
-                return Ok((Some(behind), offset));
+                return Ok((Some(later_batch), offset));
             }
-            offset += u64::try_from(piece.len()).unwrap_or(u64::MAX);
-            if piece.len() < self.piece {
+            offset += u64::try_from(chunk.len()).unwrap_or(u64::MAX);
+            if chunk.len() < self.read_bytes {
                 return Ok((None, offset));
             }
         }
@@ -374,7 +392,7 @@ mod tests {
         let stamp = Stamp {
             generation: Generation::new(3),
             sequence: 9,
-            floor: Generation::new(2),
+            retention_floor: Generation::new(2),
             salt: Some(Salt::new(0x1234_5678_9abc_def0)),
         };
         let records =
@@ -384,15 +402,15 @@ mod tests {
         for record in &records {
             push(&mut frame, record);
         }
-        let payload = frame.len() - HEADER;
+        let payload = frame.len() - HEADER_BYTES;
         seal(&mut frame, stamp);
         assert_eq!(frame.len(), frame_bytes(payload));
-        let Scanned::Sealed(sealed) = examine(&frame) else { panic!("a frame") };
-        assert_eq!((sealed.stamp, sealed.records()), (stamp, Ok(records)));
-        for byte in 0..HEADER + payload {
+        let Scanned::ValidFrame(valid_frame) = examine(&frame) else { panic!("a frame") };
+        assert_eq!((valid_frame.stamp, valid_frame.records()), (stamp, Ok(records)));
+        for byte in 0..HEADER_BYTES + payload {
             let mut flipped = frame.clone();
             flipped[byte] ^= 0x10;
-            assert!(!matches!(examine(&flipped), Scanned::Sealed(_)), "byte {byte}");
+            assert!(!matches!(examine(&flipped), Scanned::ValidFrame(_)), "byte {byte}");
         }
     }
 
@@ -402,6 +420,6 @@ mod tests {
             let from = bytes.len().min(usize::try_from(offset).unwrap());
             Ok(bytes.slice(from..bytes.len().min(from + length)))
         };
-        Window::new(read, WINDOW).examine(0).unwrap()
+        FrameReader::new(read, SCAN_READ_BYTES).examine(0).unwrap()
     }
 }

@@ -13,13 +13,15 @@ use std::cell::RefCell;
 
 use bytes::Bytes;
 
-use super::frame::{ALIGNMENT, HEADER, Scanned, Window};
-use super::{Extent, FIRST_READ, Generation, JournalError, Position, READ, Storage, StorageError};
+use super::frame::{ALIGNMENT, FrameReader, HEADER_BYTES, Scanned};
+use super::{
+    ACT_READ, Extent, FIRST_READ_BYTES, Generation, JournalError, Position, Storage, StorageError,
+};
 use crate::paxos::codec::record::{Record, Summary};
 use crate::types::{Bug, Slot, planted};
 
 /// The number of bytes that one bad sector makes unreadable.
-const BLOCK: u64 = 4096;
+const BLOCK_BYTES: u64 = 4096;
 
 /// Records the offset of the first unreadable block of a segment, and the error of its read.
 #[derive(Debug, Default)]
@@ -28,17 +30,17 @@ pub(super) struct BadSectors(RefCell<Option<(u64, StorageError)>>);
 impl BadSectors {
     /// Reads `length` bytes block by block, and substitutes zeros for unreadable blocks. The caller
     /// must call [`Self::are_harmless`] before it trusts those zeros.
-    pub(super) fn read_around(
+    pub(super) fn read_skipping_bad_blocks(
         &self,
         storage: &impl Storage,
         Position { generation, mut offset }: Position,
         length: usize,
     ) -> Result<Bytes, StorageError> {
         let (Extent::Whole(end) | Extent::Cut(end)) = storage.extent(generation)?;
-        let end = end.min(offset.saturating_add(wide(length)));
+        let end = end.min(offset.saturating_add(to_u64(length)));
         let mut bytes = Vec::new();
         while offset < end {
-            let next = (offset + 1).next_multiple_of(BLOCK).min(end);
+            let next = (offset + 1).next_multiple_of(BLOCK_BYTES).min(end);
             let length = usize::try_from(next - offset).map_err(StorageError::new)?;
             match storage.read(generation, offset, length) {
                 Err(error) if error.is_bad_sector() => {
@@ -65,17 +67,18 @@ impl BadSectors {
     /// When a bad sector may hide a batch.
     pub(super) fn are_harmless(&self, end: Position, is_blank: bool) -> Result<bool, JournalError> {
         let Some((offset, error)) = self.0.take() else { return Ok(false) };
-        if is_blank && offset >= end.offset + wide(HEADER) || planted(Bug::UnreadableIsEnd) {
+        if is_blank && offset >= end.offset + to_u64(HEADER_BYTES) || planted(Bug::UnreadableIsEnd)
+        {
             return Ok(true);
         }
-        Err(JournalError::storage(READ, Position { offset, ..end })(error))
+        Err(JournalError::storage(ACT_READ, Position { offset, ..end })(error))
     }
 }
 
 /// Returns whether a file of length `bytes` is as long as a segment and its end mark of eight
 /// bytes.
 pub(super) fn has_full_length(storage: &impl Storage, bytes: u64) -> bool {
-    bytes == storage.segment_bytes() + wide(ALIGNMENT)
+    bytes == storage.segment_bytes() + to_u64(ALIGNMENT)
 }
 
 /// Returns the oldest segment that recovery must read. All votes in earlier segments are trimmed,
@@ -99,13 +102,14 @@ pub(super) fn first_needed(storage: &impl Storage) -> Generation {
 /// an earlier use of the file.
 fn summary_of(storage: &impl Storage, generation: Generation) -> Option<Summary> {
     let read = |offset, length| storage.read(generation, offset, length);
-    let Scanned::Sealed(first) = Window::new(read, FIRST_READ).examine(0).ok()? else {
+    let Scanned::ValidFrame(first) = FrameReader::new(read, FIRST_READ_BYTES).examine(0).ok()?
+    else {
         return None;
     };
     let Record::Summary(summary) = first.records().ok()?.into_iter().next()? else { return None };
     (first.stamp.generation == generation).then_some(summary)
 }
 
-fn wide(bytes: usize) -> u64 {
+fn to_u64(bytes: usize) -> u64 {
     u64::try_from(bytes).unwrap_or(u64::MAX)
 }

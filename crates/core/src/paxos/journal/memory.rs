@@ -16,7 +16,7 @@ pub(crate) struct Segment {
 
 impl Segment {
     /// Returns the bytes that a read sees before a crash, including the unsynced writes.
-    fn seen(&self) -> Vec<u8> {
+    fn visible_bytes(&self) -> Vec<u8> {
         let mut bytes = self.durable.clone();
         for (offset, written) in &self.unsynced {
             bytes[*offset..*offset + written.len()].copy_from_slice(written);
@@ -100,7 +100,7 @@ impl Storage for MemoryStorage {
         length: usize,
     ) -> Result<Bytes, StorageError> {
         let gone = || StorageError::new(format!("no segment {generation}"));
-        let bytes = self.segments.get(&generation).ok_or_else(gone)?.seen();
+        let bytes = self.segments.get(&generation).ok_or_else(gone)?.visible_bytes();
         let from = usize::try_from(offset).map_or(bytes.len(), |from| from.min(bytes.len()));
         let until = from.saturating_add(length).min(bytes.len());
         Ok(Bytes::copy_from_slice(&bytes[from..until]))
@@ -142,7 +142,7 @@ impl Storage for MemoryStorage {
         }
         self.syncs += 1;
         let segment = self.segment(generation)?;
-        segment.durable = segment.seen();
+        segment.durable = segment.visible_bytes();
         segment.unsynced.clear();
         Ok(())
     }

@@ -40,7 +40,7 @@ use bytes::{Bytes, BytesMut};
 
 use self::body::Body;
 pub(crate) use self::frame::Salt;
-use self::frame::{ALIGNMENT, HEADER, Scanned, Stamp, Window};
+use self::frame::{ALIGNMENT, FrameReader, HEADER_BYTES, Scanned, Stamp};
 pub use self::recovery::{Recovery, Torn};
 pub(crate) use self::salvage::{Salvaged, SegmentEnd, is_whole_volume};
 pub use self::storage::{Extent, Storage, StorageError};
@@ -99,10 +99,10 @@ impl fmt::Display for Position {
 }
 
 /// The `act` of a [`JournalError::Storage`] when recovery fails to read a segment. Only this act
-/// and `MEASURE` can indicate damage; see [`JournalError::is_damage`].
-const READ: &str = "read a segment";
+/// and `ACT_MEASURE` can indicate damage; see [`JournalError::is_damage`].
+const ACT_READ: &str = "read a segment";
 /// The `act` of a [`JournalError::Storage`] when recovery fails to get the size of a segment.
-const MEASURE: &str = "measure a segment";
+const ACT_MEASURE: &str = "measure a segment";
 
 /// The reason why a journal cannot continue. The disk has everything up to the last successful
 /// commit, and perhaps a torn batch after it.
@@ -167,7 +167,7 @@ impl JournalError {
         match self {
             Self::Damaged { .. } | Self::Missing { .. } | Self::Refused { .. } => true,
             Self::Storage { act, source, .. } => {
-                [READ, MEASURE].contains(act) && source.is_bad_sector()
+                [ACT_READ, ACT_MEASURE].contains(act) && source.is_bad_sector()
             }
             Self::TooLarge { .. } | Self::SegmentSize { .. } => false,
         }
@@ -297,11 +297,11 @@ pub struct Journal<S> {
     /// The sequence number of the last durable batch. The first batch of a journal has number 1.
     sequence: u64,
     /// The oldest segment that the owner still needs. The last batch of the next commit makes this
-    /// value durable, as its `floor`.
-    needed: Generation,
+    /// value durable, as its `retention_floor`.
+    oldest_needed: Generation,
     /// The oldest needed segment according to the last durable batch. Older segments may be
     /// deleted.
-    floor: Generation,
+    retention_floor: Generation,
     /// The highest durable promise.
     promised: Option<Ballot>,
     /// The salt that is written into each batch header. `None` before format version 8.
@@ -313,14 +313,14 @@ pub struct Journal<S> {
     /// The encoded records of the current commit.
     body: Body,
     /// The encoded summary record with which the current commit begins a new segment.
-    opening: BytesMut,
+    encoded_summary: BytesMut,
     /// One item for each record in `body`, in order.
-    staged: Vec<Staged>,
+    staged: Vec<StagedRecord>,
 }
 
 /// Describes a record of the current commit, whose bytes are in `Journal::body`.
 #[derive(Debug, Clone, Copy)]
-struct Staged {
+struct StagedRecord {
     /// The offset in the body at which the record ends.
     end: usize,
     /// The slot of the record if it is a vote, and zero otherwise.
@@ -329,7 +329,7 @@ struct Staged {
     entry: Option<(Slot, Index)>,
 }
 
-impl Staged {
+impl StagedRecord {
     fn of(record: &Record, end: usize) -> Self {
         let (vote, entry) = match record {
             Record::Vote { slot, .. } => (*slot, None),
@@ -350,7 +350,7 @@ impl SegmentInfo {
     }
 
     /// Updates the information for one more record in the segment.
-    fn note(&mut self, staged: Staged) {
+    fn note(&mut self, staged: StagedRecord) {
         self.highest_vote = self.highest_vote.max(staged.vote);
         self.first_entry = self.first_entry.or(staged.entry);
     }
@@ -420,7 +420,7 @@ impl<S: Storage> Journal<S> {
     /// Returns the total size of all segments that are still needed, in bytes.
     #[must_use]
     pub fn bytes_in_use(&self) -> u64 {
-        let live = self.tail.map_or(0, |tail| tail.generation.get() + 1 - self.needed.get());
+        let live = self.tail.map_or(0, |tail| tail.generation.get() + 1 - self.oldest_needed.get());
         live.saturating_mul(self.storage.segment_bytes())
     }
 
@@ -430,14 +430,14 @@ impl<S: Storage> Journal<S> {
         self.storage.segment_bytes()
     }
 
-    /// Allows the journal to delete the segments before `needed`. The current segment is always
-    /// kept.
+    /// Allows the journal to delete the segments before `oldest_needed`. The current segment is
+    /// always kept.
     ///
     /// The segments are deleted only after the next commit with records, whose batch stores the
     /// release durably. So recovery can distinguish a released segment from a lost file.
-    pub fn release_before(&mut self, needed: Generation) {
+    pub fn release_before(&mut self, oldest_needed: Generation) {
         if let Some((current, _)) = self.segments.last() {
-            self.needed = self.needed.max(needed.min(*current));
+            self.oldest_needed = self.oldest_needed.max(oldest_needed.min(*current));
         }
     }
 
@@ -445,8 +445,8 @@ impl<S: Storage> Journal<S> {
     /// contain no higher vote (see [`Journal::release_before`]). The caller must commit the
     /// [`Record::Trim`] next.
     pub fn release_votes(&mut self, slot: Slot) {
-        let needed = self.segments.iter().find(|(_, info)| info.highest_vote > slot);
-        if let Some((generation, _)) = needed.or(self.segments.last()) {
+        let oldest_needed = self.segments.iter().find(|(_, info)| info.highest_vote > slot);
+        if let Some((generation, _)) = oldest_needed.or(self.segments.last()) {
             self.release_before(*generation);
         }
     }
@@ -469,50 +469,58 @@ impl<S: Storage> Journal<S> {
                 self.promised = Some(ballot);
             }
             self.body.push(record);
-            self.staged.push(Staged::of(record, self.body.len()));
+            self.staged.push(StagedRecord::of(record, self.body.len()));
         }
     }
 
-    /// Writes the staged records, as one batch if they fit into a segment. Calls `written` once for
-    /// each record, with the position of its batch.
+    /// Writes the staged records, as one batch if they fit into a segment. Calls `on_written` once
+    /// for each record, with the position of its batch.
     fn write_staged(
         &mut self,
         summary: impl FnOnce() -> Summary,
-        mut written: impl FnMut(Position),
+        mut on_written: impl FnMut(Position),
     ) -> Result<(), JournalError> {
-        let mut summary = Opening::Uncalled(Some(summary));
+        let mut summary = LazySummary::NotComputed(Some(summary));
         let count = self.staged.len();
         let mut from = 0;
         while from < count {
-            let open = self.tail.filter(|tail| tail.offset > 0);
-            let left = open.map_or(0, |tail| free_bytes(self.tail_bytes, tail.offset));
-            let rest = self.body.len() - self.start_of(from);
+            let open_tail = self.tail.filter(|tail| tail.offset > 0);
+            let left_in_open = open_tail.map_or(0, |tail| free_bytes(self.tail_bytes, tail.offset));
+            let unwritten_bytes = self.body.len() - self.start_of(from);
             // Choose where the next batch goes, and which records (`from..until`) it takes.
-            let (position, until) = match open {
-                Some(tail) if rest <= left => (tail, count),
+            let (position, until) = match open_tail {
+                Some(tail) if unwritten_bytes <= left_in_open => (tail, count),
                 Some(_) | None => {
                     let promised = self.promised;
-                    let bytes = summary.encoded(&mut self.opening, promised);
-                    let fresh = free_bytes(self.fresh_bytes(), 0).saturating_sub(bytes);
+                    let summary_bytes = summary.encoded(&mut self.encoded_summary, promised);
+                    let capacity_of_next =
+                        free_bytes(self.next_segment_bytes(), 0).saturating_sub(summary_bytes);
                     // Prefer one batch in a new segment, which takes one sync. Fill up the current
                     // segment only if the records must be split anyway.
-                    match open {
-                        Some(tail) if rest > fresh && self.fitting(from, left) > from => {
-                            (tail, self.fitting(from, left))
+                    match open_tail {
+                        Some(tail)
+                            if unwritten_bytes > capacity_of_next
+                                && self.end_of_fitting_records(from, left_in_open) > from =>
+                        {
+                            (tail, self.end_of_fitting_records(from, left_in_open))
                         }
-                        Some(_) | None => (self.next_segment()?, self.fitting(from, fresh)),
+                        Some(_) | None => (
+                            self.next_segment()?,
+                            self.end_of_fitting_records(from, capacity_of_next),
+                        ),
                     }
                 }
             };
             if until == from {
                 return Err(JournalError::TooLarge {
                     bytes: self.end_of(from) - self.start_of(from),
-                    capacity: free_bytes(self.tail_bytes, 0).saturating_sub(self.opening.len()),
+                    capacity: free_bytes(self.tail_bytes, 0)
+                        .saturating_sub(self.encoded_summary.len()),
                 });
             }
             self.write_batch(position, from, until, &summary)?;
             for _ in from..until {
-                written(position);
+                on_written(position);
             }
             from = until;
         }
@@ -527,14 +535,14 @@ impl<S: Storage> Journal<S> {
         position: Position,
         from: usize,
         until: usize,
-        summary: &Opening<F>,
+        summary: &LazySummary<F>,
     ) -> Result<(), JournalError> {
         let Position { generation, offset } = position;
         // Only the last batch of a commit may release segments. The record that makes a segment
         // unnecessary may be in that batch, so a crash after an earlier batch must find every
         // segment.
         if until == self.staged.len() || planted(Bug::ReleaseWithFirstPart) {
-            self.floor = self.needed;
+            self.retention_floor = self.oldest_needed;
         }
         if planted(Bug::RetireEarly) {
             self.retire_released()?;
@@ -551,7 +559,7 @@ impl<S: Storage> Journal<S> {
         self.sequence += 1;
         self.tail = Some(Position { generation, offset: end });
         if offset == 0
-            && let Opening::Called(summary) = summary
+            && let LazySummary::Computed(summary) = summary
         {
             self.segments.push((generation, SegmentInfo::new(Summary::clone(summary))));
             self.first_batches.insert(generation, self.sequence);
@@ -564,31 +572,43 @@ impl<S: Storage> Journal<S> {
 
     /// Writes a frame with this byte range of the body, and returns the offset at which the frame
     /// ends. The first frame of a segment begins with the summary.
-    fn write_frame(&mut self, at: Position, range: Range<usize>) -> Result<u64, StorageError> {
-        let Position { generation, offset } = at;
-        let opening: &[u8] = if offset == 0 { &self.opening } else { &[] };
-        let payload = opening.len() + range.len();
+    fn write_frame(
+        &mut self,
+        position: Position,
+        range: Range<usize>,
+    ) -> Result<u64, StorageError> {
+        let Position { generation, offset } = position;
+        let encoded_summary: &[u8] = if offset == 0 { &self.encoded_summary } else { &[] };
+        let payload = encoded_summary.len() + range.len();
         let mut parts = Vec::with_capacity(4);
-        parts.extend(Some(opening).filter(|it| !it.is_empty()));
-        self.body.list(range, &mut parts);
-        let stamp =
-            Stamp { generation, sequence: self.sequence + 1, floor: self.floor, salt: self.salt };
+        parts.extend(Some(encoded_summary).filter(|it| !it.is_empty()));
+        self.body.append_slices(range, &mut parts);
+        let stamp = Stamp {
+            generation,
+            sequence: self.sequence + 1,
+            retention_floor: self.retention_floor,
+            salt: self.salt,
+        };
         let header = frame::header_of(&parts, stamp);
         parts.insert(0, &header);
 
         let end = offset + u64::try_from(frame::frame_bytes(payload)).unwrap_or(u64::MAX);
-        let behind = usize::try_from(self.tail_bytes.saturating_sub(end)).unwrap_or(usize::MAX);
+        let bytes_after_frame =
+            usize::try_from(self.tail_bytes.saturating_sub(end)).unwrap_or(usize::MAX);
         // Pad the frame to the alignment, and add a header of zeros if the segment has space for
         // it. The zeros separate this batch from stale data in a reused file.
-        let zeros = payload.next_multiple_of(ALIGNMENT) - payload + behind.min(HEADER);
-        parts.push([0; ALIGNMENT + HEADER].split_at(zeros).0);
+        let zeros =
+            payload.next_multiple_of(ALIGNMENT) - payload + bytes_after_frame.min(HEADER_BYTES);
+        parts.push([0; ALIGNMENT + HEADER_BYTES].split_at(zeros).0);
         self.storage.write_parts(generation, offset, &parts)?;
         Ok(end)
     }
 
-    /// Hands the segments before the durable `floor` back to the storage, the oldest first.
+    /// Hands the segments before the durable `retention_floor` back to the storage, the oldest
+    /// first.
     fn retire_released(&mut self) -> Result<(), JournalError> {
-        let released = self.segments.partition_point(|(generation, _)| *generation < self.floor);
+        let released =
+            self.segments.partition_point(|(generation, _)| *generation < self.retention_floor);
         for (generation, _) in self.segments.drain(..released) {
             let position = Position { generation, offset: 0 };
             self.first_batches.remove(&generation);
@@ -607,7 +627,7 @@ impl<S: Storage> Journal<S> {
         let generation = match self.tail {
             Some(tail) if tail.offset == 0 => return Ok(tail),
             Some(tail) => tail.generation.next(),
-            None => self.needed,
+            None => self.oldest_needed,
         };
         let position = Position { generation, offset: 0 };
         self.storage
@@ -619,7 +639,7 @@ impl<S: Storage> Journal<S> {
     }
 
     /// Returns the size in bytes of the segment that [`Self::next_segment`] will return.
-    fn fresh_bytes(&self) -> u64 {
+    fn next_segment_bytes(&self) -> u64 {
         match self.tail {
             Some(tail) if tail.offset == 0 => self.tail_bytes,
             Some(_) | None => self.storage.segment_bytes(),
@@ -628,7 +648,7 @@ impl<S: Storage> Journal<S> {
 
     /// Returns the largest `until` for which the staged records `from..until` fit into
     /// `free_bytes`. That is `from` if not even one record fits.
-    fn fitting(&self, from: usize, free_bytes: usize) -> usize {
+    fn end_of_fitting_records(&self, from: usize, free_bytes: usize) -> usize {
         let start = self.start_of(from);
         self.staged
             .partition_point(|staged| staged.end.saturating_sub(start) <= free_bytes)
@@ -649,34 +669,35 @@ impl<S: Storage> Journal<S> {
 /// Returns how many bytes of payload a frame at `offset` can have in a segment of `segment_bytes`.
 fn free_bytes(segment_bytes: u64, offset: u64) -> usize {
     let bytes = usize::try_from(segment_bytes.saturating_sub(offset)).unwrap_or(usize::MAX);
-    (bytes / ALIGNMENT * ALIGNMENT).saturating_sub(HEADER)
+    (bytes / ALIGNMENT * ALIGNMENT).saturating_sub(HEADER_BYTES)
 }
 
 /// The summary for a new segment, computed on first use. Most commits need no summary, and the
 /// caller's function runs at most once for each commit.
-enum Opening<F> {
-    Uncalled(Option<F>),
-    Called(Box<Summary>),
+enum LazySummary<F> {
+    NotComputed(Option<F>),
+    Computed(Box<Summary>),
 }
 
-impl<F: FnOnce() -> Summary> Opening<F> {
-    /// Encodes the summary into `opening` on the first call, and returns its length in bytes.
-    fn encoded(&mut self, opening: &mut BytesMut, promised: Option<Ballot>) -> usize {
-        if let Self::Uncalled(ask) = self
-            && let Some(ask) = ask.take()
+impl<F: FnOnce() -> Summary> LazySummary<F> {
+    /// Encodes the summary into `encoded_summary` on the first call, and returns its length in
+    /// bytes.
+    fn encoded(&mut self, encoded_summary: &mut BytesMut, promised: Option<Ballot>) -> usize {
+        if let Self::NotComputed(compute) = self
+            && let Some(compute) = compute.take()
         {
-            let summary = ask();
-            if let Summary::Acceptor { promised: summed, .. } = &summary {
-                assert!(*summed >= promised, "a summary never forgets a promise");
+            let summary = compute();
+            if let Summary::Acceptor { promised: in_summary, .. } = &summary {
+                assert!(*in_summary >= promised, "a summary never forgets a promise");
             }
             let record = Record::Summary(summary);
-            opening.clear();
-            frame::push(opening, &record);
+            encoded_summary.clear();
+            frame::push(encoded_summary, &record);
             if let Record::Summary(summary) = record {
-                *self = Self::Called(Box::new(summary));
+                *self = Self::Computed(Box::new(summary));
             }
         }
-        opening.len()
+        encoded_summary.len()
     }
 }
 
@@ -688,12 +709,15 @@ pub(crate) fn batch_of(generation: Generation, records: &[Record]) -> BytesMut {
     for record in records {
         frame::push(&mut batch, record);
     }
-    frame::seal(&mut batch, Stamp { generation, sequence: 0, floor: generation, salt: None });
+    frame::seal(
+        &mut batch,
+        Stamp { generation, sequence: 0, retention_floor: generation, salt: None },
+    );
     batch
 }
 
 /// The size of the first read of a single batch. Most batches are shorter, and need no second read.
-const FIRST_READ: usize = 16 << 10;
+const FIRST_READ_BYTES: usize = 16 << 10;
 
 /// Reads and checks the batch at `position`. `read(offset, length)` must read from the file that
 /// `position` names.
@@ -717,11 +741,11 @@ pub fn find_batch(
     position: Position,
     mut read: impl FnMut(u64, usize) -> Result<Bytes, StorageError>,
 ) -> Result<Option<Frame>, JournalError> {
-    let found = Window::new(&mut read, FIRST_READ)
+    let found = FrameReader::new(&mut read, FIRST_READ_BYTES)
         .examine(position.offset)
         .map_err(JournalError::storage("read a batch", position))?;
-    let sealed = match found {
-        Scanned::Sealed(sealed) => sealed,
+    let valid_frame = match found {
+        Scanned::ValidFrame(valid_frame) => valid_frame,
         // A value file has at least one batch, and no zeros after its last batch. So a blank header
         // is damage, unless the file really ends here.
         Scanned::Blank
@@ -734,10 +758,11 @@ pub fn find_batch(
         Scanned::Blank => return Ok(None),
         Scanned::Bad { reason, .. } => return Err(JournalError::damaged(position, reason)),
     };
-    if sealed.stamp.generation != position.generation {
-        let reason = format!("this batch belongs to segment {}", sealed.stamp.generation);
+    if valid_frame.stamp.generation != position.generation {
+        let reason = format!("this batch belongs to segment {}", valid_frame.stamp.generation);
         return Err(JournalError::damaged(position, reason));
     }
-    let records = sealed.records().map_err(|reason| JournalError::damaged(position, reason))?;
-    Ok(Some(Frame { records, next: Position { offset: sealed.end, ..position } }))
+    let records =
+        valid_frame.records().map_err(|reason| JournalError::damaged(position, reason))?;
+    Ok(Some(Frame { records, next: Position { offset: valid_frame.end, ..position } }))
 }

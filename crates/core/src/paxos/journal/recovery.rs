@@ -18,11 +18,13 @@ use std::collections::BTreeMap;
 use bytes::{Bytes, BytesMut};
 
 use super::body::Body;
-use super::frame::{Behind, Due, Salt, Scanned, Sealed, WINDOW, Window};
+use super::frame::{
+    ExpectedBatch, FrameReader, LaterBatch, SCAN_READ_BYTES, Salt, Scanned, ValidFrame,
+};
 use super::harmless::{self, BadSectors};
 use super::{
-    Extent, FIRST_READ, Generation, Journal, JournalError, MEASURE, Position, READ, SegmentInfo,
-    Staged, Storage, StorageError,
+    ACT_MEASURE, ACT_READ, Extent, FIRST_READ_BYTES, Generation, Journal, JournalError, Position,
+    SegmentInfo, StagedRecord, Storage, StorageError,
 };
 use crate::paxos::codec::record::{Record, Summary};
 use crate::types::{Ballot, Bug, planted};
@@ -98,23 +100,23 @@ impl<S: Storage> Journal<S> {
             return Err(JournalError::SegmentSize { bytes });
         }
         let all = storage.segments();
-        let (spent, generations) =
+        let (trimmed_segments, generations) =
             all.split_at(all.partition_point(|generation| Some(*generation) < first_needed));
         check_contiguous(generations, from)?;
-        let is_tolerant = first_needed.is_some();
-        let mut tail_bytes = check_whole(&storage, generations, is_tolerant)?;
+        let tolerates_harmless_damage = first_needed.is_some();
+        let mut tail_bytes = check_not_truncated(&storage, generations, tolerates_harmless_damage)?;
         let mut replay = Replay {
             visit,
-            past: Past::default(),
-            found: Recovery::default(),
-            is_tolerant,
-            flawed: None,
+            state: ReplayState::default(),
+            recovery: Recovery::default(),
+            tolerates_harmless_damage,
+            last_with_bad_sectors: None,
         };
         let mut tail = None;
         if let Some((last, before)) = generations.split_last() {
             for generation in before {
                 if from.is_some_and(|from| *generation < from) {
-                    replay.skip(&storage, *generation)?;
+                    replay.skip_segment(&storage, *generation)?;
                 } else {
                     storage.on_replay(*generation);
                     replay.read_closed(&storage, *generation)?;
@@ -123,43 +125,46 @@ impl<S: Storage> Journal<S> {
             storage.on_replay(*last);
             tail = Some(replay.read_last(&mut storage, *last)?);
         }
-        let Replay { mut past, mut found, flawed, .. } = replay;
-        found.segments = past.segments.len();
-        let floor = past.floor.unwrap_or(Generation::FIRST);
-        let needed = floor.max(first_needed.unwrap_or(floor));
-        if generations.first().is_some_and(|first| *first > needed) {
+        let Replay { mut state, mut recovery, last_with_bad_sectors, .. } = replay;
+        recovery.segments = state.segments.len();
+        let retention_floor = state.retention_floor.unwrap_or(Generation::FIRST);
+        let oldest_needed = retention_floor.max(first_needed.unwrap_or(retention_floor));
+        if generations.first().is_some_and(|first| *first > oldest_needed) {
             // The journal deletes a file only after a durable batch has released it. So this file
             // disappeared for another reason.
-            return Err(JournalError::Missing { segment: needed });
+            return Err(JournalError::Missing { segment: oldest_needed });
         }
-        if let Some((_, SegmentInfo { summary, .. })) = past.segments.first().cloned() {
+        if let Some((_, SegmentInfo { summary, .. })) = state.segments.first().cloned() {
             // The unread segments stay in the list until a durable batch releases them. Their own
             // summaries are unknown, so they borrow the first summary that was read.
-            let unread = spent.iter().map(|old| (*old, SegmentInfo::new(summary.clone())));
-            past.segments.splice(..0, unread);
+            let unread =
+                trimmed_segments.iter().map(|old| (*old, SegmentInfo::new(summary.clone())));
+            state.segments.splice(..0, unread);
         }
-        if let Some(tail) = tail.filter(|tail| Some(tail.generation) == flawed && tail.offset > 0) {
+        if let Some(tail) =
+            tail.filter(|tail| Some(tail.generation) == last_with_bad_sectors && tail.offset > 0)
+        {
             // Treat the segment as full, so that no new batch is written onto its bad sectors.
             tail_bytes = tail.offset;
         }
         let mut journal = Self {
             storage,
-            segments: past.segments,
+            segments: state.segments,
             tail,
             tail_bytes,
-            sequence: past.sequence.unwrap_or(0),
-            needed,
-            floor,
-            promised: past.promised.max(past.summed),
-            salt: past.salt,
-            first_batches: past.first_batches,
-            damaged_through: flawed.max(spent.last().copied()),
+            sequence: state.sequence.unwrap_or(0),
+            oldest_needed,
+            retention_floor,
+            promised: state.promised.max(state.summary_promised),
+            salt: state.salt,
+            first_batches: state.first_batches,
+            damaged_through: last_with_bad_sectors.max(trimmed_segments.last().copied()),
             body: Body::default(),
-            opening: BytesMut::new(),
+            encoded_summary: BytesMut::new(),
             staged: Vec::new(),
         };
         journal.retire_released()?;
-        Ok((journal, found))
+        Ok((journal, recovery))
     }
 }
 
@@ -184,20 +189,22 @@ fn check_contiguous(
 /// Refuses a segment that was truncated, even by a few bytes. Segments have their full length
 /// before they are used, so a crash cannot cause this, and the missing part may have held batches.
 /// Returns the size of the last segment, in bytes.
-fn check_whole<S: Storage>(
+fn check_not_truncated<S: Storage>(
     storage: &S,
     generations: &[Generation],
-    is_tolerant: bool,
+    tolerates_harmless_damage: bool,
 ) -> Result<u64, JournalError> {
     let mut last = 0;
     for &generation in generations {
         let position = Position { generation, offset: 0 };
         let extent =
-            storage.extent(generation).map_err(JournalError::storage(MEASURE, position))?;
+            storage.extent(generation).map_err(JournalError::storage(ACT_MEASURE, position))?;
         match extent {
             Extent::Whole(bytes) => last = bytes,
             // The file has its full length, so only its end mark is damaged and no batch is lost.
-            Extent::Cut(bytes) if is_tolerant && harmless::has_full_length(storage, bytes) => {
+            Extent::Cut(bytes)
+                if tolerates_harmless_damage && harmless::has_full_length(storage, bytes) =>
+            {
                 last = storage.segment_bytes();
             }
             Extent::Cut(offset) => {
@@ -211,7 +218,7 @@ fn check_whole<S: Storage>(
 
 /// The state after the batches that were read so far, against which the next batch is checked.
 #[derive(Debug, Default)]
-struct Past {
+struct ReplayState {
     segments: Vec<(Generation, SegmentInfo)>,
     /// The sequence number of the last batch that was read.
     sequence: Option<u64>,
@@ -219,7 +226,7 @@ struct Past {
     /// may be higher than usual.
     skipped: bool,
     /// The oldest needed segment, according to the last batch that was read.
-    floor: Option<Generation>,
+    retention_floor: Option<Generation>,
     salt: Option<Salt>,
     /// The sequence number of the first batch in each segment.
     first_batches: BTreeMap<Generation, u64>,
@@ -228,19 +235,19 @@ struct Past {
     /// The highest promise in a summary. A summary describes the state after its commit, so it can
     /// have a higher promise than records that follow it. Records are therefore not compared with
     /// this ballot.
-    summed: Option<Ballot>,
+    summary_promised: Option<Ballot>,
 }
 
-impl Past {
+impl ReplayState {
     /// Checks that the header of a batch continues the earlier batches, and records it. `skipping`
     /// says that the rest of this segment will not be read. The error describes the damage.
-    fn follow(
+    fn check_batch(
         &mut self,
         position: Position,
-        sealed: &Sealed,
+        valid_frame: &ValidFrame,
         skipping: bool,
     ) -> Result<(), String> {
-        let stamp = sealed.stamp;
+        let stamp = valid_frame.stamp;
         if stamp.generation != position.generation {
             return Err(format!("this batch belongs to segment {}", stamp.generation));
         }
@@ -256,12 +263,15 @@ impl Past {
         if self.salt.zip(stamp.salt).is_some_and(|(known, found)| known != found) {
             return Err("this batch belongs to another journal".to_owned());
         }
-        if Some(stamp.floor) < self.floor {
-            return Err(format!("the oldest needed segment goes back to {}", stamp.floor));
+        if Some(stamp.retention_floor) < self.retention_floor {
+            return Err(format!(
+                "the oldest needed segment goes back to {}",
+                stamp.retention_floor
+            ));
         }
         self.sequence = Some(stamp.sequence);
         self.skipped = skipping;
-        self.floor = Some(stamp.floor);
+        self.retention_floor = Some(stamp.retention_floor);
         self.salt = stamp.salt;
         self.first_batches.entry(stamp.generation).or_insert(stamp.sequence);
         Ok(())
@@ -269,8 +279,14 @@ impl Past {
 
     /// Returns whether a valid frame has the wrong generation or salt, and so must be part of a
     /// client's value. No value is stored at offset 0, so a mismatch there is damage instead.
-    fn is_foreign(&self, Position { generation, offset }: Position, sealed: &Sealed) -> bool {
-        offset > 0 && !Due { generation, sequence: None, salt: self.salt }.admits(sealed.stamp, 0)
+    fn is_foreign(
+        &self,
+        Position { generation, offset }: Position,
+        valid_frame: &ValidFrame,
+    ) -> bool {
+        offset > 0
+            && !ExpectedBatch { generation, sequence: None, salt: self.salt }
+                .allows(valid_frame.stamp, 0)
     }
 
     /// Returns the sequence number that the batch at `position` must have, or its minimum if
@@ -281,25 +297,31 @@ impl Past {
         if first { Some(1) } else { self.sequence.map(|before| before + 1) }
     }
 
-    /// Checks that a record does not contradict the earlier records, and updates the state. `opens`
-    /// says that the record is the first of its segment, which must be the segment's only summary.
-    fn note(&mut self, opens: bool, generation: Generation, record: &Record) -> Result<(), String> {
+    /// Checks that a record does not contradict the earlier records, and updates the state.
+    /// `is_first_record` says that the record is the first of its segment, which must be the
+    /// segment's only summary.
+    fn check_record(
+        &mut self,
+        is_first_record: bool,
+        generation: Generation,
+        record: &Record,
+    ) -> Result<(), String> {
         if let Record::Summary(summary) = record {
-            if !opens {
+            if !is_first_record {
                 return Err("there is a summary in the middle of the segment".to_owned());
             }
             if let Summary::Acceptor { promised, .. } = summary {
-                if *promised < self.promised.max(self.summed) {
+                if *promised < self.promised.max(self.summary_promised) {
                     return Err(
                         "the summary has a lower promise than the records before it".to_owned()
                     );
                 }
-                self.summed = *promised;
+                self.summary_promised = *promised;
             }
             self.segments.push((generation, SegmentInfo::new(summary.clone())));
             return Ok(());
         }
-        if opens {
+        if is_first_record {
             return Err("the segment does not begin with a summary".to_owned());
         }
         if let Some(ballot) = record.promises() {
@@ -309,14 +331,14 @@ impl Past {
             self.promised = Some(ballot);
         }
         if let Some((_, info)) = self.segments.last_mut() {
-            info.note(Staged::of(record, 0));
+            info.note(StagedRecord::of(record, 0));
         }
         Ok(())
     }
 }
 
 /// Where the good batches of a segment end.
-struct End {
+struct EndOfBatches {
     position: Position,
     /// Why the bytes at `position` are not a batch. `None` if the segment ends cleanly there.
     bad: Option<&'static str>,
@@ -327,27 +349,27 @@ struct End {
 /// Reads the segments of one journal in order, and passes their records to `visit`.
 struct Replay<V> {
     visit: V,
-    past: Past,
-    found: Recovery,
+    state: ReplayState,
+    recovery: Recovery,
     /// Whether bad sectors after the readable end of a segment's batches are tolerated.
-    is_tolerant: bool,
+    tolerates_harmless_damage: bool,
     /// The newest segment in which harmless bad sectors were found.
-    flawed: Option<Generation>,
+    last_with_bad_sectors: Option<Generation>,
 }
 
 impl<V: FnMut(Position, Record) -> Result<(), String>> Replay<V> {
     /// Reads only the first batch of a segment, because the caller does not need the rest.
-    fn skip<S: Storage>(
+    fn skip_segment<S: Storage>(
         &mut self,
         storage: &S,
         generation: Generation,
     ) -> Result<(), JournalError> {
         let position = Position { generation, offset: 0 };
-        let found = Window::new(reader(storage, generation), FIRST_READ)
+        let found = FrameReader::new(reader(storage, generation), FIRST_READ_BYTES)
             .examine(0)
-            .map_err(JournalError::storage(READ, position))?;
+            .map_err(JournalError::storage(ACT_READ, position))?;
         match found {
-            Scanned::Sealed(sealed) => self.take(position, &sealed, true),
+            Scanned::ValidFrame(valid_frame) => self.replay_batch(position, &valid_frame, true),
             Scanned::Blank => Err(JournalError::damaged(position, "the segment is empty")),
             Scanned::Bad { reason, .. } => Err(JournalError::damaged(position, reason)),
         }
@@ -360,7 +382,7 @@ impl<V: FnMut(Position, Record) -> Result<(), String>> Replay<V> {
         storage: &S,
         generation: Generation,
     ) -> Result<(), JournalError> {
-        let End { position, bad, .. } = self.read_segment(storage, generation)?;
+        let EndOfBatches { position, bad, .. } = self.read_segment(storage, generation)?;
         match bad {
             Some(reason) => Err(JournalError::damaged(position, reason)),
             None if position.offset == 0 => {
@@ -379,7 +401,8 @@ impl<V: FnMut(Position, Record) -> Result<(), String>> Replay<V> {
         storage: &mut S,
         generation: Generation,
     ) -> Result<Position, JournalError> {
-        let End { position, bad, length: file_end } = self.read_segment(storage, generation)?;
+        let EndOfBatches { position, bad, length: file_end } =
+            self.read_segment(storage, generation)?;
         // Everything before the noted end was synced. If the batches end earlier, they were lost,
         // and this only looks like a torn tail.
         if let Some(end) =
@@ -389,10 +412,11 @@ impl<V: FnMut(Position, Record) -> Result<(), String>> Replay<V> {
             return Err(JournalError::damaged(position, reason));
         }
         if let Some(reason) = bad {
-            let zeros = vec![0; WINDOW];
+            let zeros = vec![0; SCAN_READ_BYTES];
             let mut offset = position.offset;
             while offset < file_end {
-                let length = usize::try_from(file_end - offset).map_or(WINDOW, |n| n.min(WINDOW));
+                let length = usize::try_from(file_end - offset)
+                    .map_or(SCAN_READ_BYTES, |n| n.min(SCAN_READ_BYTES));
                 let part = zeros.get(..length).unwrap_or(&zeros);
                 storage
                     .write(generation, offset, part)
@@ -400,7 +424,7 @@ impl<V: FnMut(Position, Record) -> Result<(), String>> Replay<V> {
                 offset += u64::try_from(length).unwrap_or(u64::MAX);
             }
             let bytes = file_end - position.offset;
-            self.found.torn = Some(Torn { position, bytes, reason });
+            self.recovery.torn = Some(Torn { position, bytes, reason });
         }
         // Sync even without a torn tail. If only the process crashed, the last batch may have been
         // read from the page cache, and replies will depend on it from now on.
@@ -416,84 +440,93 @@ impl<V: FnMut(Position, Record) -> Result<(), String>> Replay<V> {
         &mut self,
         storage: &S,
         generation: Generation,
-    ) -> Result<End, JournalError> {
+    ) -> Result<EndOfBatches, JournalError> {
         let mut position = Position { generation, offset: 0 };
         let sectors = BadSectors::default();
-        let is_tolerant = self.is_tolerant;
+        let tolerates_harmless_damage = self.tolerates_harmless_damage;
         let read = |offset, length| match storage.read(generation, offset, length) {
-            Err(error) if is_tolerant && error.is_bad_sector() => {
-                sectors.read_around(storage, Position { generation, offset }, length)
+            Err(error) if tolerates_harmless_damage && error.is_bad_sector() => {
+                sectors.read_skipping_bad_blocks(storage, Position { generation, offset }, length)
             }
             read => read,
         };
-        let mut window = Window::new(read, WINDOW);
+        let mut frames = FrameReader::new(read, SCAN_READ_BYTES);
         let bad = loop {
-            let found =
-                window.examine(position.offset).map_err(JournalError::storage(READ, position))?;
+            let found = frames
+                .examine(position.offset)
+                .map_err(JournalError::storage(ACT_READ, position))?;
             match found {
                 // A stale batch from the previous use of this file: the current batches end here.
-                Scanned::Sealed(sealed) if sealed.stamp.generation < generation => break None,
+                Scanned::ValidFrame(valid_frame) if valid_frame.stamp.generation < generation => {
+                    break None;
+                }
                 // A crash lost the zeros after the last batch, and exposed an old value that looks
                 // like a frame.
-                Scanned::Sealed(sealed) if self.past.is_foreign(position, &sealed) => {
+                Scanned::ValidFrame(valid_frame)
+                    if self.state.is_foreign(position, &valid_frame) =>
+                {
                     break Some("a batch of another journal");
                 }
-                Scanned::Sealed(sealed) => {
-                    self.take(position, &sealed, false)?;
-                    position.offset = sealed.end;
+                Scanned::ValidFrame(valid_frame) => {
+                    self.replay_batch(position, &valid_frame, false)?;
+                    position.offset = valid_frame.end;
                 }
                 Scanned::Blank => break None,
                 Scanned::Bad { reason, .. } => break Some(reason),
             }
         };
-        let expected = self.past.expected(position).filter(|_| !self.past.skipped);
-        let (behind, file_end) = window
-            .search(position.offset, Due { generation, sequence: expected, salt: self.past.salt })
-            .map_err(JournalError::storage(READ, position))?;
+        let expected = self.state.expected(position).filter(|_| !self.state.skipped);
+        let (later_batch, file_end) = frames
+            .search(
+                position.offset,
+                ExpectedBatch { generation, sequence: expected, salt: self.state.salt },
+            )
+            .map_err(JournalError::storage(ACT_READ, position))?;
         if sectors.are_harmless(position, bad.is_none())? {
-            self.flawed = Some(generation);
+            self.last_with_bad_sectors = Some(generation);
         }
-        if let Some(behind) = behind
+        if let Some(later_batch) = later_batch
             && !planted(Bug::CutTheMiddle)
         {
             let what = bad.unwrap_or("no batch");
-            let reason = match behind {
-                Behind::Whole { offset } => {
+            let reason = match later_batch {
+                LaterBatch::Whole { offset } => {
                     format!("{what}, but a good batch follows at offset {offset}")
                 }
-                Behind::Torn { offset, sequence } => {
+                LaterBatch::Torn { offset, sequence } => {
                     format!("{what}, but batch {sequence} was begun after it, at offset {offset}")
                 }
             };
             return Err(JournalError::damaged(position, reason));
         }
-        Ok(End { position, bad, length: file_end })
+        Ok(EndOfBatches { position, bad, length: file_end })
     }
 
     /// Checks one batch, and passes its records to `visit` unless the segment is skipped.
-    fn take(
+    fn replay_batch(
         &mut self,
         position: Position,
-        sealed: &Sealed,
+        valid_frame: &ValidFrame,
         skipping: bool,
     ) -> Result<(), JournalError> {
-        self.past
-            .follow(position, sealed, skipping)
+        self.state
+            .check_batch(position, valid_frame, skipping)
             .map_err(|reason| JournalError::damaged(position, reason))?;
-        let records = sealed.records().map_err(|reason| JournalError::damaged(position, reason))?;
+        let records =
+            valid_frame.records().map_err(|reason| JournalError::damaged(position, reason))?;
         if position.offset == 0 && records.is_empty() {
             return Err(JournalError::damaged(
                 position,
                 "the segment does not begin with a summary",
             ));
         }
-        self.found.batches += 1;
+        self.recovery.batches += 1;
         for (nth, record) in records.into_iter().enumerate() {
-            let opens = position.offset == 0 && nth == 0;
-            self.past
-                .note(opens, position.generation, &record)
+            let is_first_record = position.offset == 0 && nth == 0;
+            self.state
+                .check_record(is_first_record, position.generation, &record)
                 .map_err(|reason| JournalError::damaged(position, reason))?;
-            self.found.records += 1;
+            self.recovery.records += 1;
             if !skipping {
                 (self.visit)(position, record)
                     .map_err(|reason| JournalError::Refused { position, reason })?;

@@ -6,7 +6,9 @@
 
 use bytes::Bytes;
 
-use super::frame::{ALIGNMENT, Behind, Due, Salt, Scanned, Sealed, WINDOW, Window};
+use super::frame::{
+    ALIGNMENT, ExpectedBatch, FrameReader, LaterBatch, SCAN_READ_BYTES, Salt, Scanned, ValidFrame,
+};
 use super::{Generation, StorageError};
 use crate::paxos::codec::record::Record;
 
@@ -32,7 +34,7 @@ impl SegmentEnd {
                 // Recovery would refuse a bad frame after the last batch of a closed segment. In
                 // the open segment, such a frame may be a write in progress.
                 !self.is_closed
-                    || !matches!(window_of(file).examine(last.end), Ok(Scanned::Bad { .. }))
+                    || !matches!(frame_reader_of(file).examine(last.end), Ok(Scanned::Bad { .. }))
             })
     }
 }
@@ -66,7 +68,7 @@ impl Salvaged {
     /// Without any salt, a frame after a damaged header could be part of a client's value, so
     /// salvage stops at such a header.
     pub(crate) fn of_segment(file: &Bytes, generation: Generation, salt: Option<Salt>) -> Self {
-        let claimed = window_of(file).stamp_at(0).ok().flatten().and_then(|stamp| stamp.salt);
+        let claimed = frame_reader_of(file).stamp_at(0).ok().flatten().and_then(|stamp| stamp.salt);
         let found = Self::read(file, generation, salt.or(claimed), false);
         if found.records.is_empty() {
             Self::read(file, generation, claimed.or(salt), false)
@@ -86,39 +88,40 @@ impl Salvaged {
         Self::read(file, generation, None, true)
     }
 
-    /// Collects the records of all intact batches. `is_text` says that no value in the file can
-    /// contain a frame.
-    fn read(file: &Bytes, generation: Generation, salt: Option<Salt>, is_text: bool) -> Self {
+    /// Collects the records of all intact batches. `has_only_json` says that no value in the file
+    /// can contain a frame.
+    fn read(file: &Bytes, generation: Generation, salt: Option<Salt>, has_only_json: bool) -> Self {
         let mut found = Self { salt, ..Self::default() };
-        let mut window = window_of(file);
+        let mut frames = frame_reader_of(file);
         let mut offset = 0;
-        let mut due = Due { generation, sequence: None, salt: None };
+        let mut expected = ExpectedBatch { generation, sequence: None, salt: None };
         loop {
-            if let Ok(Scanned::Sealed(batch)) = window.examine(offset)
-                && due.admits(batch.stamp, 0)
+            if let Ok(Scanned::ValidFrame(batch)) = frames.examine(offset)
+                && expected.allows(batch.stamp, 0)
             {
                 match batch.records() {
                     Ok(records) => found.records.extend(records),
                     Err(_) => found.is_newer = true,
                 }
                 offset = batch.end;
-                due.salt = batch.stamp.salt;
-                found.salt = due.salt.or(found.salt);
+                expected.salt = batch.stamp.salt;
+                found.salt = expected.salt.or(found.salt);
                 continue;
             }
-            found.has_gaps |= !matches!(window.examine(offset), Ok(Scanned::Blank));
-            if let Some(next) = window.step_over(offset, due) {
+            found.has_gaps |= !matches!(frames.examine(offset), Ok(Scanned::Blank));
+            if let Some(next) = frames.skip_damaged_frame(offset, expected) {
                 offset = next;
                 continue;
             }
             // Only a search can find the next frame. Without a salt, the search could hit a forged
             // frame inside a value, so give up the rest of the file.
-            if found.salt.is_none() && !is_text {
+            if found.salt.is_none() && !has_only_json {
                 return found;
             }
-            due.salt = found.salt;
+            expected.salt = found.salt;
             let after = offset + u64::try_from(ALIGNMENT).unwrap_or(1);
-            let Ok((Some(Behind::Whole { offset: next }), _)) = window.search(after, due) else {
+            let Ok((Some(LaterBatch::Whole { offset: next }), _)) = frames.search(after, expected)
+            else {
                 return found;
             };
             offset = next;
@@ -128,20 +131,22 @@ impl Salvaged {
 }
 
 /// Returns the batches of `file` up to the first damage, or the first batch of another generation.
-fn batches_of(file: &Bytes, generation: Generation) -> impl Iterator<Item = Sealed> {
-    let mut window = window_of(file);
+fn batches_of(file: &Bytes, generation: Generation) -> impl Iterator<Item = ValidFrame> {
+    let mut frames = frame_reader_of(file);
     let mut offset = 0;
     std::iter::from_fn(move || {
-        let Ok(Scanned::Sealed(batch)) = window.examine(offset) else { return None };
+        let Ok(Scanned::ValidFrame(batch)) = frames.examine(offset) else { return None };
         offset = batch.end;
         (batch.stamp.generation == generation).then_some(batch)
     })
 }
 
-fn window_of(file: &Bytes) -> Window<impl FnMut(u64, usize) -> Result<Bytes, StorageError>> {
+fn frame_reader_of(
+    file: &Bytes,
+) -> FrameReader<impl FnMut(u64, usize) -> Result<Bytes, StorageError>> {
     let read = |offset, length: usize| {
         let from = usize::try_from(offset).map_or(file.len(), |from| from.min(file.len()));
         Ok(file.slice(from..from.saturating_add(length).min(file.len())))
     };
-    Window::new(read, WINDOW)
+    FrameReader::new(read, SCAN_READ_BYTES)
 }

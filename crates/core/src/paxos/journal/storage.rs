@@ -14,7 +14,7 @@ use super::{Generation, Position};
 /// damage: `ETIMEDOUT`, `ENOLINK`, `EREMOTEIO`, `EBADE`, `EREMCHG` and `ENODEV`. Neither do refused
 /// requests, such as `ENOSPC`, `ENOMEM`, `EBUSY`, `EAGAIN`, `EOPNOTSUPP` and the errors of zoned
 /// devices.
-const BAD_SECTOR: [i32; 5] = [
+const BAD_SECTOR_ERRNOS: [i32; 5] = [
     5,   // EIO: any failed read through the page cache, and a wrong checksum of btrfs
     61,  // ENODATA: a medium error in a direct read
     74,  // EBADMSG: a wrong checksum in the metadata of ext4 or XFS
@@ -47,7 +47,7 @@ impl StorageError {
     pub fn is_bad_sector(&self) -> bool {
         self.cause()
             .and_then(io::Error::raw_os_error)
-            .is_some_and(|code| BAD_SECTOR.contains(&code))
+            .is_some_and(|code| BAD_SECTOR_ERRNOS.contains(&code))
     }
 }
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use uuid::Uuid;
 
-use super::frame::{HEADER, Salt, Stamp};
+use super::frame::{HEADER_BYTES, Salt, Stamp};
 use super::memory::MemoryStorage;
 use super::{Generation, Journal, JournalError, Pending, Position, Recovery, Storage};
 use crate::paxos::codec::record::{Record, Summary};
@@ -16,7 +16,7 @@ const SEGMENT: usize = 640;
 
 #[test]
 fn a_batch_without_records_does_not_use_the_disk() {
-    let journal = fresh(MemoryStorage::new(SEGMENT));
+    let journal = open_empty(MemoryStorage::new(SEGMENT));
     let refusals = vec![Pending::in_order(1), Pending::in_order(2)];
     let (journal, replies) = journal.commit(refusals, || unreachable!("no segment")).unwrap();
     assert_eq!(replies, [1, 2]);
@@ -25,7 +25,7 @@ fn a_batch_without_records_does_not_use_the_disk() {
 
 #[test]
 fn a_batch_needs_one_write_and_one_sync_and_keeps_the_order_of_replies() {
-    let journal = fresh(MemoryStorage::new(SEGMENT));
+    let journal = open_empty(MemoryStorage::new(SEGMENT));
     let batch = vec![
         Pending::after(vote(1, 9), "vote").with(1),
         Pending::in_order("refusal").with(2),
@@ -41,13 +41,13 @@ fn a_batch_needs_one_write_and_one_sync_and_keeps_the_order_of_replies() {
 #[test]
 fn a_frame_behind_the_end_counts_only_with_the_salt_of_the_journal() {
     let own = Some(Salt::new(7));
-    let journal = Journal { salt: own, ..fresh(MemoryStorage::new(SEGMENT)) };
+    let journal = Journal { salt: own, ..open_empty(MemoryStorage::new(SEGMENT)) };
     let (journal, _) = journal.append(&[vote(1, 9)], || summary(1)).unwrap();
     for salt in [None, Some(Salt::new(8)), own] {
         let (mut disk, mut forged) = (journal.storage.crashed(), bytes::BytesMut::new());
-        let (generation, floor) = (Generation::FIRST, Generation::FIRST);
+        let (generation, retention_floor) = (Generation::FIRST, Generation::FIRST);
         super::frame::begin(&mut forged);
-        super::frame::seal(&mut forged, Stamp { generation, sequence: 3, floor, salt });
+        super::frame::seal(&mut forged, Stamp { generation, sequence: 3, retention_floor, salt });
         disk.bytes_of(1)[400..][..forged.len()].copy_from_slice(&forged);
         assert_eq!(reopen(disk).is_err(), salt == own, "{salt:?}");
     }
@@ -55,21 +55,21 @@ fn a_frame_behind_the_end_counts_only_with_the_salt_of_the_journal() {
 
 #[test]
 fn a_journal_without_a_salt_loses_only_the_batch_with_a_flipped_bit() {
-    let (mut journal, mut offsets) = (fresh(MemoryStorage::new(SEGMENT)), Vec::new());
+    let (mut journal, mut offsets) = (open_empty(MemoryStorage::new(SEGMENT)), Vec::new());
     for slot in 1..=3 {
         let positions;
         (journal, positions) = journal.append(&[vote(slot, 9)], || summary(1)).unwrap();
         offsets.push(usize::try_from(positions[0].offset).unwrap());
     }
     let mut file = journal.storage.crashed().bytes_of(1).clone();
-    file[offsets[1] + HEADER + 9] ^= 1;
+    file[offsets[1] + HEADER_BYTES + 9] ^= 1;
     let found = super::Salvaged::of_segment(&file.into(), Generation::FIRST, None);
     assert_eq!(found.records[1..], [vote(1, 9), vote(3, 9)]);
 }
 
 #[test]
 fn the_storage_is_told_which_segments_are_replayed() {
-    let mut journal = fresh(MemoryStorage::new(SEGMENT));
+    let mut journal = open_empty(MemoryStorage::new(SEGMENT));
     for _ in 0..20 {
         (journal, _) = journal.append(&[vote(1, 90)], || summary(1)).unwrap();
     }
@@ -89,7 +89,7 @@ fn a_sealed_reply_is_not_printed() {
 fn a_failed_sync_releases_no_reply_and_loses_the_whole_batch() {
     let mut storage = MemoryStorage::new(SEGMENT);
     storage.syncs_left = Some(1);
-    let (journal, _) = fresh(storage).append(&[vote(1, 9)], || summary(1)).unwrap();
+    let (journal, _) = open_empty(storage).append(&[vote(1, 9)], || summary(1)).unwrap();
     let disk = journal.storage.crashed();
     let failed = journal.commit(vec![Pending::after(vote(2, 9), ())], || summary(1));
     assert!(matches!(failed, Err(JournalError::Storage { act: "sync a batch", .. })));
@@ -100,7 +100,7 @@ fn a_failed_sync_releases_no_reply_and_loses_the_whole_batch() {
 fn a_large_commit_is_split_but_a_record_larger_than_a_segment_is_refused() {
     let records: Vec<_> = (1..=40).map(|slot| vote(slot, 50)).collect();
     let (journal, _) =
-        fresh(MemoryStorage::new(SEGMENT)).append(&records[..1], || summary(1)).unwrap();
+        open_empty(MemoryStorage::new(SEGMENT)).append(&records[..1], || summary(1)).unwrap();
     let (journal, positions) = journal.append(&records[1..], || summary(40)).unwrap();
     assert!(journal.segments().len() > 3);
     for (record, position) in records[1..].iter().zip(positions) {
@@ -115,8 +115,8 @@ fn a_large_commit_is_split_but_a_record_larger_than_a_segment_is_refused() {
 #[test]
 fn a_flipped_bit_is_refused_or_costs_at_most_the_last_batch() {
     let every_bit: fn(usize) -> Range<u32> = |_| 0..8;
-    let new = recorded(MemoryStorage::new(SEGMENT)).0;
-    for (storage, bits) in [(new, every_bit), (recycled(), one_bit)] {
+    let new = write_sample_journal(MemoryStorage::new(SEGMENT)).0;
+    for (storage, bits) in [(new, every_bit), (journal_in_reused_files(), one_bit)] {
         let batches = batches_of(&storage);
         let (last, before) = batches.split_last().unwrap();
         let (mut kept, mut shortened, mut refused) = (0, 0, 0);
@@ -127,7 +127,7 @@ fn a_flipped_bit_is_refused_or_costs_at_most_the_last_batch() {
                 Ok((journal, found, recovery)) if found == all => {
                     kept += 1;
                     if recovery.torn.is_some() {
-                        goes_on(journal, &found);
+                        assert_accepts_more_batches(journal, &found);
                     }
                 }
                 Ok((journal, found, recovery)) => {
@@ -135,7 +135,7 @@ fn a_flipped_bit_is_refused_or_costs_at_most_the_last_batch() {
                     assert!(place >= last.0, "{place}: a batch was lost that was not harmed");
                     assert_eq!(found, records_of(before), "{place}");
                     assert_eq!(recovery.torn.map(|torn| torn.position), Some(last.0), "{place}");
-                    goes_on(journal, &found);
+                    assert_accepts_more_batches(journal, &found);
                 }
                 Err(JournalError::Damaged { .. }) => refused += 1,
                 Err(error) => panic!("{place}: {error}"),
@@ -147,7 +147,8 @@ fn a_flipped_bit_is_refused_or_costs_at_most_the_last_batch() {
 
 #[test]
 fn a_segment_cut_short_at_any_byte_is_refused_with_its_position() {
-    for storage in [recorded(MemoryStorage::new(SEGMENT)).0, recycled()] {
+    for storage in [write_sample_journal(MemoryStorage::new(SEGMENT)).0, journal_in_reused_files()]
+    {
         for harm in cuts(&storage) {
             let place = harm.place();
             let error = reopen(harm.disk).unwrap_err();
@@ -162,7 +163,7 @@ fn a_segment_cut_short_at_any_byte_is_refused_with_its_position() {
 
 #[test]
 fn a_journal_with_zeros_from_any_byte_on_keeps_the_batches_before_it_or_is_refused() {
-    let (storage, batches) = recorded(MemoryStorage::new(SEGMENT));
+    let (storage, batches) = write_sample_journal(MemoryStorage::new(SEGMENT));
     let last = *storage.segments().last().unwrap();
     let mut starts = Vec::new();
     Journal::open(storage.clone(), None, |position, _| {
@@ -202,7 +203,7 @@ fn a_batch_larger_than_a_read_is_recovered_and_cut_like_any_other() {
     let large = 5 << 19;
     let segment = 8 << 20;
     let (journal, _) =
-        fresh(MemoryStorage::new(segment)).append(&[vote(1, large)], || summary(1)).unwrap();
+        open_empty(MemoryStorage::new(segment)).append(&[vote(1, large)], || summary(1)).unwrap();
     let before = journal.storage.crashed();
     let (journal, positions) = journal.append(&[vote(2, large)], || summary(2)).unwrap();
     assert_eq!(journal.read(positions[0]).unwrap().records, [vote(2, large)]);
@@ -221,13 +222,13 @@ fn a_batch_larger_than_a_read_is_recovered_and_cut_like_any_other() {
 #[test]
 fn a_newer_format_is_refused_even_in_the_last_batch() {
     let (journal, positions) =
-        fresh(MemoryStorage::new(SEGMENT)).append(&[vote(1, 9)], || summary(1)).unwrap();
+        open_empty(MemoryStorage::new(SEGMENT)).append(&[vote(1, 9)], || summary(1)).unwrap();
     let (generation, length) = (positions[0].generation, journal.tail.unwrap().offset);
     let mut storage = journal.storage;
     let frame = storage.bytes_of(generation.get());
     frame[12] = 2;
     let payload = usize::try_from(u32::from_le_bytes(frame[8..12].try_into().unwrap())).unwrap();
-    let crc = crc32c::crc32c(&frame[8..HEADER + payload]);
+    let crc = crc32c::crc32c(&frame[8..HEADER_BYTES + payload]);
     frame[4..8].copy_from_slice(&crc.to_le_bytes());
     assert!(u64::try_from(payload).unwrap() < length);
     let error = reopen(storage).unwrap_err().to_string();
@@ -236,7 +237,7 @@ fn a_newer_format_is_refused_even_in_the_last_batch() {
 
 #[test]
 fn damage_before_the_last_batch_is_refused_and_located() {
-    let (storage, _) = recorded(MemoryStorage::new(SEGMENT));
+    let (storage, _) = write_sample_journal(MemoryStorage::new(SEGMENT));
     let mut early = storage.clone();
     early.bytes_of(2)[50] ^= 1;
     let error = reopen(early).unwrap_err();
@@ -251,7 +252,7 @@ fn damage_before_the_last_batch_is_refused_and_located() {
 
 #[test]
 fn the_header_of_a_torn_batch_proves_that_the_one_before_it_is_lost() {
-    let mut journal = fresh(MemoryStorage::new(SEGMENT));
+    let mut journal = open_empty(MemoryStorage::new(SEGMENT));
     let (mut inside, mut across) = (0, 0);
     let mut newest: Option<Position> = None;
     for slot in 1..=12 {
@@ -259,13 +260,13 @@ fn the_header_of_a_torn_batch_proves_that_the_one_before_it_is_lost() {
         let positions;
         (journal, positions) = journal.append(&[vote(slot, 90)], || summary(slot)).unwrap();
         let Some(lost) = newest.replace(positions[0]) else { continue };
-        let torn = before.torn(&journal.storage, |byte| byte < HEADER);
+        let torn = before.torn(&journal.storage, |byte| byte < HEADER_BYTES);
         assert!(reopen(torn.clone()).is_ok(), "slot {slot}: a torn batch alone is cut");
         let at = usize::try_from(lost.offset).unwrap();
         let mut zeroed = torn.clone();
-        zeroed.bytes_of(lost.generation.get())[at..][..HEADER].fill(0);
+        zeroed.bytes_of(lost.generation.get())[at..][..HEADER_BYTES].fill(0);
         let mut rotten = torn;
-        rotten.bytes_of(lost.generation.get())[at + HEADER] ^= 1;
+        rotten.bytes_of(lost.generation.get())[at + HEADER_BYTES] ^= 1;
         for harmed in [zeroed, rotten] {
             let error = reopen(harmed).unwrap_err();
             assert!(
@@ -280,7 +281,7 @@ fn the_header_of_a_torn_batch_proves_that_the_one_before_it_is_lost() {
 
 #[test]
 fn a_missing_segment_is_refused() {
-    let (storage, _) = recorded(MemoryStorage::new(SEGMENT));
+    let (storage, _) = write_sample_journal(MemoryStorage::new(SEGMENT));
     for missing in [1, 2] {
         let mut holed = storage.clone();
         holed.segments.remove(&Generation(missing));
@@ -294,7 +295,7 @@ fn a_missing_segment_is_refused() {
 
 #[test]
 fn a_segment_created_but_never_written_is_used_again() {
-    let (mut storage, batches) = recorded(MemoryStorage::new(SEGMENT));
+    let (mut storage, batches) = write_sample_journal(MemoryStorage::new(SEGMENT));
     let next = storage.segments().last().unwrap().next();
     storage.create(next).unwrap();
     let (journal, found, _) = reopen(storage).unwrap();
@@ -307,7 +308,7 @@ fn a_segment_created_but_never_written_is_used_again() {
 #[test]
 fn recovered_batches_are_synced_before_they_count() {
     let (journal, _) =
-        fresh(MemoryStorage::new(SEGMENT)).append(&[vote(1, 9)], || summary(1)).unwrap();
+        open_empty(MemoryStorage::new(SEGMENT)).append(&[vote(1, 9)], || summary(1)).unwrap();
     let mut cached = journal.storage;
     let Position { generation, offset } = journal.tail.unwrap();
     let (journal, _) = Journal { storage: cached.clone(), ..reopen(cached.clone()).unwrap().0 }
@@ -324,7 +325,7 @@ fn recovered_batches_are_synced_before_they_count() {
 
 #[test]
 fn released_segments_are_deleted_after_the_next_commit_and_reused() {
-    let (storage, _) = recorded(MemoryStorage::new(SEGMENT));
+    let (storage, _) = write_sample_journal(MemoryStorage::new(SEGMENT));
     let (mut journal, _, _) = reopen(storage).unwrap();
     let count = journal.storage.segments().len();
     let in_use = journal.bytes_in_use();
@@ -349,7 +350,7 @@ fn released_segments_are_deleted_after_the_next_commit_and_reused() {
 
 #[test]
 fn segments_released_before_a_crash_are_deleted_after_it() {
-    let (storage, _) = recorded(MemoryStorage::new(SEGMENT));
+    let (storage, _) = write_sample_journal(MemoryStorage::new(SEGMENT));
     let (mut journal, _, _) = reopen(storage.clone()).unwrap();
     journal.release_before(Generation(3));
     let (journal, _) = journal.append(&[vote(900, 9)], || summary(900)).unwrap();
@@ -361,7 +362,7 @@ fn segments_released_before_a_crash_are_deleted_after_it() {
 
 #[test]
 fn the_current_segment_is_never_released() {
-    let (storage, _) = recorded(MemoryStorage::new(SEGMENT));
+    let (storage, _) = write_sample_journal(MemoryStorage::new(SEGMENT));
     let (mut journal, _, _) = reopen(storage).unwrap();
     journal.release_votes(Slot::new(u64::MAX));
     journal.release_before(Generation(u64::MAX));
@@ -373,7 +374,7 @@ fn the_current_segment_is_never_released() {
 
 #[test]
 fn skipped_segments_are_known_from_their_first_batch() {
-    let mut journal = fresh(MemoryStorage::new(SEGMENT));
+    let mut journal = open_empty(MemoryStorage::new(SEGMENT));
     for slot in 1..=30 {
         (journal, _) = journal.append(&[entry(slot)], || learner_summary(slot)).unwrap();
     }
@@ -396,7 +397,7 @@ fn skipped_segments_are_known_from_their_first_batch() {
 #[test]
 fn batches_are_read_one_after_the_other() {
     let (journal, positions) =
-        fresh(MemoryStorage::new(SEGMENT)).append(&[entry(1)], || learner_summary(1)).unwrap();
+        open_empty(MemoryStorage::new(SEGMENT)).append(&[entry(1)], || learner_summary(1)).unwrap();
     let (journal, more) = journal.append(&[entry(2), entry(3)], || learner_summary(3)).unwrap();
     let first = journal.read(positions[0]).unwrap();
     assert_eq!(first.records, [Record::Summary(learner_summary(1)), entry(1)]);
@@ -412,12 +413,12 @@ fn batches_are_read_one_after_the_other() {
 #[should_panic(expected = "a durable promise never falls")]
 fn a_record_below_the_promise_is_never_written() {
     let records = [Record::Promise { ballot: ballot(7) }, Record::Promise { ballot: ballot(6) }];
-    drop(fresh(MemoryStorage::new(SEGMENT)).append(&records, || summary(7)));
+    drop(open_empty(MemoryStorage::new(SEGMENT)).append(&records, || summary(7)));
 }
 
 #[test]
 fn a_lower_promise_is_refused_at_replay() {
-    let mut journal = fresh(MemoryStorage::new(SEGMENT));
+    let mut journal = open_empty(MemoryStorage::new(SEGMENT));
     for round in [7, 6] {
         journal.promised = None;
         (journal, _) =
@@ -428,7 +429,7 @@ fn a_lower_promise_is_refused_at_replay() {
 
 #[test]
 fn a_record_that_the_reader_refuses_is_reported_with_its_position() {
-    let (storage, _) = recorded(MemoryStorage::new(SEGMENT));
+    let (storage, _) = write_sample_journal(MemoryStorage::new(SEGMENT));
     let refused = Journal::open(storage, None, |_, _| Err("no".to_owned()));
     assert!(matches!(refused, Err(JournalError::Refused { reason, .. }) if reason == "no"));
 }
@@ -451,7 +452,7 @@ proptest! {
         in_order in any::<bool>(),
         trimmed in any::<bool>(),
     ) {
-        let mut journal = fresh(MemoryStorage::new(SEGMENT));
+        let mut journal = open_empty(MemoryStorage::new(SEGMENT));
         let mut batches: Vec<Record> = Vec::new();
         let mut before = journal.storage.clone();
         for (slot, size) in (1..).zip(sizes) {
@@ -479,7 +480,7 @@ proptest! {
 }
 
 /// Opens a journal on an empty storage.
-fn fresh<S: Storage>(storage: S) -> Journal<S> {
+fn open_empty<S: Storage>(storage: S) -> Journal<S> {
     let (journal, recovery) =
         Journal::open(storage, None, |_, _| unreachable!("nothing is there")).unwrap();
     assert_eq!(recovery, Recovery::default());
@@ -500,14 +501,14 @@ fn reopen<S: Storage>(storage: S) -> Result<(Journal<S>, Vec<Record>, Recovery),
 
 /// A journal's disk that was damaged in one place.
 #[derive(Debug)]
-pub(crate) struct Harm {
+pub(crate) struct DamagedDisk {
     generation: Generation,
     /// The first changed byte.
     byte: usize,
     pub(crate) disk: MemoryStorage,
 }
 
-impl Harm {
+impl DamagedDisk {
     pub(crate) fn place(&self) -> Position {
         Position { generation: self.generation, offset: u64::try_from(self.byte).unwrap() }
     }
@@ -518,8 +519,8 @@ impl Harm {
 pub(crate) fn flips(
     storage: &MemoryStorage,
     bits: impl Fn(usize) -> Range<u32>,
-) -> impl Iterator<Item = Harm> {
-    harms(storage, move |byte| bits(byte).map(|bit| Some(1 << bit)).collect())
+) -> impl Iterator<Item = DamagedDisk> {
+    damaged_copies(storage, move |byte| bits(byte).map(|bit| Some(1 << bit)).collect())
 }
 
 /// Selects one bit of each byte for [`flips`], rotating through the eight positions. Flipping all
@@ -530,16 +531,16 @@ pub(crate) fn one_bit(byte: usize) -> Range<u32> {
 }
 
 /// Returns one copy of the disk for each byte of each segment, truncated at that byte.
-pub(crate) fn cuts(storage: &MemoryStorage) -> impl Iterator<Item = Harm> {
-    harms(storage, |_| vec![None])
+pub(crate) fn cuts(storage: &MemoryStorage) -> impl Iterator<Item = DamagedDisk> {
+    damaged_copies(storage, |_| vec![None])
 }
 
 /// Returns one copy of the disk for each byte of each segment and each mask. A mask selects the
 /// bits to flip in that byte, and `None` truncates the segment there.
-fn harms(
+fn damaged_copies(
     storage: &MemoryStorage,
     masks: impl Fn(usize) -> Vec<Option<u8>>,
-) -> impl Iterator<Item = Harm> {
+) -> impl Iterator<Item = DamagedDisk> {
     let bytes = storage.segment_bytes;
     let places = storage
         .segments()
@@ -553,7 +554,7 @@ fn harms(
                 Some(mask) => segment[byte] ^= mask,
                 None => segment.truncate(byte),
             }
-            Harm { generation, byte, disk }
+            DamagedDisk { generation, byte, disk }
         };
         masks(byte).into_iter().map(harmed).collect::<Vec<_>>()
     })
@@ -580,7 +581,7 @@ fn records_of(batches: &[(Position, Vec<Record>)]) -> Vec<Record> {
 }
 
 /// Checks that an opened journal accepts another batch and can read it back after the others.
-fn goes_on(journal: Journal<MemoryStorage>, found: &[Record]) {
+fn assert_accepts_more_batches(journal: Journal<MemoryStorage>, found: &[Record]) {
     let (journal, _) = journal.append(&[vote(900, 9)], || summary(900)).unwrap();
     let (_, again, recovery) = reopen(journal.storage.crashed()).unwrap();
     assert_eq!((again.last(), recovery.torn), (Some(&vote(900, 9)), None));
@@ -589,8 +590,8 @@ fn goes_on(journal: Journal<MemoryStorage>, found: &[Record]) {
 
 /// Builds a journal in reused files. The last file has several batches, followed by a stale batch
 /// from its earlier use.
-fn recycled() -> MemoryStorage {
-    let (mut journal, _, _) = reopen(recorded(MemoryStorage::new(SEGMENT)).0).unwrap();
+fn journal_in_reused_files() -> MemoryStorage {
+    let (mut journal, _, _) = reopen(write_sample_journal(MemoryStorage::new(SEGMENT)).0).unwrap();
     let newest = journal.segments().last().unwrap().0;
     journal.release_before(newest);
     for slot in 30.. {
@@ -611,8 +612,8 @@ fn recycled() -> MemoryStorage {
 
 /// Writes a journal of a few segments, of which the last has several batches. Returns the disk and
 /// the batches.
-fn recorded(storage: MemoryStorage) -> (MemoryStorage, Vec<Vec<Record>>) {
-    let mut journal = fresh(storage);
+fn write_sample_journal(storage: MemoryStorage) -> (MemoryStorage, Vec<Vec<Record>>) {
+    let mut journal = open_empty(storage);
     let mut batches = Vec::new();
     for slot in 1..=12 {
         let batch = vec![vote(slot * 2, 60), vote(slot * 2 + 1, 7)];

@@ -12,7 +12,7 @@ use crate::types::{Bug, FormatVersion, planted};
 
 /// Commands must leave one sixteenth of a segment free, so that a full disk can still take the
 /// records of promises, epochs and releases.
-const CONTROL_PART: u64 = 16;
+const CONTROL_RESERVE_DIVISOR: u64 = 16;
 
 impl<S: Storage> Journal<S> {
     /// Reports the cluster's current format version. From version 8 on, all further batches are
@@ -30,8 +30,8 @@ impl<S: Storage> Journal<S> {
     /// Sets the generation of the first segment of an empty journal.
     pub(crate) fn begin_with(&mut self, first: Generation) {
         assert!(self.tail.is_none(), "the journal is empty");
-        self.needed = first;
-        self.floor = first;
+        self.oldest_needed = first;
+        self.retention_floor = first;
     }
 
     /// Deletes all segments. The caller must be sure that the journal holds no needed data.
@@ -69,12 +69,13 @@ impl<S: Storage> Journal<S> {
     /// Returns whether the disk has space for `bytes` of commands, in addition to the space that is
     /// kept free for promises, epochs and releases.
     pub(crate) fn has_space_for_commands(&mut self, bytes: u64) -> bool {
-        self.has_space(bytes + self.segment_bytes() / CONTROL_PART)
+        self.has_space(bytes + self.segment_bytes() / CONTROL_RESERVE_DIVISOR)
     }
 
     /// Returns whether the disk has space for one more segment, and reserves that segment.
     pub(crate) fn has_next_segment(&mut self) -> bool {
-        self.storage.reserve(1) && self.storage.can_overwrite(self.segment_bytes() / CONTROL_PART)
+        self.storage.reserve(1)
+            && self.storage.can_overwrite(self.segment_bytes() / CONTROL_RESERVE_DIVISOR)
     }
 
     /// Returns the space to report while the disk has less free space than it should: `Short` as
@@ -85,13 +86,13 @@ impl<S: Storage> Journal<S> {
     }
 
     /// Returns whether segments were released since the last commit. The next commit deletes them.
-    pub(crate) fn has_released(&self) -> bool {
-        self.needed > self.floor
+    pub(crate) fn has_pending_release(&self) -> bool {
+        self.oldest_needed > self.retention_floor
     }
 
     /// Returns the current end of each needed segment, for the scrubber to verify.
     pub(crate) fn ends(&self) -> impl Iterator<Item = SegmentEnd> {
-        self.first_batches.range(self.needed..).map(|(&generation, _)| {
+        self.first_batches.range(self.oldest_needed..).map(|(&generation, _)| {
             let next = self.first_batches.get(&generation.next());
             let last_batch = next.map_or(self.sequence, |first| first - 1);
             SegmentEnd { generation, last_batch, is_closed: next.is_some(), salt: self.salt }
@@ -102,7 +103,7 @@ impl<S: Storage> Journal<S> {
     /// segment is still needed.
     pub(crate) fn on_damage(&mut self, generation: Generation) -> bool {
         self.damaged_through = self.damaged_through.max(Some(generation));
-        generation >= self.needed
+        generation >= self.oldest_needed
     }
 
     /// Replaces all segments with new segments that contain `records`, which must be in the order
@@ -116,7 +117,7 @@ impl<S: Storage> Journal<S> {
         records: &[Record],
         summary: Summary,
     ) -> Result<Self, JournalError> {
-        self.needed = self.next_segment()?.generation;
+        self.oldest_needed = self.next_segment()?.generation;
         let promised = self.promised.take();
         let (journal, _) = self.append(records, || summary)?;
         assert!(journal.promised >= promised, "the new segments have the highest promise");

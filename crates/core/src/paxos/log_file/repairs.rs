@@ -242,7 +242,7 @@ impl<S: Storage> LogFile<S> {
     /// Returns whether [`LogFile::settle`] has something to write.
     #[must_use]
     pub fn is_unsettled(&self) -> bool {
-        self.epoch.is_some() && (self.journal.has_released() || self.is_tail_damaged())
+        self.epoch.is_some() && (self.journal.has_pending_release() || self.is_tail_damaged())
     }
 
     /// Does the work that would otherwise wait for the next append: deletes released segments, and
@@ -260,7 +260,7 @@ impl<S: Storage> LogFile<S> {
         let record = Record::Epoch { epoch, active: true };
         if self.is_tail_damaged() && self.journal.has_next_segment() {
             self.journal.begin_segment()?;
-        } else if !self.journal.has_released() || !self.journal.has_space_for(&record) {
+        } else if !self.journal.has_pending_release() || !self.journal.has_space_for(&record) {
             return Ok(self);
         }
         self.write(&[record]).map(|(log, _)| log)
