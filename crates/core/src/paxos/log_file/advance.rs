@@ -16,7 +16,7 @@ use crate::types::{FormatVersion, Slot};
 
 /// A value file that is smaller than the segment size divided by this number is rewritten together
 /// with the next values. Otherwise a few values among many keys would need many small files.
-const SMALL_PART: u64 = 4;
+const SMALL_FILE_DIVISOR: u64 = 4;
 
 /// A move of the log's start that is in progress.
 #[derive(Debug)]
@@ -36,14 +36,15 @@ pub(super) struct Advance {
 impl<S: Storage> LogFile<S> {
     /// Returns whether old slots are deleted by an [`Advance`]. That needs format version 7,
     /// because older binaries cannot read value files.
-    pub(super) fn advances(&self) -> bool {
+    pub(super) fn uses_value_files(&self) -> bool {
         self.format >= FormatVersion::VOLUMES
     }
 
     /// Returns whether deleting the slots before `cut` is likely to free space: the log may have
     /// writes of keys, or those slots have no values. A log with only values would just be copied.
     pub(super) fn is_worth_moving(&self, cut: Cut) -> bool {
-        self.last_request > self.cuts.deleted().slot || self.cuts.is_empty_before(cut, &self.gaps)
+        self.last_keys_request > self.cuts.deleted().slot
+            || self.cuts.is_empty_before(cut, &self.gaps)
     }
 
     /// Returns the next move of the log's start, if one is due. `here` is the end of the log.
@@ -54,20 +55,24 @@ impl<S: Storage> LogFile<S> {
         retention: Retention,
         may_copy: bool,
     ) -> Option<Advance> {
-        let old = self.cuts.deleted();
-        if !self.advances() || self.held.is_some_and(|held| held <= old.slot) {
+        let old_start = self.cuts.deleted();
+        if !self.uses_value_files()
+            || self.held_after.is_some_and(|held_after| held_after <= old_start.slot)
+        {
             return None;
         }
         let segment_bytes = self.journal.segment_bytes();
-        let volumes = self.cuts.volumes_to_keep(here, segment_bytes, &self.gaps, retention);
+        let volumes = self.cuts.value_files_to_keep(here, segment_bytes, &self.gaps, retention);
         let volumes = self.without_forgotten_hole(volumes, retention);
         // Never move past the checkpoint. A crash can leave a snapshot whose checkpoint was not
         // written, and a restart then replays from the older checkpoint.
-        let last = self.held.map_or(self.checkpointed, |held| held.min(self.checkpointed));
+        let last_allowed = self
+            .held_after
+            .map_or(self.checkpoint_slot, |held_after| held_after.min(self.checkpoint_slot));
         // Usually a checkpoint applies the retention limits. A nearly full disk may have no space
         // for a checkpoint, so apply them here.
         let exceeded = self.cuts.exceeded(here, segment_bytes, &self.gaps, retention);
-        if let Some(cut) = exceeded.filter(|cut| self.usage.is_tight && cut.slot <= last) {
+        if let Some(cut) = exceeded.filter(|cut| self.usage.is_tight && cut.slot <= last_allowed) {
             let check = ListCheck::starting_at(cut.index.next(), self.gaps.clone());
             return Some(Advance {
                 cut,
@@ -78,7 +83,7 @@ impl<S: Storage> LogFile<S> {
             });
         }
         let is_due = |cut: &&Cut| {
-            (old.slot.next()..=last).contains(&cut.slot)
+            (old_start.slot.next()..=last_allowed).contains(&cut.slot)
                 && here.segment.saturating_sub(cut.segment) >= self.kept_segments()
                 && self.is_worth_moving(**cut)
                 && (may_copy && !self.repairs.has_damaged_log()
@@ -86,26 +91,28 @@ impl<S: Storage> LogFile<S> {
         };
         // Prefer the newest due cut whose values fit on the disk, and otherwise take the oldest. So
         // a long list moves in several jobs, each of which frees its segments.
-        let fits = |cut: &&Cut| self.can_copy_segments(self.segments_with_values(old, **cut).len());
+        let fits =
+            |cut: &&Cut| self.can_copy_segments(self.segments_with_values(old_start, **cut).len());
         let due = || self.cuts.all().iter().filter(is_due);
-        let cut = due().rfind(fits).or_else(|| due().next()).copied().unwrap_or(old);
-        if cut == old && volumes.len() == self.cuts.start().volumes.len() {
+        let cut = due().rfind(fits).or_else(|| due().next()).copied().unwrap_or(old_start);
+        if cut == old_start && volumes.len() == self.cuts.start().volumes.len() {
             return None;
         }
         let mut volumes = volumes.to_vec();
         let mut parts = VecDeque::new();
-        let mut first = old.index.next();
+        let mut first = old_start.index.next();
         if !self.cuts.is_empty_before(cut, &self.gaps) {
             // A retention limit deletes only whole value files. A file that kept getting new values
             // would never be deleted, so do not merge files under such a limit.
-            let may_join = retention.values.is_none() && retention.age_ms.is_none();
-            let is_small =
-                |last: &mut Volume| !last.is_hole() && last.bytes < segment_bytes / SMALL_PART;
-            if let Some(small) = volumes.pop_if(|last| may_join && is_small(last)) {
-                parts.push_back((small.mark(), old.slot.next()));
+            let may_merge = retention.values.is_none() && retention.age_ms.is_none();
+            let is_small = |file: &mut Volume| {
+                !file.is_hole() && file.bytes < segment_bytes / SMALL_FILE_DIVISOR
+            };
+            if let Some(small) = volumes.pop_if(|last| may_merge && is_small(last)) {
+                parts.push_back((small.mark(), old_start.slot.next()));
                 first = small.first;
             }
-            parts.extend(self.segments_with_values(old, cut));
+            parts.extend(self.segments_with_values(old_start, cut));
         }
         let check = ListCheck::starting_at(first, self.gaps.clone());
         Some(Advance { cut, volumes, parts, packer: self.packer(), check })

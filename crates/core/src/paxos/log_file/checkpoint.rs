@@ -26,14 +26,14 @@ use crate::types::xxh3::Hash128;
 use crate::types::{Epoch, Index, Slot, StorageId};
 
 /// The Protobuf field number of a piece of the key-value store.
-const PIECE: u32 = 6;
+const PIECE_FIELD: u32 = 6;
 
 /// The length of the digest at the end, which covers all fields before it.
 const DIGEST_BYTES: usize = 16;
 
 /// The Protobuf tag (field 7, length-delimited) and the length that precede the digest. Snapshots
 /// of format versions 4 and 5 end with the bare digest, without these bytes.
-const DIGEST_HEAD: [u8; 2] = [7 << 3 | 2, 16];
+const DIGEST_PREFIX: [u8; 2] = [7 << 3 | 2, 16];
 
 /// Encodes a checkpoint incrementally. Each item of the iterator is the next chunk of its bytes.
 #[derive(Debug)]
@@ -83,10 +83,10 @@ impl Iterator for Encoder {
         if bytes.is_empty()
             && let Some(piece) = self.keys.as_mut().and_then(Iterator::next)
         {
-            prost::encoding::bytes::encode(PIECE, &piece.to_bytes(), &mut bytes);
+            prost::encoding::bytes::encode(PIECE_FIELD, &piece.to_bytes(), &mut bytes);
         }
         if bytes.is_empty() {
-            bytes = [&DIGEST_HEAD[..], &self.digest.take()?.bytes()].concat();
+            bytes = [&DIGEST_PREFIX[..], &self.digest.take()?.bytes()].concat();
         } else if let Some(digest) = &mut self.digest {
             digest.0.update(&bytes);
         }
@@ -189,7 +189,7 @@ impl Layout {
         };
         let contents = bytes.len() - after.len();
         let length = contents.checked_add(count).ok_or(Unreadable)?;
-        Ok(Some(Self { is_piece: number == PIECE, contents, length }))
+        Ok(Some(Self { is_piece: number == PIECE_FIELD, contents, length }))
     }
 }
 
@@ -201,7 +201,7 @@ impl Layout {
 pub struct Decoder {
     /// The bytes that are not decoded yet: an incomplete field, and the last 16 bytes, which may be
     /// the digest.
-    rest: BytesMut,
+    buffer: BytesMut,
     /// The encoded fields of the head, which are decoded at the end.
     head: Vec<u8>,
     keys: Option<Restoring>,
@@ -230,7 +230,7 @@ impl Decoder {
     /// # Errors
     /// When the bytes cannot be decoded. The decoder must not be used after that.
     pub fn add(&mut self, bytes: &[u8]) -> Result<(), Unreadable> {
-        self.rest.extend_from_slice(bytes);
+        self.buffer.extend_from_slice(bytes);
         self.read_fields(DIGEST_BYTES)
     }
 
@@ -254,9 +254,9 @@ impl Decoder {
     /// Returns the checkpoint. `None` if it is incomplete or invalid, or its digest is wrong.
     #[must_use]
     pub fn finish(mut self) -> Option<Checkpoint> {
-        let rest = self.rest.split();
-        match rest.strip_suffix(&self.digest.bytes())? {
-            head if head.is_empty() || head == DIGEST_HEAD => self.finish_checked(),
+        let buffer = self.buffer.split();
+        match buffer.strip_suffix(&self.digest.bytes())? {
+            head if head.is_empty() || head == DIGEST_PREFIX => self.finish_checked(),
             _ => None,
         }
     }
@@ -266,7 +266,7 @@ impl Decoder {
     /// if the checkpoint is incomplete or invalid.
     #[must_use]
     pub fn finish_checked(mut self) -> Option<Checkpoint> {
-        self.read_fields(0).ok().filter(|()| self.rest.is_empty())?;
+        self.read_fields(0).ok().filter(|()| self.buffer.is_empty())?;
         let head = CheckpointBytes::decode(&self.head[..]).ok()?;
         let store = match (self.keys, &head.log.as_ref()?.store) {
             _ if self.skips_keys => kv::Store::default(),
@@ -291,15 +291,16 @@ impl Decoder {
         Some(Checkpoint { generation, storage, epoch, log, start })
     }
 
-    /// Decodes all complete fields in the buffer that end before its last `spared` bytes.
-    fn read_fields(&mut self, spared: usize) -> Result<(), Unreadable> {
+    /// Decodes all complete fields in the buffer that end before its last `held_back` bytes.
+    fn read_fields(&mut self, held_back: usize) -> Result<(), Unreadable> {
         loop {
-            let (known, _) = self.rest.split_at(self.rest.len().saturating_sub(spared));
-            let Some(layout) = Layout::of(known)?.filter(|layout| layout.length <= known.len())
+            let (available, _) = self.buffer.split_at(self.buffer.len().saturating_sub(held_back));
+            let Some(layout) =
+                Layout::of(available)?.filter(|layout| layout.length <= available.len())
             else {
                 return Ok(());
             };
-            let field = self.rest.split_to(layout.length).freeze();
+            let field = self.buffer.split_to(layout.length).freeze();
             if !self.skips_digest {
                 self.digest.0.update(&field);
             }

@@ -146,7 +146,7 @@ impl StoredEntry {
     pub fn list_only(&self) -> Option<(Self, Index)> {
         let mut batch = BatchBuilder::default();
         let mut count = 0;
-        let moves = |write: &Write<'_>| write.of_txn.is_none() || !planted(Bug::DropTxnValues);
+        let moves = |write: &Write<'_>| write.txn_values.is_none() || !planted(Bug::DropTxnValues);
         let all = Self { skipped: Vec::new(), batch: self.batch.clone(), ..*self };
         for write in
             if planted(Bug::MoveRefusedValues) { &all } else { self }.writes().filter(moves)
@@ -166,14 +166,14 @@ impl StoredEntry {
     /// Returns the commands that added values, in order.
     fn writes(&self) -> impl Iterator<Item = Write<'_>> {
         (0_u32..).zip(self.batch.encoded()).filter_map(|(position, command)| {
-            let of_txn = command.extras().filter(Extras::appends).map(|extras| {
+            let txn_values = command.extras().filter(Extras::appends).map(|extras| {
                 let is_else = self.skipped.contains(&(position | THEN_SKIPPED));
                 if is_else { extras.or_else } else { extras.then }
             });
-            let of_branch = of_txn.as_ref().and_then(|values| u64::try_from(values.len()).ok());
+            let of_branch = txn_values.as_ref().and_then(|values| u64::try_from(values.len()).ok());
             let count = of_branch.unwrap_or_else(|| command.value_count());
             let is_applied = count > 0 && !self.skipped.contains(&position);
-            is_applied.then_some(Write { command, of_txn, count })
+            is_applied.then_some(Write { command, txn_values, count })
         })
     }
 }
@@ -182,7 +182,7 @@ impl StoredEntry {
 struct Write<'b> {
     command: Encoded<'b>,
     /// If the command is a transaction, the values that its executed branch has appended.
-    of_txn: Option<Vec<Bytes>>,
+    txn_values: Option<Vec<Bytes>>,
     /// The number of values that the command has added.
     count: u64,
 }
@@ -192,7 +192,7 @@ impl Write<'_> {
     /// value file keeps the values of keys. `None` if the command cannot be decoded.
     fn decode(self) -> Option<Command> {
         let command = self.command.decode().ok()?;
-        let Some(values) = self.of_txn else { return Some(command) };
+        let Some(values) = self.txn_values else { return Some(command) };
         Some(Command { operation: Operation::Write { key: None, values }, ..command })
     }
 }

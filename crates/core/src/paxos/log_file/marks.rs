@@ -6,7 +6,7 @@ use crate::types::{Index, Slot};
 
 /// The minimum distance between two marks in a file, in bytes. After a restart, each old segment
 /// has only one mark, until scans add more.
-const EVERY_BYTES: u64 = 64 << 10;
+const MARK_SPACING_BYTES: u64 = 64 << 10;
 
 /// A sparse index of a log: a list of [`Mark`]s, in the order of their slots.
 #[derive(Debug, Clone, Default)]
@@ -23,7 +23,7 @@ impl Marks {
         let before = place.checked_sub(1).and_then(|place| self.marks.get(place));
         let is_far = before.is_none_or(|before| {
             before.position.generation != mark.position.generation
-                || mark.position.offset >= before.position.offset + EVERY_BYTES
+                || mark.position.offset >= before.position.offset + MARK_SPACING_BYTES
         });
         if is_far && !is_known && self.start.has(mark) {
             self.marks.insert(place, mark);
@@ -54,8 +54,9 @@ impl Marks {
         }
         // Rebuild the marks in value files: one at the start of each file, and those inside the
         // files that still exist.
-        let is_moved = |mark: &Mark| Volume::number_of(mark.position.generation).is_some();
-        let mut moved: Vec<Mark> = self.marks.extract_if(.., |mark| is_moved(mark)).collect();
+        let is_in_value_file = |mark: &Mark| Volume::number_of(mark.position.generation).is_some();
+        let mut moved: Vec<Mark> =
+            self.marks.extract_if(.., |mark| is_in_value_file(mark)).collect();
         moved.retain(|mark| start.has(*mark) && mark.position.offset > 0);
         moved.extend(start.volumes.iter().map(Volume::mark));
         moved.sort_unstable_by_key(|mark| mark.slot);
@@ -111,20 +112,21 @@ mod tests {
     #[test]
     fn marks_stand_apart_and_each_file_has_its_own() {
         let mut marks = Marks::default();
-        let all = [mark(1, 0), mark(1, EVERY_BYTES - 1), mark(1, EVERY_BYTES), mark(2, 8)];
+        let all =
+            [mark(1, 0), mark(1, MARK_SPACING_BYTES - 1), mark(1, MARK_SPACING_BYTES), mark(2, 8)];
         for mark in all {
             marks.add(mark);
         }
-        assert_eq!(marks.all(), [mark(1, 0), mark(1, EVERY_BYTES), mark(2, 8)]);
+        assert_eq!(marks.all(), [mark(1, 0), mark(1, MARK_SPACING_BYTES), mark(2, 8)]);
     }
 
     #[test]
     fn marks_of_deleted_entries_are_forgotten() {
         let mut marks = Marks::default();
-        for mark in [mark(1, 0), mark(2, 0), mark(2, EVERY_BYTES), mark(3, 0)] {
+        for mark in [mark(1, 0), mark(2, 0), mark(2, MARK_SPACING_BYTES), mark(3, 0)] {
             marks.add(mark);
         }
-        let last = mark(2, EVERY_BYTES);
+        let last = mark(2, MARK_SPACING_BYTES);
         let cut = |slot, segment| Cut { slot, segment, ..Cut::default() };
         let durable = mark(3, 0).slot;
         marks.delete_before(cut(last.slot.previous(), 2), durable);
@@ -140,9 +142,9 @@ mod tests {
         let mut marks = Marks::default();
         marks.add(mark(1, 0));
         marks.add(mark(2, 0));
-        let found = mark(1, 3 * EVERY_BYTES);
+        let found = mark(1, 3 * MARK_SPACING_BYTES);
         assert_eq!(marks.before(found.slot), Some(mark(1, 0)));
-        for again in [found, found, mark(1, 3 * EVERY_BYTES + 8)] {
+        for again in [found, found, mark(1, 3 * MARK_SPACING_BYTES + 8)] {
             marks.add(again);
         }
         assert_eq!(marks.before(found.slot), Some(found));

@@ -19,8 +19,8 @@
 //! adapts the use of the disk to the size of the data and to the free space.
 
 mod advance;
+mod background_job;
 mod checkpoint;
-mod chore;
 mod entry;
 mod marks;
 mod opening;
@@ -37,8 +37,8 @@ mod stream;
 #[cfg(test)]
 pub(super) mod tests;
 mod transfer;
+mod value_file;
 mod value_repair;
-mod volume;
 
 use std::cmp::Reverse;
 
@@ -48,11 +48,11 @@ use super::codec::record::{Record, Summary};
 use super::journal::{Journal, JournalError, Position, Recovery, SegmentInfo, Storage};
 use super::state_machine::{Delivered, Gaps, StateMachine};
 
+pub use self::background_job::Chore;
+use self::background_job::CopyState;
 #[doc(hidden)]
 pub use self::checkpoint::Field;
 pub use self::checkpoint::{Checkpoint, Decoder, Unreadable, snapshot_parts};
-pub use self::chore::Chore;
-use self::chore::Setback;
 pub use self::entry::{StoredEntry, ValueAt};
 pub use self::marks::Marks;
 pub use self::opening::{Inventory, LogDirectory, Opened, SetAside};
@@ -61,7 +61,7 @@ pub use self::reception::Reception;
 use self::repairs::Repairs;
 pub use self::repairs::{Condition, Supply};
 pub use self::retention::{Cut, Files, Retention};
-use self::retention::{Cuts, EMPTY_SEGMENTS};
+use self::retention::{Cuts, KEY_SEGMENTS_MAX};
 pub use self::save::{Saving, WrongMemory};
 pub use self::scan::LogReader;
 pub use self::schedule::CheckpointSchedule;
@@ -71,7 +71,7 @@ pub use self::start::LogStart;
 #[doc(hidden)]
 pub use self::stream::StateStream;
 pub use self::transfer::{ReadAt, Transfer, TransferSource, Unpacked};
-pub use self::volume::{Packer, Volume};
+pub use self::value_file::{Packer, Volume};
 
 /// The state that a learner recovers from disk when it starts.
 #[derive(Debug)]
@@ -135,29 +135,29 @@ pub struct LogFile<S> {
     gaps: Gaps,
     cuts: Cuts,
     /// The last slot that the checkpoint on disk covers.
-    checkpointed: Slot,
+    checkpoint_slot: Slot,
     /// Counts the slots that were replayed after the checkpoint when the log was opened.
     replayed: CheckpointSchedule,
     /// An upper bound for the last slot that has a request to the key-value store.
-    last_request: Slot,
+    last_keys_request: Slot,
     /// The maximum age of writes of keys before they are deleted, counted in segments.
     key_segments: u64,
     /// If set, the slots after this slot must not be deleted, because another learner is fetching
     /// them.
-    held: Option<Slot>,
+    held_after: Option<Slot>,
     /// The number of the next value file. A number is never reused while a reader may still refer
     /// to it.
-    next_volume: u64,
+    next_value_file: u64,
     /// The value files for the next [`LogFile::restore`]. Set only while that call is expected.
-    arrived: Option<Vec<Volume>>,
+    pending_restore: Option<Vec<Volume>>,
     /// Whether the directory may have snapshots or value files that are no longer needed.
-    is_untidy: bool,
+    needs_cleanup: bool,
     /// The last slot that was found in the segments when the log was opened.
-    last_found: Slot,
+    last_slot_in_segments: Slot,
     repairs: Repairs,
-    setback: Setback,
+    copy_state: CopyState,
     /// Whether the host last passed a [`Retention`] without any limit, so that no value is deleted.
-    keeps_all: bool,
+    keeps_all_values: bool,
     usage: Usage,
 }
 
@@ -175,10 +175,10 @@ impl<S: Storage> LogFile<S> {
     ) -> Result<(Self, Kept), JournalError> {
         let from = checkpoint.as_ref().map(|checkpoint| checkpoint.generation);
         let start = checkpoint.as_ref().map(|saved| saved.start.clone()).unwrap_or_default();
-        let checkpointed = checkpoint.as_ref().map_or(Slot::ZERO, |saved| saved.log.slot());
+        let checkpoint_slot = checkpoint.as_ref().map_or(Slot::ZERO, |saved| saved.log.slot());
         let mut state = checkpoint.map(|checkpoint| (checkpoint.epoch, checkpoint.log));
         let mut marks: Vec<Mark> = Vec::new();
-        let mut replayed = CheckpointSchedule::after(checkpointed);
+        let mut replayed = CheckpointSchedule::after(checkpoint_slot);
         let mut last_entry = None;
         let (journal, recovery) = Journal::open(storage, from, |position, record| {
             if let Record::Entry { slot, .. } = &record {
@@ -204,12 +204,12 @@ impl<S: Storage> LogFile<S> {
         let has_requests = state.as_ref().is_some_and(|(_, log)| log.has_requests());
         let newest = journal.segments().last().and_then(|(_, info)| first_entry(info));
         let store = Self {
-            last_found: last_entry
+            last_slot_in_segments: last_entry
                 .or(newest.map(|(first, _)| first.previous()))
                 .unwrap_or_default(),
             repairs: Repairs::default(),
-            setback: Setback::None,
-            keeps_all: false,
+            copy_state: CopyState::Allowed,
+            keeps_all_values: false,
             usage: Usage::default(),
             journal,
             storage: storage_id,
@@ -219,14 +219,14 @@ impl<S: Storage> LogFile<S> {
             format: state.as_ref().map_or(FormatVersion::FIRST, |(_, log)| log.format()),
             gaps: state.as_ref().map_or_else(Gaps::default, |(_, log)| log.gaps().clone()),
             cuts: Cuts::default(),
-            checkpointed,
+            checkpoint_slot,
             replayed,
-            last_request: if has_requests { slot } else { Slot::ZERO },
-            key_segments: EMPTY_SEGMENTS,
-            held: None,
-            next_volume: 1,
-            arrived: None,
-            is_untidy: true,
+            last_keys_request: if has_requests { slot } else { Slot::ZERO },
+            key_segments: KEY_SEGMENTS_MAX,
+            held_after: None,
+            next_value_file: 1,
+            pending_restore: None,
+            needs_cleanup: true,
         };
         Ok((store.with_start(Some(start)), Kept { state, marks, recovery }))
     }
@@ -236,7 +236,7 @@ impl<S: Storage> LogFile<S> {
     #[must_use]
     pub fn with_start(mut self, stored: Option<LogStart>) -> Self {
         if let Some(start) = stored.filter(|start| self.cuts.start().is_before(start)) {
-            self.count_volumes(&start.volumes);
+            self.skip_used_file_numbers(&start.volumes);
             self.cuts = Cuts::restore(&[], start, self.slot);
         }
         self
@@ -269,7 +269,7 @@ impl<S: Storage> LogFile<S> {
     /// log begins at that slot, the snapshot and the value files are kept too. `None` ends the
     /// hold.
     pub const fn hold(&mut self, slot: Option<Slot>) {
-        self.held = slot;
+        self.held_after = slot;
     }
 
     /// Makes the epoch durable. Call this before the first delivery, and before the seal of an
@@ -301,7 +301,7 @@ impl<S: Storage> LogFile<S> {
             self.index = delivered.last_index;
             self.gaps.extend(delivered.gap());
             if delivered.deliveries.iter().any(|delivery| delivery.outcome.is_of_keys()) {
-                self.last_request = delivered.slot;
+                self.last_keys_request = delivered.slot;
             }
             records.push(Record::Entry {
                 slot: delivered.slot,
@@ -360,24 +360,24 @@ impl<S: Storage> LogFile<S> {
     /// Returns a packer that writes new value files, with numbers that are not in use.
     #[must_use]
     pub fn packer(&self) -> Packer {
-        Packer::new(self.next_volume, self.journal.segment_bytes())
+        Packer::new(self.next_value_file, self.journal.segment_bytes())
     }
 
     /// Announces a [`LogFile::restore`] that will keep these value files. No background job is
     /// planned until then, because it would delete them as unreferenced.
     pub fn expect_restore(&mut self, volumes: Vec<Volume>) {
-        self.count_volumes(&volumes);
-        self.arrived = Some(volumes);
+        self.skip_used_file_numbers(&volumes);
+        self.pending_restore = Some(volumes);
     }
 
     /// Raises the number for the next value file above the numbers of `volumes`.
-    fn count_volumes(&mut self, volumes: &[Volume]) {
-        self.next_volume =
-            volumes.iter().map(|file| file.number + 1).fold(self.next_volume, u64::max);
+    fn skip_used_file_numbers(&mut self, volumes: &[Volume]) {
+        self.next_value_file =
+            volumes.iter().map(|file| file.number + 1).fold(self.next_value_file, u64::max);
     }
 
     /// Returns the end of the log, as a cut. `None` if nothing was written yet.
-    fn here(&self, now_ms: u64) -> Option<Cut> {
+    fn end_as_cut(&self, now_ms: u64) -> Option<Cut> {
         let (newest, _) = self.journal.segments().last()?;
         Some(Cut { slot: self.slot, index: self.index, segment: newest.get(), at_ms: now_ms })
     }
@@ -432,12 +432,12 @@ fn replay(
                 return Err("it belongs to another storage directory".to_owned());
             }
             if let Some(epoch) = epoch {
-                enter(state, epoch);
+                enter_epoch(state, epoch);
             }
             Ok(())
         }
         Record::Epoch { epoch, .. } => {
-            enter(state, epoch);
+            enter_epoch(state, epoch);
             Ok(())
         }
         Record::Entry { slot, ballot, first_index, batch, .. } => {
@@ -477,7 +477,7 @@ fn first_entry(info: &SegmentInfo) -> Option<(Slot, Index)> {
 
 /// Makes `epoch` the current epoch, unless the state is already in this epoch or a later one. An
 /// epoch without members, as in a restored backup, is always replaced.
-fn enter(state: &mut Option<(Epoch, StateMachine)>, epoch: Epoch) {
+fn enter_epoch(state: &mut Option<(Epoch, StateMachine)>, epoch: Epoch) {
     match state {
         None => {
             let log = StateMachine::new(epoch.limits);

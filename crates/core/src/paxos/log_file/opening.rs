@@ -17,7 +17,7 @@ use crate::types::{Bug, FormatVersion, Slot, StorageId, planted};
 
 /// Each directory numbers its value files from its own base. This is both the number of possible
 /// bases and the distance between two of them.
-const VOLUME_NUMBERS: u64 = 100_000;
+const FILE_NUMBER_SPACING: u64 = 100_000;
 
 /// The operations on a learner's directory that are needed to open it, in addition to [`Files`].
 #[expect(clippy::missing_errors_doc, reason = "each fails when the disk returns an error")]
@@ -78,7 +78,7 @@ pub struct Opened<S> {
 }
 
 /// The saved state of a directory, apart from its segments and value files.
-struct Found {
+struct SavedState {
     /// The checkpoint or, if that is lost, the newest intact snapshot.
     checkpoint: Option<Checkpoint>,
     /// The contents of the file `start`, if it exists and is intact.
@@ -107,7 +107,8 @@ impl<S: Storage> LogFile<S> {
             directory.take_back()?;
         }
         let files = directory.inventory()?;
-        let Found { checkpoint, start, damaged } = Found::read(storage, directory, reader, &files)?;
+        let SavedState { checkpoint, start, damaged } =
+            SavedState::read(storage, directory, reader, &files)?;
         let has_lost_checkpoint = damaged.contains(&FileId::Checkpoint);
         let opened =
             Self::open(storage, segments(directory)?, checkpoint).and_then(|(log, kept)| {
@@ -118,20 +119,23 @@ impl<S: Storage> LogFile<S> {
                 for file in damaged {
                     log.on_damage(file);
                 }
-                log.keep_unnamed(directory, &files)?;
+                log.quarantine_unreferenced(directory, &files)?;
                 Opened { log, kept, damage: None }
             }
             Err(damage) if damage.is_damage() && may_repair(reader, &files.segments, storage)? => {
-                Self::begin_again(storage, directory, reader, segments, damage, now_ms)?
+                Self::quarantine_and_restart_log(
+                    storage, directory, reader, segments, damage, now_ms,
+                )?
             }
             Err(error) => return Err(StorageError::new(error)),
         };
         // Number the value files from a base that depends on the directory. Each batch contains the
         // number of its file, so a file that was copied from another directory fails at its first
         // read.
-        let first = (storage.0.as_u64_pair().1 % VOLUME_NUMBERS) * VOLUME_NUMBERS + 1;
-        opened.log.next_volume = opened.log.next_volume.max(first);
-        opened.log.note_missing(&directory.inventory()?);
+        let first_number =
+            (storage.0.as_u64_pair().1 % FILE_NUMBER_SPACING) * FILE_NUMBER_SPACING + 1;
+        opened.log.next_value_file = opened.log.next_value_file.max(first_number);
+        opened.log.report_missing_files(&directory.inventory()?);
         Ok(opened)
     }
 
@@ -153,7 +157,7 @@ impl<S: Storage> LogFile<S> {
         files: &Inventory,
         has_lost_checkpoint: bool,
     ) -> Result<Self, JournalError> {
-        self.repairs.needs_start =
+        self.repairs.needs_start_file =
             start.as_ref().is_some_and(|stored| self.start().is_before(stored));
         self = self.with_start(start);
         let Some((oldest, info)) = self.journal.segments().first() else {
@@ -181,8 +185,8 @@ impl<S: Storage> LogFile<S> {
         let cut = if may_begin_later { self.deleted().slot } else { known };
         let reason = if first > cut.next() {
             format!("no file says where the slots before {first} are")
-        } else if cut > self.slot || self.last_found.max(cut) < self.slot {
-            format!("the slots after {} are missing", self.last_found)
+        } else if cut > self.slot || self.last_slot_in_segments.max(cut) < self.slot {
+            format!("the slots after {} are missing", self.last_slot_in_segments)
         } else {
             return Ok(self);
         };
@@ -191,7 +195,7 @@ impl<S: Storage> LogFile<S> {
 
     /// Quarantines the segments, and begins a new log at the newest intact checkpoint or snapshot.
     /// If there is no usable state, quarantines all files and returns an empty log.
-    fn begin_again<D: LogDirectory>(
+    fn quarantine_and_restart_log<D: LogDirectory>(
         storage: StorageId,
         directory: &mut D,
         reader: &impl LogReader,
@@ -199,8 +203,8 @@ impl<S: Storage> LogFile<S> {
         damage: JournalError,
         now_ms: u64,
     ) -> Result<Opened<S>, StorageError> {
-        let Found { checkpoint, start, damaged } =
-            Found::read(storage, directory, reader, &directory.inventory()?)?;
+        let SavedState { checkpoint, start, damaged } =
+            SavedState::read(storage, directory, reader, &directory.inventory()?)?;
         let newest = checkpoint.as_ref().map(|checkpoint| checkpoint.generation);
         // The new log needs a hole, which needs format version 8, and a state that is not older
         // than the stored start. Otherwise the learner begins empty, as if it had no state.
@@ -222,8 +226,8 @@ impl<S: Storage> LogFile<S> {
         // Number the new segments after all old ones, because a generation is never used twice.
         log.journal
             .begin_with(segments.chain(newest).max().map_or(Generation::FIRST, Generation::next));
-        let Some(Checkpoint { epoch, log: state, start: its_start, .. }) = state else {
-            log.note_aside(files.aside);
+        let Some(Checkpoint { epoch, log: state, start: saved_start, .. }) = state else {
+            log.register_quarantined(files.aside);
             return Ok(Opened { log, kept, damage: Some(damage) });
         };
         log.slot = state.slot();
@@ -231,11 +235,11 @@ impl<S: Storage> LogFile<S> {
         log.format = state.format();
         log.gaps = state.gaps().clone();
         log.replayed = super::CheckpointSchedule::after(state.slot());
-        log = log.with_start(Some(its_start)).with_start(start);
-        log.keep_unnamed(directory, &files)?;
+        log = log.with_start(Some(saved_start)).with_start(start);
+        log.quarantine_unreferenced(directory, &files)?;
         let old = log.start().clone();
         let hole = Volume::hole(old.cut.slot, old.cut.index, log.index, now_ms, &log.gaps);
-        let hole = hole.map(|hole| log.packer().numbered(hole));
+        let hole = hole.map(|hole| log.packer().numbered_hole(hole));
         log.expect_restore(old.volumes.iter().copied().chain(hole).collect());
         log = log.keep_epoch(epoch.clone()).map_err(StorageError::new)?;
         if let Err(error) = log.begin_after(directory, &state.snapshot(), now_ms) {
@@ -253,24 +257,24 @@ impl<S: Storage> LogFile<S> {
     /// Quarantines the value files that the log's start does not name, so that no cleanup deletes
     /// them. A start that was lost may have named them. Also registers the files that are already
     /// quarantined.
-    fn keep_unnamed(
+    fn quarantine_unreferenced(
         &mut self,
         directory: &mut impl Files,
         files: &Inventory,
     ) -> Result<(), StorageError> {
-        self.note_aside(files.aside.iter().copied());
+        self.register_quarantined(files.aside.iter().copied());
         let named: BTreeSet<u64> =
             self.start().volumes.iter().map(|volume| volume.number).collect();
         for &number in files.volumes.keys().filter(|number| !named.contains(number)) {
             directory.keep_aside(Volume::generation_of(number))?;
-            self.note_aside([Volume::generation_of(number)]);
+            self.register_quarantined([Volume::generation_of(number)]);
         }
         Ok(())
     }
 
     /// Records as damaged each value file that is missing or has the wrong length, and the snapshot
     /// at the log's start if it is missing.
-    fn note_missing(&mut self, files: &Inventory) {
+    fn report_missing_files(&mut self, files: &Inventory) {
         let LogStart { cut, volumes } = self.start().clone();
         for volume in
             volumes.iter().filter(|file| files.volumes.get(&file.number) != Some(&file.bytes))
@@ -294,7 +298,7 @@ impl Inventory {
     }
 }
 
-impl Found {
+impl SavedState {
     /// Loads the checkpoint or, failing that, the newest intact snapshot. Also reads the file
     /// `start`.
     fn read(
@@ -307,8 +311,8 @@ impl Found {
         let mut damaged = Vec::new();
         // A crash can leave the first snapshot without its checkpoint. No segment was deleted in
         // that case, so the missing checkpoint is not damage.
-        let is_whole = files.segments.first() == Some(&Generation::FIRST);
-        let is_expected = files.has_checkpoint || !files.cuts.is_empty() && !is_whole;
+        let has_first_segment = files.segments.first() == Some(&Generation::FIRST);
+        let is_expected = files.has_checkpoint || !files.cuts.is_empty() && !has_first_segment;
         let snapshots = files.cuts.iter().rev().copied().map(FileId::Snapshot);
         for file in [FileId::Checkpoint].into_iter().chain(snapshots).filter(|_| is_expected) {
             // Refuse the state of another directory. A directory without segments is exempt: it may

@@ -16,7 +16,7 @@ use crate::types::Slot;
 
 /// The maximum size of the receiver's own keys at which it loads the new keys while it still has
 /// the old ones in memory.
-const OWN_BYTES_MAX: u64 = 16 << 20;
+const OWN_KEYS_BYTES_MAX: u64 = 16 << 20;
 
 /// The receiving end of a transfer. Call [`Reception::add`] with each part in order, and then
 /// [`Reception::check`].
@@ -37,7 +37,7 @@ impl Reception {
     /// Begins a reception for a learner whose own keys, with their history, take `keys_bytes`.
     #[must_use]
     pub fn beside(keys_bytes: u64) -> Self {
-        let loads_keys = keys_bytes <= OWN_BYTES_MAX;
+        let loads_keys = keys_bytes <= OWN_KEYS_BYTES_MAX;
         let snapshot = Some(if loads_keys { Decoder::default() } else { Decoder::without_keys() });
         Self { head: Vec::new(), layout: None, received: 0, snapshot, loads_keys }
     }
@@ -56,7 +56,7 @@ impl Reception {
         }
         if self.head.len() >= LogStart::length_of(&self.head).unwrap_or(HEADER_BYTES) {
             let head = Bytes::from(std::mem::take(&mut self.head));
-            self.layout = Transfer::unchecked(&reader_of(&head));
+            self.layout = Transfer::read_layout(&reader_of(&head));
             self.decode(0, &head);
         }
         true
@@ -74,7 +74,7 @@ impl Reception {
     #[must_use]
     pub fn check(self, slot: Slot, read: &impl ReadAt, dropped: &Range<u64>) -> Option<Transfer> {
         let state = self.snapshot?.finish()?;
-        let mut transfer = self.layout?.without(dropped).checked(slot, &state.log, read)?;
+        let mut transfer = self.layout?.with_holes_in(dropped).verify(slot, &state.log, read)?;
         transfer.loaded = self.loads_keys.then(|| Box::new(state));
         Some(transfer)
     }

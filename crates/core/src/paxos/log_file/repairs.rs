@@ -17,8 +17,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
 
-use super::chore::Work;
-use super::value_repair::{Ending, Found, RepairSource, Span, ValueRepair, overlaps};
+use super::background_job::Work;
+use super::value_repair::{FinalWrite, RepairFindings, RepairSource, Span, ValueRepair, overlaps};
 use super::{Cut, Files, LogFile, LogStart, Retention, StoredEntry, Volume};
 use crate::paxos::codec::record::Record;
 use crate::paxos::codec::snapshot::Snapshot;
@@ -35,10 +35,10 @@ pub(super) struct Repairs {
     is_at_risk: bool,
     /// Whether a restart needs the file `start`, because it is newer than the start in the
     /// checkpoint.
-    pub(super) needs_start: bool,
+    pub(super) needs_start_file: bool,
     /// The quarantined files. Each has the ranges of its slots that the log has not reached yet, or
     /// `None` if the file has not been read.
-    aside: BTreeMap<Generation, Option<Vec<RangeInclusive<Slot>>>>,
+    quarantined: BTreeMap<Generation, Option<Vec<RangeInclusive<Slot>>>>,
     /// The quarantined files that were read and showed no damage, each with the range that it
     /// covers.
     intact: BTreeMap<Generation, Span>,
@@ -57,7 +57,7 @@ pub(super) struct Repairs {
     /// have the only copy of a slot.
     has_caught_up: bool,
     /// How many files were found damaged since the log was opened.
-    found: u64,
+    damage_count: u64,
 }
 
 /// The health of a learner's files.
@@ -107,26 +107,26 @@ impl Repairs {
     pub(super) fn on_checkpoint(&mut self) {
         self.damaged.remove(&FileId::Checkpoint);
         self.is_at_risk = false;
-        self.needs_start = false;
+        self.needs_start_file = false;
     }
 
     /// Records that the file `start` was written.
     pub(super) fn on_start(&mut self) {
         self.damaged.remove(&FileId::Start);
-        self.needs_start = true;
+        self.needs_start_file = true;
     }
 
     /// Records that all quarantined files were deleted.
-    pub(super) fn on_release(&mut self) {
-        self.aside.clear();
+    pub(super) fn on_quarantine_emptied(&mut self) {
+        self.quarantined.clear();
         self.intact.clear();
         self.rereads.clear();
     }
 
     /// Records that these quarantined files were deleted.
-    pub(super) fn on_dropped(&mut self, files: &[Generation]) {
+    pub(super) fn on_quarantined_deleted(&mut self, files: &[Generation]) {
         for file in files {
-            self.aside.remove(file);
+            self.quarantined.remove(file);
             self.intact.remove(file);
             self.rereads.remove(file);
         }
@@ -134,7 +134,7 @@ impl Repairs {
 
     /// Returns the highest index in the intact quarantined files. `None` if their journal had no
     /// salt, because format version 8 may then not be in force.
-    pub(super) fn last_index_aside(&self) -> Option<Index> {
+    pub(super) fn last_quarantined_index(&self) -> Option<Index> {
         self.intact
             .values()
             .map(|span| span.indices.end().previous())
@@ -143,10 +143,10 @@ impl Repairs {
     }
 
     /// Returns the newest damaged segment.
-    fn segment(&self) -> Option<Generation> {
-        let before_volumes =
+    fn newest_damaged_segment(&self) -> Option<Generation> {
+        let newest_segment =
             self.damaged.range(..FileId::Log(Volume::generation_of(0))).next_back();
-        if let Some(FileId::Log(segment)) = before_volumes { Some(*segment) } else { None }
+        if let Some(FileId::Log(segment)) = newest_segment { Some(*segment) } else { None }
     }
 }
 
@@ -160,10 +160,10 @@ impl<S: Storage> LogFile<S> {
             Some(start.cut).filter(|cut| cut.slot > Slot::ZERO && !self.cuts.all().contains(cut));
         let snapshots =
             first.into_iter().chain(self.cuts.all().iter().copied()).map(FileId::Snapshot);
-        let checkpoint = (self.checkpointed > Slot::ZERO).then_some(FileId::Checkpoint);
+        let checkpoint = (self.checkpoint_slot > Slot::ZERO).then_some(FileId::Checkpoint);
         let volumes = start.volumes.iter().filter(|volume| !volume.is_hole());
         (snapshots.chain(checkpoint).map(Expected::State))
-            .chain([Expected::Start(self.repairs.needs_start.then(|| start.clone()))])
+            .chain([Expected::Start(self.repairs.needs_start_file.then(|| start.clone()))])
             .chain(volumes.copied().map(Expected::Volume))
             .chain(self.journal.ends().map(Expected::Segment))
             .map(Check)
@@ -178,7 +178,7 @@ impl<S: Storage> LogFile<S> {
         if !is_needed || !self.repairs.damaged.insert(file) {
             return false;
         }
-        self.repairs.found += 1;
+        self.repairs.damage_count += 1;
         self.repairs.is_at_risk |= match file {
             FileId::Log(file) => Volume::number_of(file).is_none() && self.journal.on_damage(file),
             FileId::Checkpoint => true,
@@ -194,10 +194,10 @@ impl<S: Storage> LogFile<S> {
             Supply::Values(entries) => self.repairs.fetched = entries,
             Supply::Forgotten(index) => self.repairs.forgotten = index,
             Supply::Stuck => {
-                let Repairs { aside, intact, .. } = &self.repairs;
+                let Repairs { quarantined, intact, .. } = &self.repairs;
                 let may_help =
                     |span: &Span| span.slot == self.slot.next() || self.touches_hole(span);
-                let files = aside.keys().filter(|file| intact.get(file).is_none_or(may_help));
+                let files = quarantined.keys().filter(|file| intact.get(file).is_none_or(may_help));
                 self.repairs.rereads = files.copied().collect();
             }
             Supply::CaughtUp => self.repairs.has_caught_up = true,
@@ -207,21 +207,23 @@ impl<S: Storage> LogFile<S> {
     /// Returns the health of the files. The host passes it on to the learner.
     #[must_use]
     pub fn condition(&self) -> Condition {
-        let Repairs { damaged, is_at_risk, aside, found, .. } = &self.repairs;
+        let Repairs { damaged, is_at_risk, quarantined, damage_count, .. } = &self.repairs;
         // Readers switch to the value files of a transfer before its snapshot is written, so report
         // the holes among those files.
-        let volumes = self.arrived.as_deref().unwrap_or(&self.start().volumes);
+        let volumes = self.pending_restore.as_deref().unwrap_or(&self.start().volumes);
         Condition {
             damaged: damaged.iter().copied().collect(),
-            repaired: found.saturating_sub(u64::try_from(damaged.len()).unwrap_or(u64::MAX)),
+            repaired: damage_count.saturating_sub(u64::try_from(damaged.len()).unwrap_or(u64::MAX)),
             holes: volumes
                 .iter()
                 .filter(|it| it.is_hole())
                 .map(|hole| hole.first..=hole.last)
                 .collect(),
-            needs_others: self.arrived.is_none() && aside.values().all(Option::is_some),
-            is_at_risk: *is_at_risk || self.arrived.is_some() && self.start().holes().count() > 0,
-            has_aside: !aside.is_empty(),
+            needs_others: self.pending_restore.is_none()
+                && quarantined.values().all(Option::is_some),
+            is_at_risk: *is_at_risk
+                || self.pending_restore.is_some() && self.start().holes().count() > 0,
+            has_aside: !quarantined.is_empty(),
             awaits_epoch: self.epoch.as_ref().is_some_and(|epoch| !epoch.has_members()),
         }
     }
@@ -230,7 +232,7 @@ impl<S: Storage> LogFile<S> {
     /// before it was opened. The learner must then catch up.
     #[must_use]
     pub fn may_lack_slots(&self) -> bool {
-        self.repairs.aside.keys().any(|file| Volume::number_of(*file).is_none())
+        self.repairs.quarantined.keys().any(|file| Volume::number_of(*file).is_none())
     }
 
     /// Returns the slots that a job has recovered from quarantined files. The learner must deliver
@@ -275,9 +277,10 @@ impl<S: Storage> LogFile<S> {
     /// Plans the repair that makes the log begin at a new snapshot of `log`. `None` if no new start
     /// is needed, or if the slots after `log` would begin in or before a damaged segment.
     pub(super) fn plan_new_start(&self, log: &Snapshot, now_ms: u64) -> Option<ValueRepair> {
-        let is_sound = |segment: &Generation| Some(*segment) > self.repairs.segment();
+        let is_undamaged =
+            |segment: &Generation| Some(*segment) > self.repairs.newest_damaged_segment();
         let segment =
-            self.replay_from(log).filter(|first| self.needs_new_start() && is_sound(first))?;
+            self.replay_from(log).filter(|first| self.needs_new_start() && is_undamaged(first))?;
         let old = self.deleted();
         // The time is part of the file name, which must differ from that of the damaged snapshot.
         let cut = Cut::of(log, segment, now_ms.max(old.at_ms + 1));
@@ -289,11 +292,15 @@ impl<S: Storage> LogFile<S> {
                 RepairSource::Deferred(file)
             }
         };
-        let mut repair = self.repair(self.segment_files(cut).map(source).collect());
+        let mut repair = self.new_repair(self.segment_files(cut).map(source).collect());
         let hole = Volume::hole(old.slot, old.index, cut.index, now_ms, &self.gaps);
-        repair.volumes.extend(hole.map(|hole| repair.packer.numbered(hole)));
-        let ending = Ending::Snapshot(Box::new((log.clone(), self.summary())));
-        (log.format() >= FormatVersion::REPAIRS).then_some(ValueRepair { cut, ending, ..repair })
+        repair.volumes.extend(hole.map(|hole| repair.packer.numbered_hole(hole)));
+        let final_write = FinalWrite::Snapshot(Box::new((log.clone(), self.summary())));
+        (log.format() >= FormatVersion::REPAIRS).then_some(ValueRepair {
+            cut,
+            final_write,
+            ..repair
+        })
     }
 
     /// Plans the next repair that needs no checkpoint. Damaged files come first, then the filling
@@ -301,42 +308,41 @@ impl<S: Storage> LogFile<S> {
     pub(super) fn plan_repair(&mut self) -> Option<Work> {
         for file in self.repairs.damaged.clone() {
             match file {
-                FileId::Start => return Some(Work::Start(self.start().clone())),
+                FileId::Start => return Some(Work::RewriteStart(self.start().clone())),
                 FileId::Snapshot(cut) if cut != self.deleted() => {
                     self.cuts.remove(cut);
-                    self.is_untidy = true;
-                    return self.take_untidy().map(Work::Tidy);
+                    self.needs_cleanup = true;
+                    return self.take_cleanup().map(Work::DeleteUnneeded);
                 }
-                FileId::Log(file)
-                    if self.has_holes_in_force() && Volume::number_of(file).is_some() =>
-                {
-                    return Some(Work::ValueRepair(Box::new(self.plan_volume(file)?)));
+                FileId::Log(file) if self.allows_holes() && Volume::number_of(file).is_some() => {
+                    return Some(Work::ValueRepair(Box::new(self.plan_value_file_repair(file)?)));
                 }
                 FileId::Log(_) | FileId::Aside(_) | FileId::Snapshot(_) | FileId::Checkpoint => {}
             }
         }
         if let Some(source) = self.next_source() {
-            return Some(Work::ValueRepair(Box::new(self.repair([source].into()))));
+            return Some(Work::ValueRepair(Box::new(self.new_repair([source].into()))));
         }
         // Delete the quarantined files only when nothing in them can be the last copy.
-        let Repairs { damaged, aside, has_caught_up, .. } = &self.repairs;
+        let Repairs { damaged, quarantined, has_caught_up, .. } = &self.repairs;
         let is_whole =
             || *has_caught_up && damaged.is_empty() && self.start().holes().next().is_none();
-        (!aside.is_empty() && is_whole()).then_some(Work::Release)
+        (!quarantined.is_empty() && is_whole()).then_some(Work::DeleteAllQuarantined)
     }
 
     /// Plans the deletion of the intact quarantined files whose slots and values the log already
     /// has. One file always stays until the end of the repair, so that a restart still knows of the
     /// repair.
-    pub(super) fn plan_drop(&self) -> Option<Work> {
-        let Repairs { damaged, aside, intact, .. } = &self.repairs;
-        let is_spent = |span: &Span| {
+    pub(super) fn plan_quarantine_cleanup(&self) -> Option<Work> {
+        let Repairs { damaged, quarantined, intact, .. } = &self.repairs;
+        let is_redundant = |span: &Span| {
             (span.slot <= self.slot || planted(Bug::DropAsideEarly)) && !self.touches_hole(span)
         };
-        let spent = intact.iter().filter(|(_, span)| is_spent(span)).map(|(file, _)| *file);
-        let spent: Vec<Generation> = spent.take(aside.len().saturating_sub(1)).collect();
-        (damaged.is_empty() && !spent.is_empty() && !planted(Bug::CopyWholeList))
-            .then_some(Work::Drop(spent))
+        let redundant = intact.iter().filter(|(_, span)| is_redundant(span)).map(|(file, _)| *file);
+        let redundant: Vec<Generation> =
+            redundant.take(quarantined.len().saturating_sub(1)).collect();
+        (damaged.is_empty() && !redundant.is_empty() && !planted(Bug::CopyWholeList))
+            .then_some(Work::DeleteQuarantined(redundant))
     }
 
     /// Returns whether a file with this span may have values that are missing from the log.
@@ -345,20 +351,20 @@ impl<S: Storage> LogFile<S> {
     }
 
     /// Applies the result of a repair job whose last step has succeeded.
-    pub(super) fn finish_mend(&mut self, repair: ValueRepair) {
+    pub(super) fn finish_value_repair(&mut self, repair: ValueRepair) {
         let start = repair.start();
-        let Found { kept, read, deferred, intact, slots } = repair.found;
-        self.count_volumes(&start.volumes);
-        match repair.ending {
-            Ending::Saving(saving) => self.finish_save(*saving),
-            Ending::Start if repair.has_changed => self.begin_at(start),
-            Ending::Start | Ending::Snapshot(_) => {}
+        let RepairFindings { kept, read, deferred, intact, slots } = repair.found;
+        self.skip_used_file_numbers(&start.volumes);
+        match repair.final_write {
+            FinalWrite::Saving(saving) => self.finish_save(*saving),
+            FinalWrite::Start if repair.has_changed => self.begin_at(start),
+            FinalWrite::Start | FinalWrite::Snapshot(_) => {}
         }
         self.repairs.intact.retain(|file, _| !kept.contains(file));
         let kept = kept.into_iter().map(|file| (file, Vec::new()));
-        self.repairs.aside.extend(kept.chain(read).map(|(file, runs)| (file, Some(runs))));
+        self.repairs.quarantined.extend(kept.chain(read).map(|(file, runs)| (file, Some(runs))));
         self.repairs.intact.extend(intact);
-        self.note_aside(deferred);
+        self.register_quarantined(deferred);
         self.repairs.slots.extend(slots);
         self.repairs.salt = repair.salt;
     }
@@ -375,7 +381,7 @@ impl<S: Storage> LogFile<S> {
 
     /// Quarantines the log's files that may fill a hole in `start`. Call this before the log begins
     /// at `start`, which would delete those files.
-    pub(super) fn keep_what_is_lacking(
+    pub(super) fn quarantine_sources_for_holes(
         &mut self,
         files: &mut impl Files,
         start: &LogStart,
@@ -390,18 +396,18 @@ impl<S: Storage> LogFile<S> {
         let helping: Vec<Generation> = own.filter(helps).map(|(file, _)| file).collect();
         helping.iter().try_for_each(|file| files.keep_aside(*file))?;
         // The holes and the next slot change, so all quarantined files must be read again.
-        self.repairs.aside.values_mut().for_each(|runs| *runs = None);
+        self.repairs.quarantined.values_mut().for_each(|runs| *runs = None);
         self.repairs.intact.clear();
-        self.note_aside(helping);
+        self.register_quarantined(helping);
         Ok(())
     }
 
     /// Registers these files as quarantined and not yet read.
-    pub(super) fn note_aside(&mut self, files: impl IntoIterator<Item = Generation>) {
+    pub(super) fn register_quarantined(&mut self, files: impl IntoIterator<Item = Generation>) {
         for file in files {
-            self.next_volume =
-                self.next_volume.max(Volume::number_of(file).map_or(0, |number| number + 1));
-            self.repairs.aside.insert(file, None);
+            self.next_value_file =
+                self.next_value_file.max(Volume::number_of(file).map_or(0, |number| number + 1));
+            self.repairs.quarantined.insert(file, None);
             self.repairs.intact.remove(&file);
         }
     }
@@ -422,7 +428,7 @@ impl<S: Storage> LogFile<S> {
     }
 
     /// Returns whether the format version in force allows holes.
-    fn has_holes_in_force(&self) -> bool {
+    fn allows_holes(&self) -> bool {
         self.format >= FormatVersion::REPAIRS
     }
 
@@ -430,7 +436,7 @@ impl<S: Storage> LogFile<S> {
     /// snapshot at its start is damaged.
     fn needs_new_start(&self) -> bool {
         let has_snapshot = !self.repairs.damaged.contains(&FileId::Snapshot(self.deleted()));
-        self.has_holes_in_force() && (self.repairs.segment().is_some() || !has_snapshot)
+        self.allows_holes() && (self.repairs.newest_damaged_segment().is_some() || !has_snapshot)
     }
 
     /// Returns whether the segment to which the log appends is damaged.
@@ -438,7 +444,7 @@ impl<S: Storage> LogFile<S> {
         self.journal
             .segments()
             .last()
-            .is_some_and(|(last, _)| Some(*last) == self.repairs.segment())
+            .is_some_and(|(last, _)| Some(*last) == self.repairs.newest_damaged_segment())
     }
 
     /// Returns the segments that have values before `cut`, each with the indices that it should
@@ -459,11 +465,11 @@ impl<S: Storage> LogFile<S> {
 
     /// Plans the repair of a damaged value file: the file becomes a hole, which is then filled from
     /// the file's own intact batches.
-    fn plan_volume(&self, file: Generation) -> Option<ValueRepair> {
-        let mut repair = self.repair(VecDeque::new());
+    fn plan_value_file_repair(&self, file: Generation) -> Option<ValueRepair> {
+        let mut repair = self.new_repair(VecDeque::new());
         let volume = repair.volumes.iter_mut().find(|volume| volume.generation() == file)?;
         repair.sources.push_back(RepairSource::Replaced(file, volume.first..=volume.last));
-        *volume = repair.packer.numbered(*volume);
+        *volume = repair.packer.numbered_hole(*volume);
         Some(ValueRepair { has_changed: true, ..repair })
     }
 
@@ -480,29 +486,29 @@ impl<S: Storage> LogFile<S> {
         let has_next = |runs: &Vec<RangeInclusive<Slot>>| {
             runs.iter().any(|run| run.contains(&self.slot.next()))
         };
-        let mut aside = self.repairs.aside.iter();
+        let mut quarantined = self.repairs.quarantined.iter();
         let next =
-            aside.find(|(_, runs)| runs.as_ref().is_none_or(has_next)).map(|(file, _)| *file);
-        next.or_else(|| self.repairs.rereads.pop_first()).map(RepairSource::Aside)
+            quarantined.find(|(_, runs)| runs.as_ref().is_none_or(has_next)).map(|(file, _)| *file);
+        next.or_else(|| self.repairs.rereads.pop_first()).map(RepairSource::Quarantined)
     }
 
     /// Creates a repair job that reads `sources` and keeps the log's current cut.
-    fn repair(&self, sources: VecDeque<RepairSource>) -> ValueRepair {
+    fn new_repair(&self, sources: VecDeque<RepairSource>) -> ValueRepair {
         // A file that was quarantined when the log was opened belongs to an earlier journal, with
         // another salt.
-        let is_aside = matches!(sources.front(), Some(RepairSource::Aside(_)));
+        let is_quarantined = matches!(sources.front(), Some(RepairSource::Quarantined(_)));
         ValueRepair {
             cut: self.deleted(),
             volumes: self.start().volumes.to_vec(),
             has_changed: false,
             sources,
-            ending: Ending::Start,
+            final_write: FinalWrite::Start,
             packer: self.packer(),
             gaps: self.gaps.clone(),
-            salt: self.repairs.salt.filter(|_| is_aside).or(self.journal.salt()),
+            salt: self.repairs.salt.filter(|_| is_quarantined).or(self.journal.salt()),
             epoch: self.epoch.as_ref().map(Epoch::id),
             next_slot: self.slot.next(),
-            found: Found::default(),
+            found: RepairFindings::default(),
         }
     }
 }

@@ -23,7 +23,7 @@ const CUTS_PER_LIMIT: u64 = 8;
 ///
 /// A snapshot has the whole effect of such commands, for example of writes of keys. They are kept
 /// for a while only so that a learner that was briefly away can catch up without a snapshot.
-pub(super) const EMPTY_SEGMENTS: u64 = 64;
+pub(super) const KEY_SEGMENTS_MAX: u64 = 64;
 
 /// The limits on how much of the list a learner keeps. The learner deletes whatever exceeds any one
 /// of them. Without any limit, it keeps all values.
@@ -240,11 +240,11 @@ impl Cuts {
         })
     }
 
-    /// Returns the newest cut that is at least [`EMPTY_SEGMENTS`] old, and before which the log has
-    /// no values. `None` if there is no such cut after the log's start.
-    pub(super) fn empty(&self, here: Cut, gaps: &Gaps) -> Option<Cut> {
+    /// Returns the newest cut that is at least [`KEY_SEGMENTS_MAX`] old, and before which the log
+    /// has no values. `None` if there is no such cut after the log's start.
+    pub(super) fn newest_without_values(&self, here: Cut, gaps: &Gaps) -> Option<Cut> {
         self.newest(|cut| {
-            here.segment.saturating_sub(cut.segment) >= EMPTY_SEGMENTS
+            here.segment.saturating_sub(cut.segment) >= KEY_SEGMENTS_MAX
                 && self.is_empty_before(cut, gaps)
         })
     }
@@ -255,7 +255,7 @@ impl Cuts {
     }
 
     /// Returns the value files that exceed no retention limit, which are the newest ones.
-    pub(super) fn volumes_to_keep(
+    pub(super) fn value_files_to_keep(
         &self,
         here: Cut,
         segment_bytes: u64,
@@ -429,14 +429,14 @@ mod tests {
             Cut { index, ..cut(number) }
         };
         for here in (1..=20_000).map(here) {
-            if cuts.segments_since_last(here) >= EMPTY_SEGMENTS {
+            if cuts.segments_since_last(here) >= KEY_SEGMENTS_MAX {
                 cuts.add(here);
             }
-            if let Some(empty) = cuts.empty(here, &gaps) {
+            if let Some(empty) = cuts.newest_without_values(here, &gaps) {
                 cuts.delete_before(empty);
             }
             let kept = here.segment - cuts.deleted().segment;
-            assert!(here.index > Index::ZERO || kept <= 2 * EMPTY_SEGMENTS + 1, "{here:?}");
+            assert!(here.index > Index::ZERO || kept <= 2 * KEY_SEGMENTS_MAX + 1, "{here:?}");
         }
         assert_eq!(cuts.deleted().index, Index::ZERO);
         assert!(cuts.deleted().slot > Slot::new(3_500));

@@ -5,7 +5,7 @@
 //! step.
 
 use super::checkpoint::Encoder;
-use super::retention::{Cuts, EMPTY_SEGMENTS};
+use super::retention::{Cuts, KEY_SEGMENTS_MAX};
 use super::{Cut, Files, LogFile, LogStart, Retention, Volume, first_entry};
 use crate::kv::Store;
 use crate::paxos::codec::record::{Record, Summary};
@@ -21,7 +21,7 @@ pub struct Saving {
     slot: Slot,
     /// The key-value store, until the first step has verified its checksum. A store that was
     /// corrupted in memory must not replace a good checkpoint.
-    unchecked: Option<Store>,
+    unverified_keys: Option<Store>,
     bytes: Encoder,
     /// The cuts and the start that the log will have once the checkpoint is durable.
     cuts: Cuts,
@@ -45,13 +45,20 @@ impl Saving {
         let mut cuts = Cuts::default();
         cuts.begin_at(start);
         let bytes = encoder(summary, cut.segment(), log, &cuts);
-        let unchecked = Some(log.store.clone());
-        Self { slot: cut.slot, unchecked, bytes, cuts, cut: Some(cut), needed: Some(cut.segment()) }
+        let unverified_keys = Some(log.store.clone());
+        Self {
+            slot: cut.slot,
+            unverified_keys,
+            bytes,
+            cuts,
+            cut: Some(cut),
+            needed: Some(cut.segment()),
+        }
     }
 
     /// Writes the next part of the checkpoint. Returns whether more steps are left.
     pub(super) fn step(&mut self, files: &mut impl Files) -> Result<bool, StorageError> {
-        if let Some(keys) = self.unchecked.take() {
+        if let Some(keys) = self.unverified_keys.take() {
             if !keys.is_intact() {
                 return Err(StorageError::new(WrongMemory));
             }
@@ -69,7 +76,7 @@ impl<S: Storage> LogFile<S> {
     /// deletion, or to repair damage.
     #[must_use]
     pub fn is_save_due(&self, retention: Retention, now_ms: u64) -> bool {
-        self.here(now_ms).is_some_and(|here| {
+        self.end_as_cut(now_ms).is_some_and(|here| {
             self.needs_checkpoint_for_repair()
                 || self.needs_cut(here, retention)
                 || self.exceeded(&self.cuts, here, retention).is_some()
@@ -126,7 +133,7 @@ impl<S: Storage> LogFile<S> {
             return Ok(Some(saving));
         }
         self.finish_save(saving);
-        self.take_untidy().map_or(Ok(()), |needed| needed.delete_others(files))?;
+        self.take_cleanup().map_or(Ok(()), |needed| needed.delete_others(files))?;
         Ok(None)
     }
 
@@ -138,7 +145,7 @@ impl<S: Storage> LogFile<S> {
         let mut cuts = self.cuts.clone();
         // Old writes of keys turn a checkpoint into a cut, but never cause a checkpoint themselves,
         // because it could be far larger than they are.
-        let is_for_keys = self.advances()
+        let is_for_keys = self.uses_value_files()
             && cuts.segments_since_last(here) >= self.kept_segments().max(1)
             && here.slot > cuts.last().slot
             && self.is_worth_moving(here);
@@ -155,7 +162,7 @@ impl<S: Storage> LogFile<S> {
         let bytes = encoder(self.summary(), generation, log, &cuts);
         Some(Saving {
             slot: here.slot,
-            unchecked: Some(log.store.clone()),
+            unverified_keys: Some(log.store.clone()),
             bytes,
             cuts,
             cut,
@@ -165,23 +172,23 @@ impl<S: Storage> LogFile<S> {
 
     /// Applies a checkpoint that has become durable.
     pub(super) fn finish_save(&mut self, Saving { slot, cuts, cut, needed, .. }: Saving) {
-        self.checkpointed = slot;
+        self.checkpoint_slot = slot;
         self.cuts = cuts;
         self.repairs.on_checkpoint();
         // Release the segments only now, because a restart from the old checkpoint needed them.
         if let Some(needed) = needed {
             self.journal.release_before(needed);
         }
-        self.is_untidy |= cut.is_some() || needed.is_some();
+        self.needs_cleanup |= cut.is_some() || needed.is_some();
     }
 
     /// Returns whether a new cut is required at `here`, the end of the log.
     fn needs_cut(&self, here: Cut, retention: Retention) -> bool {
-        let is_empty = !self.advances()
-            && self.cuts.segments_since_last(here) >= EMPTY_SEGMENTS
+        let is_empty = !self.uses_value_files()
+            && self.cuts.segments_since_last(here) >= KEY_SEGMENTS_MAX
             && here.slot > self.cuts.last().slot
             && self.cuts.is_empty_before(here, &self.gaps);
-        self.deletes()
+        self.may_delete_slots()
             && (is_empty
                 || self.needs_cut_for_space(here)
                 || self.cuts.is_due(here, self.journal.segment_bytes(), &self.gaps, retention))
@@ -191,9 +198,10 @@ impl<S: Storage> LogFile<S> {
     /// Slots that are held for another learner are not deleted.
     fn exceeded(&self, cuts: &Cuts, here: Cut, retention: Retention) -> Option<Cut> {
         let exceeded = cuts.exceeded(here, self.journal.segment_bytes(), &self.gaps, retention);
-        let empty = cuts.empty(here, &self.gaps).filter(|_| !self.advances());
-        let is_free = |cut: &Cut| self.held.is_none_or(|held| cut.slot <= held);
-        exceeded.max(empty).filter(|cut| self.deletes() && is_free(cut))
+        let empty =
+            cuts.newest_without_values(here, &self.gaps).filter(|_| !self.uses_value_files());
+        let is_free = |cut: &Cut| self.held_after.is_none_or(|held_after| cut.slot <= held_after);
+        exceeded.max(empty).filter(|cut| self.may_delete_slots() && is_free(cut))
     }
 
     /// Installs the snapshot `log`, which came from another learner, and continues the log after
@@ -222,7 +230,7 @@ impl<S: Storage> LogFile<S> {
         self.index = log.index();
         self.gaps = log.gaps();
         self.begin_after(files, log, now_ms).map_err(|source| {
-            let generation = self.here(now_ms).unwrap_or_default().segment();
+            let generation = self.end_as_cut(now_ms).unwrap_or_default().segment();
             let position = Position { generation, offset: 0 };
             JournalError::Storage { act: "keep a snapshot", position, source }
         })?;
@@ -238,22 +246,23 @@ impl<S: Storage> LogFile<S> {
         log: &Snapshot,
         now_ms: u64,
     ) -> Result<(), StorageError> {
-        let cut = self.here(now_ms).unwrap_or_default();
-        let start = LogStart { cut, volumes: self.arrived.take().unwrap_or_default().into() };
-        self.keep_what_is_lacking(files, &start)?;
+        let cut = self.end_as_cut(now_ms).unwrap_or_default();
+        let start =
+            LogStart { cut, volumes: self.pending_restore.take().unwrap_or_default().into() };
+        self.quarantine_sources_for_holes(files, &start)?;
         // The snapshot takes effect when the checkpoint is replaced. A crash before that leaves the
         // old state.
         let mut saving = Saving::as_start(log, self.summary(), start);
         while saving.step(files)? {}
         self.finish_save(saving);
-        self.held = None;
+        self.held_after = None;
         self.forget_repaired();
-        self.take_untidy().map_or(Ok(()), |needed| needed.delete_others(files))
+        self.take_cleanup().map_or(Ok(()), |needed| needed.delete_others(files))
     }
 
     /// Returns whether this learner may delete slots. That needs format version 4, in which all
     /// other learners can install a snapshot instead.
-    fn deletes(&self) -> bool {
+    fn may_delete_slots(&self) -> bool {
         self.format >= FormatVersion::SNAPSHOTS
     }
 
@@ -273,9 +282,9 @@ impl<S: Storage> LogFile<S> {
 
 /// Creates the encoder for a checkpoint of `log`, after which a restart replays from the segment
 /// `generation`.
-fn encoder(of_log: Summary, generation: Generation, log: &Snapshot, cuts: &Cuts) -> Encoder {
+fn encoder(log_summary: Summary, generation: Generation, log: &Snapshot, cuts: &Cuts) -> Encoder {
     let mut summary = bytes::BytesMut::new();
-    Record::Summary(of_log).encode(&mut summary);
+    Record::Summary(log_summary).encode(&mut summary);
     let LogStart { cut: Cut { slot, index, .. }, volumes } = cuts.start();
     let volumes = volumes.iter().filter(|_| !planted(Bug::ForgetVolumes));
     let head = CheckpointBytes {

@@ -60,11 +60,11 @@ pub trait LogReader {
         mut visit: impl FnMut(StoredEntry) -> bool,
     ) -> Result<Vec<Mark>, JournalError> {
         let mut position = mark.position;
-        let mut passed = Vec::new();
-        let is_volume = Volume::number_of(position.generation).is_some();
+        let mut marks = Vec::new();
+        let is_value_file = Volume::number_of(position.generation).is_some();
         // The slot that must come next, and the last segment in which an entry was found. If the
         // slot is missing, that segment has lost its end.
-        let mut due = None;
+        let mut expected_slot = None;
         let mut last_read = position.generation;
         loop {
             let found = self.batch_at(position).inspect_err(|_| {
@@ -77,12 +77,12 @@ pub trait LogReader {
                         self.suspect(FileId::Log(position.generation));
                         return Err(JournalError::damaged(position, "it was cut short here"));
                     }
-                    return Ok(passed);
+                    return Ok(marks);
                 }
                 // The caller wants more entries, and asks only for durable ones. So they must be in
                 // the next segment.
                 position = Position { generation: position.generation.next(), offset: 0 };
-                due = due.or(Some(mark.slot));
+                expected_slot = expected_slot.or(Some(mark.slot));
                 continue;
             };
             let records = frame.records.into_iter();
@@ -90,23 +90,25 @@ pub trait LogReader {
             if let Some(StoredEntry { slot, first_index, .. }) = entries.peek() {
                 // Zeros in place of a lost batch look like the end of a segment. Only the gap in
                 // the slots reveals the loss.
-                if let Some(due) = due.filter(|due| slot > due && !planted(Bug::ZerosEndSegment)) {
+                if let Some(expected_slot) = expected_slot
+                    .filter(|expected_slot| slot > expected_slot && !planted(Bug::ZerosEndSegment))
+                {
                     for generation in last_read.get()..position.generation.get() {
                         self.suspect(FileId::Log(Generation::new(generation)));
                     }
                     return Err(JournalError::damaged(
                         position,
-                        format!("slot {due} is missing before it"),
+                        format!("slot {expected_slot} is missing before it"),
                     ));
                 }
-                passed.push(Mark { slot: *slot, index: *first_index, position });
+                marks.push(Mark { slot: *slot, index: *first_index, position });
                 last_read = position.generation;
             }
             for entry in entries {
                 // A value file omits the slots without values, so gaps in it are normal.
-                due = (!is_volume).then(|| entry.slot.next());
+                expected_slot = (!is_value_file).then(|| entry.slot.next());
                 if entry.slot >= mark.slot && !visit(entry) {
-                    return Ok(passed);
+                    return Ok(marks);
                 }
             }
             position = frame.next;

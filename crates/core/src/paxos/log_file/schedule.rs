@@ -10,11 +10,11 @@ use crate::types::{Bug, Slot, planted};
 
 /// After this many bytes of slots with requests to the keys, a checkpoint can be due however few
 /// slots there are, because a restart replays such requests slowly.
-const RESTART_BYTES: u64 = 48 << 20;
+const REPLAY_BYTES_MAX: u64 = 48 << 20;
 
 /// The fixed cost of replaying one request to the keys, as the number of checkpoint bytes that load
 /// in the same time.
-const REQUEST_BYTES: u64 = 512;
+const REQUEST_COST_BYTES: u64 = 512;
 
 /// Counts what was delivered since the last checkpoint, and decides when the next checkpoint
 /// begins.
@@ -22,7 +22,8 @@ const REQUEST_BYTES: u64 = 512;
 pub struct CheckpointSchedule {
     /// The last slot that the last checkpoint covers.
     slot: Slot,
-    /// The bytes of all slots since the last checkpoint, plus [`REQUEST_BYTES`] for each request.
+    /// The bytes of all slots since the last checkpoint, plus [`REQUEST_COST_BYTES`] for each
+    /// request.
     bytes: u64,
     /// The part of `bytes` from slots with requests to the keys.
     request_bytes: u64,
@@ -33,7 +34,7 @@ pub struct CheckpointSchedule {
     /// Whether the log writer needs a checkpoint, for example to delete old slots.
     is_wanted: bool,
     /// This learner raises its byte thresholds by this many eighths; see [`Self::stagger`].
-    eighths: u64,
+    stagger_eighths: u64,
 }
 
 impl CheckpointSchedule {
@@ -48,7 +49,7 @@ impl CheckpointSchedule {
     /// checkpoints at the same time.
     #[doc(hidden)]
     pub fn stagger(&mut self, place: usize) {
-        self.eighths = u64::try_from(place % 3).unwrap_or(0);
+        self.stagger_eighths = u64::try_from(place % 3).unwrap_or(0);
     }
 
     /// Counts a delivered slot.
@@ -56,7 +57,7 @@ impl CheckpointSchedule {
         let count = |number: usize| u64::try_from(number).unwrap_or(u64::MAX);
         let requests =
             delivered.deliveries.iter().filter(|delivery| delivery.outcome.is_of_keys()).count();
-        let bytes = count(delivered.batch.len()) + count(requests) * REQUEST_BYTES;
+        let bytes = count(delivered.batch.len()) + count(requests) * REQUEST_COST_BYTES;
         self.bytes += bytes;
         if requests > 0 {
             self.request_bytes += bytes;
@@ -79,10 +80,11 @@ impl CheckpointSchedule {
     /// `every` is the usual number of slots between checkpoints, and `keys_bytes` is the size of
     /// the keys with their history.
     pub fn begins(&mut self, slot: Slot, every: u64, keys_bytes: u64) -> bool {
-        let own = |bytes: u64| bytes.saturating_add(bytes / 8 * self.eighths);
-        let is_long = slot.beyond(self.slot) >= every || self.request_bytes >= own(RESTART_BYTES);
+        let staggered = |bytes: u64| bytes.saturating_add(bytes / 8 * self.stagger_eighths);
+        let is_replay_long =
+            slot.beyond(self.slot) >= every || self.request_bytes >= staggered(REPLAY_BYTES_MAX);
         let is_due = self.is_wanted && !planted(Bug::SkipWantedCheckpoint)
-            || is_long && self.bytes >= own(keys_bytes);
+            || is_replay_long && self.bytes >= staggered(keys_bytes);
         // Do not begin a checkpoint while another is being written. It would only wait, and
         // meanwhile keep overwritten values in memory.
         if !is_due || self.written < self.begun && !planted(Bug::OverlapCheckpoints) {
@@ -95,8 +97,8 @@ impl CheckpointSchedule {
 
     /// Restarts the counts, because a checkpoint or a snapshot covers everything through `slot`.
     pub fn count_from(&mut self, slot: Slot) {
-        let Self { begun, written, eighths, .. } = *self;
-        *self = Self { begun, written, eighths, ..Self::after(slot) };
+        let Self { begun, written, stagger_eighths, .. } = *self;
+        *self = Self { begun, written, stagger_eighths, ..Self::after(slot) };
     }
 }
 

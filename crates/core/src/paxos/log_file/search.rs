@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::volume::ENTRY_BYTES;
+use super::value_file::ENTRY_BYTES;
 use super::{LogReader, Mark, StoredEntry};
 use crate::paxos::journal::JournalError;
 use crate::paxos::state_machine::Outcome;

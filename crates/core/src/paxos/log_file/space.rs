@@ -31,7 +31,7 @@ const REPAIR_SEGMENTS: u64 = 4;
 
 /// When space is tight, a new cut is due once the log has grown by the size of a checkpoint divided
 /// by this number.
-const TIGHT_PART: u64 = 4;
+const TIGHT_CUT_DIVISOR: u64 = 4;
 
 /// Aim for this many cuts when the list fills the disk. Cuts are also at least this many checkpoint
 /// sizes apart, so that snapshots take only a small share of the disk.
@@ -48,7 +48,7 @@ pub(super) struct Usage {
     keys_bytes: u64,
     free_bytes: Option<u64>,
     /// The space that the segments can use in total: their current size plus the free bytes.
-    room_bytes: Option<u64>,
+    capacity_bytes: Option<u64>,
     /// Whether the free space is less than twice the reserve.
     pub(super) is_tight: bool,
 }
@@ -62,11 +62,13 @@ impl<S: Storage> LogFile<S> {
         self.usage = Usage {
             transfer_bytes: Some(keys_bytes + volumes),
             keys_bytes,
-            room_bytes: free_bytes.checked_add(self.bytes_in_use()),
+            capacity_bytes: free_bytes.checked_add(self.bytes_in_use()),
             free_bytes: Some(free_bytes),
             is_tight: false,
         };
-        let here = self.here(0).filter(|here| self.advances() && self.is_worth_moving(*here));
+        let here = self
+            .end_as_cut(0)
+            .filter(|here| self.uses_value_files() && self.is_worth_moving(*here));
         let moved = here.map_or(0, |here| self.segments_with_values(self.deleted(), here).len());
         let moved = u64::try_from(moved).unwrap_or(u64::MAX).min(self.kept_segments());
         let reserve = keys_bytes + (moved + RESERVED_SEGMENTS) * self.journal.segment_bytes();
@@ -161,20 +163,21 @@ impl<S: Storage> LogFile<S> {
     /// lets old writes of keys be deleted, or lets a new retention limit free space at once when
     /// the list has filled the disk.
     pub(super) fn needs_cut_for_space(&self, here: Cut) -> bool {
-        let Usage { keys_bytes, is_tight, room_bytes, .. } = self.usage;
+        let Usage { keys_bytes, is_tight, capacity_bytes, .. } = self.usage;
         // The number of bytes by which the log must have grown since the last cut.
-        let least = match (self.is_worth_moving(here), is_tight) {
-            (true, true) => keys_bytes / TIGHT_PART,
+        let growth_bytes_min = match (self.is_worth_moving(here), is_tight) {
+            (true, true) => keys_bytes / TIGHT_CUT_DIVISOR,
             // There is no hurry: a regular checkpoint will make the cut.
             (true, false) => return false,
             (false, true) => keys_bytes * LIST_CUTS,
-            (false, false) => room_bytes
+            (false, false) => capacity_bytes
                 .map_or(u64::MAX, |capacity| capacity / LIST_CUTS)
                 .max(keys_bytes * LIST_CUTS),
         };
-        self.advances()
+        self.uses_value_files()
             && here.slot > self.cuts.last().slot
-            && self.cuts.segments_since_last(here) >= (least / self.journal.segment_bytes()).max(1)
+            && self.cuts.segments_since_last(here)
+                >= (growth_bytes_min / self.journal.segment_bytes()).max(1)
     }
 }
 

@@ -89,7 +89,7 @@ pub struct Transfer {
 
 /// One item of the list in a transfer: an entry with values, or a hole.
 #[derive(Clone, Copy)]
-enum Piece<'a> {
+enum ListItem<'a> {
     Entry(&'a StoredEntry),
     Hole(Volume),
 }
@@ -124,13 +124,13 @@ impl Transfer {
     /// `None` if the transfer is damaged, or if its values do not match the list in the snapshot.
     #[must_use]
     pub fn check(slot: Slot, read: &impl ReadAt) -> Option<Self> {
-        let transfer = Self::unchecked(read)?;
+        let transfer = Self::read_layout(read)?;
         let log = transfer.snapshot(Decoder::without_keys(), read).ok()?.log;
-        transfer.checked(slot, &log, read)
+        transfer.verify(slot, &log, read)
     }
 
     /// Turns each value file that begins in the byte range `dropped` into a hole.
-    pub(super) fn without(mut self, dropped: &Range<u64>) -> Self {
+    pub(super) fn with_holes_in(mut self, dropped: &Range<u64>) -> Self {
         for (_, volume) in self.volumes.iter_mut().filter(|(at, _)| dropped.contains(at)) {
             volume.bytes = 0;
         }
@@ -139,17 +139,12 @@ impl Transfer {
 
     /// Returns the transfer if its snapshot, the state `log`, is at `slot`, and its value files
     /// match the list in that state.
-    pub(super) fn checked(
-        self,
-        slot: Slot,
-        log: &StateMachine,
-        read: &impl ReadAt,
-    ) -> Option<Self> {
+    pub(super) fn verify(self, slot: Slot, log: &StateMachine, read: &impl ReadAt) -> Option<Self> {
         let mut values = ListCheck::before(log);
-        let checked = self.visit(read, |piece| {
-            match piece {
-                Piece::Entry(entry) => values.add(entry),
-                Piece::Hole(hole) => values.skip(hole.first, hole.last),
+        let checked = self.visit(read, |item| {
+            match item {
+                ListItem::Entry(entry) => values.add(entry),
+                ListItem::Hole(hole) => values.skip(hole.first, hole.last),
             }
             Ok(())
         });
@@ -159,7 +154,7 @@ impl Transfer {
 
     /// Reads the offsets of the value files and of the snapshot, without verifying their contents.
     /// `None` if the encoded start is damaged or cannot be read.
-    pub(super) fn unchecked(read: &impl ReadAt) -> Option<Self> {
+    pub(super) fn read_layout(read: &impl ReadAt) -> Option<Self> {
         let mut transfer = Self { volumes: Vec::new(), snapshot_at: 0, loaded: None };
         if let Some(length) = LogStart::length_of(&read(0, HEADER_BYTES).ok()?) {
             transfer.snapshot_at = u64::try_from(length).ok()?;
@@ -196,11 +191,11 @@ impl Transfer {
     fn visit(
         &self,
         read: &impl ReadAt,
-        mut visit: impl FnMut(Piece<'_>) -> Result<(), StorageError>,
+        mut visit: impl FnMut(ListItem<'_>) -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
         for (begin, volume) in &self.volumes {
             if volume.is_hole() {
-                visit(Piece::Hole(*volume))?;
+                visit(ListItem::Hole(*volume))?;
                 continue;
             }
             let inside = |offset: u64, length: usize| {
@@ -211,7 +206,7 @@ impl Transfer {
             while let Some(frame) = find_batch(position, inside).map_err(StorageError::new)? {
                 position = frame.next;
                 let mut entries = frame.records.into_iter().filter_map(StoredEntry::from_record);
-                entries.try_for_each(|entry| visit(Piece::Entry(&entry)))?;
+                entries.try_for_each(|entry| visit(ListItem::Entry(&entry)))?;
             }
         }
         Ok(())
@@ -224,11 +219,11 @@ impl<S: Storage> LogFile<S> {
     /// this learner already has. They become holes, which its old files fill.
     #[doc(hidden)]
     pub fn needless_bytes(&self, read: &impl ReadAt) -> Option<Range<u64>> {
-        let Transfer { volumes, snapshot_at, .. } = Transfer::unchecked(read)?;
+        let Transfer { volumes, snapshot_at, .. } = Transfer::read_layout(read)?;
         // Holes need format version 8. A salt in the quarantined files proves that version too.
         let in_log = (self.format >= FormatVersion::REPAIRS).then_some(self.index);
-        let own =
-            self.start().deleted_index().next()..=in_log.max(self.repairs.last_index_aside())?;
+        let own = self.start().deleted_index().next()
+            ..=in_log.max(self.repairs.last_quarantined_index())?;
         let known = || {
             volumes
                 .iter()
@@ -253,9 +248,9 @@ impl<S: Storage> LogFile<S> {
         read: &impl ReadAt,
     ) -> Result<Unpacked, StorageError> {
         let mut packer = self.packer();
-        transfer.visit(read, |piece| match piece {
-            Piece::Entry(entry) => packer.add(files, entry),
-            Piece::Hole(hole) => packer.skip(files, Some(hole)),
+        transfer.visit(read, |item| match item {
+            ListItem::Entry(entry) => packer.add(files, entry),
+            ListItem::Hole(hole) => packer.skip(files, Some(hole)),
         })?;
         let mut volumes = packer.finish(files)?;
         let state = transfer.snapshot(Decoder::default(), read)?;
@@ -263,11 +258,14 @@ impl<S: Storage> LogFile<S> {
         // The sender may have deleted values that this learner keeps. They become a hole, which
         // this learner's old files fill. That works only if its own values reach up to the
         // sender's; otherwise no learner could fill the rest.
-        if self.keeps_all && deleted <= self.index && state.log.format() >= FormatVersion::REPAIRS {
+        if self.keeps_all_values
+            && deleted <= self.index
+            && state.log.format() >= FormatVersion::REPAIRS
+        {
             let own_deleted = self.start().deleted_index();
             let at_ms = volumes.first().map_or(0, |it| it.at_ms);
             let hole = Volume::hole(Slot::ZERO, own_deleted, deleted, at_ms, &self.gaps);
-            volumes.splice(..0, hole.map(|hole| packer.numbered(hole)));
+            volumes.splice(..0, hole.map(|hole| packer.numbered_hole(hole)));
         }
         let unpacked = Unpacked::of(state, &volumes);
         self.expect_restore(volumes);

@@ -30,14 +30,14 @@ pub(super) enum RepairSource {
     /// later job reads it.
     Deferred(Generation),
     /// A quarantined file.
-    Aside(Generation),
+    Quarantined(Generation),
     /// Entries that another learner has sent.
     Fetched(Vec<StoredEntry>),
 }
 
 /// The final write, by which a repair takes effect.
 #[derive(Debug)]
-pub(super) enum Ending {
+pub(super) enum FinalWrite {
     /// Replace the file `start`, if the value files have changed.
     Start,
     /// Write a new snapshot of this state, at which the log then begins.
@@ -46,7 +46,7 @@ pub(super) enum Ending {
     Saving(Box<Saving>),
 }
 
-/// A repair job. It reads its `sources` one per step, and then writes its `ending`.
+/// A repair job. It reads its `sources` one per step, and then writes its `final_write`.
 #[derive(Debug)]
 pub(super) struct ValueRepair {
     /// The cut at which the log begins after the repair.
@@ -56,7 +56,7 @@ pub(super) struct ValueRepair {
     /// Whether `volumes` differ from those of the log.
     pub(super) has_changed: bool,
     pub(super) sources: VecDeque<RepairSource>,
-    pub(super) ending: Ending,
+    pub(super) final_write: FinalWrite,
     pub(super) packer: Packer,
     pub(super) gaps: Gaps,
     /// The salt that the next segment to be read is expected to have.
@@ -65,12 +65,12 @@ pub(super) struct ValueRepair {
     pub(super) epoch: Option<EpochId>,
     /// The slot after the log's last durable slot.
     pub(super) next_slot: Slot,
-    pub(super) found: Found,
+    pub(super) found: RepairFindings,
 }
 
 /// What a repair has found out about its sources, for the log to record when the job finishes.
 #[derive(Debug, Default)]
-pub(super) struct Found {
+pub(super) struct RepairFindings {
     /// The replaced files that were quarantined, because some of their values are still missing.
     pub(super) kept: Vec<Generation>,
     /// The quarantined files that were read, each with the ranges of its slots that do not directly
@@ -107,7 +107,7 @@ impl Span {
 impl ValueRepair {
     /// Returns whether the repair ends by writing a checkpoint.
     pub(super) const fn is_checkpoint(&self) -> bool {
-        !matches!(self.ending, Ending::Start)
+        !matches!(self.final_write, FinalWrite::Start)
     }
 
     /// Returns the start that the log has after the repair.
@@ -122,25 +122,28 @@ impl ValueRepair {
         reader: &impl LogReader,
     ) -> Result<bool, StorageError> {
         if let Some(source) = self.sources.pop_front() {
-            return self.take(source, files, reader).map(|()| true);
+            return self.read_source(source, files, reader).map(|()| true);
         }
         let start = self.start();
-        match &mut self.ending {
-            Ending::Start if self.has_changed => {
+        match &mut self.final_write {
+            FinalWrite::Start if self.has_changed => {
                 files.write_start(&start.to_bytes()).map(|()| false)
             }
-            Ending::Start => Ok(false),
-            Ending::Snapshot(state) => {
-                self.ending =
-                    Ending::Saving(Box::new(Saving::as_start(&state.0, state.1.clone(), start)));
+            FinalWrite::Start => Ok(false),
+            FinalWrite::Snapshot(state) => {
+                self.final_write = FinalWrite::Saving(Box::new(Saving::as_start(
+                    &state.0,
+                    state.1.clone(),
+                    start,
+                )));
                 Ok(true)
             }
-            Ending::Saving(saving) => saving.step(files),
+            FinalWrite::Saving(saving) => saving.step(files),
         }
     }
 
     /// Fills holes from one source, and quarantines a replaced file that may still be needed.
-    fn take(
+    fn read_source(
         &mut self,
         source: RepairSource,
         files: &mut impl Files,
@@ -150,7 +153,7 @@ impl ValueRepair {
             RepairSource::Replaced(..) if planted(Bug::DeleteBeforeRepair) => {}
             RepairSource::Replaced(file, indices) => {
                 let entries = self.entries_of(FileId::Log(file), reader)?;
-                self.fill(files, &entries)?;
+                self.fill_holes(files, &entries)?;
                 if self.volumes.iter().any(|volume| volume.is_hole() && overlaps(volume, &indices))
                 {
                     files.keep_aside(file)?;
@@ -161,17 +164,17 @@ impl ValueRepair {
                 files.keep_aside(file)?;
                 self.found.deferred.push(file);
             }
-            RepairSource::Aside(file) => {
+            RepairSource::Quarantined(file) => {
                 let mut entries = self.entries_of(FileId::Aside(file), reader)?;
-                self.fill(files, &entries)?;
+                self.fill_holes(files, &entries)?;
                 // The entries of a value file omit the writes of keys, so they must never be
                 // delivered as slots.
                 entries.retain(|entry| {
                     entry.slot >= self.next_slot && Volume::number_of(file).is_none()
                 });
-                self.note_slots(file, &entries);
+                self.record_slot_runs(file, &entries);
             }
-            RepairSource::Fetched(entries) => self.fill(files, &entries)?,
+            RepairSource::Fetched(entries) => self.fill_holes(files, &entries)?,
         }
         Ok(())
     }
@@ -203,7 +206,7 @@ impl ValueRepair {
 
     /// Splits the `entries` of a quarantined file into runs of consecutive slots. The run that
     /// continues the log is kept for delivery. Of the other runs, only the ranges are recorded.
-    fn note_slots(&mut self, file: Generation, entries: &[StoredEntry]) {
+    fn record_slot_runs(&mut self, file: Generation, entries: &[StoredEntry]) {
         let mut later = Vec::new();
         for run in entries.chunk_by(|one, next| one.slot.next() == next.slot) {
             let (Some(first), Some(last)) = (run.first(), run.last()) else { continue };
@@ -218,14 +221,14 @@ impl ValueRepair {
 
     /// Writes each of the `entries` that belongs in a hole into a new value file. The entries must
     /// be in ascending order.
-    fn fill(
+    fn fill_holes(
         &mut self,
         files: &mut impl Files,
         entries: &[StoredEntry],
     ) -> Result<(), StorageError> {
         for volume in std::mem::take(&mut self.volumes) {
             let filled =
-                if volume.is_hole() { self.fill_one(files, volume, entries)? } else { None };
+                if volume.is_hole() { self.fill_hole(files, volume, entries)? } else { None };
             self.has_changed |= filled.is_some();
             self.volumes.extend(filled.unwrap_or_else(|| vec![volume]));
         }
@@ -234,7 +237,7 @@ impl ValueRepair {
 
     /// Fills `hole` from `entries`, and returns the value files and smaller holes that replace it.
     /// `None` if no entry belongs in the hole.
-    fn fill_one(
+    fn fill_hole(
         &mut self,
         files: &mut impl Files,
         hole: Volume,

@@ -1,7 +1,7 @@
 //! Tests of a learner's log on disk: a restart restores the same state, with or without a
 //! checkpoint.
 
-mod volumes;
+mod value_files;
 
 use std::collections::BTreeMap;
 
@@ -28,20 +28,20 @@ fn an_empty_disk_keeps_nothing() {
 
 #[test]
 fn a_restart_restores_the_epoch_and_the_log() {
-    let mut lab = Lab::formed();
-    lab.deliver(30);
-    let kept = lab.restart(None);
-    assert_eq!(kept.state, Some((epoch(), lab.log.clone())));
-    assert_eq!(lab.store().slot(), slot(30));
+    let mut fixture = Fixture::formed();
+    fixture.deliver(30);
+    let kept = fixture.restart(None);
+    assert_eq!(kept.state, Some((epoch(), fixture.log.clone())));
+    assert_eq!(fixture.store().slot(), slot(30));
     // The restarted log accepts more slots.
-    lab.deliver(5);
-    assert_eq!(lab.restart(None).state.unwrap().1, lab.log);
+    fixture.deliver(5);
+    assert_eq!(fixture.restart(None).state.unwrap().1, fixture.log);
 }
 
 #[test]
 fn the_epoch_is_stored_before_the_first_delivery() {
-    let mut lab = Lab::formed();
-    assert_eq!(lab.restart(None).state, Some((epoch(), StateMachine::new(LIMITS))));
+    let mut fixture = Fixture::formed();
+    assert_eq!(fixture.restart(None).state, Some((epoch(), StateMachine::new(LIMITS))));
 }
 
 #[test]
@@ -63,60 +63,60 @@ fn any_part_of_the_values_of_a_slot_can_be_read() {
 
 #[test]
 fn a_checkpoint_makes_the_replay_shorter() {
-    let mut lab = Lab::formed();
-    lab.deliver(40);
-    let checkpoint = lab.checkpoint();
-    lab.deliver(3);
-    let whole = lab.restart(None).recovery;
-    let kept = lab.restart(Some(&checkpoint));
-    assert_eq!(kept.state.unwrap().1, lab.log);
+    let mut fixture = Fixture::formed();
+    fixture.deliver(40);
+    let checkpoint = fixture.checkpoint();
+    fixture.deliver(3);
+    let whole = fixture.restart(None).recovery;
+    let kept = fixture.restart(Some(&checkpoint));
+    assert_eq!(kept.state.unwrap().1, fixture.log);
     assert!(kept.recovery.records < whole.records / 2);
     // Each entry can still be found, because there is a mark at or before it.
     assert_eq!(kept.marks[0].slot, slot(1));
-    lab.deliver(3);
-    assert_eq!(lab.restart(Some(&checkpoint)).state.unwrap().1, lab.log);
+    fixture.deliver(3);
+    assert_eq!(fixture.restart(Some(&checkpoint)).state.unwrap().1, fixture.log);
 }
 
 #[test]
 fn a_checkpoint_may_be_several_segments_old() {
-    let mut lab = Lab::formed();
-    lab.deliver(5);
-    let early = lab.log.snapshot();
-    lab.deliver(40);
-    let checkpoint = lab.checkpoint_of(&early).unwrap();
-    assert_eq!(lab.restart(Some(&checkpoint)).state.unwrap().1, lab.log);
+    let mut fixture = Fixture::formed();
+    fixture.deliver(5);
+    let early = fixture.log.snapshot();
+    fixture.deliver(40);
+    let checkpoint = fixture.checkpoint_of(&early).unwrap();
+    assert_eq!(fixture.restart(Some(&checkpoint)).state.unwrap().1, fixture.log);
 }
 
 #[test]
 fn no_checkpoint_contains_slots_that_are_not_durable() {
-    let mut lab = Lab::formed();
-    lab.deliver(5);
-    lab.log.deliver(slot(6), ballot(5, 1), Batch::noop()).unwrap();
-    assert_eq!(lab.checkpoint_of(&lab.log.snapshot()), None);
+    let mut fixture = Fixture::formed();
+    fixture.deliver(5);
+    fixture.log.deliver(slot(6), ballot(5, 1), Batch::noop()).unwrap();
+    assert_eq!(fixture.checkpoint_of(&fixture.log.snapshot()), None);
 }
 
 #[test]
 fn a_checkpoint_that_cannot_be_read_is_ignored() {
-    let mut lab = Lab::formed();
-    lab.deliver(40);
-    assert_eq!(lab.restart(Some(b"of a later version")).state.unwrap().1, lab.log);
+    let mut fixture = Fixture::formed();
+    fixture.deliver(40);
+    assert_eq!(fixture.restart(Some(b"of a later version")).state.unwrap().1, fixture.log);
 }
 
 #[test]
 fn a_damaged_disk_is_refused_or_loses_at_most_the_last_write() {
-    let mut lab = Lab::formed();
-    lab.deliver(12);
-    let checkpoint = lab.checkpoint();
-    lab.deliver(6);
-    let before = lab.log.clone();
-    lab.deliver_together(2);
-    let disk = lab.disk.copy();
+    let mut fixture = Fixture::formed();
+    fixture.deliver(12);
+    let checkpoint = fixture.checkpoint();
+    fixture.deliver(6);
+    let before = fixture.log.clone();
+    fixture.deliver_together(2);
+    let disk = fixture.disk.copy();
     for from in [None, Some(&checkpoint[..])] {
         let (mut kept, mut shortened, mut refused) = (0, 0, 0);
         for harm in flips(&disk, one_bit).chain(cuts(&disk)) {
             let place = harm.place();
             match open_disk(&Disk::of(harm.disk), from) {
-                Ok((_, found)) if found.state == Some((epoch(), lab.log.clone())) => kept += 1,
+                Ok((_, found)) if found.state == Some((epoch(), fixture.log.clone())) => kept += 1,
                 Ok((store, found)) => {
                     shortened += 1;
                     assert_eq!(found.state, Some((epoch(), before.clone())), "{place}");
@@ -132,12 +132,12 @@ fn a_damaged_disk_is_refused_or_loses_at_most_the_last_write() {
 
 #[test]
 fn entries_are_found_through_their_marks() {
-    let mut lab = Lab::formed();
-    let marks = lab.deliver(12);
+    let mut fixture = Fixture::formed();
+    let marks = fixture.deliver(12);
     assert_eq!(marks[0].slot, slot(1));
-    let kept = lab.restart(None);
+    let kept = fixture.restart(None);
     assert_eq!(kept.marks, marks);
-    let frame = lab.store().journal.read(marks[7].position).unwrap();
+    let frame = fixture.store().journal.read(marks[7].position).unwrap();
     let found = frame.records.iter().find_map(|record| {
         if let Record::Entry { slot, first_index, .. } = record {
             Some((*slot, *first_index))
@@ -150,30 +150,30 @@ fn entries_are_found_through_their_marks() {
 
 #[test]
 fn entries_of_one_write_share_a_mark() {
-    let mut lab = Lab::formed();
-    assert_eq!(lab.deliver_together(3).len(), 1);
-    assert_eq!(lab.restart(None).state.unwrap().1, lab.log);
+    let mut fixture = Fixture::formed();
+    assert_eq!(fixture.deliver_together(3).len(), 1);
+    assert_eq!(fixture.restart(None).state.unwrap().1, fixture.log);
 }
 
 #[test]
 fn a_torn_entry_is_delivered_again() {
-    let mut lab = Lab::formed();
-    lab.deliver(2);
-    let durable = lab.log.clone();
-    lab.disk.fail_after(0);
-    let entry = next_entry(&mut lab.log);
-    let failed = lab.store.take().unwrap().append(&[entry]);
+    let mut fixture = Fixture::formed();
+    fixture.deliver(2);
+    let durable = fixture.log.clone();
+    fixture.disk.fail_after(0);
+    let entry = next_entry(&mut fixture.log);
+    let failed = fixture.store.take().unwrap().append(&[entry]);
     assert!(matches!(failed, Err(JournalError::Storage { .. })));
-    assert_eq!(lab.restart(None).state.unwrap().1, durable);
+    assert_eq!(fixture.restart(None).state.unwrap().1, durable);
 }
 
 #[test]
 #[should_panic(expected = "without a gap")]
 fn a_gap_is_never_kept() {
-    let mut lab = Lab::formed();
-    next_entry(&mut lab.log);
-    let entry = next_entry(&mut lab.log);
-    drop(lab.store.take().unwrap().append(&[entry]));
+    let mut fixture = Fixture::formed();
+    next_entry(&mut fixture.log);
+    let entry = next_entry(&mut fixture.log);
+    drop(fixture.store.take().unwrap().append(&[entry]));
 }
 
 #[test]
@@ -209,22 +209,22 @@ fn a_log_that_contradicts_itself_or_its_owner_is_refused() {
 
 #[test]
 fn old_slots_are_deleted_and_stay_deleted_after_a_restart() {
-    let mut lab = Lab::formed();
-    lab.raise_format();
-    let segments = |lab: &Lab| lab.store().journal.segments().len();
+    let mut fixture = Fixture::formed();
+    fixture.raise_format();
+    let segments = |fixture: &Fixture| fixture.store().journal.segments().len();
     let mut most = 0;
     for _ in 0..100 {
-        lab.deliver(5);
-        lab.save(keep(50)).unwrap();
-        most = most.max(lab.log.index().get() - lab.store().deleted().index.get());
+        fixture.deliver(5);
+        fixture.save(keep(50)).unwrap();
+        most = most.max(fixture.log.index().get() - fixture.store().deleted().index.get());
     }
-    let deleted = lab.store().deleted();
+    let deleted = fixture.store().deleted();
     assert!((50..100).contains(&most), "{most} values were there");
     assert!(deleted.index.get() > 400);
-    let kept = lab.restart_with_files();
-    assert_eq!(kept.state, Some((epoch(), lab.log.clone())));
-    assert_eq!(lab.store().deleted(), deleted);
-    assert!(segments(&lab) < 20, "{} segments", segments(&lab));
+    let kept = fixture.restart_with_files();
+    assert_eq!(kept.state, Some((epoch(), fixture.log.clone())));
+    assert_eq!(fixture.store().deleted(), deleted);
+    assert!(segments(&fixture) < 20, "{} segments", segments(&fixture));
     // The first slot after the deleted ones can still be found through a mark.
     assert!(kept.marks.iter().any(|mark| mark.slot <= deleted.slot.next()));
 }
@@ -232,98 +232,98 @@ fn old_slots_are_deleted_and_stay_deleted_after_a_restart() {
 #[test]
 fn a_first_limit_deletes_old_slots_when_as_many_values_are_new() {
     for limit in [50, 1] {
-        let mut lab = Lab::formed();
-        lab.raise_format();
-        lab.deliver(200);
-        let old = lab.log.index();
-        lab.save(keep(limit)).unwrap();
-        assert_eq!(lab.store().deleted(), Cut::default());
-        lab.deliver(limit.try_into().unwrap());
-        lab.save(keep(limit)).unwrap();
-        assert_eq!(lab.store().deleted().index, old, "limit {limit}");
+        let mut fixture = Fixture::formed();
+        fixture.raise_format();
+        fixture.deliver(200);
+        let old = fixture.log.index();
+        fixture.save(keep(limit)).unwrap();
+        assert_eq!(fixture.store().deleted(), Cut::default());
+        fixture.deliver(limit.try_into().unwrap());
+        fixture.save(keep(limit)).unwrap();
+        assert_eq!(fixture.store().deleted().index, old, "limit {limit}");
     }
 }
 
 #[test]
 fn nothing_is_deleted_while_a_node_may_be_unable_to_take_a_snapshot() {
-    let mut lab = Lab::formed();
+    let mut fixture = Fixture::formed();
     for _ in 0..20 {
-        lab.deliver(5);
-        lab.save(keep(10)).unwrap();
+        fixture.deliver(5);
+        fixture.save(keep(10)).unwrap();
     }
-    assert_eq!(lab.store().deleted(), Cut::default());
-    assert!(lab.files.snapshots.is_empty());
+    assert_eq!(fixture.store().deleted(), Cut::default());
+    assert!(fixture.files.snapshots.is_empty());
 }
 
 #[test]
 fn a_crash_between_two_files_leaves_a_log_that_opens() {
     for writes in 0..12 {
-        let mut lab = Lab::formed();
-        lab.raise_format();
+        let mut fixture = Fixture::formed();
+        fixture.raise_format();
         for _ in 0..20 {
-            lab.deliver(5);
-            lab.save(keep(20)).unwrap();
+            fixture.deliver(5);
+            fixture.save(keep(20)).unwrap();
         }
-        lab.files.writes_left = Some(writes);
-        while lab.store.is_some() {
-            lab.deliver(5);
-            if lab.save(keep(20)).is_err() {
+        fixture.files.writes_left = Some(writes);
+        while fixture.store.is_some() {
+            fixture.deliver(5);
+            if fixture.save(keep(20)).is_err() {
                 break;
             }
         }
-        lab.files.writes_left = None;
-        let kept = lab.restart_with_files();
-        assert_eq!(kept.state.unwrap().1, lab.log, "after {writes} writes");
-        let deleted = lab.store().deleted();
-        assert!(lab.files.snapshots.keys().any(|cut| *cut == deleted), "after {writes} writes");
-        lab.deliver(5);
-        lab.save(keep(20)).unwrap();
+        fixture.files.writes_left = None;
+        let kept = fixture.restart_with_files();
+        assert_eq!(kept.state.unwrap().1, fixture.log, "after {writes} writes");
+        let deleted = fixture.store().deleted();
+        assert!(fixture.files.snapshots.keys().any(|cut| *cut == deleted), "after {writes} writes");
+        fixture.deliver(5);
+        fixture.save(keep(20)).unwrap();
     }
 }
 
 #[test]
 fn a_lost_checkpoint_is_replaced_by_the_newest_snapshot() {
-    let mut lab = Lab::formed();
-    lab.raise_format();
+    let mut fixture = Fixture::formed();
+    fixture.raise_format();
     for _ in 0..40 {
-        lab.deliver(5);
-        lab.save(keep(40)).unwrap();
+        fixture.deliver(5);
+        fixture.save(keep(40)).unwrap();
     }
-    let deleted = lab.store().deleted();
-    let (_, newest) = lab.files.snapshots.last_key_value().unwrap();
-    lab.files.checkpoint = Some(newest.clone());
-    assert_eq!(lab.restart_with_files().state.unwrap().1, lab.log);
-    assert_eq!(lab.store().deleted().slot, deleted.slot);
+    let deleted = fixture.store().deleted();
+    let (_, newest) = fixture.files.snapshots.last_key_value().unwrap();
+    fixture.files.checkpoint = Some(newest.clone());
+    assert_eq!(fixture.restart_with_files().state.unwrap().1, fixture.log);
+    assert_eq!(fixture.store().deleted().slot, deleted.slot);
 }
 
 #[test]
 fn a_log_continues_after_the_snapshot_of_another_learner() {
     for writes in [0, 1, 2, 3] {
-        let mut lab = Lab::formed();
-        lab.deliver(10);
-        let before = lab.log.clone();
+        let mut fixture = Fixture::formed();
+        fixture.deliver(10);
+        let before = fixture.log.clone();
         for _ in 0..60 {
-            next_entry(&mut lab.log);
+            next_entry(&mut fixture.log);
         }
-        lab.files.writes_left = Some(writes).filter(|writes| *writes < 3);
-        let store = lab.store.take().unwrap();
-        let restored = store.restore(&mut lab.files, &lab.log.snapshot(), 5);
-        lab.files.writes_left = None;
+        fixture.files.writes_left = Some(writes).filter(|writes| *writes < 3);
+        let store = fixture.store.take().unwrap();
+        let restored = store.restore(&mut fixture.files, &fixture.log.snapshot(), 5);
+        fixture.files.writes_left = None;
         let is_restored = restored.is_ok();
-        lab.store = restored.ok();
-        let kept = lab.restart_with_files();
+        fixture.store = restored.ok();
+        let kept = fixture.restart_with_files();
         if writes < 2 {
             // The checkpoint was not written.
             assert_eq!((is_restored, kept.state.unwrap().1), (false, before));
             continue;
         }
-        assert_eq!(kept.state.unwrap().1, lab.log);
-        let Cut { slot, index, segment, .. } = lab.store().deleted();
-        assert_eq!((slot, index), (lab.log.slot(), lab.log.index()));
-        let marks = lab.deliver(30);
+        assert_eq!(kept.state.unwrap().1, fixture.log);
+        let Cut { slot, index, segment, .. } = fixture.store().deleted();
+        assert_eq!((slot, index), (fixture.log.slot(), fixture.log.index()));
+        let marks = fixture.deliver(30);
         let begins = Position { generation: Generation::new(segment), offset: 0 };
         assert!(marks.iter().all(|mark| mark.position > begins), "older slots are elsewhere");
-        assert_eq!(lab.restart_with_files().state.unwrap().1, lab.log);
+        assert_eq!(fixture.restart_with_files().state.unwrap().1, fixture.log);
     }
 }
 
@@ -407,14 +407,14 @@ pub(in crate::paxos) fn part_at(bytes: &[u8], offset: u64, length: usize) -> Byt
 }
 
 /// A test fixture: the log of learner 7, with its disk, its other files and its state.
-struct Lab {
+struct Fixture {
     disk: Disk,
     files: MemoryFiles,
     store: Option<LogFile<Disk>>,
     log: StateMachine,
 }
 
-impl Lab {
+impl Fixture {
     fn formed() -> Self {
         let disk = Disk::new(SEGMENT);
         let (store, _) = open_disk(&disk, None).unwrap();

@@ -16,7 +16,7 @@ use crate::paxos::state_machine::Gaps;
 use crate::types::{Index, Slot};
 
 /// The bit in a [`Generation`] that marks it as the number of a value file instead of a segment.
-const VOLUME: u64 = 1 << 63;
+const VALUE_FILE_BIT: u64 = 1 << 63;
 
 /// A batch ends once its entries have this many bytes. Batches are small because a reader of one
 /// value must read the whole batch.
@@ -53,7 +53,7 @@ impl Volume {
     /// segment.
     #[must_use]
     pub const fn number_of(generation: Generation) -> Option<u64> {
-        generation.get().checked_sub(VOLUME)
+        generation.get().checked_sub(VALUE_FILE_BIT)
     }
 
     /// Returns the mark of the file's first value.
@@ -67,7 +67,7 @@ impl Volume {
     /// batch headers.
     #[must_use]
     pub const fn generation_of(number: u64) -> Generation {
-        Generation::new(VOLUME | number)
+        Generation::new(VALUE_FILE_BIT | number)
     }
 
     /// Returns whether this is a hole: there is no file, and the values are missing until a repair
@@ -85,7 +85,7 @@ impl Volume {
     /// has no values.
     ///
     /// The values must be in slots after `slot`, and not newer than `at_ms`. The hole gets its
-    /// number later, from [`Packer::numbered`].
+    /// number later, from [`Packer::numbered_hole`].
     pub(super) fn hole(
         slot: Slot,
         after: Index,
@@ -157,7 +157,7 @@ impl Packer {
     /// # Errors
     /// When the disk returns an error.
     pub fn add(&mut self, files: &mut impl Files, entry: &StoredEntry) -> Result<(), StorageError> {
-        if self.fill(entry) { self.end_volume(files) } else { Ok(()) }
+        if self.fill(entry) { self.write_open_file(files) } else { Ok(()) }
     }
 
     /// Adds the values of `entry` in memory only. Returns whether the value file is now full, in
@@ -192,14 +192,14 @@ impl Packer {
         hole: Option<Volume>,
     ) -> Result<(), StorageError> {
         let Some(hole) = hole else { return Ok(()) };
-        self.end_volume(files)?;
-        let hole = self.numbered(hole);
+        self.write_open_file(files)?;
+        let hole = self.numbered_hole(hole);
         self.written.push(hole);
         Ok(())
     }
 
     /// Returns a hole that covers the range of `volume`, with the next unused number.
-    pub(super) const fn numbered(&mut self, volume: Volume) -> Volume {
+    pub(super) const fn numbered_hole(&mut self, volume: Volume) -> Volume {
         self.next_number += 1;
         Volume { number: self.next_number - 1, bytes: 0, ..volume }
     }
@@ -209,7 +209,7 @@ impl Packer {
     /// # Errors
     /// When the disk returns an error.
     pub fn finish(&mut self, files: &mut impl Files) -> Result<Vec<Volume>, StorageError> {
-        self.end_volume(files)?;
+        self.write_open_file(files)?;
         Ok(std::mem::take(&mut self.written))
     }
 
@@ -221,7 +221,7 @@ impl Packer {
         }
     }
 
-    fn end_volume(&mut self, files: &mut impl Files) -> Result<(), StorageError> {
+    fn write_open_file(&mut self, files: &mut impl Files) -> Result<(), StorageError> {
         let Some((volume, bytes)) = self.take() else { return Ok(()) };
         files.write_volume(volume.number, &bytes)?;
         self.written.push(volume);

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Lab, keep, part_at};
+use super::{Fixture, keep, part_at};
 use crate::paxos::fixture::*;
 use crate::paxos::journal::{Frame, JournalError, Position, Storage, StorageError, find_batch};
 use crate::paxos::log_file::{
@@ -17,77 +17,79 @@ const SECRET: &str = "a secret";
 
 #[test]
 fn old_writes_of_keys_leave_the_disk_and_the_values_stay() {
-    let mut lab = formed();
+    let mut fixture = formed();
     for _ in 0..60 {
-        lab.round(Retention::default()).unwrap();
-        assert!(lab.store().journal.segments().len() < 12 && lab.files.snapshots.len() <= 2);
+        fixture.round(Retention::default()).unwrap();
+        assert!(
+            fixture.store().journal.segments().len() < 12 && fixture.files.snapshots.len() <= 2
+        );
     }
-    let start = lab.store().start().clone();
+    let start = fixture.store().start().clone();
     assert!(start.cut.slot > slot(250) && start.deleted_index() == Index::ZERO, "{start:?}");
-    assert_eq!(lab.files.volumes.len(), start.volumes.len());
+    assert_eq!(fixture.files.volumes.len(), start.volumes.len());
     let has_secret =
         |file: &Vec<u8>| file.windows(SECRET.len()).any(|bytes| bytes == SECRET.as_bytes());
-    assert!(!lab.files.volumes.values().any(has_secret));
-    assert_eq!(lab.restart_and_read(), (Index::FIRST, 300));
-    assert_eq!(lab.store().start(), &start);
+    assert!(!fixture.files.volumes.values().any(has_secret));
+    assert_eq!(fixture.restart_and_read(), (Index::FIRST, 300));
+    assert_eq!(fixture.store().start(), &start);
 }
 
 #[test]
-fn a_few_values_among_many_keys_share_a_volume() {
-    let mut lab = formed();
+fn a_few_values_among_many_keys_share_a_value_file() {
+    let mut fixture = formed();
     for round in 0..30 {
-        lab.mixed(1, round % 15 == 0);
-        lab.mixed(8, false);
-        lab.save(Retention::default()).unwrap();
-        lab.chores(Retention::default()).unwrap();
+        fixture.mixed(1, round % 15 == 0);
+        fixture.mixed(8, false);
+        fixture.save(Retention::default()).unwrap();
+        fixture.run_jobs(Retention::default()).unwrap();
     }
-    assert_eq!(lab.files.volumes.keys().collect::<Vec<_>>(), [&2]);
-    assert_eq!(lab.restart_and_read(), (Index::FIRST, 2));
+    assert_eq!(fixture.files.volumes.keys().collect::<Vec<_>>(), [&2]);
+    assert_eq!(fixture.restart_and_read(), (Index::FIRST, 2));
 }
 
 #[test]
 fn a_list_without_keys_stays_in_its_segments() {
-    let mut lab = formed();
+    let mut fixture = formed();
     for _ in 0..30 {
-        lab.deliver(10);
-        lab.save(Retention::default()).unwrap();
-        lab.chores(Retention::default()).unwrap();
+        fixture.deliver(10);
+        fixture.save(Retention::default()).unwrap();
+        fixture.run_jobs(Retention::default()).unwrap();
     }
-    assert_eq!((lab.store().start(), lab.files.snapshots.len()), (&LogStart::default(), 0));
+    assert_eq!((fixture.store().start(), fixture.files.snapshots.len()), (&LogStart::default(), 0));
 }
 
 #[test]
-fn a_limit_also_deletes_volumes() {
-    let mut lab = formed();
+fn a_limit_also_deletes_value_files() {
+    let mut fixture = formed();
     for _ in 0..40 {
-        lab.round(Retention::default()).unwrap();
+        fixture.round(Retention::default()).unwrap();
     }
-    lab.chores(keep(100)).unwrap();
-    let (first, count) = lab.restart_and_read();
+    fixture.run_jobs(keep(100)).unwrap();
+    let (first, count) = fixture.restart_and_read();
     assert!((100..120).contains(&count) && first.get() + count == 201, "{first}, {count}");
 }
 
 #[test]
 fn a_limit_deletes_old_values_although_they_are_few() {
-    let mut lab = formed();
+    let mut fixture = formed();
     for _ in 0..3 {
-        lab.mixed(1, true);
+        fixture.mixed(1, true);
         for _ in 0..5 {
-            lab.mixed(8, false);
-            lab.save(Retention::default()).unwrap();
-            lab.chores(keep(2)).unwrap();
+            fixture.mixed(8, false);
+            fixture.save(Retention::default()).unwrap();
+            fixture.run_jobs(keep(2)).unwrap();
         }
     }
-    assert_eq!(lab.restart_and_read(), (Index::new(2), 2));
+    assert_eq!(fixture.restart_and_read(), (Index::new(2), 2));
 }
 
 #[test]
 fn a_restart_remembers_what_was_written_since_the_checkpoint() {
-    let mut lab = formed();
-    lab.round(Retention::default()).unwrap();
-    lab.mixed(10, true);
-    lab.restart_with_files();
-    let (mut schedule, slot) = (lab.store().schedule(), lab.log.slot());
+    let mut fixture = formed();
+    fixture.round(Retention::default()).unwrap();
+    fixture.mixed(10, true);
+    fixture.restart_with_files();
+    let (mut schedule, slot) = (fixture.store().schedule(), fixture.log.slot());
     assert!(!schedule.begins(slot, 11, 5_000) && !schedule.begins(slot, 10, 10_000));
     assert!(schedule.begins(slot, 10, 5_000));
 }
@@ -95,35 +97,35 @@ fn a_restart_remembers_what_was_written_since_the_checkpoint() {
 #[test]
 fn a_crash_at_any_file_loses_no_value() {
     for writes in 0..30 {
-        let mut lab = formed();
-        lab.files.writes_left = Some(writes);
-        while lab.round(Retention::default()).is_ok() {}
-        lab.files.writes_left = None;
+        let mut fixture = formed();
+        fixture.files.writes_left = Some(writes);
+        while fixture.round(Retention::default()).is_ok() {}
+        fixture.files.writes_left = None;
         for _ in 0..2 {
             // A cut may have been left without its checkpoint.
-            assert_eq!(lab.restart_and_read().1, lab.log.count(), "after {writes} writes");
-            lab.mixed(20, true);
-            lab.chores(Retention::default()).unwrap();
-            lab.mixed(1, true);
+            assert_eq!(fixture.restart_and_read().1, fixture.log.count(), "after {writes} writes");
+            fixture.mixed(20, true);
+            fixture.run_jobs(Retention::default()).unwrap();
+            fixture.mixed(1, true);
         }
     }
 }
 
 #[test]
 fn nothing_is_deleted_that_another_learner_needs() {
-    let mut lab = formed();
+    let mut fixture = formed();
     for _ in 0..10 {
-        lab.round(Retention::default()).unwrap();
+        fixture.round(Retention::default()).unwrap();
     }
-    let start = lab.store().start().clone();
-    lab.store.as_mut().unwrap().hold(Some(start.cut.slot));
+    let start = fixture.store().start().clone();
+    fixture.store.as_mut().unwrap().hold(Some(start.cut.slot));
     for _ in 0..10 {
-        lab.round(keep(5)).unwrap();
+        fixture.round(keep(5)).unwrap();
     }
-    assert_eq!(lab.store().start(), &start);
-    lab.store.as_mut().unwrap().hold(None);
-    lab.round(Retention::default()).unwrap();
-    assert!(start.is_before(lab.store().start()));
+    assert_eq!(fixture.store().start(), &start);
+    fixture.store.as_mut().unwrap().hold(None);
+    fixture.round(Retention::default()).unwrap();
+    assert!(start.is_before(fixture.store().start()));
 }
 
 #[test]
@@ -134,13 +136,13 @@ fn a_transfer_brings_the_values_and_any_changed_byte_is_noticed() {
     }
     let (slot, bytes) = (sender.store().deleted().slot, sender.transfer());
     let check = |bytes: &[u8]| Transfer::check(slot, &|at, length| Ok(part_at(bytes, at, length)));
-    let mut lab = formed();
-    let (transfer, mut store) = (check(&bytes).unwrap(), lab.store.take().unwrap());
+    let mut fixture = formed();
+    let (transfer, mut store) = (check(&bytes).unwrap(), fixture.store.take().unwrap());
     let read = |offset, length| Ok(part_at(&bytes, offset, length));
-    lab.log = store.unpack(&mut lab.files, &transfer, &read).unwrap().log;
+    fixture.log = store.unpack(&mut fixture.files, &transfer, &read).unwrap().log;
     assert!(store.next_chore(Retention::default(), 0).is_none(), "it would delete the volumes");
-    lab.store = store.restore(&mut lab.files, &lab.log.snapshot(), 5).ok();
-    assert_eq!(lab.restart_and_read(), (Index::FIRST, sender.store().deleted().index.get()));
+    fixture.store = store.restore(&mut fixture.files, &fixture.log.snapshot(), 5).ok();
+    assert_eq!(fixture.restart_and_read(), (Index::FIRST, sender.store().deleted().index.get()));
 
     let noticed = (0..bytes.len()).step_by(3).filter(|at| {
         let mut changed = bytes.clone();
@@ -165,9 +167,9 @@ fn holes_show_as_soon_as_readers_use_a_transfer() {
     assert_eq!(u64::try_from(kept), Ok(sender.store().start().source_of(0).1));
     let transfer = reception.check(slot, &read, &(0..u64::MAX)).unwrap();
 
-    let mut lab = formed();
-    let mut store = lab.store.take().unwrap();
-    let start = store.unpack(&mut lab.files, &transfer, &read).unwrap().start;
+    let mut fixture = formed();
+    let mut store = fixture.store.take().unwrap();
+    let start = store.unpack(&mut fixture.files, &transfer, &read).unwrap().start;
 
     assert_ne!(start.holes().count(), 0);
     assert_eq!(store.condition().holes.len(), start.holes().count());
@@ -176,13 +178,13 @@ fn holes_show_as_soon_as_readers_use_a_transfer() {
 #[test]
 fn a_transfer_with_the_values_of_another_list_is_refused() {
     let transfer = |text| {
-        let mut lab = formed();
-        lab.deliver_batch(&[write(1, 1000, &[text])]);
+        let mut fixture = formed();
+        fixture.deliver_batch(&[write(1, 1000, &[text])]);
         for _ in 0..6 {
-            lab.round(Retention::default()).unwrap();
+            fixture.round(Retention::default()).unwrap();
         }
-        let (_, before) = lab.store().start().source_of(0);
-        (lab.store().deleted().slot, lab.transfer(), usize::try_from(before).unwrap())
+        let (_, before) = fixture.store().start().source_of(0);
+        (fixture.store().deleted().slot, fixture.transfer(), usize::try_from(before).unwrap())
     };
     let ((slot, one, before), (_, other, _)) = (transfer("a"), transfer("b"));
     let check = |bytes: &[u8]| Transfer::check(slot, &|at, length| Ok(part_at(bytes, at, length)));
@@ -192,17 +194,17 @@ fn a_transfer_with_the_values_of_another_list_is_refused() {
 
 // Helpers.
 
-fn formed() -> Lab {
-    let mut lab = Lab::formed();
-    lab.raise_format();
-    lab.store = lab.store.take().map(|store| store.with_key_segments(2));
-    lab
+fn formed() -> Fixture {
+    let mut fixture = Fixture::formed();
+    fixture.raise_format();
+    fixture.store = fixture.store.take().map(|store| store.with_key_segments(2));
+    fixture
 }
 
 /// A reader for the segments and value files of a fixture, as they are at one moment.
-struct Readable(Disk, BTreeMap<u64, Vec<u8>>);
+struct TestReader(Disk, BTreeMap<u64, Vec<u8>>);
 
-impl LogReader for Readable {
+impl LogReader for TestReader {
     fn batch_at(&self, position: Position) -> Result<Option<Frame>, JournalError> {
         find_batch(position, |offset, length| match Volume::number_of(position.generation) {
             Some(number) => Ok(part_at(&self.1[&number], offset, length)),
@@ -211,13 +213,13 @@ impl LogReader for Readable {
     }
 }
 
-impl Lab {
+impl Fixture {
     /// Delivers five slots with keys and values, writes a checkpoint, and runs all due background
     /// jobs.
     fn round(&mut self, retention: Retention) -> Result<(), StorageError> {
         self.mixed(5, true);
         self.save(retention)?;
-        self.chores(retention)
+        self.run_jobs(retention)
     }
 
     /// Delivers slots that each write a key. With `has_values`, each slot also has the same write
@@ -238,12 +240,12 @@ impl Lab {
         self.store = Some(stored.unwrap().0);
     }
 
-    fn chores(&mut self, retention: Retention) -> Result<(), StorageError> {
+    fn run_jobs(&mut self, retention: Retention) -> Result<(), StorageError> {
         let store = self.store.as_mut().unwrap();
-        while let Some(mut chore) = store.next_chore(retention, self.log.slot().get()) {
-            let reader = Readable(self.disk.clone(), self.files.volumes.clone());
-            while chore.step(&mut self.files, &reader)? {}
-            store.finish_chore(chore);
+        while let Some(mut job) = store.next_chore(retention, self.log.slot().get()) {
+            let reader = TestReader(self.disk.clone(), self.files.volumes.clone());
+            while job.step(&mut self.files, &reader)? {}
+            store.finish_chore(job);
         }
         Ok(())
     }
@@ -277,7 +279,7 @@ impl Lab {
             marks.add(mark);
         }
         marks.begin_at(self.store().start(), self.log.slot());
-        let reader = Readable(self.disk.clone(), self.files.volumes.clone());
+        let reader = TestReader(self.disk.clone(), self.files.volumes.clone());
         let ends = marks.all().iter().skip(1).map(|mark| mark.slot);
         let mut check = ListCheck::before(&self.log);
         for (mark, end) in marks.all().iter().zip(ends.chain([Slot::next(self.log.slot())])) {

@@ -29,32 +29,32 @@ pub(super) enum Work {
     /// Moves the start of the log to a later cut.
     Advance(Box<Advance>),
     /// Deletes the snapshots and value files that are no longer needed.
-    Tidy(Needed),
+    DeleteUnneeded(NeededFiles),
     /// Replaces damaged files, or fills holes in the list.
     ValueRepair(Box<ValueRepair>),
     /// Rewrites the damaged file `start`.
-    Start(LogStart),
+    RewriteStart(LogStart),
     /// Deletes all quarantined files, at the end of a repair.
-    Release,
+    DeleteAllQuarantined,
     /// Deletes these quarantined files, whose contents the log has recovered.
-    Drop(Vec<Generation>),
+    DeleteQuarantined(Vec<Generation>),
 }
 
 /// Makes the job after a failed job copy no values. Otherwise a copy that does not fit on the disk
 /// would be retried forever, and would block the deletions that make space for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Setback {
+pub(super) enum CopyState {
     /// Jobs may copy values.
-    None,
+    Allowed,
     /// The last job has failed, so the next job must not copy values.
-    Failed,
+    SuspendNext,
     /// The job that must not copy values is being planned, or is running.
-    Yielding,
+    Suspended,
 }
 
 /// The snapshots and value files that a log still needs. All others can be deleted.
 #[derive(Debug)]
-pub(super) struct Needed {
+pub(super) struct NeededFiles {
     cuts: Vec<Cut>,
     /// The numbers of the value files, in ascending order.
     volumes: Vec<u64>,
@@ -67,7 +67,7 @@ impl<S: Storage> LogFile<S> {
     #[must_use]
     pub fn checkpoint_chore(&self, log: &Snapshot, keep: Retention, now_ms: u64) -> Option<Chore> {
         if let Some(repair) =
-            self.plan_new_start(log, now_ms).filter(|_| self.setback == Setback::None)
+            self.plan_new_start(log, now_ms).filter(|_| self.copy_state == CopyState::Allowed)
         {
             return Some(Chore(Work::ValueRepair(Box::new(repair))));
         }
@@ -81,19 +81,19 @@ impl<S: Storage> LogFile<S> {
     /// run it.
     pub fn next_chore(&mut self, retention: Retention, now_ms: u64) -> Option<Chore> {
         // Value files have arrived that no start names yet. A cleanup would delete them.
-        if self.arrived.is_some() {
+        if self.pending_restore.is_some() {
             return None;
         }
-        self.keeps_all = retention == Retention::default();
+        self.keeps_all_values = retention == Retention::default();
         if let Some(tidy) = self.tidy_chore() {
             return Some(tidy);
         }
-        let may_copy = self.setback != Setback::Failed;
-        self.setback = if may_copy { Setback::None } else { Setback::Yielding };
+        let may_copy = self.copy_state != CopyState::SuspendNext;
+        self.copy_state = if may_copy { CopyState::Allowed } else { CopyState::Suspended };
         let work = match may_copy.then(|| self.plan_repair()).flatten() {
             Some(work) => work,
             None => Work::Advance(Box::new(self.plan_advance(
-                self.here(now_ms)?,
+                self.end_as_cut(now_ms)?,
                 retention,
                 may_copy,
             )?)),
@@ -104,8 +104,9 @@ impl<S: Storage> LogFile<S> {
     /// Returns the next job that only deletes files, if one is due. Unlike other jobs, it may run
     /// immediately after a job has failed.
     pub fn tidy_chore(&mut self) -> Option<Chore> {
-        let tidy = self.arrived.is_none().then(|| self.take_untidy())?.map(Work::Tidy);
-        tidy.or_else(|| self.plan_drop()).map(Chore)
+        let tidy =
+            self.pending_restore.is_none().then(|| self.take_cleanup())?.map(Work::DeleteUnneeded);
+        tidy.or_else(|| self.plan_quarantine_cleanup()).map(Chore)
     }
 
     /// Applies the result of a job whose last step has succeeded.
@@ -113,11 +114,11 @@ impl<S: Storage> LogFile<S> {
         match work {
             Work::Save(saving) => self.finish_save(*saving),
             Work::Advance(advance) => self.begin_at(advance.start()),
-            Work::Tidy(_) => {}
-            Work::ValueRepair(repair) => self.finish_mend(*repair),
-            Work::Start(_) => self.repairs.on_start(),
-            Work::Drop(files) => self.repairs.on_dropped(&files),
-            Work::Release => self.repairs.on_release(),
+            Work::DeleteUnneeded(_) => {}
+            Work::ValueRepair(repair) => self.finish_value_repair(*repair),
+            Work::RewriteStart(_) => self.repairs.on_start(),
+            Work::DeleteQuarantined(files) => self.repairs.on_quarantined_deleted(&files),
+            Work::DeleteAllQuarantined => self.repairs.on_quarantine_emptied(),
         }
         self.forget_repaired();
     }
@@ -125,26 +126,29 @@ impl<S: Storage> LogFile<S> {
     /// Reports that a job failed because of damage or a full disk, before any of its changes took
     /// effect. A later job deletes the files that it has left behind.
     pub const fn abandon_chore(&mut self) {
-        self.is_untidy = true;
-        self.setback =
-            if matches!(self.setback, Setback::None) { Setback::Failed } else { Setback::None };
+        self.needs_cleanup = true;
+        self.copy_state = if matches!(self.copy_state, CopyState::Allowed) {
+            CopyState::SuspendNext
+        } else {
+            CopyState::Allowed
+        };
     }
 
     /// Makes the log begin at `start`, after a job has written it to the file `start`.
     pub(super) fn begin_at(&mut self, start: LogStart) {
         self.journal.release_before(start.cut.segment());
-        self.count_volumes(&start.volumes);
+        self.skip_used_file_numbers(&start.volumes);
         self.cuts.advance(start);
         self.repairs.on_start();
-        self.is_untidy = true;
+        self.needs_cleanup = true;
     }
 
     /// If the directory may have unneeded files, returns the files to keep, and clears that flag.
-    pub(super) fn take_untidy(&mut self) -> Option<Needed> {
-        std::mem::take(&mut self.is_untidy).then(|| {
+    pub(super) fn take_cleanup(&mut self) -> Option<NeededFiles> {
+        std::mem::take(&mut self.needs_cleanup).then(|| {
             let mut volumes: Vec<u64> = self.start().volumes.iter().map(|it| it.number).collect();
             volumes.sort_unstable();
-            Needed { cuts: self.cuts.all().to_vec(), volumes }
+            NeededFiles { cuts: self.cuts.all().to_vec(), volumes }
         })
     }
 }
@@ -156,9 +160,11 @@ impl Chore {
         match &self.0 {
             Work::Save(_) => true,
             Work::ValueRepair(repair) => repair.is_checkpoint(),
-            Work::Advance(_) | Work::Tidy(_) | Work::Start(_) | Work::Release | Work::Drop(_) => {
-                false
-            }
+            Work::Advance(_)
+            | Work::DeleteUnneeded(_)
+            | Work::RewriteStart(_)
+            | Work::DeleteAllQuarantined
+            | Work::DeleteQuarantined(_) => false,
         }
     }
 
@@ -175,18 +181,18 @@ impl Chore {
         match &mut self.0 {
             Work::Save(saving) => saving.step(files),
             Work::Advance(advance) => advance.step(files, reader),
-            Work::Tidy(needed) => needed.delete_others(files).map(|()| false),
+            Work::DeleteUnneeded(needed) => needed.delete_others(files).map(|()| false),
             Work::ValueRepair(repair) => repair.step(files, reader),
-            Work::Start(start) => files.write_start(&start.to_bytes()).map(|()| false),
-            Work::Drop(spent) => {
-                spent.iter().try_for_each(|file| files.drop_aside(*file)).map(|()| false)
+            Work::RewriteStart(start) => files.write_start(&start.to_bytes()).map(|()| false),
+            Work::DeleteQuarantined(redundant) => {
+                redundant.iter().try_for_each(|file| files.drop_aside(*file)).map(|()| false)
             }
-            Work::Release => files.release_aside().map(|()| false),
+            Work::DeleteAllQuarantined => files.release_aside().map(|()| false),
         }
     }
 }
 
-impl Needed {
+impl NeededFiles {
     pub(super) fn delete_others(&self, files: &mut impl Files) -> Result<(), StorageError> {
         files.keep_snapshots(&self.cuts)?;
         files.keep_volumes(&self.volumes)
