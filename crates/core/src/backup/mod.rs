@@ -1,8 +1,30 @@
-//! Backups: everything that a learner has, in one file.
+//! Backups: the complete state of a learner in one file.
 //!
-//! A backup is a series of parts, each compressed and with a checksum: a head, perhaps a snapshot,
-//! the values from before it that are not deleted, the slots after it, and an end. The reader
-//! delivers the slots again, so it knows that the state at the end is the one that the learner had.
+//! A backup must restore the same indices, sessions and idempotency keys, and any damage must be
+//! noticed before a cluster depends on it. So the reader applies all slots again, and checks that
+//! it reaches the state hash that the learner had.
+//!
+//! A backup begins with the eight bytes `PXBACKU1`, followed by a series of *parts*:
+//!
+//! | offset | bytes | field of a part |
+//! |---|---|---|
+//! | 0 | 1 | kind |
+//! | 1 | 4 | length of the data |
+//! | 5 | 4 | CRC-32C of the kind and the data |
+//! | 9 | | data: the length of the payload (4 bytes), and the payload as an LZ4 block |
+//!
+//! Numbers are little-endian. The parts have these kinds, in this order:
+//!
+//! | kind | how many | payload |
+//! |---|---|---|
+//! | 1, head | one | the state hash (16 bytes), and a learner's summary record |
+//! | 6, revision | at most one | the highest revision in the archive that the backup came from |
+//! | 2, snapshot | any | the next bytes of a snapshot |
+//! | 5, values | any | entries with the retained values from before the snapshot |
+//! | 3, slots | any | entries with the slots after the snapshot |
+//! | 4, end | one | empty |
+//!
+//! Each entry is an encoded [`Record::Entry`], preceded by its length (4 bytes).
 
 pub mod archive;
 mod restore;
@@ -21,27 +43,29 @@ use crate::paxos::log_file::{Decoder, Entry, StoredEntry};
 use crate::paxos::state_machine::{ListCheck, StateMachine, UnreadableSlot};
 use crate::types::{Epoch, FormatVersion, Index, Revision, Slot, StorageId};
 
-/// The first bytes of every backup. The last one is the version.
+/// The first bytes of every backup. The last byte is the version of the file format.
 const MAGIC: [u8; 8] = *b"PXBACKU1";
 
-/// Each part begins with its kind, the length of what follows, and a checksum of all of it.
+/// The size of a part's header: its kind, the length of its data, and a checksum.
 const HEADER: usize = 1 + 4 + 4;
 
-/// No part is longer than this, compressed or not. A longer one is damaged.
+/// The maximum size of a part, compressed or not. A part that claims to be longer is damaged.
 const PART_BYTES_MAX: usize = 1 << 30;
 
+// The kinds of parts. The module's documentation describes their payloads.
 const HEAD: u8 = 1;
 const SNAPSHOT: u8 = 2;
 const SLOTS: u8 = 3;
 const END: u8 = 4;
-/// From format version 7 on.
+/// A part with values from before the snapshot. Written from format version 7 on.
 const VALUES: u8 = 5;
-/// After the head of a backup that comes from an archive: the highest revision in that archive.
+/// A part with the highest revision in an archive. It follows the head of a backup that was
+/// extracted from that archive.
 const SEEN: u8 = 6;
-/// Only in an archive: its own head.
+/// A part with an [`archive::Head`]. It occurs only in archives, at the start of each response.
 const ARCHIVE_HEAD: u8 = 7;
 
-/// What a backup contains: the state of a learner at one slot.
+/// The head of a backup, which describes the state of the learner at the backup's last slot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Contents {
     /// The epoch of the cluster.
@@ -62,37 +86,36 @@ pub enum BackupError {
     /// The file cannot be read.
     #[error("cannot read it: {0}")]
     Io(#[from] io::Error),
-    /// It is another kind of file.
+    /// The file is not a backup, or has a later version of the file format.
     #[error("it is no backup of paxosd, or one of a later version")]
     Foreign,
-    /// The end is missing.
+    /// The file is truncated.
     #[error("it is not complete: it ends at byte {at}")]
     Cut {
-        /// Where the file ends.
+        /// The length of the file, in bytes.
         at: u64,
     },
-    /// It was changed since it was written.
+    /// The file was changed since it was written.
     #[error("it is damaged at byte {at}: {reason}")]
     Damaged {
-        /// Where the damaged part begins.
+        /// The offset in the file at which the damaged part begins.
         at: u64,
         /// What is wrong.
         reason: String,
     },
-    /// A newer program wrote it.
+    /// A newer binary wrote a slot that this binary cannot read.
     #[error(transparent)]
     Newer(#[from] UnreadableSlot),
 }
 
 impl Contents {
-    /// What a backup of `log` contains.
+    /// Describes a backup of the state `log`.
     #[must_use]
     pub fn of(epoch: Epoch, log: &StateMachine) -> Self {
-        let (slot, index, format, hash) = (log.slot(), log.index(), log.format(), log.hash());
-        Self { epoch, slot, index, format, hash }
+        Self { epoch, slot: log.slot(), index: log.index(), format: log.format(), hash: log.hash() }
     }
 
-    /// The beginning of a backup.
+    /// Encodes the beginning of a backup: the magic number and the head.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         let Self { epoch, slot, index, format, hash } = self.clone();
@@ -115,20 +138,21 @@ impl Contents {
     }
 }
 
-/// Whether a file that begins with `head` is a backup, perhaps of a later version.
+/// Returns whether a file that begins with `head` is a backup, possibly of a later version.
 #[must_use]
 pub fn is_backup(head: &[u8]) -> bool {
     let [name @ .., _version] = MAGIC;
     head.starts_with(&name)
 }
 
-/// The next part of a snapshot of the learner. They come before all slots.
+/// Encodes a part with the next bytes of the learner's snapshot. These parts precede all values and
+/// slots.
 #[must_use]
 pub fn snapshot_part(snapshot: &[u8]) -> Vec<u8> {
     part(SNAPSHOT, snapshot)
 }
 
-/// A part with delivered slots.
+/// Encodes a part with delivered slots.
 ///
 /// # Panics
 /// When a slot is longer than the limits of the configuration allow.
@@ -137,7 +161,8 @@ pub fn slots_part(entries: Vec<StoredEntry>) -> Vec<u8> {
     entries_part(SLOTS, entries)
 }
 
-/// A part with the values of slots from before the snapshot. It lacks their other commands.
+/// Encodes a part with the values of slots from before the snapshot. The other commands of those
+/// slots are left out.
 ///
 /// # Panics
 /// When a slot is longer than the limits of the configuration allow.
@@ -147,7 +172,8 @@ pub fn values_part(entries: &[StoredEntry]) -> Vec<u8> {
 }
 
 fn entries_part(kind: u8, entries: impl IntoIterator<Item = StoredEntry>) -> Vec<u8> {
-    let (mut payload, mut record) = (BytesMut::new(), BytesMut::new());
+    let mut payload = BytesMut::new();
+    let mut record = BytesMut::new();
     for entry in entries {
         record.clear();
         entry.into_record().encode(&mut record);
@@ -157,12 +183,13 @@ fn entries_part(kind: u8, entries: impl IntoIterator<Item = StoredEntry>) -> Vec
     part(kind, &payload)
 }
 
-/// The last part.
+/// Encodes the last part of a backup.
 #[must_use]
 pub fn end_part() -> Vec<u8> {
     part(END, &[])
 }
 
+/// Compresses `payload`, and encodes it as a part of this kind.
 fn part(kind: u8, payload: &[u8]) -> Vec<u8> {
     let packed = lz4_flex::compress_prepend_size(payload);
     let length = u32::try_from(packed.len()).expect("a part is far below 4 GiB");
@@ -178,28 +205,41 @@ fn checksum(kind: u8, packed: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&[kind]), packed)
 }
 
-/// A backup that is being read. Everything is checked on the way.
+/// A part that was read, verified and decompressed.
+#[derive(Debug)]
+struct Part {
+    /// The offset in the file at which the part begins, for error messages.
+    offset: u64,
+    kind: u8,
+    payload: Bytes,
+}
+
+/// A reader of a backup, which verifies everything that it reads.
+///
+/// [`Backup::open`] reads the head and the snapshot. Then call [`Backup::values`] and
+/// [`Backup::slots`], each until it returns `None`. Only then is the backup known to be complete.
 #[derive(Debug)]
 pub struct Backup<R> {
     input: R,
-    /// Bytes read so far.
+    /// The number of bytes that were read so far.
     at: u64,
     contents: Contents,
     log: StateMachine,
-    /// The values before the snapshot, and whether all of them were read.
+    /// Verifies the values before the snapshot against the state in the snapshot.
     values: ListCheck,
     has_read_values: bool,
-    /// A part that was read too early: where it begins, its kind and its payload.
-    next: Option<(u64, u8, Bytes)>,
-    /// The highest revision that callers have seen since, as far as anybody knows.
+    /// A part that was read ahead, and is not processed yet.
+    next: Option<Part>,
+    /// The highest revision that clients are known to have seen, including after the backup was
+    /// made. Zero if unknown.
     seen: Revision,
 }
 
 impl<R: Read> Backup<R> {
-    /// Reads the beginning of a backup.
+    /// Reads the head of a backup, and its snapshot if it has one.
     ///
     /// # Errors
-    /// When it is no backup, or is damaged there.
+    /// When the input is not a backup, or these parts are damaged or truncated.
     pub fn open(mut input: R) -> Result<Self, BackupError> {
         let mut magic = Vec::new();
         input.by_ref().take(8).read_to_end(&mut magic)?;
@@ -210,23 +250,26 @@ impl<R: Read> Backup<R> {
         if magic.len() < MAGIC.len() {
             return Err(BackupError::Cut { at });
         }
-        let (begin, kind, head) = read_part(&mut input, &mut at)?;
-        let contents = Contents::decode(head).filter(|_| kind == HEAD);
-        let contents = contents.ok_or_else(|| damaged(begin, "its head cannot be read"))?;
+        let head = read_part(&mut input, &mut at)?;
+        let contents = Contents::decode(head.payload).filter(|_| head.kind == HEAD);
+        let contents = contents.ok_or_else(|| damaged(head.offset, "its head cannot be read"))?;
         let mut log = StateMachine::new(contents.epoch.limits);
         let mut next = read_part(&mut input, &mut at)?;
         let mut seen = Revision::ZERO;
-        if next.1 == SEEN {
-            let revision =
-                next.2.try_get_u64_le().map_err(|_| damaged(next.0, "it is too short"))?;
+        if next.kind == SEEN {
+            let revision = next
+                .payload
+                .try_get_u64_le()
+                .map_err(|_| damaged(next.offset, "it is too short"))?;
             seen = Revision::new(revision.min(RAISE_MAX));
             next = read_part(&mut input, &mut at)?;
         }
-        if next.1 == SNAPSHOT {
-            let (begin, mut snapshot) = (next.0, Decoder::default());
+        if next.kind == SNAPSHOT {
+            let begin = next.offset;
+            let mut snapshot = Decoder::default();
             let unreadable = || damaged(begin, "its snapshot cannot be read");
-            while next.1 == SNAPSHOT {
-                snapshot.add(&next.2).map_err(|_| unreadable())?;
+            while next.kind == SNAPSHOT {
+                snapshot.add(&next.payload).map_err(|_| unreadable())?;
                 next = read_part(&mut input, &mut at)?;
             }
             log = snapshot.finish().ok_or_else(unreadable)?.into_log();
@@ -236,30 +279,33 @@ impl<R: Read> Backup<R> {
         Ok(Self { input, at, contents, log, values, has_read_values: false, next, seen })
     }
 
-    /// What the whole backup contains.
+    /// Returns the head of the backup, which describes the state at its end.
     pub const fn contents(&self) -> &Contents {
         &self.contents
     }
 
-    /// The state after everything that was read so far. At the beginning, it is the snapshot.
+    /// Returns the state after all slots that were read so far. Directly after [`Backup::open`],
+    /// this is the state in the snapshot.
     pub const fn log(&self) -> &StateMachine {
         &self.log
     }
 
-    /// The next entries with values from before the snapshot. Returns `None` after the last.
+    /// Reads the next entries with values from before the snapshot. Returns `None` after the last
+    /// of them.
     ///
     /// # Errors
-    /// When the backup is not as it was written.
+    /// When the backup is damaged or truncated.
     pub fn values(&mut self) -> Result<Option<Vec<StoredEntry>>, BackupError> {
         if self.has_read_values {
             return Ok(None);
         }
-        let (begin, kind, mut payload) = self.part()?;
+        let Part { offset: begin, kind, mut payload } = self.part()?;
         if kind != VALUES {
             if !self.values.leads_to(&self.log) {
                 return Err(damaged(begin, "some values are missing, or were changed"));
             }
-            (self.next, self.has_read_values) = (Some((begin, kind, payload)), true);
+            self.next = Some(Part { offset: begin, kind, payload });
+            self.has_read_values = true;
             return Ok(None);
         }
         let mut entries = Vec::new();
@@ -271,19 +317,20 @@ impl<R: Read> Backup<R> {
         Ok(Some(entries))
     }
 
-    /// The index of the first value from before the snapshot, and how many were read so far.
+    /// Returns the index of the first value from before the snapshot, and how many such values were
+    /// read so far. `None` if none was read.
     pub fn old_values(&self) -> Option<(Index, u64)> {
         self.values.found()
     }
 
-    /// The next slots, after any values that were not read. Returns `None` at the end, if
-    /// everything was there.
+    /// Reads and applies the next slots, after skipping any unread values. Returns `None` at the
+    /// end of the backup, once the final state has been verified against the head.
     ///
     /// # Errors
-    /// When the backup is not as it was written. What was read before is good.
+    /// When the backup is damaged or truncated. The slots that were returned before are valid.
     pub fn slots(&mut self) -> Result<Option<Vec<Entry>>, BackupError> {
         while self.values()?.is_some() {}
-        let (begin, kind, mut payload) = self.part()?;
+        let Part { offset: begin, kind, mut payload } = self.part()?;
         match kind {
             SLOTS => {
                 let mut entries = Vec::new();
@@ -303,10 +350,12 @@ impl<R: Read> Backup<R> {
                 }
                 Ok(None)
             }
-            _ => Err(damaged(begin, "this part has another place")),
+            _ => Err(damaged(begin, "this part is out of order")),
         }
     }
 
+    /// Takes the next entry from the `payload` of the part at byte `begin`, and applies it to the
+    /// state.
     fn deliver(&mut self, begin: u64, payload: &mut Bytes) -> Result<Entry, BackupError> {
         let StoredEntry { slot, ballot, first_index, at_ms, batch, .. } =
             next_entry(begin, payload)?;
@@ -316,7 +365,8 @@ impl<R: Read> Backup<R> {
         Ok(Entry { delivered: self.log.deliver(slot, ballot, batch)?, at_ms })
     }
 
-    fn part(&mut self) -> Result<(u64, u8, Bytes), BackupError> {
+    /// Returns the next part, which may have been read ahead.
+    fn part(&mut self) -> Result<Part, BackupError> {
         match self.next.take() {
             Some(part) => Ok(part),
             None => read_part(&mut self.input, &mut self.at),
@@ -333,26 +383,30 @@ fn next_entry(begin: u64, payload: &mut Bytes) -> Result<StoredEntry, BackupErro
     record.ok().and_then(StoredEntry::from_record).ok_or_else(broken)
 }
 
-/// Reads the part that begins at byte `at`, and returns its beginning, its kind and its payload.
-fn read_part(input: &mut impl Read, at: &mut u64) -> Result<(u64, u8, Bytes), BackupError> {
+/// Reads the part that begins at byte `at`, and advances `at` past it.
+fn read_part(input: &mut impl Read, at: &mut u64) -> Result<Part, BackupError> {
     let begin = *at;
     let mut header = read(input, at, HEADER)?;
-    let (kind, length, crc) = (header.get_u8(), header.get_u32_le(), header.get_u32_le());
+    let kind = header.get_u8();
+    let length = header.get_u32_le();
+    let crc = header.get_u32_le();
     let length = usize::try_from(length).ok().filter(|length| *length <= PART_BYTES_MAX);
     let packed = read(input, at, length.ok_or_else(|| damaged(begin, "an impossible length"))?)?;
     if checksum(kind, &packed) != crc {
         return Err(damaged(begin, "a wrong checksum"));
     }
+    // The decompressor allocates the size that the data claims, so check that size first.
     let is_short = packed
         .clone()
         .try_get_u32_le()
         .is_ok_and(|length| usize::try_from(length).is_ok_and(|length| length <= PART_BYTES_MAX));
     let payload = is_short.then(|| lz4_flex::decompress_size_prepended(&packed).ok()).flatten();
-    let payload = payload.ok_or_else(|| damaged(begin, "it cannot be unpacked"))?;
-    Ok((begin, kind, payload.into()))
+    let payload = payload.ok_or_else(|| damaged(begin, "it cannot be decompressed"))?;
+    Ok(Part { offset: begin, kind, payload: payload.into() })
 }
 
-/// Reads `length` bytes. Reserves no memory for bytes that are not there.
+/// Reads exactly `length` bytes, and advances `at`. The buffer grows with the bytes that arrive,
+/// because `length` may come from a damaged header.
 fn read(input: &mut impl Read, at: &mut u64, length: usize) -> Result<Bytes, BackupError> {
     let mut bytes = Vec::new();
     let wanted = u64::try_from(length).unwrap_or(u64::MAX);

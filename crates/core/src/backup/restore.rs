@@ -1,4 +1,8 @@
-//! Fills the log of a learner from a backup. A new cluster begins with it.
+//! Writes a backup into the empty log of a learner, so that a new cluster can begin with it.
+//!
+//! The slots keep their numbers, and the first epoch of the new cluster begins after them (ADR
+//! 0024). Clients of the old cluster may know indices and revisions that the backup does not have.
+//! So the restore can append one more slot, which skips past them (ADR 0032).
 
 use std::io::{Cursor, Read};
 
@@ -30,13 +34,13 @@ pub enum LoadError {
     Checkpoint(#[from] StorageError),
 }
 
-/// How the new cluster continues after what is restored.
+/// Says with which indices and revisions the new cluster continues after the restored state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Continuation {
-    /// The index of the next value, if it is not the next one.
+    /// The index for the next value. `None` continues directly after the last restored index.
     pub skip_to: Option<Index>,
     /// Whether the keys continue with the next revision. Otherwise they continue far above it, and
-    /// everything earlier is compacted.
+    /// all earlier revisions are compacted.
     pub keeps_revisions: bool,
 }
 
@@ -47,31 +51,34 @@ impl From<Option<Index>> for Continuation {
 }
 
 impl Continuation {
-    /// Delivers the slot that leaves out indices and revisions, if there are any.
+    /// Delivers one more slot to `log`, which skips indices and revisions as configured, and
+    /// invalidates all logins. Returns `None` if there is nothing to do.
     ///
     /// # Panics
-    /// When this program cannot read what it writes, which only a bug can cause.
+    /// When this binary cannot decode the slot that it has encoded, which only a bug can cause.
     pub fn deliver(self, log: &mut StateMachine, now_ms: u64) -> Option<Entry> {
         self.deliver_above(log, Revision::ZERO, now_ms)
     }
 
-    /// The same for a backup that [continues above](Backup::continuing_above) `seen`.
+    /// Delivers a slot like [`Continuation::deliver`], but skips the revisions from `seen` on if
+    /// that is higher than the current revision. See [`Backup::continuing_above`].
     ///
     /// # Panics
-    /// When this program cannot read what it writes, which only a bug can cause.
+    /// When this binary cannot decode the slot that it has encoded, which only a bug can cause.
     pub fn deliver_above(
         self,
         log: &mut StateMachine,
         seen: Revision,
         now_ms: u64,
     ) -> Option<Entry> {
-        // Older programs could not read what follows.
+        // Raise the format version first, because older binaries cannot read the operations below.
         let needs =
             if self.keeps_revisions { FormatVersion::SNAPSHOTS } else { FormatVersion::KEYS };
         let mut operations = vec![Operation::RaiseFormat { version: log.format().max(needs) }];
         operations.extend(self.skip_to.map(|to| Operation::Skip { to }));
         if !self.keeps_revisions {
-            // Callers may know revisions that are not in the backup, even if it has no keys.
+            // Skip even if the backup has no keys: clients may know revisions from after the
+            // backup.
             let request = log.skip_revisions_above(seen).to_bytes();
             operations.push(Operation::Keys { request });
         }
@@ -84,14 +91,16 @@ impl Continuation {
 }
 
 impl<R> Backup<R> {
-    /// Lets a cluster that begins with this backup continue above the revision `seen`, unless it
-    /// keeps its revisions. `seen` counts up to [`RAISE_MAX`], so that all jumps fit above it.
+    /// Makes a cluster that begins with this backup continue above the revision `seen`, unless it
+    /// keeps its revisions. `seen` is capped at [`RAISE_MAX`], which leaves space for all later
+    /// jumps.
     #[must_use]
     pub fn continuing_above(self, seen: Revision) -> Self {
         Self { seen: self.seen.max(seen).min(Revision::new(RAISE_MAX)), ..self }
     }
 
-    /// The revision above which it continues, if an archive or the operator has named one.
+    /// Returns the revision above which a restored cluster continues, if an archive or the operator
+    /// has named one.
     #[must_use]
     pub fn seen(&self) -> Option<Revision> {
         Some(self.seen).filter(|seen| *seen > Revision::ZERO)
@@ -99,17 +108,18 @@ impl<R> Backup<R> {
 }
 
 impl Backup<Cursor<Vec<u8>>> {
-    /// The backup of a cluster that has nothing but the keys of `store`. They are not copied.
+    /// Returns a backup of a cluster that has nothing but the keys in `store`. The keys are not
+    /// copied.
     ///
     /// # Panics
-    /// When this program cannot read what it writes, which only a bug can cause.
+    /// When this binary cannot decode the backup that it has encoded, which only a bug can cause.
     #[must_use]
     pub fn of_keys(store: Store, limits: LogLimits) -> Self {
         let log = StateMachine::with_keys(limits, store);
         let slot = log.slot();
         let epoch = Epoch::restored("keys".to_owned(), limits, EpochDigest(0), (slot, no_ballot()));
         let file = [Contents::of(epoch, &log).to_bytes(), end_part()].concat();
-        let empty = Self::open(Cursor::new(file)).expect("this program reads what it writes");
+        let empty = Self::open(Cursor::new(file)).expect("this binary reads what it writes");
         Self { log, ..empty }
     }
 }
@@ -146,43 +156,45 @@ pub fn load<S: Storage, R: Read>(
     if let Some(entry) = continuation.deliver_above(&mut log, backup.seen, now_ms) {
         (store, _) = store.append(&[entry])?;
     }
-    // Only now the last slot and revision are known.
+    // Store the epoch again. It must name the last slot and revision, which are known only now.
     complete(&mut epoch, log.slot(), (!continuation.keeps_revisions).then(|| log.jump()));
     let mut store = store.keep_epoch(epoch)?;
     store.save(files, &log.snapshot(), Retention::default(), now_ms)?;
     Ok(backup.log().store().clone())
 }
 
-/// What the learner knows of the first epoch of the new cluster. Learners that were restored in the
-/// same way agree on it.
+/// Returns the part of the new cluster's first epoch that follows from the backup; it has no
+/// members yet. Learners that restore the same backup with the same options compute the same epoch.
 fn beginning(cluster: &str, contents: &Contents, continuation: Continuation) -> Epoch {
     let Contents { epoch, slot, index, hash, .. } = contents;
     let mut digest = Hash64::default();
     digest.update(&hash.to_le_bytes());
     digest.update(&slot.get().to_le_bytes());
-    // The hash does not contain the indices that are skipped at the end.
+    // The state hash does not cover indices that were skipped after the last value.
     digest.update(&index.get().to_le_bytes());
     digest.update(&continuation.skip_to.map_or(0, Index::get).to_le_bytes());
     let digest = EpochDigest(digest.digest());
     Epoch::restored(cluster.to_owned(), epoch.limits, digest, (*slot, no_ballot()))
 }
 
-/// Lets the restored `epoch` begin after the slot `last`, and with `jump`.
+/// Makes the restored `epoch` begin after the slot `last`. The ballot of that slot carries `jump`,
+/// from which the first leader computes its jump of the revisions.
 fn complete(epoch: &mut Epoch, last: Slot, jump: Option<Jump>) {
     let succession = epoch.succession.as_mut().expect("a restored epoch follows something");
     succession.seal = last;
     succession.ballot = jump.map_or(no_ballot(), |jump| jump.in_ballot(no_ballot()));
 }
 
-/// Delivers a slot after which the next value gets the index `to`. It leaves out revisions too.
+/// Delivers a slot after which the next value gets the index `to`. The slot skips revisions too.
 ///
 /// # Panics
-/// When this program cannot read what it writes, which only a bug can cause.
+/// When this binary cannot decode the slot that it has encoded, which only a bug can cause.
 pub fn skip(log: &mut StateMachine, to: Index, now_ms: u64) -> Entry {
     Continuation::from(Some(to)).deliver(log, now_ms).expect("it leaves out something")
 }
 
-/// Delivers the next slot, with commands of no session.
+/// Delivers `operations` as the next slot of `log`. No proposer has proposed them, so the commands
+/// have the nil session and a placeholder ballot.
 fn deliver_unproposed(log: &mut StateMachine, operations: Vec<Operation>, now_ms: u64) -> Entry {
     let command = |(sequence, operation)| Command {
         id: CommandId { session: SessionId(Uuid::nil()), sequence: Sequence(sequence) },
@@ -192,10 +204,10 @@ fn deliver_unproposed(log: &mut StateMachine, operations: Vec<Operation>, now_ms
     };
     let commands: Vec<Command> = (1..).zip(operations).map(command).collect();
     let delivered = log.deliver(log.slot().next(), no_ballot(), Batch::of(&commands));
-    Entry { delivered: delivered.expect("this program reads what it writes"), at_ms: now_ms }
+    Entry { delivered: delivered.expect("this binary reads what it writes"), at_ms: now_ms }
 }
 
-/// The ballot of what nobody proposed.
+/// Returns the placeholder ballot for slots that no proposer has proposed.
 fn no_ballot() -> Ballot {
     let node = NodeId::new(1).expect("it is a valid id");
     Ballot { round: 0, proposer: ProposerId(node), incarnation: Incarnation(0) }

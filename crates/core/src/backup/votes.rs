@@ -1,4 +1,9 @@
 //! Chooses the values with which `paxosd recover` continues after the last slot of the learners.
+//!
+//! When a majority of the acceptors is lost, phase 1 cannot run. The remaining acceptors may still
+//! have votes for slots that were chosen, but that no remaining learner has stored. As in phase 1,
+//! the vote with the highest ballot decides each slot. Without a quorum, that is only the best
+//! guess.
 
 use std::collections::BTreeMap;
 
@@ -8,34 +13,38 @@ use crate::paxos::log_file::Entry;
 use crate::paxos::state_machine::{StateMachine, UnreadableSlot};
 use crate::types::{AcceptorId, Ballot, Batch, Bug, Epoch, Index, Quorum, Slot, Tally, planted};
 
-/// The votes of one epoch in the journals that are left, trimmed or not.
+/// The votes of one epoch in the remaining journals, including trimmed votes that are still on
+/// disk.
 #[derive(Debug)]
 pub struct OldVotes {
     epoch: Epoch,
+    /// For each slot and ballot, the value and the acceptors that voted for it.
     slots: BTreeMap<Slot, BTreeMap<Ballot, (Batch, Tally)>>,
 }
 
-/// What the votes add to a log.
+/// The slots that [`OldVotes::continue_log`] has added to a log.
 #[derive(Debug)]
 pub struct Recovered {
-    /// The new entries. They begin with the indices that are left out, if there are any.
+    /// The new entries. If indices are skipped, the first entry is the slot that skips them.
     pub entries: Vec<Entry>,
-    /// The last slot of the old cluster that the log has now.
+    /// The last slot that the log now has, by its number in the old cluster.
     pub last: Slot,
     /// How many of the new slots have fewer votes than a quorum.
     pub without_quorum: u64,
-    /// How many slots are left out, because an earlier one has no vote.
+    /// How many slots were not recovered, because they follow a slot that has no vote or has a
+    /// seal.
     pub left_out: u64,
 }
 
 impl OldVotes {
-    /// No votes yet. Those of earlier epochs do not count: they may lie above a seal.
+    /// Creates an empty collection for the votes of `epoch`. Votes of earlier epochs are ignored:
+    /// they may be in slots after the seal that ended their epoch, where they are void.
     #[must_use]
     pub const fn of(epoch: Epoch) -> Self {
         Self { epoch, slots: BTreeMap::new() }
     }
 
-    /// Takes the votes among the `records` of a journal of `acceptor`.
+    /// Adds the votes among the `records` from the journal of `acceptor`.
     pub fn add(&mut self, acceptor: AcceptorId, records: impl IntoIterator<Item = Record>) {
         for record in records {
             if let Record::Vote { epoch, ballot, slot, batch } = record
@@ -47,7 +56,8 @@ impl OldVotes {
         }
     }
 
-    /// The value with the highest ballot in `slot`, and whether a quorum shows it as chosen.
+    /// Returns the ballot and value of the highest vote in `slot`, and whether a quorum of votes at
+    /// one ballot proves that the slot was chosen. `None` if the slot has no vote.
     #[must_use]
     pub fn choose(&self, slot: Slot) -> Option<(Ballot, &Batch, bool)> {
         let votes = self.slots.get(&slot)?;
@@ -58,25 +68,26 @@ impl OldVotes {
         Some((*ballot, batch, votes.values().any(|(_, voters)| quorum.is_phase2(voters))))
     }
 
-    /// Delivers the slots after `log` that may have been chosen: those with a vote, up to the first
-    /// without one. What comes later would get wrong indices.
+    /// Delivers the slots after `log` that may have been chosen: all slots with a vote, up to the
+    /// first slot without one. The values in later slots would get wrong indices.
     ///
-    /// A majority may have chosen other values there. So the indices before `skip_to` are left out
-    /// first.
+    /// The lost majority may have chosen other values in these slots, and clients may have seen
+    /// them. So the indices before `skip_to` are skipped first, and never get a second value.
     ///
     /// # Errors
-    /// When a slot needs a newer program.
+    /// When a slot needs a newer binary.
     pub fn continue_log(
         &self,
         log: &mut StateMachine,
         skip_to: Option<Index>,
         now_ms: u64,
     ) -> Result<Recovered, UnreadableSlot> {
-        let (mut last, mut without_quorum) = (log.slot(), 0);
-        // This takes a slot, so the values after it move by one.
+        let mut last = log.slot();
+        let mut without_quorum = 0;
+        // The skip takes a slot of its own, so each recovered value moves up by one slot.
         let skip = Continuation { skip_to, keeps_revisions: true };
         let mut entries: Vec<Entry> = skip.deliver(log, now_ms).into_iter().collect();
-        // Nothing above a seal counts, unless its slot has another value.
+        // Stop at a seal. It ends the epoch, so this epoch's votes in later slots are void.
         while let Some((ballot, batch, has_quorum)) = self.choose(last.next())
             && batch.sealed().is_none()
         {

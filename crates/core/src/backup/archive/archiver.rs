@@ -1,5 +1,8 @@
-//! Writes chains. Its host runs one [`Archiver::round`] after the other, and stores each [`Base`]
-//! beside them.
+//! Writes the chains of an archive, and decides when to begin a new chain.
+//!
+//! A base can take a long time to store, while learners keep old slots only briefly. So a new chain
+//! receives increments as soon as its base begins, and the previous chain continues until the new
+//! one is complete.
 
 use std::io::{self, Read};
 use std::sync::{Arc, OnceLock};
@@ -11,131 +14,151 @@ use super::objects::{BASE, Download, Place, Upload, Uploaded, check_parts};
 use super::{Bucket, Head, Learners, Tip};
 use crate::types::{Bug, Instant, planted};
 
-/// A new chain begins after this time.
+/// The age of a chain at which a new chain begins.
 const CHAIN_LIFE: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// It also begins when the increments are larger than so many bases, and than so many bytes.
+/// A new chain also begins when the increments are larger than this multiple of the base, and
+/// larger than [`INCREMENT_BYTES_MIN`].
 const BASES_MAX: u64 = 4;
+/// Increments of up to this total size never cause a new chain, however small the base is.
 const INCREMENT_BYTES_MIN: u64 = 1 << 30;
 
-/// And when a chain has got nothing for three intervals, and for so long.
+/// A new chain also begins when a chain has made no progress for three intervals, and for at least
+/// this long.
 const STALL_MIN: Duration = Duration::from_secs(30);
 
-/// After each failed base, the pause doubles, up to so many intervals.
+/// The maximum pause between two attempts to store a base, in intervals. The pause doubles after
+/// each failure.
 const PAUSE_MAX: u32 = 16;
 
-/// Rounds come so often that an increment has about this size. A learner keeps a segment at least.
+/// The target size of an increment, which sets how often rounds run. It is less than a segment, the
+/// least that a learner keeps, so the next slots are not deleted before the next round.
 const ROUND_BYTES: u64 = 4 << 20;
 
-/// The time from the start of a chain to its second round. Each later period at most doubles.
+/// The time from the start of a chain to its second round. Each later period is at most twice the
+/// previous one.
 const FIRST_PERIOD: Duration = Duration::from_millis(250);
 
-/// Follows one cluster.
+/// Archives one cluster continuously.
+///
+/// The host calls [`Archiver::round`] whenever [`Round::next_at`] is reached. When
+/// [`Archiver::wants_base`] returns `true`, the host requests a base from a learner and passes the
+/// response to [`Archiver::begin`]. It then runs [`Base::store`] concurrently with the rounds, and
+/// reports the result with [`Archiver::on_base`].
 #[derive(Debug)]
 pub struct Archiver {
     interval: Duration,
     object_bytes: usize,
-    /// The newest complete chain. It goes on until the next one is complete.
+    /// The newest complete chain. It receives increments until the next chain is complete.
     complete: Option<Writer>,
     /// The chain whose base is being stored.
     next: Option<Writer>,
-    /// When the host last asked for a base.
+    /// When the host last requested a base.
     asked_at: Option<Instant>,
-    /// How many intervals later it may ask again.
+    /// How many intervals after `asked_at` the host may request another base.
     pause: u32,
 }
 
-/// The one writer of a chain.
+/// The state of the only writer of a chain.
 #[derive(Debug)]
 struct Writer {
     chain: String,
     begun: Instant,
-    /// Absent when the chain cannot go on.
+    /// The end of the chain. `None` once the chain cannot be continued.
     tip: Option<Tip>,
     /// The chain has every write that was confirmed before this moment.
     as_of: Instant,
+    /// The number of the chain's last response, or [`BASE`] if it has no increment yet.
     last_response: u64,
-    /// An increment whose last object may or may not be stored, with its tip and its moment.
+    /// An increment whose last object the bucket has not confirmed yet, with the values that `tip`
+    /// and `as_of` get once it has.
     doubtful: Option<(Uploaded, Tip, Instant)>,
+    /// The uncompressed size of the base, in bytes.
     base_size: u64,
+    /// The uncompressed size of all increments, in bytes.
     increments_size: u64,
     inventory: Inventory,
-    /// The object whose loss has ended the chain.
+    /// The name of the object whose loss has ended the chain.
     lost: Option<String>,
-    /// The last object of the base, once that is stored.
+    /// The last object of the base. [`Base::store`] sets it, possibly on another thread.
     base_end: Arc<OnceLock<Place>>,
 }
 
-/// A base whose head has arrived.
+/// The base of a new chain, of which only the head has been read. Call [`Base::store`] next.
 #[derive(Debug)]
 pub struct Base<R> {
-    /// The name of its chain.
+    /// The name of the new chain.
     pub chain: String,
-    /// What it contains.
+    /// The state at the end of the base.
     pub head: Head,
     response: R,
     object_bytes: usize,
     end: Arc<OnceLock<Place>>,
 }
 
-/// What has happened in a round.
+/// The result of [`Archiver::round`].
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Round {
-    /// When the next one is due.
+    /// When the next round is due.
     pub next_at: Instant,
-    /// The chains that cannot go on. What they have stays.
+    /// The chains that cannot be continued. Their objects stay in the bucket.
     pub ended: Vec<String>,
-    /// Why a chain has not got its increment.
+    /// Why a chain did not get its increment, or could not be checked.
     pub error: Option<io::Error>,
 }
 
-/// Why an archive may lack a write when its archiver stops.
+/// Why an archive may be missing a write when its archiver stops.
 #[doc(hidden)]
 #[derive(Debug)]
 pub enum Shortfall {
-    /// No chain is complete and live.
+    /// No chain is both complete and still receiving increments.
     NoChain,
     /// The bucket has lost this object of the chain.
     Lost(String),
     /// The last increment is not stored.
     Behind,
-    /// The bucket cannot tell whether the chain is whole.
+    /// The bucket cannot be listed, so it is unknown whether the chain has all its objects.
     Unchecked(io::Error),
 }
 
 impl Archiver {
-    /// An archiver that asks at least every `interval`. It never continues an existing chain.
+    /// Creates an archiver that requests an increment at least every `interval`, and stores objects
+    /// of about `object_bytes`. It never continues an existing chain, so archivers need no lock.
     #[must_use]
     pub const fn new(interval: Duration, object_bytes: usize) -> Self {
         Self { interval, object_bytes, complete: None, next: None, asked_at: None, pause: 1 }
     }
 
-    /// The name of its newest complete chain.
+    /// Returns the name of this archiver's newest complete chain.
     #[must_use]
     pub fn chain(&self) -> Option<&str> {
         self.complete.as_ref().map(|writer| &*writer.chain)
     }
 
-    /// Whether it has a complete chain that still takes increments.
+    /// Returns whether this archiver has a complete chain that still receives increments.
     #[doc(hidden)]
     #[must_use]
     pub fn has_live_chain(&self) -> bool {
-        self.complete.as_ref().is_some_and(|it| it.tip.is_some() || planted(Bug::ForgetChainEnd))
+        self.complete
+            .as_ref()
+            .is_some_and(|writer| writer.tip.is_some() || planted(Bug::ForgetChainEnd))
     }
 
-    /// The object whose loss has ended `chain`, if that is its newest complete one.
+    /// Returns the name of the object whose loss has ended `chain`, if `chain` is this archiver's
+    /// newest complete chain.
     #[doc(hidden)]
     #[must_use]
     pub fn lost_object(&self, chain: &str) -> Option<&str> {
-        self.complete.as_ref().filter(|it| it.chain == chain)?.lost.as_deref()
+        self.complete.as_ref().filter(|writer| writer.chain == chain)?.lost.as_deref()
     }
 
-    /// Checks that a restore finds every write that was confirmed before `moment`. The host asks
-    /// this after its last round, because no later one will replace a chain that has lost a part.
+    /// Checks that a restore finds every write that was confirmed before `moment`. The host calls
+    /// this after its last round, because no later round will replace a chain that has lost an
+    /// object.
     ///
     /// # Errors
-    /// Why a write may be missing.
+    /// When a write may be missing from the archive.
     #[doc(hidden)]
     pub fn check_at_stop(
         &mut self,
@@ -157,7 +180,8 @@ impl Archiver {
         lost.map(Shortfall::Lost).map_or(Ok(()), Err)
     }
 
-    /// Whether the host must ask for a base now, and [`begin`](Self::begin) with it.
+    /// Returns whether the host must now request a base, and pass it to [`begin`](Self::begin). A
+    /// result of `true` counts as an attempt, and starts the pause before the next one.
     pub fn wants_base(&mut self, now: Instant) -> bool {
         let wants = self.next.is_none()
             && self
@@ -199,7 +223,8 @@ impl Archiver {
         Ok(Base { chain, head, response, object_bytes: self.object_bytes, end })
     }
 
-    /// The base is stored and has this size, or has failed.
+    /// Reports the result of [`Base::store`]: the size of the base, or `None` if it has failed. On
+    /// success, the new chain replaces the previous complete chain.
     pub fn on_base(&mut self, size: Option<u64>) {
         self.pause = if size.is_some() { 1 } else { PAUSE_MAX.min(2 * self.pause) };
         if let Some((mut writer, base_size)) = self.next.take().zip(size) {
@@ -211,7 +236,8 @@ impl Archiver {
         }
     }
 
-    /// Adds an increment to each chain that goes on.
+    /// Adds an increment to the complete chain and to the chain whose base is being stored, unless
+    /// they have ended.
     pub fn round(
         &mut self,
         now: Instant,
@@ -222,12 +248,14 @@ impl Archiver {
         let next = self.next.as_mut().filter(|_| !planted(Bug::FollowAfterBase));
         for (writer, is_complete) in [(self.complete.as_mut(), true), (next, false)] {
             let Some(writer) = writer.filter(|writer| writer.tip.is_some()) else { continue };
-            let (since, size) = (now.since(writer.as_of), writer.increments_size);
-            // A chain that cannot be listed still gets its increments, but is not reported.
+            let since = now.since(writer.as_of);
+            let size = writer.increments_size;
+            // A chain that cannot be listed still gets its increments. But its age is not reported
+            // to the cluster, because a restore might not find the chain.
             let checked = is_complete.then(|| writer.check(now, bucket));
-            let is_reported =
-                checked.is_some_and(|it| it.map_err(|error| round.error = Some(error)).is_ok());
-            match writer.follow(now, is_reported, learners, (bucket, self.object_bytes)) {
+            let is_reported = checked
+                .is_some_and(|result| result.map_err(|error| round.error = Some(error)).is_ok());
+            match writer.follow(now, is_reported, learners, bucket, self.object_bytes) {
                 Err(error) if planted(Bug::HideChainEnd) => round.error = Some(error),
                 _ if writer.tip.is_none() => {
                     round.ended.push(writer.chain.clone());
@@ -245,6 +273,8 @@ impl Archiver {
 }
 
 impl Writer {
+    /// Returns whether a new chain should begin, because this chain has ended, has stalled, or is
+    /// too old or too long.
     fn needs_successor(&self, now: Instant, interval: Duration) -> bool {
         self.tip.is_none()
             || now.since(self.as_of) >= STALL_MIN.max(3 * interval)
@@ -252,7 +282,7 @@ impl Writer {
             || self.increments_size > (BASES_MAX * self.base_size).max(INCREMENT_BYTES_MIN)
     }
 
-    /// Ends the chain if the bucket has lost any of it.
+    /// Ends the chain if the bucket has lost any of its objects.
     fn check(&mut self, now: Instant, bucket: &impl Bucket) -> io::Result<()> {
         if let Some(name) = self.inventory.find_loss(now, &self.chain, bucket)? {
             self.end_for_loss(name);
@@ -260,23 +290,29 @@ impl Writer {
         Ok(())
     }
 
-    /// Keeps the name of the first loss.
+    /// Ends the chain because the object `name` is lost. Only the first lost name is recorded.
     fn end_for_loss(&mut self, name: String) {
-        (self.tip, self.doubtful) = (None, None);
+        self.tip = None;
+        self.doubtful = None;
         self.lost.get_or_insert(name);
     }
 
+    /// Fetches the next increment from the learners and stores it. Ends the chain if no learner can
+    /// continue it. `is_reported` says that the chain is complete and verified, so that its age is
+    /// reported to the cluster.
     fn follow(
         &mut self,
         now: Instant,
-        is_complete: bool,
+        is_reported: bool,
         learners: &mut impl Learners,
-        (bucket, object_bytes): (&impl Bucket, usize),
+        bucket: &impl Bucket,
+        object_bytes: usize,
     ) -> io::Result<()> {
         self.settle(bucket)?;
-        // An idle chain stores nothing, so it would not notice that the bucket was emptied.
+        // Read the marker in every round. An idle chain stores nothing, so it would otherwise not
+        // notice that the bucket was emptied.
         let marker = marker_of(&self.chain);
-        match is_complete.then(|| bucket.get(&marker)) {
+        match is_reported.then(|| bucket.get(&marker)) {
             Some(Err(error)) if error.kind() == io::ErrorKind::NotFound => {
                 self.end_for_loss(marker);
             }
@@ -284,23 +320,26 @@ impl Writer {
             Some(Ok(_)) | None => {}
         }
         let Some(tip) = self.tip else { return Ok(()) };
-        let age_ms = u64::try_from(now.since(self.as_of).as_millis()).ok().filter(|_| is_complete);
+        let age_ms = u64::try_from(now.since(self.as_of).as_millis()).ok().filter(|_| is_reported);
         let Some(mut response) = learners.increment(tip, age_ms)? else {
             self.tip = None;
             return Ok(());
         };
         let head = Head::read(&mut response)?;
         let next = Tip { anchor: head.tip.anchor.or(tip.anchor), ..head.tip };
+        // There are no new slots, so there is nothing to store. The chain is up to date.
         if next.slot == tip.slot {
             check_parts(&mut response, self.last_response + 1)?;
-            (self.tip, self.as_of) = (Some(next), now);
+            self.tip = Some(next);
+            self.as_of = now;
             return Ok(());
         }
         if planted(Bug::AdvanceBeforeStored) {
             self.tip = Some(next);
         }
         let number = self.last_response + 1;
-        let uploaded = Upload::run(bucket, (&self.chain, number), (&head, response), object_bytes);
+        let uploaded = Upload::run(bucket, &self.chain, number, &head, response, object_bytes);
+        // A failed upload may have stored some objects, so its number is used up too.
         if uploaded.is_ok() || !planted(Bug::ReuseObjectName) {
             self.last_response = number;
         }
@@ -308,22 +347,25 @@ impl Writer {
         self.settle(bucket)
     }
 
-    /// Sends the last object of an increment until the bucket confirms it. So increments never
-    /// overlap.
+    /// Stores the last object of the pending increment, if there is one. The chain advances only
+    /// once the bucket has confirmed that object, so increments never overlap.
     fn settle(&mut self, bucket: &impl Bucket) -> io::Result<()> {
         if let Some((uploaded, tip, as_of)) = &self.doubtful {
             bucket.put(&uploaded.last.name_in(&self.chain), uploaded.last_bytes.clone())?;
             self.increments_size += uploaded.size;
             self.inventory.add_response(&self.chain, uploaded.last);
             self.inventory.add(uploaded.last.name_in(&self.chain), uploaded.last_bytes.len());
-            (self.tip, self.as_of, self.doubtful) = (Some(*tip), *as_of, None);
+            self.tip = Some(*tip);
+            self.as_of = *as_of;
+            self.doubtful = None;
         }
         Ok(())
     }
 }
 
 impl<R: Read> Base<R> {
-    /// Stores it, reads it back, and marks its chain as complete. Returns its size.
+    /// Stores the base, reads it back, and marks its chain as complete. Returns the uncompressed
+    /// size of the base, in bytes.
     ///
     /// # Errors
     /// When the learner or the bucket fails.
@@ -334,20 +376,23 @@ impl<R: Read> Base<R> {
             mark()?;
         }
         let Uploaded { last, last_bytes, size } =
-            Upload::run(bucket, (&chain, BASE), (&head, response), object_bytes)?;
+            Upload::run(bucket, &chain, BASE, &head, response, object_bytes)?;
         bucket.put(&last.name_in(&chain), last_bytes)?;
         let mut stored = Download::new(bucket, &chain, last);
-        let found =
-            Head::read(&mut stored).and_then(|it| Ok((it, check_parts(&mut stored, BASE)?)));
+        let found = Head::read(&mut stored)
+            .and_then(|stored_head| Ok((stored_head, check_parts(&mut stored, BASE)?)));
         if found.map_err(|error| stored.blame(&error))? != (head.clone(), size) {
-            return Err(io::Error::other("the bucket returns another base than it has taken"));
+            return Err(io::Error::other(
+                "the base that was read back differs from the one stored",
+            ));
         }
         end.get_or_init(|| last);
         mark().map(|()| size)
     }
 }
 
-/// The time until the next round, if the last `period` has brought `size` bytes.
+/// Returns the time until the next round, if the last `period` has produced `size` bytes. It aims
+/// for increments of [`ROUND_BYTES`].
 fn next_period(period: Duration, size: u64) -> Duration {
     let steady_us = period.as_micros() * u128::from(ROUND_BYTES) / u128::from(size.max(1));
     let longest = (2 * period).max(FIRST_PERIOD);

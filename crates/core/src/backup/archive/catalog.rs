@@ -1,4 +1,10 @@
-//! Finds out which moments an archive has, and which chains lead to one of them.
+//! Finds out which moments an archive covers, and which chains lead to a given moment.
+//!
+//! Chains can overlap, be damaged, or belong to different clusters or histories. A restore must not
+//! silently return another state than the operator asked for. So the catalog tries every chain that
+//! has the target, and otherwise reports why it failed and how far a restore can get.
+//!
+//! A *point* is the state at the end of a response, described by its [`Head`].
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -11,50 +17,53 @@ use super::replay::replay;
 use super::{Bucket, Chain, Extract, Head, is_unreachable};
 use crate::types::{Bug, Index, Revision, Slot, planted};
 
-/// If the last response of a chain is damaged, so many are tried to find out where it ends.
+/// How many responses are tried, from the last one backwards, to find the readable end of a chain.
 const HEADS_TRIED: usize = 4;
 
-/// A chain that is so far behind another one has stopped.
+/// A chain whose end is this much older than the end of another chain counts as stopped.
 const STOPPED_MS: u64 = 60_000;
 
-/// A complete chain, with its first point and its last one.
+/// A complete chain, with the heads of its first and its last response.
 pub(super) type Ends<'a> = (&'a Chain, &'a Head, &'a Head);
 
-/// The moment to go back to.
+/// The moment to restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Target {
     /// The end of the archive.
     Newest,
-    /// Before the first slot with a later time, in milliseconds since 1970.
+    /// The state before the first slot that was delivered after this time, in milliseconds since
+    /// 1970.
     Time(u64),
-    /// After the last command that does not pass this revision.
+    /// The state after the last command that does not raise the revision above this one.
     Revision(Revision),
 }
 
-/// Why nothing was extracted.
+/// Why no state could be extracted from an archive.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ArchiveError {
     /// No chain is complete.
     #[error("it has no complete chain")]
     Empty,
-    /// The caller must name one of its clusters.
+    /// The archive has several clusters, and the caller must name one.
     #[error("it has the chains of several clusters")]
     SeveralClusters,
-    /// No chain has the target. This point is the nearest one.
+    /// No chain covers the target. The head is the nearest point that the archive has.
     #[error("no chain has that moment")]
     Outside(Box<Head>),
-    /// An object is missing or damaged. The chain is sound through this point, if through any.
+    /// An object is missing or damaged. The head, if there is one, is the furthest point that can
+    /// be restored instead.
     #[error("{0}")]
     Broken(io::Error, Option<Box<Head>>),
-    /// The values cannot be written.
+    /// The values of the list cannot be written to the temporary file.
     #[error("cannot write a temporary file: {0}")]
     Write(io::Error),
-    /// The bucket does not answer, or refuses. The archive may be sound.
+    /// The bucket does not respond, or refuses access. The archive may be intact.
     #[error("{0}")]
     Unreachable(io::Error),
-    /// The caller must name one of these histories. Each has an id and its last point.
+    /// The cluster has several histories, and the caller must name one. Each item has the id of a
+    /// history and its last point.
     #[error("its cluster has several histories, as after a rollback or a clone")]
     SeveralHistories(Vec<(String, Head)>),
     /// No chain has the id of the history that the caller has named.
@@ -62,29 +71,31 @@ pub enum ArchiveError {
     UnknownHistory,
 }
 
-/// A chain, and the moments that it has.
+/// A chain, and the range of moments that it covers.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Span {
     /// The chain.
     pub chain: Chain,
-    /// Its first point. Absent unless it is complete.
+    /// The point at the end of the base. `None` if the chain is not complete, or that point cannot
+    /// be read.
     pub first: Option<Head>,
-    /// Its last point that can be read.
+    /// The last point of the chain that can be read.
     pub last: Option<Head>,
-    /// Why one of its ends cannot be read.
+    /// Why one of the chain's ends cannot be read.
     pub fault: Option<String>,
-    /// Whether the bucket refuses to send it, as from a cold class of storage.
+    /// Whether the bucket refuses to send the chain's objects, for example because they are in a
+    /// cold storage class.
     is_refused: bool,
 }
 
-/// All chains of an archive.
+/// A listing of all chains in an archive, from which a state can be extracted.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Catalog {
-    /// The oldest first.
+    /// The chains, the oldest first.
     pub spans: Vec<Span>,
-    /// The beginning of the id of a chain, whose history is wanted.
+    /// If the caller has chosen a history: a prefix of the id of one of its chains.
     history: Option<String>,
 }
 
@@ -95,54 +106,62 @@ impl Catalog {
     /// When the bucket cannot be listed or reached.
     pub fn read(bucket: &impl Bucket) -> io::Result<Self> {
         let chains: Vec<_> = Chain::all(bucket)?.into_iter().map(Chain::restorable).collect();
-        let ends = |it: &Chain| {
-            let last =
-                it.responses().next_back().and_then(|last| it.object(last.with_earlier().next()?));
-            it.completed_ms.map(|_| (marker_of(&it.name), 0)).into_iter().chain(last)
+        let ends = |chain: &Chain| {
+            let last = chain
+                .responses()
+                .next_back()
+                .and_then(|last| chain.object(last.with_earlier().next()?));
+            chain.completed_ms.map(|_| (marker_of(&chain.name), 0)).into_iter().chain(last)
         };
         bucket.fetch_ahead(chains.iter().flat_map(ends).collect());
-        let mut spans =
-            chains.into_iter().map(|it| Span::read(bucket, it)).collect::<io::Result<Vec<_>>>()?;
-        spans.sort_by_key(|it| it.first.as_ref().or(it.last.as_ref()).map(|head| head.at_ms));
+        let mut spans = chains
+            .into_iter()
+            .map(|chain| Span::read(bucket, chain))
+            .collect::<io::Result<Vec<_>>>()?;
+        spans.sort_by_key(|span| span.first.as_ref().or(span.last.as_ref()).map(|head| head.at_ms));
         Ok(Self { spans, history: None })
     }
 
-    /// Lets extracts take the history whose id begins with `id`.
+    /// Makes [`Catalog::extract`] use the history that has a chain whose id begins with `id`.
     pub fn choose_history(&mut self, id: &str) {
         self.history = Some(id.to_owned());
     }
 
-    /// The clusters that have a complete chain.
+    /// Returns the ids of the clusters that have a complete chain.
     #[must_use]
     pub fn clusters(&self) -> BTreeSet<u64> {
         self.complete(None).map(|span| span.chain.cluster).collect()
     }
 
-    /// The highest index that callers of any of its clusters are known to have seen.
+    /// Returns the highest index at the end of any chain, of any cluster. Clients may have seen it.
     #[must_use]
     pub fn highest_index(&self) -> Index {
         self.highest(|head| head.index)
     }
 
-    /// A chain of `cluster` that is not complete and has writes after `slot`. Also whether all
-    /// complete chains have stopped long before it, which no base in progress explains.
+    /// Returns the newest incomplete chain of `cluster` that has writes after `slot`.
+    ///
+    /// The flag is `true` if all complete chains stopped long before that chain's end. A base that
+    /// is merely in progress does not explain that, because the previous chain would continue
+    /// meanwhile.
     #[must_use]
     pub fn incomplete_after(&self, cluster: u64, slot: Slot) -> Option<(&Chain, bool)> {
         let Span { chain, last, .. } =
             self.spans.iter().rfind(|Span { chain, last, .. }| {
-                let is_later = last.as_ref().is_some_and(|it| it.tip.slot > slot);
+                let is_later = last.as_ref().is_some_and(|head| head.tip.slot > slot);
                 chain.cluster == cluster && chain.completed_ms.is_none() && is_later
             })?;
         let at_ms = last.as_ref()?.at_ms;
-        let has_stopped = |it: &Span| it.last.iter().all(|end| end.at_ms + STOPPED_MS < at_ms);
+        let has_stopped = |span: &Span| span.last.iter().all(|end| end.at_ms + STOPPED_MS < at_ms);
         Some((chain, self.complete(Some(cluster)).all(has_stopped)))
     }
 
-    /// Replays a chain up to `target`. If that fails, it tries the others that have the target.
-    /// `scratch` makes a place for the values of the list.
+    /// Returns the state of `cluster` at `target`, by replaying a chain. If that fails, tries the
+    /// other chains that cover the target. `cluster` may be `None` if the archive has only one.
+    /// `scratch` must create a temporary file for the values of the list.
     ///
     /// # Errors
-    /// When no sound chain of the cluster has the target.
+    /// When no intact chain of the cluster covers the target.
     pub fn extract<W: Write>(
         &self,
         bucket: &impl Bucket,
@@ -155,20 +174,21 @@ impl Catalog {
         let history = self.history_for(bucket, cluster, target)?;
         // The first damage is the error to report. `sound` is the furthest point that any chain
         // reaches, which the operator can restore instead.
-        let (mut damage, mut sound) =
-            (self.unreadable_end(cluster, &history, target), None::<Box<Head>>);
-        // A chain that the store does not hand out may be sound, and have the target. To call that
-        // damage would make the operator give up data.
+        let mut damage = self.unreadable_end(cluster, &history, target);
+        let mut sound = None::<Box<Head>>;
+        // A chain that the store refuses to send may be intact, and may cover the target. Reporting
+        // that as damage would make the operator give up data.
         let refusal = self.complete(cluster).filter(|it| it.is_refused).find_map(Span::error);
         let refusal = refusal.filter(|_| chains_for(&history, target).is_err());
-        if let Some(error) = damage.take_if(|it| is_unreachable(it)).or(refusal) {
+        if let Some(error) = damage.take_if(|error| is_unreachable(error)).or(refusal) {
             return Err(ArchiveError::Unreachable(error));
         }
         let tried = if damage.is_some() { Vec::new() } else { chains_for(&history, target)? };
         let slot_of = |head: &Option<Box<Head>>| head.as_ref().map(|it| it.tip.slot);
-        // If those fail, the chains that end earlier only show how far a restore can get.
-        let is_earlier = |(it, _, last): &&Ends<'_>| {
-            !target.distance(last).0 && tried.iter().all(|(other, ..)| other.name != it.name)
+        // If all chains with the target fail, also replay the chains that end before it, but only
+        // to find out how far a restore can get.
+        let is_earlier = |(chain, _, last): &&Ends<'_>| {
+            !target.distance(last).0 && tried.iter().all(|(other, ..)| other.name != chain.name)
         };
         let earlier = history.iter().filter(is_earlier).filter(|_| !planted(Bug::TryOneChain));
         for (position, &(chain, _, last)) in tried.iter().chain(earlier).enumerate() {
@@ -179,9 +199,10 @@ impl Catalog {
             let reached =
                 match replay(bucket, chain, target, scratch().map_err(ArchiveError::Write)?) {
                     Ok(extract) if has_target => {
-                        // The damaged end of a second archiver may have had some seconds more.
-                        let is_near = |it: &&Span| {
-                            it.last.iter().any(|end| end.at_ms + STOPPED_MS > last.at_ms)
+                        // A second archiver's chain with a damaged end may have had a few seconds
+                        // more. Report that along with the result.
+                        let is_near = |span: &&Span| {
+                            span.last.iter().any(|end| end.at_ms + STOPPED_MS > last.at_ms)
                         };
                         let near = self.complete(cluster).filter(is_near).find_map(Span::error);
                         return Ok(self.above_all(
@@ -201,7 +222,9 @@ impl Catalog {
         Err(damage.map_or(ArchiveError::Empty, |error| ArchiveError::Broken(error, sound)))
     }
 
-    /// Lets a restore of `extract` jump from the archive's highest revision and latest jump.
+    /// Completes `extract` with the highest revision and the latest jump in the whole archive, so
+    /// that a restored cluster continues above every revision that clients may have seen. `avoided`
+    /// is damage that the extraction has worked around.
     fn above_all<W>(&self, mut extract: Extract<W>, avoided: Option<io::Error>) -> Extract<W> {
         if !planted(Bug::ForgetHighestRevision) {
             extract.seen = self.highest(|head| head.revision);
@@ -213,7 +236,8 @@ impl Catalog {
         extract
     }
 
-    /// The chains of the history that was chosen, or of the only one that has `target`.
+    /// Returns the chains of the history that the caller has chosen, or else of the only history
+    /// that covers `target`. If no history covers it, returns the nearest one.
     fn history_for(
         &self,
         bucket: &impl Bucket,
@@ -229,7 +253,8 @@ impl Catalog {
         let best = |history: &Vec<Ends<'_>>| {
             Some(chains_for(history, target).ok()?.first()?.0.name.clone())
         };
-        // A revision may be meant of a history whose chains lack it.
+        // Revisions repeat across histories, so the operator may mean a history whose chains do not
+        // cover the revision. Such a history makes the choice ambiguous too.
         let counts =
             |best: &Option<String>| best.is_some() || matches!(target, Target::Revision(_));
         if all.iter().map(best).filter(counts).collect::<BTreeSet<_>>().len() > 1 {
@@ -238,13 +263,14 @@ impl Catalog {
                 .map(|(chain, _, last)| (chain.id().chars().take(8).collect(), (*last).clone()));
             return Err(ArchiveError::SeveralHistories(named.collect()));
         }
-        all.sort_by_cached_key(|it| {
-            (best(it).is_none(), it.iter().map(|(.., last)| target.distance(last)).min())
+        all.sort_by_cached_key(|history| {
+            (best(history).is_none(), history.iter().map(|(.., last)| target.distance(last)).min())
         });
         Ok(all.into_iter().next().unwrap_or_default())
     }
 
-    /// Why the end of a chain cannot be read that may go further than `history`.
+    /// Returns the error of a chain whose end cannot be read, if that chain may reach further than
+    /// `history`. The newest state of the archive is then unknown.
     fn unreadable_end(
         &self,
         cluster: Option<u64>,
@@ -254,8 +280,10 @@ impl Catalog {
         let may_go_further = |span: &&Span| match (history.first(), &span.last) {
             (None, _) => true,
             _ if target != Target::Newest => false,
-            // It is of another history.
-            _ if span.first.is_some() && history.iter().all(|it| it.0.name != span.chain.name) => {
+            // The chain belongs to another history.
+            _ if span.first.is_some()
+                && history.iter().all(|ends| ends.0.name != span.chain.name) =>
+            {
                 false
             }
             (Some((.., end)), Some(last)) => last.tip.slot >= end.tip.slot,
@@ -264,30 +292,38 @@ impl Catalog {
         self.complete(cluster).filter(may_go_further).find_map(Span::error)
     }
 
+    /// Returns the complete chains of `cluster`, or of all clusters for `None`.
     fn complete(&self, cluster: Option<u64>) -> impl Iterator<Item = &Span> {
-        let is_wanted = move |chain: &Chain| cluster.is_none_or(|it| it == chain.cluster);
-        self.spans.iter().filter(move |it| it.chain.completed_ms.is_some() && is_wanted(&it.chain))
+        let is_wanted = move |chain: &Chain| cluster.is_none_or(|wanted| wanted == chain.cluster);
+        self.spans
+            .iter()
+            .filter(move |span| span.chain.completed_ms.is_some() && is_wanted(&span.chain))
     }
 
+    /// Returns the maximum of `field` over the last points of all chains.
     fn highest<T: Ord + Default>(&self, field: impl Fn(&Head) -> T) -> T {
         self.spans.iter().flat_map(|span| &span.last).map(field).max().unwrap_or_default()
     }
 }
 
-/// The chains of a history that have `target`, the best first.
+/// Returns the chains of a history that cover `target`, the best first. `known` must begin with the
+/// chain that reaches furthest.
 fn chains_for<'a>(known: &[Ends<'a>], target: Target) -> Result<Vec<Ends<'a>>, ArchiveError> {
     let (_, _, newest) = known.first().ok_or(ArchiveError::Empty)?;
     let heads = || known.iter().flat_map(|(_, first, last)| [*first, *last]);
     let has_target = |(_, first, last): &&Ends<'_>| match target {
         Target::Newest => last.tip.is_like(newest.tip),
         Target::Revision(revision) => (first.revision..=last.revision).contains(&revision),
-        // An idle chain gets no increments. The next base shows that nothing has happened.
+        // An idle chain gets no increments, so its last head can be old. A later head with the same
+        // state, such as the next base, proves that nothing happened in between.
         Target::Time(at_ms) => {
-            first.at_ms <= at_ms && heads().any(|it| it.at_ms >= at_ms && it.tip.is_like(last.tip))
+            first.at_ms <= at_ms
+                && heads().any(|head| head.at_ms >= at_ms && head.tip.is_like(last.tip))
         }
     };
     let mut found: Vec<_> = known.iter().filter(has_target).collect();
-    // A chain that ends at the revision may lack later values of the list.
+    // Prefer a chain that continues past the revision: one that ends there may be missing later
+    // values of the list. Then prefer the newest base.
     found.sort_by_key(|(_, first, last)| {
         (target == Target::Revision(last.revision), Reverse(first.at_ms))
     });
@@ -314,6 +350,8 @@ impl Span {
         Some(io::Error::new(kind, self.fault.clone()?))
     }
 
+    /// Reads the first and the last head of `chain`. Damage is recorded in `fault`; only an
+    /// unreachable bucket is an error.
     fn read_ends(bucket: &impl Bucket, chain: Chain) -> io::Result<Self> {
         let mut fault = None;
         let mut head_of = |last: Place| {
@@ -343,12 +381,16 @@ impl Span {
 }
 
 impl Target {
-    /// Earlier points come first: a later one may have the mistake that somebody wants to undo.
+    /// Returns a sort key for how far `head` is from this target: whether it lies after the target,
+    /// and by how much it differs. So earlier points sort first, because a later point may include
+    /// the mistake that the operator wants to undo.
     fn distance(self, head: &Head) -> (bool, u64) {
         match self {
             Self::Newest => (false, u64::MAX - head.at_ms),
             Self::Time(at_ms) => (head.at_ms > at_ms, at_ms.abs_diff(head.at_ms)),
-            Self::Revision(it) => (head.revision > it, it.get().abs_diff(head.revision.get())),
+            Self::Revision(revision) => {
+                (head.revision > revision, revision.get().abs_diff(head.revision.get()))
+            }
         }
     }
 }

@@ -1,7 +1,8 @@
-//! A learner's check that its log continues a chain.
+//! A learner's check that its log continues a chain, before it sends an increment.
 //!
-//! The number of a slot proves nothing. If all machines return to snapshots of their disks, they
-//! stay the same cluster, and choose other commands for the same slots.
+//! Equal slot numbers prove nothing. If all machines are rolled back to snapshots of their disks,
+//! they are still the same cluster, but choose other commands for the same slots. So the learner
+//! compares the chain's *anchor*, which is its last slot with commands, and its state hash.
 
 use std::io;
 use std::ops::RangeInclusive;
@@ -11,19 +12,20 @@ use crate::paxos::log_file::StoredEntry;
 use crate::paxos::state_machine::Term;
 use crate::types::{Bug, Slot, planted};
 
-/// A learner's log on disk.
+/// Read access to a learner's log on disk.
 #[expect(clippy::missing_errors_doc, reason = "files can be damaged, or deleted meanwhile")]
 pub trait StoredLog {
-    /// The last slot that is deleted.
+    /// Returns the last deleted slot.
     fn deleted(&self) -> Slot;
-    /// The state hash after that slot. This may take long.
+    /// Returns the state hash after the last deleted slot. This may take a long time.
     fn hash_at_cut(&self) -> io::Result<u128>;
-    /// Visits these slots in order. None of them is deleted.
+    /// Passes the entries of these slots to `visit`, in order. The slots must not be deleted.
     fn scan(&self, slots: RangeInclusive<Slot>, visit: impl FnMut(&StoredEntry)) -> io::Result<()>;
 }
 
 impl Head {
-    /// Adds the last slot with commands, by which any learner recognises this history.
+    /// Adds the anchor to the head: the last slot with commands, by which any learner can recognise
+    /// this history.
     ///
     /// # Errors
     /// When the log cannot be read.
@@ -32,7 +34,8 @@ impl Head {
         Ok(self)
     }
 
-    /// Whether `log` has the slots from `tip` to this anchored head, and had the state of `tip`.
+    /// Returns whether `log` continues the chain that ends at `tip`: it had the state of `tip`, and
+    /// still has all slots from there to this head. This head must be [anchored](Self::anchored).
     ///
     /// # Errors
     /// When the log cannot be read.
@@ -41,34 +44,47 @@ impl Head {
         if own.cluster != tip.cluster || !(log.deleted()..=own.slot).contains(&tip.slot) {
             return Ok(false);
         }
-        // Slots without commands leave the hash as it is.
+        // If no slot after the tip has commands, the learner's current hash is also its hash at the
+        // tip.
         let is_idle = own.anchor.is_none_or(|(slot, _)| slot <= tip.slot);
         let anchor = if is_idle { own.anchor } else { anchor(log, tip.slot)? };
         Ok(match (anchor, tip.anchor) {
             _ if planted(Bug::JoinOtherHistory) => true,
-            // Two histories can end in the same command of a leader, such as a new format.
+            // Two histories can end in the same command of a leader, such as a new format version.
+            // So compare the hashes too, where possible.
             (Some(anchor), Some(theirs)) => anchor == theirs && (!is_idle || own.hash == tip.hash),
+            // The chain has commands in a slot in which this log has none.
             (None, Some((slot, _))) if slot > log.deleted() => false,
             _ if is_idle => own.hash == tip.hash,
+            // No slot between the cut and the tip has commands, so the hash at the cut applies.
             (None, _) => log.hash_at_cut()? == tip.hash,
-            // Only a learner that has deleted as much can tell.
+            // The chain has no anchor to compare. Only a learner that has deleted as many slots as
+            // the chain's source can verify the tip.
             (Some(_), None) => false,
         })
     }
 }
 
-/// The last slot with commands through `last`, unless it is deleted.
+/// Returns the last slot with commands up to and including `last`. `None` if the log has no such
+/// slot. Scans backwards, in ranges of growing length.
 fn anchor(log: &impl StoredLog, mut last: Slot) -> io::Result<Option<Anchor>> {
-    let (mut found, mut count) = (None, 1_u64);
+    let mut found = None;
+    let mut count = 1_u64;
     while found.is_none() && last > log.deleted() {
         let before = Slot::new(last.get().saturating_sub(count)).max(log.deleted());
         log.scan(before.next()..=last, |entry| {
-            // Like a no-op, the start of a term can be the same in two histories.
-            if entry.batch.commands().any(|it| !it.is_ok_and(|it| Term::is_begun_by(&it))) {
+            // Ignore the command that begins a leader's term. Like a no-op, it can be identical in
+            // two histories.
+            if entry
+                .batch
+                .commands()
+                .any(|decoded| !decoded.is_ok_and(|command| Term::is_begun_by(&command)))
+            {
                 found = Some((entry.slot, entry.batch.digest()));
             }
         })?;
-        (last, count) = (before, count.saturating_mul(16));
+        last = before;
+        count = count.saturating_mul(16);
     }
     Ok(found)
 }

@@ -1,4 +1,10 @@
-//! The head of a response: the state of the cluster at the end of that response.
+//! The head of a learner's response to an archiver, which describes the state of the cluster at the
+//! end of that response.
+//!
+//! The head is a backup part of kind 7. Its payload is the state hash (16 bytes), eight numbers of
+//! 8 bytes each, and the cluster's name as UTF-8. The numbers are little-endian: the cluster's id,
+//! the last slot, the anchor's slot and digest (or two zeros), the highest index, the revision, the
+//! learner's time, and the time of the last jump of the revisions.
 
 use std::fmt;
 use std::io::{self, Read};
@@ -11,25 +17,28 @@ use crate::backup::{ARCHIVE_HEAD, part};
 use crate::paxos::state_machine::StateMachine;
 use crate::types::{BatchDigest, Epoch, Index, Revision, Slot};
 
-/// A slot with commands, and their digest. Commands have random ids, so no other history has them.
+/// Identifies a history by a slot with commands, and the digest of that slot's batch. Commands have
+/// random ids, so no other history has the same batch.
 pub(super) type Anchor = (Slot, BatchDigest);
 
-/// The end of a chain. As text, it is what an archiver sends to ask for more.
+/// The end of a chain. An archiver sends its text form to request the next increment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Tip {
     /// The digest of the cluster's first epoch.
     pub cluster: u64,
     /// The last slot.
     pub slot: Slot,
+    /// The state hash after the last slot.
     pub(super) hash: u128,
-    /// The last slot with commands, unless the learner has deleted it.
+    /// The last slot with commands. `None` if there is none, or the learner has deleted it.
     pub(super) anchor: Option<Anchor>,
 }
 
-/// What a learner had when it began a response.
+/// The state that a learner had when it began a response, which is the state at the end of that
+/// response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Head {
-    /// Where a chain ends with that response.
+    /// The end of the chain once it has this response.
     pub tip: Tip,
     /// The name of the cluster.
     pub name: String,
@@ -39,12 +48,14 @@ pub struct Head {
     pub revision: Revision,
     /// The learner's time, in milliseconds since 1970.
     pub at_ms: u64,
-    /// The time that the last jump of the revisions has counted.
+    /// The time, in milliseconds since 1970, that the last jump of the revisions was computed from.
+    /// Revisions jump when a restored cluster forms.
     pub(super) jumped_ms: u64,
 }
 
 impl Head {
-    /// The head for `log`. It must still be [anchored](Self::anchored).
+    /// Returns the head for the state `log`, without an anchor. Call [`anchored`](Self::anchored)
+    /// next.
     #[must_use]
     pub fn of(epoch: &Epoch, log: &StateMachine, at_ms: u64) -> Self {
         let cluster = epoch.id().founded.0;
@@ -58,7 +69,7 @@ impl Head {
         }
     }
 
-    /// The first part of a response.
+    /// Encodes the head as the first part of a response.
     #[must_use]
     pub fn to_part(&self) -> Vec<u8> {
         let mut payload = self.tip.hash.to_le_bytes().to_vec();
@@ -91,7 +102,7 @@ impl Head {
 }
 
 impl Tip {
-    /// Whether both stand for the same state.
+    /// Returns whether both tips stand for the same state. Their anchors may differ.
     pub(super) fn is_like(self, other: Self) -> bool {
         (self.cluster, self.slot, self.hash) == (other.cluster, other.slot, other.hash)
     }
@@ -120,7 +131,7 @@ impl FromStr for Tip {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let mut numbers = text.split('.');
-        let hash = numbers.next().and_then(|it| it.parse().ok());
+        let hash = numbers.next().and_then(|hash| hash.parse().ok());
         let tip = hash.and_then(|hash| Self::of_numbers(hash, || numbers.next()?.parse().ok()));
         tip.ok_or("it is not the end of a chain")
     }

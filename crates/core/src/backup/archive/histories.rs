@@ -1,8 +1,9 @@
-//! Tells which chains of a cluster belong to the same history.
+//! Groups the chains of a cluster by history.
 //!
-//! A cluster that returns to snapshots of its disks, or is cloned, keeps its id and chooses other
-//! commands for the same slots. Where two chains overlap, their contents show that. Across a gap,
-//! only a revision, an index or a time that goes back shows it.
+//! A cluster that is rolled back to snapshots of its disks, or is cloned, keeps its id but chooses
+//! other commands for the same slots. A restore must not mix up such histories. Where two chains
+//! overlap, their contents reveal the fork. Across a gap between chains, the only evidence is a
+//! revision, an index or a time that goes backwards.
 
 use std::cmp::Reverse;
 use std::io;
@@ -13,10 +14,11 @@ use super::replay::next_slots;
 use super::{Bucket, Chain, Head, is_unreachable};
 use crate::types::{BatchDigest, Bug, Slot, planted};
 
-/// The clocks of two learners differ by less.
+/// The clocks of two learners are assumed to differ by less than this.
 const SKEW_MS: u64 = 60_000;
 
-/// The chains of each history, the furthest first. One from before a fork is in both.
+/// Groups `chains` into histories. Each history begins with the chain that reaches furthest. A
+/// chain from before a fork belongs to both histories.
 pub(super) fn histories<'a>(
     bucket: &impl Bucket,
     mut chains: Vec<Ends<'a>>,
@@ -27,7 +29,7 @@ pub(super) fn histories<'a>(
         let mut has_joined = false;
         for history in &mut all {
             let mut verdicts = history.iter().map(|further| contradicts(bucket, chain, *further));
-            if verdicts.find(|it| !matches!(it, Ok(false))).transpose()?.is_none() {
+            if verdicts.find(|verdict| !matches!(verdict, Ok(false))).transpose()?.is_none() {
                 history.push(chain);
                 has_joined = true;
             }
@@ -39,16 +41,16 @@ pub(super) fn histories<'a>(
     Ok(all)
 }
 
-/// Whether the first chain ends in a state that the `further` one never had.
-fn contradicts(
-    bucket: &impl Bucket,
-    (_, begin, end): Ends<'_>,
-    (further, first, last): Ends<'_>,
-) -> io::Result<bool> {
+/// Returns whether the chain `shorter` ends in a state that the chain `longer` never had. `longer`
+/// must reach at least the same slot.
+fn contradicts(bucket: &impl Bucket, shorter: Ends<'_>, longer: Ends<'_>) -> io::Result<bool> {
+    let (_, begin, end) = shorter;
+    let (further, first, last) = longer;
     if last.tip.hash == end.tip.hash || planted(Bug::MixHistories) {
         return Ok(false);
     }
-    // It has gone back, even if it has no other command yet.
+    // The shorter chain ends at a later time, so the cluster was rolled back, even if it has not
+    // chosen a different command yet.
     if end.at_ms > last.at_ms + SKEW_MS {
         return Ok(true);
     }
@@ -56,37 +58,45 @@ fn contradicts(
         return Ok(false);
     }
     let exceeds = |later: &Head| end.revision > later.revision || end.index > later.index;
+    // The chains do not overlap, so only something that goes backwards can reveal a fork.
     if end.tip.slot < first.tip.slot {
         return Ok(exceeds(first) || begin.at_ms > last.at_ms || end.at_ms > first.at_ms + SKEW_MS);
     }
-    if exceeds(last) || [first, last].iter().any(|it| it.tip.slot == end.tip.slot) {
+    // The hashes differ, as checked above. At the same slot, that proves a fork.
+    if exceeds(last) || [first, last].iter().any(|head| head.tip.slot == end.tip.slot) {
         return Ok(true);
     }
     match end.tip.anchor {
-        // Slots without commands leave the hash as it is.
+        // The shorter chain has no commands after the base of the longer one. In one history, it
+        // would have the hash of that base.
         Some((slot, _)) if slot <= first.tip.slot => Ok(true),
         Some((slot, digest)) => match digest_at(bucket, further, slot) {
             Err(error) if is_unreachable(&error) => Err(error),
-            // A replay reports the damage.
+            // Damage is no evidence of a fork. A replay of the chain will report it.
             found => Ok(found.ok().flatten().is_some_and(|found| found != digest)),
         },
         None => Ok(end.revision < first.revision || end.index < first.index),
     }
 }
 
-/// The digest of the commands that an increment of `chain` has in `slot`.
+/// Returns the digest of the batch that an increment of `chain` has in `slot`. `None` if no
+/// increment has that slot.
 fn digest_at(bucket: &impl Bucket, chain: &Chain, slot: Slot) -> io::Result<Option<BatchDigest>> {
     let increments: Vec<Place> = chain.responses().skip(1).collect();
-    let (mut low, mut high, mut found) = (0, increments.len(), None);
+    let mut low = 0;
+    let mut high = increments.len();
+    let mut found = None;
     while low < high {
-        // Most chains end soon after the next one begins.
+        // Bias the binary search towards the first increments, because most chains end soon after
+        // the next chain begins.
         let middle = low.midpoint(high).min(4 * low);
         let Some(&last) = increments.get(middle) else { break };
         let mut increment = Download::new(bucket, &chain.name, last);
         if Head::read(&mut increment)?.tip.slot < slot {
             low = middle + 1;
         } else {
-            (high, found) = (middle, Some(increment));
+            high = middle;
+            found = Some(increment);
         }
     }
     let Some(mut increment) = found else { return Ok(None) };

@@ -1,4 +1,8 @@
-//! Checks that a bucket still lists all that an archiver has stored in its chain.
+//! Checks that a bucket still lists every object that an archiver has stored in its chain.
+//!
+//! One lost object makes the rest of a chain useless, and the archiver would otherwise not notice
+//! until a restore fails. Listing a whole archive is slow, so most checks list only two pages of
+//! the chain: its newest objects, and a page that rotates through the older ones.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -8,31 +12,34 @@ use super::objects::Place;
 use super::{Bucket, is_unreachable};
 use crate::types::{Bug, Instant, planted};
 
+/// The minimum time between two checks.
 const PERIOD: Duration = Duration::from_secs(30);
 
-/// Each check lists so many of the newest objects, and so many of the others in turn.
+/// The number of objects in one page of a check.
 const PART_OBJECTS: usize = 900;
 
-/// One in so many checks lists the whole archive: a restore lists the other chains too.
+/// One in this many checks lists the whole archive, because a restore must be able to do that too.
 const WHOLE_EVERY: u64 = 20;
 
-/// The objects that a restore needs.
+/// The objects of one chain that a restore needs, and the progress of their checks.
 #[derive(Debug, Default)]
 pub(super) struct Inventory {
-    /// Each with the least size that it must have.
+    /// The names of the objects, each with the minimum size in bytes that it must have.
     objects: BTreeMap<String, u64>,
+    /// The number of checks that have passed.
     checks: u64,
-    /// The position of the next part.
+    /// The index in `objects` at which the next page of older objects begins.
     next: usize,
     checked_at: Option<Instant>,
-    /// Why that check has failed.
+    /// The error of the last check, if it has failed.
     failure: Option<String>,
-    /// Whether the listing of a part has failed. Not every store has that.
+    /// Whether the listing of a page has failed, so that checks list the whole archive instead. Not
+    /// every store can list pages.
     needs_whole: bool,
 }
 
 impl Inventory {
-    /// Adds all objects of the response that ends at `last`.
+    /// Adds all objects of the response whose last object is `last`.
     pub(super) fn add_response(&mut self, chain: &str, last: Place) {
         last.with_earlier().for_each(|place| self.add(place.name_in(chain), 1));
     }
@@ -41,7 +48,8 @@ impl Inventory {
         self.objects.insert(name, u64::try_from(bytes).unwrap_or(0));
     }
 
-    /// A lost object of `chain`. It asks the bucket only if a check is due.
+    /// Returns the name of a lost object of `chain`, if a check is due and finds one. Between
+    /// checks, this does not call the bucket, and repeats the error of the last check if it failed.
     pub(super) fn find_loss(
         &mut self,
         now: Instant,
@@ -51,7 +59,8 @@ impl Inventory {
         if self.checked_at.is_some_and(|at| now.since(at) < PERIOD || planted(Bug::ListChainOnce)) {
             return self.failure.clone().map_or(Ok(None), |why| Err(io::Error::other(why)));
         }
-        // A listing that fails takes long, and the increments need the time in between.
+        // Wait a full period after a failed check too. A failing listing takes long, and would
+        // otherwise leave no time for the increments.
         self.checked_at = Some(now);
         let checked = self.check(chain, bucket);
         self.failure = checked.as_ref().err().map(ToString::to_string);
@@ -65,7 +74,7 @@ impl Inventory {
             && !self.checks.is_multiple_of(WHOLE_EVERY)
             && self.has_part(chain, newest, bucket)?
             && (older == newest || self.has_part(chain, older, bucket)?);
-        // In doubt, the whole listing decides.
+        // If a page seems to lack an object, confirm that with a listing of the whole archive.
         if !has_parts && let Some(name) = self.first_lost(bucket)? {
             return Ok(Some(name));
         }
@@ -74,12 +83,13 @@ impl Inventory {
         Ok(None)
     }
 
-    /// The first lost object, by a listing of the whole archive.
+    /// Lists the whole archive, and returns the name of the first object that is lost or truncated.
     pub(super) fn first_lost(&mut self, bucket: &impl Bucket) -> io::Result<Option<String>> {
         let sizes = sizes_in(bucket.list()?);
         while let Some((name, is_listed)) = self.first_lacking(&sizes, 0, usize::MAX) {
             match bucket.get(&name) {
-                // A new chain would fare no better.
+                // The store has the object but does not list it. Report an error instead of a loss,
+                // because a new chain would have the same problem.
                 Ok(_) if !is_listed => {
                     return Err(io::Error::new(
                         ErrorKind::Unsupported,
@@ -89,7 +99,8 @@ impl Inventory {
                     ));
                 }
                 Err(error) if is_unreachable(&error) => return Err(error),
-                // The bucket counts sizes in another way. So only the names of the others count.
+                // The object is complete, so the listing measures sizes differently. Ignore the
+                // recorded sizes, and check only the names of the other objects.
                 Ok(bytes)
                     if u64::try_from(bytes.len()).ok().as_ref() >= self.objects.get(&name) =>
                 {
@@ -104,16 +115,18 @@ impl Inventory {
         Ok(None)
     }
 
+    /// Lists the page of objects from the index `first` on, and returns whether all of them exist.
     fn has_part(&mut self, chain: &str, first: usize, bucket: &impl Bucket) -> io::Result<bool> {
         let after = self.objects.keys().take(first).next_back().map_or("", String::as_str);
-        // Responses that broke off have left objects in between.
+        // Request some more, because interrupted responses leave extra objects in between.
         let listed = bucket.list_part(chain, after, PART_OBJECTS + PART_OBJECTS / 9);
         self.needs_whole = listed.is_err();
         Ok(self.first_lacking(&sizes_in(listed?), first, PART_OBJECTS).is_none())
     }
 
-    /// The first of `count` objects from the position `first` that the listed `sizes` lack, or make
-    /// too small. Also whether it is listed at all.
+    /// Checks `count` objects from the index `first` on against the listed `sizes`. Returns the
+    /// first object that is missing or too small, and whether it is listed at all. Each listed size
+    /// becomes the object's new minimum size.
     fn first_lacking(
         &mut self,
         sizes: &BTreeMap<String, u64>,

@@ -1,14 +1,21 @@
-//! Continuous backup, and the way back to any moment in it (ADR 0053).
+//! Continuous backup to an object store, and point-in-time recovery from it (ADR 0053).
 //!
-//! An archive is a folder of *chains*. A chain has one writer, and holds the responses of learners:
-//! a *base*, which is an ordinary backup, and *increments* with the slots after it.
+//! Replication does not help against an operator's mistake or a lost site. The log has every
+//! change, so a copy of it can restore any moment. That copy must survive archivers that freeze,
+//! clusters that are rolled back to disk snapshots, and stores without conditional writes.
 //!
-//! - `head` begins each response. `continuity` is the learner's check that its log continues a
-//!   chain.
-//! - `objects` cuts responses into objects, and joins them again. `chains` lists and expires them.
-//! - `archiver` writes chains, and `inventory` checks that they stay whole.
-//! - `catalog` finds the chains for a moment, `histories` tells which of them belong together, and
-//!   `replay` extracts it.
+//! So an archive is a folder of *chains*, each of which has only one writer. A chain is a series of
+//! *responses* from learners: first a *base*, which is an ordinary backup, and then *increments*
+//! with the slots after it. A chain is *complete* once its base was stored and read back.
+//!
+//! - `head` is the first part of each response. `continuity` is the learner's check that its log
+//!   continues a chain.
+//! - `objects` splits responses into objects, and joins them again. `chains` lists and expires
+//!   chains.
+//! - `archiver` writes chains, and `inventory` checks that the store loses none of their objects.
+//! - `catalog` finds the chains that cover a moment, `histories` finds out which chains belong
+//!   together, and `replay` extracts the state at that moment.
+//! - `newest` reads from the end of an archive what an operator must know before a restore.
 
 mod archiver;
 mod catalog;
@@ -41,22 +48,26 @@ pub use self::newest::{DRILL, LaterChanges, is_drill};
 pub use self::objects::OBJECT_BYTES;
 pub use self::replay::Extract;
 
-/// Where an archive is. Every call may block, and a failed one may have had its effect.
+/// The object store that holds an archive. Every call may block, and a call that failed may still
+/// have taken effect.
 ///
-/// A missing object is `NotFound`. `TimedOut`, `PermissionDenied`, `Unsupported` and the errors of
-/// networks say nothing about an object. Any other error of a read means that it is damaged.
+/// The kind of an error matters, because a damaged object is treated differently from an outage. A
+/// missing object is `NotFound`. `TimedOut`, `PermissionDenied`, `Unsupported` and network errors
+/// say nothing about an object. Any other error of a read means that the object is damaged.
 #[expect(clippy::missing_errors_doc, reason = "the errors are the same for all calls")]
 pub trait Bucket {
-    /// Stores an object, whole or not at all.
+    /// Stores an object atomically: completely or not at all.
     fn put(&self, name: &str, bytes: Bytes) -> io::Result<()>;
     /// Reads an object.
     fn get(&self, name: &str) -> io::Result<Bytes>;
-    /// All objects, each with its name, its size, and its time in milliseconds since 1970.
+    /// Lists all objects, each with its name, its size in bytes, and the time at which it was
+    /// written, in milliseconds since 1970.
     fn list(&self) -> io::Result<Vec<(String, u64, u64)>>;
     /// Deletes objects.
     fn delete(&self, names: &[String]) -> io::Result<()>;
 
-    /// As [`list`](Self::list), but `count` objects of `chain` after the name `after` are enough.
+    /// Lists at least the first `count` objects of `chain` whose names follow `after`. The result
+    /// has the form of [`list`](Self::list), and may have more objects.
     #[doc(hidden)]
     fn list_part(
         &self,
@@ -67,12 +78,14 @@ pub trait Bucket {
         self.list()
     }
 
-    /// These objects, with these sizes, are probably read next and in this order.
+    /// Announces that these objects, given by name and size, will probably be read next and in this
+    /// order. The bucket may prefetch them.
     #[doc(hidden)]
     fn fetch_ahead(&self, _objects: Vec<(String, u64)>) {}
 }
 
-/// Whether `error` is one of the way to the bucket, and not one of an object.
+/// Returns whether `error` means that the bucket is unreachable or refuses access, and so says
+/// nothing about the object.
 fn is_unreachable(error: &io::Error) -> bool {
     let kinds = [
         ErrorKind::TimedOut,
@@ -90,15 +103,16 @@ fn is_unreachable(error: &io::Error) -> bool {
     kinds.contains(&error.kind()) && !planted(Bug::CallOutageDamage)
 }
 
-/// The learners of a cluster.
+/// The learners of a cluster, as the source of an archiver's increments.
 pub trait Learners {
-    /// A response that may break off.
+    /// The byte stream of a response. It may end early.
     type Response: Read;
 
-    /// Asks for the increment after `tip`. `None` if no learner can continue there. For a complete
-    /// chain, `age_ms` reports how long ago it had every write.
+    /// Requests the increment after `tip`. Returns `None` if no learner can continue the chain
+    /// there. For a complete chain, `age_ms` tells the cluster how long ago the chain last had
+    /// every write.
     ///
     /// # Errors
-    /// When no learner answers.
+    /// When no learner responds.
     fn increment(&mut self, tip: Tip, age_ms: Option<u64>) -> io::Result<Option<Self::Response>>;
 }

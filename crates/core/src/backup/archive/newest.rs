@@ -1,4 +1,5 @@
-//! What the end of an archive says about its clusters: their members, users, and whether they run.
+//! Reads from the end of an archive what later happened to a cluster: changes of its members and
+//! users, and whether it is still running.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read};
@@ -10,66 +11,72 @@ use crate::backup::{Contents, MAGIC};
 use crate::kv::Request;
 use crate::types::{Bug, Epoch, Operation, Slot, planted};
 
-/// Ends the name of a cluster that only tries a restore.
+/// The suffix of the name of a *drill*: a cluster that exists only to test a restore.
 pub const DRILL: &str = "-drill";
 
-/// A cluster that has written so recently still runs.
+/// A cluster whose archive was written this recently counts as still running.
 const RUNNING_MS: u64 = 120_000;
 
-/// What a restore to an earlier moment takes back, besides the data.
+/// The changes, other than to the data, that a restore to an earlier moment would undo.
 #[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct LaterChanges {
-    /// The last epoch.
+    /// The newest epoch in the chains that reach past the restored moment.
     pub epoch: Option<Epoch>,
     /// The users and roles that have lost or changed a secret or a permission.
     pub users: BTreeSet<String>,
 }
 
 impl Catalog {
-    /// The changes of `cluster` after `slot`, as far as its chains can be read. It replays nothing.
+    /// Returns the changes of `cluster` after `slot`, as far as its chains can be read. This only
+    /// scans the commands, and does not apply them.
     #[doc(hidden)]
     pub fn changes_after(&self, bucket: &impl Bucket, cluster: u64, slot: Slot) -> LaterChanges {
         let end = |span: &Span| span.last.as_ref().map(|head| head.tip.slot);
-        let own = self.spans.iter().filter(|it| it.chain.cluster == cluster && it.first.is_some());
-        let mut later: Vec<_> = own.filter(|it| end(it) > Some(slot)).collect();
-        later.sort_by_key(|it| end(it));
+        let own =
+            self.spans.iter().filter(|span| span.chain.cluster == cluster && span.first.is_some());
+        let mut later: Vec<_> = own.filter(|span| end(span) > Some(slot)).collect();
+        later.sort_by_key(|span| end(span));
         let mut changes = LaterChanges::default();
         for Span { chain, .. } in later {
             let increments = chain.objects.iter().filter(|(place, _)| place.response != BASE);
-            let mut responses = chain.responses().map(|it| Download::new(bucket, &chain.name, it));
-            let base = responses.next().and_then(|mut it| epoch_of_base(&mut it));
+            let mut responses =
+                chain.responses().map(|last| Download::new(bucket, &chain.name, last));
+            let base = responses.next().and_then(|mut base| epoch_of_base(&mut base));
             changes.epoch = base.or(changes.epoch);
-            let names = increments.map(|(it, size)| (it.name_in(&chain.name), *size));
+            let names = increments.map(|(place, size)| (place.name_in(&chain.name), *size));
             bucket.fetch_ahead(names.collect());
-            responses.try_for_each(|mut it| changes.follow(&mut it, slot)).ok();
+            responses.try_for_each(|mut increment| changes.follow(&mut increment, slot)).ok();
         }
         changes
     }
 
-    /// The end of another cluster to which this archive belongs, if the cluster of `own` is only a
-    /// copy of it. A second cluster would make each restore ask which one is meant.
+    /// If the cluster of `own` is only a copy of a cluster in this archive, returns the last head
+    /// of that original. The copy must not write into the archive: with two clusters in it, each
+    /// restore would have to ask which one is meant.
     #[doc(hidden)]
     #[must_use]
     pub fn original_of(&self, own: &Head) -> Option<&Head> {
         let mut ends = self.spans.iter().flat_map(|it| &it.last);
-        let is_new = self.spans.iter().all(|it| it.chain.cluster != own.tip.cluster);
+        let is_new = self.spans.iter().all(|span| span.chain.cluster != own.tip.cluster);
         ends.find(|other| is_new && is_copy(own, other) && !planted(Bug::ArchiveTheDrill))
     }
 }
 
-/// Whether the cluster with this `name` only tries a restore.
+/// Returns whether the cluster with this `name` is a drill, which exists only to test a restore.
 #[doc(hidden)]
 #[must_use]
 pub fn is_drill(name: &str) -> bool {
     name.ends_with(DRILL)
 }
 
-/// A drill says so. Any other copy was restored later, and its original has written on since.
+/// Returns whether the cluster of `own` is a copy of the cluster of `other`. A drill is recognised
+/// by its name. Any other copy has the same name and was restored later, while the original has
+/// continued to write and is still running.
 fn is_copy(own: &Head, other: &Head) -> bool {
-    // With etcd's flags, the name follows from the first members, so a restore may change it.
+    // With etcd's flags, the name is derived from the first members, so a restore may change it.
     let are_namesakes =
-        own.name == other.name || [own, other].iter().all(|it| it.name.starts_with("etcd-"));
+        own.name == other.name || [own, other].iter().all(|head| head.name.starts_with("etcd-"));
     let has_written_on = own.jumped_ms < other.at_ms && own.at_ms < other.at_ms + RUNNING_MS;
     is_drill(&own.name) && own.name != other.name
         || are_namesakes && own.jumped_ms > other.jumped_ms && has_written_on
@@ -82,6 +89,7 @@ fn epoch_of_base(base: &mut impl Read) -> Option<Epoch> {
 }
 
 impl LaterChanges {
+    /// Records the epochs in one increment, and its changes of users in slots after `after`.
     fn follow(&mut self, increment: &mut impl Read, after: Slot) -> io::Result<()> {
         Head::read(increment)?;
         while let Some(entries) = next_slots(increment)? {
@@ -123,7 +131,8 @@ mod tests {
             is_copy(&head("a-drill", 5000, 5001), &old) && is_copy(&head("a", 900, 1010), &old)
         );
         assert!(is_copy(&head("etcd-2", 900, 1010), &head("etcd-1", 0, 1000)));
-        // After a disaster, after a move, and two clusters that only share the archive.
+        // These are not copies: a restore after a disaster, a restore after a move, and two
+        // clusters that only share the archive.
         for own in [("a", 1005, 1010), ("a", 900, 1200), ("a", 0, 1010), ("b", 900, 1010)] {
             assert!(!is_copy(&head(own.0, own.1, own.2), &old), "{own:?}");
         }

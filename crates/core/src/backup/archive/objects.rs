@@ -1,7 +1,8 @@
-//! Stores a response as numbered objects, and reads it back.
+//! Stores a learner's response as numbered objects of limited size, and reads it back.
 //!
-//! `CHAIN/0000000007-000002-end` is the third and last object of the response 7. The base is the
-//! response 0. A response without a last object broke off, and does not count.
+//! `CHAIN/0000000007-000002-end` is the third and last object of response 7. The base is
+//! response 0. A response without an `-end` object was interrupted, and is ignored. So storing that
+//! object commits the response.
 
 use std::io::{self, Read};
 
@@ -17,10 +18,12 @@ pub const OBJECT_BYTES: usize = 8 << 20;
 /// The number of the base among the responses of its chain.
 pub(super) const BASE: u64 = 0;
 
-/// The name of an object.
+/// The position of an object in its chain, from which its name is formed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Place {
+    /// The number of the response in the chain.
     pub(super) response: u64,
+    /// The number of the object in the response, from 0.
     pub(super) number: u64,
     pub(super) is_last: bool,
 }
@@ -31,22 +34,24 @@ impl Place {
         format!("{chain}/{:010}-{:06}{end}", self.response, self.number)
     }
 
-    /// All objects of its response, through this one.
+    /// Returns all objects of the same response, up to and including this one.
     pub(super) fn with_earlier(self) -> impl Iterator<Item = Self> {
         (0..self.number).map(move |number| Self { number, is_last: false, ..self }).chain([self])
     }
 
-    /// The chain and the place of the object `name`, if an archiver has written it.
+    /// Parses an object's `name` into its chain and position. `None` if no archiver writes such a
+    /// name.
     pub(super) fn of(name: &str) -> Option<(&str, Self)> {
         let (chain, rest) = name.split_once('/')?;
         let mut fields = rest.split('-');
-        let (response, number) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
+        let response = fields.next()?.parse().ok()?;
+        let number = fields.next()?.parse().ok()?;
         let place = Self { response, number, is_last: fields.next().is_some() };
         (place.name_in(chain) == name).then_some((chain, place))
     }
 }
 
-/// Stores what is read through it.
+/// A reader of a response that also stores the bytes that it reads, as objects in the bucket.
 pub(super) struct Upload<'a, B, R> {
     bucket: &'a B,
     chain: &'a str,
@@ -56,21 +61,25 @@ pub(super) struct Upload<'a, B, R> {
     object_bytes: usize,
 }
 
-/// A response that was whole. All but its last object are stored.
+/// A response that was read to its end and verified. All its objects are stored except the last,
+/// which the caller must store to commit the response.
 #[derive(Debug)]
 pub(super) struct Uploaded {
     pub(super) last: Place,
     pub(super) last_bytes: Bytes,
-    /// Its size without compression.
+    /// The uncompressed size of the response, in bytes.
     pub(super) size: u64,
 }
 
 impl<'a, B: Bucket, R: Read> Upload<'a, B, R> {
-    /// Stores the response with this `number`, whose `head` is read already.
+    /// Verifies the response with this `number` in `chain`, and stores all but its last object.
+    /// `head` was already read from `response`.
     pub(super) fn run(
         bucket: &'a B,
-        (chain, number): (&'a str, u64),
-        (head, response): (&Head, R),
+        chain: &'a str,
+        number: u64,
+        head: &Head,
+        response: R,
         object_bytes: usize,
     ) -> io::Result<Uploaded> {
         let next = Place { response: number, number: 0, is_last: false };
@@ -96,7 +105,7 @@ impl<B: Bucket, R: Read> Read for Upload<'_, B, R> {
     }
 }
 
-/// Reads the objects of one response, through the one at `last`.
+/// Reads the objects of one response as one stream, up to and including the object `last`.
 pub(super) struct Download<'a, B> {
     bucket: &'a B,
     chain: &'a str,
@@ -110,14 +119,14 @@ impl<'a, B> Download<'a, B> {
         Self { bucket, chain, last, fetched: 0, unread: Bytes::new() }
     }
 
-    /// The name of the object that is being read.
+    /// Returns the name of the object that is being read.
     pub(super) fn name(&self) -> String {
         let number = self.fetched.saturating_sub(1);
         let is_last = self.last.is_last && number == self.last.number;
         Place { number, is_last, ..self.last }.name_in(self.chain)
     }
 
-    /// `error` with the name of that object.
+    /// Adds the name of the object that is being read to `error`.
     pub(super) fn blame(&self, error: &io::Error) -> io::Error {
         io::Error::new(error.kind(), format!("the object {} cannot be used: {error}", self.name()))
     }
@@ -133,8 +142,8 @@ impl<B: Bucket> Read for Download<'_, B> {
     }
 }
 
-/// Reads the rest of the response with this `number`, and checks each part. It keeps nothing, and
-/// returns the size without compression.
+/// Reads the rest of the response with this `number`, and verifies each part without keeping it.
+/// Returns the uncompressed size, in bytes.
 pub(super) fn check_parts(response: &mut impl Read, number: u64) -> io::Result<u64> {
     if number == BASE {
         let mut magic = [0; MAGIC.len()];
@@ -143,9 +152,11 @@ pub(super) fn check_parts(response: &mut impl Read, number: u64) -> io::Result<u
             return Err(as_io(BackupError::Foreign));
         }
     }
-    // A learner can send the file of its snapshot unread, with right checksums around damage.
+    // Verify the snapshot's own digest too. A learner can send its snapshot file without checking
+    // it, so the checksums of the parts can be right although the snapshot is damaged.
     let damaged = || io::Error::other("the snapshot of its learner is damaged");
-    let (mut size, mut snapshot) = (0, None::<Decoder>);
+    let mut size = 0;
+    let mut snapshot = None::<Decoder>;
     loop {
         let (kind, payload) = next_part(response)?;
         if kind == SNAPSHOT {
@@ -153,7 +164,7 @@ pub(super) fn check_parts(response: &mut impl Read, number: u64) -> io::Result<u
                 .get_or_insert_with(Decoder::without_keys)
                 .add(&payload)
                 .map_err(|_| damaged())?;
-        } else if snapshot.take().is_some_and(|it| it.finish().is_none()) {
+        } else if snapshot.take().is_some_and(|decoder| decoder.finish().is_none()) {
             return Err(damaged());
         } else if kind == END {
             return Ok(size);
@@ -162,12 +173,13 @@ pub(super) fn check_parts(response: &mut impl Read, number: u64) -> io::Result<u
     }
 }
 
-/// The kind and the payload of the next part.
+/// Reads the next part, and returns its kind and its payload.
 pub(super) fn next_part(response: &mut impl Read) -> io::Result<(u8, Bytes)> {
-    read_part(response, &mut 0).map(|(_, kind, payload)| (kind, payload)).map_err(as_io)
+    read_part(response, &mut 0).map(|part| (part.kind, part.payload)).map_err(as_io)
 }
 
-/// Leaves out the position, which is not that in an object.
+/// Converts `error` into an I/O error. Its byte offset is dropped, because it is not an offset in
+/// an object.
 pub(super) fn as_io(error: BackupError) -> io::Error {
     match error {
         BackupError::Io(error) => error,

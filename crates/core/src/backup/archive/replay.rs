@@ -1,4 +1,8 @@
 //! Replays one chain up to a target, and turns that state into an ordinary backup.
+//!
+//! The state hash is known only at the end of each response. If the target lies inside an
+//! increment, a copy of the state is therefore replayed to the end of that increment, so that the
+//! slots before the target are verified too.
 
 use std::io::{self, Cursor, Read, Write};
 
@@ -12,27 +16,29 @@ use crate::paxos::log_file::{Entry, StoredEntry, snapshot_parts};
 use crate::paxos::state_machine::{ListCheck, StateMachine};
 use crate::types::{Batch, Bug, Command, Epoch, Revision, planted};
 
-/// The state of a cluster at one moment.
+/// The state of a cluster at one moment, extracted from an archive.
 #[derive(Debug)]
 pub struct Extract<W> {
     /// The state, without the values of the list.
     pub log: StateMachine,
-    /// The time of its last slot or of the base, in milliseconds since 1970.
+    /// The time of the last replayed slot, or else of the base, in milliseconds since 1970.
     pub at_ms: u64,
-    /// Those values. Rewind it before you make a backup.
+    /// The temporary file with the values of the list, encoded as parts of a backup. Rewind it
+    /// before you make a backup.
     pub values: W,
-    /// The cluster as it was then.
+    /// The epoch of the cluster at that moment.
     pub epoch: Epoch,
-    /// Damage in the archive that has not kept it from its target.
+    /// Describes damage in the archive that did not prevent reaching the target.
     pub avoided: Option<String>,
+    /// The highest revision in the archive, above which a restored cluster must continue.
     pub(super) seen: Revision,
 }
 
 impl<W: Read> Extract<W> {
-    /// Writes it as a backup.
+    /// Writes the state as a backup.
     ///
     /// # Errors
-    /// When a file fails.
+    /// When `file` cannot be written, or the values cannot be read.
     pub fn write_to(mut self, file: &mut impl Write) -> io::Result<()> {
         file.write_all(&self.head())?;
         for piece in snapshot_parts(&self.epoch, &self.log.snapshot()) {
@@ -42,7 +48,8 @@ impl<W: Read> Extract<W> {
         file.write_all(&end_part())
     }
 
-    /// The same backup, open, and without a second copy of the keys.
+    /// Returns the state as an opened backup. Unlike writing and reopening a file, this makes no
+    /// second copy of the keys.
     ///
     /// # Errors
     /// When the values cannot be read.
@@ -57,12 +64,13 @@ impl<W: Read> Extract<W> {
     }
 }
 
-/// Why a replay cannot go on.
+/// Why a replay cannot continue.
 enum Fault {
-    /// An object cannot be read. The slots before it are sound.
+    /// An object cannot be read. The slots before it are intact.
     Object(io::Error),
     /// The slots do not lead to the state that their learner had.
     Differs,
+    /// The temporary file for the values cannot be written.
     Write(io::Error),
 }
 
@@ -72,15 +80,18 @@ impl From<io::Error> for Fault {
     }
 }
 
+/// A replay in progress.
 struct Replay<W> {
     target: Target,
     extract: Extract<W>,
-    /// The end of the last response whose hash was right.
+    /// The head of the last response whose state hash was verified.
     checked: Head,
-    /// After the target: the state that goes on to the end of the increment, for its hash.
+    /// Once the target is passed: a copy of the state that continues to the end of the increment,
+    /// so that the increment's hash can be verified.
     beyond: Option<StateMachine>,
 }
 
+/// Replays `chain` up to `target`, and writes the values of the list to `values`.
 pub(super) fn replay<W: Write>(
     bucket: &impl Bucket,
     chain: &Chain,
@@ -98,7 +109,7 @@ pub(super) fn replay<W: Write>(
     bucket.fetch_ahead(places.map(|(place, size)| (place.name_in(&chain.name), *size)).collect());
     let mut download = Download::new(bucket, &chain.name, base);
     let mut replay =
-        Replay::begin(&mut download, target, values).map_err(|it| it.at(&download, None))?;
+        Replay::begin(&mut download, target, values).map_err(|fault| fault.at(&download, None))?;
     for last in responses {
         let is_due = matches!(target, Target::Time(at_ms) if replay.checked.at_ms >= at_ms);
         if is_due || replay.beyond.is_some() {
@@ -108,6 +119,8 @@ pub(super) fn replay<W: Write>(
         let has_revision = target == Target::Revision(replay.checked.revision);
         match replay.add(&mut download) {
             Ok(()) => {}
+            // The target revision was already reached. This increment could at most have added
+            // values to the list, so its damage is only reported.
             Err(Fault::Object(error))
                 if has_revision && !is_unreachable(&error) || planted(Bug::SkipHole) =>
             {
@@ -121,6 +134,7 @@ pub(super) fn replay<W: Write>(
 }
 
 impl<W: Write> Replay<W> {
+    /// Loads the base of a chain, and verifies it against its head.
     fn begin(base: &mut impl Read, target: Target, mut values: W) -> Result<Self, Fault> {
         let checked = Head::read(base)?;
         let mut backup = Backup::open(base).map_err(as_io)?;
@@ -132,11 +146,18 @@ impl<W: Write> Replay<W> {
         }
         let Backup { log, contents: Contents { epoch, .. }, .. } = backup;
         check(&log, &checked)?;
-        let (at_ms, seen) = (checked.at_ms, Revision::ZERO);
-        let extract = Extract { log, at_ms, values, epoch, avoided: None, seen };
+        let extract = Extract {
+            log,
+            at_ms: checked.at_ms,
+            values,
+            epoch,
+            avoided: None,
+            seen: Revision::ZERO,
+        };
         Ok(Self { target, extract, checked, beyond: None })
     }
 
+    /// Replays one increment as far as the target allows, and verifies the whole increment.
     fn add(&mut self, increment: &mut impl Read) -> Result<(), Fault> {
         let head = Head::read(increment)?;
         while let Some(entries) = next_slots(increment)? {
@@ -144,6 +165,8 @@ impl<W: Write> Replay<W> {
                 self.take(&entries)?;
                 continue;
             }
+            // The target may lie in these entries. Apply them to a copy, to find the first entry
+            // that passes the target.
             let is_reached = self.beyond.is_some();
             let mut ahead = self.beyond.take().unwrap_or_else(|| self.extract.log.clone());
             let mut passing = None;
@@ -163,6 +186,7 @@ impl<W: Write> Replay<W> {
         Ok(())
     }
 
+    /// Applies `entries` to the extracted state, and writes their values to the temporary file.
     fn take(&mut self, entries: &[StoredEntry]) -> Result<(), Fault> {
         let mut delivered = Vec::new();
         let result = entries.iter().try_for_each(|entry| {
@@ -177,7 +201,8 @@ impl<W: Write> Replay<W> {
         keep_values(&mut self.extract.values, &delivered).and(result)
     }
 
-    /// The next slot with only those commands that do not pass the target, if it has any.
+    /// Returns `entry`, the next slot, with only its leading commands that do not pass the target.
+    /// `None` if even its first command passes the target.
     fn shortened(&self, entry: &StoredEntry) -> Option<StoredEntry> {
         let commands: Vec<Command> = entry.batch.commands().map_while(Result::ok).collect();
         let first = |count| StoredEntry {
@@ -195,7 +220,7 @@ impl<W: Write> Replay<W> {
 }
 
 impl Target {
-    /// Whether the response with this head can pass it.
+    /// Returns whether this target lies before the end of the response with this head.
     fn lies_before(self, head: &Head) -> bool {
         match self {
             Self::Newest => false,
@@ -204,7 +229,7 @@ impl Target {
         }
     }
 
-    /// Whether `entry`, which has led to the state `after`, is too late.
+    /// Returns whether `entry`, which has led to the state `after`, lies past this target.
     fn is_passed(self, entry: &StoredEntry, after: &StateMachine) -> bool {
         match self {
             Self::Newest => false,
@@ -215,6 +240,8 @@ impl Target {
 }
 
 impl Fault {
+    /// Converts the fault into an error that names the object that `download` was reading. `sound`
+    /// is the last verified point.
     fn at<B>(self, download: &Download<'_, B>, sound: Option<Head>) -> ArchiveError {
         let error = match self {
             Self::Object(error) if is_unreachable(&error) => {
@@ -228,7 +255,7 @@ impl Fault {
     }
 }
 
-/// `None` at the end of the increment.
+/// Reads the entries in the next part of an increment. Returns `None` at the end of the increment.
 pub(super) fn next_slots(increment: &mut impl Read) -> io::Result<Option<Vec<StoredEntry>>> {
     match next_part(increment)? {
         (END, _) => Ok(None),
