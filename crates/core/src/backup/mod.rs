@@ -47,7 +47,7 @@ use crate::types::{Epoch, FormatVersion, Index, Revision, Slot, StorageId};
 const MAGIC: [u8; 8] = *b"PXBACKU1";
 
 /// The size of a part's header: its kind, the length of its data, and a checksum.
-const HEADER: usize = 1 + 4 + 4;
+const PART_HEADER_BYTES: usize = 1 + 4 + 4;
 
 /// The maximum size of a part, compressed or not. A part that claims to be longer is damaged.
 const PART_BYTES_MAX: usize = 1 << 30;
@@ -61,7 +61,7 @@ const END: u8 = 4;
 const VALUES: u8 = 5;
 /// A part with the highest revision in an archive. It follows the head of a backup that was
 /// extracted from that archive.
-const SEEN: u8 = 6;
+const HIGHEST_REVISION: u8 = 6;
 /// A part with an [`archive::Head`]. It occurs only in archives, at the start of each response.
 const ARCHIVE_HEAD: u8 = 7;
 
@@ -191,18 +191,18 @@ pub fn end_part() -> Vec<u8> {
 
 /// Compresses `payload`, and encodes it as a part of this kind.
 fn part(kind: u8, payload: &[u8]) -> Vec<u8> {
-    let packed = lz4_flex::compress_prepend_size(payload);
-    let length = u32::try_from(packed.len()).expect("a part is far below 4 GiB");
-    let mut part = Vec::with_capacity(HEADER + packed.len());
+    let compressed = lz4_flex::compress_prepend_size(payload);
+    let length = u32::try_from(compressed.len()).expect("a part is far below 4 GiB");
+    let mut part = Vec::with_capacity(PART_HEADER_BYTES + compressed.len());
     part.push(kind);
     part.extend_from_slice(&length.to_le_bytes());
-    part.extend_from_slice(&checksum(kind, &packed).to_le_bytes());
-    part.extend_from_slice(&packed);
+    part.extend_from_slice(&checksum(kind, &compressed).to_le_bytes());
+    part.extend_from_slice(&compressed);
     part
 }
 
-fn checksum(kind: u8, packed: &[u8]) -> u32 {
-    crc32c::crc32c_append(crc32c::crc32c(&[kind]), packed)
+fn checksum(kind: u8, compressed: &[u8]) -> u32 {
+    crc32c::crc32c_append(crc32c::crc32c(&[kind]), compressed)
 }
 
 /// A part that was read, verified and decompressed.
@@ -256,7 +256,7 @@ impl<R: Read> Backup<R> {
         let mut log = StateMachine::new(contents.epoch.limits);
         let mut next = read_part(&mut input, &mut at)?;
         let mut seen = Revision::ZERO;
-        if next.kind == SEEN {
+        if next.kind == HIGHEST_REVISION {
             let revision = next
                 .payload
                 .try_get_u64_le()
@@ -386,21 +386,23 @@ fn next_entry(begin: u64, payload: &mut Bytes) -> Result<StoredEntry, BackupErro
 /// Reads the part that begins at byte `at`, and advances `at` past it.
 fn read_part(input: &mut impl Read, at: &mut u64) -> Result<Part, BackupError> {
     let begin = *at;
-    let mut header = read(input, at, HEADER)?;
+    let mut header = read(input, at, PART_HEADER_BYTES)?;
     let kind = header.get_u8();
     let length = header.get_u32_le();
     let crc = header.get_u32_le();
     let length = usize::try_from(length).ok().filter(|length| *length <= PART_BYTES_MAX);
-    let packed = read(input, at, length.ok_or_else(|| damaged(begin, "an impossible length"))?)?;
-    if checksum(kind, &packed) != crc {
+    let compressed =
+        read(input, at, length.ok_or_else(|| damaged(begin, "an impossible length"))?)?;
+    if checksum(kind, &compressed) != crc {
         return Err(damaged(begin, "a wrong checksum"));
     }
     // The decompressor allocates the size that the data claims, so check that size first.
-    let is_short = packed
+    let has_valid_size = compressed
         .clone()
         .try_get_u32_le()
         .is_ok_and(|length| usize::try_from(length).is_ok_and(|length| length <= PART_BYTES_MAX));
-    let payload = is_short.then(|| lz4_flex::decompress_size_prepended(&packed).ok()).flatten();
+    let payload =
+        has_valid_size.then(|| lz4_flex::decompress_size_prepended(&compressed).ok()).flatten();
     let payload = payload.ok_or_else(|| damaged(begin, "it cannot be decompressed"))?;
     Ok(Part { offset: begin, kind, payload: payload.into() })
 }

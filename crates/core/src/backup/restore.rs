@@ -117,7 +117,12 @@ impl Backup<Cursor<Vec<u8>>> {
     pub fn of_keys(store: Store, limits: LogLimits) -> Self {
         let log = StateMachine::with_keys(limits, store);
         let slot = log.slot();
-        let epoch = Epoch::restored("keys".to_owned(), limits, EpochDigest(0), (slot, no_ballot()));
+        let epoch = Epoch::restored(
+            "keys".to_owned(),
+            limits,
+            EpochDigest(0),
+            (slot, placeholder_ballot()),
+        );
         let file = [Contents::of(epoch, &log).to_bytes(), end_part()].concat();
         let empty = Self::open(Cursor::new(file)).expect("this binary reads what it writes");
         Self { log, ..empty }
@@ -139,7 +144,7 @@ pub fn load<S: Storage, R: Read>(
     now_ms: u64,
 ) -> Result<Store, LoadError> {
     let continuation = continuation.into();
-    let mut epoch = beginning(cluster, backup.contents(), continuation);
+    let mut epoch = restored_epoch(cluster, backup.contents(), continuation);
     let mut store = store.keep_epoch(epoch.clone())?;
     if backup.log().slot() > Slot::ZERO {
         let mut packer = store.packer();
@@ -157,7 +162,7 @@ pub fn load<S: Storage, R: Read>(
         (store, _) = store.append(&[entry])?;
     }
     // Store the epoch again. It must name the last slot and revision, which are known only now.
-    complete(&mut epoch, log.slot(), (!continuation.keeps_revisions).then(|| log.jump()));
+    set_epoch_start(&mut epoch, log.slot(), (!continuation.keeps_revisions).then(|| log.jump()));
     let mut store = store.keep_epoch(epoch)?;
     store.save(files, &log.snapshot(), Retention::default(), now_ms)?;
     Ok(backup.log().store().clone())
@@ -165,7 +170,7 @@ pub fn load<S: Storage, R: Read>(
 
 /// Returns the part of the new cluster's first epoch that follows from the backup; it has no
 /// members yet. Learners that restore the same backup with the same options compute the same epoch.
-fn beginning(cluster: &str, contents: &Contents, continuation: Continuation) -> Epoch {
+fn restored_epoch(cluster: &str, contents: &Contents, continuation: Continuation) -> Epoch {
     let Contents { epoch, slot, index, hash, .. } = contents;
     let mut digest = Hash64::default();
     digest.update(&hash.to_le_bytes());
@@ -174,15 +179,16 @@ fn beginning(cluster: &str, contents: &Contents, continuation: Continuation) -> 
     digest.update(&index.get().to_le_bytes());
     digest.update(&continuation.skip_to.map_or(0, Index::get).to_le_bytes());
     let digest = EpochDigest(digest.digest());
-    Epoch::restored(cluster.to_owned(), epoch.limits, digest, (*slot, no_ballot()))
+    Epoch::restored(cluster.to_owned(), epoch.limits, digest, (*slot, placeholder_ballot()))
 }
 
 /// Makes the restored `epoch` begin after the slot `last`. The ballot of that slot carries `jump`,
 /// from which the first leader computes its jump of the revisions.
-fn complete(epoch: &mut Epoch, last: Slot, jump: Option<Jump>) {
+fn set_epoch_start(epoch: &mut Epoch, last: Slot, jump: Option<Jump>) {
     let succession = epoch.succession.as_mut().expect("a restored epoch follows something");
     succession.seal = last;
-    succession.ballot = jump.map_or(no_ballot(), |jump| jump.in_ballot(no_ballot()));
+    succession.ballot =
+        jump.map_or(placeholder_ballot(), |jump| jump.in_ballot(placeholder_ballot()));
 }
 
 /// Delivers a slot after which the next value gets the index `to`. The slot skips revisions too.
@@ -199,16 +205,16 @@ fn deliver_unproposed(log: &mut StateMachine, operations: Vec<Operation>, now_ms
     let command = |(sequence, operation)| Command {
         id: CommandId { session: SessionId(Uuid::nil()), sequence: Sequence(sequence) },
         lowest_open: Sequence(1),
-        origin: no_ballot().proposer.node(),
+        origin: placeholder_ballot().proposer.node(),
         operation,
     };
     let commands: Vec<Command> = (1..).zip(operations).map(command).collect();
-    let delivered = log.deliver(log.slot().next(), no_ballot(), Batch::of(&commands));
+    let delivered = log.deliver(log.slot().next(), placeholder_ballot(), Batch::of(&commands));
     Entry { delivered: delivered.expect("this binary reads what it writes"), at_ms: now_ms }
 }
 
 /// Returns the placeholder ballot for slots that no proposer has proposed.
-fn no_ballot() -> Ballot {
+fn placeholder_ballot() -> Ballot {
     let node = NodeId::new(1).expect("it is a valid id");
     Ballot { round: 0, proposer: ProposerId(node), incarnation: Incarnation(0) }
 }

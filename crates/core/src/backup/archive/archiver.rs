@@ -10,16 +10,16 @@ use std::time::Duration;
 
 use super::chains::{marker_of, name_for};
 use super::inventory::Inventory;
-use super::objects::{BASE, Download, Place, Upload, Uploaded, check_parts};
+use super::objects::{BASE, Download, ObjectId, Upload, Uploaded, check_parts};
 use super::{Bucket, Head, Learners, Tip};
 use crate::types::{Bug, Instant, planted};
 
 /// The age of a chain at which a new chain begins.
-const CHAIN_LIFE: Duration = Duration::from_secs(24 * 60 * 60);
+const CHAIN_AGE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// A new chain also begins when the increments are larger than this multiple of the base, and
 /// larger than [`INCREMENT_BYTES_MIN`].
-const BASES_MAX: u64 = 4;
+const INCREMENTS_PER_BASE_MAX: u64 = 4;
 /// Increments of up to this total size never cause a new chain, however small the base is.
 const INCREMENT_BYTES_MIN: u64 = 1 << 30;
 
@@ -29,7 +29,7 @@ const STALL_MIN: Duration = Duration::from_secs(30);
 
 /// The maximum pause between two attempts to store a base, in intervals. The pause doubles after
 /// each failure.
-const PAUSE_MAX: u32 = 16;
+const PAUSE_INTERVALS_MAX: u32 = 16;
 
 /// The target size of an increment, which sets how often rounds run. It is less than a segment, the
 /// least that a learner keeps, so the next slots are not deleted before the next round.
@@ -54,9 +54,9 @@ pub struct Archiver {
     /// The chain whose base is being stored.
     next: Option<Writer>,
     /// When the host last requested a base.
-    asked_at: Option<Instant>,
-    /// How many intervals after `asked_at` the host may request another base.
-    pause: u32,
+    base_requested_at: Option<Instant>,
+    /// How many intervals after `base_requested_at` the host may request another base.
+    pause_intervals: u32,
 }
 
 /// The state of the only writer of a chain.
@@ -72,7 +72,7 @@ struct Writer {
     last_response: u64,
     /// An increment whose last object the bucket has not confirmed yet, with the values that `tip`
     /// and `as_of` get once it has.
-    doubtful: Option<(Uploaded, Tip, Instant)>,
+    unconfirmed: Option<(Uploaded, Tip, Instant)>,
     /// The uncompressed size of the base, in bytes.
     base_size: u64,
     /// The uncompressed size of all increments, in bytes.
@@ -81,7 +81,7 @@ struct Writer {
     /// The name of the object whose loss has ended the chain.
     lost: Option<String>,
     /// The last object of the base. [`Base::store`] sets it, possibly on another thread.
-    base_end: Arc<OnceLock<Place>>,
+    base_end: Arc<OnceLock<ObjectId>>,
 }
 
 /// The base of a new chain, of which only the head has been read. Call [`Base::store`] next.
@@ -93,7 +93,7 @@ pub struct Base<R> {
     pub head: Head,
     response: R,
     object_bytes: usize,
-    end: Arc<OnceLock<Place>>,
+    end: Arc<OnceLock<ObjectId>>,
 }
 
 /// The result of [`Archiver::round`].
@@ -127,7 +127,14 @@ impl Archiver {
     /// of about `object_bytes`. It never continues an existing chain, so archivers need no lock.
     #[must_use]
     pub const fn new(interval: Duration, object_bytes: usize) -> Self {
-        Self { interval, object_bytes, complete: None, next: None, asked_at: None, pause: 1 }
+        Self {
+            interval,
+            object_bytes,
+            complete: None,
+            next: None,
+            base_requested_at: None,
+            pause_intervals: 1,
+        }
     }
 
     /// Returns the name of this archiver's newest complete chain.
@@ -188,8 +195,10 @@ impl Archiver {
                 .complete
                 .as_ref()
                 .is_none_or(|writer| writer.needs_successor(now, self.interval))
-            && self.asked_at.is_none_or(|at| now.since(at) >= self.interval * self.pause);
-        self.asked_at = wants.then_some(now).or(self.asked_at);
+            && self
+                .base_requested_at
+                .is_none_or(|at| now.since(at) >= self.interval * self.pause_intervals);
+        self.base_requested_at = wants.then_some(now).or(self.base_requested_at);
         wants
     }
 
@@ -213,7 +222,7 @@ impl Archiver {
             tip: Some(head.tip),
             as_of: now,
             last_response: BASE,
-            doubtful: None,
+            unconfirmed: None,
             base_size: 0,
             increments_size: 0,
             inventory: Inventory::default(),
@@ -226,7 +235,8 @@ impl Archiver {
     /// Reports the result of [`Base::store`]: the size of the base, or `None` if it has failed. On
     /// success, the new chain replaces the previous complete chain.
     pub fn on_base(&mut self, size: Option<u64>) {
-        self.pause = if size.is_some() { 1 } else { PAUSE_MAX.min(2 * self.pause) };
+        self.pause_intervals =
+            if size.is_some() { 1 } else { PAUSE_INTERVALS_MAX.min(2 * self.pause_intervals) };
         if let Some((mut writer, base_size)) = self.next.take().zip(size) {
             writer.inventory.add(marker_of(&writer.chain), 1);
             if let Some(&last) = writer.base_end.get() {
@@ -255,7 +265,7 @@ impl Archiver {
             let checked = is_complete.then(|| writer.check(now, bucket));
             let is_reported = checked
                 .is_some_and(|result| result.map_err(|error| round.error = Some(error)).is_ok());
-            match writer.follow(now, is_reported, learners, bucket, self.object_bytes) {
+            match writer.add_increment(now, is_reported, learners, bucket, self.object_bytes) {
                 Err(error) if planted(Bug::HideChainEnd) => round.error = Some(error),
                 _ if writer.tip.is_none() => {
                     round.ended.push(writer.chain.clone());
@@ -278,8 +288,9 @@ impl Writer {
     fn needs_successor(&self, now: Instant, interval: Duration) -> bool {
         self.tip.is_none()
             || now.since(self.as_of) >= STALL_MIN.max(3 * interval)
-            || now.since(self.begun) >= CHAIN_LIFE
-            || self.increments_size > (BASES_MAX * self.base_size).max(INCREMENT_BYTES_MIN)
+            || now.since(self.begun) >= CHAIN_AGE_MAX
+            || self.increments_size
+                > (INCREMENTS_PER_BASE_MAX * self.base_size).max(INCREMENT_BYTES_MIN)
     }
 
     /// Ends the chain if the bucket has lost any of its objects.
@@ -293,14 +304,14 @@ impl Writer {
     /// Ends the chain because the object `name` is lost. Only the first lost name is recorded.
     fn end_for_loss(&mut self, name: String) {
         self.tip = None;
-        self.doubtful = None;
+        self.unconfirmed = None;
         self.lost.get_or_insert(name);
     }
 
     /// Fetches the next increment from the learners and stores it. Ends the chain if no learner can
     /// continue it. `is_reported` says that the chain is complete and verified, so that its age is
     /// reported to the cluster.
-    fn follow(
+    fn add_increment(
         &mut self,
         now: Instant,
         is_reported: bool,
@@ -308,7 +319,7 @@ impl Writer {
         bucket: &impl Bucket,
         object_bytes: usize,
     ) -> io::Result<()> {
-        self.settle(bucket)?;
+        self.commit_unconfirmed(bucket)?;
         // Read the marker in every round. An idle chain stores nothing, so it would otherwise not
         // notice that the bucket was emptied.
         let marker = marker_of(&self.chain);
@@ -343,21 +354,21 @@ impl Writer {
         if uploaded.is_ok() || !planted(Bug::ReuseObjectName) {
             self.last_response = number;
         }
-        self.doubtful = Some((uploaded?, next, now));
-        self.settle(bucket)
+        self.unconfirmed = Some((uploaded?, next, now));
+        self.commit_unconfirmed(bucket)
     }
 
     /// Stores the last object of the pending increment, if there is one. The chain advances only
     /// once the bucket has confirmed that object, so increments never overlap.
-    fn settle(&mut self, bucket: &impl Bucket) -> io::Result<()> {
-        if let Some((uploaded, tip, as_of)) = &self.doubtful {
+    fn commit_unconfirmed(&mut self, bucket: &impl Bucket) -> io::Result<()> {
+        if let Some((uploaded, tip, as_of)) = &self.unconfirmed {
             bucket.put(&uploaded.last.name_in(&self.chain), uploaded.last_bytes.clone())?;
             self.increments_size += uploaded.size;
             self.inventory.add_response(&self.chain, uploaded.last);
             self.inventory.add(uploaded.last.name_in(&self.chain), uploaded.last_bytes.len());
             self.tip = Some(*tip);
             self.as_of = *as_of;
-            self.doubtful = None;
+            self.unconfirmed = None;
         }
         Ok(())
     }
@@ -381,7 +392,7 @@ impl<R: Read> Base<R> {
         let mut stored = Download::new(bucket, &chain, last);
         let found = Head::read(&mut stored)
             .and_then(|stored_head| Ok((stored_head, check_parts(&mut stored, BASE)?)));
-        if found.map_err(|error| stored.blame(&error))? != (head.clone(), size) {
+        if found.map_err(|error| stored.with_object_name(&error))? != (head.clone(), size) {
             return Err(io::Error::other(
                 "the base that was read back differs from the one stored",
             ));

@@ -12,7 +12,7 @@ use std::io::{self, ErrorKind, Write};
 
 use super::chains::marker_of;
 use super::histories::histories;
-use super::objects::{BASE, Download, Place};
+use super::objects::{BASE, Download, ObjectId};
 use super::replay::replay;
 use super::{Bucket, Chain, Extract, Head, is_unreachable};
 use crate::types::{Bug, Index, Revision, Slot, planted};
@@ -172,10 +172,10 @@ impl Catalog {
             return Err(ArchiveError::SeveralClusters);
         }
         let history = self.history_for(bucket, cluster, target)?;
-        // The first damage is the error to report. `sound` is the furthest point that any chain
-        // reaches, which the operator can restore instead.
+        // The first damage is the error to report. `furthest_intact` is the furthest point that any
+        // chain reaches, which the operator can restore instead.
         let mut damage = self.unreadable_end(cluster, &history, target);
-        let mut sound = None::<Box<Head>>;
+        let mut furthest_intact = None::<Box<Head>>;
         // A chain that the store refuses to send may be intact, and may cover the target. Reporting
         // that as damage would make the operator give up data.
         let refusal = self.complete(cluster).filter(|it| it.is_refused).find_map(Span::error);
@@ -193,7 +193,7 @@ impl Catalog {
         let earlier = history.iter().filter(is_earlier).filter(|_| !planted(Bug::TryOneChain));
         for (position, &(chain, _, last)) in tried.iter().chain(earlier).enumerate() {
             let has_target = position < tried.len();
-            if !has_target && slot_of(&sound) >= Some(last.tip.slot) {
+            if !has_target && slot_of(&furthest_intact) >= Some(last.tip.slot) {
                 break;
             }
             let reached =
@@ -205,7 +205,7 @@ impl Catalog {
                             span.last.iter().any(|end| end.at_ms + STOPPED_MS > last.at_ms)
                         };
                         let near = self.complete(cluster).filter(is_near).find_map(Span::error);
-                        return Ok(self.above_all(
+                        return Ok(self.raise_to_archive_maximum(
                             extract,
                             damage.or(near.filter(|_| target == Target::Newest)),
                         ));
@@ -217,15 +217,20 @@ impl Catalog {
                     }
                     Err(error) => return Err(error),
                 };
-            sound = std::cmp::max_by_key(sound, reached, slot_of);
+            furthest_intact = std::cmp::max_by_key(furthest_intact, reached, slot_of);
         }
-        Err(damage.map_or(ArchiveError::Empty, |error| ArchiveError::Broken(error, sound)))
+        Err(damage
+            .map_or(ArchiveError::Empty, |error| ArchiveError::Broken(error, furthest_intact)))
     }
 
     /// Completes `extract` with the highest revision and the latest jump in the whole archive, so
     /// that a restored cluster continues above every revision that clients may have seen. `avoided`
     /// is damage that the extraction has worked around.
-    fn above_all<W>(&self, mut extract: Extract<W>, avoided: Option<io::Error>) -> Extract<W> {
+    fn raise_to_archive_maximum<W>(
+        &self,
+        mut extract: Extract<W>,
+        avoided: Option<io::Error>,
+    ) -> Extract<W> {
         if !planted(Bug::ForgetHighestRevision) {
             extract.seen = self.highest(|head| head.revision);
         }
@@ -255,9 +260,9 @@ impl Catalog {
         };
         // Revisions repeat across histories, so the operator may mean a history whose chains do not
         // cover the revision. Such a history makes the choice ambiguous too.
-        let counts =
+        let is_candidate =
             |best: &Option<String>| best.is_some() || matches!(target, Target::Revision(_));
-        if all.iter().map(best).filter(counts).collect::<BTreeSet<_>>().len() > 1 {
+        if all.iter().map(best).filter(is_candidate).collect::<BTreeSet<_>>().len() > 1 {
             let ends = all.iter().filter_map(|history| history.first());
             let named = ends
                 .map(|(chain, _, last)| (chain.id().chars().take(8).collect(), (*last).clone()));
@@ -312,13 +317,13 @@ fn chains_for<'a>(known: &[Ends<'a>], target: Target) -> Result<Vec<Ends<'a>>, A
     let (_, _, newest) = known.first().ok_or(ArchiveError::Empty)?;
     let heads = || known.iter().flat_map(|(_, first, last)| [*first, *last]);
     let has_target = |(_, first, last): &&Ends<'_>| match target {
-        Target::Newest => last.tip.is_like(newest.tip),
+        Target::Newest => last.tip.has_same_state(newest.tip),
         Target::Revision(revision) => (first.revision..=last.revision).contains(&revision),
         // An idle chain gets no increments, so its last head can be old. A later head with the same
         // state, such as the next base, proves that nothing happened in between.
         Target::Time(at_ms) => {
             first.at_ms <= at_ms
-                && heads().any(|head| head.at_ms >= at_ms && head.tip.is_like(last.tip))
+                && heads().any(|head| head.at_ms >= at_ms && head.tip.has_same_state(last.tip))
         }
     };
     let mut found: Vec<_> = known.iter().filter(has_target).collect();
@@ -354,18 +359,19 @@ impl Span {
     /// unreachable bucket is an error.
     fn read_ends(bucket: &impl Bucket, chain: Chain) -> io::Result<Self> {
         let mut fault = None;
-        let mut head_of = |last: Place| {
+        let mut head_of = |last: ObjectId| {
             let mut download = Download::new(bucket, &chain.name, last);
             match Head::read(&mut download) {
                 Err(error) if !is_unreachable(&error) => {
-                    fault.get_or_insert_with(|| download.blame(&error).to_string());
+                    fault.get_or_insert_with(|| download.with_object_name(&error).to_string());
                     None
                 }
                 head => Some(head),
             }
         };
-        let base = chain.objects.keys().next().copied().filter(|place| place.response == BASE);
-        let base = base.unwrap_or(Place { response: BASE, number: 0, is_last: false });
+        let base =
+            chain.objects.keys().next().copied().filter(|object_id| object_id.response == BASE);
+        let base = base.unwrap_or(ObjectId { response: BASE, number: 0, is_last: false });
         let first = match chain.completed_ms.map(|_| chain.first_head(bucket)) {
             Some(Err(error)) if !is_unreachable(&error) => head_of(base),
             marked => marked,

@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::io;
 
-use super::objects::{BASE, Place};
+use super::objects::{BASE, ObjectId};
 use super::{Bucket, Head, Tip};
 use crate::types::{Bug, planted};
 
@@ -36,7 +36,7 @@ pub struct Chain {
     /// When the chain's newest object was written, in milliseconds since 1970.
     pub(super) written_ms: u64,
     /// The objects other than the marker, with their sizes in bytes.
-    pub(super) objects: BTreeMap<Place, u64>,
+    pub(super) objects: BTreeMap<ObjectId, u64>,
 }
 
 impl Chain {
@@ -47,15 +47,15 @@ impl Chain {
     pub fn all(bucket: &impl Bucket) -> io::Result<Vec<Self>> {
         let mut chains = BTreeMap::<String, Self>::new();
         for (name, bytes, at_ms) in bucket.list()? {
-            let (folder, place) = Place::of(&name).unzip();
+            let (folder, object_id) = ObjectId::of(&name).unzip();
             let Some(folder) = folder.or_else(|| name.strip_suffix(MARKER)) else { continue };
             let Some(cluster) = cluster_in(folder) else { continue };
             let new = || Self { name: folder.to_owned(), cluster, ..Self::default() };
             let chain = chains.entry(folder.to_owned()).or_insert_with(new);
             chain.bytes += bytes;
             chain.written_ms = chain.written_ms.max(at_ms);
-            chain.completed_ms = chain.completed_ms.or(place.is_none().then_some(at_ms));
-            chain.objects.extend(place.map(|place| (place, bytes)));
+            chain.completed_ms = chain.completed_ms.or(object_id.is_none().then_some(at_ms));
+            chain.objects.extend(object_id.map(|object_id| (object_id, bytes)));
         }
         Ok(chains.into_values().collect())
     }
@@ -73,9 +73,10 @@ impl Chain {
     /// a gap in the numbers.
     #[must_use]
     pub fn lacks_object(&self) -> bool {
-        let is_whole =
-            |last: Place| last.with_earlier().all(|place| self.objects.contains_key(&place));
-        self.completed_ms.is_some() && !(self.has_base() && self.responses().all(is_whole))
+        let has_all_objects = |last: ObjectId| {
+            last.with_earlier().all(|object_id| self.objects.contains_key(&object_id))
+        };
+        self.completed_ms.is_some() && !(self.has_base() && self.responses().all(has_all_objects))
     }
 
     /// Returns whether `folder` has the form of a chain's name.
@@ -92,7 +93,7 @@ impl Chain {
         self.objects
             .iter()
             .min_by_key(|(_, size)| **size)
-            .map(|(place, _)| place.name_in(&self.name))
+            .map(|(object_id, _)| object_id.name_in(&self.name))
     }
 
     /// Returns the last slot of the base. It is taken from the chain's name, so this works without
@@ -106,9 +107,9 @@ impl Chain {
         fields_in(&self.name).map_or("", |(.., id)| id)
     }
 
-    /// Returns the name and the size of the object at `place`, if it exists.
-    pub(super) fn object(&self, place: Place) -> Option<(String, u64)> {
-        Some((place.name_in(&self.name), *self.objects.get(&place)?))
+    /// Returns the name and the size of the object at `object_id`, if it exists.
+    pub(super) fn object(&self, object_id: ObjectId) -> Option<(String, u64)> {
+        Some((object_id.name_in(&self.name), *self.objects.get(&object_id)?))
     }
 
     /// Marks the chain as complete if only its marker is missing. A restore needs no marker,
@@ -124,8 +125,8 @@ impl Chain {
     }
 
     /// Returns the last object of each response that was stored to its end, in order.
-    pub(super) fn responses(&self) -> impl DoubleEndedIterator<Item = Place> {
-        self.objects.keys().copied().filter(|place| place.is_last)
+    pub(super) fn responses(&self) -> impl DoubleEndedIterator<Item = ObjectId> {
+        self.objects.keys().copied().filter(|object_id| object_id.is_last)
     }
 
     fn delete(&self, bucket: &impl Bucket) -> io::Result<()> {
@@ -133,8 +134,9 @@ impl Chain {
         if self.completed_ms.is_some() {
             bucket.delete(&[marker_of(&self.name)])?;
         }
-        bucket
-            .delete(&self.objects.keys().map(|place| place.name_in(&self.name)).collect::<Vec<_>>())
+        bucket.delete(
+            &self.objects.keys().map(|object_id| object_id.name_in(&self.name)).collect::<Vec<_>>(),
+        )
     }
 }
 

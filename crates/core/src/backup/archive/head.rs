@@ -103,7 +103,7 @@ impl Head {
 
 impl Tip {
     /// Returns whether both tips stand for the same state. Their anchors may differ.
-    pub(super) fn is_like(self, other: Self) -> bool {
+    pub(super) fn has_same_state(self, other: Self) -> bool {
         (self.cluster, self.slot, self.hash) == (other.cluster, other.slot, other.hash)
     }
 

@@ -9,13 +9,13 @@ use std::cmp::Reverse;
 use std::io;
 
 use super::catalog::Ends;
-use super::objects::{Download, Place};
+use super::objects::{Download, ObjectId};
 use super::replay::next_slots;
 use super::{Bucket, Chain, Head, is_unreachable};
 use crate::types::{BatchDigest, Bug, Slot, planted};
 
 /// The clocks of two learners are assumed to differ by less than this.
-const SKEW_MS: u64 = 60_000;
+const CLOCK_SKEW_MS_MAX: u64 = 60_000;
 
 /// Groups `chains` into histories. Each history begins with the chain that reaches furthest. A
 /// chain from before a fork belongs to both histories.
@@ -28,7 +28,8 @@ pub(super) fn histories<'a>(
     for chain in chains {
         let mut has_joined = false;
         for history in &mut all {
-            let mut verdicts = history.iter().map(|further| contradicts(bucket, chain, *further));
+            let mut verdicts =
+                history.iter().map(|longer_chain| contradicts(bucket, chain, *longer_chain));
             if verdicts.find(|verdict| !matches!(verdict, Ok(false))).transpose()?.is_none() {
                 history.push(chain);
                 has_joined = true;
@@ -45,13 +46,13 @@ pub(super) fn histories<'a>(
 /// must reach at least the same slot.
 fn contradicts(bucket: &impl Bucket, shorter: Ends<'_>, longer: Ends<'_>) -> io::Result<bool> {
     let (_, begin, end) = shorter;
-    let (further, first, last) = longer;
+    let (longer_chain, first, last) = longer;
     if last.tip.hash == end.tip.hash || planted(Bug::MixHistories) {
         return Ok(false);
     }
     // The shorter chain ends at a later time, so the cluster was rolled back, even if it has not
     // chosen a different command yet.
-    if end.at_ms > last.at_ms + SKEW_MS {
+    if end.at_ms > last.at_ms + CLOCK_SKEW_MS_MAX {
         return Ok(true);
     }
     if first.tip.hash == end.tip.hash {
@@ -60,7 +61,9 @@ fn contradicts(bucket: &impl Bucket, shorter: Ends<'_>, longer: Ends<'_>) -> io:
     let exceeds = |later: &Head| end.revision > later.revision || end.index > later.index;
     // The chains do not overlap, so only something that goes backwards can reveal a fork.
     if end.tip.slot < first.tip.slot {
-        return Ok(exceeds(first) || begin.at_ms > last.at_ms || end.at_ms > first.at_ms + SKEW_MS);
+        return Ok(exceeds(first)
+            || begin.at_ms > last.at_ms
+            || end.at_ms > first.at_ms + CLOCK_SKEW_MS_MAX);
     }
     // The hashes differ, as checked above. At the same slot, that proves a fork.
     if exceeds(last) || [first, last].iter().any(|head| head.tip.slot == end.tip.slot) {
@@ -70,7 +73,7 @@ fn contradicts(bucket: &impl Bucket, shorter: Ends<'_>, longer: Ends<'_>) -> io:
         // The shorter chain has no commands after the base of the longer one. In one history, it
         // would have the hash of that base.
         Some((slot, _)) if slot <= first.tip.slot => Ok(true),
-        Some((slot, digest)) => match digest_at(bucket, further, slot) {
+        Some((slot, digest)) => match digest_at(bucket, longer_chain, slot) {
             Err(error) if is_unreachable(&error) => Err(error),
             // Damage is no evidence of a fork. A replay of the chain will report it.
             found => Ok(found.ok().flatten().is_some_and(|found| found != digest)),
@@ -82,7 +85,7 @@ fn contradicts(bucket: &impl Bucket, shorter: Ends<'_>, longer: Ends<'_>) -> io:
 /// Returns the digest of the batch that an increment of `chain` has in `slot`. `None` if no
 /// increment has that slot.
 fn digest_at(bucket: &impl Bucket, chain: &Chain, slot: Slot) -> io::Result<Option<BatchDigest>> {
-    let increments: Vec<Place> = chain.responses().skip(1).collect();
+    let increments: Vec<ObjectId> = chain.responses().skip(1).collect();
     let mut low = 0;
     let mut high = increments.len();
     let mut found = None;

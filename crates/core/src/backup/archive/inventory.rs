@@ -8,18 +8,18 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 
-use super::objects::Place;
+use super::objects::ObjectId;
 use super::{Bucket, is_unreachable};
 use crate::types::{Bug, Instant, planted};
 
 /// The minimum time between two checks.
-const PERIOD: Duration = Duration::from_secs(30);
+const CHECK_PERIOD: Duration = Duration::from_secs(30);
 
 /// The number of objects in one page of a check.
-const PART_OBJECTS: usize = 900;
+const PAGE_OBJECTS: usize = 900;
 
 /// One in this many checks lists the whole archive, because a restore must be able to do that too.
-const WHOLE_EVERY: u64 = 20;
+const FULL_LISTING_EVERY: u64 = 20;
 
 /// The objects of one chain that a restore needs, and the progress of their checks.
 #[derive(Debug, Default)]
@@ -35,13 +35,13 @@ pub(super) struct Inventory {
     failure: Option<String>,
     /// Whether the listing of a page has failed, so that checks list the whole archive instead. Not
     /// every store can list pages.
-    needs_whole: bool,
+    needs_full_listing: bool,
 }
 
 impl Inventory {
     /// Adds all objects of the response whose last object is `last`.
-    pub(super) fn add_response(&mut self, chain: &str, last: Place) {
-        last.with_earlier().for_each(|place| self.add(place.name_in(chain), 1));
+    pub(super) fn add_response(&mut self, chain: &str, last: ObjectId) {
+        last.with_earlier().for_each(|object_id| self.add(object_id.name_in(chain), 1));
     }
 
     pub(super) fn add(&mut self, name: String, bytes: usize) {
@@ -56,7 +56,10 @@ impl Inventory {
         chain: &str,
         bucket: &impl Bucket,
     ) -> io::Result<Option<String>> {
-        if self.checked_at.is_some_and(|at| now.since(at) < PERIOD || planted(Bug::ListChainOnce)) {
+        if self
+            .checked_at
+            .is_some_and(|at| now.since(at) < CHECK_PERIOD || planted(Bug::ListChainOnce))
+        {
             return self.failure.clone().map_or(Ok(None), |why| Err(io::Error::other(why)));
         }
         // Wait a full period after a failed check too. A failing listing takes long, and would
@@ -68,25 +71,25 @@ impl Inventory {
     }
 
     fn check(&mut self, chain: &str, bucket: &impl Bucket) -> io::Result<Option<String>> {
-        let newest = self.objects.len().saturating_sub(PART_OBJECTS);
+        let newest = self.objects.len().saturating_sub(PAGE_OBJECTS);
         let older = if self.next < newest { self.next } else { 0 };
-        let has_parts = !self.needs_whole
-            && !self.checks.is_multiple_of(WHOLE_EVERY)
-            && self.has_part(chain, newest, bucket)?
-            && (older == newest || self.has_part(chain, older, bucket)?);
+        let has_pages = !self.needs_full_listing
+            && !self.checks.is_multiple_of(FULL_LISTING_EVERY)
+            && self.has_page(chain, newest, bucket)?
+            && (older == newest || self.has_page(chain, older, bucket)?);
         // If a page seems to lack an object, confirm that with a listing of the whole archive.
-        if !has_parts && let Some(name) = self.first_lost(bucket)? {
+        if !has_pages && let Some(name) = self.first_lost(bucket)? {
             return Ok(Some(name));
         }
         self.checks += 1;
-        self.next = older + PART_OBJECTS;
+        self.next = older + PAGE_OBJECTS;
         Ok(None)
     }
 
     /// Lists the whole archive, and returns the name of the first object that is lost or truncated.
     pub(super) fn first_lost(&mut self, bucket: &impl Bucket) -> io::Result<Option<String>> {
         let sizes = sizes_in(bucket.list()?);
-        while let Some((name, is_listed)) = self.first_lacking(&sizes, 0, usize::MAX) {
+        while let Some((name, is_listed)) = self.first_missing(&sizes, 0, usize::MAX) {
             match bucket.get(&name) {
                 // The store has the object but does not list it. Report an error instead of a loss,
                 // because a new chain would have the same problem.
@@ -116,18 +119,18 @@ impl Inventory {
     }
 
     /// Lists the page of objects from the index `first` on, and returns whether all of them exist.
-    fn has_part(&mut self, chain: &str, first: usize, bucket: &impl Bucket) -> io::Result<bool> {
+    fn has_page(&mut self, chain: &str, first: usize, bucket: &impl Bucket) -> io::Result<bool> {
         let after = self.objects.keys().take(first).next_back().map_or("", String::as_str);
         // Request some more, because interrupted responses leave extra objects in between.
-        let listed = bucket.list_part(chain, after, PART_OBJECTS + PART_OBJECTS / 9);
-        self.needs_whole = listed.is_err();
-        Ok(self.first_lacking(&sizes_in(listed?), first, PART_OBJECTS).is_none())
+        let listed = bucket.list_part(chain, after, PAGE_OBJECTS + PAGE_OBJECTS / 9);
+        self.needs_full_listing = listed.is_err();
+        Ok(self.first_missing(&sizes_in(listed?), first, PAGE_OBJECTS).is_none())
     }
 
     /// Checks `count` objects from the index `first` on against the listed `sizes`. Returns the
     /// first object that is missing or too small, and whether it is listed at all. Each listed size
     /// becomes the object's new minimum size.
-    fn first_lacking(
+    fn first_missing(
         &mut self,
         sizes: &BTreeMap<String, u64>,
         first: usize,

@@ -39,14 +39,17 @@ impl Catalog {
         later.sort_by_key(|span| end(span));
         let mut changes = LaterChanges::default();
         for Span { chain, .. } in later {
-            let increments = chain.objects.iter().filter(|(place, _)| place.response != BASE);
+            let increments =
+                chain.objects.iter().filter(|(object_id, _)| object_id.response != BASE);
             let mut responses =
                 chain.responses().map(|last| Download::new(bucket, &chain.name, last));
             let base = responses.next().and_then(|mut base| epoch_of_base(&mut base));
             changes.epoch = base.or(changes.epoch);
-            let names = increments.map(|(place, size)| (place.name_in(&chain.name), *size));
+            let names = increments.map(|(object_id, size)| (object_id.name_in(&chain.name), *size));
             bucket.fetch_ahead(names.collect());
-            responses.try_for_each(|mut increment| changes.follow(&mut increment, slot)).ok();
+            responses
+                .try_for_each(|mut increment| changes.scan_increment(&mut increment, slot))
+                .ok();
         }
         changes
     }
@@ -75,11 +78,11 @@ pub fn is_drill(name: &str) -> bool {
 /// continued to write and is still running.
 fn is_copy(own: &Head, other: &Head) -> bool {
     // With etcd's flags, the name is derived from the first members, so a restore may change it.
-    let are_namesakes =
+    let have_same_name =
         own.name == other.name || [own, other].iter().all(|head| head.name.starts_with("etcd-"));
-    let has_written_on = own.jumped_ms < other.at_ms && own.at_ms < other.at_ms + RUNNING_MS;
+    let is_original_running = own.jumped_ms < other.at_ms && own.at_ms < other.at_ms + RUNNING_MS;
     is_drill(&own.name) && own.name != other.name
-        || are_namesakes && own.jumped_ms > other.jumped_ms && has_written_on
+        || have_same_name && own.jumped_ms > other.jumped_ms && is_original_running
 }
 
 fn epoch_of_base(base: &mut impl Read) -> Option<Epoch> {
@@ -90,7 +93,7 @@ fn epoch_of_base(base: &mut impl Read) -> Option<Epoch> {
 
 impl LaterChanges {
     /// Records the epochs in one increment, and its changes of users in slots after `after`.
-    fn follow(&mut self, increment: &mut impl Read, after: Slot) -> io::Result<()> {
+    fn scan_increment(&mut self, increment: &mut impl Read, after: Slot) -> io::Result<()> {
         Head::read(increment)?;
         while let Some(entries) = next_slots(increment)? {
             for entry in &entries {

@@ -20,7 +20,7 @@ pub(super) const BASE: u64 = 0;
 
 /// The position of an object in its chain, from which its name is formed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Place {
+pub(super) struct ObjectId {
     /// The number of the response in the chain.
     pub(super) response: u64,
     /// The number of the object in the response, from 0.
@@ -28,7 +28,7 @@ pub(super) struct Place {
     pub(super) is_last: bool,
 }
 
-impl Place {
+impl ObjectId {
     pub(super) fn name_in(self, chain: &str) -> String {
         let end = if self.is_last { "-end" } else { "" };
         format!("{chain}/{:010}-{:06}{end}", self.response, self.number)
@@ -46,8 +46,8 @@ impl Place {
         let mut fields = rest.split('-');
         let response = fields.next()?.parse().ok()?;
         let number = fields.next()?.parse().ok()?;
-        let place = Self { response, number, is_last: fields.next().is_some() };
-        (place.name_in(chain) == name).then_some((chain, place))
+        let object_id = Self { response, number, is_last: fields.next().is_some() };
+        (object_id.name_in(chain) == name).then_some((chain, object_id))
     }
 }
 
@@ -56,7 +56,7 @@ pub(super) struct Upload<'a, B, R> {
     bucket: &'a B,
     chain: &'a str,
     response: R,
-    next: Place,
+    next: ObjectId,
     unsent: Vec<u8>,
     object_bytes: usize,
 }
@@ -65,7 +65,7 @@ pub(super) struct Upload<'a, B, R> {
 /// which the caller must store to commit the response.
 #[derive(Debug)]
 pub(super) struct Uploaded {
-    pub(super) last: Place,
+    pub(super) last: ObjectId,
     pub(super) last_bytes: Bytes,
     /// The uncompressed size of the response, in bytes.
     pub(super) size: u64,
@@ -82,11 +82,11 @@ impl<'a, B: Bucket, R: Read> Upload<'a, B, R> {
         response: R,
         object_bytes: usize,
     ) -> io::Result<Uploaded> {
-        let next = Place { response: number, number: 0, is_last: false };
+        let next = ObjectId { response: number, number: 0, is_last: false };
         let mut upload =
             Self { bucket, chain, response, next, unsent: head.to_part(), object_bytes };
         let size = check_parts(&mut upload, number)?;
-        let last = Place { is_last: true, ..upload.next };
+        let last = ObjectId { is_last: true, ..upload.next };
         Ok(Uploaded { last, last_bytes: upload.unsent.into(), size })
     }
 }
@@ -98,8 +98,8 @@ impl<B: Bucket, R: Read> Read for Upload<'_, B, R> {
                 .put(&self.next.name_in(self.chain), std::mem::take(&mut self.unsent).into())?;
             self.next.number += 1;
         }
-        let room = buffer.len().min(self.object_bytes - self.unsent.len());
-        let count = self.response.read(buffer.split_at_mut(room).0)?;
+        let capacity = buffer.len().min(self.object_bytes - self.unsent.len());
+        let count = self.response.read(buffer.split_at_mut(capacity).0)?;
         self.unsent.extend_from_slice(buffer.split_at(count).0);
         Ok(count)
     }
@@ -109,13 +109,13 @@ impl<B: Bucket, R: Read> Read for Upload<'_, B, R> {
 pub(super) struct Download<'a, B> {
     bucket: &'a B,
     chain: &'a str,
-    last: Place,
+    last: ObjectId,
     fetched: u64,
     unread: Bytes,
 }
 
 impl<'a, B> Download<'a, B> {
-    pub(super) const fn new(bucket: &'a B, chain: &'a str, last: Place) -> Self {
+    pub(super) const fn new(bucket: &'a B, chain: &'a str, last: ObjectId) -> Self {
         Self { bucket, chain, last, fetched: 0, unread: Bytes::new() }
     }
 
@@ -123,11 +123,11 @@ impl<'a, B> Download<'a, B> {
     pub(super) fn name(&self) -> String {
         let number = self.fetched.saturating_sub(1);
         let is_last = self.last.is_last && number == self.last.number;
-        Place { number, is_last, ..self.last }.name_in(self.chain)
+        ObjectId { number, is_last, ..self.last }.name_in(self.chain)
     }
 
     /// Adds the name of the object that is being read to `error`.
-    pub(super) fn blame(&self, error: &io::Error) -> io::Error {
+    pub(super) fn with_object_name(&self, error: &io::Error) -> io::Error {
         io::Error::new(error.kind(), format!("the object {} cannot be used: {error}", self.name()))
     }
 }
@@ -149,7 +149,7 @@ pub(super) fn check_parts(response: &mut impl Read, number: u64) -> io::Result<u
         let mut magic = [0; MAGIC.len()];
         response.read_exact(&mut magic)?;
         if magic != MAGIC {
-            return Err(as_io(BackupError::Foreign));
+            return Err(to_io_error(BackupError::Foreign));
         }
     }
     // Verify the snapshot's own digest too. A learner can send its snapshot file without checking
@@ -175,12 +175,12 @@ pub(super) fn check_parts(response: &mut impl Read, number: u64) -> io::Result<u
 
 /// Reads the next part, and returns its kind and its payload.
 pub(super) fn next_part(response: &mut impl Read) -> io::Result<(u8, Bytes)> {
-    read_part(response, &mut 0).map(|part| (part.kind, part.payload)).map_err(as_io)
+    read_part(response, &mut 0).map(|part| (part.kind, part.payload)).map_err(to_io_error)
 }
 
 /// Converts `error` into an I/O error. Its byte offset is dropped, because it is not an offset in
 /// an object.
-pub(super) fn as_io(error: BackupError) -> io::Error {
+pub(super) fn to_io_error(error: BackupError) -> io::Error {
     match error {
         BackupError::Io(error) => error,
         BackupError::Cut { .. } => io::Error::other("it is not complete"),
@@ -195,7 +195,7 @@ mod tests {
     use crate::backup::{end_part, snapshot_part};
 
     #[test]
-    fn a_damaged_snapshot_in_sound_parts_is_no_base() {
+    fn a_base_with_a_damaged_snapshot_in_intact_parts_is_refused() {
         let base = [&MAGIC[..], &snapshot_part(b"damage"), &end_part()].concat();
         assert!(check_parts(&mut &*base, BASE).unwrap_err().to_string().contains("snapshot"));
     }

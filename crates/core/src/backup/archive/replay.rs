@@ -6,11 +6,11 @@
 
 use std::io::{self, Cursor, Read, Write};
 
-use super::objects::{BASE, Download, Place, as_io, next_part};
+use super::objects::{BASE, Download, ObjectId, next_part, to_io_error};
 use super::{ArchiveError, Bucket, Chain, Head, Target, is_unreachable};
 use crate::backup::{
-    Backup, BackupError, Contents, END, SEEN, SLOTS, end_part, next_entry, part, snapshot_part,
-    values_part,
+    Backup, BackupError, Contents, END, HIGHEST_REVISION, SLOTS, end_part, next_entry, part,
+    snapshot_part, values_part,
 };
 use crate::paxos::log_file::{Entry, StoredEntry, snapshot_parts};
 use crate::paxos::state_machine::{ListCheck, StateMachine};
@@ -60,7 +60,7 @@ impl<W: Read> Extract<W> {
 
     fn head(&self) -> Vec<u8> {
         let contents = Contents::of(self.epoch.clone(), &self.log);
-        [contents.to_bytes(), part(SEEN, &self.seen.get().to_le_bytes())].concat()
+        [contents.to_bytes(), part(HIGHEST_REVISION, &self.seen.get().to_le_bytes())].concat()
     }
 }
 
@@ -69,7 +69,7 @@ enum Fault {
     /// An object cannot be read. The slots before it are intact.
     Object(io::Error),
     /// The slots do not lead to the state that their learner had.
-    Differs,
+    HashMismatch,
     /// The temporary file for the values cannot be written.
     Write(io::Error),
 }
@@ -85,10 +85,10 @@ struct Replay<W> {
     target: Target,
     extract: Extract<W>,
     /// The head of the last response whose state hash was verified.
-    checked: Head,
+    last_verified: Head,
     /// Once the target is passed: a copy of the state that continues to the end of the increment,
     /// so that the increment's hash can be verified.
-    beyond: Option<StateMachine>,
+    past_target: Option<StateMachine>,
 }
 
 /// Replays `chain` up to `target`, and writes the values of the list to `values`.
@@ -99,35 +99,37 @@ pub(super) fn replay<W: Write>(
     values: W,
 ) -> Result<Extract<W>, ArchiveError> {
     let mut responses = chain.responses();
-    let Some(base) = responses.next().filter(|place| place.response == BASE) else {
+    let Some(base) = responses.next().filter(|object_id| object_id.response == BASE) else {
         let why = format!("the last object of the base of {} is missing", chain.name);
         return Err(ArchiveError::Broken(io::Error::other(why), None));
     };
-    let places = chain
-        .responses()
-        .flat_map(|last| chain.objects.range(Place { number: 0, is_last: false, ..last }..=last));
-    bucket.fetch_ahead(places.map(|(place, size)| (place.name_in(&chain.name), *size)).collect());
+    let places = chain.responses().flat_map(|last| {
+        chain.objects.range(ObjectId { number: 0, is_last: false, ..last }..=last)
+    });
+    bucket.fetch_ahead(
+        places.map(|(object_id, size)| (object_id.name_in(&chain.name), *size)).collect(),
+    );
     let mut download = Download::new(bucket, &chain.name, base);
-    let mut replay =
-        Replay::begin(&mut download, target, values).map_err(|fault| fault.at(&download, None))?;
+    let mut replay = Replay::begin(&mut download, target, values)
+        .map_err(|fault| fault.into_error(&download, None))?;
     for last in responses {
-        let is_due = matches!(target, Target::Time(at_ms) if replay.checked.at_ms >= at_ms);
-        if is_due || replay.beyond.is_some() {
+        let is_due = matches!(target, Target::Time(at_ms) if replay.last_verified.at_ms >= at_ms);
+        if is_due || replay.past_target.is_some() {
             break;
         }
         let mut download = Download::new(bucket, &chain.name, last);
-        let has_revision = target == Target::Revision(replay.checked.revision);
-        match replay.add(&mut download) {
+        let has_revision = target == Target::Revision(replay.last_verified.revision);
+        match replay.add_increment(&mut download) {
             Ok(()) => {}
             // The target revision was already reached. This increment could at most have added
             // values to the list, so its damage is only reported.
             Err(Fault::Object(error))
                 if has_revision && !is_unreachable(&error) || planted(Bug::SkipHole) =>
             {
-                replay.extract.avoided = Some(download.blame(&error).to_string());
+                replay.extract.avoided = Some(download.with_object_name(&error).to_string());
                 break;
             }
-            Err(fault) => return Err(fault.at(&download, Some(replay.checked))),
+            Err(fault) => return Err(fault.into_error(&download, Some(replay.last_verified))),
         }
     }
     Ok(replay.extract)
@@ -136,58 +138,60 @@ pub(super) fn replay<W: Write>(
 impl<W: Write> Replay<W> {
     /// Loads the base of a chain, and verifies it against its head.
     fn begin(base: &mut impl Read, target: Target, mut values: W) -> Result<Self, Fault> {
-        let checked = Head::read(base)?;
-        let mut backup = Backup::open(base).map_err(as_io)?;
-        while let Some(entries) = backup.values().map_err(as_io)? {
-            keep_values(&mut values, &entries)?;
+        let last_verified = Head::read(base)?;
+        let mut backup = Backup::open(base).map_err(to_io_error)?;
+        while let Some(entries) = backup.values().map_err(to_io_error)? {
+            write_values(&mut values, &entries)?;
         }
-        while let Some(entries) = backup.slots().map_err(as_io)? {
-            keep_values(&mut values, &entries.iter().map(StoredEntry::from).collect::<Vec<_>>())?;
+        while let Some(entries) = backup.slots().map_err(to_io_error)? {
+            write_values(&mut values, &entries.iter().map(StoredEntry::from).collect::<Vec<_>>())?;
         }
         let Backup { log, contents: Contents { epoch, .. }, .. } = backup;
-        check(&log, &checked)?;
+        verify_hash(&log, &last_verified)?;
         let extract = Extract {
             log,
-            at_ms: checked.at_ms,
+            at_ms: last_verified.at_ms,
             values,
             epoch,
             avoided: None,
             seen: Revision::ZERO,
         };
-        Ok(Self { target, extract, checked, beyond: None })
+        Ok(Self { target, extract, last_verified, past_target: None })
     }
 
     /// Replays one increment as far as the target allows, and verifies the whole increment.
-    fn add(&mut self, increment: &mut impl Read) -> Result<(), Fault> {
+    fn add_increment(&mut self, increment: &mut impl Read) -> Result<(), Fault> {
         let head = Head::read(increment)?;
         while let Some(entries) = next_slots(increment)? {
-            if self.beyond.is_none() && !self.target.lies_before(&head) {
-                self.take(&entries)?;
+            if self.past_target.is_none() && !self.target.lies_before(&head) {
+                self.apply(&entries)?;
                 continue;
             }
             // The target may lie in these entries. Apply them to a copy, to find the first entry
             // that passes the target.
-            let is_reached = self.beyond.is_some();
-            let mut ahead = self.beyond.take().unwrap_or_else(|| self.extract.log.clone());
+            let is_reached = self.past_target.is_some();
+            let mut ahead = self.past_target.take().unwrap_or_else(|| self.extract.log.clone());
             let mut passing = None;
             for (position, entry) in entries.iter().enumerate() {
                 deliver(&mut ahead, entry)?;
-                passing = passing.or(self.target.is_passed(entry, &ahead).then_some(position));
+                passing = passing.or(self.target.is_passed_by(entry, &ahead).then_some(position));
             }
             if !is_reached {
                 let (before, rest) = entries.split_at(passing.unwrap_or(entries.len()));
-                self.take(before)?;
-                self.take(rest.first().and_then(|entry| self.shortened(entry)).as_slice())?;
+                self.apply(before)?;
+                self.apply(
+                    rest.first().and_then(|entry| self.truncated_at_target(entry)).as_slice(),
+                )?;
             }
-            self.beyond = (is_reached || passing.is_some()).then_some(ahead);
+            self.past_target = (is_reached || passing.is_some()).then_some(ahead);
         }
-        check(self.beyond.as_ref().unwrap_or(&self.extract.log), &head)?;
-        self.checked = head;
+        verify_hash(self.past_target.as_ref().unwrap_or(&self.extract.log), &head)?;
+        self.last_verified = head;
         Ok(())
     }
 
     /// Applies `entries` to the extracted state, and writes their values to the temporary file.
-    fn take(&mut self, entries: &[StoredEntry]) -> Result<(), Fault> {
+    fn apply(&mut self, entries: &[StoredEntry]) -> Result<(), Fault> {
         let mut delivered = Vec::new();
         let result = entries.iter().try_for_each(|entry| {
             let next = deliver(&mut self.extract.log, entry)?;
@@ -198,12 +202,12 @@ impl<W: Write> Replay<W> {
             self.extract.at_ms = entry.at_ms;
             Ok(())
         });
-        keep_values(&mut self.extract.values, &delivered).and(result)
+        write_values(&mut self.extract.values, &delivered).and(result)
     }
 
     /// Returns `entry`, the next slot, with only its leading commands that do not pass the target.
     /// `None` if even its first command passes the target.
-    fn shortened(&self, entry: &StoredEntry) -> Option<StoredEntry> {
+    fn truncated_at_target(&self, entry: &StoredEntry) -> Option<StoredEntry> {
         let commands: Vec<Command> = entry.batch.commands().map_while(Result::ok).collect();
         let first = |count| StoredEntry {
             batch: Batch::stamped(commands.split_at(count).0, entry.batch.stamp_ms()),
@@ -211,7 +215,7 @@ impl<W: Write> Replay<W> {
         };
         let fits = |count: &usize| {
             let mut log = self.extract.log.clone();
-            deliver(&mut log, &first(*count)).is_ok() && !self.target.is_passed(entry, &log)
+            deliver(&mut log, &first(*count)).is_ok() && !self.target.is_passed_by(entry, &log)
         };
         let count = (1..commands.len()).collect::<Vec<_>>().partition_point(fits);
         let count = (count + usize::from(planted(Bug::StopOneCommandLate))).min(commands.len());
@@ -230,7 +234,7 @@ impl Target {
     }
 
     /// Returns whether `entry`, which has led to the state `after`, lies past this target.
-    fn is_passed(self, entry: &StoredEntry, after: &StateMachine) -> bool {
+    fn is_passed_by(self, entry: &StoredEntry, after: &StateMachine) -> bool {
         match self {
             Self::Newest => false,
             Self::Time(at_ms) => entry.at_ms > at_ms,
@@ -240,18 +244,24 @@ impl Target {
 }
 
 impl Fault {
-    /// Converts the fault into an error that names the object that `download` was reading. `sound`
-    /// is the last verified point.
-    fn at<B>(self, download: &Download<'_, B>, sound: Option<Head>) -> ArchiveError {
+    /// Converts the fault into an error that names the object that `download` was reading.
+    /// `furthest_intact` is the last verified point.
+    fn into_error<B>(
+        self,
+        download: &Download<'_, B>,
+        furthest_intact: Option<Head>,
+    ) -> ArchiveError {
         let error = match self {
             Self::Object(error) if is_unreachable(&error) => {
                 return ArchiveError::Unreachable(error);
             }
             Self::Object(error) => error,
-            Self::Differs => io::Error::other("it leads to another state than its learner had"),
+            Self::HashMismatch => {
+                io::Error::other("it leads to another state than its learner had")
+            }
             Self::Write(error) => return ArchiveError::Write(error),
         };
-        ArchiveError::Broken(download.blame(&error), sound.map(Box::new))
+        ArchiveError::Broken(download.with_object_name(&error), furthest_intact.map(Box::new))
     }
 }
 
@@ -260,10 +270,11 @@ pub(super) fn next_slots(increment: &mut impl Read) -> io::Result<Option<Vec<Sto
     match next_part(increment)? {
         (END, _) => Ok(None),
         (SLOTS, mut payload) => {
-            let next = || (!payload.is_empty()).then(|| next_entry(0, &mut payload).map_err(as_io));
+            let next =
+                || (!payload.is_empty()).then(|| next_entry(0, &mut payload).map_err(to_io_error));
             std::iter::from_fn(next).collect::<io::Result<_>>().map(Some)
         }
-        _ => Err(as_io(BackupError::Foreign)),
+        _ => Err(to_io_error(BackupError::Foreign)),
     }
 }
 
@@ -276,11 +287,11 @@ fn deliver(log: &mut StateMachine, entry: &StoredEntry) -> io::Result<Entry> {
     Ok(Entry { delivered: delivered.map_err(io::Error::other)?, at_ms: entry.at_ms })
 }
 
-fn check(log: &StateMachine, head: &Head) -> Result<(), Fault> {
+fn verify_hash(log: &StateMachine, head: &Head) -> Result<(), Fault> {
     let is_same = (log.slot(), log.hash()) == (head.tip.slot, head.tip.hash);
-    if is_same { Ok(()) } else { Err(Fault::Differs) }
+    if is_same { Ok(()) } else { Err(Fault::HashMismatch) }
 }
 
-fn keep_values(values: &mut impl Write, entries: &[StoredEntry]) -> Result<(), Fault> {
+fn write_values(values: &mut impl Write, entries: &[StoredEntry]) -> Result<(), Fault> {
     values.write_all(&values_part(entries)).map_err(Fault::Write)
 }
