@@ -1,4 +1,30 @@
-//! Commands and batches as bytes: what votes, records and messages carry.
+//! The byte format of commands and batches, which votes, records and messages carry.
+//!
+//! Numbers are little-endian. A *batch* is a series of commands, each preceded by its length (4
+//! bytes). From format version 10 on, it can end with a *stamp*: the leader's time in milliseconds
+//! since 1970 (6 bytes). A *command* has these fields:
+//!
+//! | bytes | field |
+//! |---|---|
+//! | 16 | the session's UUID, big-endian |
+//! | 8 | the command's sequence number in the session |
+//! | 8 | the lowest sequence number that is still open in the session |
+//! | 1 | the id of the node that sent the command |
+//! | 0 or 9 | the caller's [`Pass`]: the byte 11, and the user's number or 0 for `Pass::File` |
+//! | 1 | the operation code |
+//! | rest | the operation's fields |
+//!
+//! | code | operation | fields |
+//! |---|---|---|
+//! | 1 | `Open` | none |
+//! | 2 | `Write` | the number of values (4), and each value preceded by its length (4) |
+//! | 3 | `Write` with an idempotency key | the key (16), then as for code 2 |
+//! | 4 | `Cancel` | the target's session (16) and sequence number (8) |
+//! | 5 | `RaiseFormat` | the version (4) |
+//! | 6, 9, 12 | `Seal` | the next epoch, in [record](super::record) layout 3, 4 or 5 |
+//! | 7 | `Skip` | the next index (8) |
+//! | 8 | `Keys` | the encoded request to the key-value store |
+//! | 10 | `RecordFile` | the first epoch's digest (8), the record's number (8), the listing |
 
 use std::ops::Range;
 
@@ -27,10 +53,10 @@ pub enum DecodeError {
     /// The node id is not between 1 and 99.
     #[error("node id {0} is not between 1 and 99")]
     Node(u8),
-    /// There is no such format version.
+    /// A `RaiseFormat` names version 0, which does not exist.
     #[error("there is no format version 0")]
     NoFormat,
-    /// The epoch of a seal, or the record of a file, is malformed.
+    /// The epoch of a seal, or the record of a configuration file, is malformed.
     #[error("the next epoch is malformed: {0}")]
     Epoch(RecordError),
     /// A request to the keys is malformed.
@@ -41,12 +67,15 @@ pub enum DecodeError {
     Trailing(usize),
 }
 
-/// The bytes of a command before its operation: its id, the lowest open sequence and the origin.
+/// The size of a command before its pass and operation: its id, the lowest open sequence number,
+/// and the origin.
 pub(super) const HEAD_BYTES: usize = 24 + 8 + 1;
 
-/// Without their values, most commands are no longer than this. So their buffer need not grow.
+/// A typical upper bound for the size of a command without its values. A buffer of this size rarely
+/// needs to grow.
 const USUAL_BYTES: usize = 64;
 
+// Operation codes. The module's documentation describes their fields.
 pub(super) const OPEN: u8 = 1;
 const WRITE: u8 = 2;
 const WRITE_WITH_KEY: u8 = 3;
@@ -60,37 +89,41 @@ const RECORD_FILE: u8 = 10;
 pub(super) const WITH_PASS: u8 = 11;
 const SEAL_WITH_MACHINES: u8 = 12;
 
-/// A pass stands before its operation: [`WITH_PASS`], and the user's number or 0.
+/// The size of the pass that can precede an operation: the code [`WITH_PASS`], and the user's
+/// number or 0.
 pub(super) const PASS_BYTES: usize = 1 + 8;
 
-/// The numbers of these among the requests to the keys.
+/// The code of `Request::Tick`, which follows the operation code [`KEYS`].
 pub(super) const TICK: u8 = 6;
+/// The code of `Request::WithExtras`, which follows the operation code [`KEYS`].
 pub(super) const WITH_EXTRAS: u8 = 20;
 
-/// Where the operation's number stands in a batch: after the length of the first command, its id,
-/// the lowest open sequence and the origin.
+/// The offset in a batch of its first operation code: after the command's length, its id, the
+/// lowest open sequence number and the origin.
 const OPERATION_AT: usize = 4 + 24 + 8 + 1;
 
-/// The leader's time follows the last command of a batch. No command is so short.
+/// The size of the stamp at the end of a batch. No command is this short, so exactly this many
+/// remaining bytes identify a stamp.
 const STAMP_BYTES: usize = 6;
 
-/// Whether an encoded command can add values to the list.
+/// Returns whether an encoded command can add values to the list.
 pub(in crate::paxos) fn may_append(command: &[u8]) -> bool {
     matches!(operation_of(command), Some([WRITE | WRITE_WITH_KEY, ..] | [KEYS, WITH_EXTRAS, ..]))
 }
 
-/// The operation of an encoded command, without its pass.
+/// Returns the operation of an encoded command, without its pass.
 fn operation_of(command: &[u8]) -> Option<&[u8]> {
     let operation = command.get(HEAD_BYTES..)?;
     operation.get(if let [WITH_PASS, ..] = operation { PASS_BYTES } else { 0 }..)
 }
 
-/// Whether an encoded command is a request to the keys, which older programs cannot read.
+/// Returns whether an encoded command is a request to the keys without a pass. Binaries before
+/// format version 5 cannot read such a request.
 pub(in crate::paxos) fn is_for_keys(command: &[u8]) -> bool {
     command.get(HEAD_BYTES) == Some(&KEYS)
 }
 
-/// The format version that a program needs to read an encoded command of a gateway.
+/// Returns the format version that a binary needs to read an encoded command from a gateway.
 pub(in crate::paxos) fn format_of(command: &[u8]) -> FormatVersion {
     match command.get(HEAD_BYTES) {
         Some(&KEYS) => FormatVersion::KEYS,
@@ -109,7 +142,7 @@ impl Command {
         put_operation(out, &self.operation);
     }
 
-    /// The encoded command.
+    /// Returns the encoded command.
     #[must_use]
     pub fn to_bytes(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(USUAL_BYTES + self.value_bytes());
@@ -166,7 +199,7 @@ impl Command {
         Ok(Self { id, lowest_open, origin, operation: operation.with_pass(pass) })
     }
 
-    /// Encoded size of all values, in bytes.
+    /// Returns the encoded size of the command's values, or of its request to the keys, in bytes.
     #[must_use]
     pub fn value_bytes(&self) -> usize {
         let length_bytes = if let Operation::Keys { .. } = self.operation { 0 } else { 4 };
@@ -181,7 +214,7 @@ impl Batch {
         Self::stamped(commands, None)
     }
 
-    /// The same with a [stamp](Self::stamp_ms).
+    /// Encodes `commands` as a batch, followed by a [stamp](Self::stamp_ms) if one is given.
     #[doc(hidden)]
     #[must_use]
     pub fn stamped(commands: &[Command], stamp_ms: Option<u64>) -> Self {
@@ -192,20 +225,20 @@ impl Batch {
         builder.finish_at(stamp_ms)
     }
 
-    /// The leader's time when it made the batch, in milliseconds since 1970. From format version 10
-    /// on, each batch that can append has one.
+    /// Returns the leader's time when it made the batch, in milliseconds since 1970. From format
+    /// version 10 on, each batch that can add values has such a stamp.
     #[doc(hidden)]
     #[must_use]
     pub fn stamp_ms(&self) -> Option<u64> {
         stamp_in(self.bytes().get(self.encoded().last().map_or(0, |last| last.at.end)..)?)
     }
 
-    /// The seal that begins `epoch`: a command that stands alone in the last slot before it. Every
-    /// node makes the same bytes, so a learner that is told of the epoch knows what was chosen
-    /// there.
+    /// Returns the seal that begins `epoch`: a batch with a single command, chosen in the last slot
+    /// of the previous epoch. Every node encodes the same bytes, so a learner that is told of the
+    /// epoch also knows the value of that slot.
     ///
     /// # Panics
-    /// When `epoch` is a first one, which no seal begins, or has no acceptor.
+    /// When `epoch` is a first epoch, which no seal begins, or has no acceptor.
     #[must_use]
     pub fn seal(epoch: &Epoch) -> Self {
         let succession = epoch.succession.expect("a seal begins a later epoch");
@@ -221,7 +254,7 @@ impl Batch {
         }])
     }
 
-    /// The epoch that this batch begins, if it is a seal.
+    /// Returns the epoch that this batch begins, if the batch is a seal.
     #[must_use]
     pub fn sealed(&self) -> Option<Epoch> {
         if !matches!(
@@ -243,7 +276,8 @@ impl Batch {
         }
     }
 
-    /// Whether it only advances the clock of the leases.
+    /// Returns whether the batch consists only of ticks, which advance the clock of the leases. A
+    /// no-op does not count.
     #[must_use]
     pub fn has_only_ticks(&self) -> bool {
         let is_tick = |Encoded { batch, at }: Encoded<'_>| {
@@ -253,21 +287,23 @@ impl Batch {
         !self.is_noop() && self.encoded().all(is_tick)
     }
 
-    /// The format version that a program needs to read this batch.
+    /// Returns the format version that a binary needs to read this batch.
     #[must_use]
     pub fn format(&self) -> FormatVersion {
         let formats = self.commands().map(|command| match command {
             Ok(command) => command.operation.format(),
-            // All versions read other malformed bytes alike.
+            // An unknown operation must come from a newer binary. All versions treat other
+            // malformed bytes alike.
             Err(DecodeError::Operation(_)) => FormatVersion::NEWEST,
             Err(_) => FormatVersion::FIRST,
         });
         formats.max().unwrap_or_default()
     }
 
-    /// The encoded commands in order, as far as the lengths of the batch are valid.
+    /// Returns the commands in order, without decoding them. Ends at the first invalid length.
     pub fn encoded(&self) -> impl Iterator<Item = Encoded<'_>> {
-        let (batch, mut at) = (self.bytes(), 0);
+        let batch = self.bytes();
+        let mut at = 0;
         std::iter::from_fn(move || {
             let part = next_command(batch, &mut at)?.ok()?;
             Some(Encoded { batch, at: part })
@@ -276,7 +312,8 @@ impl Batch {
 
     /// Decodes the commands in order. After the first error, the iterator ends.
     pub fn commands(&self) -> impl Iterator<Item = Result<Command, DecodeError>> + use<> {
-        let (batch, mut at) = (self.bytes().clone(), 0);
+        let batch = self.bytes().clone();
+        let mut at = 0;
         std::iter::from_fn(move || {
             let part = next_command(&batch, &mut at)?;
             let command = part.and_then(|part| Command::decode(batch.slice(part)));
@@ -296,8 +333,8 @@ pub struct Encoded<'b> {
 }
 
 impl Encoded<'_> {
-    /// How many values the command writes. Those of a transaction depend on its outcome, and do not
-    /// count.
+    /// Returns how many values a plain write has, and 0 for any other command. The values of a
+    /// transaction depend on its outcome, and are not counted.
     #[must_use]
     pub fn value_count(&self) -> u64 {
         let count = match self.operation() {
@@ -316,13 +353,13 @@ impl Encoded<'_> {
         Command::decode(self.batch.slice(self.at))
     }
 
-    /// The extras, if the command is a transaction that has some.
+    /// Returns the [`Extras`] of the command, if it is a transaction that has them.
     pub(in crate::paxos) fn extras(&self) -> Option<Extras> {
         let [KEYS, request @ ..] = self.operation()? else { return None };
         Extras::of_encoded(self.batch, request)
     }
 
-    /// The encoded operation, without its pass.
+    /// Returns the encoded operation, without its pass.
     fn operation(&self) -> Option<&[u8]> {
         operation_of(self.batch.get(self.at.clone())?)
     }
@@ -333,7 +370,7 @@ impl Encoded<'_> {
 pub struct BatchBuilder(BytesMut);
 
 impl BatchBuilder {
-    /// A builder with room for so many `commands`, which have `bytes` together.
+    /// Creates a builder with capacity for this many `commands`, with a total size of `bytes`.
     pub(crate) fn with_capacity(commands: usize, bytes: usize) -> Self {
         Self(BytesMut::with_capacity(4 * commands + bytes + STAMP_BYTES))
     }
@@ -345,19 +382,19 @@ impl BatchBuilder {
         self.0.put_slice(command);
     }
 
-    /// Size so far, in bytes.
+    /// Returns the size of the batch so far, in bytes.
     #[must_use]
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether no command was added yet.
+    /// Returns whether no command was added yet.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Returns the finished batch, with its [stamp](Batch::stamp_ms) if it has one.
+    /// Returns the finished batch, followed by a [stamp](Batch::stamp_ms) if one is given.
     pub(crate) fn finish_at(mut self, stamp_ms: Option<u64>) -> Batch {
         if let Some(ms) = stamp_ms {
             self.0.put_uint_le(ms, STAMP_BYTES);
@@ -425,7 +462,8 @@ fn put_operation(out: &mut BytesMut, operation: &Operation) {
     }
 }
 
-/// Takes the pass, if one stands before the operation. Only those of callers can have one.
+/// Decodes the pass, if one precedes the operation. Only the operations of callers can have a pass:
+/// writes, and requests to the keys.
 fn take_pass(bytes: &mut Bytes) -> Result<Option<Pass>, DecodeError> {
     if bytes.first() != Some(&WITH_PASS) {
         return Ok(None);
@@ -447,8 +485,8 @@ fn put_length(out: &mut BytesMut, length: usize) {
     out.put_u32_le(u32::try_from(length).expect("limits keep every batch far below 4 GiB"));
 }
 
-/// Where the next command of `batch` stands, and moves `at` behind it. After an error, nothing
-/// follows.
+/// Returns the byte range of the command at offset `at` in `batch`, and advances `at` past it.
+/// Returns `None` at the end of the commands. After an error, `at` is at the end of the batch.
 fn next_command(batch: &[u8], at: &mut usize) -> Option<Result<Range<usize>, DecodeError>> {
     let mut rest = batch.get(*at..).filter(|rest| !rest.is_empty() && rest.len() != STAMP_BYTES)?;
     let length = take_length(&mut rest).and_then(|length| need(rest, length).map(|()| length));
@@ -458,11 +496,12 @@ fn next_command(batch: &[u8], at: &mut usize) -> Option<Result<Range<usize>, Dec
     Some(part)
 }
 
-/// The time in the `rest` of a batch, if that is only its stamp.
+/// Returns the time in the stamp, if the `rest` of a batch is exactly a stamp.
 fn stamp_in(mut rest: &[u8]) -> Option<u64> {
     (rest.len() == STAMP_BYTES).then(|| rest.get_uint_le(STAMP_BYTES))
 }
 
+/// Fails unless `bytes` has at least `count` bytes.
 fn need(bytes: &[u8], count: usize) -> Result<(), DecodeError> {
     match count.checked_sub(bytes.len()) {
         None | Some(0) => Ok(()),
@@ -498,8 +537,8 @@ fn take_command_id(bytes: &mut Bytes) -> Result<CommandId, DecodeError> {
 
 fn take_values(bytes: &mut Bytes) -> Result<Vec<Bytes>, DecodeError> {
     let count = take_length(bytes)?;
-    // The count may be wrong. Each value needs at least a length field, so reserve no more than
-    // fits.
+    // The count may be corrupt. Each value has at least a length field, so reserve no more values
+    // than the input can hold.
     let mut values = Vec::with_capacity(count.min(bytes.len() / 4));
     for _ in 0..count {
         let length = take_length(bytes)?;

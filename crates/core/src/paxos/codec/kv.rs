@@ -1,7 +1,17 @@
-//! Encodes and decodes the requests, answers and snapshots of the key-value store.
+//! Encodes and decodes the requests, results and snapshots of the key-value store.
 //!
-//! All numbers have a fixed width and are little-endian. Lists, keys and values begin with their
-//! length, and alternatives with their number. So a value has only one encoding.
+//! | type | encoding |
+//! |---|---|
+//! | integer | fixed width, little-endian |
+//! | `bool` | one byte: 0 or 1 |
+//! | key, value | the length (4 bytes), then the bytes |
+//! | `Vec` | the number of items (4 bytes), then the items |
+//! | `Option` | a `bool` that says whether the value follows |
+//! | struct | its fields, in the order given to `structures!` |
+//! | enum | the variant's number in `alternatives!` (1 byte), then its fields |
+//!
+//! Nothing is optional or skipped, so each value has exactly one encoding. Neither the numbers nor
+//! the order of the fields may ever change.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
@@ -15,14 +25,16 @@ use crate::kv::{
 };
 use crate::types::{IdempotencyKey, Index, Revision};
 
-/// How deep transactions may lie inside each other. Their checks allow no more either.
+/// The maximum nesting depth of transactions, which bounds the decoder's recursion. The validation
+/// of a transaction allows no more either.
 const DEPTH_MAX: u32 = 128;
 
-/// Follows values with names. Programs of format version 9 expect 0 or 1 there, and so refuse the
-/// request, as this one does in that format.
+/// The marker that follows the values of [`Extras`] if any of them has a name. A binary of format
+/// version 9 expects 0 or 1 at that position, and so refuses the request, just as this binary does
+/// while version 9 is in force.
 const HAS_NAMES: u8 = 2;
 
-/// The bytes that are left, and how many transactions they are inside of.
+/// The state of the decoder: the remaining bytes, and the current nesting depth.
 #[derive(Debug)]
 pub(super) struct Input {
     bytes: Bytes,
@@ -48,7 +60,8 @@ impl Input {
         Ok(array)
     }
 
-    /// Takes something that may contain others of its kind, but not without end.
+    /// Runs `take` one nesting level deeper. Fails at [`DEPTH_MAX`], so that malformed input cannot
+    /// overflow the stack.
     fn nested<T>(
         &mut self,
         take: impl FnOnce(&mut Self) -> Result<T, DecodeError>,
@@ -63,13 +76,15 @@ impl Input {
     }
 }
 
-/// Something that has an encoding.
+/// A type with an encoding in this module's format.
 pub(super) trait Coded: Sized {
-    /// The length of its encoding, in bytes.
+    /// Returns the exact length of the encoding, in bytes.
     fn size(&self) -> usize;
 
+    /// Appends the encoding to `out`.
     fn put(&self, out: &mut impl BufMut);
 
+    /// Decodes one value from the front of the input.
     fn take(from: &mut Input) -> Result<Self, DecodeError>;
 }
 
@@ -85,10 +100,11 @@ pub(super) fn decode<T: Coded>(bytes: Bytes) -> Result<T, DecodeError> {
     if input.bytes.is_empty() { Ok(value) } else { Err(DecodeError::Trailing(input.bytes.len())) }
 }
 
+/// Gives each type public `to_bytes` and `decode` functions.
 macro_rules! messages {
     ($($type:ty)*) => {$(
         impl $type {
-            /// The encoded message.
+            /// Returns the encoded message.
             #[must_use]
             pub fn to_bytes(&self) -> Bytes {
                 encode(self)
@@ -118,7 +134,8 @@ impl Extras {
         encode(self)
     }
 
-    /// Decodes the extras of a `request`, which is a part of `bytes`, but not its transaction.
+    /// Decodes only the extras of an encoded `request`, without its transaction. `request` must be
+    /// a slice of `bytes`. Returns `None` if the request has no extras, or is malformed.
     #[must_use]
     pub fn of_encoded(bytes: &Bytes, request: &[u8]) -> Option<Self> {
         let [WITH_EXTRAS, rest @ ..] = request else { return None };
@@ -127,7 +144,7 @@ impl Extras {
 }
 
 impl Store {
-    /// The complete store as bytes.
+    /// Encodes the complete store.
     #[must_use]
     pub fn to_bytes(&self) -> Bytes {
         encode(&self.pieces().collect::<Vec<Piece>>())
@@ -141,7 +158,7 @@ impl Store {
         Self::of_pieces(decode::<Vec<Piece>>(bytes)?.into_iter())
     }
 
-    /// Restores a store as programs of format version 5 wrote it.
+    /// Restores a store from the single-piece encoding that binaries of format version 5 wrote.
     pub(in crate::paxos) fn decode_whole(bytes: Bytes) -> Result<Self, DecodeError> {
         let Whole { beginning, leases, oldest, changes } = decode(bytes)?;
         let first = [Piece::Beginning(beginning), Piece::Leases(leases), Piece::Entries(oldest)];
@@ -156,7 +173,7 @@ impl Store {
     }
 }
 
-/// A store in format version 5.
+/// A key-value store as binaries of format version 5 encoded it: in one piece.
 struct Whole {
     beginning: Beginning,
     leases: Vec<LeaseState>,
@@ -174,7 +191,7 @@ impl Piece {
     }
 }
 
-/// The encoding of a structure is that of its fields, in this order.
+/// Implements [`Coded`] for structs. A struct is encoded as its fields, in the listed order.
 macro_rules! structures {
     ($($type:ident { $($field:ident),* })*) => {$(
         impl Coded for $type {
@@ -193,7 +210,8 @@ macro_rules! structures {
     )*};
 }
 
-/// The encoding of an alternative is its number, and then its fields.
+/// Implements [`Coded`] for enums. A variant is encoded as its listed number (1 byte), followed by
+/// its fields.
 macro_rules! alternatives {
     ($($type:ident {
         $($number:literal = $variant:ident $(($($field:ident),*))? $({ $($named:ident),* })?),*
@@ -373,7 +391,9 @@ impl Coded for Entry {
     }
 
     fn take(from: &mut Input) -> Result<Self, DecodeError> {
-        let (head, key, value) = (from.take()?, from.take::<Bytes>()?, from.take::<Bytes>()?);
+        let head = from.take()?;
+        let key: Bytes = from.take()?;
+        let value: Bytes = from.take()?;
         Ok(Self::new(Key::new(&key), head, &value))
     }
 }
@@ -564,7 +584,7 @@ impl<T: Coded> Coded for Vec<T> {
     }
 
     fn take(from: &mut Input) -> Result<Self, DecodeError> {
-        // The length may be wrong, so memory is reserved for one item only.
+        // The length may be corrupt, so reserve memory for one item only.
         let length = take_length(from)?;
         let mut items = Self::with_capacity(length.min(1));
         for _ in 0..length {

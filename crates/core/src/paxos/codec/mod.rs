@@ -1,16 +1,19 @@
-//! Every format of paxosd: how commands, records, checkpoints and messages are written as bytes.
+//! The byte formats of commands, records, checkpoints and messages.
 //!
-//! | module | what | where |
+//! | module | encodes | used in |
 //! |---|---|---|
-//! | [`command`] | commands, and the batches of a slot | inside the others |
-//! | `kv` | requests to the keys, answers, and the keys themselves | commands, snapshots |
-//! | [`record`] | records of journals and logs | segment files |
-//! | [`snapshot`] | the state of a learner's log | checkpoints |
+//! | [`command`] | commands, and the batch of a slot | records, messages |
+//! | `kv` | requests to the keys, their results, and the key-value store | commands, snapshots |
+//! | `users` | the table of users and its edits | commands, snapshots |
+//! | [`record`] | the records of journals and logs | segments, value files, backups |
+//! | [`snapshot`] | the state of a learner, without the keys | checkpoints, snapshots |
 //! | [`frame`] | messages between nodes | links |
-//! | `watch` | messages between a client node and a hub | the channels of watches |
+//! | `watch` | messages between a client node and a learner's watch hub | watch channels |
 //!
-//! A format never changes in place. What a program of the first release would misread needs a later
-//! [`FormatVersion`](crate::types::FormatVersion): docs/internals/protocol.md, "Format versions".
+//! Old and new binaries run side by side during an upgrade, and read each other's files. So an
+//! existing format never changes. Anything that an older binary would misread needs a new
+//! [`FormatVersion`](crate::types::FormatVersion); see "Format versions" in
+//! `docs/internals/protocol.md`.
 
 pub mod command;
 pub mod frame;

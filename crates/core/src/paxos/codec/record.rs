@@ -1,13 +1,38 @@
-//! The records of a journal, in a fixed little-endian layout.
+//! The byte format of the records in a journal.
 //!
-//! Each record begins with one byte for its kind and one for the version of its layout. The fields
-//! follow in the order in which they are declared. If there is a batch, it comes last and has no
-//! length field.
+//! Numbers are little-endian. Each record begins with one byte for its *kind* and one byte for its
+//! *layout*. A batch comes last and has no length field. Sizes are in bytes:
 //!
-//! Programs of the first release know only layout 1, so they refuse a directory with later ones.
-//! When a later format version than the first is in force, summaries contain it and have layout 2.
-//! Records that belong to a later epoch than the first one have layout 3. If they contain an
-//! epoch whose seal has applied a configuration file, they have layout 4.
+//! | kind | record | fields |
+//! |---|---|---|
+//! | 1 | acceptor's summary | storage id (16), promise?, trimmed (8), highest voted (8), epoch? |
+//! | 2 | learner's summary | storage id (16), epoch?, slot (8), index (8) |
+//! | 3 | `Epoch` | epoch, active (1) |
+//! | 4 | `Promise` | ballot |
+//! | 5 | `Vote` | ballot, slot (8), batch |
+//! | 6 | `Trim` | slot (8) |
+//! | 7 | `Entry` | slot (8), ballot, first index (8), time (8), skipped positions, batch |
+//! | 8 | `Format` | version (4) |
+//!
+//! - A field with `?` is preceded by a byte that says whether it is present. In an acceptor's
+//!   summary, the epoch is followed by its `active` flag.
+//! - A ballot is its round (8), its proposer (1) and its incarnation (8).
+//! - The skipped positions are a count (4), and then each position (4).
+//! - An epoch is the cluster's name after its length (2), the number of acceptors (1) with each id
+//!   (1) and storage id (16), the number of learners (1) with each id (1), and three limits (8
+//!   each).
+//!
+//! A record uses the oldest layout that can express it. So an older binary can read a directory
+//! until it has something new, and then refuses it instead of misreading it.
+//!
+//! | layout | used for | adds |
+//! |---|---|---|
+//! | 1 | all that the first release writes | |
+//! | 2 | a summary in a later format version | the version (4) at the end, as in layouts 3 to 5 |
+//! | 3 | a vote in a later epoch | the epoch's number (8) before the ballot |
+//! | 3 | a record with a later epoch | the epoch's [`Succession`] after its limits |
+//! | 4 | an epoch whose seal applied a configuration file | the file's listing after that |
+//! | 5 | an epoch with a table of machines | instead, the table after its length (4) |
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,10 +45,10 @@ use crate::types::{
     LearnerId, Listing, LogLimits, NodeId, ProposerId, Slot, StorageId, Succession,
 };
 
-/// One entry of a journal.
+/// One record of a journal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Record {
-    /// The first record of a segment. It sums up all segments before it.
+    /// The first record of a segment, which summarizes all segments before it.
     Summary(Summary),
     /// The acceptor has joined this epoch.
     Epoch {
@@ -39,7 +64,7 @@ pub enum Record {
     },
     /// The acceptor has accepted a value. This is also a promise for its ballot.
     Vote {
-        /// The number of the epoch in which it voted. Votes of earlier epochs do not count.
+        /// The number of the epoch in which the acceptor voted. Votes of earlier epochs are void.
         epoch: u64,
         /// The ballot of the proposal.
         ballot: Ballot,
@@ -71,17 +96,18 @@ pub enum Record {
         /// The chosen value.
         batch: Batch,
     },
-    /// This format version is in force: what follows may need it.
+    /// This format version is in force, and later records may need it.
     Format {
         /// The version.
         version: FormatVersion,
     },
 }
 
-/// The first record of a segment. It replaces all segments before it, so they can be deleted.
+/// The first record of a segment. It repeats the state from the segments before it, apart from
+/// their votes and entries, so that those segments can be deleted.
 ///
-/// It describes the state *after* the commit that created the segment. The other records of that
-/// commit can be older, so replay keeps the higher value of the two.
+/// A summary describes the state *after* the commit that created the segment. The other records of
+/// that commit can describe an older state, so a replay keeps the higher of the two values.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Summary {
     /// The state of an acceptor.
@@ -96,7 +122,7 @@ pub enum Summary {
         highest_voted: Slot,
         /// The epoch, and whether it is in force.
         epoch: Option<(Epoch, bool)>,
-        /// The format version in force, as far as the acceptor has heard.
+        /// The highest format version that the acceptor knows to be in force.
         format: FormatVersion,
     },
     /// The state of a learner.
@@ -131,19 +157,19 @@ pub enum RecordError {
         /// The version of its layout.
         version: u8,
     },
-    /// A newer program wrote it.
+    /// A newer binary wrote the record.
     #[error("it has format version {0}, which this version of paxosd cannot read: run a newer one")]
     Format(FormatVersion),
-    /// A byte that must be 0 or 1.
+    /// A byte that must be 0 or 1 has another value.
     #[error("a flag is {0} instead of 0 or 1")]
     Flag(u8),
     /// The node id is not between 1 and 99.
     #[error("node id {0} is not between 1 and 99")]
     Node(u8),
-    /// The cluster's name is not text.
+    /// The cluster's name is not valid UTF-8.
     #[error("the cluster's name is not UTF-8")]
     Cluster,
-    /// The members are not in ascending order, or repeated.
+    /// The members of an epoch are not in strictly ascending order.
     #[error("the members of the epoch are not in order")]
     Order,
     /// There are more bytes than the record needs.
@@ -157,6 +183,7 @@ impl From<TryGetError> for RecordError {
     }
 }
 
+/// The layout of the first release.
 const VERSION: u8 = 1;
 
 /// The layout of a summary that names its format version.
@@ -168,9 +195,11 @@ pub(super) const LATER_EPOCH: u8 = 3;
 /// The layout of a record with an epoch whose seal has applied a configuration file.
 pub(super) const WITH_FILE: u8 = 4;
 
-/// The layout of a record with an epoch that has a table of machines, and so no file.
+/// The layout of a record with an epoch that has a table of machines. The table replaces the
+/// listing of the configuration file.
 pub(super) const WITH_MACHINES: u8 = 5;
 
+// The kinds of records.
 const ACCEPTOR_SUMMARY: u8 = 1;
 const LEARNER_SUMMARY: u8 = 2;
 const EPOCH: u8 = 3;
@@ -191,7 +220,8 @@ impl Record {
         }
     }
 
-    /// Appends all but the batch to `out`, and returns the batch.
+    /// Appends the encoded record to `out`, except for its batch. Returns the batch, if the record
+    /// has one; the caller must write it next.
     pub(crate) fn encode_head(&self, out: &mut BytesMut) -> Option<&Bytes> {
         out.put_u8(self.kind());
         out.put_u8(self.layout());
@@ -276,7 +306,7 @@ impl Record {
         if bytes.is_empty() { Ok(record) } else { Err(RecordError::Trailing(bytes.len())) }
     }
 
-    /// The ballot that this record promises. A vote is also a promise.
+    /// Returns the ballot that this record promises, if any. A vote is also a promise.
     #[must_use]
     pub const fn promises(&self) -> Option<Ballot> {
         match self {
@@ -317,7 +347,7 @@ impl Record {
 }
 
 impl Summary {
-    /// The format version in force.
+    /// Returns the format version in force.
     #[must_use]
     pub const fn format(&self) -> FormatVersion {
         match self {
@@ -335,7 +365,7 @@ impl Summary {
     }
 }
 
-/// The oldest layout that has all of `epoch`.
+/// Returns the oldest layout that can express `epoch`.
 pub(super) const fn layout_of(epoch: &Epoch) -> u8 {
     match (epoch.succession, &epoch.machines) {
         (None, _) => VERSION,
@@ -383,7 +413,8 @@ fn take_summary(kind: u8, layout: u8, bytes: &mut Bytes) -> Result<Summary, Reco
     let storage = take_storage(bytes)?;
     if kind == ACCEPTOR_SUMMARY {
         let promised = if take_flag(bytes)? { Some(take_ballot(bytes)?) } else { None };
-        let (trimmed_slot, highest_voted) = (take_slot(bytes)?, take_slot(bytes)?);
+        let trimmed_slot = take_slot(bytes)?;
+        let highest_voted = take_slot(bytes)?;
         let epoch = if take_flag(bytes)? {
             Some((take_epoch(bytes, layout)?, take_flag(bytes)?))
         } else {
@@ -400,7 +431,8 @@ fn take_summary(kind: u8, layout: u8, bytes: &mut Bytes) -> Result<Summary, Reco
         });
     }
     let epoch = if take_flag(bytes)? { Some(take_epoch(bytes, layout)?) } else { None };
-    let (slot, index) = (take_slot(bytes)?, take_index(bytes)?);
+    let slot = take_slot(bytes)?;
+    let index = take_index(bytes)?;
     Ok(Summary::Learner { storage, epoch, slot, index, format: format(bytes)? })
 }
 
@@ -411,7 +443,7 @@ fn take_format(bytes: &mut Bytes) -> Result<FormatVersion, RecordError> {
 
 fn take_positions(bytes: &mut Bytes) -> Result<Vec<u32>, RecordError> {
     let count = usize::try_from(bytes.try_get_u32_le()?).unwrap_or(usize::MAX);
-    // The count may be wrong, so reserve no more than `bytes` can contain.
+    // The count may be corrupt, so reserve no more than `bytes` can contain.
     let mut positions = Vec::with_capacity(count.min(bytes.len() / 4));
     for _ in 0..count {
         positions.push(bytes.try_get_u32_le()?);
@@ -451,7 +483,8 @@ pub(super) fn put_epoch(out: &mut BytesMut, epoch: &Epoch) {
     }
 }
 
-/// Reads an epoch. The `layout` says whether it has a succession, and a file or a table.
+/// Decodes an epoch. `layout` says whether it has a succession, and whether the listing of a
+/// configuration file or a table of machines follows.
 pub(super) fn take_epoch(bytes: &mut Bytes, layout: u8) -> Result<Epoch, RecordError> {
     let length = usize::from(bytes.try_get_u16_le()?);
     if bytes.len() < length {
@@ -504,13 +537,13 @@ fn take_succession(bytes: &mut Bytes, layout: u8) -> Result<Succession, RecordEr
     })
 }
 
-/// The encoding of `record`, in commands, messages and snapshots.
+/// Encodes the record of a configuration file, for commands, messages and snapshots.
 pub(in crate::paxos) fn file_record_bytes(record: FileRecord) -> Bytes {
     let FileRecord { founded, number, listing } = record;
     [&founded.0.to_le_bytes()[..], &number.to_le_bytes(), listing.bytes()].concat().into()
 }
 
-/// Reads what [`file_record_bytes`] has written.
+/// Decodes the bytes that [`file_record_bytes`] has written.
 pub(in crate::paxos) fn take_file_record(bytes: &mut Bytes) -> Result<FileRecord, RecordError> {
     Ok(FileRecord {
         founded: EpochDigest(bytes.try_get_u64_le()?),

@@ -1,4 +1,8 @@
 //! The Protobuf messages that hold a learner's state in checkpoints and snapshots.
+//!
+//! A type whose name ends in `Bytes` is the stored form of the type with the rest of that name.
+//! Older binaries skip unknown fields, so a field that they may safely lose needs no new format
+//! version.
 
 use std::collections::BTreeMap;
 
@@ -12,31 +16,35 @@ use crate::types::{
 use crate::kv::{Receipt, Refusal, Store};
 use crate::paxos::state_machine::{Gap, Gaps, KeyUse, Outcome, Session, Touch};
 
-/// The file `checkpoint` of a learner, without its keys. Their pieces follow as the field 6, and at
-/// the end there is a digest of everything before it as the field 7. `log_file/checkpoint.rs`
-/// writes and reads both.
+/// The head of a learner's checkpoint: everything except the keys. The pieces of the keys follow as
+/// field 6, and a digest of all earlier bytes as field 7. `log_file/checkpoint.rs` writes and reads
+/// those two fields.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(in crate::paxos) struct CheckpointBytes {
+    /// The segment from which a restart replays.
     #[prost(uint64, tag = "1")]
     pub(in crate::paxos) generation: u64,
+    /// An encoded learner's summary record, which has the epoch and the directory's identity.
     #[prost(bytes = "bytes", tag = "2")]
     pub(in crate::paxos) summary: Bytes,
     #[prost(message, optional, tag = "3")]
     pub(in crate::paxos) log: Option<LogBytes>,
-    /// The last slot and index that the learner has deleted; 0 if it has everything.
+    /// The last slot that the learner has deleted; 0 if it has all slots.
     #[prost(uint64, tag = "4")]
     pub(in crate::paxos) deleted_slot: u64,
+    /// The highest index in the deleted slots.
     #[prost(uint64, tag = "5")]
     pub(in crate::paxos) deleted_index: u64,
-    /// The volumes with the values of deleted slots. From format version 7 on.
+    /// The value files with the values of deleted slots. From format version 7 on.
     #[prost(message, repeated, tag = "8")]
     pub(in crate::paxos) volumes: Vec<VolumeBytes>,
-    /// The sum of the digests of the keys. Older programs neither write nor read it.
+    /// A checksum of the key-value store: the sum of the digests of its keys. Older binaries
+    /// neither write nor read it.
     #[prost(uint64, optional, tag = "9")]
     pub(in crate::paxos) keys_sum: Option<u64>,
 }
 
-/// A [`LogStart`](crate::paxos::log_file::LogStart).
+/// The stored form of a [`LogStart`](crate::paxos::log_file::LogStart).
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(in crate::paxos) struct StartBytes {
     #[prost(uint64, tag = "1")]
@@ -47,7 +55,7 @@ pub(in crate::paxos) struct StartBytes {
     pub(in crate::paxos) volumes: Vec<VolumeBytes>,
 }
 
-/// A [`Volume`](crate::paxos::log_file::Volume).
+/// The stored form of a [`Volume`](crate::paxos::log_file::Volume), which describes a value file.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub(in crate::paxos) struct VolumeBytes {
     #[prost(uint64, tag = "1")]
@@ -64,16 +72,17 @@ pub(in crate::paxos) struct VolumeBytes {
     pub(in crate::paxos) at_ms: u64,
 }
 
-/// The complete state of a log.
+/// A copy of a learner's complete state after one slot.
 /// [`StateMachine::snapshot`](crate::paxos::state_machine::StateMachine::snapshot) creates it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Snapshot {
     pub(in crate::paxos) log: LogBytes,
-    /// The keys. They share their memory with the learner, which goes on meanwhile.
+    /// The key-value store. This copy shares its memory with the learner's store, which can
+    /// continue to change.
     pub(in crate::paxos) store: Store,
 }
 
-/// The state of a log without the keys.
+/// The stored form of a learner's state, without the key-value store.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(in crate::paxos) struct LogBytes {
     #[prost(uint64, tag = "1")]
@@ -84,16 +93,18 @@ pub(in crate::paxos) struct LogBytes {
     pub(in crate::paxos) hash: Bytes,
     #[prost(message, repeated, tag = "4")]
     pub(in crate::paxos) sessions: Vec<SessionBytes>,
+    /// The idempotency keys of recent writes to the list.
     #[prost(message, repeated, tag = "5")]
     pub(in crate::paxos) keys: Vec<KeyBytes>,
+    /// The total number of uses of all sessions, by which sessions are ordered for eviction.
     #[prost(uint64, tag = "6")]
     pub(in crate::paxos) touches: u64,
-    /// The format version in force; 0 for the first.
+    /// The format version in force; 0 stands for the first version.
     #[prost(uint32, tag = "7")]
     pub(in crate::paxos) format: u32,
     #[prost(message, repeated, tag = "8")]
     pub(in crate::paxos) gaps: Vec<GapBytes>,
-    /// Absent if there never were keys.
+    /// Absent if the key-value store was never used.
     #[prost(message, optional, tag = "9")]
     pub(in crate::paxos) store: Option<StoreBytes>,
     /// How many requests to the keys were delivered.
@@ -102,59 +113,61 @@ pub(in crate::paxos) struct LogBytes {
     /// The hash over all changes of the keys. Empty if there was none.
     #[prost(bytes = "bytes", tag = "11")]
     pub(in crate::paxos) keys_hash: Bytes,
-    /// The time that the last jump of the revisions has counted. An older program drops it. The
-    /// next jump is then longer than it need be.
+    /// The time that the last jump of the revisions was computed from. An older binary drops this
+    /// field, which only makes the next jump longer than necessary.
     #[prost(uint64, tag = "12")]
     pub(in crate::paxos) jumped_ms: u64,
-    /// The record of the configuration file. From format version 8 on.
+    /// The encoded record of the configuration file. From format version 8 on.
     #[prost(bytes = "bytes", optional, tag = "13")]
     pub(in crate::paxos) file: Option<Bytes>,
-    /// How many values transactions have appended. From format version 9 on, like the next field.
+    /// How many values transactions have appended to the list. From format version 9 on.
     #[prost(uint64, tag = "14")]
     pub(in crate::paxos) txn_values: u64,
-    /// The idempotency keys of transactions.
+    /// The encoded idempotency keys of transactions. From format version 9 on.
     #[prost(bytes = "bytes", tag = "15")]
     pub(in crate::paxos) receipts: Bytes,
-    /// The term. From format version 10 on.
+    /// The current leader's term, as `Term::to_numbers` encodes it. From format version 10 on.
     #[prost(uint64, repeated, tag = "16")]
     pub(in crate::paxos) term: Vec<u64>,
 }
 
-/// The keys, as programs of format version 5 wrote them.
+/// The key-value store, as binaries of format version 5 wrote it.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(in crate::paxos) struct StoreBytes {
-    /// Empty if they follow in pieces. Those programs then refuse the checkpoint, instead of
-    /// starting without keys.
+    /// The store in one piece, or empty if it follows in separate pieces. A binary of version 5
+    /// then refuses the checkpoint, instead of starting without keys.
     #[prost(bytes = "bytes", tag = "1")]
     pub(in crate::paxos) whole: Bytes,
 }
 
 impl Snapshot {
-    /// The last slot that was delivered before the snapshot.
+    /// Returns the last slot that the snapshot includes.
     #[must_use]
     pub fn slot(&self) -> Slot {
         Slot::new(self.log.slot)
     }
 
-    /// The highest index that was delivered before the snapshot.
+    /// Returns the highest index that the snapshot includes.
     #[must_use]
     pub fn index(&self) -> Index {
         Index::new(self.log.index)
     }
 
-    /// The indices without a value, as far as they are in order.
+    /// Returns the ranges of indices that have no values. The result is empty if the stored ranges
+    /// are out of order.
     #[must_use]
     pub fn gaps(&self) -> Gaps {
         Gaps::restore(self.log.gaps.iter().map(read_gap)).unwrap_or_default()
     }
 
-    /// The format version in force after it.
+    /// Returns the format version in force after the snapshot's last slot.
     #[must_use]
     pub const fn format(&self) -> FormatVersion {
         FormatVersion::new(self.log.format)
     }
 }
 
+/// The stored form of a gateway's session.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(in crate::paxos) struct SessionBytes {
     #[prost(bytes = "bytes", tag = "1")]
@@ -173,12 +186,12 @@ pub(in crate::paxos) struct SessionBytes {
     touched_number: u64,
     #[prost(bool, tag = "8")]
     is_used: bool,
-    /// From format version 9 on.
+    /// The receipts of the session's transactions. From format version 9 on.
     #[prost(message, repeated, tag = "9")]
     receipts: Vec<ReceiptBytes>,
 }
 
-/// What a receipt has besides the outcome of its command.
+/// The fields of a transaction's receipt that are not already in the stored outcome of its command.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 struct ReceiptBytes {
     #[prost(uint64, tag = "1")]
@@ -191,18 +204,25 @@ struct ReceiptBytes {
     is_repeat: bool,
 }
 
+/// The stored outcome of one command of a session.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 struct SettledBytes {
     #[prost(uint64, tag = "1")]
     sequence: u64,
+    /// One of the outcome constants below, such as [`APPLIED`].
     #[prost(uint32, tag = "2")]
     kind: u32,
+    /// The first index, the revision before the command, or the number of a refusal, depending on
+    /// `kind`.
     #[prost(uint64, tag = "3")]
     first: u64,
+    /// The last index, or the revision after the command, depending on `kind`.
     #[prost(uint64, tag = "4")]
     last: u64,
 }
 
+/// A stored idempotency key, with the digest and the indices of the values that were written with
+/// it.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(in crate::paxos) struct KeyBytes {
     #[prost(bytes = "bytes", tag = "1")]
@@ -213,7 +233,7 @@ pub(in crate::paxos) struct KeyBytes {
     first: u64,
     #[prost(uint64, tag = "4")]
     last: u64,
-    /// How many values transactions had appended by then. From format version 9 on.
+    /// How many values transactions had appended when the key was used. From format version 9 on.
     #[prost(uint64, tag = "5")]
     pub(in crate::paxos) txn_values: u64,
 }
@@ -226,6 +246,7 @@ pub(in crate::paxos) struct GapBytes {
     until: u64,
 }
 
+// The values of `SettledBytes::kind`, one for each stored variant of `Outcome`.
 const APPLIED: u32 = 1;
 const REPEATED: u32 = 2;
 const KEY_REUSED: u32 = 3;
@@ -248,8 +269,16 @@ pub(in crate::paxos) fn session(id: SessionId, session: &Session) -> SessionByte
         touched_number: session.touched.number,
         is_used: session.is_used,
         lowest_open: session.lowest_open.0,
-        settled: session.settled.iter().map(|(sequence, it)| settled(*sequence, *it)).collect(),
-        receipts: session.receipts.iter().map(|(sequence, it)| receipt(*sequence, it)).collect(),
+        settled: session
+            .settled
+            .iter()
+            .map(|(sequence, outcome)| settled(*sequence, *outcome))
+            .collect(),
+        receipts: session
+            .receipts
+            .iter()
+            .map(|(sequence, stored)| receipt(*sequence, stored))
+            .collect(),
     }
 }
 
@@ -269,7 +298,7 @@ fn settled(sequence: Sequence, outcome: Outcome) -> SettledBytes {
         }
         Outcome::TargetKeys { before, after } => (TARGET_KEYS, index_of(before), index_of(after)),
         Outcome::NotApplied => (NOT_APPLIED, Index::ZERO, Index::ZERO),
-        // A session remembers only outcomes of delivered commands.
+        // A session stores only the outcomes of delivered commands, so the last three never occur.
         Outcome::Refused | Outcome::Pending | Outcome::Unknown | Outcome::Forgotten => {
             (REFUSED, Index::ZERO, Index::ZERO)
         }
@@ -281,19 +310,20 @@ fn settled(sequence: Sequence, outcome: Outcome) -> SettledBytes {
     SettledBytes { sequence: sequence.0, kind, first: first.get(), last: last.get() }
 }
 
-/// The fields for indices also have revisions.
+/// Wraps a revision as an index, because [`SettledBytes`] stores both in the same fields.
 fn index_of(revision: Revision) -> Index {
     Index::new(revision.get())
 }
 
 pub(in crate::paxos) fn read_session(bytes: SessionBytes) -> Option<(SessionId, Session)> {
     let mut settled = BTreeMap::new();
-    for it in bytes.settled {
-        settled.insert(Sequence(it.sequence), read_settled(it)?);
+    for stored in bytes.settled {
+        settled.insert(Sequence(stored.sequence), read_settled(stored)?);
     }
     let mut receipts = BTreeMap::new();
     for ReceiptBytes { sequence, succeeded, last_index, is_repeat } in bytes.receipts {
-        let (sequence, last_index) = (Sequence(sequence), Index::new(last_index));
+        let sequence = Sequence(sequence);
+        let last_index = Index::new(last_index);
         let Outcome::Keys { before, after } = *settled.get(&sequence)? else { return None };
         receipts.insert(sequence, Receipt { succeeded, before, after, last_index, is_repeat });
     }
@@ -310,8 +340,10 @@ pub(in crate::paxos) fn read_session(bytes: SessionBytes) -> Option<(SessionId, 
 }
 
 fn read_settled(bytes: SettledBytes) -> Option<Outcome> {
-    let (first, last) = (Index::new(bytes.first), Index::new(bytes.last));
-    let (before, after) = (Revision::new(bytes.first), Revision::new(bytes.last));
+    let first = Index::new(bytes.first);
+    let last = Index::new(bytes.last);
+    let before = Revision::new(bytes.first);
+    let after = Revision::new(bytes.last);
     Some(match bytes.kind {
         KEYS => Outcome::Keys { before, after },
         KEYS_REFUSED => Outcome::KeysRefused(Refusal::of_number(u32::try_from(bytes.first).ok()?)?),
@@ -350,7 +382,8 @@ pub(in crate::paxos) fn key(key: IdempotencyKey, used: &KeyUse, txn_values: u64)
 pub(in crate::paxos) fn read_key(bytes: &KeyBytes) -> Option<(IdempotencyKey, KeyUse)> {
     let key = IdempotencyKey(u128::from_le_bytes(bytes.key.as_ref().try_into().ok()?));
     let digest = ValueDigest(u128::from_le_bytes(bytes.digest.as_ref().try_into().ok()?));
-    let (first, last) = (Index::new(bytes.first), Index::new(bytes.last));
+    let first = Index::new(bytes.first);
+    let last = Index::new(bytes.last);
     Some((key, KeyUse { digest, first, last }))
 }
 

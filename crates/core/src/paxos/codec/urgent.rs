@@ -1,4 +1,8 @@
-//! Recognises the encoded commands that leases depend on. They pass the writes.
+//! Recognises the encoded commands that keep leases alive: renewals and ticks.
+//!
+//! A lease must not expire only because its renewal waits behind large writes, so these commands
+//! overtake other commands. The checks look at the encoded bytes, and decode only likely
+//! candidates.
 
 use bytes::Bytes;
 
@@ -6,12 +10,13 @@ use super::command::{HEAD_BYTES, KEYS, OPEN, PASS_BYTES, TICK, WITH_PASS};
 use crate::kv::Request;
 use crate::types::{Bug, Operation, planted};
 
-/// The numbers of these among the requests to the keys.
+/// The code of `Request::Renew`, which follows the operation code [`KEYS`].
 const RENEW: u8 = 4;
+/// The code of `Request::Within`, which wraps the request of a caller who is limited to some keys.
 const WITHIN: u8 = 10;
 
 impl Operation {
-    /// Whether it renews a lease.
+    /// Returns whether the operation renews a lease.
     #[doc(hidden)]
     #[must_use]
     pub fn is_renewal(&self) -> bool {
@@ -22,7 +27,8 @@ impl Operation {
     }
 }
 
-/// Whether a gateway's command renews a lease, or opens the session that a renewal needs.
+/// Returns whether a gateway's encoded command renews a lease, or opens a session, which a renewal
+/// needs first.
 pub(in crate::paxos) fn is_urgent(command: &Bytes) -> bool {
     let has_pass = command.get(HEAD_BYTES) == Some(&WITH_PASS);
     match command.get(HEAD_BYTES + if has_pass { PASS_BYTES } else { 0 }..) {
@@ -32,14 +38,16 @@ pub(in crate::paxos) fn is_urgent(command: &Bytes) -> bool {
     }
 }
 
-/// If a learner's command is a tick, the number of the tick that it follows.
+/// If a learner's encoded command is a tick, returns the number of the tick that it follows.
 pub(in crate::paxos) fn tick_after(command: &Bytes) -> Option<u64> {
     let [KEYS, TICK, ..] = command.get(HEAD_BYTES..)? else { return None };
     let request = Request::decode(command.slice(HEAD_BYTES + 1..));
     if let Ok(Request::Tick(tick)) = request { Some(tick.after) } else { None }
 }
 
-/// `request` is a part of `bytes`. Only one that ends like a renewal is decoded.
+/// Returns whether the encoded `request`, which must be a slice of `bytes`, renews a lease. A
+/// `Within` request is decoded only if it ends like a renewal: with that code and a lease id of 8
+/// bytes.
 fn is_renewal(bytes: &Bytes, request: &[u8]) -> bool {
     match request {
         _ if planted(Bug::RenewBehindWrites) => false,
@@ -61,7 +69,8 @@ mod tests {
 
     #[test]
     fn renewals_of_all_callers_are_urgent_and_a_put_that_ends_like_one_is_not() {
-        let within = |it| Request::Within(vec![KeyRange::prefix("a".into())], Box::new(it));
+        let within =
+            |request| Request::Within(vec![KeyRange::prefix("a".into())], Box::new(request));
         let renewal = Request::Renew(LeaseId::new(7).unwrap());
         let or_else = vec![Op::Put(Put::new("a", vec![RENEW; 20]))];
         let put = Request::Txn(Txn { compares: Vec::new(), then: Vec::new(), or_else });

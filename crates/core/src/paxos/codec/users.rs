@@ -1,4 +1,4 @@
-//! Encodes and decodes the table of users and its edits, in the way of the other requests.
+//! Encodes and decodes the table of users and its edits, in the format of the `kv` module.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -47,28 +47,28 @@ impl Table {
         self.size()
     }
 
-    /// A copy that shares no memory with this one.
+    /// Returns a deep copy of the table, which shares no buffer with the original.
     pub(crate) fn detached(&self) -> Self {
-        decode(encode(self)).expect("this program reads what it writes")
+        decode(encode(self)).expect("this binary reads what it writes")
     }
 }
 
 impl Edit {
-    /// A copy that shares no memory with this one.
+    /// Returns a deep copy of the edit, which shares no buffer with the original.
     pub(crate) fn detached(&self) -> Self {
-        decode(encode(self)).expect("this program reads what it writes")
+        decode(encode(self)).expect("this binary reads what it writes")
     }
 }
 
 impl User {
-    /// What it adds to an encoded table under this `name`.
+    /// Returns the number of bytes that this user adds to an encoded table, under this `name`.
     pub(crate) fn encoded_len(&self, name: &str) -> usize {
         4 + name.len() + self.size()
     }
 }
 
 impl Role {
-    /// What it adds to an encoded table under this `name`.
+    /// Returns the number of bytes that this role adds to an encoded table, under this `name`.
     pub(crate) fn encoded_len(&self, name: &str) -> usize {
         4 + name.len() + self.size()
     }
@@ -132,7 +132,8 @@ impl Coded for BTreeSet<String> {
     }
 }
 
-/// All names, and then all values.
+/// A map is encoded as the list of its names, in ascending order, followed by the list of its
+/// values.
 impl<T: Coded> Coded for BTreeMap<String, T> {
     fn size(&self) -> usize {
         8 + self.iter().map(|(name, value)| name.size() + value.size()).sum::<usize>()
@@ -144,7 +145,8 @@ impl<T: Coded> Coded for BTreeMap<String, T> {
     }
 
     fn take(from: &mut Input) -> Result<Self, DecodeError> {
-        let (names, values): (BTreeSet<String>, Vec<T>) = (from.take()?, from.take()?);
+        let names: BTreeSet<String> = from.take()?;
+        let values: Vec<T> = from.take()?;
         let is_whole = names.len() == values.len();
         is_whole.then(|| names.into_iter().zip(values).collect()).ok_or(DecodeError::Keys)
     }

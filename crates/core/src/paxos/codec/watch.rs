@@ -1,5 +1,5 @@
-//! Encodes and decodes the messages between a client node and a hub, by the rules of `kv`. They
-//! belong to format version 7.
+//! Encodes and decodes the messages between a client node and a learner's watch hub, in the format
+//! of the `kv` module. These messages exist from format version 7 on.
 
 use bytes::{BufMut, Bytes};
 

@@ -1,4 +1,8 @@
-//! The kinds of frames: each message has a number, which is never reused for another.
+//! The kinds of frames. Each message has a number, which is never reused for another message.
+//!
+//! Each group below begins with the constant for the receiver's role, which is the upper four bits
+//! of its kinds. Proposers and learners use all 16 numbers, so `JOINS` and `REPAIR` have the same
+//! value as their role.
 
 /// The bits of a kind that name the receiver's role.
 pub(super) const RECEIVER: u8 = 0xf0;

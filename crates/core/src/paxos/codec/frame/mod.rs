@@ -1,23 +1,26 @@
-//! Frames: encodes a message of the protocol as a frame for a link, and decodes it.
+//! The wire format of messages between nodes. Each message is one *frame* on a link.
 //!
-//! Numbers are little endian. A frame is a header, a body and a payload:
+//! A frame is a header, a body and a payload. Numbers in the header are little-endian.
 //!
-//! | bytes | what |
+//! | bytes | content |
 //! |---|---|
-//! | 0 | the format, [`FORMAT_VERSION`] |
-//! | 1 | the kind: one number for each message; its upper half names the receiver's role |
+//! | 0 | the version of the frame format, [`FORMAT_VERSION`] |
+//! | 1 | the kind: one number for each message; its upper four bits name the receiver's role |
 //! | 2 | the id of the sending node |
-//! | 3 | flags: bit 0 says that there is an epoch, bit 1 that it is a later one; others are 0 |
+//! | 3 | flags: bit 0 says that there is an epoch, bit 1 that it is not the first; others are 0 |
 //! | 4 to 11 | the digest of the first epoch, or 0 |
 //! | 12 to 15 | the length of the body |
 //! | 16 to 31 | only with bit 1: the number and the digest of the epoch |
-//! | 16 … | the body: everything but values, in the encoding of Protocol Buffers |
-//! | … | the payload: the values, raw, one after the other, to the end of the frame |
+//! | next | the body: all fields except values, encoded with Protocol Buffers |
+//! | rest | the payload: the raw values, one after the other, to the end of the frame |
 //!
-//! Fields of the body that a node does not know are skipped, so fields can be added without a new
-//! format. Values are not in the body. So they are copied once when they are written, and never
-//! when they are read: decoded values share the memory of their frame. If a message has one value,
-//! that is the whole payload. For a list, the body gives the length of each value.
+//! A node skips fields of the body that it does not know, so fields can be added without a new
+//! format.
+//!
+//! Values, such as batches and commands, are kept out of the body. So they are copied once when a
+//! frame is encoded, and never when it is decoded: decoded values share the memory of their frame.
+//! If a message has one value, that value is the whole payload. If it has a list of values, the
+//! body gives the length of each.
 
 mod body;
 mod kind;
@@ -37,19 +40,20 @@ pub use self::parts::Parts;
 use self::reader::Reader;
 use self::writer::Writer;
 
-/// The format of the frames that this node writes, and the only one it reads.
+/// The version of the frame format that this node writes, and the only one that it reads. This is
+/// not the cluster's format version.
 pub const FORMAT_VERSION: u8 = 1;
 
-/// Bytes before the body.
+/// The size of the fixed header of a frame.
 const HEADER_BYTES: usize = 16;
 
 /// The flag of a frame that contains an epoch.
 const EPOCH_PRESENT: u8 = 1;
 
-/// The flag of a frame with a later epoch than the first one.
+/// The flag of a frame whose epoch is not the cluster's first epoch.
 const LATER_EPOCH: u8 = 2;
 
-/// Bytes that such a frame has between its header and its body.
+/// The size of the number and digest that follow the fixed header if [`LATER_EPOCH`] is set.
 const LATER_EPOCH_BYTES: usize = 16;
 
 /// Why bytes are not a valid message.
@@ -58,10 +62,10 @@ pub enum WireError {
     /// The frame is in a format that this node does not read.
     #[error("the frame has format {0}, not {FORMAT_VERSION}")]
     Version(u8),
-    /// A message that this version does not know.
+    /// The frame has a kind of message that this version does not know.
     #[error("unknown kind of message {0:#04x}")]
     Kind(u8),
-    /// Flags that this version does not know.
+    /// The frame has unknown or inconsistent flags.
     #[error("unknown flags {0:#010b}")]
     Flags(u8),
     /// The frame ends too early.
@@ -84,7 +88,7 @@ pub enum WireError {
     Body {
         /// The kind of the message.
         kind: u8,
-        /// What is wrong with its body.
+        /// The error from decoding the body.
         error: prost::DecodeError,
     },
 }
@@ -113,7 +117,8 @@ pub fn decode(frame: Bytes) -> Result<Envelope, WireError> {
     decode_parts(frame, Bytes::new())
 }
 
-/// The payload is `shared`, unless that is empty.
+/// Decodes a frame whose payload may be in a separate buffer. If `shared` is not empty, it is the
+/// payload, and `frame` must end after its body.
 fn decode_parts(mut frame: Bytes, shared: Bytes) -> Result<Envelope, WireError> {
     let version = frame.try_get_u8()?;
     if version != FORMAT_VERSION {
@@ -158,8 +163,9 @@ fn decode_parts(mut frame: Bytes, shared: Bytes) -> Result<Envelope, WireError> 
     }
 }
 
-/// Whether an encoded frame only shows that a node lives, so that it may overtake others. The
-/// heartbeat for a learner may not: the learner would fetch the slots that are on their way.
+/// Returns whether an encoded frame only shows that a node is alive, so that it may overtake other
+/// frames. The heartbeat for a learner must not overtake: the learner would then fetch slots that
+/// are already on their way.
 #[doc(hidden)]
 #[must_use]
 pub fn is_heartbeat(frame: &[u8]) -> bool {
@@ -167,7 +173,7 @@ pub fn is_heartbeat(frame: &[u8]) -> bool {
     matches!(frame, [_, WITNESS_HEARTBEAT | HEARTBEAT_ACK | PROPOSER_HEARTBEAT | LEADING, ..])
 }
 
-/// The next `count` bytes.
+/// Splits off the next `count` bytes, or fails if there are fewer.
 fn take(bytes: &mut Bytes, count: u32) -> Result<Bytes, WireError> {
     let count = usize::try_from(count).unwrap_or(usize::MAX);
     match count.checked_sub(bytes.len()) {

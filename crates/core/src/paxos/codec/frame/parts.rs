@@ -1,4 +1,5 @@
-//! Frames whose payload stays where it is, so that a long batch is not copied for each receiver.
+//! Frames whose payload stays in its original buffer, so that a large batch is not copied for each
+//! receiver.
 
 use bytes::Bytes;
 
@@ -6,42 +7,45 @@ use super::writer::Writer;
 use super::{HEADER_BYTES, LATER_EPOCH, LATER_EPOCH_BYTES, WireError, decode_parts};
 use crate::paxos::message::{Envelope, Message, ToAcceptor, ToLearner, ToProposer};
 
-/// A shorter payload is cheaper to copy than to share.
+/// A payload below this size is cheaper to copy than to share.
 const SHARED_BYTES_MIN: usize = 1 << 10;
 
-/// A frame in two parts.
+/// An encoded frame in two buffers, which are sent one after the other.
 #[doc(hidden)]
 #[derive(Debug, Clone, Default)]
 pub struct Parts {
-    /// All bytes before `shared`.
+    /// The header and the body, and also the payload unless that is in `shared`.
     pub head: Bytes,
-    /// The whole payload, or nothing.
+    /// The whole payload if it is shared, and otherwise empty.
     pub shared: Bytes,
 }
 
 impl Parts {
-    /// Encodes a message as [`encode`](super::encode) does, but shares a long batch or command.
+    /// Encodes a message like [`encode`](super::encode), but shares a large batch or command
+    /// instead of copying it.
     #[must_use]
     pub fn of(envelope: &Envelope) -> Self {
-        let shared = written_value(&envelope.message).filter(|it| it.len() >= SHARED_BYTES_MIN);
+        let shared =
+            written_value(&envelope.message).filter(|value| value.len() >= SHARED_BYTES_MIN);
         let head = Writer { envelope, has_payload: shared.is_none() }.write();
         Self { head, shared: shared.cloned().unwrap_or_default() }
     }
 
-    /// The length of the frame.
+    /// Returns the length of the frame, in bytes.
     #[must_use]
     pub const fn bytes(&self) -> usize {
         self.head.len() + self.shared.len()
     }
 
-    /// The bytes before the payload, and the payload. That is empty if this is no frame.
+    /// Returns the bytes before the payload, and the payload. If `head` is not a valid frame,
+    /// returns the two buffers as they are.
     #[must_use]
     pub fn split(&self) -> (&[u8], &[u8]) {
         let within = payload_offset(&self.head).filter(|_| self.shared.is_empty());
         within.and_then(|at| self.head.split_at_checked(at)).unwrap_or((&self.head, &self.shared))
     }
 
-    /// The payload, without a copy.
+    /// Returns the payload, without copying it.
     #[must_use]
     pub fn payload(&self) -> Bytes {
         if self.shared.is_empty() {
@@ -51,13 +55,13 @@ impl Parts {
         }
     }
 
-    /// The frame in memory of its own.
+    /// Copies the frame into a new buffer.
     #[must_use]
     pub fn copied(&self) -> Bytes {
         [&self.head[..], &self.shared].concat().into()
     }
 
-    /// The frame in one piece.
+    /// Returns the frame in one buffer. It is copied only if its payload is shared.
     #[must_use]
     pub fn joined(self) -> Bytes {
         if self.shared.is_empty() { self.head } else { self.copied() }
@@ -66,7 +70,7 @@ impl Parts {
     /// Decodes the frame.
     ///
     /// # Errors
-    /// As [`decode`](super::decode).
+    /// When the bytes are not exactly one message, as for [`decode`](super::decode).
     pub fn decode(self) -> Result<Envelope, WireError> {
         decode_parts(self.head, self.shared)
     }
@@ -78,13 +82,17 @@ impl From<Bytes> for Parts {
     }
 }
 
-/// The only value of a message on the path of a write. Other values may hold a memory permit,
-/// which must not stay among the recent payloads of a link.
+/// Returns the value of a message on the path of a write, if the message has exactly one value.
+///
+/// Other values are never shared. They may hold a permit of a memory budget, which must not be kept
+/// alive among the recent payloads of a link.
 fn written_value(message: &Message) -> Option<&Bytes> {
     if let Message::Acceptor(ToAcceptor::Accept { batch, .. }) = message {
         Some(batch.bytes())
-    } else if let Message::Learner(ToLearner::Proposed(it) | ToLearner::Chosen(it)) = message {
-        Some(it.batch.bytes())
+    } else if let Message::Learner(ToLearner::Proposed(proposal) | ToLearner::Chosen(proposal)) =
+        message
+    {
+        Some(proposal.batch.bytes())
     } else if let Message::Proposer(ToProposer::Submit { commands, .. }) = message
         && let [only] = commands.as_slice()
     {
@@ -94,6 +102,8 @@ fn written_value(message: &Message) -> Option<&Bytes> {
     }
 }
 
+/// Returns the offset of the payload according to the header of `frame`. `None` if the header is
+/// incomplete.
 fn payload_offset(frame: &[u8]) -> Option<usize> {
     let [_, _, _, flags, _, _, _, _, _, _, _, _, length @ ..] =
         *frame.first_chunk::<HEADER_BYTES>()?;

@@ -19,13 +19,13 @@ use super::body::{self, all, node, present, uuid, wide};
 use super::repair::{RepairBody, SpaceBody};
 use super::{WireError, kind, take};
 
-/// Decodes the message of one frame, after its header.
+/// Decodes the body and payload of one frame into a message.
 pub(super) struct Reader {
     /// The kind from the header.
     pub(super) kind: u8,
-    /// The body.
+    /// The Protobuf body, still encoded.
     pub(super) body: Bytes,
-    /// The values that were not taken yet.
+    /// The part of the payload that has not been consumed yet.
     pub(super) payload: Bytes,
 }
 
@@ -34,12 +34,12 @@ impl Reader {
         B::decode(self.body.as_ref()).map_err(|error| WireError::Body { kind: self.kind, error })
     }
 
-    /// The whole payload.
+    /// Takes the whole payload as a batch.
     fn batch(&mut self) -> Batch {
         Batch::from_bytes(mem::take(&mut self.payload))
     }
 
-    /// The accepted proposals in a list, each with its part of the payload.
+    /// Converts a list of accepted proposals, and takes the batch of each from the payload.
     fn accepted(&mut self, list: Vec<body::Accepted>) -> Result<Vec<Accepted>, WireError> {
         let mut accepted = Vec::with_capacity(list.len());
         for body::Accepted { slot, ballot, length } in list {
@@ -52,7 +52,7 @@ impl Reader {
         Ok(accepted)
     }
 
-    /// The commands in a list, each with its part of the payload.
+    /// Converts a list of submissions, and takes the command of each from the payload.
     fn submissions(&mut self, list: Vec<body::Submission>) -> Result<Vec<Submission>, WireError> {
         let mut submissions = Vec::with_capacity(list.len());
         for body::Submission { name, length } in list {
@@ -64,7 +64,7 @@ impl Reader {
         Ok(submissions)
     }
 
-    /// The notices in a list, each with its part of the payload.
+    /// Converts a list of notices, and takes the key-value result of each from the payload.
     fn notices(&mut self, list: Vec<body::Notice>) -> Result<Vec<Notice>, WireError> {
         let mut notices = Vec::with_capacity(list.len());
         for notice in list {
@@ -74,7 +74,7 @@ impl Reader {
         Ok(notices)
     }
 
-    /// The pages in a list, each with its part of the payload.
+    /// Converts a list of pages, and takes the body of each from the payload.
     fn pages(&mut self, list: Vec<body::PageBody>) -> Result<Vec<ReadPage>, WireError> {
         let mut pages = Vec::with_capacity(list.len());
         for body::PageBody { number, length } in list {
@@ -152,7 +152,8 @@ impl Reader {
             kind::CARRY => {
                 let body = body?;
                 let frame = take(&mut self.payload, body.length)?;
-                // Frames within frames could be as deep as the stack.
+                // Refuse a relay frame inside a relay frame. Unbounded nesting could overflow the
+                // stack.
                 if let Some(&inner) = frame.get(1).filter(|&it| it & kind::RECEIVER == kind::RELAY)
                 {
                     return Err(WireError::Kind(inner));
@@ -267,12 +268,13 @@ impl Reader {
             learner: LearnerId(node(learner)?),
             slot: Slot::new(slot),
             format: format.map(FormatVersion::new),
-            quota: quota.map(|it| Quota { max_bytes: it.max_bytes, history_ms: it.history_ms }),
+            quota: quota
+                .map(|quota| Quota { max_bytes: quota.max_bytes, history_ms: quota.history_ms }),
             file: file.map_err(|_| WireError::Missing("file"))?,
         })
     }
 
-    /// An epoch that may be absent.
+    /// Decodes a body that has an optional epoch.
     fn epoch(&self) -> Result<Option<Epoch>, WireError> {
         self.body::<body::Form>()?.epoch.map(TryInto::try_into).transpose()
     }
@@ -372,7 +374,8 @@ impl Reader {
         Ok(match self.kind {
             kind::NOTICES => {
                 let body::Notices { learner, notices } = self.body()?;
-                let (learner, notices) = (LearnerId(node(learner)?), self.notices(notices)?);
+                let learner = LearnerId(node(learner)?);
+                let notices = self.notices(notices)?;
                 ToGateway::Notices { learner, notices }
             }
             kind::REFUSED => {

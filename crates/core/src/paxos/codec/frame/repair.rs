@@ -1,4 +1,4 @@
-//! The bodies of the messages about full and damaged disks.
+//! The Protobuf bodies of the messages about full and damaged disks: [`Space`] and [`Repair`].
 
 use bytes::{Bytes, BytesMut};
 use prost::{Message, Oneof};
@@ -57,7 +57,7 @@ struct Values {
     from: u64,
     #[prost(uint64, tag = "2")]
     deleted: u64,
-    /// Each is a record, as in a volume.
+    /// Each item is an encoded entry record, as in a value file.
     #[prost(bytes = "bytes", repeated, tag = "3")]
     entries: Vec<Bytes>,
 }

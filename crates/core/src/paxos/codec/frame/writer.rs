@@ -16,7 +16,8 @@ use super::{EPOCH_PRESENT, FORMAT_VERSION, HEADER_BYTES, LATER_EPOCH, LATER_EPOC
 #[derive(Clone, Copy)]
 pub(super) struct Writer<'a> {
     pub(super) envelope: &'a Envelope,
-    /// Without it, the frame ends after its body.
+    /// Whether to write the payload. If not, the frame ends after its body, and the caller sends
+    /// the payload from its own buffer.
     pub(super) has_payload: bool,
 }
 
@@ -32,12 +33,12 @@ impl Writer<'_> {
         }
     }
 
-    /// A frame without values.
+    /// Encodes a frame without a payload.
     fn frame(self, kind: u8, body: &impl prost::Message) -> Bytes {
         self.frame_with(kind, body, [])
     }
 
-    /// A frame with these values as its payload.
+    /// Encodes a frame with these values as its payload.
     fn frame_with<'v, V>(self, kind: u8, body: &impl prost::Message, values: V) -> Bytes
     where
         V: IntoIterator<Item = &'v Bytes, IntoIter: Clone>,
@@ -218,9 +219,9 @@ impl Writer<'_> {
                     learner: node_number(learner.node()),
                     slot: slot.get(),
                     format: format.map(FormatVersion::get),
-                    quota: quota.map(|it| body::Quota {
-                        max_bytes: it.max_bytes,
-                        history_ms: it.history_ms,
+                    quota: quota.map(|quota| body::Quota {
+                        max_bytes: quota.max_bytes,
+                        history_ms: quota.history_ms,
                     }),
                     file: file.map(file_record_bytes),
                 };

@@ -20,22 +20,22 @@ use crate::types::{
     ProposerId, Revision, Sequence, SessionId, Slot, StorageId,
 };
 
-/// The id of the node with this number.
+/// Converts a number into a node id. Fails if it is out of range.
 pub(in crate::paxos::codec::frame) fn node(number: u32) -> Result<NodeId, WireError> {
     Ok(NodeId::new(u64::from(number))?)
 }
 
-/// The number of a node.
+/// Converts a node id into its number on the wire.
 pub(in crate::paxos::codec::frame) fn node_number(node: NodeId) -> u32 {
     u32::from(node.get())
 }
 
-/// A length as a number in a frame.
+/// Converts a length in bytes into its number on the wire.
 pub(in crate::paxos::codec::frame) fn length(bytes: usize) -> u32 {
     u32::try_from(bytes).expect("limits keep every value and body far below 4 GiB")
 }
 
-/// The content of the field `name`, which must be present.
+/// Converts a required field. Fails with its `name` if the field is absent.
 pub(in crate::paxos::codec::frame) fn present<T, U>(
     field: Option<T>,
     name: &'static str,
@@ -46,7 +46,7 @@ where
     field.ok_or(WireError::Missing(name))?.try_into()
 }
 
-/// The 128 bits of the field `name`, which must be present.
+/// Converts a required field into a 128-bit number. Fails with its `name` if the field is absent.
 pub(in crate::paxos::codec::frame) fn wide(
     field: Option<Wide>,
     name: &'static str,
@@ -55,7 +55,7 @@ pub(in crate::paxos::codec::frame) fn wide(
     Ok(u128::from(high) << 64 | u128::from(low))
 }
 
-/// The id in the field `name`, which must be present.
+/// Converts a required field into a UUID. Fails with its `name` if the field is absent.
 pub(in crate::paxos::codec::frame) fn uuid(
     field: Option<Wide>,
     name: &'static str,
@@ -71,7 +71,8 @@ where
     list.into_iter().map(TryInto::try_into).collect()
 }
 
-/// The accepted proposals of a list, without their values.
+/// Converts a list of accepted proposals. Their batches go into the payload, so only the lengths
+/// are included.
 pub(in crate::paxos::codec::frame) fn accepted_list(list: &[message::Accepted]) -> Vec<Accepted> {
     list.iter()
         .map(|accepted| Accepted {
@@ -243,7 +244,7 @@ impl From<&types::Ballot> for Leader {
 }
 
 impl Leader {
-    /// Its ballot.
+    /// Returns the leader's ballot.
     pub(in crate::paxos::codec::frame) fn ballot(self) -> Result<types::Ballot, WireError> {
         present(self.ballot, "ballot")
     }
@@ -360,7 +361,8 @@ impl Span {
 }
 
 impl Outcome {
-    /// The outcome of a delivered command. Learners report no other ones.
+    /// Converts the outcome of a delivered command. Returns `None` for the other outcomes, which
+    /// have no variant on the wire.
     fn of(outcome: state_machine::Outcome) -> Option<Self> {
         Some(match outcome {
             state_machine::Outcome::Opened => Self::Opened(()),
@@ -467,7 +469,7 @@ impl TryFrom<Notice> for message::Notice {
             outcome: if notice.is_forgotten { state_machine::Outcome::Forgotten } else { outcome },
             slot: Slot::new(notice.slot),
             ballot: present(notice.ballot, "ballot")?,
-            // The reader takes them from the payload.
+            // The reader fills this in from the payload.
             keys: Bytes::new(),
         })
     }
@@ -483,13 +485,14 @@ impl super::AwaitStored {
     }
 
     pub(in crate::paxos::codec::frame) fn message(self) -> Result<message::ToLearner, WireError> {
-        let (slot, leaving) = (Slot::new(self.slot), learners(&self.leaving)?);
+        let slot = Slot::new(self.slot);
+        let leaving = learners(&self.leaving)?;
         Ok(message::ToLearner::AwaitStored { nonce: self.nonce, slot, leaving })
     }
 }
 
 impl Returned {
-    /// These commands, which `proposer` returns to their gateway.
+    /// Creates the body for the commands with these ids, which `proposer` returns to their gateway.
     pub(in crate::paxos::codec::frame) fn of(
         proposer: ProposerId,
         number: u64,
@@ -506,7 +509,7 @@ impl Returned {
         }
     }
 
-    /// Why the commands are returned.
+    /// Returns why the proposer has returned the commands.
     pub(in crate::paxos::codec::frame) fn reason(
         &self,
     ) -> Result<message::RejectReason, WireError> {

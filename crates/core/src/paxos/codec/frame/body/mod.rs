@@ -1,8 +1,9 @@
-//! The bodies of frames, in Protocol Buffers: one type for each message, without its values.
+//! The Protobuf bodies of frames. Each type mirrors the message or type of the same name in
+//! `paxos::message`, which documents the fields. Values are in the frame's payload instead.
 //!
-//! A tag is never reused for another field. An absent scalar has its default, such as 0; any other
-//! absent part is an error. Numbers that use their full width are `fixed64`, and all others are
-//! varints.
+//! A tag is never reused for another field. An absent scalar has its default, such as 0. An absent
+//! nested message is an error, unless the field is optional in the message too. Numbers that use
+//! their full width are `fixed64`, and all others are varints.
 
 mod convert;
 
@@ -15,7 +16,7 @@ pub(super) use self::convert::{
 use crate::paxos::message;
 use crate::types::Index;
 
-/// 128 bits: an identity or a hash.
+/// A 128-bit number, such as a UUID or a hash.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct Wide {
     #[prost(fixed64, tag = "1")]
@@ -63,7 +64,7 @@ pub(super) struct Epoch {
     machines: Option<Bytes>,
 }
 
-/// How an epoch follows the one before it.
+/// Describes how an epoch follows the previous epoch.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Succession {
     #[prost(uint64, tag = "1")]
@@ -78,7 +79,7 @@ pub(super) struct Succession {
     file: Option<Bytes>,
 }
 
-/// An acceptor of an epoch.
+/// An acceptor of an epoch, with the identity of its storage.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct Member {
     #[prost(uint32, tag = "1")]
@@ -87,7 +88,7 @@ pub(super) struct Member {
     storage: Option<Wide>,
 }
 
-/// An accepted proposal in a list. Its value is in the payload.
+/// An accepted proposal in a list. Its batch is the next `length` bytes of the payload.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct Accepted {
     #[prost(uint64, tag = "1")]
@@ -98,7 +99,7 @@ pub(super) struct Accepted {
     pub(super) length: u32,
 }
 
-/// A submitted command. Its encoding is in the payload.
+/// A submitted command. Its encoding is the next `length` bytes of the payload.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct Submission {
     #[prost(message, optional, tag = "1")]
@@ -107,6 +108,7 @@ pub(super) struct Submission {
     pub(super) length: u32,
 }
 
+/// The body of every message that carries only an epoch.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Form {
     #[prost(message, optional, tag = "1")]
@@ -141,7 +143,7 @@ pub(super) struct Accept {
     pub(super) learner: Option<u32>,
 }
 
-/// A question with a nonce that the answer repeats.
+/// A request that has only a nonce, which the reply repeats.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct Ask {
     #[prost(fixed64, tag = "1")]
@@ -166,7 +168,8 @@ pub(super) struct Durable {
     pub(super) format: u32,
 }
 
-/// A message about a leader: that it is alive, resigns or leads.
+/// The body of every message that carries only a leader's ballot: a heartbeat, a resignation, or
+/// `Leading`.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct Leader {
     #[prost(message, optional, tag = "1")]
@@ -340,7 +343,7 @@ pub(super) struct AwaitStored {
     leaving: Vec<u32>,
 }
 
-/// A proposal, chosen or not. Its value is the payload.
+/// A proposal, which may or may not be chosen. Its batch is the payload.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct Proposed {
     #[prost(uint64, tag = "1")]
@@ -371,7 +374,7 @@ pub(super) struct Votes {
     pub(super) trimmed_slot: u64,
 }
 
-/// The answer to the question for an acceptor's highest vote.
+/// The reply to a request for an acceptor's highest vote.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct HighestVoteAnswer {
     #[prost(uint32, tag = "1")]
@@ -441,6 +444,7 @@ pub(super) struct Questions {
     pub(super) questions: Vec<Question>,
 }
 
+/// A read request from a gateway, for values of the list or for keys.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Question {
     #[prost(uint64, tag = "1")]
@@ -453,7 +457,7 @@ pub(super) struct Question {
     from: Option<u64>,
     #[prost(uint32, tag = "5")]
     limit: u32,
-    /// Present if the question is about keys.
+    /// The encoded lookup, if the request reads keys. `after`, `from` and `limit` are then unused.
     #[prost(bytes = "bytes", optional, tag = "6")]
     lookup: Option<Bytes>,
 }
@@ -464,7 +468,8 @@ impl From<&message::Question> for Question {
         match subject {
             message::Subject::Values(reading) => {
                 let message::Reading { linearizable, after, from, limit } = *reading;
-                let (after, from) = (after.get(), from.map(Index::get));
+                let after = after.get();
+                let from = from.map(Index::get);
                 Self { number, linearizable, after, from, limit, lookup: None }
             }
             message::Subject::Keys { linearizable, lookup } => Self {
@@ -480,7 +485,8 @@ impl From<&message::Question> for Question {
 impl From<Question> for message::Question {
     fn from(question: Question) -> Self {
         let Question { number, linearizable, after, from, limit, lookup } = question;
-        let (after, from) = (Index::new(after), from.map(Index::new));
+        let after = Index::new(after);
+        let from = from.map(Index::new);
         let subject = match lookup {
             None => message::Subject::Values(message::Reading { linearizable, after, from, limit }),
             Some(lookup) => message::Subject::Keys { linearizable, lookup },
@@ -497,7 +503,8 @@ pub(super) struct Pages {
     pub(super) pages: Vec<PageBody>,
 }
 
-/// The answer to a question. Its values are in the payload.
+/// The reply to the read request with this `number`. Its body, if it has one, is the next `length`
+/// bytes of the payload.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct PageBody {
     #[prost(uint64, tag = "1")]
@@ -530,10 +537,11 @@ pub(super) struct Notice {
     ballot: Option<Ballot>,
     #[prost(oneof = "Outcome", tags = "4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15")]
     outcome: Option<Outcome>,
-    /// The length of the answer of the keys, which is in the payload.
+    /// The length of the key-value store's encoded result, which is in the payload.
     #[prost(uint32, tag = "16")]
     pub(super) keys: u32,
-    /// The command was refused because its outcome is forgotten. Older programs ignore this.
+    /// The command was refused because its outcome is forgotten. Older binaries ignore this field,
+    /// and see a plain refusal.
     #[prost(bool, tag = "17")]
     is_forgotten: bool,
 }
@@ -558,7 +566,7 @@ pub(super) enum Outcome {
     TargetNotApplied(()),
     #[prost(message, tag = "12")]
     TargetForgotten(()),
-    /// The revisions before and after.
+    /// The revisions before and after the request.
     #[prost(message, tag = "13")]
     Keys(Span),
     #[prost(uint32, tag = "14")]
@@ -567,7 +575,8 @@ pub(super) enum Outcome {
     TargetKeys(Span),
 }
 
-/// A range of indices, from the first through the last.
+/// A range of indices, from the first through the last. Outcomes of the key-value store use it for
+/// two revisions.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct Span {
     #[prost(uint64, tag = "1")]
@@ -576,21 +585,21 @@ pub(super) struct Span {
     last: u64,
 }
 
-/// Any message about a detour. A frame that it carries is in the payload.
+/// The body of all messages about relays. The frame that a `Carry` forwards is the payload.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct Relay {
-    /// The leader, or the receiver of the frame.
+    /// The leader for `Offer` and `Route`, or the receiver of the forwarded frame for `Carry`.
     #[prost(uint32, tag = "1")]
     pub(super) to: u32,
-    /// The node that asks for a route.
+    /// For `Route`, the node that requests the route.
     #[prost(uint32, tag = "2")]
     pub(super) node: u32,
-    /// The length of the frame.
+    /// For `Carry`, the length of the forwarded frame.
     #[prost(uint32, tag = "3")]
     pub(super) length: u32,
 }
 
-/// Commands that a proposer refused or gave up.
+/// Commands that a proposer returns to their gateway, because it refused or abandoned them.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Returned {
     #[prost(uint32, tag = "1")]
@@ -601,10 +610,12 @@ pub(super) struct Returned {
     pub(super) names: Vec<CommandId>,
     #[prost(oneof = "RejectReason", tags = "4, 5, 6, 7, 8")]
     pub(super) reason: Option<RejectReason>,
-    /// Replaces the reason. Older programs skip this field, and read that the leader is busy.
+    /// If set, the reason is `TooLarge`. Older binaries skip this field, and read `Busy` in
+    /// `reason`.
     #[prost(bool, tag = "9")]
     pub(super) is_too_large: bool,
-    /// Likewise.
+    /// If set, the reason is `NoSpace`. Older binaries skip this field, and read `Busy` in
+    /// `reason`.
     #[prost(bool, tag = "10")]
     pub(super) has_no_space: bool,
 }
