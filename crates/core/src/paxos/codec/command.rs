@@ -73,7 +73,7 @@ pub(super) const HEAD_BYTES: usize = 24 + 8 + 1;
 
 /// A typical upper bound for the size of a command without its values. A buffer of this size rarely
 /// needs to grow.
-const USUAL_BYTES: usize = 64;
+const TYPICAL_COMMAND_BYTES: usize = 64;
 
 // Operation codes. The module's documentation describes their fields.
 pub(super) const OPEN: u8 = 1;
@@ -100,7 +100,7 @@ pub(super) const WITH_EXTRAS: u8 = 20;
 
 /// The offset in a batch of its first operation code: after the command's length, its id, the
 /// lowest open sequence number and the origin.
-const OPERATION_AT: usize = 4 + 24 + 8 + 1;
+const FIRST_OPERATION_OFFSET: usize = 4 + 24 + 8 + 1;
 
 /// The size of the stamp at the end of a batch. No command is this short, so exactly this many
 /// remaining bytes identify a stamp.
@@ -145,7 +145,7 @@ impl Command {
     /// Returns the encoded command.
     #[must_use]
     pub fn to_bytes(&self) -> Bytes {
-        let mut out = BytesMut::with_capacity(USUAL_BYTES + self.value_bytes());
+        let mut out = BytesMut::with_capacity(TYPICAL_COMMAND_BYTES + self.value_bytes());
         self.encode(&mut out);
         out.freeze()
     }
@@ -164,13 +164,13 @@ impl Command {
             OPEN => Operation::Open,
             WRITE => Operation::Write { key: None, values: take_values(&mut bytes)? },
             WRITE_WITH_KEY => {
-                need(&bytes, 16)?;
+                ensure_length(&bytes, 16)?;
                 let key = Some(IdempotencyKey(bytes.get_u128_le()));
                 Operation::Write { key, values: take_values(&mut bytes)? }
             }
             CANCEL => Operation::Cancel { target: take_command_id(&mut bytes)? },
             RAISE_FORMAT => {
-                need(&bytes, 4)?;
+                ensure_length(&bytes, 4)?;
                 match bytes.get_u32_le() {
                     0 => return Err(DecodeError::NoFormat),
                     version => Operation::RaiseFormat { version: FormatVersion::new(version) },
@@ -230,7 +230,7 @@ impl Batch {
     #[doc(hidden)]
     #[must_use]
     pub fn stamp_ms(&self) -> Option<u64> {
-        stamp_in(self.bytes().get(self.encoded().last().map_or(0, |last| last.at.end)..)?)
+        stamp_in(self.bytes().get(self.encoded().last().map_or(0, |last| last.range.end)..)?)
     }
 
     /// Returns the seal that begins `epoch`: a batch with a single command, chosen in the last slot
@@ -258,7 +258,7 @@ impl Batch {
     #[must_use]
     pub fn sealed(&self) -> Option<Epoch> {
         if !matches!(
-            self.bytes().get(OPERATION_AT),
+            self.bytes().get(FIRST_OPERATION_OFFSET),
             Some(&(SEAL | SEAL_WITH_FILE | SEAL_WITH_MACHINES))
         ) {
             return None;
@@ -280,8 +280,8 @@ impl Batch {
     /// no-op does not count.
     #[must_use]
     pub fn has_only_ticks(&self) -> bool {
-        let is_tick = |Encoded { batch, at }: Encoded<'_>| {
-            let operation = batch.get(at).and_then(|command| command.get(HEAD_BYTES..));
+        let is_tick = |Encoded { batch, range }: Encoded<'_>| {
+            let operation = batch.get(range).and_then(|command| command.get(HEAD_BYTES..));
             matches!(operation, Some([KEYS, TICK, ..]))
         };
         !self.is_noop() && self.encoded().all(is_tick)
@@ -303,22 +303,22 @@ impl Batch {
     /// Returns the commands in order, without decoding them. Ends at the first invalid length.
     pub fn encoded(&self) -> impl Iterator<Item = Encoded<'_>> {
         let batch = self.bytes();
-        let mut at = 0;
+        let mut offset = 0;
         std::iter::from_fn(move || {
-            let part = next_command(batch, &mut at)?.ok()?;
-            Some(Encoded { batch, at: part })
+            let part = next_command(batch, &mut offset)?.ok()?;
+            Some(Encoded { batch, range: part })
         })
     }
 
     /// Decodes the commands in order. After the first error, the iterator ends.
     pub fn commands(&self) -> impl Iterator<Item = Result<Command, DecodeError>> + use<> {
         let batch = self.bytes().clone();
-        let mut at = 0;
+        let mut offset = 0;
         std::iter::from_fn(move || {
-            let part = next_command(&batch, &mut at)?;
+            let part = next_command(&batch, &mut offset)?;
             let command = part.and_then(|part| Command::decode(batch.slice(part)));
             if command.is_err() {
-                at = batch.len();
+                offset = batch.len();
             }
             Some(command)
         })
@@ -329,7 +329,7 @@ impl Batch {
 #[derive(Debug)]
 pub struct Encoded<'b> {
     batch: &'b Bytes,
-    at: Range<usize>,
+    range: Range<usize>,
 }
 
 impl Encoded<'_> {
@@ -350,7 +350,7 @@ impl Encoded<'_> {
     /// # Errors
     /// If the bytes are not exactly one command.
     pub fn decode(self) -> Result<Command, DecodeError> {
-        Command::decode(self.batch.slice(self.at))
+        Command::decode(self.batch.slice(self.range))
     }
 
     /// Returns the [`Extras`] of the command, if it is a transaction that has them.
@@ -361,7 +361,7 @@ impl Encoded<'_> {
 
     /// Returns the encoded operation, without its pass.
     fn operation(&self) -> Option<&[u8]> {
-        operation_of(self.batch.get(self.at.clone())?)
+        operation_of(self.batch.get(self.range.clone())?)
     }
 }
 
@@ -485,14 +485,16 @@ fn put_length(out: &mut BytesMut, length: usize) {
     out.put_u32_le(u32::try_from(length).expect("limits keep every batch far below 4 GiB"));
 }
 
-/// Returns the byte range of the command at offset `at` in `batch`, and advances `at` past it.
-/// Returns `None` at the end of the commands. After an error, `at` is at the end of the batch.
-fn next_command(batch: &[u8], at: &mut usize) -> Option<Result<Range<usize>, DecodeError>> {
-    let mut rest = batch.get(*at..).filter(|rest| !rest.is_empty() && rest.len() != STAMP_BYTES)?;
-    let length = take_length(&mut rest).and_then(|length| need(rest, length).map(|()| length));
+/// Returns the byte range of the command at `offset` in `batch`, and advances `offset` past it.
+/// Returns `None` at the end of the commands. After an error, `offset` is at the end of the batch.
+fn next_command(batch: &[u8], offset: &mut usize) -> Option<Result<Range<usize>, DecodeError>> {
+    let mut rest =
+        batch.get(*offset..).filter(|rest| !rest.is_empty() && rest.len() != STAMP_BYTES)?;
+    let length =
+        take_length(&mut rest).and_then(|length| ensure_length(rest, length).map(|()| length));
     let begin = batch.len() - rest.len();
     let part = length.map(|length| begin..begin + length);
-    *at = part.as_ref().map_or(batch.len(), |part| part.end);
+    *offset = part.as_ref().map_or(batch.len(), |part| part.end);
     Some(part)
 }
 
@@ -502,7 +504,7 @@ fn stamp_in(mut rest: &[u8]) -> Option<u64> {
 }
 
 /// Fails unless `bytes` has at least `count` bytes.
-fn need(bytes: &[u8], count: usize) -> Result<(), DecodeError> {
+fn ensure_length(bytes: &[u8], count: usize) -> Result<(), DecodeError> {
     match count.checked_sub(bytes.len()) {
         None | Some(0) => Ok(()),
         Some(missing) => Err(DecodeError::Truncated(missing)),
@@ -510,27 +512,27 @@ fn need(bytes: &[u8], count: usize) -> Result<(), DecodeError> {
 }
 
 fn take_u8(bytes: &mut Bytes) -> Result<u8, DecodeError> {
-    need(bytes, 1)?;
+    ensure_length(bytes, 1)?;
     Ok(bytes.get_u8())
 }
 
 fn take_u64(bytes: &mut Bytes) -> Result<u64, DecodeError> {
-    need(bytes, 8)?;
+    ensure_length(bytes, 8)?;
     Ok(bytes.get_u64_le())
 }
 
 fn take_length(bytes: &mut impl Buf) -> Result<usize, DecodeError> {
-    need(bytes.chunk(), 4)?;
+    ensure_length(bytes.chunk(), 4)?;
     Ok(usize::try_from(bytes.get_u32_le()).unwrap_or(usize::MAX))
 }
 
 fn take_bytes(bytes: &mut Bytes, count: usize) -> Result<Bytes, DecodeError> {
-    need(bytes, count)?;
+    ensure_length(bytes, count)?;
     Ok(bytes.split_to(count))
 }
 
 fn take_command_id(bytes: &mut Bytes) -> Result<CommandId, DecodeError> {
-    need(bytes, 24)?;
+    ensure_length(bytes, 24)?;
     let session = SessionId(Uuid::from_u128(bytes.get_u128()));
     Ok(CommandId { session, sequence: Sequence(bytes.get_u64_le()) })
 }

@@ -7,8 +7,8 @@
 //! | key, value | the length (4 bytes), then the bytes |
 //! | `Vec` | the number of items (4 bytes), then the items |
 //! | `Option` | a `bool` that says whether the value follows |
-//! | struct | its fields, in the order given to `structures!` |
-//! | enum | the variant's number in `alternatives!` (1 byte), then its fields |
+//! | struct | its fields, in the order given to `encode_structs!` |
+//! | enum | the variant's number in `encode_enums!` (1 byte), then its fields |
 //!
 //! Nothing is optional or skipped, so each value has exactly one encoding. Neither the numbers nor
 //! the order of the fields may ever change.
@@ -32,7 +32,7 @@ const DEPTH_MAX: u32 = 128;
 /// The marker that follows the values of [`Extras`] if any of them has a name. A binary of format
 /// version 9 expects 0 or 1 at that position, and so refuses the request, just as this binary does
 /// while version 9 is in force.
-const HAS_NAMES: u8 = 2;
+const NAMES_MARKER: u8 = 2;
 
 /// The state of the decoder: the remaining bytes, and the current nesting depth.
 #[derive(Debug)]
@@ -42,7 +42,7 @@ pub(super) struct Input {
 }
 
 impl Input {
-    pub(super) fn take<T: Coded>(&mut self) -> Result<T, DecodeError> {
+    pub(super) fn take<T: Encodable>(&mut self) -> Result<T, DecodeError> {
         T::take(self)
     }
 
@@ -77,7 +77,7 @@ impl Input {
 }
 
 /// A type with an encoding in this module's format.
-pub(super) trait Coded: Sized {
+pub(super) trait Encodable: Sized {
     /// Returns the exact length of the encoding, in bytes.
     fn size(&self) -> usize;
 
@@ -88,13 +88,13 @@ pub(super) trait Coded: Sized {
     fn take(from: &mut Input) -> Result<Self, DecodeError>;
 }
 
-pub(super) fn encode(value: &impl Coded) -> Bytes {
+pub(super) fn encode(value: &impl Encodable) -> Bytes {
     let mut out = BytesMut::with_capacity(value.size());
     value.put(&mut out);
     out.freeze()
 }
 
-pub(super) fn decode<T: Coded>(bytes: Bytes) -> Result<T, DecodeError> {
+pub(super) fn decode<T: Encodable>(bytes: Bytes) -> Result<T, DecodeError> {
     let mut input = Input { bytes, depth: 0 };
     let value = input.take()?;
     if input.bytes.is_empty() { Ok(value) } else { Err(DecodeError::Trailing(input.bytes.len())) }
@@ -160,7 +160,7 @@ impl Store {
 
     /// Restores a store from the single-piece encoding that binaries of format version 5 wrote.
     pub(in crate::paxos) fn decode_whole(bytes: Bytes) -> Result<Self, DecodeError> {
-        let Whole { beginning, leases, oldest, changes } = decode(bytes)?;
+        let LegacyStore { beginning, leases, oldest, changes } = decode(bytes)?;
         let first = [Piece::Beginning(beginning), Piece::Leases(leases), Piece::Entries(oldest)];
         Self::of_pieces(first.into_iter().chain(changes.into_iter().map(Piece::Entries)))
     }
@@ -174,7 +174,7 @@ impl Store {
 }
 
 /// A key-value store as binaries of format version 5 encoded it: in one piece.
-struct Whole {
+struct LegacyStore {
     beginning: Beginning,
     leases: Vec<LeaseState>,
     oldest: Vec<Entry>,
@@ -191,10 +191,10 @@ impl Piece {
     }
 }
 
-/// Implements [`Coded`] for structs. A struct is encoded as its fields, in the listed order.
-macro_rules! structures {
+/// Implements [`Encodable`] for structs. A struct is encoded as its fields, in the listed order.
+macro_rules! encode_structs {
     ($($type:ident { $($field:ident),* })*) => {$(
-        impl Coded for $type {
+        impl Encodable for $type {
             fn size(&self) -> usize {
                 0 $(+ self.$field.size())*
             }
@@ -210,13 +210,13 @@ macro_rules! structures {
     )*};
 }
 
-/// Implements [`Coded`] for enums. A variant is encoded as its listed number (1 byte), followed by
-/// its fields.
-macro_rules! alternatives {
+/// Implements [`Encodable`] for enums. A variant is encoded as its listed number (1 byte), followed
+/// by its fields.
+macro_rules! encode_enums {
     ($($type:ident {
         $($number:literal = $variant:ident $(($($field:ident),*))? $({ $($named:ident),* })?),*
     })*) => {$(
-        impl Coded for $type {
+        impl Encodable for $type {
             fn size(&self) -> usize {
                 match self {
                     $(Self::$variant $(($($field),*))? $({ $($named),* })? => {
@@ -248,9 +248,9 @@ macro_rules! alternatives {
     )*};
 }
 
-pub(super) use {alternatives, messages, structures};
+pub(super) use {encode_enums, encode_structs, messages};
 
-structures! {
+encode_structs! {
     Compare { keys, relation, target }
     Put { key, value, lease, returns_previous }
     Delete { keys, returns_previous }
@@ -272,12 +272,12 @@ structures! {
     Events { events, next, through }
     LeaseState { id, ttl, ends_us, begins }
     Beginning { revision, compacted, limits, time_us, ticks, last_tick }
-    Whole { beginning, leases, oldest, changes }
+    LegacyStore { beginning, leases, oldest, changes }
     Once { key, digest }
     Receipt { succeeded, before, after, last_index, is_repeat }
 }
 
-alternatives! {
+encode_enums! {
     Request {
         1 = Txn(txn), 2 = Compact(to), 3 = Grant(grant), 4 = Renew(lease), 5 = Revoke(lease),
         6 = Tick(tick), 7 = Limit(limits), 8 = Skip(to), 9 = Raise(above),
@@ -307,7 +307,7 @@ alternatives! {
     }
 }
 
-impl<T: Coded> Coded for Box<T> {
+impl<T: Encodable> Encodable for Box<T> {
     fn size(&self) -> usize {
         T::size(self)
     }
@@ -321,7 +321,7 @@ impl<T: Coded> Coded for Box<T> {
     }
 }
 
-impl Coded for Txn {
+impl Encodable for Txn {
     fn size(&self) -> usize {
         self.compares.size() + self.then.size() + self.or_else.size()
     }
@@ -339,7 +339,7 @@ impl Coded for Txn {
     }
 }
 
-impl Coded for Extras {
+impl Encodable for Extras {
     fn size(&self) -> usize {
         let values = self.then.size() + self.or_else.size() + usize::from(self.has_names());
         values + self.last_index.size() + self.once.size()
@@ -349,7 +349,7 @@ impl Coded for Extras {
         self.then.put(out);
         self.or_else.put(out);
         if self.has_names() {
-            out.put_u8(HAS_NAMES);
+            out.put_u8(NAMES_MARKER);
         }
         self.last_index.put(out);
         self.once.put(out);
@@ -357,14 +357,14 @@ impl Coded for Extras {
 
     fn take(from: &mut Input) -> Result<Self, DecodeError> {
         let values = Self { then: from.take()?, or_else: from.take()?, ..Self::default() };
-        if values.has_names() && from.take::<u8>()? != HAS_NAMES {
+        if values.has_names() && from.take::<u8>()? != NAMES_MARKER {
             return Err(DecodeError::Keys);
         }
         Ok(Self { last_index: from.take()?, once: from.take()?, ..values })
     }
 }
 
-impl Coded for TxnAnswer {
+impl Encodable for TxnAnswer {
     fn size(&self) -> usize {
         self.succeeded.size() + self.answers.size()
     }
@@ -379,7 +379,7 @@ impl Coded for TxnAnswer {
     }
 }
 
-impl Coded for Entry {
+impl Encodable for Entry {
     fn size(&self) -> usize {
         self.head().size() + 8 + self.key().as_bytes().len() + self.value().len()
     }
@@ -398,7 +398,7 @@ impl Coded for Entry {
     }
 }
 
-impl Coded for Key {
+impl Encodable for Key {
     fn size(&self) -> usize {
         4 + self.as_bytes().len()
     }
@@ -412,7 +412,7 @@ impl Coded for Key {
     }
 }
 
-impl Coded for Refusal {
+impl Encodable for Refusal {
     fn size(&self) -> usize {
         1
     }
@@ -426,7 +426,7 @@ impl Coded for Refusal {
     }
 }
 
-impl Coded for u8 {
+impl Encodable for u8 {
     fn size(&self) -> usize {
         1
     }
@@ -440,7 +440,7 @@ impl Coded for u8 {
     }
 }
 
-impl Coded for bool {
+impl Encodable for bool {
     fn size(&self) -> usize {
         1
     }
@@ -458,7 +458,7 @@ impl Coded for bool {
     }
 }
 
-impl Coded for u64 {
+impl Encodable for u64 {
     fn size(&self) -> usize {
         8
     }
@@ -472,7 +472,7 @@ impl Coded for u64 {
     }
 }
 
-impl Coded for i64 {
+impl Encodable for i64 {
     fn size(&self) -> usize {
         8
     }
@@ -486,7 +486,7 @@ impl Coded for i64 {
     }
 }
 
-impl Coded for Revision {
+impl Encodable for Revision {
     fn size(&self) -> usize {
         8
     }
@@ -500,7 +500,7 @@ impl Coded for Revision {
     }
 }
 
-impl Coded for Index {
+impl Encodable for Index {
     fn size(&self) -> usize {
         8
     }
@@ -514,7 +514,7 @@ impl Coded for Index {
     }
 }
 
-impl Coded for IdempotencyKey {
+impl Encodable for IdempotencyKey {
     fn size(&self) -> usize {
         16
     }
@@ -528,7 +528,7 @@ impl Coded for IdempotencyKey {
     }
 }
 
-impl Coded for LeaseId {
+impl Encodable for LeaseId {
     fn size(&self) -> usize {
         8
     }
@@ -542,7 +542,7 @@ impl Coded for LeaseId {
     }
 }
 
-impl Coded for Bytes {
+impl Encodable for Bytes {
     fn size(&self) -> usize {
         4 + self.len()
     }
@@ -557,7 +557,7 @@ impl Coded for Bytes {
     }
 }
 
-impl<T: Coded> Coded for Option<T> {
+impl<T: Encodable> Encodable for Option<T> {
     fn size(&self) -> usize {
         1 + self.as_ref().map_or(0, T::size)
     }
@@ -574,7 +574,7 @@ impl<T: Coded> Coded for Option<T> {
     }
 }
 
-impl<T: Coded> Coded for Vec<T> {
+impl<T: Encodable> Encodable for Vec<T> {
     fn size(&self) -> usize {
         4 + self.iter().map(T::size).sum::<usize>()
     }
@@ -594,7 +594,7 @@ impl<T: Coded> Coded for Vec<T> {
     }
 }
 
-pub(super) fn put_all<'a, T: Coded + 'a>(
+pub(super) fn put_all<'a, T: Encodable + 'a>(
     out: &mut impl BufMut,
     items: impl ExactSizeIterator<Item = &'a T>,
 ) {

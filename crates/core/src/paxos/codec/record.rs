@@ -184,7 +184,7 @@ impl From<TryGetError> for RecordError {
 }
 
 /// The layout of the first release.
-const VERSION: u8 = 1;
+const FIRST_LAYOUT: u8 = 1;
 
 /// The layout of a summary that names its format version.
 const WITH_FORMAT: u8 = 2;
@@ -266,7 +266,7 @@ impl Record {
         let kind = bytes.try_get_u8()?;
         let version = bytes.try_get_u8()?;
         let is_known = match version {
-            VERSION => true,
+            FIRST_LAYOUT => true,
             WITH_FORMAT => matches!(kind, ACCEPTOR_SUMMARY | LEARNER_SUMMARY),
             LATER_EPOCH => matches!(kind, ACCEPTOR_SUMMARY | LEARNER_SUMMARY | EPOCH | VOTE),
             WITH_FILE | WITH_MACHINES => matches!(kind, ACCEPTOR_SUMMARY | LEARNER_SUMMARY | EPOCH),
@@ -275,7 +275,7 @@ impl Record {
         if !is_known {
             return Err(RecordError::Version { kind, version });
         }
-        let is_later = version == LATER_EPOCH;
+        let has_epoch_number = version == LATER_EPOCH;
         let record = match kind {
             ACCEPTOR_SUMMARY | LEARNER_SUMMARY => {
                 Self::Summary(take_summary(kind, version, &mut bytes)?)
@@ -286,7 +286,7 @@ impl Record {
             },
             PROMISE => Self::Promise { ballot: take_ballot(&mut bytes)? },
             VOTE => Self::Vote {
-                epoch: if is_later { bytes.try_get_u64_le()? } else { 1 },
+                epoch: if has_epoch_number { bytes.try_get_u64_le()? } else { 1 },
                 ballot: take_ballot(&mut bytes)?,
                 slot: take_slot(&mut bytes)?,
                 batch: Batch::from_bytes(std::mem::take(&mut bytes)),
@@ -341,7 +341,7 @@ impl Record {
             | Self::Vote { .. }
             | Self::Trim { .. }
             | Self::Entry { .. }
-            | Self::Format { .. } => VERSION,
+            | Self::Format { .. } => FIRST_LAYOUT,
         }
     }
 }
@@ -360,15 +360,16 @@ impl Summary {
             Self::Acceptor { epoch, .. } => epoch.as_ref().map(|(epoch, _)| epoch),
             Self::Learner { epoch, .. } => epoch.as_ref(),
         };
-        let least = if self.format() > FormatVersion::FIRST { WITH_FORMAT } else { VERSION };
-        epoch.map_or(least, |epoch| least.max(layout_of(epoch)))
+        let oldest_layout =
+            if self.format() > FormatVersion::FIRST { WITH_FORMAT } else { FIRST_LAYOUT };
+        epoch.map_or(oldest_layout, |epoch| oldest_layout.max(layout_of(epoch)))
     }
 }
 
 /// Returns the oldest layout that can express `epoch`.
 pub(super) const fn layout_of(epoch: &Epoch) -> u8 {
     match (epoch.succession, &epoch.machines) {
-        (None, _) => VERSION,
+        (None, _) => FIRST_LAYOUT,
         (Some(_), Some(_)) => WITH_MACHINES,
         (Some(Succession { file: Some(_), .. }), None) => WITH_FILE,
         (Some(_), None) => LATER_EPOCH,
@@ -401,14 +402,14 @@ fn put_summary(out: &mut BytesMut, summary: &Summary) {
             out.put_u64_le(index.get());
         }
     }
-    if summary.layout() != VERSION {
+    if summary.layout() != FIRST_LAYOUT {
         out.put_u32_le(summary.format().get());
     }
 }
 
 fn take_summary(kind: u8, layout: u8, bytes: &mut Bytes) -> Result<Summary, RecordError> {
     let format = |bytes: &mut Bytes| {
-        if layout == VERSION { Ok(FormatVersion::FIRST) } else { take_format(bytes) }
+        if layout == FIRST_LAYOUT { Ok(FormatVersion::FIRST) } else { take_format(bytes) }
     };
     let storage = take_storage(bytes)?;
     if kind == ACCEPTOR_SUMMARY {
@@ -625,7 +626,7 @@ mod tests {
         fn garbage_is_refused_without_a_panic(
             mut bytes in prop::collection::vec(any::<u8>(), 0..200),
             kind in 0..9_u8,
-            layout in VERSION..=WITH_MACHINES,
+            layout in FIRST_LAYOUT..=WITH_MACHINES,
         ) {
             if let [first, version, ..] = &mut bytes[..] {
                 (*first, *version) = (kind, layout);
@@ -638,7 +639,10 @@ mod tests {
 
     #[test]
     fn an_unknown_kind_or_version_is_named() {
-        assert_eq!(Record::decode(Bytes::from_static(&[99, VERSION])), Err(RecordError::Kind(99)));
+        assert_eq!(
+            Record::decode(Bytes::from_static(&[99, FIRST_LAYOUT])),
+            Err(RecordError::Kind(99))
+        );
         let unknown = RecordError::Version { kind: TRIM, version: 9 };
         assert_eq!(Record::decode(Bytes::from_static(&[TRIM, 9])), Err(unknown));
     }

@@ -37,7 +37,7 @@ pub(in crate::paxos) struct CheckpointBytes {
     pub(in crate::paxos) deleted_index: u64,
     /// The value files with the values of deleted slots. From format version 7 on.
     #[prost(message, repeated, tag = "8")]
-    pub(in crate::paxos) volumes: Vec<VolumeBytes>,
+    pub(in crate::paxos) volumes: Vec<ValueFileBytes>,
     /// A checksum of the key-value store: the sum of the digests of its keys. Older binaries
     /// neither write nor read it.
     #[prost(uint64, optional, tag = "9")]
@@ -52,12 +52,12 @@ pub(in crate::paxos) struct StartBytes {
     #[prost(uint64, tag = "2")]
     pub(in crate::paxos) index: u64,
     #[prost(message, repeated, tag = "3")]
-    pub(in crate::paxos) volumes: Vec<VolumeBytes>,
+    pub(in crate::paxos) volumes: Vec<ValueFileBytes>,
 }
 
 /// The stored form of a [`Volume`](crate::paxos::log_file::Volume), which describes a value file.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-pub(in crate::paxos) struct VolumeBytes {
+pub(in crate::paxos) struct ValueFileBytes {
     #[prost(uint64, tag = "1")]
     pub(in crate::paxos) number: u64,
     #[prost(uint64, tag = "2")]
@@ -272,31 +272,35 @@ pub(in crate::paxos) fn session(id: SessionId, session: &Session) -> SessionByte
         settled: session
             .settled
             .iter()
-            .map(|(sequence, outcome)| settled(*sequence, *outcome))
+            .map(|(sequence, outcome)| encode_outcome(*sequence, *outcome))
             .collect(),
         receipts: session
             .receipts
             .iter()
-            .map(|(sequence, stored)| receipt(*sequence, stored))
+            .map(|(sequence, stored)| encode_receipt(*sequence, stored))
             .collect(),
     }
 }
 
-const fn receipt(Sequence(sequence): Sequence, receipt: &Receipt) -> ReceiptBytes {
+const fn encode_receipt(Sequence(sequence): Sequence, receipt: &Receipt) -> ReceiptBytes {
     let Receipt { succeeded, last_index, is_repeat, .. } = *receipt;
     ReceiptBytes { sequence, succeeded, last_index: last_index.get(), is_repeat }
 }
 
-fn settled(sequence: Sequence, outcome: Outcome) -> SettledBytes {
+fn encode_outcome(sequence: Sequence, outcome: Outcome) -> SettledBytes {
     let (kind, first, last) = match outcome {
         Outcome::Applied { first, last } => (APPLIED, first, last),
         Outcome::Repeated { first, last } => (REPEATED, first, last),
         Outcome::KeyReused => (KEY_REUSED, Index::ZERO, Index::ZERO),
-        Outcome::Keys { before, after } => (KEYS, index_of(before), index_of(after)),
+        Outcome::Keys { before, after } => {
+            (KEYS, revision_as_index(before), revision_as_index(after))
+        }
         Outcome::KeysRefused(refusal) => {
             (KEYS_REFUSED, Index::new(u64::from(refusal.number())), Index::ZERO)
         }
-        Outcome::TargetKeys { before, after } => (TARGET_KEYS, index_of(before), index_of(after)),
+        Outcome::TargetKeys { before, after } => {
+            (TARGET_KEYS, revision_as_index(before), revision_as_index(after))
+        }
         Outcome::NotApplied => (NOT_APPLIED, Index::ZERO, Index::ZERO),
         // A session stores only the outcomes of delivered commands, so the last three never occur.
         Outcome::Refused | Outcome::Pending | Outcome::Unknown | Outcome::Forgotten => {
@@ -311,14 +315,14 @@ fn settled(sequence: Sequence, outcome: Outcome) -> SettledBytes {
 }
 
 /// Wraps a revision as an index, because [`SettledBytes`] stores both in the same fields.
-fn index_of(revision: Revision) -> Index {
+fn revision_as_index(revision: Revision) -> Index {
     Index::new(revision.get())
 }
 
 pub(in crate::paxos) fn read_session(bytes: SessionBytes) -> Option<(SessionId, Session)> {
     let mut settled = BTreeMap::new();
     for stored in bytes.settled {
-        settled.insert(Sequence(stored.sequence), read_settled(stored)?);
+        settled.insert(Sequence(stored.sequence), decode_outcome(stored)?);
     }
     let mut receipts = BTreeMap::new();
     for ReceiptBytes { sequence, succeeded, last_index, is_repeat } in bytes.receipts {
@@ -339,7 +343,7 @@ pub(in crate::paxos) fn read_session(bytes: SessionBytes) -> Option<(SessionId, 
     Some((SessionId(Uuid::from_slice(&bytes.id).ok()?), session))
 }
 
-fn read_settled(bytes: SettledBytes) -> Option<Outcome> {
+fn decode_outcome(bytes: SettledBytes) -> Option<Outcome> {
     let first = Index::new(bytes.first);
     let last = Index::new(bytes.last);
     let before = Revision::new(bytes.first);

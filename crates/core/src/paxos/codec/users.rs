@@ -7,7 +7,7 @@ use bytes::{BufMut, Bytes};
 
 use super::command::DecodeError;
 use super::kv::{
-    Coded, Input, alternatives, decode, encode, messages, put_all, put_bytes, structures,
+    Encodable, Input, decode, encode, encode_enums, encode_structs, messages, put_all, put_bytes,
 };
 use crate::kv::users::{
     Credential, Edit, Fetched, Login, Permission, Powers, Role, Table, TokenHash, User,
@@ -16,7 +16,7 @@ use crate::types::Pass;
 
 messages! { Table }
 
-structures! {
+encode_structs! {
     Table { version, is_enabled, last_number, users, roles }
     User { credential, roles, generation, pass }
     Role { permissions, powers }
@@ -26,7 +26,7 @@ structures! {
     Fetched { digest, table, logins }
 }
 
-alternatives! {
+encode_enums! {
     Pass { 1 = File, 2 = User(number) }
     Credential {
         1 = Password(hash), 2 = NoPassword, 3 = Token(hash), 4 = Certificate(name),
@@ -74,7 +74,7 @@ impl Role {
     }
 }
 
-impl Coded for Arc<Table> {
+impl Encodable for Arc<Table> {
     fn size(&self) -> usize {
         Table::size(self)
     }
@@ -88,7 +88,7 @@ impl Coded for Arc<Table> {
     }
 }
 
-impl Coded for TokenHash {
+impl Encodable for TokenHash {
     fn size(&self) -> usize {
         self.len()
     }
@@ -102,7 +102,7 @@ impl Coded for TokenHash {
     }
 }
 
-impl Coded for String {
+impl Encodable for String {
     fn size(&self) -> usize {
         4 + self.len()
     }
@@ -116,7 +116,7 @@ impl Coded for String {
     }
 }
 
-impl Coded for BTreeSet<String> {
+impl Encodable for BTreeSet<String> {
     fn size(&self) -> usize {
         4 + self.iter().map(String::size).sum::<usize>()
     }
@@ -134,7 +134,7 @@ impl Coded for BTreeSet<String> {
 
 /// A map is encoded as the list of its names, in ascending order, followed by the list of its
 /// values.
-impl<T: Coded> Coded for BTreeMap<String, T> {
+impl<T: Encodable> Encodable for BTreeMap<String, T> {
     fn size(&self) -> usize {
         8 + self.iter().map(|(name, value)| name.size() + value.size()).sum::<usize>()
     }
@@ -147,7 +147,7 @@ impl<T: Coded> Coded for BTreeMap<String, T> {
     fn take(from: &mut Input) -> Result<Self, DecodeError> {
         let names: BTreeSet<String> = from.take()?;
         let values: Vec<T> = from.take()?;
-        let is_whole = names.len() == values.len();
-        is_whole.then(|| names.into_iter().zip(values).collect()).ok_or(DecodeError::Keys)
+        let have_same_length = names.len() == values.len();
+        have_same_length.then(|| names.into_iter().zip(values).collect()).ok_or(DecodeError::Keys)
     }
 }

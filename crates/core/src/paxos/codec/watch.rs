@@ -4,19 +4,19 @@
 use bytes::{BufMut, Bytes};
 
 use super::command::DecodeError;
-use super::kv::{Coded, Input, alternatives, decode, encode, messages, structures};
+use super::kv::{Encodable, Input, decode, encode, encode_enums, encode_structs, messages};
 use crate::watch::{Charge, FromHub, Match, Outline, Piece, StreamId, ToHub, WatchId};
 
 messages! { ToHub FromHub }
 
-structures! {
+encode_structs! {
     WatchId { stream, number }
     Match { event, watches }
     Charge { stream, bytes }
     Outline { event, value_len, is_text, previous_len }
 }
 
-alternatives! {
+encode_enums! {
     ToHub {
         1 = Create { id, watch, from }, 2 = Cancel(id), 3 = Close(stream),
         4 = Credit(stream, bytes), 5 = Reclaim(stream, bytes), 6 = AskProgress(stream, floor)
@@ -33,7 +33,7 @@ alternatives! {
     }
 }
 
-impl Coded for StreamId {
+impl Encodable for StreamId {
     fn size(&self) -> usize {
         self.0.size()
     }
@@ -104,7 +104,7 @@ mod tests {
         assert_eq!(ToHub::decode(vec![7].into()), Err(DecodeError::Keys));
     }
 
-    fn round_trips<T: Coded + Debug + PartialEq>(messages: &[T]) {
+    fn round_trips<T: Encodable + Debug + PartialEq>(messages: &[T]) {
         for message in messages {
             let bytes = encode(message);
             assert_eq!(bytes.len(), message.size());

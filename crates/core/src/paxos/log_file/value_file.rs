@@ -10,7 +10,7 @@
 use super::stream::length_of;
 use super::{Files, Mark, StoredEntry};
 use crate::paxos::codec::record::Record;
-use crate::paxos::codec::snapshot::VolumeBytes;
+use crate::paxos::codec::snapshot::ValueFileBytes;
 use crate::paxos::journal::{Generation, Position, StorageError, batch_of};
 use crate::paxos::state_machine::Gaps;
 use crate::types::{Index, Slot};
@@ -104,13 +104,20 @@ impl Volume {
         })
     }
 
-    pub(super) fn encoded(&self) -> VolumeBytes {
+    pub(super) fn encoded(&self) -> ValueFileBytes {
         let Self { number, slot, first, last, bytes, at_ms } = *self;
-        VolumeBytes { number, slot: slot.get(), first: first.get(), last: last.get(), bytes, at_ms }
+        ValueFileBytes {
+            number,
+            slot: slot.get(),
+            first: first.get(),
+            last: last.get(),
+            bytes,
+            at_ms,
+        }
     }
 
-    pub(super) fn decoded(stored: &VolumeBytes) -> Self {
-        let VolumeBytes { number, slot, first, last, bytes, at_ms } = *stored;
+    pub(super) fn decoded(stored: &ValueFileBytes) -> Self {
+        let ValueFileBytes { number, slot, first, last, bytes, at_ms } = *stored;
         let slot = Slot::new(slot);
         let first = Index::new(first);
         let last = Index::new(last);

@@ -26,7 +26,7 @@ impl Parts {
     #[must_use]
     pub fn of(envelope: &Envelope) -> Self {
         let shared =
-            written_value(&envelope.message).filter(|value| value.len() >= SHARED_BYTES_MIN);
+            shareable_value(&envelope.message).filter(|value| value.len() >= SHARED_BYTES_MIN);
         let head = Writer { envelope, has_payload: shared.is_none() }.write();
         Self { head, shared: shared.cloned().unwrap_or_default() }
     }
@@ -86,7 +86,7 @@ impl From<Bytes> for Parts {
 ///
 /// Other values are never shared. They may hold a permit of a memory budget, which must not be kept
 /// alive among the recent payloads of a link.
-fn written_value(message: &Message) -> Option<&Bytes> {
+fn shareable_value(message: &Message) -> Option<&Bytes> {
     if let Message::Acceptor(ToAcceptor::Accept { batch, .. }) = message {
         Some(batch.bytes())
     } else if let Message::Learner(ToLearner::Proposed(proposal) | ToLearner::Chosen(proposal)) =
@@ -131,7 +131,8 @@ mod tests {
                 assert_eq!(parts.split(), Parts::from(whole).split());
                 assert_eq!(parts.payload(), value);
                 let decoded = parts.decode().unwrap();
-                let is_shared = written_value(&decoded.message).unwrap().as_ptr() == value.as_ptr();
+                let is_shared =
+                    shareable_value(&decoded.message).unwrap().as_ptr() == value.as_ptr();
                 assert_eq!((decoded, is_shared), (envelope, length >= SHARED_BYTES_MIN));
             }
         }

@@ -15,7 +15,7 @@ use crate::types::{
     StorageId,
 };
 
-use super::body::{self, all, node, present, uuid, wide};
+use super::body::{self, convert_all, node, required, required_u128, required_uuid};
 use super::repair::{RepairBody, SpaceBody};
 use super::{WireError, kind, take};
 
@@ -45,7 +45,7 @@ impl Reader {
         for body::Accepted { slot, ballot, length } in list {
             accepted.push(Accepted {
                 slot: Slot::new(slot),
-                ballot: present(ballot, "ballot")?,
+                ballot: required(ballot, "ballot")?,
                 batch: Batch::from_bytes(take(&mut self.payload, length)?),
             });
         }
@@ -57,7 +57,7 @@ impl Reader {
         let mut submissions = Vec::with_capacity(list.len());
         for body::Submission { name, length } in list {
             submissions.push(Submission {
-                id: present(name, "name")?,
+                id: required(name, "name")?,
                 command: take(&mut self.payload, length)?,
             });
         }
@@ -87,28 +87,28 @@ impl Reader {
     pub(super) fn for_acceptor(&mut self) -> Result<ToAcceptor, WireError> {
         Ok(match self.kind {
             kind::IDENTIFY => {
-                let body::Ask { nonce } = self.body()?;
+                let body::NonceRequest { nonce } = self.body()?;
                 ToAcceptor::Identify { nonce }
             }
             kind::BEGUN => {
-                let body::Form { epoch } = self.body()?;
-                ToAcceptor::Begun { epoch: present(epoch, "epoch")? }
+                let body::EpochBody { epoch } = self.body()?;
+                ToAcceptor::Begun { epoch: required(epoch, "epoch")? }
             }
             kind::FORM => {
-                let body::Form { epoch } = self.body()?;
-                ToAcceptor::Form { epoch: present(epoch, "epoch")? }
+                let body::EpochBody { epoch } = self.body()?;
+                ToAcceptor::Form { epoch: required(epoch, "epoch")? }
             }
             kind::PREPARE => {
                 let body::Prepare { ballot, from_slot } = self.body()?;
                 ToAcceptor::Prepare {
-                    ballot: present(ballot, "ballot")?,
+                    ballot: required(ballot, "ballot")?,
                     from_slot: Slot::new(from_slot),
                 }
             }
             kind::ACCEPT => {
                 let body::Accept { ballot, slot, first_unchosen, learner } = self.body()?;
                 ToAcceptor::Accept {
-                    ballot: present(ballot, "ballot")?,
+                    ballot: required(ballot, "ballot")?,
                     slot: Slot::new(slot),
                     first_unchosen: Slot::new(first_unchosen),
                     learner: learner.map(node).transpose()?.map(LearnerId),
@@ -116,7 +116,7 @@ impl Reader {
                 }
             }
             kind::HIGHEST_VOTE => {
-                let body::Ask { nonce } = self.body()?;
+                let body::NonceRequest { nonce } = self.body()?;
                 ToAcceptor::HighestVote { nonce }
             }
             kind::FETCH => {
@@ -127,14 +127,17 @@ impl Reader {
                 let body::Durable { learner, storage, slot, format } = self.body()?;
                 ToAcceptor::Durable {
                     learner: LearnerId(node(learner)?),
-                    storage: StorageId(uuid(storage, "storage")?),
+                    storage: StorageId(required_uuid(storage, "storage")?),
                     slot: Slot::new(slot),
                     format: FormatVersion::new(format),
                 }
             }
             kind::REMEMBERED => {
                 let body::Remembered { ballot, slot } = self.body()?;
-                ToAcceptor::Remembered { ballot: present(ballot, "ballot")?, slot: Slot::new(slot) }
+                ToAcceptor::Remembered {
+                    ballot: required(ballot, "ballot")?,
+                    slot: Slot::new(slot),
+                }
             }
             other => return Err(WireError::Kind(other)),
         })
@@ -170,7 +173,7 @@ impl Reader {
                 ToWitness::Heartbeat { ballot: self.body::<body::Leader>()?.ballot()? }
             }
             kind::IS_LEADER_ALIVE => {
-                let body::Ask { nonce } = self.body()?;
+                let body::NonceRequest { nonce } = self.body()?;
                 ToWitness::IsLeaderAlive { nonce }
             }
             kind::WITNESS_RESIGN => {
@@ -189,12 +192,12 @@ impl Reader {
                 let body: body::Promise = self.body()?;
                 ToProposer::Promise {
                     acceptor: AcceptorId(node(body.acceptor)?),
-                    ballot: present(body.ballot, "ballot")?,
+                    ballot: required(body.ballot, "ballot")?,
                     from_slot: Slot::new(body.from_slot),
                     accepted: self.accepted(body.accepted)?,
                     next_slot: body.next_slot.map(Slot::new),
                     trimmed_slot: Slot::new(body.trimmed_slot),
-                    led: all(body.led)?,
+                    led: convert_all(body.led)?,
                 }
             }
             kind::PROPOSER_VOTE => ToProposer::Vote(self.body::<body::Vote>()?.try_into()?),
@@ -202,9 +205,9 @@ impl Reader {
                 let body::Nack { acceptor, ballot, slot, refusal } = self.body()?;
                 ToProposer::Nack {
                     acceptor: AcceptorId(node(acceptor)?),
-                    ballot: present(ballot, "ballot")?,
+                    ballot: required(ballot, "ballot")?,
                     slot: slot.map(Slot::new),
-                    refusal: present(refusal, "refusal")?,
+                    refusal: required(refusal, "refusal")?,
                 }
             }
             kind::LEADER_ALIVE => {
@@ -220,8 +223,8 @@ impl Reader {
                 let body::HeartbeatAck { acceptor, ballot, pressure } = self.body()?;
                 ToProposer::HeartbeatAck {
                     acceptor: AcceptorId(node(acceptor)?),
-                    ballot: present(ballot, "ballot")?,
-                    pressure: present(pressure, "pressure")?,
+                    ballot: required(ballot, "ballot")?,
+                    pressure: required(pressure, "pressure")?,
                 }
             }
             kind::PROPOSER_HEARTBEAT => {
@@ -233,7 +236,7 @@ impl Reader {
             kind::SUBMIT => {
                 let body::Submit { session, number, commands } = self.body()?;
                 ToProposer::Submit {
-                    session: SessionId(uuid(session, "session")?),
+                    session: SessionId(required_uuid(session, "session")?),
                     number,
                     commands: self.submissions(commands)?,
                 }
@@ -276,14 +279,14 @@ impl Reader {
 
     /// Decodes a body that has an optional epoch.
     fn epoch(&self) -> Result<Option<Epoch>, WireError> {
-        self.body::<body::Form>()?.epoch.map(TryInto::try_into).transpose()
+        self.body::<body::EpochBody>()?.epoch.map(TryInto::try_into).transpose()
     }
 
     fn proposal(&mut self) -> Result<Accepted, WireError> {
         let body::Proposed { slot, ballot } = self.body()?;
         Ok(Accepted {
             slot: Slot::new(slot),
-            ballot: present(ballot, "ballot")?,
+            ballot: required(ballot, "ballot")?,
             batch: self.batch(),
         })
     }
@@ -296,7 +299,7 @@ impl Reader {
             kind::LEARNER_HEARTBEAT => {
                 let body::LearnerHeartbeat { ballot, first_unchosen } = self.body()?;
                 ToLearner::Heartbeat {
-                    ballot: present(ballot, "ballot")?,
+                    ballot: required(ballot, "ballot")?,
                     first_unchosen: Slot::new(first_unchosen),
                 }
             }
@@ -311,7 +314,7 @@ impl Reader {
                 }
             }
             kind::HIGHEST_VOTE_ANSWER => {
-                let body::HighestVoteAnswer { acceptor, nonce, slot } = self.body()?;
+                let body::HighestVoteReply { acceptor, nonce, slot } = self.body()?;
                 let acceptor = AcceptorId(node(acceptor)?);
                 ToLearner::HighestVote { acceptor, nonce, slot: Slot::new(slot) }
             }
@@ -349,7 +352,7 @@ impl Reader {
                     learner: LearnerId(node(learner)?),
                     index: Index::new(index),
                     requests,
-                    hash: wide(hash, "hash")?,
+                    hash: required_u128(hash, "hash")?,
                 }
             }
             kind::QUESTIONS => {
@@ -384,7 +387,7 @@ impl Reader {
                     proposer: ProposerId(node(body.proposer)?),
                     number: body.number,
                     reason: body.reason()?,
-                    ids: all(body.names)?,
+                    ids: convert_all(body.names)?,
                 }
             }
             kind::ABANDONED => {
@@ -393,7 +396,7 @@ impl Reader {
                     proposer: ProposerId(node(body.proposer)?),
                     number: body.number,
                     reason: body.reason()?,
-                    ids: all(body.names)?,
+                    ids: convert_all(body.names)?,
                 }
             }
             kind::LEADING => ToGateway::Leading { ballot: self.body::<body::Leader>()?.ballot()? },

@@ -70,13 +70,13 @@ impl Writer<'_> {
     fn for_acceptor(self, message: &ToAcceptor) -> Bytes {
         match message {
             ToAcceptor::Identify { nonce } => {
-                self.frame(kind::IDENTIFY, &body::Ask { nonce: *nonce })
+                self.frame(kind::IDENTIFY, &body::NonceRequest { nonce: *nonce })
             }
             ToAcceptor::Begun { epoch } => {
-                self.frame(kind::BEGUN, &body::Form { epoch: Some(epoch.into()) })
+                self.frame(kind::BEGUN, &body::EpochBody { epoch: Some(epoch.into()) })
             }
             ToAcceptor::Form { epoch } => {
-                self.frame(kind::FORM, &body::Form { epoch: Some(epoch.into()) })
+                self.frame(kind::FORM, &body::EpochBody { epoch: Some(epoch.into()) })
             }
             ToAcceptor::Prepare { ballot, from_slot } => {
                 let ballot = Some(ballot.into());
@@ -92,7 +92,7 @@ impl Writer<'_> {
                 self.frame_with(kind::ACCEPT, &body, [batch.bytes()])
             }
             ToAcceptor::HighestVote { nonce } => {
-                self.frame(kind::HIGHEST_VOTE, &body::Ask { nonce: *nonce })
+                self.frame(kind::HIGHEST_VOTE, &body::NonceRequest { nonce: *nonce })
             }
             ToAcceptor::Fetch { from_slot } => {
                 self.frame(kind::FETCH, &body::Fetch { from_slot: from_slot.get() })
@@ -135,7 +135,7 @@ impl Writer<'_> {
                 self.frame(kind::WITNESS_HEARTBEAT, &body::Leader::from(ballot))
             }
             ToWitness::IsLeaderAlive { nonce } => {
-                self.frame(kind::IS_LEADER_ALIVE, &body::Ask { nonce: *nonce })
+                self.frame(kind::IS_LEADER_ALIVE, &body::NonceRequest { nonce: *nonce })
             }
             ToWitness::Resign { ballot } => {
                 self.frame(kind::WITNESS_RESIGN, &body::Leader::from(ballot))
@@ -235,7 +235,7 @@ impl Writer<'_> {
             ToProposer::Joins => self.frame(kind::JOINS, &()),
             ToProposer::AskEpoch => self.frame(kind::PROPOSER_ASK_EPOCH, &()),
             ToProposer::Epoch(epoch) => {
-                let body = body::Form { epoch: epoch.as_ref().map(Into::into) };
+                let body = body::EpochBody { epoch: epoch.as_ref().map(Into::into) };
                 self.frame(kind::PROPOSER_EPOCH, &body)
             }
         }
@@ -269,7 +269,7 @@ impl Writer<'_> {
                 self.frame_with(kind::VOTES, &body, votes.iter().map(|a| a.batch.bytes()))
             }
             ToLearner::HighestVote { acceptor, nonce, slot } => {
-                let body = body::HighestVoteAnswer {
+                let body = body::HighestVoteReply {
                     acceptor: node_number(acceptor.node()),
                     nonce: *nonce,
                     slot: slot.get(),
@@ -319,7 +319,7 @@ impl Writer<'_> {
             ToLearner::Repair(repair) => self.frame(kind::REPAIR, &RepairBody::from(repair)),
             ToLearner::AskEpoch => self.frame(kind::LEARNER_ASK_EPOCH, &()),
             ToLearner::Epoch(epoch) => {
-                let body = body::Form { epoch: epoch.as_ref().map(Into::into) };
+                let body = body::EpochBody { epoch: epoch.as_ref().map(Into::into) };
                 self.frame(kind::LEARNER_EPOCH, &body)
             }
             ToLearner::Questions { gateway, questions } => {

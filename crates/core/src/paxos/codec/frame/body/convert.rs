@@ -8,7 +8,7 @@ use uuid::Uuid;
 use super::{
     Accepted, Ballot, CommandId, Epoch, Identity, JournalFull, JournalPressure, Leader, Led,
     Member, NoQuorum, NotLeader, Notice, Outcome, Refusal, RejectReason, Returned, SnapshotPart,
-    Span, Submission, Succession, Vote, Wide, message,
+    Span, Submission, Succession, Uint128, Vote, message,
 };
 use crate::kv;
 use crate::paxos::codec::frame::WireError;
@@ -36,7 +36,7 @@ pub(in crate::paxos::codec::frame) fn length(bytes: usize) -> u32 {
 }
 
 /// Converts a required field. Fails with its `name` if the field is absent.
-pub(in crate::paxos::codec::frame) fn present<T, U>(
+pub(in crate::paxos::codec::frame) fn required<T, U>(
     field: Option<T>,
     name: &'static str,
 ) -> Result<U, WireError>
@@ -47,24 +47,24 @@ where
 }
 
 /// Converts a required field into a 128-bit number. Fails with its `name` if the field is absent.
-pub(in crate::paxos::codec::frame) fn wide(
-    field: Option<Wide>,
+pub(in crate::paxos::codec::frame) fn required_u128(
+    field: Option<Uint128>,
     name: &'static str,
 ) -> Result<u128, WireError> {
-    let Wide { high, low } = field.ok_or(WireError::Missing(name))?;
+    let Uint128 { high, low } = field.ok_or(WireError::Missing(name))?;
     Ok(u128::from(high) << 64 | u128::from(low))
 }
 
 /// Converts a required field into a UUID. Fails with its `name` if the field is absent.
-pub(in crate::paxos::codec::frame) fn uuid(
-    field: Option<Wide>,
+pub(in crate::paxos::codec::frame) fn required_uuid(
+    field: Option<Uint128>,
     name: &'static str,
 ) -> Result<Uuid, WireError> {
-    wide(field, name).map(Uuid::from_u128)
+    required_u128(field, name).map(Uuid::from_u128)
 }
 
 /// Converts every item of a list.
-pub(in crate::paxos::codec::frame) fn all<T, U>(list: Vec<T>) -> Result<Vec<U>, WireError>
+pub(in crate::paxos::codec::frame) fn convert_all<T, U>(list: Vec<T>) -> Result<Vec<U>, WireError>
 where
     T: TryInto<U, Error = WireError>,
 {
@@ -91,15 +91,15 @@ fn learner_numbers(learners: &BTreeSet<LearnerId>) -> Vec<u32> {
     learners.iter().map(|learner| node_number(learner.node())).collect()
 }
 
-fn count(number: u64) -> Result<usize, WireError> {
+fn count_from_wire(number: u64) -> Result<usize, WireError> {
     usize::try_from(number).map_err(|_| WireError::Number(number))
 }
 
-fn count_number(count: usize) -> u64 {
+fn count_to_wire(count: usize) -> u64 {
     u64::try_from(count).expect("no machine counts beyond 64 bits")
 }
 
-impl From<u128> for Wide {
+impl From<u128> for Uint128 {
     fn from(number: u128) -> Self {
         Self {
             high: u64::try_from(number >> 64).expect("64 bits are left"),
@@ -141,7 +141,7 @@ impl TryFrom<CommandId> for types::CommandId {
 
     fn try_from(name: CommandId) -> Result<Self, WireError> {
         Ok(Self {
-            session: SessionId(uuid(name.session, "session")?),
+            session: SessionId(required_uuid(name.session, "session")?),
             sequence: Sequence(name.sequence),
         })
     }
@@ -188,7 +188,7 @@ impl TryFrom<Succession> for types::Succession {
             number: succession.number,
             founded: EpochDigest(succession.founded),
             seal: Slot::new(succession.seal),
-            ballot: present(succession.ballot, "ballot")?,
+            ballot: required(succession.ballot, "ballot")?,
             file: file.map_err(|_| WireError::Missing("file"))?,
         })
     }
@@ -204,7 +204,7 @@ impl TryFrom<Led> for (Slot, types::Ballot) {
     type Error = WireError;
 
     fn try_from(led: Led) -> Result<Self, WireError> {
-        Ok((Slot::new(led.slot), present(led.ballot, "ballot")?))
+        Ok((Slot::new(led.slot), required(led.ballot, "ballot")?))
     }
 }
 
@@ -213,7 +213,7 @@ impl TryFrom<Epoch> for types::Epoch {
 
     fn try_from(epoch: Epoch) -> Result<Self, WireError> {
         let member = |member: Member| {
-            let storage = StorageId(uuid(member.storage, "storage")?);
+            let storage = StorageId(required_uuid(member.storage, "storage")?);
             Ok::<_, WireError>((AcceptorId(node(member.acceptor)?), storage))
         };
         let may_have_table = epoch.succession.as_ref().is_some_and(|it| it.file.is_none());
@@ -246,7 +246,7 @@ impl From<&types::Ballot> for Leader {
 impl Leader {
     /// Returns the leader's ballot.
     pub(in crate::paxos::codec::frame) fn ballot(self) -> Result<types::Ballot, WireError> {
-        present(self.ballot, "ballot")
+        required(self.ballot, "ballot")
     }
 }
 
@@ -274,7 +274,7 @@ impl TryFrom<Identity> for message::Identity {
     fn try_from(identity: Identity) -> Result<Self, WireError> {
         Ok(Self {
             acceptor: AcceptorId(node(identity.acceptor)?),
-            storage: StorageId(uuid(identity.storage, "storage")?),
+            storage: StorageId(required_uuid(identity.storage, "storage")?),
             epoch: identity.epoch.map(TryInto::try_into).transpose()?,
             active: identity.active,
             nonce: identity.nonce,
@@ -300,7 +300,7 @@ impl TryFrom<Vote> for message::Vote {
         Ok(Self {
             acceptor: AcceptorId(node(vote.acceptor)?),
             slot: Slot::new(vote.slot),
-            ballot: present(vote.ballot, "ballot")?,
+            ballot: required(vote.ballot, "ballot")?,
             digest: BatchDigest(vote.digest),
         })
     }
@@ -465,10 +465,10 @@ impl TryFrom<Notice> for message::Notice {
     fn try_from(notice: Notice) -> Result<Self, WireError> {
         let outcome = notice.outcome.ok_or(WireError::Missing("outcome"))?.try_into()?;
         Ok(Self {
-            id: present(notice.name, "name")?,
+            id: required(notice.name, "name")?,
             outcome: if notice.is_forgotten { state_machine::Outcome::Forgotten } else { outcome },
             slot: Slot::new(notice.slot),
-            ballot: present(notice.ballot, "ballot")?,
+            ballot: required(notice.ballot, "ballot")?,
             // The reader fills this in from the payload.
             keys: Bytes::new(),
         })
@@ -513,7 +513,7 @@ impl Returned {
     pub(in crate::paxos::codec::frame) fn reason(
         &self,
     ) -> Result<message::RejectReason, WireError> {
-        let reason = present(self.reason.clone(), "reason")?;
+        let reason = required(self.reason.clone(), "reason")?;
         let reason = if self.has_no_space { message::RejectReason::NoSpace } else { reason };
         Ok(if self.is_too_large { message::RejectReason::TooLarge } else { reason })
     }
@@ -527,8 +527,8 @@ impl From<&message::RejectReason> for RejectReason {
                 Self::NotLeader(NotLeader { leader })
             }
             message::RejectReason::NoQuorum { need, have, missing } => Self::NoQuorum(NoQuorum {
-                need: count_number(*need),
-                have: count_number(*have),
+                need: count_to_wire(*need),
+                have: count_to_wire(*have),
                 missing: missing.iter().map(|acceptor| node_number(acceptor.node())).collect(),
             }),
             message::RejectReason::Busy
@@ -551,8 +551,8 @@ impl TryFrom<RejectReason> for message::RejectReason {
                 Self::NotLeader { leader: leader.map(node).transpose()?.map(ProposerId) }
             }
             RejectReason::NoQuorum(NoQuorum { need, have, missing }) => Self::NoQuorum {
-                need: count(need)?,
-                have: count(have)?,
+                need: count_from_wire(need)?,
+                have: count_from_wire(have)?,
                 missing: missing
                     .into_iter()
                     .map(|number| node(number).map(AcceptorId))

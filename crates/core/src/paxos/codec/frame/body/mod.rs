@@ -11,14 +11,14 @@ use bytes::Bytes;
 use prost::{Message, Oneof};
 
 pub(super) use self::convert::{
-    accepted_list, all, length, node, node_number, present, uuid, wide,
+    accepted_list, convert_all, length, node, node_number, required, required_u128, required_uuid,
 };
 use crate::paxos::message;
 use crate::types::Index;
 
 /// A 128-bit number, such as a UUID or a hash.
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(super) struct Wide {
+pub(super) struct Uint128 {
     #[prost(fixed64, tag = "1")]
     high: u64,
     #[prost(fixed64, tag = "2")]
@@ -38,7 +38,7 @@ pub(super) struct Ballot {
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct CommandId {
     #[prost(message, optional, tag = "1")]
-    session: Option<Wide>,
+    session: Option<Uint128>,
     #[prost(uint64, tag = "2")]
     sequence: u64,
 }
@@ -85,7 +85,7 @@ pub(super) struct Member {
     #[prost(uint32, tag = "1")]
     acceptor: u32,
     #[prost(message, optional, tag = "2")]
-    storage: Option<Wide>,
+    storage: Option<Uint128>,
 }
 
 /// An accepted proposal in a list. Its batch is the next `length` bytes of the payload.
@@ -110,7 +110,7 @@ pub(super) struct Submission {
 
 /// The body of every message that carries only an epoch.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Form {
+pub(super) struct EpochBody {
     #[prost(message, optional, tag = "1")]
     pub(super) epoch: Option<Epoch>,
 }
@@ -145,7 +145,7 @@ pub(super) struct Accept {
 
 /// A request that has only a nonce, which the reply repeats.
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(super) struct Ask {
+pub(super) struct NonceRequest {
     #[prost(fixed64, tag = "1")]
     pub(super) nonce: u64,
 }
@@ -161,7 +161,7 @@ pub(super) struct Durable {
     #[prost(uint32, tag = "1")]
     pub(super) learner: u32,
     #[prost(message, optional, tag = "2")]
-    pub(super) storage: Option<Wide>,
+    pub(super) storage: Option<Uint128>,
     #[prost(uint64, tag = "3")]
     pub(super) slot: u64,
     #[prost(uint32, tag = "4")]
@@ -181,7 +181,7 @@ pub(super) struct Identity {
     #[prost(uint32, tag = "1")]
     acceptor: u32,
     #[prost(message, optional, tag = "2")]
-    storage: Option<Wide>,
+    storage: Option<Uint128>,
     #[prost(message, optional, tag = "3")]
     epoch: Option<Epoch>,
     #[prost(bool, tag = "4")]
@@ -288,7 +288,7 @@ pub(super) struct JournalPressure {
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Submit {
     #[prost(message, optional, tag = "1")]
-    pub(super) session: Option<Wide>,
+    pub(super) session: Option<Uint128>,
     #[prost(uint64, tag = "2")]
     pub(super) number: u64,
     #[prost(message, repeated, tag = "3")]
@@ -376,7 +376,7 @@ pub(super) struct Votes {
 
 /// The reply to a request for an acceptor's highest vote.
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(super) struct HighestVoteAnswer {
+pub(super) struct HighestVoteReply {
     #[prost(uint32, tag = "1")]
     pub(super) acceptor: u32,
     #[prost(fixed64, tag = "2")]
@@ -431,7 +431,7 @@ pub(super) struct Checkpoint {
     #[prost(uint64, tag = "2")]
     pub(super) index: u64,
     #[prost(message, optional, tag = "3")]
-    pub(super) hash: Option<Wide>,
+    pub(super) hash: Option<Uint128>,
     #[prost(uint64, tag = "4")]
     pub(super) requests: u64,
 }
