@@ -100,7 +100,7 @@ pub enum BackupError {
     Damaged {
         /// The offset in the file at which the damaged part begins.
         at: u64,
-        /// What is wrong.
+        /// A description of the damage.
         reason: String,
     },
     /// A newer binary wrote a slot that this binary cannot read.

@@ -60,8 +60,8 @@ impl Continuation {
         self.deliver_above(log, Revision::ZERO, now_ms)
     }
 
-    /// Delivers a slot like [`Continuation::deliver`], but skips the revisions from `seen` on if
-    /// that is higher than the current revision. See [`Backup::continuing_above`].
+    /// Delivers a slot like [`Continuation::deliver`], but the keys also continue above the
+    /// revision `seen`. See [`Backup::continuing_above`].
     ///
     /// # Panics
     /// When this binary cannot decode the slot that it has encoded, which only a bug can cause.

@@ -184,7 +184,7 @@ impl Catalog {
             return Err(ArchiveError::Unreachable(error));
         }
         let tried = if damage.is_some() { Vec::new() } else { chains_for(&history, target)? };
-        let slot_of = |head: &Option<Box<Head>>| head.as_ref().map(|it| it.tip.slot);
+        let slot_of = |head: &Option<Box<Head>>| head.as_ref().map(|head| head.tip.slot);
         // If all chains with the target fail, also replay the chains that end before it, but only
         // to find out how far a restore can get.
         let is_earlier = |(chain, _, last): &&Ends<'_>| {

@@ -48,7 +48,7 @@ pub struct Head {
     pub revision: Revision,
     /// The learner's time, in milliseconds since 1970.
     pub at_ms: u64,
-    /// The time, in milliseconds since 1970, that the last jump of the revisions was computed from.
+    /// The time of the last jump of the revisions, in milliseconds since 1970.
     /// Revisions jump when a restored cluster forms.
     pub(super) jumped_ms: u64,
 }

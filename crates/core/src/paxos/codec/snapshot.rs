@@ -113,8 +113,8 @@ pub(in crate::paxos) struct LogBytes {
     /// The hash over all changes of the keys. Empty if there was none.
     #[prost(bytes = "bytes", tag = "11")]
     pub(in crate::paxos) keys_hash: Bytes,
-    /// The time that the last jump of the revisions was computed from. An older binary drops this
-    /// field, which only makes the next jump longer than necessary.
+    /// The time of the last jump of the revisions, in milliseconds since 1970. An older binary
+    /// drops this field, which only makes the next jump longer than necessary.
     #[prost(uint64, tag = "12")]
     pub(in crate::paxos) jumped_ms: u64,
     /// The encoded record of the configuration file. From format version 8 on.

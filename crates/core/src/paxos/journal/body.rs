@@ -50,7 +50,7 @@ impl Body {
         let mut add = |part: &'a [u8]| {
             let within = |offset: usize| offset.saturating_sub(start).min(part.len());
             let wanted = part.get(within(range.start)..within(range.end));
-            parts.extend(wanted.filter(|it| !it.is_empty()));
+            parts.extend(wanted.filter(|slice| !slice.is_empty()));
             start += part.len();
         };
         let mut from = 0;

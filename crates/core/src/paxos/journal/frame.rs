@@ -75,7 +75,8 @@ impl Salt {
     }
 }
 
-/// What a reader expects in the header of the next batch. `None` means that any value is accepted.
+/// The values that a reader expects in the header of the next batch. `None` means that any value is
+/// accepted.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ExpectedBatch {
     pub(super) generation: Generation,
@@ -91,8 +92,9 @@ impl ExpectedBatch {
     /// only by the number of batches that fit into `distance`.
     pub(super) fn allows(self, stamp: Stamp, distance: u64) -> bool {
         let batches_max = distance / u64::try_from(HEADER_BYTES).unwrap_or(1);
-        let follows =
-            |expected| stamp.sequence.checked_sub(expected).is_some_and(|it| it <= batches_max);
+        let follows = |expected| {
+            stamp.sequence.checked_sub(expected).is_some_and(|ahead| ahead <= batches_max)
+        };
         stamp.generation == self.generation
             && self.sequence.is_none_or(follows)
             && (self.salt.is_none() || stamp.salt == self.salt)

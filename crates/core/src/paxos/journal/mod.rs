@@ -125,7 +125,7 @@ pub enum JournalError {
         segment: Generation,
         /// Bytes from the start of the segment.
         offset: u64,
-        /// What is wrong.
+        /// A description of the problem.
         reason: String,
     },
     /// A segment that is still needed does not exist.
@@ -140,7 +140,7 @@ pub enum JournalError {
     Refused {
         /// The position of the record's batch.
         position: Position,
-        /// What is wrong.
+        /// A description of the problem.
         reason: String,
     },
     /// A record does not fit into a segment.
@@ -581,7 +581,7 @@ impl<S: Storage> Journal<S> {
         let encoded_summary: &[u8] = if offset == 0 { &self.encoded_summary } else { &[] };
         let payload = encoded_summary.len() + range.len();
         let mut parts = Vec::with_capacity(4);
-        parts.extend(Some(encoded_summary).filter(|it| !it.is_empty()));
+        parts.extend(Some(encoded_summary).filter(|summary| !summary.is_empty()));
         self.body.append_slices(range, &mut parts);
         let stamp = Stamp {
             generation,

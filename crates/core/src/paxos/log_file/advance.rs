@@ -103,7 +103,7 @@ impl<S: Storage> LogFile<S> {
         let mut first = old_start.index.next();
         if !self.cuts.is_empty_before(cut, &self.gaps) {
             // A retention limit deletes only whole value files. A file that kept getting new values
-            // would never be deleted, so do not merge files under such a limit.
+            // would never be deleted, so do not merge files under a limit on values or age.
             let may_merge = retention.values.is_none() && retention.age_ms.is_none();
             let is_small = |file: &mut Volume| {
                 !file.is_hole() && file.bytes < segment_bytes / SMALL_FILE_DIVISOR

@@ -58,7 +58,8 @@ impl Encoder {
             format: log.format(),
         })
         .encode(&mut summary);
-        let (summary, state) = (summary.freeze(), Some(log.log.clone()));
+        let summary = summary.freeze();
+        let state = Some(log.log.clone());
         let head =
             CheckpointBytes { generation: 1, summary, log: state, ..CheckpointBytes::default() };
         Self::new(head, log)

@@ -1,9 +1,9 @@
 //! Opens the directory of a learner, even if files in it are damaged or missing.
 //!
 //! A learner with one bad sector may still have the last copy of everything else, so opening
-//! deletes nothing. If the segments do not lead from the log's start to the newest state, they are
-//! *quarantined*: moved out of the log, but kept. A new log then begins at the newest intact
-//! checkpoint, with a hole in place of the values of those segments.
+//! deletes no damaged file. If the segments do not lead from the log's start to the newest state,
+//! they are *quarantined*: moved out of the log, but kept. A new log then begins at the newest
+//! intact checkpoint, with a hole in place of the values of those segments.
 //!
 //! Background jobs later recover values and slots from the quarantined files, and other learners
 //! send the rest (see `repairs`). Only then are the quarantined files deleted.

@@ -285,6 +285,8 @@ impl<S: Storage> LogFile<S> {
         // The time is part of the file name, which must differ from that of the damaged snapshot.
         let cut = Cut::of(log, segment, now_ms.max(old.at_ms + 1));
         let fits = self.can_copy_segments(self.segment_files(cut).count());
+        // Without space for all copies, only quarantine the segments; later jobs copy them one by
+        // one. The segment at the new cut stays in use, so its values are always copied now.
         let source = |(file, indices)| {
             if fits || file == segment {
                 RepairSource::Replaced(file, indices)
@@ -325,14 +327,14 @@ impl<S: Storage> LogFile<S> {
         }
         // Delete the quarantined files only when nothing in them can be the last copy.
         let Repairs { damaged, quarantined, has_caught_up, .. } = &self.repairs;
-        let is_whole =
+        let is_repaired =
             || *has_caught_up && damaged.is_empty() && self.start().holes().next().is_none();
-        (!quarantined.is_empty() && is_whole()).then_some(Work::DeleteAllQuarantined)
+        (!quarantined.is_empty() && is_repaired()).then_some(Work::DeleteAllQuarantined)
     }
 
     /// Plans the deletion of the intact quarantined files whose slots and values the log already
-    /// has. One file always stays until the end of the repair, so that a restart still knows of the
-    /// repair.
+    /// has. One file always stays, and is deleted with the rest of the quarantine when the repair
+    /// ends.
     pub(super) fn plan_quarantine_cleanup(&self) -> Option<Work> {
         let Repairs { damaged, quarantined, intact, .. } = &self.repairs;
         let is_redundant = |span: &Span| {

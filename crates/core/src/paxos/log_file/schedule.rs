@@ -71,7 +71,8 @@ impl CheckpointSchedule {
     /// When the writer has finished more checkpoints than have begun.
     pub fn on_written(&mut self, written: u64, is_wanted: bool) {
         assert!(written <= self.begun, "only a checkpoint that has begun is written");
-        (self.written, self.is_wanted) = (written, is_wanted);
+        self.written = written;
+        self.is_wanted = is_wanted;
     }
 
     /// Returns whether a checkpoint begins now, at `slot`. If so, the host must write one, after

@@ -143,7 +143,7 @@ impl StateStream {
         length_max: usize,
         reader: &impl LogReader,
     ) -> Result<Bytes, StorageError> {
-        // Those bytes were already dropped, so generate them again from the beginning.
+        // The requested bytes were already dropped, so generate them again from the beginning.
         if offset < self.window_offset {
             self.pass = self.input.pass();
             self.window = VecDeque::new();

@@ -68,7 +68,7 @@ pub(super) struct ValueRepair {
     pub(super) found: RepairFindings,
 }
 
-/// What a repair has found out about its sources, for the log to record when the job finishes.
+/// The findings of a repair about its sources, for the log to record when the job finishes.
 #[derive(Debug, Default)]
 pub(super) struct RepairFindings {
     /// The replaced files that were quarantined, because some of their values are still missing.

@@ -157,7 +157,8 @@ impl Reader {
                 let frame = take(&mut self.payload, body.length)?;
                 // Refuse a relay frame inside a relay frame. Unbounded nesting could overflow the
                 // stack.
-                if let Some(&inner) = frame.get(1).filter(|&it| it & kind::RECEIVER == kind::RELAY)
+                if let Some(&inner) =
+                    frame.get(1).filter(|&byte| byte & kind::RECEIVER == kind::RELAY)
                 {
                     return Err(WireError::Kind(inner));
                 }

@@ -216,7 +216,8 @@ impl TryFrom<Epoch> for types::Epoch {
             let storage = StorageId(required_uuid(member.storage, "storage")?);
             Ok::<_, WireError>((AcceptorId(node(member.acceptor)?), storage))
         };
-        let may_have_table = epoch.succession.as_ref().is_some_and(|it| it.file.is_none());
+        let may_have_table =
+            epoch.succession.as_ref().is_some_and(|succession| succession.file.is_none());
         let table = |json: Bytes| {
             SealedTable::decode(&json)
                 .filter(|_| may_have_table)
