@@ -19,19 +19,19 @@ pub struct Address {
     pub port: u16,
 }
 
-/// A text that is not an address.
+/// The error for a string that is not a valid `host:port` address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is not an address; write host:port, 10.0.0.1:3001 or [::1]:3001")]
 pub struct ParseAddressError(pub String);
 
 impl Address {
-    /// The address `host`:`port`.
+    /// Creates the address `host`:`port`.
     #[must_use]
     pub fn new(host: impl Into<String>, port: u16) -> Self {
         Self { host: host.into(), port }
     }
 
-    /// All socket addresses that the host has now; at least one.
+    /// Resolves the host, and returns all its current socket addresses (at least one).
     ///
     /// # Errors
     /// When the name does not resolve.
@@ -44,24 +44,32 @@ impl Address {
         Ok(found)
     }
 
-    /// Connects to the first of its socket addresses that accepts, within about `after`.
+    /// Resolves the host, and connects to the first socket address that accepts the connection.
+    ///
+    /// Each socket address but the last gets an equal share of `time_limit`. The lookup and the
+    /// last attempt have no timeout, so wrap this call in one if you need a hard limit.
     ///
     /// # Errors
     /// When the name does not resolve, or no address accepts.
-    pub async fn connect(&self, after: Duration) -> io::Result<TcpStream> {
-        connect(&self.resolve().await?, after).await
+    pub async fn connect(&self, time_limit: Duration) -> io::Result<TcpStream> {
+        connect(&self.resolve().await?, time_limit).await
     }
 }
 
-/// Each address but the last gets a share of `after`. If one never answers, as happens with IPv6
-/// where a router drops it, there must be time left for the next.
-pub(crate) async fn connect(addresses: &[SocketAddr], after: Duration) -> io::Result<TcpStream> {
+/// Tries `addresses` in order, and returns the first connection that opens.
+///
+/// Each address but the last gets only a share of `time_limit`. An address may never respond, as
+/// happens when a router drops IPv6, and there must be time left for the next address.
+pub(crate) async fn connect(
+    addresses: &[SocketAddr],
+    time_limit: Duration,
+) -> io::Result<TcpStream> {
     let Some((last, others)) = addresses.split_last() else {
         return Err(io::ErrorKind::AddrNotAvailable.into());
     };
-    let share = after / u32::try_from(addresses.len()).unwrap_or(u32::MAX);
+    let time_per_address = time_limit / u32::try_from(addresses.len()).unwrap_or(u32::MAX);
     for address in others {
-        if let Ok(Ok(stream)) = timeout(share, TcpStream::connect(address)).await {
+        if let Ok(Ok(stream)) = timeout(time_per_address, TcpStream::connect(address)).await {
             return Ok(stream);
         }
     }

@@ -1,7 +1,8 @@
-//! The connection between a client node and a learner's hub. It begins as HTTP, and then carries
-//! frames in both directions, encoded as those of a [link](super::link).
+//! The connection between a client node and a learner's hub, which serves watches. The connection
+//! begins as an HTTP upgrade, and then carries frames in both directions, in the same encoding as a
+//! [link](super::link).
 //!
-//! It is a connection of its own, so that events never delay votes or heartbeats.
+//! Watches use a separate connection so that their events never delay votes or heartbeats.
 
 use std::io;
 
@@ -23,21 +24,21 @@ use super::server::Wire;
 use super::stream::Stream;
 use super::tls::{Secured, Tls};
 
-/// The path that opens such a connection.
+/// The path of the upgrade request that opens a [`Duplex`] connection.
 pub const PATH: &str = "/peer/watches";
 
-/// Its protocol, in the header `Upgrade`.
+/// The value of the `Upgrade` header for a [`Duplex`] connection.
 const PROTOCOL: HeaderValue = HeaderValue::from_static("paxosd-watches/1");
 
-/// Bytes that one read may fill, and after which a write begins.
+/// The space reserved for each read, and the number of buffered bytes that triggers a write.
 const BUFFER_BYTES: usize = 64 << 10;
 
-/// An open connection.
+/// An open connection that carries frames in both directions.
 #[derive(Debug)]
 pub struct Duplex {
-    /// Its incoming half.
+    /// The incoming half.
     pub reader: FrameReader,
-    /// Its outgoing half.
+    /// The outgoing half.
     pub writer: FrameWriter,
 }
 
@@ -58,7 +59,8 @@ pub struct FrameWriter {
 }
 
 impl Duplex {
-    /// Agrees to the request of another node. The future completes when the response is sent.
+    /// Accepts the upgrade request of another node. Returns the 101 response, and a future that
+    /// yields the connection once that response has been sent.
     ///
     /// # Errors
     /// When the request does not ask for this protocol.
@@ -75,28 +77,31 @@ impl Duplex {
         let upgrade = hyper::upgrade::on(request);
         let opened = async move {
             let upgraded = upgrade.await.map_err(io::Error::other)?;
-            Ok(Self::new(bare(upgraded, Wire::into_stream)?, tls))
+            let (stream, already_read) = bare(upgraded, Wire::into_stream)?;
+            Ok(Self::new(stream, already_read, tls))
         };
         Ok((response, opened))
     }
 
-    /// The connection that this node has asked for.
+    /// Wraps the connection of an upgrade that this node requested.
     pub(super) fn dialled(upgraded: Upgraded, tls: Tls) -> io::Result<Self> {
-        Ok(Self::new(bare(upgraded, TokioIo::into_inner)?, tls))
+        let (stream, already_read) = bare(upgraded, TokioIo::into_inner)?;
+        Ok(Self::new(stream, already_read, tls))
     }
 
-    fn new((stream, early): (Stream, Bytes), tls: Tls) -> Self {
+    fn new(stream: Stream, already_read: Bytes, tls: Tls) -> Self {
         let secured = stream.secured();
         let (reader, writer) = tokio::io::split(stream);
         Self {
-            reader: FrameReader { stream: reader, codec: codec(0), buffer: early.into() },
+            reader: FrameReader { stream: reader, codec: codec(0), buffer: already_read.into() },
             writer: FrameWriter { stream: writer, tls, secured },
         }
     }
 }
 
 impl FrameReader {
-    /// All frames that have arrived, at least one. They are slices of a shared buffer.
+    /// Waits for at least one frame, and returns all complete frames that have arrived. The frames
+    /// are slices of a shared buffer.
     ///
     /// # Errors
     /// When the connection has ended, or a frame is longer than `frame_bytes_max`.
@@ -122,7 +127,7 @@ impl FrameWriter {
     /// Writes each message of `queue` as a frame, until the queue is closed.
     ///
     /// # Errors
-    /// When the connection breaks, or the other node's certificate does not count any more.
+    /// When the connection breaks, or the other node's certificate expires or is no longer trusted.
     pub async fn write_all<T>(
         self,
         queue: &mut mpsc::Receiver<Vec<T>>,
@@ -130,7 +135,8 @@ impl FrameWriter {
     ) -> io::Result<()> {
         let Self { mut stream, tls, secured } = self;
         let write = async {
-            let (mut codec, mut buffer) = (codec(usize::MAX), BytesMut::new());
+            let mut codec = codec(usize::MAX);
+            let mut buffer = BytesMut::new();
             while let Some(messages) = queue.recv().await {
                 for message in messages {
                     codec.encode(encode(&message), &mut buffer)?;
@@ -138,6 +144,7 @@ impl FrameWriter {
                         stream.write_all(&std::mem::take(&mut buffer)).await?;
                     }
                 }
+                // While more messages are queued, keep buffering, so that they share a write.
                 if queue.is_empty() {
                     stream.write_all_buf(&mut buffer).await?;
                     stream.flush().await?;
@@ -155,7 +162,7 @@ impl FrameWriter {
     }
 }
 
-/// Adds the headers that ask for this protocol, or agree to it.
+/// Adds the `Connection` and `Upgrade` headers, which both the request and the response need.
 pub(super) fn name_protocol(headers: &mut HeaderMap) {
     headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
     headers.insert(UPGRADE, PROTOCOL);

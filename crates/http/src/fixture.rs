@@ -1,4 +1,4 @@
-//! What the HTTP tests share: a server on a free loopback port, and a raw connection.
+//! Shared test helpers: a server on a free loopback port, a CA, and a raw connection.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use tokio_util::task::TaskTracker;
 use super::tls::Pem;
 use super::{Address, Body, Certificates, ServerLimits, Service, TlsMode, bind, serve};
 
-/// Only a failing test waits this long.
+/// A generous timeout, which only a failing test reaches.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) const LIMITS: ServerLimits = ServerLimits {
@@ -30,7 +30,7 @@ pub(super) const LIMITS: ServerLimits = ServerLimits {
     drain_timeout: Duration::from_secs(5),
 };
 
-/// A service that is a function.
+/// A [`Service`] that handles each request by calling a closure.
 pub(super) struct Responder<F>(pub(super) F);
 
 impl<F, R> Service for Responder<F>
@@ -66,7 +66,8 @@ impl Server {
         service: impl Service,
     ) -> Self {
         let address = Address::from(listener.local_addr().unwrap());
-        let (shutdown, tracker) = (CancellationToken::new(), TaskTracker::new());
+        let shutdown = CancellationToken::new();
+        let tracker = TaskTracker::new();
         let service = Arc::new(service);
         tracker.spawn(serve(listener, limits, service, shutdown.clone(), tracker.clone()));
         Self { address, shutdown, tracker }
@@ -79,7 +80,7 @@ impl Server {
     }
 }
 
-/// A CA of its own for a test.
+/// A certificate authority that one test creates for itself.
 pub(super) struct Authority {
     pub(super) pem: String,
     issuer: Issuer<'static, KeyPair>,
@@ -94,7 +95,8 @@ impl Authority {
         Self { pem, issuer: Issuer::new(params, key) }
     }
 
-    /// A certificate that is valid for `name`, and its key.
+    /// Issues a certificate for `name` and 127.0.0.1, and returns it with its key. `change` may
+    /// adjust the parameters first.
     pub(super) fn issue(&self, name: &str, change: impl Fn(&mut CertificateParams)) -> Shown {
         let mut params =
             CertificateParams::new(vec![name.to_owned(), "127.0.0.1".to_owned()]).unwrap();
@@ -103,7 +105,8 @@ impl Authority {
         (params.signed_by(&key, &self.issuer).unwrap().pem(), key.serialize_pem())
     }
 
-    /// A certificate with this common name, and these alternative names and extended key usages.
+    /// Issues a certificate with this common name, these alternative names and these extended key
+    /// usages.
     pub(super) fn issue_to(
         &self,
         common_name: &str,
@@ -119,15 +122,17 @@ impl Authority {
         certificate
     }
 
-    /// The certificates of a node of this authority, whose callers have theirs from `callers`.
+    /// Returns the TLS settings of a node with a certificate from this CA, which accepts client
+    /// certificates from the CA `callers`.
     pub(super) fn certify_beside(&self, callers: &Self) -> Certificates {
-        let (authorities, client_authorities) = (self.pem.clone(), Some(callers.pem.clone()));
+        let authorities = self.pem.clone();
+        let client_authorities = Some(callers.pem.clone());
         let own = Some(self.issue("node", |_| {}));
         let pem = Pem { mode: TlsMode::Required, authorities, client_authorities, own };
         Certificates::read(pem).unwrap()
     }
 
-    /// A caller that trusts this authority and speaks these `protocols`.
+    /// Returns a TLS client configuration that trusts this CA, and offers `protocols` through ALPN.
     pub(super) fn client(&self, protocols: Vec<Vec<u8>>) -> Arc<ClientConfig> {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_slice(self.pem.as_bytes()).unwrap()).unwrap();
@@ -138,17 +143,18 @@ impl Authority {
         Arc::new(client)
     }
 
-    /// The certificates of a process that trusts this authority.
+    /// Returns the TLS settings of a process that trusts this CA, and presents the certificate
+    /// `own`.
     pub(super) fn certify(&self, mode: TlsMode, own: Option<Shown>) -> Arc<Certificates> {
         let pem = Pem { mode, authorities: self.pem.clone(), client_authorities: None, own };
         Arc::new(Certificates::read(pem).unwrap())
     }
 }
 
-/// What a process shows: a certificate and its key.
+/// A certificate and its private key, both in PEM.
 pub(super) type Shown = (String, String);
 
-/// A connection for raw bytes.
+/// A connection over which a test writes and reads raw bytes.
 pub(super) struct Raw<S = TcpStream>(pub(super) S);
 
 impl Raw {
@@ -163,8 +169,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Raw<S> {
         drop(self.0.write_all(bytes.as_ref()).await);
     }
 
-    /// Reads one answer with a declared length: its head, and its body without the newline at its
-    /// end.
+    /// Reads one response with a `Content-Length`. Returns its head, and its body without the
+    /// trailing newline.
     pub(super) async fn read_answer(&mut self) -> (String, String) {
         let mut bytes = Vec::new();
         while !bytes.ends_with(b"\r\n\r\n") {
@@ -181,7 +187,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Raw<S> {
         (head, body.strip_suffix('\n').unwrap_or(&body).to_owned())
     }
 
-    /// Reads until the connection ends, in whatever way.
+    /// Reads until the connection is closed or reset.
     pub(super) async fn read_to_end(&mut self) -> String {
         let mut bytes = Vec::new();
         drop(in_time(self.0.read_to_end(&mut bytes)).await);
@@ -189,7 +195,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Raw<S> {
     }
 }
 
-/// The result of `future`, which must come soon.
+/// Awaits `future`, and panics if that takes longer than [`TIMEOUT`].
 pub(super) async fn in_time<F: Future>(future: F) -> F::Output {
     tokio::time::timeout(TIMEOUT, future).await.expect("this takes too long")
 }

@@ -1,5 +1,5 @@
-//! What gRPC adds to HTTP/2: a status in the headers, a timeout, and messages that begin with their
-//! length.
+//! The parts that gRPC adds to HTTP/2: a status in headers or trailers, a timeout header, and
+//! length-prefixed messages.
 
 use std::time::Duration;
 
@@ -16,32 +16,34 @@ use super::body::{self, Body, BodyLimit, DISCARD_BYTES_MAX, discard, incomplete}
 use super::problem::Problem;
 use crate::budget::hold;
 
-/// The media type of requests and answers.
+/// The media type of gRPC requests and responses.
 pub const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
 
-/// The header in which a caller says how long it waits.
+/// The header in which a caller sends its timeout.
 pub const TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 
 const STATUS: HeaderName = HeaderName::from_static("grpc-status");
 const MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
 
-/// What cannot stand in the text of a status.
+/// The characters that are percent-encoded in `grpc-message`.
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
 
-/// A message begins with a byte of flags, and its length in four bytes.
+/// The length of the prefix of a message: one byte of flags, and the message's length in four
+/// bytes.
 const PREFIX_BYTES: usize = 5;
 
-/// How long a message waits for memory. Clients start thousands of calls at once, and expect them
-/// to wait for their turn. Those that cannot wait so long set a timeout.
+/// How long a message may wait for the memory budget. The timeout is long because clients start
+/// thousands of calls at once, and expect them to queue. A client that cannot wait that long sets
+/// its own timeout.
 const MEMORY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Whether these headers declare gRPC.
+/// Returns whether the `Content-Type` in `headers` is gRPC.
 #[must_use]
 pub fn is_declared(headers: &HeaderMap) -> bool {
     headers.get(CONTENT_TYPE).is_some_and(|it| it.as_bytes().starts_with(b"application/grpc"))
 }
 
-/// The trailers of a call that succeeded.
+/// Returns the trailers of a call that succeeded.
 #[must_use]
 pub fn success() -> HeaderMap {
     let mut trailers = HeaderMap::new();
@@ -49,7 +51,7 @@ pub fn success() -> HeaderMap {
     trailers
 }
 
-/// The trailers of a call that failed with this status code.
+/// Returns the trailers of a call that failed with this gRPC status code and message.
 #[must_use]
 pub fn failure(code: u16, text: &str) -> HeaderMap {
     let mut trailers = HeaderMap::new();
@@ -60,7 +62,7 @@ pub fn failure(code: u16, text: &str) -> HeaderMap {
     trailers
 }
 
-/// An answer that has only a status.
+/// Returns an error response without a body, which has the gRPC status in its headers.
 #[must_use]
 pub fn refusal(code: u16, text: &str) -> Response<Body> {
     let mut response = Response::new(Body::empty());
@@ -69,8 +71,9 @@ pub fn refusal(code: u16, text: &str) -> Response<Body> {
     response
 }
 
-/// Turns an HTTP error into a gRPC status with the same explanation. Clients of gRPC would show
-/// only the number, or an error about the media type.
+/// Converts an HTTP error response into a gRPC status with the same explanation, and leaves a
+/// successful response unchanged. For a plain HTTP error, gRPC clients would show only the status
+/// code, or an error about the media type.
 pub(super) fn with_status(mut response: Response<Body>) -> Response<Body> {
     #[derive(Deserialize)]
     struct Explanation {
@@ -83,7 +86,7 @@ pub(super) fn with_status(mut response: Response<Body>) -> Response<Body> {
         return response;
     }
     let problem = body::take_whole(response.body_mut());
-    let text = match problem.and_then(|it| serde_json::from_slice(&it).ok()) {
+    let text = match problem.and_then(|json| serde_json::from_slice(&json).ok()) {
         Some(Explanation { detail, hint: Some(hint) }) => format!("{detail}; {hint}"),
         Some(Explanation { detail, hint: None }) => detail,
         None => status.to_string(),
@@ -91,6 +94,7 @@ pub(super) fn with_status(mut response: Response<Body>) -> Response<Body> {
     refusal(code_of(status), &text)
 }
 
+/// Maps an HTTP error status to a gRPC status code.
 fn code_of(status: StatusCode) -> u16 {
     match status.as_u16() {
         404 | 405 | 415 | 426 | 501 => 12, // unimplemented
@@ -102,7 +106,8 @@ fn code_of(status: StatusCode) -> u16 {
     }
 }
 
-/// The value of [`TIMEOUT`]: up to eight digits and a unit. `None` if it is malformed.
+/// Parses the value of the [`TIMEOUT`] header: up to eight digits and a unit. Returns `None` if the
+/// value is malformed.
 #[must_use]
 pub fn parse_timeout(value: &HeaderValue) -> Option<Duration> {
     let (unit, digits) = value.as_bytes().split_last()?;
@@ -121,8 +126,9 @@ pub fn parse_timeout(value: &HeaderValue) -> Option<Duration> {
     })
 }
 
-/// Reads the only message of a request, with its prefix. It reserves only as much memory as the
-/// prefix announces. If the body ends early, the result is shorter than that.
+/// Reads the single message of a unary request, and returns it with its prefix. Only as much memory
+/// is reserved as the prefix announces. If the body ends early, the result is shorter than
+/// announced.
 ///
 /// # Errors
 /// As [`body::read`].
@@ -141,7 +147,7 @@ where
     } else if start.len() >= PREFIX_BYTES + length {
         return Ok(start);
     } else {
-        // In boxes, so that short messages need not carry the memory of these futures.
+        // The futures are boxed to keep this function's future small for short messages.
         match Box::pin(body::reserve_message(length, MEMORY_TIMEOUT)).await {
             Ok(permit) => {
                 let whole = extend(start, PREFIX_BYTES + length, body, limit).await?;
@@ -150,16 +156,16 @@ where
             Err(problem) => problem,
         }
     };
-    // Otherwise the stream is reset while the caller still sends, and `h2` counts that against
-    // the connection.
+    // Read and discard the refused message. Otherwise the stream would be reset while the caller is
+    // still sending, and `h2` counts such resets against the connection.
     if u64::from(announced) <= bytes_max.saturating_add(DISCARD_BYTES_MAX) {
         drop(Box::pin(timeout(limit.read_timeout, discard(body, announced.into()))).await);
     }
     Err(problem)
 }
 
-/// Adds to `start` until there are at least `length` bytes, or `body` ends. What arrives in one
-/// piece is not copied.
+/// Appends data from `body` to `start` until there are at least `length` bytes, or the body ends.
+/// If `start` is empty and the data arrives in one frame, it is not copied.
 async fn extend<B>(
     start: Bytes,
     length: usize,

@@ -1,17 +1,20 @@
-//! Keeps nodes from calling the wrong cluster: both sides of an HTTP call name theirs in headers.
+//! Keeps nodes from calling the wrong cluster: both sides of an HTTP call identify their cluster in
+//! headers.
 //!
 //! ```text
 //!  caller                                          node
 //!    Paxos-Cluster, Paxos-Epoch  ──────────────────►  421 when it belongs to another cluster
-//!    ◄──────────────────  Paxos-Cluster, Paxos-Epoch  else its answer
-//!  believes the answer only if they name its own cluster
+//!    ◄──────────────────  Paxos-Cluster, Paxos-Epoch  else its response
+//!  trusts the response only if the headers name its own cluster
 //! ```
 //!
-//! Two clusters may have the same name. The epoch tells them apart: it is fixed when a cluster is
-//! formed. A side that does not know its epoch yet sends the name alone, and then only the names
-//! are compared. Programs that name no cluster are served, and see no such headers.
+//! Two clusters may have the same name. The digest of the first epoch, which is fixed when a
+//! cluster is formed, distinguishes them. A side that has not learned its epoch yet sends only the
+//! name, and then only the names are compared. Callers that send no cluster name are served, and
+//! get no such headers in the response.
 //!
-//! A node also names its process in its calls, so that a [twin](link::Twins) is refused.
+//! A node also identifies its process in each call, so that a [duplicate process](link::Twins) with
+//! the same node id is refused.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -29,30 +32,34 @@ use super::problem::Problem;
 use super::server::Service;
 use super::tls::{Secured, Tls};
 
-/// The name of a cluster, in calls and when a link opens.
+/// The header with the cluster's name. HTTP calls and link handshakes both send it.
 pub(super) const CLUSTER: HeaderName = HeaderName::from_static("paxos-cluster");
 
-/// The digest of its epoch.
+/// The header with the digest of the cluster's first epoch.
 const EPOCH: HeaderName = HeaderName::from_static("paxos-epoch");
 
-/// The headers that name a cluster: they are for the one who called, and not passed on.
+/// The headers that identify a cluster. They are meant for the direct caller, so a proxied response
+/// omits them.
 pub(super) const NAMES: [HeaderName; 2] = [CLUSTER, EPOCH];
 
-/// Characters of a foreign name that are shown; a name of ours is no longer.
+/// The maximum number of characters of a foreign cluster name in error messages. No valid name is
+/// longer.
 const NAME_CHARS_MAX: usize = 63;
 
-/// What a twin may still ask. So `paxosd why` finds it, even if it is the node that is asked.
+/// The paths that a duplicate process may still call, so that `paxosd why` can detect the duplicate
+/// even when it queries the duplicate itself.
 const OPEN_TO_TWINS: [&str; 4] = ["/view-logs", "/health", "/metrics", link::PATH];
 
-/// The cluster that a node or another caller belongs to. Clones share what they know of it.
+/// The identity of the cluster that a node or another caller belongs to. Clones share the epoch, so
+/// all of them see it once it is set.
 #[derive(Debug, Clone)]
 pub struct ClusterId {
     name: HeaderValue,
-    /// As a number and as it is sent; held for a look-up.
+    /// The digest of the first epoch, as a number and as a header value. `None` until it is known.
     epoch: Arc<RwLock<Option<(EpochDigest, HeaderValue)>>>,
-    /// Only a node has them.
+    /// The tracker of duplicate processes. `None` unless the caller is a node.
     twins: Option<Twins>,
-    /// When a node of another cluster with this name last called.
+    /// When a node of another cluster with the same name last called this node.
     namesake_called_at: Arc<Mutex<Option<Instant>>>,
 }
 
@@ -67,7 +74,7 @@ impl Eq for ClusterId {}
 /// The other side of a call belongs to another cluster.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum OtherCluster {
-    /// It has another name.
+    /// The clusters have different names.
     #[error("belongs to cluster `{found}`, not `{wanted}`")]
     Name {
         /// The cluster of the node that was called.
@@ -75,12 +82,12 @@ pub enum OtherCluster {
         /// The cluster of the caller.
         wanted: String,
     },
-    /// It has the same name, and was formed by itself.
+    /// The clusters have the same name, but were formed independently.
     #[error(
         "belongs to another cluster that is also called `{name}` (epoch {found}, not {wanted})"
     )]
     Epoch {
-        /// The name of both.
+        /// The name that both clusters have.
         name: String,
         /// The epoch of the node that was called.
         found: String,
@@ -90,7 +97,7 @@ pub enum OtherCluster {
 }
 
 impl OtherCluster {
-    /// The epoch of the other cluster, where only that tells it from ours.
+    /// Returns the epoch of the called node's cluster, or `None` if the names already differ.
     #[must_use]
     pub fn epoch(&self) -> Option<EpochDigest> {
         match self {
@@ -101,23 +108,24 @@ impl OtherCluster {
 }
 
 impl ClusterId {
-    /// The cluster `name`, of which no epoch is known yet.
+    /// Creates the identity of the cluster `name`, without an epoch yet.
     ///
     /// # Panics
-    /// When no header can carry the name. The rules of the configuration refuse such names.
+    /// When the name is not a valid header value. Configuration validation rejects such names.
     #[must_use]
     pub fn new(name: &str) -> Self {
         let name = HeaderValue::try_from(name).expect("a cluster's name has letters and digits");
         Self { name, epoch: Arc::default(), twins: None, namesake_called_at: Arc::default() }
     }
 
-    /// The same cluster for one of its nodes, which refuses the calls of `twins`.
+    /// Returns this identity for use by a node, which refuses calls from the duplicate processes
+    /// that `twins` has detected.
     #[must_use]
     pub fn with_twins(self, twins: Twins) -> Self {
         Self { twins: Some(twins), ..self }
     }
 
-    /// Takes note of the epoch that the cluster was formed with.
+    /// Records the epoch that the cluster was formed with.
     ///
     /// # Panics
     /// Never: a digest is written in hex digits.
@@ -125,7 +133,8 @@ impl ClusterId {
         let is_known = |known: &Option<(EpochDigest, HeaderValue)>| {
             known.as_ref().is_some_and(|(known, _)| *known == epoch)
         };
-        // Said with every heartbeat of a leader, and news once.
+        // This runs for every heartbeat of the leader, and the epoch is new only the first time. So
+        // avoid the write lock.
         if is_known(&self.epoch.read()) {
             return;
         }
@@ -133,35 +142,40 @@ impl ClusterId {
         *self.epoch.write() = Some((epoch, text));
     }
 
-    /// The digest of the cluster's first epoch, once it is known.
+    /// Returns the digest of the cluster's first epoch, if it is known.
     #[doc(hidden)]
     #[must_use]
     pub fn founded(&self) -> Option<EpochDigest> {
         self.epoch.read().as_ref().map(|it| it.0)
     }
 
-    /// The same cluster for a port that other nodes do not call.
+    /// Returns this identity for a port that other nodes do not call. Calls there from another
+    /// cluster with the same name do not affect `is_wanted_by_namesake` of the original.
     #[doc(hidden)]
     #[must_use]
     pub fn ignoring_namesakes(self) -> Self {
         Self { namesake_called_at: Arc::default(), ..self }
     }
 
-    /// Whether another cluster with this name has taken this node for its member, within `time`.
-    /// Without TLS, whoever reaches the node can cause that. So only its health depends on it.
+    /// Returns whether a node of another cluster with the same name has called this node within the
+    /// last `time`, which means that the other cluster takes this node for a member.
+    ///
+    /// Without TLS, anyone who can reach the node can trigger this. So only the node's health
+    /// status may depend on it.
     #[doc(hidden)]
     pub fn is_wanted_by_namesake(&self, time: Duration) -> bool {
         let called_at = self.namesake_called_at.lock();
         called_at.is_some_and(|at| at.elapsed() < time)
     }
 
-    /// The epoch as it is sent.
+    /// Returns the epoch as a header value, if it is known.
     fn epoch(&self) -> Option<HeaderValue> {
         let epoch = self.epoch.read();
         epoch.as_ref().map(|(_, text)| text.clone())
     }
 
-    /// Names this cluster in the headers of a call, and the process if it is a node.
+    /// Adds the cluster's name and epoch to the headers of a request. A node also adds the identity
+    /// of its process.
     pub fn write(&self, headers: &mut HeaderMap) {
         self.write_names(headers);
         if let Some(twins) = &self.twins {
@@ -177,19 +191,19 @@ impl ClusterId {
         };
     }
 
-    /// Compares this cluster, which is the caller's, with the one that an answer names, if any.
+    /// On the calling side, checks the cluster that a response names, if it names one.
     ///
     /// # Errors
-    /// When it is another one.
+    /// When the response comes from another cluster.
     pub(super) fn check_answer(&self, headers: &HeaderMap) -> Result<(), OtherCluster> {
         let Some(found) = headers.get(CLUSTER) else { return Ok(()) };
         compare((found, headers.get(EPOCH)), (&self.name, self.epoch().as_ref()))
     }
 
-    /// Compares this cluster, which is the caller's, with one of which only the name is known.
+    /// On the calling side, checks the cluster name `found` of a node whose epoch is unknown.
     ///
     /// # Errors
-    /// When it is another one.
+    /// When the name differs from that of this cluster.
     pub(super) fn check_name(&self, found: &str) -> Result<(), OtherCluster> {
         if self.name == found {
             return Ok(());
@@ -197,49 +211,54 @@ impl ClusterId {
         Err(OtherCluster::Name { found: shown(found), wanted: text(&self.name) })
     }
 
-    /// Compares this cluster, which is that of the node that is called, with the one that the
-    /// caller names.
+    /// On the called node, checks the cluster that a request names, if it names one.
     fn check_call(&self, headers: &HeaderMap) -> Result<(), OtherCluster> {
         let Some(wanted) = headers.get(CLUSTER) else { return Ok(()) };
         compare((&self.name, self.epoch().as_ref()), (wanted, headers.get(EPOCH)))
     }
 
-    /// The refusal of `request`, if it comes from the twin of a node.
+    /// Returns the error for `request` if it comes from a duplicate process or a removed machine,
+    /// unless its path is open to them.
     fn refuse_twin<B>(&self, request: &Request<B>) -> Option<Problem> {
         let refusal = self.twins.as_ref()?.refusal(request.headers())?;
         (!OPEN_TO_TWINS.contains(&request.uri().path())).then_some(refusal)
     }
 }
 
-/// Whether a call or an answer says which cluster it belongs to.
+/// Returns whether the headers of a request or response name a cluster.
 pub(super) fn names_cluster(headers: &HeaderMap) -> bool {
     headers.contains_key(CLUSTER)
 }
 
-/// The epoch that an answer names, of a node that was asked by the name of its cluster.
+/// Returns the epoch in the headers of a response. A node sends its epoch only if the request named
+/// a cluster.
 #[must_use]
-pub fn epoch_of(answer: &HeaderMap) -> Option<String> {
-    answer.get(EPOCH).map(text)
+pub fn epoch_of(headers: &HeaderMap) -> Option<String> {
+    headers.get(EPOCH).map(text)
 }
 
-/// A cluster's name, and its epoch where that is known.
+/// The header values with a cluster's name and, if known, its epoch.
 type Named<'h> = (&'h HeaderValue, Option<&'h HeaderValue>);
 
+/// Compares the cluster of the called node (`found`) with that of the caller (`wanted`). The epochs
+/// are compared only if both are known.
 fn compare(found: Named<'_>, wanted: Named<'_>) -> Result<(), OtherCluster> {
-    if found.0 != wanted.0 {
-        return Err(OtherCluster::Name { found: text(found.0), wanted: text(wanted.0) });
+    let (found_name, found_epoch) = found;
+    let (wanted_name, wanted_epoch) = wanted;
+    if found_name != wanted_name {
+        return Err(OtherCluster::Name { found: text(found_name), wanted: text(wanted_name) });
     }
-    match (found.1, wanted.1) {
-        (Some(epoch), Some(other)) if epoch != other => Err(OtherCluster::Epoch {
-            name: text(found.0),
-            found: text(epoch),
-            wanted: text(other),
+    match (found_epoch, wanted_epoch) {
+        (Some(found), Some(wanted)) if found != wanted => Err(OtherCluster::Epoch {
+            name: text(found_name),
+            found: text(found),
+            wanted: text(wanted),
         }),
         (Some(_) | None, Some(_) | None) => Ok(()),
     }
 }
 
-/// What stands in a header, for people.
+/// Converts a header value into text of limited length for an error message.
 fn text(value: &HeaderValue) -> String {
     shown(&String::from_utf8_lossy(value.as_bytes()))
 }
@@ -248,7 +267,8 @@ fn shown(name: &str) -> String {
     name.chars().take(NAME_CHARS_MAX).collect()
 }
 
-/// A service that answers callers of its own cluster, and those who name none.
+/// Wraps a service so that it refuses callers of other clusters. Callers that name no cluster are
+/// served.
 #[derive(Debug)]
 pub struct OfCluster<S> {
     cluster: ClusterId,
@@ -256,12 +276,12 @@ pub struct OfCluster<S> {
 }
 
 impl<S: Service> OfCluster<S> {
-    /// `service`, as a part of `cluster`.
+    /// Wraps `service` for a node of `cluster`.
     pub fn new(cluster: ClusterId, service: S) -> Self {
         Self { cluster, service: Arc::new(service) }
     }
 
-    /// The service, which answers callers of any cluster.
+    /// Returns the inner service, which does not check the caller's cluster.
     #[must_use]
     pub const fn service(&self) -> &Arc<S> {
         &self.service
@@ -276,11 +296,13 @@ impl<S: Service> Service for OfCluster<S> {
         }
         let is_link = request.uri().path() == link::PATH;
         let mut response = match self.cluster.check_call(request.headers()) {
-            // Links compare names themselves, and say which nodes do not fit.
+            // The link handshake compares cluster names itself, and its error names both nodes.
             Err(OtherCluster::Name { .. }) if is_link => service.call(request).await,
             Err(other) => {
                 let secured = request.extensions().get::<Secured>();
                 let has_certificate = secured.is_some_and(|it| it.certificate.is_some());
+                // With TLS, record the call only if the caller has a certificate, so that an
+                // unauthenticated caller cannot make this node report itself unhealthy.
                 if other.epoch().is_some() && (has_certificate || self.tls().now().is_none()) {
                     *self.cluster.namesake_called_at.lock() = Some(Instant::now());
                 }
@@ -300,6 +322,7 @@ impl<S: Service> Service for OfCluster<S> {
     }
 }
 
+/// Returns the 421 error for a request that is meant for another cluster.
 fn misdirected(other: &OtherCluster) -> Problem {
     Problem::new(
         StatusCode::MISDIRECTED_REQUEST,
@@ -338,7 +361,7 @@ mod tests {
         cluster
     }
 
-    /// A node of `cluster` that counts what it does.
+    /// Starts a node of `cluster`, and returns it with a counter of the requests that it handles.
     async fn node(cluster: ClusterId) -> (Server, Arc<AtomicUsize>) {
         let done = Arc::new(AtomicUsize::new(0));
         let count = Arc::clone(&done);
@@ -389,7 +412,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_answer_of_another_cluster_is_not_believed() {
-        // One that does not look at whom it is asked for, as a cache between them might be.
+        // This server ignores which cluster the request names, as a cache in between might.
         let careless = Server::start(Responder(async |_| {
             let mut answer = Response::new(Body::full("done"));
             cluster("paxos", None).write(answer.headers_mut());
@@ -414,8 +437,8 @@ mod tests {
         server.stop().await;
     }
 
-    /// A node of `cluster` whose program names it in gossip alone, on a free port or on that of
-    /// `former`; and how often it was asked by gossip.
+    /// Starts a mock of an older release, which names its cluster only in gossip. It listens on the
+    /// port of `former`, or on a free port. Also returns a counter of its gossip requests.
     async fn old_node(
         cluster: &'static str,
         former: Option<&Address>,
@@ -453,7 +476,7 @@ mod tests {
         for _ in 0..10 {
             assert_eq!(client.get(&old.address, "/", TIMEOUT).await.unwrap().body, "done");
         }
-        // The question may need a connection of its own, which is used for answers later.
+        // The gossip request may open a second connection, which later requests then reuse.
         assert!((1..=2).contains(&asked.load(Ordering::Relaxed)), "{asked:?}");
         let address = old.address.clone();
         old.stop().await;
@@ -478,13 +501,15 @@ mod tests {
             twins.runs(me.node, Address::new("here", 1));
             (cluster("paxos", None).with_twins(twins.clone()), twins, me)
         };
-        let ((real, twins, _), (twin, _, me)) = (node_with(1), node_with(2));
+        let (real, twins, _) = node_with(1);
+        let (twin, _, me) = node_with(2);
         let (server, _) = node(real.clone()).await;
         let status = async |caller: &ClusterId, path| {
             let client = HttpClient::new(&CLIENT_LIMITS).within(caller.clone());
             client.get(&server.address, path, TIMEOUT).await.unwrap().status.as_u16()
         };
-        // A call alone proves nothing, so it marks nobody as a twin.
+        // A plain call is not authenticated as a node, so it does not mark its sender as a
+        // duplicate.
         assert_eq!((status(&twin, "/keys").await, twins.all()), (200, Vec::new()));
         let link::Identity { node, incarnation, .. } = me;
         twins.admit(link::Claimant { node, incarnation, address: None, from: None }).unwrap_err();
@@ -496,7 +521,7 @@ mod tests {
 
     #[test]
     fn the_newest_epoch_is_the_one_that_counts() {
-        // A client goes on while its cluster is set up again from nothing.
+        // A client node may keep running while its cluster is formed again from scratch.
         let cluster = cluster("paxos", Some(1));
         let shared = cluster.clone();
         cluster.set_epoch(EpochDigest(2));

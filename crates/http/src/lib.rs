@@ -1,15 +1,17 @@
-//! HTTP for callers, and long-lived links between nodes. This crate knows no roles: it gets a
-//! service to call, and a receiver for the messages of other nodes.
+//! HTTP for callers, and long-lived links between nodes. This crate is independent of the Paxos
+//! roles: the layer above supplies a service that handles requests, and a receiver for the messages
+//! of other nodes.
 //!
-//! - [`Router`] finds the endpoint for a method and path. [`Query`] reads options. [`body`] reads
-//!   and writes bodies within limits, [`lines`] splits a streamed one, and [`Problem`] is every
-//!   error.
+//! - [`Router`] finds the endpoint for a method and path, and [`Query`] parses the query string.
+//!   [`body`] reads and writes bodies within limits, and [`lines`] splits a streamed body into
+//!   lines. [`Problem`] represents every error response.
 //! - [`listen`] opens the ports, [`server`] serves them, [`HttpClient`] calls other nodes, and
 //!   [`sse`] streams events. [`identity`] refuses calls from other clusters.
-//! - [`access`] decides who may make which call. [`tls`] encrypts a [`Stream`].
-//! - [`grpc`] has what gRPC adds to HTTP/2.
-//! - [`link`] carries frames between nodes, and [`duplex`] those of watches, in both directions.
-//! - [`budget`] limits the memory that callers and messages hold.
+//! - [`access`] authenticates and authorizes callers. [`tls`] encrypts a [`Stream`].
+//! - [`grpc`] implements what gRPC adds to HTTP/2.
+//! - [`link`] carries protocol frames between nodes. [`duplex`] carries the frames of watches, in
+//!   both directions.
+//! - [`budget`] limits the memory that requests, responses and messages may hold.
 
 pub mod access;
 pub mod address;

@@ -2,59 +2,63 @@
 
 use bytes::{Buf, Bytes, BytesMut};
 
-/// The byte order mark that Windows programs write at the beginning of files in UTF-8. It is not
-/// part of the first line.
+/// The UTF-8 byte order mark, which Windows programs write at the beginning of files. It is
+/// stripped from the first line.
 const MARK: &[u8] = b"\xEF\xBB\xBF";
 
 /// A line, without the newline that ends it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Line {
-    /// Its number: 1, 2, 3, …
+    /// The line number, starting at 1.
     pub number: u64,
-    /// Its text.
+    /// The content of the line.
     pub text: Text,
 }
 
 /// The text of a line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Text {
-    /// The complete line. It may share memory with its chunk, so copy what you keep.
+    /// The complete line. It may share memory with the chunk that it came from, so copy it if you
+    /// keep it for long.
     Whole(Bytes),
-    /// The line is longer than allowed. None of it is kept.
+    /// The line exceeded the limit, and its content was discarded.
     TooLong {
-        /// Its length.
+        /// The length of the line, in bytes.
         bytes: u64,
     },
 }
 
-/// Splits a body into lines, wherever its chunks are cut. It keeps no more than one line in memory.
+/// Splits a body into lines, regardless of chunk boundaries. At most one line is kept in memory.
+///
+/// Call [`Splitter::next`] with each chunk until it returns `None`, and [`Splitter::finish`] after
+/// the last chunk.
 #[derive(Debug)]
 pub struct Splitter {
     bytes_max: usize,
-    /// The beginning of a line that is not complete yet; empty if the line is too long.
+    /// The part of the current line that has arrived so far; empty if the line is too long.
     begun: BytesMut,
-    /// How many bytes of that line have arrived, including those that are not kept.
+    /// The length of the current line so far, including discarded bytes.
     bytes: u64,
-    /// How many lines are complete.
+    /// The number of complete lines so far.
     ended: u64,
 }
 
 impl Splitter {
-    /// Splits a body into lines of at most `bytes_max` bytes.
+    /// Creates a splitter for lines of at most `bytes_max` bytes.
     #[must_use]
     pub fn new(bytes_max: usize) -> Self {
         Self { bytes_max, begun: BytesMut::new(), bytes: 0, ended: 0 }
     }
 
-    /// Takes the bytes of `chunk` up to the first newline, and returns the line that ends there.
-    /// Without a newline, it takes the whole chunk.
+    /// Consumes `chunk` up to and including the first newline, and returns the line that ends
+    /// there. If there is no newline, consumes the whole chunk and returns `None`.
     pub fn next(&mut self, chunk: &mut Bytes) -> Option<Line> {
         let newline = chunk.iter().position(|&byte| byte == b'\n');
         let part = chunk.split_to(newline.unwrap_or(chunk.len()));
         self.bytes += u64::try_from(part.len()).unwrap_or(u64::MAX);
         let is_too_long = self.is_too_long();
         if is_too_long {
-            // This also frees its memory.
+            // Replace the buffer instead of clearing it, to free its memory.
             self.begun = BytesMut::new();
         }
         if newline.is_none() {
@@ -64,6 +68,7 @@ impl Splitter {
             return None;
         }
         chunk.advance(1);
+        // A line that lies within one chunk needs no copy.
         if self.begun.is_empty() && !is_too_long {
             return Some(self.end(part));
         }
@@ -72,8 +77,8 @@ impl Splitter {
         Some(self.end(whole))
     }
 
-    /// The text after the last newline, if there is any. Call this only for a complete body: if the
-    /// connection broke after `12`, the line may have been `123`.
+    /// Returns the text after the last newline as a final line, if there is any. Call this only for
+    /// a complete body: if the connection broke after `12`, the line may have been `123`.
     pub fn finish(&mut self) -> Option<Line> {
         let whole = self.begun.split().freeze();
         (self.bytes > 0).then(|| self.end(whole))
@@ -104,7 +109,7 @@ mod tests {
 
     use super::*;
 
-    /// The lines of `chunks`, each at most `bytes_max` long.
+    /// Splits `chunks` into lines of at most `bytes_max` bytes.
     fn split<'a>(bytes_max: usize, chunks: impl IntoIterator<Item = &'a [u8]>) -> Vec<Line> {
         let mut splitter = Splitter::new(bytes_max);
         let mut lines = Vec::new();

@@ -1,4 +1,4 @@
-//! The ports that a node listens on. If a port cannot be opened, the error says what to do.
+//! Opens the ports that a node listens on. If a port cannot be opened, the error says what to do.
 
 use std::io;
 use std::net::SocketAddr;
@@ -11,21 +11,22 @@ use tracing::debug;
 
 use super::address::Address;
 
-/// Connections that the kernel keeps waiting while the node is busy.
+/// The number of connections that the kernel queues until the node accepts them.
 const BACKLOG: i32 = 1024;
 
-/// How long a connection may say nothing before the kernel asks whether its caller is there.
+/// How long a connection may be idle before the kernel sends a TCP keep-alive probe, and the time
+/// between probes.
 const KEEPALIVE: Duration = Duration::from_secs(60);
 
 /// Why a node cannot listen on a port.
 #[derive(Debug, thiserror::Error)]
 pub enum BindError {
-    /// The name has no address.
+    /// The host name does not resolve.
     #[error("cannot listen on {address}: the name does not resolve: {source}")]
     Resolve {
-        /// As configured.
+        /// The configured address.
         address: Address,
-        /// What the resolver says.
+        /// The resolver's error.
         source: io::Error,
     },
     /// Another process uses the port.
@@ -35,7 +36,7 @@ pub enum BindError {
         address.port
     )]
     Taken {
-        /// As configured.
+        /// The configured address.
         address: Address,
     },
     /// The address belongs to another machine.
@@ -44,15 +45,15 @@ pub enum BindError {
          listens on all that it has"
     )]
     NotThisMachine {
-        /// As configured.
+        /// The configured address.
         address: Address,
     },
-    /// Anything else.
+    /// Opening the port failed for another reason.
     #[error("cannot listen on {address}: {source}")]
     Listen {
-        /// As configured.
+        /// The configured address.
         address: Address,
-        /// What the kernel says.
+        /// The operating system's error.
         source: io::Error,
     },
 }
@@ -66,16 +67,16 @@ pub async fn bind_all(port: u16) -> Result<TcpListener, BindError> {
     bind_either(&Address::new("::", port), &Address::new("0.0.0.0", port)).await
 }
 
-/// Listens on `first`, or on `second` if this machine does not have `first`.
-async fn bind_either(first: &Address, second: &Address) -> Result<TcpListener, BindError> {
-    match bind(first).await {
-        Err(BindError::NotThisMachine { .. }) => bind(second).await,
+/// Listens on `preferred`, or on `fallback` if this machine does not have the preferred address.
+async fn bind_either(preferred: &Address, fallback: &Address) -> Result<TcpListener, BindError> {
+    match bind(preferred).await {
+        Err(BindError::NotThisMachine { .. }) => bind(fallback).await,
         bound => bound,
     }
 }
 
-/// Listens on the first address of the host that this machine has. Port 0 takes a free port. Must
-/// run inside a tokio runtime.
+/// Resolves the host, and listens on the first of its addresses that this machine has. Port 0 picks
+/// a free port. Must run inside a tokio runtime.
 ///
 /// # Errors
 /// When the name does not resolve, or the port cannot be opened.
@@ -84,9 +85,9 @@ pub async fn bind(address: &Address) -> Result<TcpListener, BindError> {
         .resolve()
         .await
         .map_err(|source| BindError::Resolve { address: address.clone(), source })?;
-    let mut refused = BindError::NotThisMachine { address: address.clone() };
+    let mut last_error = BindError::NotThisMachine { address: address.clone() };
     for socket_address in found {
-        refused = match listen(socket_address) {
+        last_error = match listen(socket_address) {
             Ok(listener) => return Ok(listener),
             Err(error) if is_not_this_machine(&error) => continue,
             Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
@@ -95,10 +96,11 @@ pub async fn bind(address: &Address) -> Result<TcpListener, BindError> {
             Err(source) => BindError::Listen { address: address.clone(), source },
         };
     }
-    Err(refused)
+    Err(last_error)
 }
 
-/// Whether this machine does not have the address, or has no IPv6 (or no IPv4) at all.
+/// Returns whether `error` means that this machine does not have the address, or does not support
+/// its address family at all.
 fn is_not_this_machine(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::AddrNotAvailable
         || Errno::from_io_error(error) == Some(Errno::AFNOSUPPORT)
@@ -117,17 +119,18 @@ fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     TcpListener::from_std(socket.into())
 }
 
-/// Sets the options of a connection that a port has accepted.
+/// Sets the socket options of an accepted connection. A failure is only logged.
 pub(super) fn set_options(stream: &TcpStream, stall_timeout: Duration) {
     if let Err(error) = stream.set_nodelay(true) {
         debug!(%error, "cannot set TCP_NODELAY");
     }
-    // The kernel ends the connection when the caller has not read for this long. That also ends the
-    // answer, whoever writes it.
+    // The kernel closes the connection when the caller has not read for this long. That also stops
+    // the response, whichever task is writing it.
     if let Err(error) = SockRef::from(stream).set_tcp_user_timeout(Some(stall_timeout)) {
         debug!(%error, "cannot set TCP_USER_TIMEOUT");
     }
-    // A stream may say nothing for hours. This shows whether its caller is still there.
+    // A streamed response may be silent for hours. Keep-alive probes detect a caller that has
+    // disappeared meanwhile.
     let keepalive = TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE);
     if let Err(error) = SockRef::from(stream).set_tcp_keepalive(&keepalive) {
         debug!(%error, "cannot set SO_KEEPALIVE");
@@ -163,7 +166,7 @@ mod tests {
                 connected => drop(connected.unwrap()),
             }
         }
-        // The error of a machine without IPv6, for both addresses.
+        // A machine without IPv6 reports this error, which must also lead to the fallback.
         assert!(is_not_this_machine(&io::Error::from(Errno::AFNOSUPPORT)));
         let nowhere = Address::new("2001:db8::1", 0);
         let bound = bind_either(&nowhere, &Address::new("0.0.0.0", 0)).await.unwrap();

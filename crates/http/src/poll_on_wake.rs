@@ -8,20 +8,21 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
-/// Polls a future once at the start, and after that only when this future has woken the task.
+/// Wraps a future so that it is polled once at the start, and afterwards only when that future
+/// itself has woken the task.
 ///
-/// Each time that something else wakes the task, this saves 160 instructions for one signal, 350
-/// for the signals of an HTTP/1.1 connection, and 800 to 950 for those of an inbound link or an
+/// Each time that something else wakes the task, the wrapper saves 160 instructions for one signal,
+/// 350 for the signals of an HTTP/1.1 connection, and 800 to 950 for those of an inbound link or an
 /// HTTP/2 connection (counted with callgrind). At two wake-ups for each request, that is 0.07 to
-/// 0.2 of the about 25 microseconds of CPU time that a request takes. It allocates twice at the
-/// start, so use it only in tasks that wake up many times.
+/// 0.2 of the roughly 25 microseconds of CPU time that a request takes. The wrapper allocates twice
+/// at the start, so use it only in tasks that wake up many times.
 #[derive(Debug)]
 pub struct PollOnWake<F> {
     future: Pin<Box<F>>,
     flag: Option<Arc<WakeFlag>>,
 }
 
-/// The waker of the inner future. It notes the wake-up and passes it on to the task.
+/// The waker of the inner future. It records the wake-up and forwards it to the task.
 #[derive(Debug)]
 struct WakeFlag {
     is_woken: AtomicBool,
@@ -29,7 +30,7 @@ struct WakeFlag {
 }
 
 impl<F: Future> PollOnWake<F> {
-    /// Waits for `future`.
+    /// Wraps `future`.
     pub fn new(future: F) -> Self {
         Self { future: Box::pin(future), flag: None }
     }
@@ -39,10 +40,10 @@ impl<F: Future> Future for PollOnWake<F> {
     type Output = F::Output;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
-        let is_quiet = |flag: &Arc<WakeFlag>| {
+        let can_skip_poll = |flag: &Arc<WakeFlag>| {
             !flag.is_woken.load(Ordering::Acquire) && flag.task.will_wake(cx.waker())
         };
-        if self.flag.as_ref().is_some_and(is_quiet) {
+        if self.flag.as_ref().is_some_and(can_skip_poll) {
             return Poll::Pending;
         }
         let this = self.get_mut();

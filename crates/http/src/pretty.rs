@@ -1,19 +1,19 @@
-//! JSON text for people: `?pretty` puts each field of an answer on its own line.
+//! Pretty-prints JSON: with `?pretty`, each field of a response is on its own line.
 
 use bytes::Bytes;
 
-/// Deeper levels stay on one line. Callers choose the depth of their values, and the indentation
-/// would grow with its square.
+/// The deepest nesting level that is indented. Deeper levels stay on one line, because callers
+/// control the depth of their values, and the total indentation would grow quadratically with it.
 const DEPTH_MAX: usize = 16;
 
-/// The same JSON text, each field and element on its own line, indented by two spaces. The order of
-/// the fields stays. `json` must be valid.
+/// Returns `json` with each field and element on its own line, indented by two spaces for each
+/// level. The order of the fields is preserved. `json` must be valid.
 pub(super) fn indented(json: &[u8]) -> Bytes {
     let mut text = Vec::with_capacity(json.len() * 2);
     let mut depth = 0;
     let mut in_string = false;
     let mut is_escaped = false;
-    let mut before = 0;
+    let mut previous_byte = 0;
     for &byte in json {
         if in_string {
             in_string = is_escaped || byte != b'"';
@@ -21,28 +21,29 @@ pub(super) fn indented(json: &[u8]) -> Bytes {
             text.push(byte);
             continue;
         }
-        let has_lines = depth <= DEPTH_MAX;
+        let breaks_lines = depth <= DEPTH_MAX;
         match byte {
-            // A value of the list has the spaces that its caller wrote.
+            // Drop the existing whitespace: stored values keep whatever formatting their writer
+            // sent.
             _ if byte.is_ascii_whitespace() => continue,
             b'}' | b']' => {
                 depth -= 1;
-                if has_lines && !matches!(before, b'{' | b'[') {
+                if breaks_lines && !matches!(previous_byte, b'{' | b'[') {
                     new_line(&mut text, depth);
                 }
             }
-            _ if has_lines && matches!(before, b'{' | b'[') => new_line(&mut text, depth),
+            _ if breaks_lines && matches!(previous_byte, b'{' | b'[') => new_line(&mut text, depth),
             _ => {}
         }
         text.push(byte);
         match byte {
             b'"' => in_string = true,
             b'{' | b'[' => depth += 1,
-            b',' if has_lines => new_line(&mut text, depth),
+            b',' if breaks_lines => new_line(&mut text, depth),
             b':' => text.push(b' '),
             _ => {}
         }
-        before = byte;
+        previous_byte = byte;
     }
     text.into()
 }

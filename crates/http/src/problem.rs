@@ -19,23 +19,23 @@ use super::body::{Body, json_bytes};
 /// The media type of a problem.
 pub const PROBLEM_JSON: HeaderValue = HeaderValue::from_static("application/problem+json");
 
-/// How many acceptors a quorum needs, and how many answer.
+/// How many acceptors a quorum needs, and how many have replied.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct QuorumState {
-    /// Answers needed.
+    /// The number of replies that a quorum needs.
     pub need: usize,
-    /// Answers received.
+    /// The number of replies received.
     pub have: usize,
-    /// The names of the nodes that did not answer.
+    /// The names of the nodes that did not reply.
     pub missing: Vec<String>,
 }
 
-/// The leader, if the problem names one.
+/// The value of the `leader` field of a problem.
 #[derive(Debug, Clone, Copy, Serialize)]
 #[serde(untagged)]
 enum Leader {
     Node(u64),
-    /// Shown as null.
+    /// There is no known leader. Serialized as `null`.
     Nobody,
 }
 
@@ -46,9 +46,10 @@ enum Leader {
 #[derive(Debug, Clone)]
 pub struct Problem(Box<Document>);
 
+/// The JSON form of a [`Problem`], and the headers of its response.
 #[derive(Debug, Clone, Serialize)]
 struct Document {
-    /// Always false. Answers to successful calls have `true` here.
+    /// Always false. Successful responses have `true` here.
     ok: bool,
     r#type: String,
     title: &'static str,
@@ -70,7 +71,7 @@ struct Document {
     members: BTreeMap<&'static str, Value>,
     #[serde(skip)]
     retry_after: Option<Duration>,
-    /// Further headers of the answer.
+    /// Additional headers of the response.
     #[serde(skip)]
     headers: HeaderMap,
 }
@@ -81,9 +82,9 @@ fn status_number<S: Serializer>(status: &StatusCode, to: S) -> Result<S::Ok, S::
 }
 
 impl Problem {
-    /// A problem of the type `urn:paxosd:problem:<kind>`. `title` is the same for every problem of
-    /// the kind. `error` is a short text that programs may compare. It is also the detail, unless
-    /// [`Problem::detail`] says more.
+    /// Creates a problem of the type `urn:paxosd:problem:<kind>`. `title` is the same for every
+    /// problem of that kind. `error` is a short text that programs may compare. It also serves as
+    /// the detail, unless [`Problem::detail`] replaces that.
     #[must_use]
     pub fn new(
         status: StatusCode,
@@ -116,7 +117,7 @@ impl Problem {
         Self::new(StatusCode::BAD_REQUEST, "bad-request", "Bad request", error)
     }
 
-    /// 401: the caller must say who it is. Browsers ask for a name and a password then.
+    /// 401: the caller must authenticate. Browsers then prompt for a name and a password.
     #[must_use]
     pub fn unauthorized(error: impl Into<String>) -> Self {
         let mut problem =
@@ -130,7 +131,7 @@ impl Problem {
         problem
     }
 
-    /// 403: switched off, not allowed, or not possible on this node.
+    /// 403: the call is disabled, not permitted, or not possible on this node.
     #[must_use]
     pub fn forbidden(error: impl Into<String>) -> Self {
         Self::new(StatusCode::FORBIDDEN, "forbidden", "Forbidden", error)
@@ -143,7 +144,7 @@ impl Problem {
             .detail(format!("there is nothing at {what}"))
     }
 
-    /// 405. The header `Allow` lists the methods that `path` has.
+    /// 405: `path` does not support `method`. The `Allow` header lists the supported methods.
     #[must_use]
     pub fn method_not_allowed(method: &Method, path: &str, allow: HeaderValue) -> Self {
         let allowed = String::from_utf8_lossy(allow.as_bytes()).into_owned();
@@ -172,20 +173,20 @@ impl Problem {
         .outcome(Outcome::NotApplied)
     }
 
-    /// 409: the request does not fit this node or its cluster.
+    /// 409: the request conflicts with the state or identity of this node or its cluster.
     #[must_use]
     pub fn conflict(error: impl Into<String>) -> Self {
         Self::new(StatusCode::CONFLICT, "conflict", "Conflict", error)
     }
 
-    /// 410: it was there, and is deleted.
+    /// 410: the resource existed, but has been deleted.
     #[must_use]
     pub fn gone(error: impl Into<String>) -> Self {
         Self::new(StatusCode::GONE, "gone", "Gone", error)
     }
 
-    /// 413: longer than the limit named `limit` allows, which is `bytes_max` bytes. `size` is the
-    /// length, if it is known.
+    /// 413: the body exceeds `bytes_max` bytes. `limit` is the name of that setting, and `size` is
+    /// the body's length, if it is known.
     #[must_use]
     pub fn payload_too_large(limit: &'static str, bytes_max: u64, size: Option<u64>) -> Self {
         let detail = match size {
@@ -269,7 +270,7 @@ impl Problem {
             .retry_after(retry_after)
     }
 
-    /// 503: nobody could start the request. It was certainly not applied.
+    /// 503: the request could not be started. It was certainly not applied.
     #[must_use]
     pub fn unavailable(error: impl Into<String>, retry_after: Duration) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", "Service unavailable", error)
@@ -277,42 +278,42 @@ impl Problem {
             .retry_after(retry_after)
     }
 
-    /// 504: the timeout passed. The request may have been applied.
+    /// 504: the timeout expired. The request may have been applied.
     #[must_use]
     pub fn gateway_timeout(error: impl Into<String>) -> Self {
         Self::new(StatusCode::GATEWAY_TIMEOUT, "timeout", "Deadline passed", error)
             .outcome(Outcome::Unknown)
     }
 
-    /// Describes this case in a sentence.
+    /// Sets `detail`, a sentence that describes this particular failure.
     #[must_use]
     pub fn detail(mut self, detail: impl Into<String>) -> Self {
         self.0.detail = detail.into();
         self
     }
 
-    /// Says what is certain about the request.
+    /// Sets `outcome`, which tells the caller whether the request was applied.
     #[must_use]
     pub fn outcome(mut self, outcome: Outcome) -> Self {
         self.0.outcome = Some(outcome.state());
         self
     }
 
-    /// Names the leader; `None` is shown as null.
+    /// Sets `leader` to the leader's node id. `None` is serialized as `null`.
     #[must_use]
     pub fn leader(mut self, leader: Option<u64>) -> Self {
         self.0.leader = Some(leader.map_or(Leader::Nobody, Leader::Node));
         self
     }
 
-    /// Says how far the quorum is from complete.
+    /// Sets `quorum`, which reports how many replies were needed and which nodes are missing.
     #[must_use]
     pub fn quorum(mut self, quorum: QuorumState) -> Self {
         self.0.quorum = Some(quorum);
         self
     }
 
-    /// Says what the caller can do.
+    /// Sets `hint`, which tells the caller how to fix the problem.
     #[must_use]
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.0.hint = Some(hint.into());
@@ -333,27 +334,27 @@ impl Problem {
         self
     }
 
-    /// Adds another field, such as `current_leader`. `name` must not be a field that every problem
-    /// has.
+    /// Adds an extension field, such as `current_leader`. `name` must not be one of the standard
+    /// fields.
     #[must_use]
     pub fn member(mut self, name: &'static str, value: impl Into<Value>) -> Self {
         self.0.members.insert(name, value.into());
         self
     }
 
-    /// Its HTTP status.
+    /// Returns the HTTP status.
     #[must_use]
     pub fn status(&self) -> StatusCode {
         self.0.status
     }
 
-    /// The short text that programs may compare.
+    /// Returns the `error` field, a short text that programs may compare.
     #[must_use]
     pub fn error(&self) -> &str {
         &self.0.error
     }
 
-    /// The document as compact JSON.
+    /// Serializes the document as compact JSON.
     ///
     /// # Panics
     /// Never: everything in a document has a JSON form.
@@ -362,7 +363,7 @@ impl Problem {
         Bytes::from(serde_json::to_vec(&self.0).expect("a problem holds only strings and numbers"))
     }
 
-    /// The answer that carries it.
+    /// Converts the problem into an HTTP response.
     #[must_use]
     pub fn into_response(self) -> Response<Body> {
         let mut response = json_bytes(self.0.status, self.to_json());

@@ -1,4 +1,4 @@
-//! The options in the query of a URL, after the question mark.
+//! Parses the query string of a URL, the part after the question mark.
 
 use std::fmt::Display;
 use std::str::FromStr;
@@ -9,7 +9,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_e
 
 use super::problem::Problem;
 
-/// What the canonical form of a query writes with `%`.
+/// The characters that the canonical form of a query percent-encodes.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'_')
@@ -21,42 +21,43 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
 
 /// The query of a request: `name=value` pairs, and names without a value.
 ///
-/// It reads a query as all older nodes do: names as they are, and `+` as itself. So a port first
-/// makes the query of a caller canonical. Then the check of rights, the handler and the learner
-/// that it is forwarded to all see the same bytes, whatever their versions.
+/// This type parses a query as all older releases do: names are not decoded, and `+` is a literal
+/// plus. To support standard URL encoding all the same, the port that receives a request first
+/// rewrites its query into a canonical form. The permission check, the handler and the learner that
+/// the request is forwarded to then all see the same bytes, whatever their versions (ADR 0050).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Query<'a>(&'a str);
 
 impl<'a> Query<'a> {
-    /// The query of `uri`; empty if there is none.
+    /// Returns the query of `uri`, which is empty if there is none.
     #[must_use]
     pub fn of(uri: &'a Uri) -> Self {
         Self(uri.query().unwrap_or_default())
     }
 
-    /// The value of `name` as it was sent: the first one if there are several, empty for a name
-    /// without a value.
+    /// Returns the value of `name`, still percent-encoded. If the name occurs several times, the
+    /// first value is returned. A name without a value yields an empty string.
     #[must_use]
     pub fn get(self, name: &str) -> Option<&'a str> {
         self.options().find_map(|(found, value)| (found == name).then_some(value))
     }
 
-    /// The bytes that the value of `name` stands for.
+    /// Returns the percent-decoded value of `name`.
     #[doc(hidden)]
     #[must_use]
     pub fn bytes(self, name: &str) -> Option<Bytes> {
         Some(percent_decode_str(self.get(name)?).collect())
     }
 
-    /// All names with their values, as they were sent. Skips empty names.
+    /// Iterates over all names and values, still percent-encoded. Skips empty names.
     #[doc(hidden)]
     pub fn options(self) -> impl Iterator<Item = (&'a str, &'a str)> {
         let pairs = self.0.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
         pairs.filter(|(name, _)| !name.is_empty())
     }
 
-    /// Decodes the query of `uri` by the URL standard, and writes it again without `+` and without
-    /// needless escapes.
+    /// Decodes the query of `uri` by the URL standard, and encodes it again without `+` and without
+    /// unnecessary escapes.
     ///
     /// # Errors
     /// 400 if the URL becomes too long.
@@ -66,7 +67,8 @@ impl<'a> Query<'a> {
         if !query.0.contains(['+', '%']) {
             return Ok(());
         }
-        // The crate `form_urlencoded` takes the same steps, but then makes text of a key's bytes.
+        // The crate `form_urlencoded` decodes in the same way, but returns strings, which would
+        // corrupt keys that are not UTF-8.
         let recode = |text: &str| {
             let bytes: Vec<u8> = percent_decode_str(&text.replace('+', " ")).collect();
             percent_encode(&bytes, ESCAPED).to_string()
@@ -85,10 +87,10 @@ impl<'a> Query<'a> {
         Ok(())
     }
 
-    /// The value of `name`, parsed as a `T`.
+    /// Parses the value of `name` as a `T`. Returns `None` if the name is absent.
     ///
     /// # Errors
-    /// 400 that names the option, if its value cannot be parsed.
+    /// 400, which names the option, if the value cannot be parsed.
     pub fn parse<T>(self, name: &'static str) -> Result<Option<T>, Problem>
     where
         T: FromStr,
@@ -100,8 +102,8 @@ impl<'a> Query<'a> {
         })
     }
 
-    /// Whether `name` is on: `?name` and `?name=true` switch it on, `?name=false` switches it off.
-    /// Without it, `default`.
+    /// Parses a boolean option: `?name` and `?name=true` are true, and `?name=false` is false.
+    /// Returns `default` if the name is absent.
     ///
     /// # Errors
     /// 400 for another value.

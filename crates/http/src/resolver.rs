@@ -1,7 +1,8 @@
 //! Resolves host names for all links and HTTP calls of a process.
 //!
-//! Each name has one lookup at a time, which goes on when its callers give up. The last good answer
-//! counts only while lookups hang or fail for the moment. "No such name" clears it.
+//! At most one lookup runs for each name at a time, and it continues even if its callers give up.
+//! The last successful result is used only as a fallback, while lookups hang or fail temporarily. A
+//! definite "no such name" clears that result.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,31 +16,34 @@ use paxosd_core::types::locks::Mutex;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// For so long, all callers get the same result. Many links dial a machine that is down.
+/// How long the result of a lookup is reused. This limits the rate of lookups while many links
+/// redial a machine that is down.
 const FRESH: Duration = Duration::from_millis(100);
 
-/// After this time, the last good answer stands in for a lookup.
+/// Once a lookup has run for this long, its callers fall back to the last successful result.
 const HANGS: Duration = Duration::from_millis(500);
 
-/// A lookup that takes so long has waited for a dead name server.
+/// A lookup that takes longer than this is considered slow: it has waited for a dead name server.
 const SLOW: Duration = Duration::from_secs(2);
 
-/// The system gives each name server 5 s. This is enough for the second one.
+/// How long a command waits for a lookup. The system resolver gives each name server 5 s, so this
+/// leaves time to reach the second server.
 pub const LOOKUP_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// For how long a slow lookup is reported.
+/// How long a name is still reported as slow after a slow lookup has finished.
 const REPORTED: Duration = Duration::from_secs(30);
 
-/// With more names, it forgets those that have not been looked up lately.
+/// Above this many cached names, the resolver evicts those that have not been looked up recently.
 const NAMES_MAX: usize = 1024;
 
 /// The resolver of this process.
 pub static RESOLVER: Resolver = Resolver::asking(ask_system);
 
-/// Remembers the lookups of each name.
+/// A caching DNS resolver, which shares each lookup among concurrent callers.
 #[derive(Debug)]
 pub struct Resolver {
     names: Mutex<BTreeMap<String, watch::Sender<Name>>>,
+    /// The blocking function that performs a lookup. Tests replace it.
     ask: fn(&str) -> Lookup,
 }
 
@@ -51,15 +55,17 @@ struct Failure {
     is_no_such_name: bool,
 }
 
+/// The cached result for one host name, and the state of its lookups.
 #[derive(Debug, Default)]
 struct Name {
-    /// The last good answer. If it is empty, `failure` says why.
+    /// The last successful result. If it is empty, `failure` has the reason.
     addresses: Vec<SocketAddr>,
     failure: String,
-    /// When the lookup began that runs now.
+    /// When the current lookup began, or `None` if no lookup is running.
     running_since: Option<Instant>,
-    /// When the last lookup ended, and how long it took.
+    /// When the last lookup finished.
     ended_at: Option<Instant>,
+    /// How long the last lookup took.
     took: Duration,
 }
 
@@ -68,21 +74,23 @@ impl Resolver {
         Self { names: Mutex::new(BTreeMap::new()), ask }
     }
 
-    /// The addresses of `host`, at least one.
+    /// Returns the addresses of `host` (at least one), with `port`.
     ///
     /// # Errors
-    /// When the name does not resolve, and no earlier answer counts.
+    /// When the name does not resolve, and there is no earlier result to fall back to.
     pub async fn resolve(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         if let Ok(ip) = host.parse::<IpAddr>() {
             return Ok(vec![(ip, port).into()]);
         }
         let mut name = self.begin(host);
         let (ended_at, wait) = {
-            // A second borrow beside this one would deadlock with the lookup's thread.
+            // Read both values under one borrow. A second, overlapping borrow could deadlock with
+            // the lookup thread, which needs the write lock.
             let known = name.borrow();
             (known.ended_at, known.wait())
         };
-        let has_ended = |it: &Name| it.running_since.is_none() || it.ended_at != ended_at;
+        let has_ended = |state: &Name| state.running_since.is_none() || state.ended_at != ended_at;
+        // After a timeout, the code below falls back to the last successful result.
         drop(timeout(wait, name.wait_for(has_ended)).await);
         let Name { addresses, failure, .. } = &*name.borrow();
         if addresses.is_empty() {
@@ -95,40 +103,49 @@ impl Resolver {
         Ok(found)
     }
 
-    /// Waits for the first of `hosts` that resolves. A command does so before its deadline begins.
+    /// Waits until one of `hosts` resolves, for at most [`LOOKUP_TIMEOUT`]. A CLI command calls
+    /// this before it starts its own timeout, so that a slow name server does not use that up.
     pub async fn await_any(&self, hosts: &[&str]) {
         let lookups: Vec<_> = hosts.iter().map(|host| Box::pin(self.resolve(host, 0))).collect();
         if !lookups.is_empty() {
-            // The call that follows reports the failures.
+            // Failures are ignored here, because the request that follows reports them.
             drop(timeout(LOOKUP_TIMEOUT, select_ok(lookups)).await);
         }
     }
 
-    /// The names whose lookups are slow now.
+    /// Returns the names whose current or recent lookup is slow.
     pub fn slow_names(&self) -> Vec<String> {
         let names = self.names();
-        names.iter().filter(|(_, it)| it.borrow().is_slow()).map(|(host, _)| host.clone()).collect()
+        names
+            .iter()
+            .filter(|(_, state)| state.borrow().is_slow())
+            .map(|(host, _)| host.clone())
+            .collect()
     }
 
-    /// Starts a lookup, unless one runs or has just ended.
+    /// Starts a lookup of `host`, unless one is running or has just finished. Returns a receiver
+    /// for the state of that name.
     fn begin(&self, host: &str) -> watch::Receiver<Name> {
         let mut names = self.names();
         if names.len() > NAMES_MAX {
-            names.retain(|_, it| it.borrow().is_active_within(REPORTED));
+            names.retain(|_, state| state.borrow().is_active_within(REPORTED));
         }
         let name = names.entry(host.to_owned()).or_default();
         if !name.borrow().is_active_within(FRESH) {
-            name.send_modify(|it| it.running_since = Some(Instant::now()));
-            let (ask, host, told) = (self.ask, host.to_owned(), name.clone());
-            // The runtime would wait for a hung thread of its own when the process stops.
+            name.send_modify(|state| state.running_since = Some(Instant::now()));
+            let ask = self.ask;
+            let host = host.to_owned();
+            let sender = name.clone();
+            // Use a detached thread instead of `spawn_blocking`, because the runtime would wait for
+            // a hung lookup at shutdown.
             let spawned =
                 std::thread::Builder::new().name("resolver".to_owned()).spawn(move || {
                     let found = ask(&host);
-                    told.send_modify(|it| it.on_result(found));
+                    sender.send_modify(|state| state.on_result(found));
                 });
             if let Err(error) = spawned {
                 let failure = Failure { text: error.to_string(), is_no_such_name: false };
-                name.send_modify(|it| it.on_result(Err(failure)));
+                name.send_modify(|state| state.on_result(Err(failure)));
             }
         }
         name.subscribe()
@@ -141,18 +158,21 @@ impl Resolver {
 
 impl Name {
     fn on_result(&mut self, found: Lookup) {
-        (self.took, self.ended_at) = (self.running_for(), Some(Instant::now()));
+        self.took = self.running_for();
+        self.ended_at = Some(Instant::now());
         self.running_since = None;
         match found {
             Ok(addresses) => self.addresses = addresses,
             Err(Failure { text, is_no_such_name }) => {
                 self.failure = text;
+                // A temporary failure keeps the last successful result as a fallback.
                 self.addresses.retain(|_| !is_no_such_name);
             }
         }
     }
 
-    /// How long a caller waits for the running lookup.
+    /// Returns how long a caller should wait for the running lookup before it falls back to the
+    /// cached addresses. Without cached addresses, the wait is unlimited.
     fn wait(&self) -> Duration {
         if self.addresses.is_empty() {
             Duration::MAX
@@ -180,7 +200,8 @@ impl Name {
     }
 }
 
-/// The standard library does not tell "no such name" from a name server that is down.
+/// Looks up `host` with `getaddrinfo`. The standard library's lookup is not used, because its
+/// errors do not distinguish "no such name" from a name server that is down.
 fn ask_system(host: &str) -> Lookup {
     let hints = AddrInfoHints { socktype: SockType::Stream.into(), ..AddrInfoHints::default() };
     let found = getaddrinfo(Some(host), None, Some(hints)).map_err(|error| Failure {

@@ -8,14 +8,15 @@ use matchit::Params;
 
 use super::problem::Problem;
 
-/// Endpoints by method and path pattern, such as `GET /values/{index}`.
+/// Maps methods and path patterns, such as `GET /values/{index}`, to endpoints.
 ///
-/// A path matches with or without a slash at its end. HEAD requests use the endpoint of GET.
+/// A path matches with or without a trailing slash. HEAD requests use the endpoint of GET.
 #[derive(Debug, Clone)]
 pub struct Router<T> {
     paths: matchit::Router<Methods<T>>,
 }
 
+/// The endpoints of one path pattern, and the `Allow` header that lists their methods.
 #[derive(Debug, Clone)]
 struct Methods<T> {
     endpoints: Vec<(Method, T)>,
@@ -39,7 +40,7 @@ pub enum Missed {
     Method(HeaderValue),
 }
 
-/// A route table that contradicts itself.
+/// An error in the definition of a route table.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RouteError {
     /// A malformed pattern, or two patterns that match the same paths.
@@ -47,10 +48,10 @@ pub enum RouteError {
     Pattern {
         /// The pattern.
         path: &'static str,
-        /// What is wrong with it.
+        /// The reason why the pattern was rejected.
         source: matchit::InsertError,
     },
-    /// The same method and pattern are there twice.
+    /// The same method and pattern are listed twice.
     #[error("route {method} {path} is there twice")]
     Twice {
         /// The method.
@@ -61,10 +62,10 @@ pub enum RouteError {
 }
 
 impl<T> Router<T> {
-    /// The table of `routes`.
+    /// Builds a table from `routes`.
     ///
     /// # Errors
-    /// When a pattern is malformed, or a route is there twice.
+    /// When a pattern is malformed, or a route is listed twice.
     pub fn new(
         routes: impl IntoIterator<Item = (Method, &'static str, T)>,
     ) -> Result<Self, RouteError> {
@@ -86,10 +87,10 @@ impl<T> Router<T> {
         Ok(Self { paths })
     }
 
-    /// The endpoint that answers `method` on `path`.
+    /// Finds the endpoint that handles `method` on `path`.
     ///
     /// # Errors
-    /// When there is none. [`Missed::into_problem`] makes this an answer.
+    /// When no endpoint matches. [`Missed::into_problem`] converts the error into a 404 or 405.
     pub fn find<'path>(
         &self,
         method: &Method,
@@ -99,7 +100,8 @@ impl<T> Router<T> {
             Some("") | None => path,
             Some(trimmed) => trimmed,
         };
-        // The slash can also be all of a parameter, as in `/keys//`.
+        // Also try the untrimmed path, because the slash may be an entire parameter, as in
+        // `/keys//`.
         let matched = self.paths.at(trimmed).or_else(|_| self.paths.at(path));
         let matched = matched.map_err(|_| Missed::Path)?;
         let wanted = if *method == Method::HEAD { &Method::GET } else { method };
@@ -111,6 +113,7 @@ impl<T> Router<T> {
     }
 }
 
+/// Returns the `Allow` header for a path with these `endpoints`.
 fn allow<T>(endpoints: &[(Method, T)]) -> HeaderValue {
     let mut names: Vec<&str> = endpoints.iter().map(|(method, _)| method.as_str()).collect();
     if names.contains(&"GET") {
@@ -121,7 +124,7 @@ fn allow<T>(endpoints: &[(Method, T)]) -> HeaderValue {
 }
 
 impl<T> RouteMatch<'_, '_, T> {
-    /// The text in the path at `{name}`, exactly as it was sent.
+    /// Returns the part of the path that matched `{name}`, still percent-encoded.
     #[must_use]
     pub fn param(&self, name: &str) -> Option<&str> {
         self.params.get(name)
@@ -129,7 +132,7 @@ impl<T> RouteMatch<'_, '_, T> {
 }
 
 impl Missed {
-    /// The 404 or 405 for this request.
+    /// Returns the 404 or 405 error for the request.
     #[must_use]
     pub fn into_problem(self, method: &Method, path: &str) -> Problem {
         match self {

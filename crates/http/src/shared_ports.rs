@@ -1,26 +1,28 @@
-//! Nodes that are reached through a port that they share with others.
+//! Redirects calls to nodes that share one port with the other nodes of their machine.
 
 use std::fmt;
 use std::sync::Arc;
 
 use super::address::Address;
 
-/// A port of a node's host, and what comes before each path there.
+/// Maps a node's address to the shared port on its host, and the path prefix of the node there.
 type LookUp = dyn Fn(&Address) -> Option<(u16, &'static str)> + Send + Sync;
 
-/// Finds where a call to the address of a node must go. By default, it goes to that address.
+/// Finds the port and path at which a node is called. By default, each node is called at its own
+/// address.
 #[derive(Clone, Default)]
 pub struct SharedPorts(Option<Arc<LookUp>>);
 
 impl SharedPorts {
-    /// `look_up` gives the port and the prefix of paths for each node that shares a port.
+    /// Creates a mapping from `look_up`, which returns the port and the path prefix of a node that
+    /// shares a port, and `None` for other nodes.
     pub fn new(
         look_up: impl Fn(&Address) -> Option<(u16, &'static str)> + Send + Sync + 'static,
     ) -> Self {
         Self(Some(Arc::new(look_up)))
     }
 
-    /// The address and the path with which `path` of the node at `address` is called.
+    /// Returns the address and the full path for calling `path` on the node at `address`.
     pub(super) fn locate(&self, address: &Address, path: &str) -> (Address, String) {
         let shared = self.0.as_ref().and_then(|look_up| look_up(address));
         let (port, prefix) = shared.unwrap_or((address.port, ""));

@@ -1,5 +1,5 @@
-//! Server-sent events: an answer that goes on until its source or its reader ends, and a reader for
-//! such answers.
+//! Server-sent events: a response that streams until its source or its reader goes away, and a
+//! parser for such responses.
 
 use std::fmt::{self, Write as _};
 use std::pin::Pin;
@@ -17,35 +17,36 @@ use tokio_util::sync::{CancellationToken, PollSemaphore, WaitForCancellationFutu
 use super::body::Body;
 use crate::budget::hold;
 
-/// After this time without an event, a comment is sent, because proxies cut silent connections.
+/// After this time without an event, a comment is sent, because proxies close idle connections.
 pub const HEARTBEAT: Duration = Duration::from_secs(15);
 
-/// The comment.
+/// The comment that is sent as a heartbeat.
 pub const HEARTBEAT_TEXT: Bytes = Bytes::from_static(b": still here\n\n");
 
-/// The header of a stream that says how far it is as often as its reader asked for. A reader can
-/// then take a few seconds of silence for a failure.
+/// The response header with which a stream promises to report its progress at the requested
+/// interval, in milliseconds. The reader can then treat a few seconds of silence as a failure.
 pub const PROGRESS_MS: HeaderName = HeaderName::from_static("paxos-progress-ms");
 
-/// A chunk of many events ends once it has this many bytes.
+/// Queued events are batched into one chunk until it has this many bytes.
 const CHUNK_BYTES: usize = 16 << 10;
 
-/// Tells nginx to pass on each part at once. Otherwise it waits until it has some kilobytes.
+/// The header that tells nginx to forward each chunk immediately. Otherwise nginx buffers several
+/// kilobytes.
 const ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 
 /// One event.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Event {
-    /// What the reader sends back as `Last-Event-ID` to go on after this one.
+    /// The id that a reader sends back as `Last-Event-ID` to resume after this event.
     pub id: Option<u64>,
-    /// Its type. Readers take an event without one as `message`.
+    /// The event type. Readers treat an event without a type as `message`.
     pub event: Option<&'static str>,
-    /// Its text, usually JSON; it may have several lines.
+    /// The payload, usually JSON. It may have several lines.
     pub data: String,
 }
 
 impl Event {
-    /// Its text, as a reader gets it.
+    /// Returns the event in the `text/event-stream` format.
     #[must_use]
     pub fn to_text(&self) -> String {
         let mut text = String::with_capacity(self.data.len() + 64);
@@ -71,8 +72,9 @@ impl Event {
     }
 }
 
-/// An answer that streams `events`. It ends when their sender is dropped, or on shutdown. When the
-/// reader disconnects, the receiver is dropped, which the sender notices at once.
+/// Returns a response that streams `events`, until their sender is dropped or `shutdown` is
+/// cancelled. When the reader disconnects, the receiver is dropped, which the sender notices
+/// immediately.
 #[must_use]
 pub fn respond(events: mpsc::Receiver<Event>, shutdown: &CancellationToken) -> Response<Body> {
     let mut heartbeat = interval_at(tokio::time::Instant::now() + HEARTBEAT, HEARTBEAT);
@@ -82,7 +84,7 @@ pub fn respond(events: mpsc::Receiver<Event>, shutdown: &CancellationToken) -> R
     stream(Body::events(EventStream { events, heartbeat, shutdown, turns, turn: None }))
 }
 
-/// An answer that streams `body`, the text of events.
+/// Returns an event-stream response with `body`, which must consist of encoded events.
 #[must_use]
 pub fn stream(body: Body) -> Response<Body> {
     let mut response = Response::new(body);
@@ -92,29 +94,29 @@ pub fn stream(body: Body) -> Response<Body> {
     unbuffered(response)
 }
 
-/// Lets proxies pass on each part of a stream at once.
+/// Adds the header that tells proxies to forward each chunk of `response` immediately.
 #[must_use]
 pub fn unbuffered(mut response: Response<Body>) -> Response<Body> {
     response.headers_mut().insert(ACCEL_BUFFERING, HeaderValue::from_static("no"));
     response
 }
 
-/// Where a reader left off that connects again: its `Last-Event-ID`, if it is a number.
+/// Returns the `Last-Event-ID` with which a reconnecting reader resumes, if it is a number.
 #[must_use]
 pub fn last_event_id(headers: &HeaderMap) -> Option<u64> {
     headers.get("last-event-id")?.to_str().ok()?.trim().parse().ok()
 }
 
-/// The longest event that [`Reader`] takes. Values are shorter, unless `limits.frame_bytes_max` is
-/// raised.
+/// The longest event that [`Reader`] accepts, in bytes. Stored values are shorter, unless
+/// `limits.frame_bytes_max` is raised.
 const READ_BYTES_MAX: usize = 16 << 20;
 
-/// An event is longer than [`Reader`] takes.
+/// The error for an event that is longer than [`Reader`] accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("an event has more than {READ_BYTES_MAX} bytes")]
 pub struct TooLong;
 
-/// Parses a stream of events, wherever its chunks are cut.
+/// Parses a stream of events, regardless of chunk boundaries.
 #[derive(Debug, Default)]
 pub struct Reader {
     /// The line that is not complete yet.
@@ -124,7 +126,7 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// Takes the next bytes, and returns the data of the events that are complete now.
+    /// Consumes the next chunk, and returns the data of each event that the chunk completes.
     ///
     /// # Errors
     /// When an event is too long. The rest of the stream cannot be read then.
@@ -132,18 +134,19 @@ impl Reader {
         self.read_within(bytes, READ_BYTES_MAX)
     }
 
-    /// The same for events of any length. One revision can delete all keys of a store.
+    /// Like [`Reader::read`], but without a limit on the length of an event. One revision can
+    /// delete all keys of a store, which makes a very long event.
     #[doc(hidden)]
     pub fn read_any(&mut self, bytes: &[u8]) -> Vec<String> {
         self.read_within(bytes, usize::MAX).expect("no event is larger than all memory")
     }
 
     fn read_within(&mut self, bytes: &[u8], bytes_max: usize) -> Result<Vec<String>, TooLong> {
-        let mut whole = Vec::new();
+        let mut events = Vec::new();
         for &byte in bytes {
             if byte != b'\n' {
-                let so_far = self.data.as_ref().map_or(0, String::len);
-                if self.line.len() + so_far >= bytes_max {
+                let data_bytes = self.data.as_ref().map_or(0, String::len);
+                if self.line.len() + data_bytes >= bytes_max {
                     return Err(TooLong);
                 }
                 self.line.push(byte);
@@ -152,37 +155,37 @@ impl Reader {
             let line = std::mem::take(&mut self.line);
             let line = String::from_utf8_lossy(&line);
             if line.is_empty() {
-                whole.extend(self.data.take());
+                events.extend(self.data.take());
             } else if let Some(data) = line.strip_prefix("data:") {
                 let data = data.strip_prefix(' ').unwrap_or(data);
                 match &mut self.data {
-                    Some(before) => {
-                        before.push('\n');
-                        before.push_str(data);
+                    Some(earlier_lines) => {
+                        earlier_lines.push('\n');
+                        earlier_lines.push_str(data);
                     }
                     None => self.data = Some(data.to_owned()),
                 }
             }
         }
-        Ok(whole)
+        Ok(events)
     }
 }
 
-/// The body of an answer that streams events.
+/// The body of a response that streams events.
 #[derive(Debug)]
 pub(super) struct EventStream {
     events: mpsc::Receiver<Event>,
     heartbeat: Interval,
     shutdown: Pin<Box<WaitForCancellationFutureOwned>>,
-    /// Allows one chunk in memory at a time: the next is written when the socket has taken the
-    /// last.
+    /// A semaphore with one permit, which each chunk holds until the socket has taken it. So at
+    /// most one chunk is in memory at a time.
     turns: PollSemaphore,
-    /// The permit for the next chunk, while there is nothing to write.
+    /// The permit for the next chunk, kept here while no event is queued.
     turn: Option<OwnedSemaphorePermit>,
 }
 
 impl EventStream {
-    /// The text of all events that wait, or of a heartbeat.
+    /// Polls for the next chunk: a batch of queued events, or a heartbeat. `None` ends the stream.
     pub(super) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
         if self.shutdown.as_mut().poll(cx).is_ready() {
             return Poll::Ready(None);

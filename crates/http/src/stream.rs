@@ -1,4 +1,4 @@
-//! A connection, encrypted or not.
+//! A TCP connection that may or may not be encrypted.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -16,23 +16,23 @@ use super::tls::{Certificate, Secured};
 /// A TCP connection, with TLS or without.
 #[derive(Debug)]
 pub enum Stream {
-    /// Without.
+    /// An unencrypted connection.
     Plain(TcpStream),
-    /// With.
+    /// A TLS connection.
     Tls(Box<TlsStream<Socket>>),
 }
 
-/// The TCP connection below TLS. It counts what arrives, because TLS shows a record only when it is
-/// complete.
+/// The TCP connection below TLS. It counts reads, because TLS yields data only for complete
+/// records, and the server must also notice when a part of a record arrives.
 #[derive(Debug)]
 pub struct Socket {
     tcp: TcpStream,
-    /// The number of reads that found bytes.
+    /// The number of completed reads.
     arrivals: u64,
 }
 
 impl Stream {
-    /// The TCP connection.
+    /// Returns the underlying TCP connection.
     #[must_use]
     pub fn tcp(&self) -> &TcpStream {
         match self {
@@ -41,7 +41,8 @@ impl Stream {
         }
     }
 
-    /// With TLS, changes when bytes arrive, even if they are only a part of a record.
+    /// Returns a counter that changes whenever bytes arrive below TLS, even a part of a record.
+    /// Without TLS, it is always 0.
     pub(super) fn arrivals(&self) -> u64 {
         match self {
             Self::Plain(_) => 0,
@@ -49,20 +50,20 @@ impl Stream {
         }
     }
 
-    /// With TLS, whether both sides have agreed on HTTP/2.
+    /// Returns whether the TLS handshake negotiated HTTP/2. Always false without TLS.
     #[must_use]
     pub(super) fn is_http2(&self) -> bool {
         let Self::Tls(tls) = self else { return false };
         tls.get_ref().1.alpn_protocol() == Some(HTTP2)
     }
 
-    /// With TLS, what is known about the other side.
+    /// Returns the peer's TLS details, or `None` if the connection is not encrypted.
     #[must_use]
     pub fn secured(&self) -> Option<Secured> {
         let Self::Tls(tls) = self else { return None };
-        let shown = tls.get_ref().1.peer_certificates();
-        // It was understood when it was checked.
-        let certificate = shown.and_then(|chain| Certificate::read(chain).ok()).map(Arc::new);
+        let chain = tls.get_ref().1.peer_certificates();
+        // The handshake has already verified the certificate, so parsing should not fail here.
+        let certificate = chain.and_then(|chain| Certificate::read(chain).ok()).map(Arc::new);
         Some(Secured { certificate })
     }
 }

@@ -1,4 +1,4 @@
-//! What a caller may do, once the guard knows who it is.
+//! Authorization: what a caller may do, once the guard has authenticated it.
 
 use std::sync::Arc;
 
@@ -12,17 +12,19 @@ use crate::problem::Problem;
 
 const EVERYTHING: &[Right] = &[Right::Read, Right::Write, Right::Administer];
 
-/// What a certificate of the callers' CA allows if nothing lists callers.
+/// The permissions of a certificate from the callers' CA while neither a token file nor the user
+/// table lists callers.
 const READ_AND_WRITE: &[Right] = &[Right::Read, Right::Write];
 
-/// A call that was let in. [`Guard::still_allows`](super::Guard::still_allows) checks it again when
-/// the files or the users change.
+/// The result of admitting a request: who the caller is, and what it may do. For a long-running
+/// call, [`Guard::still_allows`](super::Guard::still_allows) checks the admission again when the
+/// files or the users change.
 #[derive(Debug, Clone)]
 #[expect(clippy::struct_excessive_bools, reason = "they do not depend on each other")]
 pub struct Admission {
     /// Who makes the call.
     pub caller: Caller,
-    /// The keys that the call may reach. Its handler must check them.
+    /// The keys that the call may access. The handler must check its keys against this scope.
     pub scope: Scope,
     /// Whether the caller may read.
     pub may_read: bool,
@@ -30,33 +32,44 @@ pub struct Admission {
     pub may_write: bool,
     #[doc(hidden)]
     pub may_administer: bool,
-    /// The list has no prefixes, so it needs these rights on all keys.
+    /// Whether the caller may read the list of values. The list has no key prefixes, so this needs
+    /// the read permission on all keys.
     may_read_list: bool,
+    /// Whether the caller may append unnamed values to the list, which needs the write permission
+    /// on all keys.
     may_append: bool,
-    /// Whether it may have a backup with the hashes of the users.
+    /// Whether the caller may take a backup that contains the hashes of the users' secrets.
     #[doc(hidden)]
     pub may_have_hashes: bool,
-    /// Whether it is a node, or a caller of the file. The table of users does not matter then.
+    /// Whether the caller is a node or an entry of the token file. If so, the user table does not
+    /// affect it.
     #[doc(hidden)]
     pub is_of_files: bool,
-    /// Present for a user of the table.
+    /// For a user of the user table, its pass: a number that changes whenever the user may have
+    /// lost a permission. Requests carry the pass, so that learners can refuse a stale one (ADR
+    /// 0052).
     #[doc(hidden)]
     pub user_pass: Option<Pass>,
-    /// Whether it is a node that passes values on without checking users.
+    /// Whether the call could return values without any node checking the user table. Such a call
+    /// is refused once users are enabled.
     #[doc(hidden)]
     pub is_unchecked: bool,
     pub(super) needs: Needs,
     pub(super) proof: Proof,
 }
 
-/// Whom a [`Proof`] stands for.
+/// The caller that a request's credentials have been resolved to.
 #[derive(Clone, Copy)]
 pub(super) enum Identity<'a> {
+    /// No authentication is required.
     Anybody,
     Node,
+    /// An account that was identified by a token or password.
     Token(&'a Account),
+    /// An account that was identified by the common name of its certificate.
     Certificate(&'a Account),
-    /// The common name of a certificate, if nothing lists callers.
+    /// The holder of a certificate from the callers' CA, while neither a token file nor the user
+    /// table lists callers. `name` is the common name.
     Vouched {
         name: &'a Arc<str>,
         is_root: bool,
@@ -64,27 +77,28 @@ pub(super) enum Identity<'a> {
 }
 
 impl Admission {
-    /// For what a node does by itself.
+    /// Returns an admission with a node's permissions, for requests that a node makes on its own.
     #[doc(hidden)]
     #[must_use]
     pub fn of_node() -> Self {
         Identity::Node.admission(Needs::Node, Proof::default())
     }
 
-    /// Whether the call stays allowed, however the files change.
+    /// Returns whether the call needs no authentication, so that no change of the files or the
+    /// users can revoke it.
     #[must_use]
     pub const fn is_lasting(&self) -> bool {
         self.needs.is_open()
     }
 
-    /// Checks what a transaction does with the list.
+    /// Checks that the caller may perform the appends and list conditions of a transaction.
     #[doc(hidden)]
     pub fn check_list(&self, extras: &Extras) -> Result<(), Problem> {
         for name in extras.names().flatten() {
             let checked = self.scope.check_write(&KeyRange::One(name));
             checked.map_err(|why| out_of_scope(&self.scope, why))?;
         }
-        let (what, hint) = if !self.may_append && extras.names().any(|it| it.is_none()) {
+        let (what, hint) = if !self.may_append && extras.names().any(|name| name.is_none()) {
             ("append to the list without a name", "give the append a `key` within your prefixes")
         } else if extras.last_index.is_some() && !self.may_read_list {
             ("read the list", "use a condition on the `version` of a key")
@@ -102,14 +116,15 @@ impl Admission {
         self.proof.token.is_some()
     }
 
-    /// The hash of its token, if that is a login.
+    /// Returns the hash of the caller's token, if that is the token of a known login.
     #[doc(hidden)]
     #[must_use]
     pub fn login(&self) -> Option<Hash> {
         self.proof.generation.and(self.proof.token)
     }
 
-    /// The hash of its token, if that looks like a login that this node does not know.
+    /// Returns the hash of the caller's token, if it looks like a login token but this node has not
+    /// cached that login.
     #[doc(hidden)]
     #[must_use]
     pub fn unknown_login(&self) -> Option<Hash> {
@@ -118,10 +133,13 @@ impl Admission {
 }
 
 impl<'a> Identity<'a> {
+    /// Returns whether the caller is a node or an entry of the token file, as opposed to a user of
+    /// the user table.
     pub(super) fn is_of_files(self) -> bool {
-        matches!(self, Self::Node) || self.account().is_some_and(|it| it.user.is_none())
+        matches!(self, Self::Node) || self.account().is_some_and(|account| account.user.is_none())
     }
 
+    /// Builds the admission for this caller. This does not check `needs`; see [`Self::check`].
     pub(super) fn admission(self, needs: Needs, proof: Proof) -> Admission {
         let caller = match self {
             Self::Anybody => Caller::Anybody,
@@ -149,7 +167,7 @@ impl<'a> Identity<'a> {
         }
     }
 
-    /// Checks that this caller may make a call with these `needs`.
+    /// Checks that this caller meets the requirement `needs`, and returns a 403 error otherwise.
     pub(super) fn check(self, needs: Needs) -> Result<(), Problem> {
         let (kind, name) = match self {
             Self::Anybody | Self::Node => return Ok(()),
@@ -159,7 +177,7 @@ impl<'a> Identity<'a> {
         };
         let (needs, checks_keys) =
             if let Needs::OnKeys(needs) = needs { (*needs, true) } else { (needs, false) };
-        let (rights, count, and) = match needs {
+        let (rights, required_count, conjunction) = match needs {
             Needs::OneOf(rights) => (rights, 1, " or "),
             Needs::AllOf(rights) => (rights, rights.len(), " and "),
             Needs::Node | Needs::Nothing | Needs::Encryption | Needs::OnKeys(_) => {
@@ -167,13 +185,14 @@ impl<'a> Identity<'a> {
                     .detail(format!("`{name}` is no node; only nodes make this call")));
             }
         };
-        let is_enough =
-            |may: &[Right]| rights.iter().filter(|it| may.contains(it)).count() >= count;
+        let is_enough = |may: &[Right]| {
+            rights.iter().filter(|permission| may.contains(permission)).count() >= required_count
+        };
         if !is_enough(self.may()) {
             return Err(Problem::forbidden("Not allowed").detail(format!(
                 "the {kind} `{name}` may {}; this call needs a {kind} that may {}",
                 words(self.may(), " and "),
-                words(rights, and)
+                words(rights, conjunction)
             )));
         }
         if !checks_keys && !is_enough(self.may_on_all_keys()) {
@@ -193,6 +212,7 @@ impl<'a> Identity<'a> {
         }
     }
 
+    /// Returns the caller's permissions, which may be restricted to key prefixes.
     fn may(self) -> &'a [Right] {
         match self {
             Self::Anybody | Self::Node | Self::Vouched { is_root: true, .. } => EVERYTHING,
@@ -201,6 +221,7 @@ impl<'a> Identity<'a> {
         }
     }
 
+    /// Returns the caller's permissions that are not restricted to key prefixes.
     fn may_on_all_keys(self) -> &'a [Right] {
         match self.account() {
             Some(Account { user: Some(UserRights { on_all_keys, .. }), .. }) => on_all_keys,
@@ -210,25 +231,28 @@ impl<'a> Identity<'a> {
     }
 }
 
-/// The error for a request that reaches further than `scope`. Its hint names the prefixes.
+/// Returns the error for a request that accesses keys outside `scope`. The hint lists the allowed
+/// prefixes.
 #[must_use]
 pub fn out_of_scope(scope: &Scope, why: OutOfScope) -> Problem {
-    let (verb, prefixes): (_, Vec<_>) = if why == OutOfScope::Write {
+    let (action, prefixes): (_, Vec<_>) = if why == OutOfScope::Write {
         ("write", scope.writable().collect())
     } else {
         ("read", scope.readable().collect())
     };
-    let prefixes: Vec<_> = prefixes.into_iter().map(|it| String::from_utf8_lossy(it)).collect();
+    let prefixes: Vec<_> =
+        prefixes.into_iter().map(|prefix| String::from_utf8_lossy(prefix)).collect();
     Problem::forbidden("Not allowed").detail(why.to_string()).hint(if prefixes.is_empty() {
-        format!("this caller may {verb} no prefix")
+        format!("this caller may {action} no prefix")
     } else {
-        format!("this caller may {verb} keys that begin with `{}`", prefixes.join("` or `"))
+        format!("this caller may {action} keys that begin with `{}`", prefixes.join("` or `"))
     })
 }
 
-fn words(rights: &[Right], and: &str) -> String {
+/// Joins the names of permissions with `conjunction`, for an error message.
+fn words(rights: &[Right], conjunction: &str) -> String {
     if rights.is_empty() {
         return "do nothing".to_owned();
     }
-    rights.iter().map(|right| right.as_str()).collect::<Vec<_>>().join(and)
+    rights.iter().map(|right| right.as_str()).collect::<Vec<_>>().join(conjunction)
 }

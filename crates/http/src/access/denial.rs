@@ -44,7 +44,8 @@ fn problem_of(denial: Denial) -> Problem {
     }
 }
 
-/// The error for a caller that may read, but not have the hashes of the users.
+/// Returns the error for a backup by a caller that may read, but may not see the hashes of the
+/// users' secrets.
 #[must_use]
 pub fn hashes_refused() -> Problem {
     Problem::forbidden("Not allowed")

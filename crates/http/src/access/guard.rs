@@ -1,4 +1,4 @@
-//! Decides who makes a call, and whether that caller may make it.
+//! Authenticates the caller of each request, and decides whether that caller may make the request.
 
 use hyper::Request;
 use paxosd_core::kv::users::{ROOT, Table};
@@ -10,33 +10,38 @@ use super::{Admission, Caller, Denial, Hash, Needs, NodeKeys, Tokens, Users, has
 use crate::problem::Problem;
 use crate::tls::{AllowedPeers, Certificate, Issuers, ListedNode, OpenedPlain, Secured};
 
-/// Decides about each call. Without tokens, users and a CA for callers, it allows everything.
+/// Authenticates and authorizes requests. Without a token file, users and a CA for callers, the
+/// guard allows everything.
+///
+/// A guard is a snapshot of the access settings. The node builds a new guard when the files or the
+/// user table change, and long-running calls are checked against it with [`Guard::still_allows`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Guard {
     /// The token file, if there is one.
     pub tokens: Option<Tokens>,
-    /// The keys of the other nodes.
+    /// The shared keys with which other nodes authenticate.
     pub keys: Option<NodeKeys>,
-    /// Whether callers must encrypt.
+    /// Whether callers must use TLS.
     pub needs_tls: bool,
     /// Whether `tls.client_ca_file` is set. Then callers must identify themselves even without a
     /// token file.
     pub needs_certificate: bool,
-    /// The CAs that vouch for the common names of callers.
+    /// The CAs whose certificates identify callers by their common names.
     pub issuers: Option<Issuers>,
     /// The nodes that the configuration lists.
     pub nodes: Vec<ListedNode>,
-    /// The hosts of the machines, if a certificate needs no other name to be that of a machine.
+    /// The hosts of the machines, if a certificate for the host alone is enough to identify a
+    /// machine. Otherwise empty.
     pub hosts: Vec<String>,
-    /// What the certificate of a node that is not listed allows.
+    /// The permissions of a node certificate whose node the configuration does not list.
     pub unlisted: UnlistedRights,
-    /// The users of the cluster, with `api.users`. The token file is asked first.
+    /// The user table, if `api.users` is set. The token file takes precedence.
     pub users: Option<Users>,
-    /// What the certificate of a node must have besides.
+    /// Additional restrictions on the names in a node's certificate.
     pub peers: AllowedPeers,
 }
 
-/// What the certificate of a node allows if the configuration does not list that node.
+/// The permissions of a node certificate whose node the configuration does not list.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum UnlistedRights {
@@ -50,13 +55,14 @@ pub enum UnlistedRights {
 }
 
 impl Guard {
-    /// Whether the files make callers show a token or a certificate.
+    /// Returns whether the configuration requires callers to present a token or a certificate. The
+    /// user table is not considered.
     #[must_use]
     pub const fn is_on(&self) -> bool {
         self.tokens.is_some() || self.needs_certificate
     }
 
-    /// Who makes `request`, if the caller may do what `needs` stands for.
+    /// Like [`Self::authorize`], but returns only the caller.
     ///
     /// # Errors
     /// As [`Self::authorize`].
@@ -64,21 +70,24 @@ impl Guard {
         Ok(self.authorize(needs, request)?.caller)
     }
 
-    /// Lets `request` in, if its caller may do what `needs` stands for.
+    /// Admits `request` if its caller meets the requirement `needs`.
     ///
     /// # Errors
-    /// 401 if the caller shows no valid token or certificate, 403 if the caller may not do this, or
-    /// if the call must be encrypted.
+    /// 401 if the caller presents no valid token or certificate. 403 if the caller does not have
+    /// the permission, or if the call must be encrypted.
     pub fn authorize<B>(&self, needs: Needs, request: &Request<B>) -> Result<Admission, Denial> {
         let secured = request.extensions().get::<Secured>();
-        let is_late =
+        // A connection that was opened before TLS became required still gets its last request
+        // served, unless that is a call between nodes.
+        let predates_tls =
             || needs != Needs::Node && request.extensions().get::<OpenedPlain>().is_some();
         let port = request.extensions().get();
         let needs_tls = self.needs_tls && !matches!(port, Some(SeparatePort::Callers { .. }));
-        if needs_tls && needs != Needs::Nothing && secured.is_none() && !is_late() {
+        if needs_tls && needs != Needs::Nothing && secured.is_none() && !predates_tls() {
             return Err(Denial::NoTls);
         }
-        // Nobody may try passwords there.
+        // Logins need no permission, but the peer port admits only nodes, so that passwords cannot
+        // be guessed there.
         if needs == Needs::Encryption && port == Some(&SeparatePort::Peers) {
             self.identify(&self.proof_in(request), needs)?;
         }
@@ -88,12 +97,14 @@ impl Guard {
         }
         let proof = self.proof_in(request);
         if needs_tls && needs == Needs::Node && !self.is_node(&proof, needs) {
-            let is_excluded = proof.certificate.as_ref().is_some_and(|it| !self.peers.include(it));
-            let shown = proof.certificate.map_or("none".to_owned(), |it| it.to_string());
+            let is_excluded =
+                proof.certificate.as_ref().is_some_and(|presented| !self.peers.include(presented));
+            let presented =
+                proof.certificate.map_or("none".to_owned(), |presented| presented.to_string());
             return Err(Problem::forbidden("Certificate required")
                 .detail(format!(
                     "only nodes make this call, and they show their certificate; this caller has \
-                     {shown}"
+                     {presented}"
                 ))
                 .hint(if is_excluded {
                     "it does not fit tls.peer_common_names or tls.peer_hostnames of this node"
@@ -110,7 +121,8 @@ impl Guard {
         Ok(identity.admission(needs, proof.clone()))
     }
 
-    /// Decides again about a call that an earlier guard has let in.
+    /// Authorizes a running call again with this guard, from the credentials in its earlier
+    /// `admission`.
     #[doc(hidden)]
     pub fn readmit(&self, admission: &Admission) -> Result<Admission, Denial> {
         let proof = admission.proof.clone().with_login(self.users.as_ref());
@@ -119,73 +131,78 @@ impl Guard {
         Ok(identity.admission(admission.needs, proof.clone()))
     }
 
-    /// Whether a call that an earlier guard has let in may go on: its caller may still make it, and
-    /// has lost none of its keys.
+    /// Returns whether a call that an earlier guard admitted may continue: its caller must still
+    /// meet the route's requirement, and must not have lost access to any keys.
     #[must_use]
     pub fn still_allows(&self, admission: &Admission) -> bool {
-        let has_lost_nothing = |now: Admission| match now.user_pass {
-            None => now.scope.includes(&admission.scope),
+        let has_lost_nothing = |current: Admission| match current.user_pass {
+            None => current.scope.includes(&admission.scope),
             pass => pass == admission.user_pass,
         };
-        let is_shut_out = admission.is_unchecked && self.are_users_enabled();
+        let bypasses_users = admission.is_unchecked && self.are_users_enabled();
         admission.is_lasting()
-            || !is_shut_out && self.readmit(admission).is_ok_and(has_lost_nothing)
+            || !bypasses_users && self.readmit(admission).is_ok_and(has_lost_nothing)
     }
 
-    /// This node's copy of the table of users.
+    /// Returns this node's copy of the user table, if it has one.
     #[doc(hidden)]
     pub fn table(&self) -> Option<&Table> {
         self.users.as_ref()?.replica().table()
     }
 
-    /// Whether `auth enable` is in force, by that copy.
+    /// Returns whether `auth enable` is in force, according to this node's copy of the user table.
     #[doc(hidden)]
     pub fn are_users_enabled(&self) -> bool {
         self.table().is_some_and(|table| table.is_enabled)
     }
 
-    /// The users, unless callers need not be one.
+    /// Returns the users, or `None` while callers need not authenticate as a user.
     #[doc(hidden)]
     pub fn users_in_force(&self) -> Option<&Users> {
         self.users.as_ref().filter(|users| self.tokens.is_some() || !users.replica().is_open())
     }
 
-    /// Whether a newer table of users could admit a request that was refused.
+    /// Returns whether a newer user table could admit a request that this guard has refused.
     #[doc(hidden)]
     pub fn could_admit<B>(&self, needs: Needs, request: &Request<B>) -> bool {
         let proof = self.proof_in(request);
-        let shows_nothing = proof.token.is_none() && proof.certificate.is_none();
-        let is_up_to_file = shows_nothing && self.is_on()
+        let has_no_credentials = proof.token.is_none() && proof.certificate.is_none();
+        let is_decided_by_files = has_no_credentials && self.is_on()
             || self.identify(&proof, needs).is_ok_and(Identity::is_of_files);
         let is_for_nodes = needs == Needs::Node || proof.port == Some(SeparatePort::Peers);
-        self.users.is_some() && !is_for_nodes && !is_up_to_file
+        self.users.is_some() && !is_for_nodes && !is_decided_by_files
     }
 
-    /// The hash of the token in `request`, if it looks like a login that this node does not know.
+    /// Returns the hash of the token in `request`, if it looks like a login token but this node has
+    /// not cached that login.
     #[doc(hidden)]
     pub fn unknown_login<B>(&self, request: &Request<B>) -> Option<Hash> {
         self.proof_in(request).unknown_login()
     }
 
-    /// Whether `secret` is a token of the file, or a key of the nodes.
+    /// Returns whether `secret` is a token of the token file, or a node key.
     #[must_use]
     pub fn knows(&self, secret: &str) -> bool {
         self.of_secret(&hash(secret.trim().as_bytes())).is_some()
     }
 
-    /// The token for a caller that logs in with `password`, if that is a token or a key already.
+    /// Handles a login whose `password` is itself a valid token or node key, and returns that
+    /// secret as the token to use. Returns `None` for other passwords, and if authentication is
+    /// off.
     #[doc(hidden)]
     pub fn log_in(&self, password: &str) -> Option<String> {
         let users = self.users_in_force();
         let is_known = |secret: &&str| {
             let hash = hash(secret.as_bytes());
-            self.of_secret(&hash).is_some() || users.and_then(|it| it.of_token(&hash)).is_some()
+            self.of_secret(&hash).is_some()
+                || users.and_then(|users| users.of_token(&hash)).is_some()
         };
         let secret = [password, password.trim()].into_iter().find(is_known)?;
         (self.is_on() || users.is_some()).then(|| token_for(secret))
     }
 
-    /// Who has made a request that was refused, as far as it proves that.
+    /// Returns the caller of a refused request, for the audit log. Without valid credentials, the
+    /// caller is anonymous.
     #[doc(hidden)]
     pub fn caller_of<B>(&self, needs: Needs, request: &Request<B>) -> Caller {
         let proof = self.proof_in(request);
@@ -193,21 +210,30 @@ impl Guard {
         identity.admission(needs, Proof::default()).caller
     }
 
+    /// Extracts the credentials of `request`, and looks up the user if the token is a login token.
     fn proof_in<B>(&self, request: &Request<B>) -> Proof {
         Proof::read(request.headers(), request.extensions()).with_login(self.users.as_ref())
     }
 
-    /// A token wins over a caller's certificate, as in etcd.
+    /// Resolves credentials to a caller. The order is: a node certificate, a node key or a token of
+    /// the token file, a user's token, and last a caller's certificate. So a token takes precedence
+    /// over a caller's certificate, as in etcd.
     fn identify<'a>(&'a self, proof: &'a Proof, needs: Needs) -> Result<Identity<'a>, Denial> {
         if self.is_node(proof, needs) {
             return Ok(Identity::Node);
         }
         if proof.port == Some(SeparatePort::Peers) {
-            let is_key =
-                proof.token.zip(self.keys.as_ref()).is_some_and(|(it, keys)| keys.accepts(&it));
-            return match proof.certificate.as_ref().filter(|it| !self.peers.include(it)) {
+            let is_key = proof
+                .token
+                .zip(self.keys.as_ref())
+                .is_some_and(|(token, keys)| keys.accepts(&token));
+            return match proof
+                .certificate
+                .as_ref()
+                .filter(|presented| !self.peers.include(presented))
+            {
                 _ if is_key => Ok(Identity::Node),
-                Some(shown) => Err(not_an_allowed_peer(shown)),
+                Some(presented) => Err(not_an_allowed_peer(presented)),
                 None => Err(only_for_nodes()),
             };
         }
@@ -215,53 +241,60 @@ impl Guard {
             return Err(only_for_nodes());
         }
         let has_users = self.users.is_some();
-        let of_files = proof.token.as_ref().filter(|_| self.is_on() || has_users);
-        if let Some(identity) = of_files.and_then(|token| self.of_secret(token))
+        let token = proof.token.as_ref().filter(|_| self.is_on() || has_users);
+        if let Some(identity) = token.and_then(|token| self.of_secret(token))
             && !(proof.is_at_callers_port() && matches!(identity, Identity::Node))
         {
             return Ok(identity);
         }
         let users = self.users_in_force();
-        // Otherwise anybody could read the hashes, or keep a link until the users are enabled.
+        // With a user table, calls between nodes need a node's credentials even before
+        // `auth enable`. Otherwise anyone could read the users' hashes, or open a link and keep it
+        // until the users are enabled.
         let must_be_node = has_users && needs == Needs::Node;
         if !self.is_on() && users.is_none() && !must_be_node {
             return Ok(Identity::Anybody);
         }
         if let Some(token) = &proof.token {
-            let user =
-                |it: &'a Users| it.of_token(token).or_else(|| it.of_generation(proof.generation?));
+            let user = |users: &'a Users| {
+                users.of_token(token).or_else(|| users.of_generation(proof.generation?))
+            };
             if let Some(account) = users.and_then(user) {
                 return Ok(Identity::Token(account));
             }
-            // Before there is a file, callers may send their future tokens.
+            // Until a token file or users exist, an unknown token is ignored, so that callers can
+            // already send their future tokens.
             if self.tokens.is_some() || users.is_some() {
                 return Err(Problem::unauthorized("Unknown token")
                     .detail(if proof.is_login {
                         "this login has ended; log in again"
                     } else {
-                        "no token of this cluster is like this one"
+                        "this token is not valid in this cluster"
                     })
                     .into());
             }
         }
-        let is_vouched = |it: &&Certificate| {
+        let is_trusted = |certificate: &&Certificate| {
             proof.is_at_callers_port()
-                || self.issuers.as_ref().is_some_and(|ca| ca.issued(it))
-                    && !self.is_of_former_machine(it)
+                || self.issuers.as_ref().is_some_and(|ca| ca.issued(certificate))
+                    && !self.is_of_former_machine(certificate)
         };
-        let Some(certificate) = proof.certificate.as_deref().filter(is_vouched) else {
+        let Some(certificate) = proof.certificate.as_deref().filter(is_trusted) else {
             return Err(self.unidentified(proof).into());
         };
         let name = certificate.common_name();
         if self.tokens.is_none() && users.is_none() {
-            // Somebody must be able to add the first users.
+            // The certificate named `root` may administer, because someone must be able to add the
+            // first users.
             return Ok(Identity::Vouched { name, is_root: has_users && **name == *ROOT });
         }
-        let of_file = self.tokens.as_ref().and_then(|tokens| tokens.of_certificate(name));
-        let account = of_file.or_else(|| users?.of_certificate(name));
+        let from_file = self.tokens.as_ref().and_then(|tokens| tokens.of_certificate(name));
+        let account = from_file.or_else(|| users?.of_certificate(name));
         account.map(Identity::Certificate).ok_or_else(|| Denial::UnknownCertificate(name.clone()))
     }
 
+    /// Returns whether the credentials include a certificate that identifies a node, for a route
+    /// that requires `needs`.
     fn is_node(&self, proof: &Proof, needs: Needs) -> bool {
         let Some(certificate) = proof.certificate.as_ref().filter(|_| !proof.is_at_callers_port())
         else {
@@ -275,57 +308,63 @@ impl Guard {
             UnlistedRights::BetweenNodes => needs == Needs::Node,
             UnlistedRights::Nothing => false,
         };
-        // The callers' CA may stand below that of the nodes.
-        let is_of_no_caller = || self.issuers.as_ref().is_some_and(|ca| !ca.issued(certificate));
+        // The callers' CA may be an intermediate below the nodes' CA. So a certificate for a host
+        // alone identifies a machine only if the callers' CA has not issued it.
+        let is_not_from_callers_ca =
+            || self.issuers.as_ref().is_some_and(|ca| !ca.issued(certificate));
         certificate.has_names_of_a_node(&self.nodes)
             && (admits_unlisted || self.is_listed(certificate))
             || self.hosts.iter().any(|host| certificate.is_of(host))
-                && (proof.port == Some(SeparatePort::Peers) || is_of_no_caller())
+                && (proof.port == Some(SeparatePort::Peers) || is_not_from_callers_ca())
                 && !self.is_of_former_machine(certificate)
     }
 
+    /// Returns whether `certificate` has the name of a node that the configuration lists.
     fn is_listed(&self, certificate: &Certificate) -> bool {
         self.nodes.iter().any(|node| certificate.is_of(&node.name))
     }
 
-    /// Whether `certificate` names the nodes of a machine that is not listed. Another machine may
-    /// have its host now.
+    /// Returns whether `certificate` names the nodes of a machine that is not listed, such as a
+    /// removed machine. Another machine may have taken over its host, so the host alone must not
+    /// admit it.
     fn is_of_former_machine(&self, certificate: &Certificate) -> bool {
-        let is_no_host = |name: &str| !self.hosts.iter().any(|it| it.eq_ignore_ascii_case(name));
+        let is_not_a_host =
+            |name: &str| !self.hosts.iter().any(|host| host.eq_ignore_ascii_case(name));
         self.unlisted != UnlistedRights::All
-            && certificate.machine_nodes().any(is_no_host)
+            && certificate.machine_nodes().any(is_not_a_host)
             && !self.is_listed(certificate)
     }
 
+    /// Finds the caller whose node key or token-file token has this hash.
     fn of_secret(&self, hash: &Hash) -> Option<Identity<'_>> {
-        // Both are looked through in any case.
+        // Always search both, so that the time taken does not reveal which one matched.
         let is_key = self.keys.as_ref().is_some_and(|keys| keys.accepts(hash));
         let account = self.tokens.as_ref().and_then(|tokens| tokens.of_token(hash));
         if is_key { Some(Identity::Node) } else { account.map(Identity::Token) }
     }
 
-    /// The error for a caller that shows nothing that counts.
+    /// Returns the 401 error for a caller that presents no usable credentials.
     fn unidentified(&self, proof: &Proof) -> Problem {
         if !self.needs_certificate {
             return Problem::unauthorized("Token required")
                 .detail("this call needs a token, and the request has none");
         }
         let or_token = if self.tokens.is_some() { ", or a token" } else { "" };
-        let shown = if proof.certificate.is_some() { "one of another CA" } else { "none" };
+        let presented = if proof.certificate.is_some() { "one of another CA" } else { "none" };
         Problem::unauthorized("Certificate required")
             .detail(format!(
                 "this call needs a certificate from the CA in tls.client_ca_file{or_token}; the \
-                 caller has {shown}"
+                 caller has {presented}"
             ))
             .hint("set PAXOSD_CERT_FILE and PAXOSD_KEY_FILE, or give your client both files")
     }
 }
 
-fn not_an_allowed_peer(shown: &Certificate) -> Denial {
+fn not_an_allowed_peer(certificate: &Certificate) -> Denial {
     let why = format!(
         "the certificate of `{}` does not fit --peer-cert-allowed-cn or \
          --peer-cert-allowed-hostname",
-        shown.common_name().escape_debug()
+        certificate.common_name().escape_debug()
     );
     Problem::forbidden("Not allowed").detail(why).hint("callers use the other port").into()
 }
@@ -337,8 +376,9 @@ fn only_for_nodes() -> Denial {
         .into()
 }
 
-/// Refuses a write of another website, unless its page has shown a token, or nobody needs one and
-/// the website is listed.
+/// Protects against cross-site request forgery: refuses a write from a page of another origin,
+/// unless the page itself sent a token, or no authentication is required and the origin is listed
+/// in `api.cors_origins`.
 fn refuse_other_website<B>(
     identity: &Identity<'_>,
     is_password: bool,
@@ -349,7 +389,9 @@ fn refuse_other_website<B>(
     }
     let hint = match identity {
         Identity::Token(_) if !is_password => return Ok(()),
-        // The browser or a proxy may have added whatever these show.
+        // A browser or a proxy may have added these credentials without the page knowing them, so
+        // they prove nothing. A listed origin or a CORS preflight shows that the website is
+        // allowed.
         Identity::Anybody | Identity::Node if !needs_no_consent(request) => return Ok(()),
         Identity::Anybody | Identity::Node => "list its origin in api.cors_origins",
         Identity::Token(_) | Identity::Certificate(_) | Identity::Vouched { .. } => {

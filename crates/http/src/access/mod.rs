@@ -1,9 +1,13 @@
-//! Who may call a node, and what each caller may do.
+//! Authentication and authorization: who may call a node, and what each caller may do.
 //!
-//! Callers show a token, which is a long random text, or a certificate. Nodes show a key that all
-//! of them have, or a node's certificate. `tokens` reads the file with the rights of the callers,
-//! and `users` has those in the log. `guard` decides about each call: `proof` reads what its caller
-//! shows, and `admission` says what that caller may do.
+//! A caller presents a token, which is a long random string, or a client certificate. A node
+//! presents the key that all nodes share, or a node certificate. Callers are defined in two places:
+//! the token file, which `tokens` parses, and the user table in the replicated log, of which
+//! `users` holds a copy.
+//!
+//! `guard` decides about each request. It extracts the credentials (`proof`), finds out whom they
+//! identify, and checks that caller's permissions (`admission`). `website` protects against
+//! cross-site request forgery.
 
 mod admission;
 mod denial;
@@ -38,34 +42,35 @@ pub use self::users::{LOGIN_PREFIX, rights_of};
 #[doc(hidden)]
 pub use self::website::ListedWebsite;
 
-/// The header of a node that checks its callers against the table of users, and of the commands.
+/// The request header with which a node declares that it checks its callers against the user table.
+/// CLI commands send it too. After `auth enable`, learners return no values to nodes that omit it.
 #[doc(hidden)]
 pub const CHECKS_USERS: HeaderName = HeaderName::from_static("paxos-checks-users");
 
-/// A shorter secret could be guessed.
+/// The minimum length of a node key. A shorter key could be guessed.
 const SECRET_CHARS_MIN: usize = 32;
 
-/// A line of the token file, for messages.
+/// An example line of the token file, for error messages.
 const ENTRY: &str = "`- {name: NAME, sha256: HASH, may: [read]}`";
 
-/// What a token allows.
+/// A permission that a caller can have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Right {
-    /// To read values, and the state of the nodes.
+    /// May read values, and the state of the nodes.
     Read,
-    /// To write values.
+    /// May write values.
     Write,
-    /// To change the cluster itself.
+    /// May change the cluster itself.
     Administer,
-    /// To take backups and snapshots.
+    /// May take backups and snapshots.
     Backup,
-    /// To read metrics.
+    /// May read metrics.
     Monitor,
 }
 
 impl Right {
-    /// The word in the token file.
+    /// Returns the name of this permission in the token file.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -78,26 +83,26 @@ impl Right {
     }
 }
 
-/// What a caller needs for a call. Every route has one.
+/// The requirement that a caller must meet to use a route. Every route declares one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Needs {
-    /// Nothing. This is for probes, and must not show values.
+    /// No requirement. This is for probes, whose responses must not contain values.
     Nothing,
-    /// No rights, but TLS if the node requires it.
+    /// No permissions, but TLS if the node requires it.
     Encryption,
-    /// One of these rights, and no limit to prefixes.
+    /// One of these permissions, not restricted to key prefixes.
     OneOf(&'static [Right]),
-    /// All of these rights, and no limit to prefixes.
+    /// All of these permissions, not restricted to key prefixes.
     AllOf(&'static [Right]),
-    /// These rights, also with prefixes. The handler checks the keys against
-    /// [`Admission::scope`].
+    /// The inner requirement, but callers that are restricted to key prefixes are admitted too. The
+    /// handler must check the keys against [`Admission::scope`].
     OnKeys(&'static Needs),
-    /// To be a node of the cluster. A node may make all other calls too.
+    /// The caller must be a node of the cluster. A node may make all other calls too.
     Node,
 }
 
 impl Needs {
-    /// Whether the caller need not say who it is.
+    /// Returns whether the route can be used without authentication.
     #[doc(hidden)]
     #[must_use]
     pub const fn is_open(self) -> bool {
@@ -105,10 +110,10 @@ impl Needs {
     }
 }
 
-/// Who makes a call.
+/// The authenticated sender of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Caller {
-    /// Nobody asked for a name.
+    /// An anonymous caller: the route or the node requires no authentication.
     Anybody,
     /// Another node.
     Node,
@@ -116,9 +121,10 @@ pub enum Caller {
     Named(Arc<str>),
 }
 
+/// The SHA-256 hash of a token or key.
 type Hash = [u8; 32];
 
-/// What is kept in place of a token.
+/// Returns the SHA-256 hash that is stored in place of a token or key.
 #[doc(hidden)]
 #[must_use]
 pub fn hash(secret: &[u8]) -> Hash {
@@ -128,40 +134,40 @@ pub fn hash(secret: &[u8]) -> Hash {
 /// Why a file with tokens or keys cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SecretsError {
-    /// It is not YAML, or an entry has wrong fields.
+    /// The file is not valid YAML, or an entry has wrong fields.
     #[error("{0}; each line must look like {ENTRY}")]
     Yaml(String),
-    /// It is not a list of entries.
+    /// The file is not a list of entries.
     #[error(
         "this is not a list of tokens: each line must look like {ENTRY}; a token itself does not \
          belong here, and `paxosd token NAME --may read --file FILE` adds its hash"
     )]
     NoList,
-    /// The file of keys is one of tokens, or one for TLS.
+    /// The node key file is really a token file or a PEM file.
     #[error("this is a file {0}, not the key of the nodes; `paxosd token` prints a new key")]
     OtherFile(&'static str),
     /// Two tokens have the same name.
     #[error("there are two tokens called `{0}`; give each a name of its own")]
     Twice(String),
-    /// A name that cannot be shown in one line.
+    /// A caller's name is empty, too long, or has characters that are not allowed.
     #[error("`{0}` is not the name of a token; write 1 to 63 letters, digits and any of `-_.@`")]
     Name(String),
-    /// A hash that is none.
+    /// The `sha256` of the entry with this name is malformed.
     #[error(
         "the sha256 of `{0}` does not have 64 hex digits; remove the line, and add a new one with \
          `paxosd token NAME --may read --file FILE`"
     )]
     Hash(String),
-    /// A token without rights.
+    /// The entry with this name has no permissions.
     #[error("`{0}` may do nothing; write `may: [read]`, or remove it")]
     Useless(String),
-    /// The fields of the entry with this name do not fit together.
+    /// The fields of the entry with this name are inconsistent.
     #[error("`{0}` {1}")]
     Entry(String, &'static str),
-    /// There is no key.
+    /// The node key file is empty.
     #[error("there is no key; `paxosd token` prints a new one")]
     NoKey,
-    /// A key that could be guessed, or that no header can carry.
+    /// The key on this line is too short, or is not valid in a header.
     #[error(
         "line {0} is not a key; write at least {SECRET_CHARS_MIN} letters and digits, as \
          `paxosd token` prints them"
@@ -169,10 +175,11 @@ pub enum SecretsError {
     Key(usize),
 }
 
-/// The keys by which nodes know each other. A node shows the first, and accepts all, so that keys
-/// can be replaced one node after the other.
+/// The shared keys with which nodes authenticate each other. A node presents the first key and
+/// accepts all of them, so that keys can be rotated one node at a time.
 #[derive(Clone, PartialEq, Eq)]
 pub struct NodeKeys {
+    /// The `Authorization` header with the first key.
     shown: HeaderValue,
     accepted: Vec<Hash>,
 }
@@ -184,23 +191,24 @@ impl fmt::Debug for NodeKeys {
 }
 
 impl NodeKeys {
-    /// Reads the text of a file: one key on each line.
+    /// Parses the content of a node key file, which has one key on each line.
     ///
     /// # Errors
-    /// When there is none, or one that could be guessed.
+    /// When there is no key, a key is too short, or the text is another kind of file.
     pub fn parse(text: &str) -> Result<Self, SecretsError> {
         if text.contains("-----BEGIN ") {
             return Err(SecretsError::OtherFile("for TLS"));
         }
-        // Everybody may read that file, so its lines must never count as keys.
+        // The token file is not secret, so its lines must never be accepted as keys.
         if Tokens::parse(text).is_ok_and(|tokens| !tokens.is_empty()) {
             return Err(SecretsError::OtherFile("with tokens"));
         }
-        let (mut shown, mut accepted) = (None, Vec::new());
+        let mut shown = None;
+        let mut accepted = Vec::new();
         let lines = text.lines().map(str::trim).enumerate();
-        for (at, key) in lines.filter(|(_, line)| !line.is_empty()) {
+        for (index, key) in lines.filter(|(_, line)| !line.is_empty()) {
             let header = authorization(key).filter(|_| key.len() >= SECRET_CHARS_MIN);
-            let header = header.ok_or(SecretsError::Key(at + 1))?;
+            let header = header.ok_or(SecretsError::Key(index + 1))?;
             shown.get_or_insert(header);
             accepted.push(hash(key.as_bytes()));
         }
@@ -208,26 +216,28 @@ impl NodeKeys {
         Ok(Self { shown, accepted })
     }
 
-    /// A few bits of each key's hash, first those of the key that the node shows.
+    /// Returns a short checksum of each key's hash, starting with the key that this node presents.
     #[doc(hidden)]
     pub fn fingerprints(&self) -> impl Iterator<Item = u32> {
         self.accepted.iter().map(|hash| crc32c::crc32c(hash))
     }
 
-    /// Whether one of the keys has this hash. The time that it takes does not depend on the hashes.
+    /// Returns whether one of the keys has this hash. The comparison takes constant time.
     fn accepts(&self, hash: &Hash) -> bool {
         self.accepted.iter().fold(Choice::from(0), |found, key| found | key.ct_eq(hash)).into()
     }
 }
 
-/// The header that shows `secret`, if a header can carry it.
+/// Returns the `Authorization` header for `secret`, or `None` if the secret is not valid in a
+/// header.
 fn authorization(secret: &str) -> Option<HeaderValue> {
     let mut header = HeaderValue::try_from(format!("Bearer {secret}")).ok()?;
     header.set_sensitive(true);
     Some(header)
 }
 
-/// What this process shows in its own calls: a token, a key, or nothing. Clones share it.
+/// The credential that this process sends with its own requests: a token, a node key, or nothing.
+/// Clones share the credential.
 #[derive(Debug, Clone, Default)]
 pub struct Bearer {
     header: Arc<RwLock<Option<HeaderValue>>>,
@@ -235,27 +245,28 @@ pub struct Bearer {
 }
 
 impl Bearer {
-    /// Shows the token `secret`. `None` if it has characters that a token cannot have.
+    /// Creates a credential from the token `secret`. Returns `None` if the token is not valid in a
+    /// header.
     #[must_use]
     pub fn token(secret: &str) -> Option<Self> {
         let header = Arc::new(RwLock::new(Some(authorization(secret)?)));
         Some(Self { header, checks_users: false })
     }
 
-    /// Sets whether it also shows [`CHECKS_USERS`].
+    /// Sets whether requests also carry the [`CHECKS_USERS`] header.
     #[doc(hidden)]
     #[must_use]
     pub fn checking_users(self, checks_users: bool) -> Self {
         Self { checks_users, ..self }
     }
 
-    /// Shows the first of `keys` from now on, or nothing.
+    /// Sends the first of `keys` from now on, or no credential if `keys` is `None`.
     pub fn set(&self, keys: Option<&NodeKeys>) {
         let header = keys.map(|keys| keys.shown.clone());
         *self.header.write() = header;
     }
 
-    /// Adds the header to a call.
+    /// Adds the credential to the headers of a request.
     pub fn write(&self, headers: &mut HeaderMap) {
         if let Some(header) = &*self.header.read() {
             headers.insert(AUTHORIZATION, header.clone());

@@ -1,4 +1,4 @@
-//! Reads what a caller shows: a token, a certificate, or both.
+//! Extracts the credentials of a request: a token, a certificate, or both.
 
 use std::sync::Arc;
 
@@ -10,31 +10,37 @@ use hyper::http::Extensions;
 use super::{Hash, LOGIN_PREFIX, Users, hash};
 use crate::tls::{Certificate, Secured};
 
-/// Begins the token of a password that no header can carry. The password follows in base64.
+/// The prefix of a token that wraps a secret which is not valid in a header. The secret follows in
+/// base64.
 const ENCODED: &str = "paxosd-base64.";
 
-/// Marks a request that has come through a port with rules of its own (`callers.separate`).
+/// A request extension that marks a request from a port with its own access rules
+/// (`callers.separate`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SeparatePort {
-    /// Only nodes may call here.
+    /// The peer port, which only nodes may call.
     Peers,
-    /// Nobody is a node here. The port has checked the encryption, and the CA of a certificate.
+    /// The port for callers, where no caller is treated as a node. The port itself has checked the
+    /// encryption, and the CA of a client certificate.
     Callers {
-        /// Whether the certificate names its caller.
+        /// Whether the common name of a client certificate identifies the caller.
         common_names: bool,
     },
 }
 
-/// What a caller shows.
+/// The credentials that a request presents.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Proof {
+    /// The hash of the bearer token or password.
     pub(super) token: Option<Hash>,
-    /// A browser asks a person for a name and password, and then sends them by itself: also when a
-    /// page of another website makes it call here.
+    /// Whether the token came as the password of `Basic` authentication. A browser prompts for a
+    /// password once and then sends it automatically, even with requests that another website
+    /// triggers.
     pub(super) is_password: bool,
-    /// Whether the token looks like that of a login.
+    /// Whether the token has the prefix of a login token.
     pub(super) is_login: bool,
-    /// The user of that login. It is kept, so a stream outlasts the login.
+    /// The generation (unique id) of the user that the login belongs to. It is stored here so that
+    /// a stream can continue after the login has expired.
     pub(super) generation: Option<u64>,
     pub(super) certificate: Option<Arc<Certificate>>,
     pub(super) port: Option<SeparatePort>,
@@ -44,17 +50,18 @@ impl Proof {
     /// Reads `Authorization: Bearer TOKEN`, or `Basic` with the token as the password.
     pub(super) fn read(headers: &HeaderMap, extensions: &Extensions) -> Self {
         let port = extensions.get().copied();
-        let is_nameless = port == Some(SeparatePort::Callers { common_names: false });
-        let secured = extensions.get::<Secured>().filter(|_| !is_nameless);
+        let ignores_certificate = port == Some(SeparatePort::Callers { common_names: false });
+        let secured = extensions.get::<Secured>().filter(|_| !ignores_certificate);
         let certificate = secured.and_then(|secured| secured.certificate.clone());
         let text = headers.get(AUTHORIZATION).and_then(|header| header.to_str().ok());
         let (scheme, rest) = text.and_then(|text| text.split_once(' ')).unwrap_or_default();
-        let (is_password, rest) = (scheme.eq_ignore_ascii_case("basic"), rest.trim());
+        let is_password = scheme.eq_ignore_ascii_case("basic");
+        let rest = rest.trim();
         let decoded = if is_password { password_in(rest) } else { secret_in(rest) };
         let is_bearer = scheme.eq_ignore_ascii_case("bearer");
         let secret = decoded.as_deref().filter(|_| is_password || is_bearer);
         let secret = secret.or(is_bearer.then_some(rest.as_bytes()));
-        let is_login = secret.is_some_and(|it| it.starts_with(LOGIN_PREFIX.as_bytes()));
+        let is_login = secret.is_some_and(|secret| secret.starts_with(LOGIN_PREFIX.as_bytes()));
         Self { token: secret.map(hash), is_password, is_login, generation: None, certificate, port }
     }
 
@@ -62,7 +69,7 @@ impl Proof {
         matches!(self.port, Some(SeparatePort::Callers { .. }))
     }
 
-    /// Adds the user of its login, if `users` know it.
+    /// If the token belongs to a login that `users` has cached, records the user of that login.
     pub(super) fn with_login(mut self, users: Option<&Users>) -> Self {
         if let Some((users, token)) = users.zip(self.unknown_login()) {
             self.generation = users.use_login(&token);
@@ -70,12 +77,13 @@ impl Proof {
         self
     }
 
+    /// Returns the token's hash if it is a login token whose user has not been found.
     pub(super) fn unknown_login(&self) -> Option<Hash> {
         self.token.filter(|_| self.is_login && self.generation.is_none())
     }
 }
 
-/// `secret` in a form that every header can carry.
+/// Returns `secret` as a token that is valid in a header, encoding it if necessary.
 pub(super) fn token_for(secret: &str) -> String {
     let is_plain = secret.bytes().all(|byte| byte.is_ascii_graphic());
     if is_plain && !secret.is_empty() && !secret.starts_with(ENCODED) {
@@ -84,12 +92,12 @@ pub(super) fn token_for(secret: &str) -> String {
     format!("{ENCODED}{}", STANDARD.encode(secret))
 }
 
-/// The secret that `token` stands for, if it is not the token itself.
+/// Decodes a token that wraps a base64-encoded secret. Returns `None` for a plain token.
 fn secret_in(token: &str) -> Option<Vec<u8>> {
     STANDARD.decode(token.strip_prefix(ENCODED)?).ok()
 }
 
-/// The password in the credentials of `Basic`.
+/// Extracts the password from the base64-encoded `user:password` of `Basic` authentication.
 fn password_in(credentials: &str) -> Option<Vec<u8>> {
     let mut pair = STANDARD.decode(credentials).ok()?;
     let colon = pair.iter().position(|byte| *byte == b':')?;

@@ -84,7 +84,7 @@ fn without_tokens_everybody_may_do_everything() {
         let caller = Guard::default().admit(needs, &request("Bearer x"));
         assert_eq!(caller.unwrap(), Caller::Anybody);
     }
-    // An empty file lets nobody in.
+    // An empty token file admits no callers.
     let tokens = Some(Tokens::parse("# none\n").unwrap());
     let guard = Guard { tokens, ..Guard::default() };
     assert_eq!(guard.admit(READ, &request("Bearer secret-1")).unwrap_err().status(), 401);
@@ -118,7 +118,7 @@ fn a_browser_shows_the_token_as_a_password_and_only_for_pages_of_this_node() {
         request.headers_mut().insert(ORIGIN, HeaderValue::from_static(origin));
         let status = guard().admit(WRITE, &request).map_or_else(|it| it.status().as_u16(), |_| 200);
         assert_eq!(status, expected, "{origin}");
-        // A program that sets the header itself knows what it does.
+        // A browser never adds a bearer token by itself, so the origin does not matter.
         let bearer = HeaderValue::from_static("Bearer secret-1");
         request.headers_mut().insert(AUTHORIZATION, bearer);
         assert!(guard().admit(WRITE, &request).is_ok());
@@ -190,14 +190,15 @@ fn a_call_goes_on_unless_its_caller_has_lost_what_it_needs() {
         assert_eq!(with(fields).still_allows(&admission), goes_on, "{fields}");
     }
     assert!(!guard().still_allows(&admission) && Guard::default().still_allows(&admission));
-    // Tokens are switched on while the call runs.
+    // Authentication is enabled while the call is running.
     let early = watch(&Guard::default()).unwrap();
     assert!(with("may: [read]").still_allows(&early) && !guard().still_allows(&early));
 }
 
 #[test]
 fn only_a_certificate_of_the_nodes_ca_with_the_names_of_a_node_makes_a_node() {
-    let (nodes, callers) = (Authority::new(), Authority::new());
+    let nodes = Authority::new();
+    let callers = Authority::new();
     let certificates = nodes.certify_beside(&callers);
     let hosts = ["machine1".to_owned(), "127.0.0.1".to_owned()];
     let listed = vec![ListedNode { name: "client1".to_owned(), hosts }];
@@ -207,7 +208,8 @@ fn only_a_certificate_of_the_nodes_ca_with_the_names_of_a_node_makes_a_node() {
         guard.admit(READ, &request).is_ok_and(|caller| caller == Caller::Node)
             && guard.admit(Needs::Node, &request).is_ok()
     };
-    let (usual, both) = (["client9", "localhost", "127.0.0.1"], [ServerAuth, ClientAuth]);
+    let usual = ["client9", "localhost", "127.0.0.1"];
+    let both = [ServerAuth, ClientAuth];
     assert!(is_node(&nodes, &usual, &both) && is_node(&nodes, &usual, &[]));
     assert!(is_node(&nodes, &["client1", "machine1", "127.0.0.1"], &[]));
     assert!(!is_node(&nodes, &usual, &[ClientAuth]));
@@ -230,37 +232,41 @@ fn the_certificate_of_a_removed_machine_opens_nothing_although_another_one_has_i
     let hosts = ["10.0.0.3".to_owned(), "127.0.0.1".to_owned()];
     let listed = vec![ListedNode { name: "client4".to_owned(), hosts }];
     let by_name = Guard { needs_tls: true, nodes: listed, ..guard() };
-    let (apart, same) = (nodes.certify_beside(&Authority::new()), nodes.certify_beside(&nodes));
+    let separate_cas = nodes.certify_beside(&Authority::new());
+    let same_ca = nodes.certify_beside(&nodes);
     let by_host = Guard {
-        issuers: apart.issuers().cloned(),
+        issuers: separate_cas.issuers().cloned(),
         hosts: vec!["10.0.0.3".to_owned()],
         ..by_name.clone()
     };
-    let issuers = same.issuers().cloned();
+    let issuers = same_ca.issuers().cloned();
     let vouched = Guard { tokens: None, needs_certificate: true, issuers, ..by_name.clone() };
-    for (guard, certificates) in [(by_name, &apart), (by_host, &apart), (vouched, &same)] {
-        let rights = |unlisted, name| {
+    for (guard, certificates) in
+        [(by_name, &separate_cas), (by_host, &separate_cas), (vouched, &same_ca)]
+    {
+        let admitted = |unlisted, name| {
             let names = [name, "10.0.0.3", "localhost", "127.0.0.1"];
             let request = showing(certificates, &nodes.issue_to("x", &names, &[]));
             let guard = Guard { unlisted, ..guard.clone() };
             [READ, Needs::Node].map(|needs| guard.admit(needs, &request).is_ok())
         };
-        assert_eq!(rights(UnlistedRights::Nothing, "client4"), [true, true]);
-        assert_eq!(rights(UnlistedRights::Nothing, "client3"), [false, false]);
-        assert_eq!(rights(UnlistedRights::BetweenNodes, "client3"), [false, true]);
-        assert_eq!(rights(UnlistedRights::All, "client3"), [true, true]);
+        assert_eq!(admitted(UnlistedRights::Nothing, "client4"), [true, true]);
+        assert_eq!(admitted(UnlistedRights::Nothing, "client3"), [false, false]);
+        assert_eq!(admitted(UnlistedRights::BetweenNodes, "client3"), [false, true]);
+        assert_eq!(admitted(UnlistedRights::All, "client3"), [true, true]);
     }
 }
 
 #[test]
 fn a_common_name_counts_only_from_the_ca_of_the_callers() {
-    let (nodes, callers) = (Authority::new(), Authority::new());
+    let nodes = Authority::new();
+    let callers = Authority::new();
     let certificates = nodes.certify_beside(&callers);
     let issuers = certificates.issuers().cloned();
-    let short = Guard { needs_certificate: true, issuers, ..Guard::default() };
+    let without_file = Guard { needs_certificate: true, issuers, ..Guard::default() };
     let text = Tokens::line("orders", "secret-1", &[Right::Read, Right::Write])
         + "- {name: reader, common_name: app, may: [read]}";
-    let listed = Guard { tokens: Some(Tokens::parse(&text).unwrap()), ..short.clone() };
+    let with_file = Guard { tokens: Some(Tokens::parse(&text).unwrap()), ..without_file.clone() };
     let of = |ca: &Authority, name| showing(&certificates, &ca.issue_to(name, &[], &[ClientAuth]));
     let statuses = |guard: &Guard, request: &Request<()>| {
         [READ, WRITE, Needs::OneOf(&[Right::Administer]), Needs::Node].map(|needs| {
@@ -268,25 +274,25 @@ fn a_common_name_counts_only_from_the_ca_of_the_callers() {
         })
     };
     let mut app = of(&callers, "app");
-    assert_eq!(statuses(&short, &app), [200, 200, 403, 403]);
-    assert_eq!(statuses(&listed, &app), [200, 403, 403, 403]);
-    assert_eq!(statuses(&listed, &of(&callers, "other")), [401; 4]);
-    for guard in [&short, &listed] {
+    assert_eq!(statuses(&without_file, &app), [200, 200, 403, 403]);
+    assert_eq!(statuses(&with_file, &app), [200, 403, 403, 403]);
+    assert_eq!(statuses(&with_file, &of(&callers, "other")), [401; 4]);
+    for guard in [&without_file, &with_file] {
         assert_eq!(statuses(guard, &of(&nodes, "app")), [401; 4]);
         assert_eq!(statuses(guard, &request("")), [401; 4]);
     }
     // The CA is replaced while the connection is open.
-    let admission = short.authorize(READ, &app).unwrap();
+    let admission = without_file.authorize(READ, &app).unwrap();
     let issuers = nodes.certify_beside(&Authority::new()).issuers().cloned();
-    assert!(!Guard { issuers, ..short.clone() }.still_allows(&admission));
-    // A browser shows the certificate for pages of other websites too.
+    assert!(!Guard { issuers, ..without_file.clone() }.still_allows(&admission));
+    // A browser also presents the certificate for requests that other websites trigger.
     app.headers_mut().insert(ORIGIN, HeaderValue::from_static("https://b:1"));
-    assert_eq!(statuses(&short, &app), [403; 4]);
+    assert_eq!(statuses(&without_file, &app), [403; 4]);
     app.headers_mut().insert(AUTHORIZATION, HeaderValue::from_static("Bearer secret-1"));
-    assert_eq!(statuses(&listed, &app), [200, 200, 403, 403]);
+    assert_eq!(statuses(&with_file, &app), [200, 200, 403, 403]);
 }
 
-/// A request over a connection whose caller has shown `certificate`.
+/// Returns a request over a TLS connection whose caller presented `certificate`.
 fn showing(certificates: &Certificates, certificate: &str) -> Request<()> {
     let mut request = request("");
     request.extensions_mut().insert(certificates.secured_by(certificate).unwrap());
@@ -295,13 +301,12 @@ fn showing(certificates: &Certificates, certificate: &str) -> Request<()> {
 
 #[test]
 fn a_host_alone_makes_a_machine_only_if_the_ca_of_the_callers_does_not_vouch_for_it() {
-    let (nodes, callers) = (Authority::new(), Authority::new());
+    let nodes = Authority::new();
+    let callers = Authority::new();
     let is_node = |callers: &Authority, ca: &Authority, name, usages: &[_]| {
         let certificates = nodes.certify_beside(callers);
-        let (issuers, hosts) = (
-            certificates.issuers().cloned(),
-            ["10.0.0.1", "a.b.example"].map(str::to_owned).into(),
-        );
+        let issuers = certificates.issuers().cloned();
+        let hosts = ["10.0.0.1", "a.b.example"].map(str::to_owned).into();
         let guard = Guard { needs_tls: true, issuers, hosts, ..guard() };
         guard
             .admit(Needs::Node, &showing(&certificates, &ca.issue_to("x", &[name], usages)))

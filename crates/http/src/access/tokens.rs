@@ -1,13 +1,13 @@
-//! The token file: one entry for each caller, with its rights.
+//! The token file: one entry for each caller, with its permissions.
 //!
 //! ```yaml
 //! - {name: orders, sha256: 9f86d081…, may: [read, write], prefixes: [orders/]}
 //! - {name: kubernetes, common_name: kube-apiserver-etcd-client, may: [read, write]}
 //! ```
 //!
-//! Nothing can be guessed from the hash of a random text, so a fast one is enough. A field that
-//! this program does not know is an error: a later version may use it to limit a token, and the
-//! token must not be worth more here.
+//! Tokens are long random strings, which cannot be guessed from their hashes, so a fast hash is
+//! enough. An unknown field is an error: a later release may use that field to restrict a token,
+//! and ignoring it would give the token more permissions on this node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Write as _};
@@ -26,69 +26,73 @@ use super::{Hash, Right, SecretsError, hash};
 /// The longest name of a token.
 const NAME_CHARS_MAX: usize = 63;
 
-/// One line of the file.
+/// One entry of the token file, which defines one caller.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Entry {
     /// The name of the caller, for messages and the log.
     pub name: String,
-    /// The hash of its token. See [`Entry::hash_of`].
+    /// The hash of the caller's token. See [`Entry::hash_of`].
     pub sha256: Option<String>,
-    /// The common name of its certificate, if it has no token.
+    /// The common name of the caller's certificate, if the caller has no token.
     pub common_name: Option<String>,
-    /// What it may do.
+    /// The caller's permissions.
     pub may: Vec<Right>,
-    /// It may do that only with keys that have one of these prefixes.
+    /// If present, the permissions apply only to keys with one of these prefixes.
     #[serde(default, deserialize_with = "present")]
     pub prefixes: Option<Vec<String>>,
-    /// Further prefixes, which it may only read.
+    /// Additional prefixes, whose keys the caller may read but not write.
     #[serde(default, deserialize_with = "present")]
     pub read_prefixes: Option<Vec<String>>,
 }
 
-/// A caller of the file, or a user of the table.
+/// A named caller with its permissions, from the token file or from the user table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Account {
     pub(super) name: Arc<str>,
     pub(super) may: Vec<Right>,
     pub(super) scope: Scope,
+    /// `None` for a caller from the token file.
     pub(super) user: Option<UserRights>,
 }
 
-/// What only a user of the table has.
+/// The part of an [`Account`] that only a user of the user table has.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct UserRights {
     pub(super) pass: Pass,
-    /// Its rights that no ranges limit.
+    /// The user's permissions that are not restricted to key ranges.
     pub(super) on_all_keys: Vec<Right>,
 }
 
-/// The callers of a file.
+/// The parsed token file.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Tokens {
     by_token: Vec<(Hash, Account)>,
     by_common_name: BTreeMap<String, Account>,
-    /// The hash of what each entry means, by its name.
+    /// For each caller's name, a hash of its normalized entry, which is used to detect changes.
     meanings: BTreeMap<String, Hash>,
 }
 
 impl fmt::Debug for Tokens {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let all = self.by_token.iter().map(|(_, it)| it).chain(self.by_common_name.values());
+        let all =
+            self.by_token.iter().map(|(_, account)| account).chain(self.by_common_name.values());
         f.debug_list().entries(all.map(|account| &account.name)).finish()
     }
 }
 
 impl Tokens {
-    /// Reads the text of a file. An empty file has no tokens: then only nodes are let in.
+    /// Parses the content of a token file. An empty file is valid, and admits only nodes.
     ///
     /// # Errors
-    /// When any entry is wrong. Nothing is left out silently.
+    /// When any entry is invalid. Entries are never skipped silently.
     pub fn parse(text: &str) -> Result<Self, SecretsError> {
         let entries: Option<Vec<Entry>> = serde_yaml::from_str(text).map_err(|error| {
-            // The parser would quote the text, which may be a token or a key.
-            let is_list =
-                |it: &Value| it.as_sequence().is_some_and(|it| it.iter().all(Value::is_mapping));
+            // Unless the file is a list of entries, do not use the parser's message. It would quote
+            // the file's content, which may be a token or a key.
+            let is_list = |document: &Value| {
+                document.as_sequence().is_some_and(|entries| entries.iter().all(Value::is_mapping))
+            };
             match serde_yaml::from_str(text) {
                 Ok(document) if !is_list(&document) => SecretsError::NoList,
                 Ok(_) | Err(_) => SecretsError::Yaml(error.to_string()),
@@ -107,14 +111,16 @@ impl Tokens {
         Ok(tokens)
     }
 
-    /// The line of a file that stands for the token `secret`.
+    /// Returns the line of a token file that grants the permissions `may` to the token `secret`.
     #[must_use]
     pub fn line(name: &str, secret: &str, may: &[Right]) -> String {
-        let (name, sha256) = (name.to_owned(), Some(Entry::hash_of(secret)));
+        let name = name.to_owned();
+        let sha256 = Some(Entry::hash_of(secret));
         Entry { name, sha256, may: may.to_vec(), ..Entry::default() }.line()
     }
 
-    /// The same for all files that mean the same. It is short, because every reader may see it.
+    /// Returns a digest that is equal for all files with equivalent entries. The digest is short,
+    /// because every caller with the read permission may see it.
     #[doc(hidden)]
     #[must_use]
     pub fn digest(&self) -> String {
@@ -122,7 +128,8 @@ impl Tokens {
         format!("{a:02x}{b:02x}{c:02x}")
     }
 
-    /// The callers whose entries differ from those in `old`, each with the kind of change.
+    /// Returns the names of the callers whose entries differ from those in `old`, each with
+    /// `"add"`, `"change"` or `"remove"`.
     #[doc(hidden)]
     pub fn changes_since<'a>(
         &'a self,
@@ -136,7 +143,7 @@ impl Tokens {
         removed.map(|name| (&**name, "remove")).chain(others)
     }
 
-    /// The names of the callers.
+    /// Returns the names of all callers.
     #[doc(hidden)]
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.meanings.keys().map(String::as_str)
@@ -146,14 +153,14 @@ impl Tokens {
         self.by_token.is_empty() && self.by_common_name.is_empty()
     }
 
-    /// The owner of the token with this hash. The time that it takes does not depend on the hashes.
+    /// Finds the account whose token has this hash. All entries are compared, in constant time.
     pub(super) fn of_token(&self, wanted: &Hash) -> Option<&Account> {
         self.by_token.iter().fold(None, |found, (hash, account)| {
             if hash.ct_eq(wanted).into() { Some(account) } else { found }
         })
     }
 
-    /// The owner of the certificate with this common name.
+    /// Finds the account whose certificate has this common name.
     pub(super) fn of_certificate(&self, common_name: &str) -> Option<&Account> {
         self.by_common_name.get(common_name)
     }
@@ -162,9 +169,9 @@ impl Tokens {
         if entry.may.is_empty() {
             return Err(SecretsError::Useless(entry.name));
         }
-        let wrong = |why| SecretsError::Entry(entry.name.clone(), why);
+        let invalid = |why| SecretsError::Entry(entry.name.clone(), why);
         let may = BTreeSet::from_iter(&entry.may).into_iter().copied().collect();
-        let scope = entry.scope().map_err(wrong)?;
+        let scope = entry.scope().map_err(invalid)?;
         let account = Account { name: entry.name.as_str().into(), may, scope, user: None };
         match (entry.sha256, entry.common_name) {
             (Some(sha256), None) => {
@@ -173,11 +180,11 @@ impl Tokens {
             }
             (None, Some(common_name)) if !common_name.is_empty() => {
                 if self.by_common_name.insert(common_name, account).is_some() {
-                    return Err(wrong("has the `common_name` of an earlier entry; remove one"));
+                    return Err(invalid("has the `common_name` of an earlier entry; remove one"));
                 }
             }
             (Some(_), Some(_)) | (None, _) => {
-                return Err(wrong(
+                return Err(invalid(
                     "needs either the `sha256` of a token or the `common_name` of a certificate",
                 ));
             }
@@ -187,7 +194,7 @@ impl Tokens {
 }
 
 impl Entry {
-    /// What the file has in place of the token `secret`.
+    /// Returns the hex-encoded hash that the file stores in place of the token `secret`.
     #[must_use]
     pub fn hash_of(secret: &str) -> String {
         let mut text = String::new();
@@ -197,28 +204,30 @@ impl Entry {
         text
     }
 
-    /// The entry as a line of the file.
+    /// Formats the entry as a line of the token file.
     #[must_use]
     pub fn line(&self) -> String {
-        // YAML reads the strings of JSON.
+        // JSON strings are valid YAML, so JSON's quoting can be used.
         let quoted = |text: &String| serde_json::Value::from(text.as_str()).to_string();
         let list = |texts: &Vec<String>| texts.iter().map(quoted).collect::<Vec<_>>().join(", ");
         let may: Vec<&str> = self.may.iter().map(|right| right.as_str()).collect();
         let fields = [
             Some(format!("name: {}", quoted(&self.name))),
-            self.sha256.as_ref().map(|it| format!("sha256: {}", quoted(it))),
-            self.common_name.as_ref().map(|it| format!("common_name: {}", quoted(it))),
+            self.sha256.as_ref().map(|hash| format!("sha256: {}", quoted(hash))),
+            self.common_name.as_ref().map(|name| format!("common_name: {}", quoted(name))),
             Some(format!("may: [{}]", may.join(", "))),
-            self.prefixes.as_ref().map(|it| format!("prefixes: [{}]", list(it))),
-            self.read_prefixes.as_ref().map(|it| format!("read_prefixes: [{}]", list(it))),
+            self.prefixes.as_ref().map(|prefixes| format!("prefixes: [{}]", list(prefixes))),
+            self.read_prefixes
+                .as_ref()
+                .map(|prefixes| format!("read_prefixes: [{}]", list(prefixes))),
         ];
         format!("- {{{}}}\n", fields.into_iter().flatten().collect::<Vec<_>>().join(", "))
     }
 
-    /// The edit that adds this caller to the table of users.
+    /// Converts the entry into an edit that adds this caller to the user table.
     ///
     /// # Errors
-    /// When a file could not have the entry either.
+    /// When the entry would also be invalid in a token file.
     #[doc(hidden)]
     pub fn into_edit(self) -> Result<Edit, SecretsError> {
         if !is_name(&self.name) {
@@ -230,10 +239,12 @@ impl Entry {
         role.powers.administer = may(Right::Administer);
         role.powers.backup = may(Right::Backup);
         role.powers.monitor = may(Right::Monitor);
-        let has_all = self.read_prefixes.is_none() && (may(Right::Read) || may(Right::Write));
-        let prefixes = self.prefixes.or_else(|| has_all.then(|| vec![String::new()]));
+        let covers_all_keys =
+            self.read_prefixes.is_none() && (may(Right::Read) || may(Right::Write));
+        let prefixes = self.prefixes.or_else(|| covers_all_keys.then(|| vec![String::new()]));
         for (prefixes, may_write) in [(prefixes, may(Right::Write)), (self.read_prefixes, false)] {
-            for keys in prefixes.into_iter().flatten().map(|it| KeyRange::prefix(it.into())) {
+            for keys in prefixes.into_iter().flatten().map(|prefix| KeyRange::prefix(prefix.into()))
+            {
                 role.widen(Permission::new(keys, may(Right::Read), may_write));
             }
         }
@@ -242,14 +253,15 @@ impl Entry {
         Ok(Edit::AddCaller(self.name, token.unwrap_or(certificate), role))
     }
 
-    /// Reads what [`Self::hash_of`] writes.
+    /// Parses the output of [`Self::hash_of`].
     #[doc(hidden)]
     #[must_use]
     pub fn parse_hash(sha256: &str) -> Option<Hash> {
         from_hex(sha256)
     }
 
-    /// A hash that does not depend on how the entry is written.
+    /// Returns a hash of the entry that ignores the order within its lists and the case of hex
+    /// digits.
     fn meaning(mut self) -> Hash {
         self.may.sort_unstable();
         self.sha256.iter_mut().for_each(|digits| digits.make_ascii_lowercase());
@@ -257,13 +269,15 @@ impl Entry {
         hash(self.line().as_bytes())
     }
 
-    /// The keys that the caller reaches, or what is wrong with its prefixes.
+    /// Returns the keys that the caller may access, or a description of what is wrong with its
+    /// prefixes.
     fn scope(&self) -> Result<Scope, &'static str> {
         let lists = [&self.prefixes, &self.read_prefixes];
         if lists.iter().all(|list| list.is_none()) {
             return Ok(Scope::ALL);
         }
-        // Often a variable was not set. That must not open all keys.
+        // An empty prefix often comes from an unset variable. That mistake must not grant access to
+        // all keys.
         let is_blank = |list: &Vec<String>| list.is_empty() || list.iter().any(String::is_empty);
         if lists.into_iter().flatten().any(is_blank) {
             return Err("has an empty prefix; name one, or leave out the prefixes for all keys");
@@ -288,12 +302,13 @@ impl Entry {
     }
 }
 
-/// Reads a list that the entry has. So `prefixes:` without a value is not the same as no prefixes.
+/// Deserializes a list field that is present, treating null as an empty list. So `prefixes:`
+/// without a value is rejected later, instead of meaning "all keys".
 fn present<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Vec<String>>, D::Error> {
     Ok(Some(Option::deserialize(from)?.unwrap_or_default()))
 }
 
-/// Whether `name` can be the name of a caller.
+/// Returns whether `name` is a valid name for a caller.
 #[must_use]
 pub fn is_name(name: &str) -> bool {
     (1..=NAME_CHARS_MAX).contains(&name.len())
@@ -305,8 +320,8 @@ fn from_hex(text: &str) -> Option<Hash> {
     if text.len() != 2 * hash.len() || !text.bytes().all(|digit| digit.is_ascii_hexdigit()) {
         return None;
     }
-    for (at, byte) in hash.iter_mut().enumerate() {
-        *byte = u8::from_str_radix(text.get(2 * at..2 * at + 2)?, 16).ok()?;
+    for (index, byte) in hash.iter_mut().enumerate() {
+        *byte = u8::from_str_radix(text.get(2 * index..2 * index + 2)?, 16).ok()?;
     }
     Some(hash)
 }

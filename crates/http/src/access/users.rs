@@ -1,4 +1,4 @@
-//! A node's copy of the table of users, in the form that the guard needs.
+//! A node's copy of the user table, indexed for the guard's lookups.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, MutexGuard, OnceLock};
@@ -11,25 +11,30 @@ use tokio::sync::Notify;
 use super::tokens::{Account, UserRights};
 use super::{Hash, Right};
 
-/// Begins the token of a login. Only such tokens are looked up at a learner.
+/// The prefix of login tokens. An unknown token is looked up at a learner only if it has this
+/// prefix.
 pub const LOGIN_PREFIX: &str = "paxosd-login.";
 
-/// The users that a node knows. It starts without a table, and admits none then.
+/// A node's copy of the user table, and its cache of logins. The default value has no table yet,
+/// and admits no user.
 #[derive(Debug, Clone, Default)]
 pub struct Users {
     replica: Replica,
     index: Arc<Index>,
-    /// The logins that the node has looked up. Later tables share them.
+    /// The logins that the node has looked up. The cache is shared with later versions of the
+    /// table.
     logins: Arc<Mutex<KnownLogins>>,
-    /// Wakes the task that prolongs logins.
+    /// Notified when a login has been used, to wake the task that extends the lifetime of logins.
     #[doc(hidden)]
     pub used: Arc<Notify>,
 }
 
-/// Finds users, each by its generation.
+/// Maps tokens and common names to a user's generation (its unique id), and generations to
+/// accounts.
 #[derive(Debug, Default)]
 struct Index {
-    /// An account is made at its first use, because many users may share a large role.
+    /// Each user's name and account. The account is built on first use, because many users may
+    /// share a large role.
     accounts: BTreeMap<u64, (String, OnceLock<Account>)>,
     by_token: BTreeMap<Hash, u64>,
     by_common_name: BTreeMap<String, u64>,
@@ -50,7 +55,8 @@ impl Users {
         &self.replica
     }
 
-    /// Keeps the logins in a learner's answer. Returns the next users if it has a newer table.
+    /// Caches the logins in a learner's reply. If the reply also replaces the user table, returns a
+    /// new `Users` with that table.
     #[doc(hidden)]
     #[must_use]
     pub fn take(&self, fetched: &Fetched, is_linearizable: bool) -> Option<Self> {
@@ -59,12 +65,13 @@ impl Users {
         let mut index = Index::default();
         for (name, User { credential, generation, .. }) in &replica.table()?.users {
             index.accounts.insert(*generation, (name.clone(), OnceLock::new()));
-            index.by_token.extend(credential.tokens().into_iter().map(|it| (it, *generation)));
+            index.by_token.extend(credential.tokens().into_iter().map(|hash| (hash, *generation)));
             let common_name = credential.common_name(name);
-            index.by_common_name.extend(common_name.map(|it| (it.to_owned(), *generation)));
+            index.by_common_name.extend(common_name.map(|name| (name.to_owned(), *generation)));
         }
-        // After a restore, the generation of an old login can be that of another user.
-        let version = |it: &Replica| it.table().map(|table| table.version);
+        // The version fails to rise only after a restore. An old login's generation may then belong
+        // to another user, so the cached logins must be dropped.
+        let version = |replica: &Replica| replica.table().map(|table| table.version);
         let is_restored = version(&replica) <= version(&self.replica);
         let logins = if is_restored { Arc::default() } else { self.logins.clone() };
         let next = Self { replica, index: Arc::new(index), logins, used: self.used.clone() };
@@ -79,7 +86,8 @@ impl Users {
         self.logins.lock()
     }
 
-    /// The generation of the user that has got `token` for its password, unless it has expired.
+    /// Records a use of the login with this token hash, and returns the generation of its user.
+    /// Returns `None` if the login is not cached or has expired.
     #[doc(hidden)]
     #[expect(clippy::must_use_candidate, reason = "a use also prolongs the login")]
     pub fn use_login(&self, token: &Hash) -> Option<u64> {
@@ -111,9 +119,11 @@ impl Users {
     }
 }
 
-/// The rights of `user`, if it `reaches` keys for reading and for writing.
-pub fn rights_of(table: &Table, user: &User, reaches: [bool; 2]) -> Vec<Right> {
-    let ([reads, writes], powers) = (reaches, table.powers_of(user));
+/// Returns the permissions of `user`. `key_access` says whether the user counts as able to read and
+/// to write keys, in that order.
+pub fn rights_of(table: &Table, user: &User, key_access: [bool; 2]) -> Vec<Right> {
+    let [reads, writes] = key_access;
+    let powers = table.powers_of(user);
     let rights = [
         (Right::Read, reads),
         (Right::Write, writes),
@@ -126,9 +136,10 @@ pub fn rights_of(table: &Table, user: &User, reaches: [bool; 2]) -> Vec<Right> {
 
 fn account_of(table: &Table, name: &str, user: &User) -> Account {
     let scope = table.scope_of(user);
-    // etcd checks only keys. So its users need no role to grant a lease or to list the members.
-    let is_of_etcd = matches!(user.credential, Credential::Password(_) | Credential::NoPassword);
-    let may = rights_of(table, user, if is_of_etcd { [true; 2] } else { scope.reaches_any() });
+    // etcd checks permissions only on keys. So a user that was created through etcd's API needs no
+    // role to grant a lease or to list the members.
+    let is_etcd_user = matches!(user.credential, Credential::Password(_) | Credential::NoPassword);
+    let may = rights_of(table, user, if is_etcd_user { [true; 2] } else { scope.reaches_any() });
     let on_all_keys = rights_of(table, user, scope.reaches_all());
     let user = Some(UserRights { pass: user.pass(), on_all_keys });
     Account { name: name.into(), may, scope, user }

@@ -1,34 +1,39 @@
-//! Recognises the requests that a page of another website makes its visitor's browser send.
+//! Detects cross-site requests: those that a page of another website makes its visitor's browser
+//! send.
 
 use hyper::header::{CONTENT_TYPE, HOST, ORIGIN};
 use hyper::{Method, Request};
 
-/// A browser posts a body of these types, or of no type, without a preflight request.
+/// The content types that a browser posts to another origin without a CORS preflight request. A
+/// body without a type needs no preflight either.
 const UNASKED_TYPES: [&str; 3] =
     ["text/plain", "application/x-www-form-urlencoded", "multipart/form-data"];
 
-/// Marks a request from a website in `api.cors_origins`.
+/// A request extension that marks a request whose origin is listed in `api.cors_origins`.
 #[derive(Debug, Clone, Copy)]
 pub struct ListedWebsite;
 
-/// Whether `request` changes something, and comes from a page that this node has not served.
+/// Returns whether `request` may change something, and comes from a page that this node has not
+/// served.
 pub(super) fn writes_from_elsewhere<B>(request: &Request<B>) -> bool {
     let Some(origin) = text(request, ORIGIN.as_str()) else { return false };
-    // A proxy may change the host. Then only the browser knows that the page is our own.
+    // A proxy may rewrite `Host`. In that case only the browser's `Sec-Fetch-Site` shows that the
+    // page is our own.
     let is_own = origin.split_once("://").map(|(_, host)| host) == text(request, HOST.as_str())
         || text(request, "sec-fetch-site") == Some("same-origin");
     !is_own && !matches!(*request.method(), Method::GET | Method::HEAD)
 }
 
-/// Whether a browser sends `request` although this node has not allowed its website to.
+/// Returns whether `request` comes from an origin that is not listed, and is of a kind that
+/// browsers send without a CORS preflight.
 pub(super) fn needs_no_consent<B>(request: &Request<B>) -> bool {
-    let is_unasked = |kind: &str| {
-        let kind = kind.to_ascii_lowercase();
-        UNASKED_TYPES.iter().any(|it| kind.starts_with(it))
+    let needs_no_preflight = |content_type: &str| {
+        let content_type = content_type.to_ascii_lowercase();
+        UNASKED_TYPES.iter().any(|simple_type| content_type.starts_with(simple_type))
     };
     request.method() == Method::POST
         && request.extensions().get::<ListedWebsite>().is_none()
-        && text(request, CONTENT_TYPE.as_str()).is_none_or(is_unasked)
+        && text(request, CONTENT_TYPE.as_str()).is_none_or(needs_no_preflight)
 }
 
 fn text<'a, B>(request: &'a Request<B>, header: &str) -> Option<&'a str> {

@@ -1,7 +1,7 @@
 //! The channel between the writer of a streamed body and its connection.
 //!
-//! `http_body_util` has one too, but it can lose the last frame when the writer runs on another
-//! thread: it looks for a frame, and then separately for the end.
+//! `http_body_util` has such a channel too, but it can lose the last frame when the writer runs on
+//! another thread, because it polls for a frame and then separately for the end of the body.
 
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -14,14 +14,14 @@ use tokio::sync::mpsc;
 
 use super::BodyError;
 
-/// Writes a body while it is being sent. Dropping it ends the body.
+/// Writes a body while it is being sent. Dropping the sender ends the body.
 #[derive(Debug)]
 pub struct BodySender {
     frames: mpsc::Sender<Frame<Bytes>>,
     error: Arc<Mutex<Option<BodyError>>>,
 }
 
-/// The reader of a body has gone.
+/// The error for writing to a body that has been dropped, usually because its reader disconnected.
 #[derive(Debug, thiserror::Error)]
 #[error("the reader of the body has gone")]
 pub struct ReaderGone;
@@ -33,14 +33,15 @@ pub(super) struct BodyReceiver {
     error: Arc<Mutex<Option<BodyError>>>,
 }
 
-/// A channel in which at most `frames_max` frames wait.
+/// Creates a channel that queues at most `frames_max` frames.
 pub(super) fn channel(frames_max: usize) -> (BodySender, BodyReceiver) {
-    let ((sender, frames), error) = (mpsc::channel(frames_max), Arc::default());
+    let (sender, frames) = mpsc::channel(frames_max);
+    let error = Arc::default();
     (BodySender { frames: sender, error: Arc::clone(&error) }, BodyReceiver { frames, error })
 }
 
 impl BodySender {
-    /// Sends a frame, as soon as few enough wait.
+    /// Sends a frame, waiting while the queue is full.
     ///
     /// # Errors
     /// When the reader has gone.
@@ -67,29 +68,30 @@ impl BodySender {
     /// Sends a frame without waiting.
     ///
     /// # Errors
-    /// Returns the frame if too many wait, or if the reader has gone.
+    /// Returns the frame if the queue is full, or if the reader has gone.
     pub fn try_send(&mut self, frame: Frame<Bytes>) -> Result<(), Frame<Bytes>> {
         self.frames.try_send(frame).map_err(mpsc::error::TrySendError::into_inner)
     }
 
-    /// How many more frames can wait now.
+    /// Returns how many more frames the queue can take now.
     pub fn capacity(&mut self) -> usize {
         self.frames.capacity()
     }
 
-    /// How many frames can wait at most.
+    /// Returns the size of the queue, in frames.
     pub fn max_capacity(&mut self) -> usize {
         self.frames.max_capacity()
     }
 
-    /// Ends the body with `error`, after the frames that wait.
+    /// Ends the body with `error`, after the frames that are already queued.
     pub fn abort(self, error: BodyError) {
         *self.error.lock() = Some(error);
     }
 }
 
 impl BodyReceiver {
-    /// The next frame. The end comes through the same queue, so it cannot overtake a frame.
+    /// Polls for the next frame. The end of the body is signalled through the same queue, so it
+    /// cannot overtake a frame.
     pub(super) fn poll_frame(
         &mut self,
         cx: &mut Context<'_>,

@@ -11,11 +11,12 @@ use super::UNCOUNTED_BYTES_MAX;
 use crate::budget::{Budgets, MemoryBudget, Permit};
 use crate::http2::unread_bytes_max;
 
-/// How a body waits for memory.
+/// How a body waits when its memory budget is exhausted.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Wait {
     pub(super) timeout: Duration,
-    /// The budget for the bytes that arrive meanwhile, if this process keeps them.
+    /// The budget that is charged for the bytes that arrive during the wait. `None` if the kernel
+    /// buffers those bytes, as with HTTP/1.1.
     pub(super) queue: Option<&'static MemoryBudget>,
 }
 
@@ -26,17 +27,17 @@ impl Wait {
 /// Why a body was not read completely.
 #[derive(Debug)]
 pub(crate) enum CollectError<E> {
-    /// It is longer than allowed.
+    /// The body exceeds the limit.
     TooLong {
-        /// Bytes that were read, more than allowed.
+        /// The number of bytes read so far, which is above the limit.
         read: u64,
     },
-    /// It ended early.
+    /// The body ended early.
     Broken(E),
 }
 
-/// Reads the response of another node, at most `bytes_max` bytes. It waits while other responses
-/// use the whole budget.
+/// Reads the response body of another node, up to `bytes_max` bytes. Waits while other responses
+/// use up the memory budget.
 pub(crate) async fn collect<B>(
     body: &mut B,
     bytes_max: usize,
@@ -45,19 +46,20 @@ where
     B: HttpBody<Data = Bytes> + Unpin,
 {
     let budget = &Budgets::of_process().peer_responses;
-    // This waits for memory without a timeout, so there is always a result. The permit is dropped
-    // before the body is used. Otherwise a caller that keeps one response and asks for the next
-    // could wait for itself.
+    // `Wait::FOREVER` has no timeout, so the defaults below are never used. The permit is dropped
+    // before the body is returned. Otherwise a caller that keeps one response while it requests the
+    // next could deadlock on its own permit.
     let permit = reserve(budget, Wait::FOREVER, body).await.unwrap_or_default();
     let gathered = gather(budget, Wait::FOREVER, permit, body, bytes_max).await?;
     Ok(gathered.map(|(bytes, _)| bytes).unwrap_or_default())
 }
 
-/// No memory was free in time.
+/// The memory budget did not grant a permit in time.
 pub(super) struct NoMemory;
 
-/// Takes the permit for a body that declares its length, unless it is short. It covers the whole
-/// body: if bodies took their memory bit by bit, they could block one another.
+/// Takes the permit for a body with a declared length. Returns `Ok(None)` if the body is short or
+/// its length is unknown. The permit covers the whole body, because bodies that reserved their
+/// memory piece by piece could deadlock each other.
 pub(super) async fn reserve<B: HttpBody>(
     budget: &'static MemoryBudget,
     wait: Wait,
@@ -70,8 +72,9 @@ pub(super) async fn reserve<B: HttpBody>(
     take(budget, wait, bytes).await.map(Some).ok_or(NoMemory)
 }
 
-/// Reads all of `body`, at most `bytes_max` bytes, and returns it with its permit, if it needs one.
-/// Returns `None` if it gets no memory in time. A body that arrives in one piece is not copied.
+/// Reads all of `body`, up to `bytes_max` bytes, and returns it with its permit, if it needs one.
+/// Returns `Ok(None)` if the budget grants no permit in time. A body that arrives in one frame is
+/// not copied.
 pub(super) async fn gather<B>(
     budget: &'static MemoryBudget,
     wait: Wait,
@@ -82,11 +85,11 @@ pub(super) async fn gather<B>(
 where
     B: HttpBody<Data = Bytes> + Unpin,
 {
-    let mut only = Bytes::new();
+    let mut single_frame = Bytes::new();
     let mut joined = BytesMut::new();
     while let Some(frame) = body.frame().await {
         let Ok(data) = frame.map_err(CollectError::Broken)?.into_data() else { continue };
-        let length = only.len() + joined.len() + data.len();
+        let length = single_frame.len() + joined.len() + data.len();
         if length > bytes_max {
             return Err(CollectError::TooLong { read: u64::try_from(length).unwrap_or(u64::MAX) });
         }
@@ -96,25 +99,25 @@ where
             permit = Some(taken);
         }
         if length == data.len() {
-            only = data;
+            single_frame = data;
             continue;
         }
         if joined.is_empty() {
             let rest = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
             joined.reserve(length.saturating_add(rest).min(bytes_max));
-            joined.extend_from_slice(&std::mem::take(&mut only));
+            joined.extend_from_slice(&std::mem::take(&mut single_frame));
         }
         joined.extend_from_slice(&data);
     }
-    let bytes = if joined.is_empty() { only } else { joined.freeze() };
+    let bytes = if joined.is_empty() { single_frame } else { joined.freeze() };
     if let Some(permit) = &mut permit {
         permit.shrink_to(bytes.len());
     }
     Ok(Some((bytes, permit)))
 }
 
-/// Takes a permit for `bytes`, after the bodies that wait already. Returns `None` after the
-/// timeout, or at once if too many bodies wait.
+/// Takes a permit for `bytes`, queueing behind earlier waiters. Returns `None` after the timeout,
+/// or immediately if the budget for waiting bodies is exhausted.
 pub(super) async fn take(
     budget: &'static MemoryBudget,
     wait: Wait,

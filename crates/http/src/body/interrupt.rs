@@ -1,4 +1,5 @@
-//! Lets somebody else than its writer end a streamed body.
+//! Lets a task other than the writer end a streamed body, for example when the caller loses its
+//! permissions.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -12,8 +13,8 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{Body, BodyError, Kind};
 
-/// Ends a body from outside. The original body is dropped at once, so its writer stops even if the
-/// caller does not read.
+/// A handle that ends a body from outside. The original body is then dropped immediately, so its
+/// writer stops even if the caller is not reading.
 #[derive(Debug)]
 pub struct Interrupter(Arc<Mutex<State>>);
 
@@ -26,21 +27,21 @@ pub(super) struct Interruptible {
 
 #[derive(Debug)]
 enum State {
-    /// With the task that waits for the next frame.
+    /// The original body, and the waker of the task that waits for its next frame.
     Running(Body, Waker),
-    /// With the last frame, until it is taken.
+    /// The body was interrupted. Holds the final trailers or error until the connection takes them.
     Ended(Option<Result<HeaderMap, BodyError>>),
 }
 
 impl Body {
-    /// Whether it is written while it is sent, and so may go on for long.
+    /// Returns whether the body is streamed, and so may last for a long time.
     #[must_use]
     pub fn is_stream(&self) -> bool {
         !matches!(self.0, Kind::Trailed(..)) && self.size_hint().exact().is_none()
     }
 
-    /// Makes this body interruptible. The token is cancelled when the body is sent or its reader
-    /// has disconnected.
+    /// Makes this body interruptible. The token is cancelled when the body has been sent or its
+    /// reader has disconnected.
     pub fn interrupter(&mut self) -> (Interrupter, CancellationToken) {
         let body = std::mem::replace(self, Self::empty());
         let state = Arc::new(Mutex::new(State::Running(body, Waker::noop().clone())));
@@ -52,7 +53,8 @@ impl Body {
 }
 
 impl Interrupter {
-    /// Ends the body with these trailers, or aborts it. Frames that wait are not sent.
+    /// Ends the body with the trailers in `last`, or aborts it with the error. Queued frames are
+    /// discarded.
     pub fn end(self, last: Result<HeaderMap, BodyError>) {
         let before = std::mem::replace(&mut *self.0.lock(), State::Ended(Some(last)));
         if let State::Running(_, reader) = before {
@@ -77,7 +79,8 @@ impl Interruptible {
 }
 
 impl Drop for Interruptible {
-    /// The writer must not wait until the interrupter is dropped too.
+    /// Drops the original body now, so that its writer stops even while the [`Interrupter`] still
+    /// exists.
     fn drop(&mut self) {
         *self.state.lock() = State::Ended(None);
     }

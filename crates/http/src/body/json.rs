@@ -9,17 +9,18 @@ use super::{Body, take_whole};
 use crate::pretty::indented;
 use crate::problem::{PROBLEM_JSON, Problem};
 
-/// The media type of an answer.
+/// The media type of a JSON response.
 pub const JSON: HeaderValue = HeaderValue::from_static("application/json");
 
 /// The media type of JSON values, one on each line.
 pub const NDJSON: HeaderValue = HeaderValue::from_static("application/x-ndjson");
 
-/// Most answers are shorter, so their buffer need not grow.
+/// The initial capacity of a response buffer. Most responses are shorter, so the buffer rarely
+/// grows.
 const USUAL_ANSWER_BYTES: usize = 256;
 
-/// An answer with `value` as JSON. An object begins with the field `ok`: whether the call
-/// succeeded.
+/// Returns a response with `value` as JSON. An object gets the leading field `ok`, which says
+/// whether `status` is a success.
 ///
 /// # Panics
 /// As [`with_ok`].
@@ -30,30 +31,33 @@ pub fn json(status: StatusCode, value: &impl Serialize) -> Response<Body> {
     json_bytes(status, Bytes::from(text))
 }
 
-/// `value` as JSON text. An object gets the field `ok` first, unless it already begins with one.
+/// Serializes `value` as JSON. An object gets the field `ok` first, unless it already begins with
+/// that field.
 ///
 /// # Panics
 /// When `value` has no JSON form, such as a map with keys that are not strings. That is a bug.
 #[must_use]
 pub fn with_ok(ok: bool, value: &impl Serialize) -> Vec<u8> {
-    let begin: &[u8] = if ok { br#"{"ok":true"# } else { br#"{"ok":false"# };
+    let prefix: &[u8] = if ok { br#"{"ok":true"# } else { br#"{"ok":false"# };
     let mut text = Vec::with_capacity(USUAL_ANSWER_BYTES);
-    text.extend_from_slice(begin);
+    text.extend_from_slice(prefix);
     serde_json::to_writer(&mut text, value).expect("answers are plain structures");
-    let (_, own) = text.split_at_mut(begin.len());
-    match own {
+    // The buffer now holds the `ok` prefix followed by the serialized value. Merge the two in
+    // place, or remove the prefix if the value needs none.
+    let (_, serialized) = text.split_at_mut(prefix.len());
+    match serialized {
         [b'{', b'}'] => {
-            text.truncate(begin.len());
+            text.truncate(prefix.len());
             text.push(b'}');
         }
         [brace @ b'{', rest @ ..] if !rest.starts_with(br#""ok":"#) => *brace = b',',
-        _ => drop(text.drain(..begin.len())),
+        _ => drop(text.drain(..prefix.len())),
     }
     text
 }
 
-/// An answer with JSON text. It ends with a newline, so that a shell's prompt starts on its own
-/// line.
+/// Returns a response with the JSON text `bytes`. A trailing newline is added, so that a shell's
+/// prompt starts on its own line.
 #[must_use]
 pub fn json_bytes(status: StatusCode, mut bytes: Bytes) -> Response<Body> {
     if !bytes.ends_with(b"\n") {
@@ -67,21 +71,21 @@ pub fn json_bytes(status: StatusCode, mut bytes: Bytes) -> Response<Body> {
     response
 }
 
-/// Puts each field of a complete JSON answer on its own line. Streams stay as they are.
+/// Pretty-prints a complete JSON response, with each field on its own line. Other responses,
+/// including streams, are left unchanged.
 #[must_use]
 pub fn pretty(mut response: Response<Body>) -> Response<Body> {
-    let is_json = response
-        .headers()
-        .get(CONTENT_TYPE)
-        .is_some_and(|it| [JSON.as_bytes(), PROBLEM_JSON.as_bytes()].contains(&it.as_bytes()));
+    let is_json = response.headers().get(CONTENT_TYPE).is_some_and(|media_type| {
+        [JSON.as_bytes(), PROBLEM_JSON.as_bytes()].contains(&media_type.as_bytes())
+    });
     if is_json && let Some(text) = take_whole(response.body_mut()) {
         *response.body_mut() = Body::full(Bytes::from([&indented(&text)[..], b"\n"].concat()));
     }
     response
 }
 
-/// Parses JSON. An empty body counts as `{}`, so that the endpoint can say which field is missing.
-/// `T` may borrow, as `&RawValue` does.
+/// Parses a JSON request body. An empty body is treated as `{}`, so that the endpoint can report
+/// which field is missing. `T` may borrow from `bytes`, as `&RawValue` does.
 ///
 /// # Errors
 /// 400 with line and column.
@@ -96,7 +100,7 @@ pub fn parse_json<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Result<T, Probl
     })
 }
 
-/// Checks that the headers allow a JSON body: they declare JSON, or nothing.
+/// Checks that the `Content-Type` is JSON or absent.
 ///
 /// # Errors
 /// 415, with a hint for curl, which declares every body as a form.
@@ -113,7 +117,7 @@ pub fn check_json(headers: &HeaderMap) -> Result<(), Problem> {
     Err(Problem::unsupported_media_type(&String::from_utf8_lossy(value.as_bytes())))
 }
 
-/// Whether the body is declared as JSON values, one on each line.
+/// Returns whether the `Content-Type` is newline-delimited JSON.
 #[must_use]
 pub fn is_ndjson(headers: &HeaderMap) -> bool {
     headers
@@ -121,7 +125,7 @@ pub fn is_ndjson(headers: &HeaderMap) -> bool {
         .is_some_and(|value| *value != JSON && essence(value).as_bytes() == NDJSON.as_bytes())
 }
 
-/// A media type without its parameters.
+/// Returns a media type in lower case and without its parameters.
 fn essence(value: &HeaderValue) -> String {
     let text = String::from_utf8_lossy(value.as_bytes());
     text.split(';').next().unwrap_or_default().trim().to_ascii_lowercase()

@@ -1,4 +1,5 @@
-//! HTTP bodies. All kinds of responses share the type [`Body`], and [`read`] reads a request's.
+//! HTTP bodies. All kinds of responses share the type [`Body`], and [`read`] reads the body of a
+//! request.
 
 mod channel;
 mod collect;
@@ -33,14 +34,14 @@ pub use self::request::{BodyLimit, DISCARD_BYTES_MAX, discard, incomplete, read,
 pub use self::response::within_budget;
 use super::sse::EventStream;
 
-/// A body up to this size needs no permit. Most bodies are shorter, and every connection may have
-/// one.
+/// A body of up to this many bytes is not charged to a memory budget. Most bodies are shorter, and
+/// every connection may hold one.
 const UNCOUNTED_BYTES_MAX: usize = 32 << 10;
 
-/// When a caller should retry if there was no memory.
+/// The `Retry-After` of a request that was refused because a memory budget was exhausted.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// The body of any answer.
+/// The body of any response: complete in memory, or streamed.
 #[derive(Debug)]
 pub struct Body(Kind);
 
@@ -57,54 +58,56 @@ enum Kind {
     Interruptible(Interruptible),
 }
 
-/// Another node's answer, passed on as it arrives.
+/// Another node's response body, which is forwarded as it arrives.
 #[derive(Debug)]
 struct Relay {
     body: Incoming,
     deadline: Pin<Box<Sleep>>,
 }
 
-/// Why a body ended early. The connection is then cut, so that its reader notices.
+/// Why a body ended early. The connection is then aborted, so that the reader notices.
 #[derive(Debug, thiserror::Error)]
 pub enum BodyError {
-    /// Its writer gave up.
+    /// The task that was writing the body gave up.
     #[error("the answer was abandoned: {0}")]
     Abandoned(String),
-    /// The node that it comes from ended it early.
+    /// The node whose response is being forwarded ended it early.
     #[error("the other node ended its answer early")]
     Relay(#[from] hyper::Error),
-    /// The node that it comes from took too long.
+    /// The node whose response is being forwarded missed the deadline.
     #[error("the other node took too long")]
     Late,
 }
 
 impl Body {
-    /// A complete body.
+    /// Creates a body that is complete in memory.
     #[must_use]
     pub fn full(bytes: impl Into<Bytes>) -> Self {
         Self(Kind::Full(Full::new(bytes.into())))
     }
 
-    /// A complete body that already has a permit for its memory. [`within_budget`] lets it through.
+    /// Creates a complete body whose memory is already covered by a permit. [`within_budget`] does
+    /// not charge it again.
     #[must_use]
     pub fn counted(bytes: Bytes) -> Self {
         Self(Kind::Counted(Full::new(bytes)))
     }
 
-    /// A complete body with trailers. HTTP/1.1 leaves out the trailers.
+    /// Creates a complete body with trailers. HTTP/1.1 omits the trailers.
     #[must_use]
     pub fn with_trailers(bytes: Bytes, trailers: HeaderMap) -> Self {
         Self(Kind::Trailed(Full::new(bytes), Some(trailers)))
     }
 
-    /// No body.
+    /// Creates an empty body.
     #[must_use]
     pub fn empty() -> Self {
         Self::full(Bytes::new())
     }
 
-    /// A body that is written while it is sent; at most `chunks_max` chunks wait. The token is
-    /// cancelled when the body is sent or its reader has disconnected, so that the writer can stop.
+    /// Creates a streamed body and its sender, with a queue of at most `chunks_max` chunks. The
+    /// token is cancelled when the body has been sent or its reader has disconnected, so that the
+    /// writer can stop.
     #[must_use]
     pub fn channel(chunks_max: usize) -> (BodySender, CancellationToken, Self) {
         let (sender, channel) = channel::channel(chunks_max);
@@ -138,7 +141,9 @@ impl HttpBody for Body {
             Kind::Trailed(body, trailers) => {
                 let frame = ready!(Pin::new(body).poll_frame(cx));
                 let frame = frame.map(|frame| frame.map_err(|never| match never {}));
-                Poll::Ready(frame.or_else(|| trailers.take().map(|it| Ok(Frame::trailers(it)))))
+                Poll::Ready(
+                    frame.or_else(|| trailers.take().map(|trailers| Ok(Frame::trailers(trailers)))),
+                )
             }
             Kind::Channel(body, _) => body.poll_frame(cx),
             Kind::Relay(relay) => {
@@ -149,7 +154,7 @@ impl HttpBody for Body {
                 Poll::Ready(Some(Err(BodyError::Late)))
             }
             Kind::Events(events) => {
-                events.poll_next(cx).map(|chunk| chunk.map(|c| Ok(Frame::data(c))))
+                events.poll_next(cx).map(|chunk| chunk.map(|bytes| Ok(Frame::data(bytes))))
             }
             Kind::Interruptible(body) => body.poll_frame(cx),
         }
@@ -184,7 +189,8 @@ pub fn within_room(response: hyper::Response<Body>) -> hyper::Response<Body> {
     within_budget(response)
 }
 
-/// The bytes of a body that is complete.
+/// Takes the bytes out of a complete body without trailers. Returns `None` for other kinds of
+/// bodies, and for an empty body.
 pub(super) fn take_whole(body: &mut Body) -> Option<Bytes> {
     if !matches!(body.0, Kind::Full(_) | Kind::Counted(_)) {
         return None;
@@ -192,7 +198,8 @@ pub(super) fn take_whole(body: &mut Body) -> Option<Bytes> {
     at_once(body)
 }
 
-/// The first bytes of a complete body. Such a body never waits, so it needs no waker.
+/// Takes the first data frame of a complete body. Such a body is always ready, so no waker is
+/// needed.
 fn at_once(body: &mut (impl HttpBody<Data = Bytes> + Unpin)) -> Option<Bytes> {
     let mut cx = Context::from_waker(std::task::Waker::noop());
     let Poll::Ready(Some(Ok(frame))) = Pin::new(body).poll_frame(&mut cx) else { return None };

@@ -15,17 +15,18 @@ use super::{RETRY_AFTER, UNCOUNTED_BYTES_MAX, check_json};
 use crate::budget::{Budgets, MemoryBudget, Permit, hold};
 use crate::problem::Problem;
 
-/// Bytes of a refused body that are read and dropped. A caller that is still sending can then read
-/// the answer and continue on the same connection.
+/// How many excess bytes of a refused body are read and discarded. Draining the body lets a caller
+/// that is still sending read the error response, and reuse the connection.
 pub const DISCARD_BYTES_MAX: u64 = 1 << 20;
 
-/// The longest body that uses [`Budgets::short_requests`]. Its length must be declared.
+/// The longest body that is charged to [`Budgets::short_requests`]. Its length must be declared.
 const SHORT_BYTES_MAX: u64 = 1 << 20;
 
-/// How long a body waits for memory while other bodies use it.
+/// How long a body waits for its memory budget before the request gets a 429.
 const MEMORY_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// How many HTTP/1.1 bodies that got no memory are read and dropped at the same time.
+/// Limits how many HTTP/1.1 bodies are drained at the same time after they were refused for lack of
+/// memory.
 static DISCARDS: Semaphore = Semaphore::const_new(8);
 
 /// Limits on reading a body.
@@ -33,14 +34,14 @@ static DISCARDS: Semaphore = Semaphore::const_new(8);
 pub struct BodyLimit {
     /// The setting to name in an error, such as `limits.body_bytes`.
     pub name: &'static str,
-    /// Bytes of the longest body.
+    /// The maximum length of a body, in bytes.
     pub bytes_max: usize,
     /// How long the whole body may take to arrive.
     pub read_timeout: Duration,
 }
 
-/// Reads a request body that should be JSON. Its type is checked before any of it is read. Parse
-/// the result with [`parse_json`](super::parse_json).
+/// Reads a request body that should be JSON. The content type is checked before the body is read.
+/// Parse the result with [`parse_json`](super::parse_json).
 ///
 /// # Errors
 /// 415 for another type, and the errors of [`read`].
@@ -56,9 +57,9 @@ where
 /// Reads the body of a request.
 ///
 /// # Errors
-/// 413 over the limit, 408 when it is too slow, 400 when it ends early, 429 when there is no memory
-/// for it. If the body is only a little too long, the rest is read and dropped, and the connection
-/// stays open. Otherwise it is closed.
+/// 413 if the body exceeds the limit, 408 if it arrives too slowly, 400 if it ends early, and 429
+/// if there is no memory for it. If the body is only a little too long, the rest is read and
+/// discarded, and the connection stays open. Otherwise the connection is closed.
 pub async fn read<B>(request: &mut Request<B>, limit: &BodyLimit) -> Result<Bytes, Problem>
 where
     B: HttpBody<Data = Bytes> + Unpin,
@@ -70,7 +71,8 @@ where
     read_within(budget, Wait { timeout: MEMORY_TIMEOUT, queue }, request, limit).await
 }
 
-/// Reserves memory for a gRPC message of `bytes`, unless it is short.
+/// Reserves memory for a gRPC message with a length of `bytes`. Returns `Ok(None)` for a short
+/// message, which needs no permit.
 pub(crate) async fn reserve_message(
     bytes: usize,
     timeout: Duration,
@@ -82,19 +84,21 @@ pub(crate) async fn reserve_message(
     take(budget_for(u64::try_from(bytes).ok()), wait, bytes).await.map(Some).ok_or_else(no_memory)
 }
 
-/// The budget for a request body with this declared `length`.
+/// Returns the budget for a request body with this declared `length`.
 fn budget_for(length: Option<u64>) -> &'static MemoryBudget {
     let budgets = Budgets::of_process();
     let is_short = length.is_some_and(|length| length <= SHORT_BYTES_MAX);
     if is_short { &budgets.short_requests } else { &budgets.long_requests }
 }
 
+/// Returns the 429 error for a body that got no memory.
 fn no_memory() -> Problem {
     Problem::too_many_requests("Too many large requests", RETRY_AFTER)
         .detail("the bodies of other requests use all the memory for bodies")
         .hint("send fewer large requests at once")
 }
 
+/// Implements [`read`], with the budget and the way of waiting as parameters.
 pub(super) async fn read_within<B>(
     budget: &'static MemoryBudget,
     wait: Wait,
@@ -106,13 +110,14 @@ where
     B::Error: std::fmt::Display,
 {
     let bytes_max = u64::try_from(limit.bytes_max).unwrap_or(u64::MAX);
-    // A caller that waits for `100 Continue` has sent no body that would have to be read.
-    let waits = request.headers().contains_key(EXPECT);
+    // A caller that waits for `100 Continue` has not sent its body yet, so there is nothing to
+    // drain.
+    let expects_continue = request.headers().contains_key(EXPECT);
     let body = request.body_mut();
     let too_large = |size| Problem::payload_too_large(limit.name, bytes_max, size);
     if let Some(size) = body.size_hint().exact().filter(|&size| size > bytes_max) {
-        if !waits && size <= bytes_max.saturating_add(DISCARD_BYTES_MAX) {
-            // The answer is the same whether this works or not.
+        if !expects_continue && size <= bytes_max.saturating_add(DISCARD_BYTES_MAX) {
+            // The response is the same whether or not draining succeeds.
             drop(timeout(limit.read_timeout, discard(body, size)).await);
         }
         return Err(too_large(Some(size)));
@@ -128,12 +133,13 @@ where
         Ok(Ok(Some((bytes, Some(permit))))) => Ok(hold(bytes, permit)),
         Ok(Ok(Some((bytes, None)))) => Ok(bytes),
         Ok(Ok(None)) => {
-            if !waits {
-                // A caller that is still sending would see a cut connection instead of the answer.
+            if !expects_continue {
+                // Drain the body. Otherwise a caller that is still sending would see a reset
+                // connection instead of the response.
                 let discarded = async {
-                    // An HTTP/2 body does not wait here, because its unread bytes are in this
-                    // process.
-                    let _turn =
+                    // An HTTP/2 body is drained without queueing for a permit, because its unread
+                    // bytes occupy memory in this process.
+                    let _permit =
                         if wait.queue.is_none() { DISCARDS.acquire().await.ok() } else { None };
                     discard(body, bytes_max).await
                 };
@@ -151,14 +157,14 @@ where
     }
 }
 
-/// The error for a body that ended early.
+/// Returns the 400 error for a body that ended early.
 #[must_use]
 pub fn incomplete(error: &impl std::fmt::Display) -> Problem {
     Problem::bad_request("Incomplete body").detail(format!("read the body: {error}"))
 }
 
-/// Reads `body` to its end and drops it. Returns its length; `None` when it is longer than
-/// `bytes_max` or ends early.
+/// Reads and discards the rest of `body`. Returns the number of bytes discarded, or `None` if there
+/// are more than `bytes_max` or the body ends early.
 pub async fn discard<B>(body: &mut B, bytes_max: u64) -> Option<u64>
 where
     B: HttpBody<Data = Bytes> + Unpin,

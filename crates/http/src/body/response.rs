@@ -7,13 +7,14 @@ use super::{Body, Kind, RETRY_AFTER, UNCOUNTED_BYTES_MAX, at_once, take_whole};
 use crate::budget::{Budgets, MemoryBudget, hold};
 use crate::problem::Problem;
 
-/// Counts the memory of a complete answer until its caller has read it. If slow callers leave too
-/// many long answers in memory, the answer becomes a 503.
+/// Charges a complete response to the response budget until its caller has read it. If slow callers
+/// keep too many long responses in memory, returns a 503 instead.
 #[must_use]
 pub fn within_budget(response: Response<Body>) -> Response<Body> {
     within(&Budgets::of_process().responses, response)
 }
 
+/// Implements [`within_budget`], with the budget as a parameter.
 pub(super) fn within(
     budget: &'static MemoryBudget,
     mut response: Response<Body>,

@@ -96,12 +96,12 @@ async fn bodies_stay_within_their_memory_and_further_ones_get_429() {
     assert_eq!(refused.status(), StatusCode::TOO_MANY_REQUESTS);
     assert!(refused.into_response().headers().contains_key("retry-after"));
     assert!(read(UNCOUNTED_BYTES_MAX).await.is_ok());
-    // Any part of it keeps the memory reserved.
+    // Any slice of the body keeps the whole permit.
     let part = first.slice(..1);
     drop(first);
     assert!(read(8 << 20).await.is_err());
     drop(part);
-    // A body that is longer than all the memory for bodies can still be read.
+    // A body that is longer than the whole budget can still be read.
     drop(read(80 << 20).await.unwrap());
     assert_eq!(budget.used_bytes(), 0);
 }

@@ -17,46 +17,48 @@ static PROCESS: Budgets = Budgets::new();
 pub struct Budgets {
     /// Request bodies that are long or of unknown length, until they are parsed.
     pub long_requests: MemoryBudget,
-    /// The other request bodies. They have their own budget, so that a few callers who send long
-    /// bodies slowly do not block them.
+    /// Request bodies with a short declared length. They have their own budget, so that a few
+    /// callers who send long bodies slowly do not block them.
     pub short_requests: MemoryBudget,
-    /// What has arrived of HTTP/2 bodies that wait for one of these two budgets. With HTTP/1.1, the
-    /// kernel keeps these bytes.
+    /// The bytes already received of HTTP/2 bodies that wait for `long_requests` or
+    /// `short_requests`. With HTTP/1.1, the kernel buffers these bytes instead.
     pub waiting_requests: MemoryBudget,
     /// Responses of this process, until their callers have read them.
     pub responses: MemoryBudget,
     /// Responses of other nodes, while this process reads them.
     pub peer_responses: MemoryBudget,
-    /// Frames that wait for the links to all peers of a node.
+    /// Frames that are queued on a node's outbound links, for all peers together.
     pub outbound_frames: PerNode,
     /// See [`Budgets::inbox`].
     inboxes: [MemoryBudget; 4],
 
-    /// Clients: lines of NDJSON requests, until their outcome is known.
+    /// On client nodes: lines of NDJSON requests, until their outcome is known.
     pub lines: MemoryBudget,
-    /// Clients: long writes of etcd's API that are in flight. An empty budget admits any size.
+    /// On client nodes: long writes of etcd's API that are in flight. An unused budget admits a
+    /// write of any size.
     pub etcd_writes: MemoryBudget,
-    /// Clients: streams of watches, and the keys that they watch.
+    /// On client nodes: watch streams, and the keys that they watch.
     pub watches: MemoryBudget,
-    /// Clients: unread events, beyond the 64 KiB that each stream of watches may have. The task of
-    /// the watches lends this to the streams.
+    /// On client nodes: unread events, beyond the 64 KiB that each watch stream may always hold.
+    /// The watch task lends this budget to the streams.
     pub watch_events: PerNode,
-    /// Clients: the newest changes, while only learners of an older version serve watches.
+    /// On client nodes: a copy of the newest changes, which is kept while only learners of an older
+    /// release serve watches.
     pub mirrored_events: PerNode,
 
-    /// Clients: long values of ranges and long messages of watches in JSON, until their callers
-    /// have read them.
+    /// On client nodes: the JSON text of long values in range responses and of long watch messages,
+    /// until their callers have read it.
     pub range_texts: MemoryBudget,
 
-    /// Acceptors: requests that wait for the disk.
+    /// On acceptors: requests that wait for the disk.
     pub acceptor_queue: PerNode,
 
-    /// Learners: events that client nodes of an older version have not read yet.
+    /// On learners: events that client nodes of an older release have not read yet.
     pub learner_events: MemoryBudget,
-    /// Learners: pieces of long responses, until their callers have read them.
+    /// On learners: pieces of long responses, until their callers have read them.
     pub response_pieces: PerNode,
-    /// Learners: entries that wait for the disk. A learner that catches up receives them faster
-    /// than any disk writes.
+    /// On learners: log entries that wait for the disk. A learner that is catching up receives
+    /// entries faster than any disk can write them.
     pub log_queue: PerNode,
 }
 
@@ -90,14 +92,15 @@ impl Budgets {
         }
     }
 
-    /// The budgets of this process.
+    /// Returns the budgets of this process.
     #[must_use]
     pub fn of_process() -> &'static Self {
         &PROCESS
     }
 
-    /// Messages that wait for the tasks of the nodes of `role`. Each role has its own budget, so
-    /// that a learner with a slow disk does not delay the leader in the same process.
+    /// Returns the budget for messages that wait in the inboxes of the nodes with this `role`. Each
+    /// role has its own budget, so that a learner with a slow disk does not delay the leader in the
+    /// same process.
     #[must_use]
     pub const fn inbox(&self, role: Role) -> &MemoryBudget {
         let [proposers, acceptors, learners, clients] = &self.inboxes;
@@ -109,8 +112,8 @@ impl Budgets {
         }
     }
 
-    /// The sum of all budgets that a process can fill, in bytes. `nodes` has the role of each of
-    /// its nodes.
+    /// Returns the sum of all budgets that a process can fill, in bytes. `nodes` lists the role of
+    /// each node in the process.
     #[must_use]
     pub fn total_bytes(&self, nodes: &[Role]) -> usize {
         // No `..` here: a new budget must not compile until it is part of the sum.
@@ -159,7 +162,8 @@ impl Budgets {
 }
 
 impl PerNode {
-    /// The size, for a node that counts these bytes itself.
+    /// Returns the size in bytes, for a node that does its own accounting instead of calling
+    /// [`PerNode::create`].
     #[must_use]
     pub const fn bytes_max(&self) -> usize {
         self.bytes_max
@@ -180,7 +184,8 @@ mod tests {
     fn nodes_of_one_process_add_only_what_they_do_not_share() {
         let total = |nodes: &[Role]| Budgets::of_process().total_bytes(nodes) / MIB;
         let http = total(&[]);
-        let (learner, client) = (total(&[Role::Learner]), total(&[Role::Client]));
+        let learner = total(&[Role::Learner]);
+        let client = total(&[Role::Client]);
         assert_eq!(total(&[Role::Learner, Role::Client]), learner + client - http);
         assert_eq!(total(&[Role::Client, Role::Client]), client + 128 + 64 + 64);
         assert_eq!(total(&[Role::Learner, Role::Learner]), learner + 128 + 64 + 64);

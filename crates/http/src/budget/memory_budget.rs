@@ -1,4 +1,4 @@
-//! One memory budget, its permits, and the queue of those who wait for one.
+//! A single memory budget, its permits, and the queue of tasks that wait for a permit.
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
@@ -10,23 +10,25 @@ use bytes::Bytes;
 use paxosd_core::types::locks::Mutex;
 use tokio::sync::oneshot;
 
-/// Limits the bytes that many callers or messages hold together. An unused budget grants a permit
-/// of any size, so that one item above the limit cannot wait forever.
+/// Limits the total bytes that many requests or messages hold. An unused budget grants a permit of
+/// any size, so that a single item above the limit does not wait forever.
 ///
-/// While nobody waits, taking and dropping a permit need no lock. Waiters get their permits in
-/// order of arrival, so many small ones cannot starve a large one. Whoever frees bytes hands them
-/// to the next waiter, so a waiter whose future is not polled does not block the queue.
+/// While there are no waiters, taking and dropping a permit need no lock. Waiters get their permits
+/// in order of arrival, so many small requests cannot starve a large one. The thread that frees
+/// bytes assigns them to the next waiter, so a waiter whose future is not being polled does not
+/// block the queue.
 #[derive(Debug)]
 pub struct MemoryBudget {
     bytes_max: usize,
     used: AtomicUsize,
-    /// Whether `queue` has waiters. A new waiter sets this and then reads `used`. A permit lowers
-    /// `used` and then reads this. So at least one of the two sees the other's change.
+    /// Whether `queue` has waiters. A new waiter sets this flag and then reads `used`, while a
+    /// released permit lowers `used` and then reads this flag. So at least one of the two sees the
+    /// other's change, and no wake-up is lost.
     has_waiters: AtomicBool,
     queue: Mutex<Queue>,
 }
 
-/// Bytes of a [`MemoryBudget`]. Dropping the permit frees them.
+/// A reservation of bytes in a [`MemoryBudget`]. Dropping the permit releases them.
 #[derive(Debug)]
 pub struct Permit<B: Deref<Target = MemoryBudget> = &'static MemoryBudget> {
     budget: B,
@@ -45,20 +47,21 @@ struct Queue {
 #[derive(Debug)]
 struct Waiter {
     bytes: usize,
-    /// Dropped when the waiter has its bytes, which wakes it.
+    /// Dropped once the bytes are granted, which wakes the waiting task.
     _wake: oneshot::Sender<()>,
 }
 
-/// Cleans up after a waiter that gives up.
+/// A guard that removes a waiter from the queue if its future is cancelled, and releases any bytes
+/// that the waiter was already granted.
 struct Waiting<'a> {
     budget: &'a MemoryBudget,
-    /// `None` once a permit is responsible for the bytes.
+    /// The waiter's key in the queue. `None` once a permit has taken over the bytes.
     ticket: Option<u64>,
     bytes: usize,
 }
 
 impl MemoryBudget {
-    /// A budget of `bytes_max` bytes.
+    /// Creates a budget of `bytes_max` bytes.
     #[must_use]
     pub const fn new(bytes_max: usize) -> Self {
         Self {
@@ -72,7 +75,8 @@ impl MemoryBudget {
     /// Takes `bytes` if they fit now, even ahead of waiters.
     #[must_use]
     pub fn try_take(&'static self, bytes: usize) -> Option<Permit> {
-        // Not `then_some`: a permit that is made and dropped would free bytes that it never took.
+        // Do not use `then_some`: it would create the permit eagerly, and dropping that would
+        // release bytes that were never taken.
         if self.try_add(bytes) { Some(Permit { budget: self, bytes }) } else { None }
     }
 
@@ -88,49 +92,50 @@ impl MemoryBudget {
         Some(self.take(bytes).await)
     }
 
-    /// As [`MemoryBudget::try_take`], for the budget of one node.
+    /// Like [`MemoryBudget::try_take`], for a budget in an `Arc`.
     #[must_use]
     pub fn try_take_owned(self: &Arc<Self>, bytes: usize) -> Option<OwnedPermit> {
         self.try_add(bytes).then(|| Permit { budget: Arc::clone(self), bytes })
     }
 
-    /// As [`MemoryBudget::take`], for the budget of one node.
+    /// Like [`MemoryBudget::take`], for a budget in an `Arc`.
     pub async fn take_owned(self: &Arc<Self>, bytes: usize) -> OwnedPermit {
         self.add(bytes).await;
         Permit { budget: Arc::clone(self), bytes }
     }
 
-    /// A permit of no bytes, which can [grow](Permit::grow).
+    /// Returns a permit for zero bytes, which can [grow](Permit::grow).
     #[must_use]
     pub fn empty_permit(self: &Arc<Self>) -> OwnedPermit {
         Permit { budget: Arc::clone(self), bytes: 0 }
     }
 
-    /// The limit, in bytes.
+    /// Returns the limit, in bytes.
     #[must_use]
     pub const fn bytes_max(&self) -> usize {
         self.bytes_max
     }
 
-    /// The bytes of all permits. A thread that sees them fall also sees what the holder of the
-    /// permit wrote before it freed them.
+    /// Returns the total bytes of all permits. A thread that sees this number fall also sees
+    /// everything that the permit's holder wrote before releasing the bytes.
     #[must_use]
     pub fn used_bytes(&self) -> usize {
         self.used.load(SeqCst)
     }
 
-    /// The bytes that nobody holds or waits for.
+    /// Returns the bytes that are available now, which is 0 while any task waits for a permit.
     #[must_use]
     pub fn free_bytes(&self) -> usize {
         if self.has_waiters() { 0 } else { self.bytes_max.saturating_sub(self.used_bytes()) }
     }
 
-    /// Whether anybody waits for a permit.
+    /// Returns whether any task waits for a permit.
     #[must_use]
     pub fn has_waiters(&self) -> bool {
         self.has_waiters.load(SeqCst)
     }
 
+    /// Adds `bytes` to `used` if they fit or the budget is unused, and returns whether it did.
     fn try_add(&self, bytes: usize) -> bool {
         let added = self.used.fetch_update(SeqCst, SeqCst, |used| {
             let sum = used.saturating_add(bytes);
@@ -139,6 +144,7 @@ impl MemoryBudget {
         added.is_ok()
     }
 
+    /// Adds `bytes` to `used`, queueing behind earlier waiters if necessary.
     async fn add(&self, bytes: usize) {
         if !self.has_waiters() && self.try_add(bytes) {
             return;
@@ -151,11 +157,13 @@ impl MemoryBudget {
 
     fn enqueue(&self, waiter: Waiter) -> Waiting<'_> {
         let mut queue = self.queue.lock();
-        let (ticket, bytes) = (queue.next_ticket, waiter.bytes);
+        let ticket = queue.next_ticket;
+        let bytes = waiter.bytes;
         queue.next_ticket += 1;
         queue.waiters.insert(ticket, waiter);
         self.has_waiters.store(true, SeqCst);
-        // A permit that was dropped just before did not see this waiter.
+        // A permit that was dropped just before the flag was set did not see this waiter, so check
+        // for free bytes now.
         self.grant(queue);
         Waiting { budget: self, ticket: Some(ticket), bytes }
     }
@@ -167,7 +175,8 @@ impl MemoryBudget {
         }
     }
 
-    /// Gives the oldest waiters their bytes, until one does not fit.
+    /// Grants bytes to the waiters in order of arrival, and stops at the first one that does not
+    /// fit.
     fn grant(&self, mut queue: MutexGuard<'_, Queue>) {
         let mut granted = Vec::new();
         while let Some(first) = queue.waiters.first_entry()
@@ -183,26 +192,27 @@ impl MemoryBudget {
 }
 
 impl<B: Deref<Target = MemoryBudget>> Permit<B> {
-    /// Its size, in bytes.
+    /// Returns the size of the permit, in bytes.
     #[must_use]
     pub const fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// The budget that it belongs to.
+    /// Returns the budget that the permit belongs to.
     #[must_use]
     pub fn budget(&self) -> &MemoryBudget {
         &self.budget
     }
 
-    /// Frees all but `bytes`. A smaller permit stays as it is.
+    /// Releases all but `bytes` of the permit. Does nothing if the permit is already smaller.
     pub fn shrink_to(&mut self, bytes: usize) {
         let excess = self.bytes.saturating_sub(bytes);
         self.bytes -= excess;
         self.budget.release(excess);
     }
 
-    /// Adds `bytes` even if they do not fit, for a holder that has its own rule for that.
+    /// Adds `bytes` to the permit even if that exceeds the budget. The holder must enforce its own
+    /// limit.
     pub fn grow(&mut self, bytes: usize) {
         self.bytes += bytes;
         self.budget.used.fetch_add(bytes, SeqCst);
@@ -220,15 +230,16 @@ impl Drop for Waiting<'_> {
         let Some(ticket) = self.ticket else { return };
         let mut queue = self.budget.queue.lock();
         if queue.waiters.remove(&ticket).is_none() {
-            // It got its bytes, and gave up before it noticed.
+            // The waiter was granted its bytes, but was cancelled before it could create its
+            // permit.
             self.budget.used.fetch_sub(self.bytes, SeqCst);
         }
         self.budget.grant(queue);
     }
 }
 
-/// The same bytes, which keep `permit` until their last part is dropped: for example, when the
-/// socket has taken all of a response.
+/// Attaches `permit` to `bytes`. The permit is dropped with the last slice of the result, for
+/// example when the socket has taken all of a response.
 #[must_use]
 pub fn hold(bytes: Bytes, permit: impl Send + 'static) -> Bytes {
     Bytes::from_owner(Held { bytes, _permit: permit })
@@ -334,7 +345,7 @@ mod tests {
         Box::leak(Box::new(MemoryBudget::new(bytes_max)))
     }
 
-    /// A call of `take` that is in the queue.
+    /// Returns a `take` future that has been polled once, and so is queued.
     fn waiter(budget: &'static MemoryBudget, bytes: usize) -> impl Future<Output = Permit> + Unpin {
         let mut future = Box::pin(budget.take(bytes));
         assert!(poll(&mut future).is_none());

@@ -1,7 +1,8 @@
-//! Memory budgets: they limit how many bytes callers and messages may hold together.
+//! Memory budgets, which limit the total bytes that requests, responses and messages may hold.
 //!
-//! Code takes a [`Permit`] from a [`MemoryBudget`] before it keeps bytes, and drops the permit with
-//! them. [`Budgets`] lists all budgets of a process, so their sum is known.
+//! Code takes a [`Permit`] from a [`MemoryBudget`] before it keeps bytes in memory, and drops the
+//! permit together with those bytes. [`Budgets`] lists all budgets of a process, so their sum is
+//! known.
 
 mod budgets;
 mod memory_budget;

@@ -10,13 +10,13 @@ use tokio::time::Instant;
 /// The local and the remote address of a connection.
 pub(super) type Connection = (SocketAddr, SocketAddr);
 
-/// How long a check is valid. It must expire, because a new connection may have the same addresses
-/// as a closed one.
+/// How long a check stays valid. Checks must expire, because a new connection may reuse the
+/// addresses of a closed connection.
 const CHECKED_FOR: Duration = Duration::from_secs(10);
 
-/// Connections to nodes whose responses name no cluster, but which belong to the caller's cluster.
-/// Each has the time when its node was asked. An open connection always leads to the same process,
-/// so one check covers many responses.
+/// The connections to nodes of older releases that have passed the cluster check through gossip,
+/// each with the time of the check. An open connection always leads to the same process, so one
+/// check covers many responses.
 #[derive(Debug, Default)]
 pub(super) struct Checked(Mutex<BTreeMap<Connection, Instant>>);
 

@@ -20,7 +20,8 @@ use crate::resolver::RESOLVER;
 use crate::stream::Stream;
 use crate::tls::Tls;
 
-/// Gives the address to dial in place of another. The certificate must still fit the other.
+/// Maps a node's address to another address that is dialled instead. The node's certificate must
+/// still be valid for the original host.
 pub(super) type Alias = Arc<dyn Fn(&Address) -> Option<Address> + Send + Sync>;
 
 /// Opens connections, with TLS if there are certificates.
@@ -28,7 +29,8 @@ pub(super) type Alias = Arc<dyn Fn(&Address) -> Option<Address> + Send + Sync>;
 pub(super) struct Connector {
     pub(super) tls: Tls,
     pub(super) alias: Alias,
-    /// The timeout for connecting. The TLS handshake gets as much again, and the lookup any time.
+    /// The timeout for the TCP connection. With TLS, connecting and the handshake together get
+    /// twice this time. The DNS lookup has no timeout.
     pub(super) timeout: Duration,
 }
 
@@ -70,7 +72,7 @@ impl Service<Uri> for Connector {
     }
 }
 
-/// Gives hyper the addresses that a name has.
+/// A resolver for hyper that returns addresses which have already been looked up.
 #[derive(Clone)]
 struct Resolved(Vec<SocketAddr>);
 

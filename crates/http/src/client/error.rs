@@ -1,4 +1,4 @@
-//! The errors of the client. They say whether the request may have arrived.
+//! The errors of the client. Each error tells whether the request may have reached the node.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ pub enum ClientError {
     NotSent {
         /// The called node.
         to: Address,
-        /// Why, with all its causes.
+        /// The underlying error, with all its causes.
         cause: String,
     },
     /// The connection broke: the request may have been acted upon.
@@ -21,7 +21,7 @@ pub enum ClientError {
     Broken {
         /// The called node.
         to: Address,
-        /// Why, with all its causes.
+        /// The underlying error, with all its causes.
         cause: String,
     },
     /// The deadline passed: the request may have been acted upon, or may yet be.
@@ -32,7 +32,7 @@ pub enum ClientError {
         /// How long we waited.
         after: Duration,
     },
-    /// It answered more than we read whole.
+    /// The response is longer than the client reads into memory.
     #[error("{to} answered more than {bytes_max} bytes")]
     TooLarge {
         /// The called node.
@@ -53,15 +53,16 @@ pub enum ClientError {
     OtherCluster {
         /// The called node.
         to: Address,
-        /// How its cluster differs from ours.
+        /// How the node's cluster differs from the caller's.
         other: OtherCluster,
-        /// Whether it refused the request for that reason. Otherwise it may have acted on it.
+        /// Whether the node refused the request for that reason. Otherwise it may have executed the
+        /// request.
         is_refused: bool,
     },
 }
 
 impl ClientError {
-    /// Whether the other side certainly did nothing about the request.
+    /// Returns whether the request certainly had no effect on the called node.
     #[must_use]
     pub const fn is_certainly_not_sent(&self) -> bool {
         match self {
@@ -72,7 +73,7 @@ impl ClientError {
     }
 }
 
-/// A [`ClientError`], with what only its text would tell.
+/// A [`ClientError`], with a detail that could otherwise be found only by parsing its message.
 #[derive(Debug)]
 pub struct Fault {
     /// What went wrong.
@@ -87,7 +88,7 @@ impl From<ClientError> for Fault {
     }
 }
 
-/// The text of `error` with all its causes. The errors of hyper say little without them.
+/// Formats `error` followed by its chain of causes. The errors of hyper say little without them.
 pub fn with_causes(error: &impl std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();

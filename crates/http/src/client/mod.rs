@@ -42,7 +42,7 @@ use super::identity::{self, ClusterId, OtherCluster};
 use super::shared_ports::SharedPorts;
 use super::tls::{Tls, is_about_certificate, why_refused};
 
-/// Headers that concern one connection and are not passed on (RFC 9110 §7.6.1).
+/// The headers that apply to a single connection, and must not be forwarded (RFC 9110 §7.6.1).
 const HOP_BY_HOP: [HeaderName; 6] =
     [CONNECTION, HeaderName::from_static("keep-alive"), TE, TRAILER, TRANSFER_ENCODING, UPGRADE];
 
@@ -51,15 +51,15 @@ const HOP_BY_HOP: [HeaderName; 6] =
 pub struct ClientLimits {
     /// How long a connection may take to open.
     pub connect_timeout: Duration,
-    /// How long an idle connection is kept; shorter than any server's timeout.
+    /// How long an idle connection is kept. This must be shorter than any server's idle timeout.
     pub idle_timeout: Duration,
-    /// Idle connections kept for each node.
+    /// The maximum number of idle connections for each node.
     pub idle_per_node_max: usize,
-    /// Bytes of the longest answer that is read whole.
+    /// The maximum length of a response that is read into memory, in bytes.
     pub answer_bytes_max: usize,
 }
 
-/// Calls other nodes. Clones share their connections.
+/// An HTTP client for calls to other nodes. Clones share their connection pool.
 #[derive(Debug, Clone)]
 pub struct HttpClient {
     pool: Client<Connector, Outgoing>,
@@ -69,38 +69,39 @@ pub struct HttpClient {
     bearer: Bearer,
     /// The cluster that the called nodes must belong to, if the caller knows it.
     cluster: Option<ClusterId>,
-    /// Whether a node is asked for its cluster if its response does not name one.
+    /// Whether the client checks a node's cluster through gossip if the response names no cluster.
     is_strict: bool,
-    /// The connections to nodes that were asked.
+    /// The connections whose node has passed that gossip check.
     checked: Arc<Checked>,
     shared_ports: SharedPorts,
 }
 
-/// An answer, read whole.
+/// A response that has been read completely.
 #[derive(Debug, Clone)]
 pub struct Reply {
-    /// Its status, whatever it is.
+    /// The status, which may be an error status.
     pub status: StatusCode,
-    /// Its headers.
+    /// The headers.
     pub headers: HeaderMap,
-    /// Its body.
+    /// The body.
     pub body: Bytes,
 }
 
 impl HttpClient {
-    /// A client without connections yet. It uses no TLS.
+    /// Creates a client that does not use TLS.
     #[must_use]
     pub fn new(limits: &ClientLimits) -> Self {
         Self::with_tls(limits, Tls::default())
     }
 
-    /// A client that uses TLS if there are certificates.
+    /// Creates a client that uses TLS whenever `tls` has certificates.
     #[must_use]
     pub fn with_tls(limits: &ClientLimits, tls: Tls) -> Self {
         Self::with_alias(limits, tls, Arc::new(|_| None))
     }
 
-    /// The same. If `alias` has another address for a node, the client dials that.
+    /// Like [`HttpClient::with_tls`], but if `alias` maps a node's address to another address, the
+    /// client dials that one instead.
     #[doc(hidden)]
     #[must_use]
     pub fn with_alias(limits: &ClientLimits, tls: Tls, alias: Alias) -> Self {
@@ -108,7 +109,7 @@ impl HttpClient {
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(limits.idle_timeout)
             .pool_max_idle_per_host(limits.idle_per_node_max)
-            // A slow caller may hold as much of an answer that is passed on.
+            // This bounds how much of a proxied response a slow caller can keep in memory.
             .http1_max_buf_size(64 << 10)
             .build(Connector { alias, tls: tls.clone(), timeout: limits.connect_timeout });
         Self {
@@ -123,101 +124,103 @@ impl HttpClient {
         }
     }
 
-    /// The same client, which calls some nodes through `shared_ports`.
+    /// Returns this client, changed to call some nodes through `shared_ports`.
     #[must_use]
     pub fn through(self, shared_ports: SharedPorts) -> Self {
         Self { shared_ports, ..self }
     }
 
-    /// The same client, which sends `bearer` with each request.
+    /// Returns this client, changed to send the credential `bearer` with each request.
     #[must_use]
     pub fn showing(self, bearer: Bearer) -> Self {
         Self { bearer, ..self }
     }
 
-    /// The same client, which reads answers of at most `answer_bytes_max` bytes. Both use the same
-    /// connections.
+    /// Returns a client that reads responses of at most `answer_bytes_max` bytes, and shares this
+    /// client's connections.
     #[must_use]
     pub fn reading(&self, answer_bytes_max: usize) -> Self {
         Self { answer_bytes_max, ..self.clone() }
     }
 
-    /// The same client, which calls nodes of `cluster` only: each call names it, and an answer from
-    /// another cluster is an error. Both use the same connections.
+    /// Returns a client that calls only nodes of `cluster`: each request names the cluster, and a
+    /// response from another cluster is an error. The new client shares this client's connections.
     #[must_use]
     pub fn within(&self, cluster: ClusterId) -> Self {
         Self { cluster: Some(cluster), checked: Arc::default(), ..self.clone() }
     }
 
-    /// As [`HttpClient::within`], for calls by nodes. An older version of paxosd does not name its
-    /// cluster in the response to a GET. The client asks such a node for its cluster before it
-    /// trusts the response.
+    /// Like [`HttpClient::within`], for calls by nodes. An older release does not name its cluster
+    /// in the response to a GET. The client asks such a node for its cluster before it trusts the
+    /// response.
     #[must_use]
     pub fn strictly_within(&self, cluster: ClusterId) -> Self {
         Self { is_strict: true, ..self.within(cluster) }
     }
 
-    /// GET `path` (with its query) from `to`.
+    /// Sends a GET request for `path`, which may include a query, to the node at `to`.
     ///
     /// # Errors
-    /// When there is no answer within `after`.
+    /// When no complete response arrives within `timeout`.
     pub async fn get(
         &self,
         to: &Address,
         path: &str,
-        after: Duration,
+        timeout: Duration,
     ) -> Result<Reply, ClientError> {
-        self.call(to, path, Request::new(Full::default()), after).await
+        self.call(to, path, Request::new(Full::default()), timeout).await
     }
 
-    /// POST the JSON text `json` to `path` of `to`.
+    /// Sends a POST request with the body `json` to `path` on the node at `to`.
     ///
     /// # Errors
-    /// When there is no answer within `after`.
+    /// When no complete response arrives within `timeout`.
     pub async fn post_json(
         &self,
         to: &Address,
         path: &str,
         json: Bytes,
-        after: Duration,
+        timeout: Duration,
     ) -> Result<Reply, ClientError> {
         let mut request = Request::new(Full::new(json));
         *request.method_mut() = Method::POST;
         request.headers_mut().insert(CONTENT_TYPE, body::JSON);
-        self.call(to, path, request, after).await
+        self.call(to, path, request, timeout).await
     }
 
-    /// Sends `request` with its method, headers and body to `path` of `to`, and reads the answer.
+    /// Sends the method, headers and body of `request` to `path` on the node at `to`, and reads the
+    /// whole response.
     ///
     /// # Errors
-    /// When there is no answer within `after`, or it is too long.
+    /// When no complete response arrives within `timeout`, or the response is too long.
     pub async fn call(
         &self,
         to: &Address,
         path: &str,
         request: Request<Full<Bytes>>,
-        after: Duration,
+        timeout: Duration,
     ) -> Result<Reply, ClientError> {
-        self.exchange(to, path, request, after).await.map_err(|fault| fault.error)
+        self.exchange(to, path, request, timeout).await.map_err(|fault| fault.error)
     }
 
-    /// As [`HttpClient::call`], with more about an error.
+    /// Like [`HttpClient::call`], but the error also says whether a certificate was refused.
     #[doc(hidden)]
     pub async fn exchange(
         &self,
         to: &Address,
         path: &str,
         request: Request<Full<Bytes>>,
-        after: Duration,
+        timeout: Duration,
     ) -> Result<Reply, Fault> {
         let (to, path) = &self.shared_ports.locate(to, path);
-        let deadline = Instant::now() + after;
-        let late = |_| ClientError::Timeout { to: to.clone(), after };
-        let answer = timeout_at(deadline, self.open(to, path, request)).await.map_err(late)??;
+        let deadline = Instant::now() + timeout;
+        let timed_out = |_| ClientError::Timeout { to: to.clone(), after: timeout };
+        let answer =
+            timeout_at(deadline, self.open(to, path, request)).await.map_err(timed_out)??;
         let (head, mut body) = answer.into_parts();
         let bytes = timeout_at(deadline, body::collect(&mut body, self.answer_bytes_max))
             .await
-            .map_err(late)?;
+            .map_err(timed_out)?;
         let body = bytes.map_err(|error| match error {
             CollectError::TooLong { .. } => {
                 ClientError::TooLarge { to: to.clone(), bytes_max: self.answer_bytes_max }
@@ -229,23 +232,23 @@ impl HttpClient {
         Ok(Reply { status: head.status, headers: head.headers, body })
     }
 
-    /// Sends `request` and returns the response as a stream of any length, to be passed on. A body
-    /// that is not complete within `after` is cut.
+    /// Sends `request`, and returns the response with a streamed body of any length, for forwarding
+    /// to a caller. A body that is not complete within `timeout` is aborted.
     ///
     /// # Errors
-    /// When no answer begins within `after`.
+    /// When the response does not begin within `timeout`.
     pub async fn proxy(
         &self,
         to: &Address,
         path: &str,
         request: Request<Full<Bytes>>,
-        after: Duration,
+        timeout: Duration,
     ) -> Result<Response<Body>, ClientError> {
         let (to, path) = &self.shared_ports.locate(to, path);
-        let deadline = Instant::now() + after;
+        let deadline = Instant::now() + timeout;
         let answer = timeout_at(deadline, self.open(to, path, request))
             .await
-            .map_err(|_| ClientError::Timeout { to: to.clone(), after })?
+            .map_err(|_| ClientError::Timeout { to: to.clone(), after: timeout })?
             .map_err(|fault| fault.error)?;
         let (mut head, body) = answer.into_parts();
         for name in HOP_BY_HOP.iter().chain(&identity::NAMES) {
@@ -257,7 +260,7 @@ impl HttpClient {
     /// Opens a [`Duplex`] connection to `to`. Only connecting has a timeout.
     ///
     /// # Errors
-    /// When the node cannot be reached, or does not agree.
+    /// When the node cannot be reached, or refuses the upgrade.
     pub async fn duplex(&self, to: &Address) -> Result<Duplex, ClientError> {
         let (to, path) = &self.shared_ports.locate(to, duplex::PATH);
         let broken = |cause: String| ClientError::Broken { to: to.clone(), cause };
@@ -267,19 +270,24 @@ impl HttpClient {
         if answer.status() != StatusCode::SWITCHING_PROTOCOLS {
             return Err(broken(format!("it answers {}", answer.status())));
         }
-        let upgraded = hyper::upgrade::on(answer).await.map_err(|it| broken(with_causes(&it)))?;
-        Duplex::dialled(upgraded, self.tls.clone()).map_err(|it| broken(it.to_string()))
+        let upgraded =
+            hyper::upgrade::on(answer).await.map_err(|error| broken(with_causes(&error)))?;
+        Duplex::dialled(upgraded, self.tls.clone()).map_err(|error| broken(error.to_string()))
     }
 
-    /// The pool keeps connections by scheme, and the scheme changes with the certificates. So the
-    /// client never reuses a connection from before TLS was required, or from when it trusted other
-    /// authorities.
+    /// Builds the URI of a request. Returns `None` if `to` and `path` do not form a valid URI.
+    ///
+    /// The pool keys its connections by scheme, and the scheme changes with the TLS settings. So
+    /// the client never reuses a connection from before TLS was required, or from when it trusted
+    /// other CAs.
     fn uri(&self, to: &Address, path: &str) -> Option<Uri> {
-        let scheme = self.tls.now().map_or(Scheme::HTTP, |it| it.scheme().clone());
+        let scheme =
+            self.tls.now().map_or(Scheme::HTTP, |certificates| certificates.scheme().clone());
         uri(scheme, to, path)
     }
 
-    /// Sends `request` to exactly this address, without a timeout.
+    /// Sends `request` to exactly this address, ignoring shared ports, and returns the response as
+    /// soon as its head arrives. There is no timeout.
     #[doc(hidden)]
     pub async fn open(
         &self,
@@ -293,6 +301,8 @@ impl HttpClient {
         self.send(to, path, request).await
     }
 
+    /// Adds the credential and the cluster's identity to `request`, sends it, and checks that the
+    /// response comes from the right cluster.
     async fn send(
         &self,
         to: &Address,
@@ -321,11 +331,12 @@ impl HttpClient {
         })?;
         let Some(cluster) = &self.cluster else { return Ok(answer) };
         let is_read = method == Method::GET && !answer.status().is_server_error();
-        let is_doubtful = self.is_strict && !identity::names_cluster(answer.headers());
-        let checked = if is_read && is_doubtful {
-            let ends = answer.extensions().get::<HttpInfo>();
-            let ends = ends.map(|ends| (ends.local_addr(), ends.remote_addr()));
-            self.check_by_gossip(cluster, to, ends).await
+        let needs_gossip_check = self.is_strict && !identity::names_cluster(answer.headers());
+        let checked = if is_read && needs_gossip_check {
+            let addresses = answer.extensions().get::<HttpInfo>();
+            let addresses =
+                addresses.map(|addresses| (addresses.local_addr(), addresses.remote_addr()));
+            self.check_by_gossip(cluster, to, addresses).await
         } else {
             cluster.check_answer(answer.headers())
         };
@@ -337,24 +348,24 @@ impl HttpClient {
         Ok(answer)
     }
 
-    /// Hands a request to the pool. As async code, this would compile hyper's client into each
-    /// crate that makes a call.
+    /// Hands a request to the pool. This is not an `async fn`, because that would compile hyper's
+    /// client into each crate that makes a call.
     fn start(&self, request: Request<Full<Bytes>>) -> ResponseFuture {
         self.pool.request(Outgoing::of(request))
     }
 
-    /// Checks the cluster of an older node, which names its cluster only in gossip. If that gives
-    /// no name either, the check passes.
+    /// Checks the cluster of a node of an older release, which names its cluster only in gossip. If
+    /// the gossip request fails or yields no name, the check passes.
     async fn check_by_gossip(
         &self,
         cluster: &ClusterId,
         to: &Address,
         connection: Option<Connection>,
     ) -> Result<(), OtherCluster> {
-        if connection.is_some_and(|it| self.checked.holds(it)) {
+        if connection.is_some_and(|connection| self.checked.holds(connection)) {
             return Ok(());
         }
-        // This gossip names no node and asks for none, so it changes nothing.
+        // This gossip message has no node records and requests none, so it has no effect.
         let mut request = Request::new(Full::from(r#"{"sender_id":1}"#));
         *request.method_mut() = Method::POST;
         request.headers_mut().insert(CONTENT_TYPE, body::JSON);

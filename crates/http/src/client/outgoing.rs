@@ -1,4 +1,4 @@
-//! The body of a request that the client sends. It can wait for `100 Continue`.
+//! The body of a request that the client sends, with support for `Expect: 100-continue`.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -12,21 +12,23 @@ use hyper::header::{EXPECT, HeaderValue};
 use hyper::{Request, StatusCode};
 use tokio_util::sync::CancellationToken;
 
-/// The value of `Expect` with which a request keeps its body until the server agrees to read it.
+/// The value of `Expect` with which the client holds back a request's body until the server agrees
+/// to read it.
 pub const CONTINUE: HeaderValue = HeaderValue::from_static("100-continue");
 
-/// How long such a body waits. Then it is sent anyway, because some proxies never agree.
+/// How long a body waits for `100 Continue`. Afterwards it is sent anyway, because some proxies
+/// never send that status.
 const CONTINUE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The body of a request.
 pub(super) struct Outgoing {
     bytes: Full<Bytes>,
-    /// Ready when the bytes may be sent.
+    /// Completes when the body may be sent. `None` if the body need not wait.
     gate: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
 }
 
 impl Outgoing {
-    /// Holds the body of `request` back if the request says `Expect: 100-continue`.
+    /// Wraps the body of `request`, and holds it back if the request has `Expect: 100-continue`.
     pub(super) fn of(mut request: Request<Full<Bytes>>) -> Request<Self> {
         if request.headers().get(EXPECT) != Some(&CONTINUE) {
             return request.map(|bytes| Self { bytes, gate: None });

@@ -12,26 +12,29 @@ use tokio::time::timeout;
 
 use super::{Address, ClientError, HttpClient, Reply};
 
-/// Calls to one address at the same time. Each needs a connection.
+/// The maximum number of concurrent calls to one address. Each call needs its own connection.
 const CALLS_MAX: usize = 2;
 
 /// Lets the nodes of a process share a few connections to each address.
 #[derive(Debug, Default)]
 pub struct SharedPool(Mutex<BTreeMap<Address, Line>>);
 
-/// The calls to one address.
+/// The state that all calls to one address share.
 #[derive(Debug)]
 struct Line {
+    /// Limits the number of concurrent calls.
     turns: Arc<Semaphore>,
-    /// All use the connections and the certificate of this client, until a call fails.
+    /// The client whose connection pool and certificate all calls use. It is cleared when a call
+    /// fails or gets a 403, so that the next caller's client takes over.
     owner: Option<HttpClient>,
 }
 
 impl SharedPool {
-    /// As [`HttpClient::post_json`]. The call may first wait as long again for its turn.
+    /// Like [`HttpClient::post_json`], but over the shared connections. The call may first wait up
+    /// to `after` for a free connection, and then gets the full timeout again.
     ///
     /// # Errors
-    /// When the call fails, or does not get its turn in time.
+    /// When the call fails, or no connection becomes free in time.
     pub async fn post_json(
         &self,
         client: &HttpClient,
@@ -39,21 +42,23 @@ impl SharedPool {
         json: Bytes,
         after: Duration,
     ) -> Result<Reply, ClientError> {
-        let port = client.shared_ports.locate(to, path).0;
-        let turns = self.with_line(&port, |line| line.turns.clone());
-        let late = |_| ClientError::Timeout { to: to.clone(), after };
-        let _turn = timeout(after, turns.acquire()).await.map_err(late)?;
-        let client = self.with_line(&port, |line| {
+        let address = client.shared_ports.locate(to, path).0;
+        let turns = self.with_line(&address, |line| line.turns.clone());
+        let timed_out = |_| ClientError::Timeout { to: to.clone(), after };
+        let _permit = timeout(after, turns.acquire()).await.map_err(timed_out)?;
+        let client = self.with_line(&address, |line| {
             let HttpClient { pool, tls, .. } = line.owner.get_or_insert_with(|| client.clone());
             HttpClient { pool: pool.clone(), tls: tls.clone(), ..client.clone() }
         });
         let reply = client.post_json(to, path, json, after).await;
         if !reply.as_ref().is_ok_and(|reply| reply.status != StatusCode::FORBIDDEN) {
-            self.with_line(&port, |line| line.owner = None);
+            self.with_line(&address, |line| line.owner = None);
         }
         reply
     }
 
+    /// Runs `work` on the entry for `address`, which is created if necessary. Also removes unused
+    /// entries.
     fn with_line<T>(&self, address: &Address, work: impl FnOnce(&mut Line) -> T) -> T {
         let mut lines = self.0.lock();
         lines.retain(|_, line| line.owner.is_some() || Arc::strong_count(&line.turns) > 1);

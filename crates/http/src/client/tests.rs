@@ -45,7 +45,8 @@ async fn a_body_that_is_announced_is_sent_only_to_a_server_that_reads_it() {
         body::json_bytes(StatusCode::OK, read.len().to_string().into())
     }))
     .await;
-    let (client, bytes) = (HttpClient::new(&LIMITS), Bytes::from(vec![0; 20_000_000]));
+    let client = HttpClient::new(&LIMITS);
+    let bytes = Bytes::from(vec![0; 20_000_000]);
     for (path, answer) in [("/refuse", "no\n"), ("/read", "20000000\n")] {
         let request = Request::put("/").header(EXPECT, CONTINUE);
         let request = request.body(Full::new(bytes.clone())).unwrap();
@@ -62,7 +63,7 @@ async fn without_tls_a_name_may_take_long_to_look_up() {
     let mut connector = Connector {
         alias: Arc::new(|_| None),
         tls: Tls::default(),
-        // Any look-up takes longer.
+        // Every lookup takes longer than this, so the test fails if the timeout covers the lookup.
         timeout: Duration::ZERO,
     };
     let to = Address::new("localhost", server.address.port);
@@ -73,11 +74,12 @@ async fn without_tls_a_name_may_take_long_to_look_up() {
 #[tokio::test]
 async fn a_connection_without_tls_is_not_used_once_tls_is_required() {
     let server = Server::start(Responder(async |_| Response::new(Body::full("")))).await;
-    let (authority, tls) = (Authority::new(), Tls::default());
+    let authority = Authority::new();
+    let tls = Tls::default();
     let client = HttpClient::with_tls(&LIMITS, tls.clone());
     tls.set(Some(authority.certify(TlsMode::Optional, None)));
     client.get(&server.address, "/", TIMEOUT).await.unwrap();
-    // The connection goes back to the others that are idle.
+    // Give the connection time to return to the idle pool.
     tokio::time::sleep(Duration::from_millis(20)).await;
     tls.set(Some(authority.certify(TlsMode::Required, None)));
     let error = client.get(&server.address, "/", TIMEOUT).await.unwrap_err();
@@ -89,9 +91,9 @@ async fn a_connection_without_tls_is_not_used_once_tls_is_required() {
 #[tokio::test]
 async fn a_refused_connection_means_that_nothing_was_sent() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let nobody = Address::from(listener.local_addr().unwrap());
+    let closed_port = Address::from(listener.local_addr().unwrap());
     drop(listener);
-    let error = HttpClient::new(&LIMITS).get(&nobody, "/", TIMEOUT).await.unwrap_err();
+    let error = HttpClient::new(&LIMITS).get(&closed_port, "/", TIMEOUT).await.unwrap_err();
     assert!(matches!(error, ClientError::NotSent { .. }), "{error}");
     assert!(error.is_certainly_not_sent());
     assert!(error.to_string().contains("refused"), "{error}");

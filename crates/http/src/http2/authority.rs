@@ -1,12 +1,13 @@
 //! Repairs the `:authority` of old gRPC clients in Go, before `h2` would refuse their requests.
 //!
-//! They send the whole target in place of a host, such as `http://host:2379` or
-//! `#initially=[a;b]`, and Go's servers accept that. `h2` has no setting for it, so the value is
-//! replaced in the bytes that arrive. Both sides keep a table of earlier headers (HPACK, RFC 7541),
-//! and count the lengths of its entries. So the replacement has the same length: it is all zeros.
+//! These clients send their whole target instead of a host, such as `http://host:2379` or
+//! `#initially=[a;b]`, and Go's servers accept that. `h2` has no setting to allow it, so this
+//! module replaces the value in the incoming bytes. Both sides keep a table of earlier headers
+//! (HPACK, RFC 7541), whose size depends on the lengths of its entries. So the replacement must
+//! have the same length: it consists of the digit 0.
 //!
-//! A client has one authority for each connection. If the first request has a valid one, the rest
-//! of the connection passes unread.
+//! A client uses one authority for each connection. If the first request has a valid authority, the
+//! rest of the connection passes through without inspection.
 
 use std::io::{self, IoSlice};
 use std::ops::Range;
@@ -17,27 +18,29 @@ use bytes::{Buf as _, BytesMut};
 use hyper::http::uri::Authority;
 use hyper::rt::{Read, ReadBuf, ReadBufCursor, Write};
 
-/// What a client sends before its first frame.
+/// The length of the connection preface, which a client sends before its first frame.
 const PREFACE_BYTES: usize = 24;
 
-/// A frame begins with its length in three bytes, its type, its flags and its stream.
+/// The length of a frame header: three bytes of length, the type, the flags and the stream id.
 const FRAME_HEAD_BYTES: usize = 9;
 
-/// The longest content of a frame. `h2` ends a connection that sends a longer one.
+/// The maximum length of a frame's payload. `h2` closes a connection that sends a longer payload.
 pub(super) const FRAME_BYTES_MAX: u16 = 16 << 10;
 
 /// The type of the frame that begins a request.
 const HEADERS: u8 = 1;
 
-/// Its flags for a byte, and for five bytes, before the headers.
+/// The flag of a HEADERS frame whose header block is preceded by one byte with the padding length.
 const PADDED: u8 = 0x08;
+/// The flag of a HEADERS frame whose header block is preceded by five bytes of priority.
 const PRIORITY: u8 = 0x20;
 
 /// The index of `:authority`, with an empty value, in HPACK's static table.
 const AUTHORITY: usize = 1;
 
-/// The printable characters in HPACK's Huffman code, by the length of their codes from 1 bit on.
-/// The code is canonical, so their order is all that is needed (RFC 7541, appendix B).
+/// The printable characters in HPACK's Huffman code, grouped by the length of their codes, starting
+/// at 1 bit. The code is canonical, so this order is all that a decoder needs (RFC 7541, appendix
+/// B).
 const CODES: [&[u8]; 15] = [
     b"",
     b"",
@@ -56,23 +59,25 @@ const CODES: [&[u8]; 15] = [
     b"<`{",
 ];
 
-/// The socket of an HTTP/2 connection, with each malformed authority replaced.
+/// Wraps the socket of an HTTP/2 connection, and replaces each malformed authority that it reads.
 #[derive(Debug)]
 pub(super) struct Repaired<T> {
     io: T,
-    /// What has arrived and is not passed on yet: at most one frame and one read.
+    /// Bytes that were read from the socket but not yet passed on: at most one frame and one read.
     arrived: BytesMut,
-    /// How many of the next bytes need no check, whether they have arrived or not.
+    /// How many of the next bytes may be passed on without a check. Some of them may not have
+    /// arrived yet.
     checked: usize,
     client: Client,
 }
 
-/// What the first request of a connection has shown.
+/// The kind of client, as the first request of a connection reveals it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Client {
     Unknown,
     Correct,
-    /// It sends the value again whenever that has dropped out of the table.
+    /// The client sends a malformed authority. All its requests must be checked, because it sends
+    /// the value again whenever the value has dropped out of the HPACK table.
     Old,
 }
 
@@ -81,7 +86,8 @@ impl<T> Repaired<T> {
         Self { io, arrived: BytesMut::new(), checked: PREFACE_BYTES, client: Client::Unknown }
     }
 
-    /// Checks the frame at the start of `arrived`, if enough of it is there.
+    /// Checks the first buffered frame and repairs its authority, if enough of the frame has
+    /// arrived.
     fn check_frame(&mut self) {
         let Some(&[a, b, c, kind, flags]) = self.arrived.first_chunk() else { return };
         let length = usize::from(a) << 16 | usize::from(b) << 8 | usize::from(c);
@@ -111,7 +117,8 @@ impl<T> Repaired<T> {
 }
 
 impl<T: Read + Unpin> Repaired<T> {
-    /// Kept apart, so that other connections need not clear its buffer.
+    /// Reads while checking frames. This is never inlined, so that connections that need no checks
+    /// do not pay for zeroing its buffer.
     #[inline(never)]
     fn poll_checked(
         &mut self,
@@ -187,18 +194,19 @@ impl<T: Write + Unpin> Write for Repaired<T> {
     }
 }
 
-/// Looks for a malformed authority among the headers of `frame`, which begin at `start`. Returns
-/// the bytes to replace, and their replacement, which is never longer.
+/// Looks for a malformed authority in the header block of `frame`, which begins at `start`. Returns
+/// the range to replace and its replacement, which is never longer.
 fn repair(frame: &[u8], start: usize) -> Option<(Range<usize>, Vec<u8>)> {
     let mut rest = frame.get(start..)?;
     let position = |rest: &[u8]| frame.len() - rest.len();
     loop {
         let field = position(rest);
         // The first bits say what kind of field this is (RFC 7541 §6).
-        let (index_bits, is_stored) = match rest.first()? {
+        let (index_bits, is_added_to_table) = match rest.first()? {
             0x80.. => {
                 if integer(&mut rest, 7)? == AUTHORITY {
-                    // It is empty. A request need not have one.
+                    // The static table's entry has an empty authority. Remove the field, since a
+                    // request may omit it.
                     return Some((field..position(rest), Vec::new()));
                 }
                 continue;
@@ -219,17 +227,19 @@ fn repair(frame: &[u8], start: usize) -> Option<(Range<usize>, Vec<u8>)> {
         if !is_authority {
             continue;
         }
-        let value = value.decoded().filter(|it| Authority::try_from(it.as_slice()).is_err())?;
-        return match (is_stored, value.len()) {
+        let value =
+            value.decoded().filter(|decoded| Authority::try_from(decoded.as_slice()).is_err())?;
+        return match (is_added_to_table, value.len()) {
             (false, _) => Some((field..position(rest), Vec::new())),
-            // Any other value would change the size of the table.
+            // An empty value cannot be repaired: any other value would change the size of the
+            // table.
             (true, 0) => None,
             (true, length) => Some((value_start..position(rest), zeros(length))),
         };
     }
 }
 
-/// Takes an integer that begins in the last `bits` of the first byte (RFC 7541 §5.1).
+/// Consumes an HPACK integer whose prefix is the low `bits` bits of the first byte (RFC 7541 §5.1).
 fn integer(rest: &mut &[u8], bits: u32) -> Option<usize> {
     let mask = (1 << bits) - 1;
     let mut number = usize::from(*rest.split_off_first()?) & mask;
@@ -246,13 +256,13 @@ fn integer(rest: &mut &[u8], bits: u32) -> Option<usize> {
     None
 }
 
-/// A name or a value, as it was sent.
+/// A header name or value in its HPACK encoding.
 struct Text<'a> {
     bytes: &'a [u8],
     is_huffman: bool,
 }
 
-/// Takes a name or a value (RFC 7541 §5.2).
+/// Consumes an HPACK string literal (RFC 7541 §5.2).
 fn string<'a>(rest: &mut &'a [u8]) -> Option<Text<'a>> {
     let is_huffman = *rest.first()? >= 0x80;
     let length = integer(rest, 7)?;
@@ -261,26 +271,30 @@ fn string<'a>(rest: &mut &'a [u8]) -> Option<Text<'a>> {
 
 impl Text<'_> {
     fn is(&self, text: &[u8]) -> bool {
-        self.decoded().is_some_and(|it| it == text)
+        self.decoded().is_some_and(|decoded| decoded == text)
     }
 
-    /// `None` if it has a character that is not in [`CODES`].
+    /// Decodes the string. Returns `None` if it has a character that is not in [`CODES`].
     fn decoded(&self) -> Option<Vec<u8>> {
         if !self.is_huffman {
             return Some(self.bytes.to_vec());
         }
         let mut text = Vec::new();
-        // The bits of the present code, and its distance from the first code of that length.
-        let (mut bits, mut offset) = (0, 0);
+        // `bits` counts the bits read of the current code, and `offset` is the distance of that
+        // code from the first code of the same length.
+        let mut bits = 0;
+        let mut offset = 0;
         for byte in self.bytes {
             for shift in (0..8).rev() {
                 let characters = CODES.get(bits)?;
                 offset = offset * 2 + usize::from(byte >> shift & 1);
                 if let Some(character) = characters.get(offset) {
                     text.push(*character);
-                    (bits, offset) = (0, 0);
+                    bits = 0;
+                    offset = 0;
                 } else {
-                    (bits, offset) = (bits + 1, offset - characters.len());
+                    bits += 1;
+                    offset -= characters.len();
                 }
             }
         }
@@ -288,20 +302,21 @@ impl Text<'_> {
     }
 }
 
-/// A string of `count` times the digit zero. Its code is five bits of zeros, and none is shorter.
+/// Returns the Huffman-encoded HPACK string of `count` times the digit 0. That digit's code is five
+/// zero bits and no code is shorter, so the result is never longer than the string it replaces.
 fn zeros(count: usize) -> Vec<u8> {
     let length = (5 * count).div_ceil(8);
-    let low = |number: usize| 0x80 | number.to_le_bytes()[0];
-    let mut string = vec![low(length.min(0x7f))];
+    let low_byte_with_top_bit = |number: usize| 0x80 | number.to_le_bytes()[0];
+    let mut string = vec![low_byte_with_top_bit(length.min(0x7f))];
     if let Some(mut more) = length.checked_sub(0x7f) {
         while more >= 0x80 {
-            string.push(low(more));
+            string.push(low_byte_with_top_bit(more));
             more >>= 7;
         }
-        string.push(low(more) & 0x7f);
+        string.push(low_byte_with_top_bit(more) & 0x7f);
     }
     string.resize(string.len() + length - 1, 0);
-    // The bits that are left over are ones.
+    // HPACK pads the last byte with one bits.
     string.push((1 << (8 * length - 5 * count)) - 1);
     string
 }
@@ -376,7 +391,7 @@ mod tests {
         [&[0, 0, content.len().try_into().unwrap(), kind, 4, 0, 0, 0, 1], content].concat()
     }
 
-    /// What `h2` reads if `bytes` arrive in parts of `size`.
+    /// Returns what `h2` would read if `bytes` arrived in chunks of `size` bytes.
     async fn passed(bytes: &[u8], size: usize) -> Vec<u8> {
         let (mut client, server) = duplex(size);
         let mut server = TokioIo::new(Repaired::new(TokioIo::new(server)));

@@ -1,5 +1,5 @@
-//! HTTP/2 connections, which clients with gRPC use, and browsers with TLS. Each carries many
-//! requests at the same time.
+//! Serves HTTP/2 connections, which gRPC clients use, and browsers over TLS. Each connection
+//! carries many concurrent requests.
 
 mod authority;
 #[cfg(test)]
@@ -17,7 +17,7 @@ use hyper::header::{CONNECTION, CONTENT_LENGTH, DATE, HOST, HeaderMap, HeaderVal
 use hyper::rt::Executor;
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
-use hyper::{Method, Request};
+use hyper::{Method, Request, Response};
 use hyper_util::rt::TokioTimer;
 use paxosd_core::types::locks::Mutex;
 use tokio::task;
@@ -29,6 +29,7 @@ use tracing::{Instrument as _, debug};
 use self::authority::{FRAME_BYTES_MAX, Repaired};
 pub use self::unread::MayWait;
 use self::unread::{Parts, Unread};
+use super::body::Body;
 use super::grpc;
 use super::poll_on_wake::PollOnWake;
 use super::server::any_service::AnyService;
@@ -38,108 +39,122 @@ use super::server::{
 use super::stream::Stream;
 use super::tls::{Secured, Tls};
 
-/// How a caller who does not begin with TLS asks for HTTP/2. No other method begins so.
+/// The first bytes of the HTTP/2 connection preface, by which a caller without TLS selects HTTP/2.
+/// No HTTP/1.1 method begins with them.
 pub(super) const PREFACE: &[u8] = b"PRI";
 
-/// The protocols that a node offers with TLS, the best one first.
+/// The ALPN protocols that a node offers, in order of preference.
 pub(super) const PROTOCOLS: [&[u8]; 2] = [HTTP2, b"http/1.1"];
 
-/// The name of HTTP/2 among them.
+/// The ALPN name of HTTP/2.
 pub(super) const HTTP2: &[u8] = b"h2";
 
-/// Requests at the same time on one connection. Kubernetes has one for each kind of object.
+/// The maximum number of concurrent requests on one connection. Kubernetes keeps a watch open for
+/// each kind of object.
 const REQUESTS_MAX: u32 = 4096;
 
-/// Bytes of one body that a caller may send before anybody reads them.
+/// The flow-control window of a request: how many bytes of its body a caller may send before the
+/// handler reads them.
 const UNREAD_BYTES_MAX: u32 = 64 << 10;
 
-/// The same for a caller that is far away, where each window takes a long round trip. Fewer of
-/// these bodies can wait for memory.
+/// The flow-control window of a request from a distant caller, for which each window costs a long
+/// round trip. The price is that fewer such bodies can wait for the memory budget.
 const FAR_UNREAD_BYTES_MAX: u32 = 1 << 20;
 
 tokio::task_local! {
-    /// The window of the request that this task serves.
+    /// The flow-control window, in bytes, of the request that this task serves.
     static WINDOW: u32;
 }
 
-/// How many bytes of a body of `bytes` can arrive while this task does not read it.
+/// Returns how many bytes to reserve for the data of a body of length `bytes` that can arrive
+/// before the current task reads it. The result lies between the default window and this request's
+/// window.
 pub(super) fn unread_bytes_max(bytes: usize) -> usize {
     let window = WINDOW.try_with(|window| *window).unwrap_or(UNREAD_BYTES_MAX);
     let bytes = u32::try_from(bytes).unwrap_or(window).clamp(UNREAD_BYTES_MAX, window);
     usize::try_from(bytes).unwrap_or(usize::MAX)
 }
 
-/// The window of the connection is larger than all that `body` lets wait for memory. Such bodies
-/// could fill a smaller one, and those that have the memory could then never finish.
+/// The flow-control window of the whole connection. It is larger than the budget for bodies that
+/// wait for memory. Waiting bodies could fill a smaller window, and the bodies that hold the memory
+/// could then never finish.
 const ALL_UNREAD_BYTES_MAX: u32 = REQUESTS_MAX * UNREAD_BYTES_MAX;
 
-/// Requests that arrive together with their cancellation, in one turn of the connection's task.
-/// `h2` ends the connection above this, by default at 20. A node that was paused finds thousands.
+/// How many requests may arrive together with their cancellation, before the connection's task has
+/// accepted them. Above this limit, `h2` closes the connection. Its default is 20, but a node that
+/// was paused finds thousands.
 const CANCELLED_MAX: usize = 1 << 16;
 
-/// Streams that `h2` resets as errors in the whole life of a connection, before it ends that; by
-/// default 1024. Correct clients cause them too, with a body that arrives after its refusal. A
-/// limit must remain, because each reset waits in memory until the caller reads.
+/// How many streams `h2` may reset because of errors during the life of a connection, before it
+/// closes the connection. The default is 1024, but correct clients cause such resets too, when a
+/// body arrives after its request was refused. Some limit must remain, because each reset stays in
+/// memory until the caller reads it.
 const RESETS_MAX: usize = 1 << 16;
 
-/// Bytes of one answer that wait for the socket, if the caller's window allows them.
+/// How many bytes of one response may be buffered for the socket, if the caller's window allows
+/// them.
 const UNSENT_BYTES_MAX: usize = 400 << 10;
 
-/// The longest header of a request.
+/// The maximum size of a request's headers, in bytes.
 const HEADER_BYTES_MAX: u32 = 64 << 10;
 
-/// How often a caller must show that it is still there. An answer that streams may say nothing for
-/// hours.
+/// How often the server pings a caller to check that it is still there. A streamed response may be
+/// silent for hours.
 const PING: Duration = Duration::from_secs(30);
 
-/// How long its reply may take. The kernel notices sooner if the caller's machine is gone.
+/// How long the reply to a ping may take. If the caller's machine is gone, the kernel notices
+/// sooner.
 const PING_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How often it is checked whether callers read their answers.
+/// How often a connection looks for responses that the caller has stopped reading.
 const CHECK: Duration = Duration::from_secs(1);
 
-/// How long a connection without requests may take to end.
+/// How long the graceful shutdown of an idle connection may take.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What a connection needs from its server.
+/// The settings and shared state that an HTTP/2 connection gets from its server.
 pub(super) struct Http2 {
-    /// Its place at the port.
+    /// The connection's slot within the port's connection limit.
     pub(super) quota: Arc<ConnectionQuota>,
     /// The limits of the port.
     pub(super) limits: ServerLimits,
-    /// How long it may have no request.
+    /// How long the connection stays open without a request.
     pub(super) idle_timeout: Duration,
     /// Cancelled when the server stops.
     pub(super) shutdown: CancellationToken,
-    /// Has the tasks of its requests.
+    /// Tracks the tasks that serve the requests.
     pub(super) tracker: TaskTracker,
-    /// The certificates that count.
+    /// The node's current certificates.
     pub(super) tls: Tls,
-    /// With TLS, what is known about the caller.
+    /// The caller's TLS details, or `None` if the connection is not encrypted.
     pub(super) secured: Option<Secured>,
-    /// Whether callers without TLS were served when it opened.
+    /// Whether the node served callers without TLS when the connection opened.
     pub(super) is_plain_allowed: bool,
 }
 
 impl Http2 {
-    /// Serves a connection until it ends. One that gets no slot ends after its first answer.
+    /// Serves the connection until it closes. A connection that gets no slot is closed after its
+    /// first response. `is_far` selects the larger flow-control window.
     pub(super) async fn serve(self, stream: Stream, service: Arc<dyn AnyService>, is_far: bool) {
         let Self { quota, limits, idle_timeout, shutdown, tracker, tls, secured, .. } = self;
         let is_plain_allowed = self.is_plain_allowed;
-        let (unread, activity) = (Unread::default(), quota.activity.clone());
-        let (its, parts, shown) = (activity.clone(), unread.clone(), secured.clone());
-        // Cancelled when a caller without a slot has its answer.
+        let unread = Unread::default();
+        let activity = quota.activity.clone();
+        let has_slot = quota.has_slot();
+        // Cancelled once a caller without a slot has its response.
         let refused = CancellationToken::new();
-        let (certificates, has_slot) = (tls.clone(), quota.has_slot());
+        // The request handler owns these clones.
+        let (handler_activity, handler_unread) = (activity.clone(), unread.clone());
+        let (handler_secured, handler_tls) = (secured.clone(), tls.clone());
         let refusal = refused.clone();
-        let answer = service_fn(move |mut request: Request<Incoming>| {
+        let handler = service_fn(move |mut request: Request<Incoming>| {
             name_host(&mut request);
-            record_tls(&mut request, shown.as_ref(), is_plain_allowed, &certificates);
-            let (busy, unread) = (its.busy(), parts.clone());
+            record_tls(&mut request, handler_secured.as_ref(), is_plain_allowed, &handler_tls);
+            let busy = handler_activity.busy();
+            let unread = handler_unread.clone();
             let is_head = request.method() == Method::HEAD;
             let is_grpc = grpc::is_declared(request.headers());
-            let call = quota.passes(&mut request);
-            let call = call.then(|| quota.call(service.clone(), request));
+            let call = quota.passes(&mut request).then(|| quota.call(service.clone(), request));
             let above_limit = (!has_slot).then(|| (quota.clone(), refusal.clone()));
             async move {
                 let mut answer = match call {
@@ -153,11 +168,7 @@ impl Http2 {
                     answer = grpc::with_status(answer);
                 }
                 if is_head {
-                    // hyper leaves the body out only with HTTP/1.1.
-                    if let Some(length) = answer.body().size_hint().exact() {
-                        answer.headers_mut().insert(CONTENT_LENGTH, length.into());
-                    }
-                    *answer.body_mut() = super::Body::empty();
+                    strip_body(&mut answer);
                 }
                 finish_headers(answer.headers_mut());
                 let may_wait = answer.extensions().get().copied();
@@ -169,13 +180,14 @@ impl Http2 {
         let running = Arc::default();
         let window = if is_far { FAR_UNREAD_BYTES_MAX } else { UNREAD_BYTES_MAX };
         let connection = builder(Tasks { tracker, running: Arc::downgrade(&running), window })
-            .serve_connection(Repaired::new(Wire::for_http2(stream, activity.clone())), answer);
+            .serve_connection(Repaired::new(Wire::for_http2(stream, activity.clone())), handler);
         let mut connection = pin!(connection);
         let mut must_end = PollOnWake::new(async {
             tokio::select! {
                 () = shutdown.cancelled() => {}
                 () = refused.cancelled() => {}
-                // If TLS was required from the start, answers tell callers without it.
+                // If TLS was already required when a plain connection opened, keep the connection,
+                // so that its responses can tell the caller to use TLS.
                 why = tls.outdates(secured.as_ref()), if secured.is_some() || is_plain_allowed => {
                     debug!(%why, "a connection must end");
                 }
@@ -194,7 +206,8 @@ impl Http2 {
                     tokio::select! {
                         biased;
                         done = connection.as_mut() => break done,
-                        // A request may have arrived just before.
+                        // A request may have arrived just before the shutdown. If so, keep serving
+                        // it.
                         () = sleep(CLOSE_TIMEOUT) => if !activity.is_busy() { return },
                     }
                 }
@@ -212,7 +225,16 @@ impl Http2 {
     }
 }
 
-/// Sets every limit that hyper offers, so that none depends on its defaults.
+/// Removes the body from the response to a HEAD request, which hyper does only for HTTP/1.1.
+fn strip_body(response: &mut Response<Body>) {
+    if let Some(length) = response.body().size_hint().exact() {
+        response.headers_mut().insert(CONTENT_LENGTH, length.into());
+    }
+    *response.body_mut() = Body::empty();
+}
+
+/// Returns a connection builder that sets every limit explicitly, so that no limit depends on
+/// hyper's defaults.
 fn builder(tasks: Tasks) -> http2::Builder<Tasks> {
     let window = tasks.window;
     let mut builder = http2::Builder::new(tasks);
@@ -232,8 +254,8 @@ fn builder(tasks: Tasks) -> http2::Builder<Tasks> {
     builder
 }
 
-/// Copies the host from the URI, where HTTP/2 has it, to the headers. The check for calls from
-/// other websites looks there.
+/// Copies the authority of the URI, where HTTP/2 carries the host, into the `Host` header. The
+/// check for cross-site requests reads that header.
 fn name_host(request: &mut Request<Incoming>) {
     if request.headers().contains_key(HOST) {
         return;
@@ -244,7 +266,8 @@ fn name_host(request: &mut Request<Incoming>) {
     }
 }
 
-/// Adds the date, and removes what is about HTTP/1.1 connections. gRPC uses neither.
+/// Adds `Date` to a response, and removes the headers that apply only to HTTP/1.1 connections. gRPC
+/// responses need neither change.
 fn finish_headers(headers: &mut HeaderMap) {
     if grpc::is_declared(headers) {
         return;
@@ -256,13 +279,14 @@ fn finish_headers(headers: &mut HeaderMap) {
     }
 }
 
-/// Runs the requests of a connection, at most until it ends.
+/// The executor that spawns a task for each request of a connection.
 #[derive(Debug, Clone)]
 struct Tasks {
     tracker: TaskTracker,
-    /// The connection owns them, so they end with it.
+    /// A weak reference, because the connection owns the tasks, so that they are aborted when it
+    /// closes.
     running: Weak<Mutex<Running>>,
-    /// Bytes of each body that may arrive unread.
+    /// The flow-control window of each request, in bytes.
     window: u32,
 }
 
@@ -277,8 +301,8 @@ where
     }
 }
 
-/// The tasks of the requests of one connection, and some that have ended. A `JoinSet` would cost
-/// each request an allocation and several locks more.
+/// The request tasks of one connection, including some that have finished. A `JoinSet` would cost
+/// each request one more allocation and several more locks.
 #[derive(Debug, Default)]
 struct Running(Vec<AbortOnDropHandle<()>>);
 
@@ -290,7 +314,8 @@ impl Running {
         self.0.push(AbortOnDropHandle::new(tokio::spawn(request)));
     }
 
-    /// Leaves space for as many new tasks as remain, so that these pay for the next pass.
+    /// Removes the finished tasks. Leaves capacity for as many new tasks as remain, so that the
+    /// cost of the next pass is amortized over them.
     fn forget_ended(&mut self) {
         self.0.retain(|task| !task.is_finished());
         let spare = self.0.len().max(4);
@@ -298,7 +323,7 @@ impl Running {
         self.0.reserve_exact(spare);
     }
 
-    /// Ends these requests. `h2` resets their streams, and frees what they have not sent.
+    /// Aborts these request tasks. `h2` then resets their streams, and frees their unsent data.
     fn cancel(&self, tasks: &[task::Id]) {
         if tasks.is_empty() {
             return;

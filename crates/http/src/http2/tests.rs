@@ -31,7 +31,7 @@ fn get(path: &str) -> Request<Empty<Bytes>> {
     Request::get(format!("http://node{path}")).body(Empty::new()).unwrap()
 }
 
-/// Answers with the host that the caller named, never to `/never`, and with much to `/long`.
+/// Responds with the request's host. `/never` gets no response, and `/long` gets 8 MiB.
 async fn answer(request: Request<Incoming>) -> Response<Body> {
     match request.uri().path() {
         "/never" => pending().await,
@@ -46,11 +46,12 @@ async fn text(response: Response<Incoming>) -> Vec<u8> {
 
 #[tokio::test]
 async fn a_connection_forgets_its_ended_requests_and_ends_the_others() {
-    let (mut running, held) = (Running::default(), Arc::new(()));
-    let its = held.clone();
+    let mut running = Running::default();
+    let held = Arc::new(());
+    let held_by_task = held.clone();
     running.spawn(async move {
         pending::<()>().await;
-        drop(its);
+        drop(held_by_task);
     });
     for _ in 0..1000 {
         running.spawn(async {});
@@ -74,7 +75,7 @@ async fn requests_do_not_wait_for_each_other_and_other_callers_get_their_protoco
     let long = in_time(caller.send_request(get("/long"))).await.unwrap();
     assert_eq!(in_time(text(long)).await.len(), (8 << 20) + 1);
     assert!(!never.is_finished());
-    // The first bytes come one by one, and are not those of HTTP/2.
+    // The first bytes arrive one by one, and begin like the HTTP/2 preface.
     let mut raw = Raw::open(&server.address).await;
     for part in ["P", "O", "ST / HTTP/1.1\r\nhost: a\r\n\r\n"] {
         raw.write(part).await;
@@ -128,7 +129,7 @@ async fn an_unread_answer_is_cancelled_alone_unless_it_may_wait() {
         unread.push(in_time(caller.send_request(get(path))).await.unwrap());
     }
 
-    // Its memory comes free.
+    // The memory of the `/plain` response is released when that response is cancelled.
     in_time(PLAIN.take(1)).await;
 
     let mut lengths = Vec::new();
@@ -175,7 +176,7 @@ async fn thousands_of_cancelled_requests_do_not_end_the_connection() {
 
 #[tokio::test]
 async fn thousands_of_streams_with_errors_do_not_end_the_connection() {
-    // They have no scheme.
+    // These requests are invalid, because they have no `:scheme`.
     let frames = (0..2000).map(|number| frame(1, 5, 2 * number + 1, b"\x82\x84"));
     assert_eq!(answer_after(frames, 4001, ROOT).await, b"a\n");
 }
@@ -247,7 +248,8 @@ fn frame(kind: u8, flags: u8, stream: u32, content: &[u8]) -> Vec<u8> {
     [&[a, b, c, kind, flags], &stream.to_be_bytes()[..], content].concat()
 }
 
-/// Sends `frames` all at once, and then a request with these `headers`. Returns its answer.
+/// Sends `frames` all at once, and then a request with these `headers`. Returns the body of the
+/// response to that request.
 async fn answer_after(
     frames: impl IntoIterator<Item = Vec<u8>>,
     stream: u32,

@@ -1,4 +1,5 @@
-//! Hands answers to an HTTP/2 connection in parts, and finds those that their callers do not read.
+//! Hands response bodies to an HTTP/2 connection in chunks, to detect responses that their callers
+//! have stopped reading.
 
 use std::pin::Pin;
 use std::sync::{Arc, MutexGuard};
@@ -14,29 +15,32 @@ use tokio::task;
 use crate::body::BodyError;
 use crate::server::Answering;
 
-/// An answer is handed to the connection in parts of this size, so that it shows when its caller
-/// stops reading.
+/// The maximum size of the chunks in which a response is handed to the connection. The connection
+/// polls for the next chunk only when the caller reads, which reveals a caller that has stopped.
 const PART_BYTES: usize = 64 << 10;
 
-/// Among the extensions of an answer, it says that its caller may stop reading for any time. It
-/// counts only with HTTP/2. Without it, the answer is cancelled after the server's `stall_timeout`.
+/// A response extension that allows the caller to stop reading for any length of time. It has an
+/// effect only with HTTP/2. Without it, an unread response is cancelled after the server's
+/// `stall_timeout`.
 #[derive(Debug, Clone, Copy)]
 pub struct MayWait;
 
-/// The parts of answers that the connection has and the caller has not taken.
+/// The response chunks that were handed to one connection, and that the caller has not read yet.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Unread(Arc<Mutex<Slab<Part>>>);
 
 #[derive(Debug)]
 struct Part {
+    /// When the chunk was handed to the connection.
     since: Instant,
-    /// The task of its request.
+    /// The task that serves the request.
     task: task::Id,
     may_wait: Option<MayWait>,
 }
 
 impl Unread {
-    /// The tasks of the answers that are unread for longer than `timeout`, and may not wait.
+    /// Returns the tasks whose response has been unread for longer than `timeout`, except responses
+    /// that are marked with [`MayWait`].
     pub(super) fn stalled(&self, timeout: Duration) -> Vec<task::Id> {
         let must_end = |part: &&Part| part.may_wait.is_none() && part.since.elapsed() > timeout;
         self.parts().iter().map(|(_, part)| part).filter(must_end).map(|part| part.task).collect()
@@ -47,13 +51,15 @@ impl Unread {
     }
 }
 
-/// An answer in parts. The connection asks for the next one when the caller can take it.
+/// A response body that is split into chunks. The connection polls for the next chunk when the
+/// caller can receive it.
 #[derive(Debug)]
 pub(super) struct Parts {
     body: Answering,
     may_wait: Option<MayWait>,
+    /// The part of the current data frame that has not been handed out yet.
     rest: Bytes,
-    /// Where its last part is in `unread`, until the caller has taken it.
+    /// The key of the latest chunk in `unread`, until the connection polls again.
     last: Option<usize>,
     unread: Unread,
 }
@@ -85,7 +91,8 @@ impl HttpBody for Parts {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let this = &mut *self;
-        // The caller has taken all earlier parts, and some of the last one.
+        // This poll shows that the caller has read all earlier chunks, and some of the latest
+        // chunk.
         this.forget_last();
         let is_continued = !this.rest.is_empty();
         if !is_continued {
@@ -100,8 +107,8 @@ impl HttpBody for Parts {
         let part = if this.rest.len() > PART_BYTES {
             this.rest.split_to(PART_BYTES)
         } else if is_continued {
-            // Nothing shows whether the caller takes all of the last part. So it is a copy, which
-            // does not keep the whole answer in memory.
+            // There is no signal for whether the caller reads all of the final chunk. So copy that
+            // chunk, or it could keep the whole response in memory.
             Bytes::copy_from_slice(&std::mem::take(&mut this.rest))
         } else {
             std::mem::take(&mut this.rest)

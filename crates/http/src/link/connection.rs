@@ -1,4 +1,5 @@
-//! An outbound connection, and the frames that wait for it.
+//! An outbound link with its own connection, and the queue of frames that wait to be written. Links
+//! to older releases use this instead of a trunk.
 
 use std::collections::VecDeque;
 use std::io;
@@ -18,23 +19,24 @@ use super::socket::LinkSocket;
 use crate::budget::{MemoryBudget, OwnedPermit};
 use crate::tls::Outdated;
 
-/// The most frames in one write.
+/// The maximum number of frames that a writer takes from the queue at once.
 const FRAMES_PER_TURN_MAX: usize = 1024;
 
-/// Bytes that may wait for one peer. A single frame may be longer.
+/// The maximum number of bytes queued for one peer. A single frame may be longer.
 const QUEUE_BYTES_MAX: usize = 64 << 20;
 
-/// Bytes that may wait for a peer even when the budget of all links is used up, so that a few slow
-/// peers do not block the rest. A leader's batches in flight fit, with one more.
+/// The number of bytes that may be queued for a peer even when the budget of all links is used up,
+/// so that a few slow peers do not block the rest. A leader's batches in flight fit, with one more.
 const QUEUE_BYTES_MIN: usize = 20 << 20;
 
-/// Smaller frames are copied together into one write. Larger ones are written without a copy.
+/// Frames up to this size are copied together into one write. Larger frames are written without a
+/// copy.
 const COPY_BYTES_MAX: usize = 32 * 1024;
 
-/// A write ends once it has this many copied bytes.
+/// No more frames are copied into a write once it has this many bytes.
 const WRITE_BYTES: usize = 256 * 1024;
 
-/// Why a link ended.
+/// Why an outbound link went down.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum End {
     #[error("the peer closed it")]
@@ -51,29 +53,31 @@ pub(super) enum End {
     Stopped,
 }
 
-/// A connection, and the frames that wait for it. Only one thread writes at a time: the link's
-/// task, or one whose frames must not wait for that task.
+/// A connection with its queue of frames. Only one thread writes at a time: either the link's task,
+/// or a sender that calls [`Connection::push_now`] to avoid waiting for that task.
 pub(super) struct Connection {
     socket: LinkSocket,
     frames_max: usize,
     waiting: Mutex<Waiting>,
-    /// Wakes the task when frames wait and nobody writes.
+    /// Wakes the link's task when frames are queued and no thread is writing.
     pub(super) wake: Notify,
-    /// The highest format version that the peer's program reads.
+    /// The highest format version that the peer's binary can read.
     pub(super) format: FormatVersion,
 }
 
+/// The frames that are queued for a connection.
 struct Waiting {
     batch: Batch,
-    /// Covers all frames that were taken and not written yet, with their length fields.
+    /// Covers all frames that were queued and not yet written, including their length fields.
     permit: OwnedPermit,
-    /// How many frames are being written, while somebody writes.
+    /// The number of frames that a writer has taken, or `None` if no thread is writing.
     writing: Option<usize>,
     is_closed: bool,
 }
 
 impl Connection {
-    /// All connections of a node share `budget`.
+    /// Creates a connection that queues at most `frames_max` frames. All connections of a node
+    /// share `budget`.
     pub(super) fn new(
         socket: LinkSocket,
         frames_max: usize,
@@ -84,17 +88,18 @@ impl Connection {
         Self { socket, frames_max, waiting, wake: Notify::new(), format }
     }
 
-    /// Whether no more frames are taken.
+    /// Returns whether the connection refuses new frames.
     pub(super) fn is_closed(&self) -> bool {
         self.waiting.lock().is_closed
     }
 
-    /// Takes no more frames from now on.
+    /// Refuses new frames from now on.
     pub(super) fn close(&self) {
         self.waiting.lock().is_closed = true;
     }
 
-    /// Takes a frame. The task writes it, together with others that arrive before its turn.
+    /// Queues a frame. The link's task writes it, together with other frames that are queued before
+    /// the task runs.
     pub(super) fn push(&self, to: NodeId, frame: Bytes) -> Result<(), SendError> {
         let mut waiting = self.waiting.lock();
         waiting.push(to, frame, self.frames_max)?;
@@ -105,15 +110,16 @@ impl Connection {
         Ok(())
     }
 
-    /// Takes frames and writes them at once, unless another thread is writing or the peer reads too
-    /// slowly. Then the task writes the rest. Returns an error for each frame that was not taken.
+    /// Queues frames and writes them immediately, without blocking. If another thread is writing or
+    /// the socket is full, the link's task writes the rest. Returns an error for each frame that
+    /// was not queued.
     pub(super) fn push_now(&self, to: NodeId, frames: Vec<Bytes>) -> Vec<SendError> {
         let mut waiting = self.waiting.lock();
         let refused = frames
             .into_iter()
             .filter_map(|frame| waiting.push(to, frame, self.frames_max).err())
             .collect();
-        // Once it is closed, only the task writes what is left.
+        // Once the connection is closed, only the link's task writes the remaining frames.
         if waiting.is_closed {
             return refused;
         }
@@ -126,7 +132,8 @@ impl Connection {
         refused
     }
 
-    /// Writes waiting frames, up to a limit. If there are more, it wakes the task again.
+    /// Writes one batch of queued frames, waiting for the socket as necessary. If more frames are
+    /// queued afterwards, wakes the link's task again.
     pub(super) async fn write_batch(&self) -> io::Result<()> {
         let mut batch = self.waiting.lock().take();
         while let Err(error) = match &mut batch {
@@ -144,20 +151,21 @@ impl Connection {
         Ok(())
     }
 
-    /// Returns a batch, completely written or not. The task writes what is left.
+    /// Hands a batch back after a write, whether or not it was written completely, and wakes the
+    /// link's task if anything is left.
     fn end(&self, batch: Batch) {
-        let is_more = self.waiting.lock().end(batch);
-        if is_more || self.socket.has_unsent() {
+        let has_more = self.waiting.lock().end(batch);
+        if has_more || self.socket.has_unsent() {
             self.wake.notify_one();
         }
     }
 
-    /// Writes all waiting frames, and closes the direction for writing.
+    /// Writes all queued frames, and then shuts down the writing side of the socket.
     pub(super) async fn flush(&self) -> io::Result<()> {
         self.close();
         while !self.is_idle() {
             self.write_batch().await?;
-            // Another thread may be writing now. It never waits, so it ends soon.
+            // Another thread may be writing now. That thread never blocks, so it finishes soon.
             tokio::task::yield_now().await;
         }
         self.socket.say_end();
@@ -170,7 +178,8 @@ impl Connection {
         waiting.writing.is_none() && waiting.batch.is_empty() && !self.socket.has_unsent()
     }
 
-    /// Waits until the peer closes its direction, over which it sends nothing.
+    /// Waits until the peer closes the connection or the connection breaks. The peer must not send
+    /// any data, so data ends the link too.
     pub(super) async fn ended(&self) -> End {
         loop {
             if let Err(error) = self.socket.tcp().readable().await {
@@ -200,19 +209,19 @@ impl Waiting {
         if self.is_closed {
             return Err(SendError::Down(to));
         }
-        let more = LENGTH_BYTES + frame.len();
+        let frame_bytes = LENGTH_BYTES + frame.len();
         if self.writing.unwrap_or(0) + self.batch.frames.len() >= frames_max
-            || !has_room(&self.permit, more)
+            || !has_room(&self.permit, frame_bytes)
         {
             return Err(SendError::Full(to));
         }
-        self.permit.grow(more);
+        self.permit.grow(frame_bytes);
         self.batch.frames.push_back(frame);
         Ok(())
     }
 
-    /// The frames to write now, if there are any. Then the caller is the only one that writes,
-    /// until [`Waiting::end`].
+    /// Takes the next batch to write. Returns `None` if nothing is queued or another thread is
+    /// writing. Otherwise the caller is the only writer until it calls [`Waiting::end`].
     fn take(&mut self) -> Option<Batch> {
         if self.writing.is_some() || self.batch.is_empty() {
             return None;
@@ -224,8 +233,8 @@ impl Waiting {
         Some(batch)
     }
 
-    /// Takes back what was not written, and puts it before newer frames. Returns whether frames
-    /// wait.
+    /// Finishes a write: releases the memory of the written bytes, and puts the unwritten rest back
+    /// before newer frames. Returns whether frames are still queued.
     fn end(&mut self, mut written: Batch) -> bool {
         self.writing = None;
         let bytes = std::mem::take(&mut written.written);
@@ -236,21 +245,24 @@ impl Waiting {
     }
 }
 
-/// Whether `more` bytes may wait for a peer, besides those of `permit`.
-pub(super) fn has_room(permit: &OwnedPermit, more: usize) -> bool {
-    let bytes = permit.bytes().saturating_add(more);
+/// Returns whether a peer's queue, which holds `permit`, can take `extra_bytes` more. An empty
+/// queue accepts a frame of any size.
+pub(super) fn has_room(permit: &OwnedPermit, extra_bytes: usize) -> bool {
+    let bytes = permit.bytes().saturating_add(extra_bytes);
     // Two links that check at the same moment may exceed the limit by a frame.
-    let is_much = bytes > QUEUE_BYTES_MIN && more > permit.budget().free_bytes();
-    permit.bytes() == 0 || bytes <= QUEUE_BYTES_MAX && !is_much
+    let exceeds_shared_budget =
+        bytes > QUEUE_BYTES_MIN && extra_bytes > permit.budget().free_bytes();
+    permit.bytes() == 0 || bytes <= QUEUE_BYTES_MAX && !exceeds_shared_budget
 }
 
 /// The next data to write. Small frames are copied together, large ones are written without a copy.
 #[derive(Default)]
 struct Batch {
+    /// Length fields and copies of small frames. These bytes are written first.
     buffer: BytesMut,
-    /// Written after `buffer`.
+    /// A large frame, which is written after `buffer` without a copy.
     large: Bytes,
-    /// Written after `large`.
+    /// The frames that are not encoded yet. They are written after `large`.
     frames: VecDeque<Bytes>,
     /// Bytes written since the batch was taken.
     written: usize,
@@ -261,7 +273,7 @@ impl Batch {
         self.buffer.is_empty() && self.large.is_empty() && self.frames.is_empty()
     }
 
-    /// The bytes to write next; `None` when all are written.
+    /// Returns the bytes to write next, or `None` when everything is written.
     fn next_write(&mut self) -> Option<&[u8]> {
         while self.large.is_empty()
             && self.buffer.len() < WRITE_BYTES
@@ -307,7 +319,7 @@ mod tests {
         NodeId::new(1).unwrap()
     }
 
-    /// How many frames of `bytes` the queue takes.
+    /// Fills the queue with frames of `bytes` bytes each, and returns how many it accepted.
     fn fill(waiting: &mut Waiting, bytes: usize) -> usize {
         let frame = Bytes::from(vec![0; bytes]);
         (0..10_000).take_while(|_| waiting.push(peer(), frame.clone(), 10_000).is_ok()).count()
@@ -330,7 +342,7 @@ mod tests {
         let mut slow: Vec<Waiting> = (0..4).map(|_| Waiting::new(&all)).collect();
         let taken: usize = slow.iter_mut().map(|waiting| fill(waiting, FRAME_BYTES)).sum();
         let bytes = taken * FRAME_BYTES;
-        // Two of them reach the common limit. The others still get their minimum.
+        // Two peers use up the shared budget. The other peers still get their minimum.
         assert!(
             (all.bytes_max() - 2 * FRAME_BYTES..=all.bytes_max() + 2 * QUEUE_BYTES_MIN)
                 .contains(&bytes)

@@ -35,20 +35,22 @@ use crate::server::Wire;
 use crate::stream::Stream;
 use crate::tls::{Outdated, Secured, Tls};
 
-/// Bytes that one read may fill: many small frames, or a part of a large one.
+/// The space reserved for each read: enough for many small frames, or a part of a large frame.
 const READ_BYTES: usize = 64 * 1024;
 
 /// Receives the frames of links.
 pub trait Deliver: Send + Sync + 'static {
-    /// Takes frames in the order in which `from` wrote them: all that have arrived. The connection
-    /// is not read until the future ends, so a slow receiver slows down its peer. If the peer's
-    /// data has to wait for 5 s, the link is lost. The future is dropped when the link is replaced
-    /// or the node stops. Frames that it had not taken are lost with the link.
+    /// Handles a batch of frames, in the order in which `from` wrote them. A batch consists of all
+    /// frames that have arrived so far.
+    ///
+    /// The link is not read until the future completes, so a slow receiver slows down its peer. If
+    /// the peer's data has to wait for 5 s, the link is lost. The future is dropped when the link
+    /// is replaced or the node stops, and frames that it had not handled are then lost.
     ///
     /// A frame is a slice of a shared buffer. Copy small frames that you keep for long.
     ///
     /// # Errors
-    /// When a frame is not a valid message. That ends the connection.
+    /// When a frame is not a valid message. The link is then closed.
     fn deliver(
         &self,
         from: NodeId,
@@ -56,7 +58,7 @@ pub trait Deliver: Send + Sync + 'static {
         frames: Vec<Bytes>,
     ) -> impl Future<Output = Result<(), BadFrame>> + Send;
 
-    /// The same for frames that may share their payloads.
+    /// Like [`Deliver::deliver`], for frames whose payloads may be shared with other frames.
     #[doc(hidden)]
     fn deliver_parts(
         &self,
@@ -88,7 +90,7 @@ impl<D: Deliver> Deliver for Arc<D> {
     }
 }
 
-/// A frame that is not a valid message, and why.
+/// The error for a frame that is not a valid message, with the reason.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("bad frame: {0}")]
 pub struct BadFrame(pub String);
@@ -98,17 +100,18 @@ pub struct BadFrame(pub String);
 pub struct InboundConfig {
     /// This node.
     pub me: Identity,
-    /// How the log calls the peers.
+    /// The names of the peers, for log messages.
     pub names: NodeNames,
-    /// Whose certificates must have which names.
+    /// The listed nodes, and the names that their certificates must have.
     pub listed: Listed,
     /// The certificates of this node, if there is TLS.
     pub tls: Tls,
-    /// Bytes of the longest frame.
+    /// The maximum length of a frame, in bytes.
     pub frame_bytes_max: usize,
 }
 
-/// The inbound links of a node: at most one from each peer, the newest.
+/// The inbound links of a node. Each peer has at most one link: a newer link replaces the older
+/// one.
 pub struct InboundLinks<D> {
     config: InboundConfig,
     twins: Twins,
@@ -117,30 +120,32 @@ pub struct InboundLinks<D> {
     shutdown: CancellationToken,
     tracker: TaskTracker,
     next_link: AtomicU64,
-    /// Locked only to look something up, never while waiting.
+    /// The current link of each peer. The lock is never held across an `await`.
     current: Mutex<BTreeMap<NodeId, Claim>>,
-    /// What the log lines of its node carry.
+    /// The tracing span of this node, for links that open inside a trunk, whose task belongs to no
+    /// node.
     span: Span,
 }
 
 /// Where the frames of a link come from.
 enum FrameSource {
+    /// The link is part of a trunk.
     Shared(Inlet),
-    /// A connection, and the bytes that were already read from it.
+    /// The link has its own connection. The bytes were already read from it during the upgrade.
     Own(Stream, Bytes),
 }
 
-/// Marks a link as the current one of its peer.
+/// The registration of a link as the current link of its peer.
 #[derive(Clone)]
 struct Claim {
     link: LinkId,
-    /// Cancelled when a newer link replaces this one.
+    /// Cancelled when a newer link replaces this link.
     replaced: CancellationToken,
     /// Cancelled when the end of the link has been reported.
     ended: CancellationToken,
 }
 
-/// Why a link ended.
+/// Why an inbound link went down.
 #[derive(Debug, thiserror::Error)]
 enum End {
     #[error("the peer closed it")]
@@ -166,8 +171,9 @@ enum End {
 }
 
 impl<D: Deliver> InboundLinks<D> {
-    /// Delivers frames to `sink`, and reports changes of links to `events`. Links end at
-    /// `shutdown`. Their tasks belong to `tracker`.
+    /// Creates the inbound side of a node's links, which delivers frames to `sink` and reports link
+    /// changes to `events`. All links close when `shutdown` is cancelled. Their tasks belong to
+    /// `tracker`.
     pub fn new(
         config: InboundConfig,
         sink: D,
@@ -179,7 +185,8 @@ impl<D: Deliver> InboundLinks<D> {
         Self::with_twins(config, twins, sink, events, shutdown, tracker)
     }
 
-    /// As [`InboundLinks::new`], but refuses the `twins` that the outbound links find.
+    /// Like [`InboundLinks::new`], but shares `twins` with the outbound links, so that the
+    /// duplicate processes which those detect are refused.
     pub fn with_twins(
         config: InboundConfig,
         twins: Twins,
@@ -205,27 +212,32 @@ impl<D: Deliver> InboundLinks<D> {
         links
     }
 
-    /// Answers a request for a link. Either it returns 101 and reads frames from then on, or it
-    /// returns an error that says why not: 426 for another protocol or version, 409 for another
-    /// cluster, another node at this address, this node's own id or a twin,
-    /// 400 for headers that are missing or malformed, 403
-    /// for the certificate of another node, 503 while the caller may be a twin, or is not listed.
+    /// Handles a request for a link. On success, returns 101 and spawns a task that reads the
+    /// frames. Otherwise returns an error response:
     ///
-    /// HTTP/1.0 has no upgrades. Such a request only asks who is here, and gets 200.
+    /// - 400 for missing or malformed headers;
+    /// - 403 for the certificate of another node;
+    /// - 409 for another cluster, a request for another node, this node's own id, or a duplicate
+    ///   process;
+    /// - 426 for another protocol or version;
+    /// - 503 if the caller is not listed, or while it may be a duplicate process.
+    ///
+    /// HTTP/1.0 has no upgrades. Such a request only queries this node's identity, and gets 200.
     pub fn accept(self: &Arc<Self>, request: &mut Request<Incoming>) -> Response<Body> {
         let mut response = Response::new(Body::empty());
-        let known = request.extensions();
+        let extensions = request.extensions();
         let caller = Caller {
-            secured: known.get().cloned(),
-            from: known.get().copied(),
-            port: known.get().copied(),
+            secured: extensions.get().cloned(),
+            from: extensions.get().copied(),
+            port: extensions.get().copied(),
         };
-        let is_question = request.version() == Version::HTTP_10;
-        let checked = if is_question { Self::identify } else { Self::admit };
-        let peer = match checked(self, request.headers(), &caller) {
+        let is_identity_query = request.version() == Version::HTTP_10;
+        let check_peer = if is_identity_query { Self::identify } else { Self::admit };
+        let peer = match check_peer(self, request.headers(), &caller) {
             Ok(peer) => peer,
             Err(problem) => {
-                // A misconfigured peer retries for ever, and warns about it in its own log.
+                // Log only at debug level: a misconfigured peer retries forever, and warns in its
+                // own log.
                 debug!(%problem, "refused a link");
                 return problem.into_response();
             }
@@ -234,12 +246,13 @@ impl<D: Deliver> InboundLinks<D> {
             // The peer sent the same cluster name in a header, so a header can contain it.
             return Problem::conflict("The cluster's name fits no header").into_response();
         }
-        if is_question {
+        if is_identity_query {
             return response;
         }
         *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("upgrade"));
         response.headers_mut().insert(UPGRADE, PROTOCOL);
+        // TLS already detects damaged bytes, so an encrypted trunk needs no checksums.
         let needed = if caller.secured.is_some() { Checks::Silence } else { Checks::All };
         let checks = Checks::read(request.headers()).map(|offered| offered.min(needed));
         let trunks = self.config.listed.trunks.clone().zip(checks);
@@ -249,13 +262,17 @@ impl<D: Deliver> InboundLinks<D> {
         let (upgrade, links) = (hyper::upgrade::on(request), Arc::clone(self));
         let link = async move {
             let source = match (open(upgrade).await, trunks) {
-                (Ok(opened), Some(trunks)) => FrameSource::Shared(trunk::receive(
-                    opened,
-                    trunks,
-                    caller.clone(),
-                    &links.config,
-                )),
-                (Ok((stream, early)), None) => FrameSource::Own(stream, early),
+                (Ok((stream, already_read)), Some((trunks, checks))) => {
+                    FrameSource::Shared(trunk::receive(
+                        stream,
+                        already_read,
+                        trunks,
+                        checks,
+                        caller.clone(),
+                        &links.config,
+                    ))
+                }
+                (Ok((stream, already_read)), None) => FrameSource::Own(stream, already_read),
                 (Err(error), _) => {
                     return debug!(node = %peer.node, %error, "a link broke while it opened");
                 }
@@ -266,7 +283,8 @@ impl<D: Deliver> InboundLinks<D> {
         response
     }
 
-    /// The node that calls, if it is one of this cluster.
+    /// Returns the identity of the calling node, if it belongs to this cluster, is admitted, and
+    /// has the right certificate.
     fn identify(&self, headers: &HeaderMap, caller: &Caller) -> Result<Identity, Problem> {
         let peer = self.check(headers)?;
         self.config.listed.refusal(peer.node, headers).map_or(Ok(()), Err)?;
@@ -274,7 +292,7 @@ impl<D: Deliver> InboundLinks<D> {
         Ok(peer)
     }
 
-    /// The same, unless it may be a twin.
+    /// Like [`Self::identify`], but also refuses a caller that is or may be a duplicate process.
     fn admit(&self, headers: &HeaderMap, caller: &Caller) -> Result<Identity, Problem> {
         let peer = self.identify(headers, caller)?;
         let claimant = Claimant::of(&peer, headers, caller.from.as_ref());
@@ -282,6 +300,8 @@ impl<D: Deliver> InboundLinks<D> {
         Ok(peer)
     }
 
+    /// Reads the caller's identity from the handshake, and checks that it is compatible with this
+    /// node.
     fn check(&self, headers: &HeaderMap) -> Result<Identity, Problem> {
         let me = &self.config.me;
         if headers.get(UPGRADE).is_none_or(|asked| asked != PROTOCOL) {
@@ -303,6 +323,8 @@ impl<D: Deliver> InboundLinks<D> {
                 ))
                 .hint(format!("run paxosd versions with the same {VERSION} on all nodes")));
         }
+        // An older release cannot distinguish this duplicate process from the real node, so it must
+        // not get a link.
         if peer.format < KNOWS_TWINS && self.twins.is_twin_itself() {
             return Err(Problem::conflict("Two processes").detail(format!(
                 "another process runs as node {}; correct its address in the configuration",
@@ -314,7 +336,8 @@ impl<D: Deliver> InboundLinks<D> {
                 .detail(format!("this node has the id {} too", me.node))
                 .hint("give each node an id of its own"));
         }
-        // The link would replace the good one of the same caller.
+        // Refuse a request for another node. Accepting it would replace the caller's working link
+        // to this node.
         if let Ok(called) = field(headers, CALLED, str::parse::<u8>)
             && called != me.node.get()
         {
@@ -326,8 +349,11 @@ impl<D: Deliver> InboundLinks<D> {
         Ok(peer)
     }
 
-    /// With TLS, a node must show its own certificate, so that no node can play another that the
-    /// configuration lists. A node that is not listed may have any other name.
+    /// Returns whether the caller's certificate allows it to act as `node`. Always true without
+    /// TLS.
+    ///
+    /// A node must present its own certificate, so that no node can impersonate another listed
+    /// node. A node that is not listed may have any name that no listed node has.
     fn is_certified(&self, node: NodeId, secured: Option<&Secured>) -> bool {
         let Some(Secured { certificate }) = secured else { return true };
         let listed = self.config.listed.now();
@@ -351,6 +377,8 @@ impl<D: Deliver> InboundLinks<D> {
             .detail(format!("{name} must show its own certificate, but this caller has {shown}")))
     }
 
+    /// Runs one link from start to end: reports it as up, delivers its frames, and reports it as
+    /// down.
     async fn run(self: Arc<Self>, source: FrameSource, peer: Identity, secured: Option<Secured>) {
         let node = peer.node;
         let claim = self.claim(node).await;
@@ -371,7 +399,8 @@ impl<D: Deliver> InboundLinks<D> {
                 () = claim.replaced.cancelled() => End::Replaced,
                 () = self.config.listed.until_out(node) => End::Out,
                 () = self.twins.displaces(node, peer.incarnation) => End::Displaced,
-                // An older program keeps a link that is up, even if the address has changed.
+                // If this process is a duplicate, close the links of older releases. They would
+                // keep a working link even after the node's address has changed.
                 () = self.twins.until_twin_itself(), if peer.format < KNOWS_TWINS => End::Twin,
                 outdated = self.config.tls.outdates(secured.as_ref()) => End::Outdated(outdated),
             }
@@ -400,8 +429,8 @@ impl<D: Deliver> InboundLinks<D> {
         self.release(node, &claim);
     }
 
-    /// Replaces the node's older link and waits until it has ended, so that events and frames of
-    /// the two never mix.
+    /// Registers a new link as the current link of `node`. Stops the node's older link and waits
+    /// until it has ended, so that the events and frames of the two links never mix.
     async fn claim(&self, node: NodeId) -> Claim {
         let claim = Claim {
             link: LinkId(self.next_link.fetch_add(1, Ordering::Relaxed)),
@@ -416,6 +445,7 @@ impl<D: Deliver> InboundLinks<D> {
         claim
     }
 
+    /// Unregisters a link, unless a newer link has replaced it, and lets that newer link proceed.
     fn release(&self, node: NodeId, claim: &Claim) {
         let mut current = self.current.lock();
         if current.get(&node).is_some_and(|newest| newest.link == claim.link) {
@@ -430,7 +460,7 @@ impl<D: Deliver> InboundLinks<D> {
         }
     }
 
-    /// Reads and delivers until the link ends.
+    /// Reads and delivers frames until the link ends, and returns the reason.
     async fn read(&self, node: NodeId, link: LinkId, source: FrameSource) -> End {
         let (mut stream, early) = match source {
             FrameSource::Own(stream, early) => (stream, early),
@@ -457,14 +487,16 @@ impl<D: Deliver> InboundLinks<D> {
             {
                 return End::Refused(error);
             }
-            // The codec has made room for a long frame. More room would copy what has arrived.
+            // For a long frame, the codec has already reserved the space. Reserving more would copy
+            // the bytes that have arrived.
             if buffer.len() < READ_BYTES || buffer.len() == buffer.capacity() {
                 buffer.reserve(READ_BYTES);
             }
             match stream.read_buf(&mut buffer).await {
                 Ok(0) => return End::Closed,
                 Ok(_) => {}
-                // A process that was killed cannot say with TLS that it ends.
+                // A process that was killed cannot send a TLS `close_notify`, so treat this as a
+                // normal close.
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return End::Closed,
                 Err(error) => return End::Broken(error),
             }
@@ -474,13 +506,16 @@ impl<D: Deliver> InboundLinks<D> {
 
 impl<D: Deliver> Listener for InboundLinks<D> {
     fn join(self: Arc<Self>, headers: &HeaderMap, caller: &Caller, inlet: Inlet) -> bool {
-        // The nodes of a process may have a certificate each. That is worth no warning.
+        // The nodes of a process may each have their own certificate, so the trunk's certificate
+        // need not cover this link. Refuse without a warning: the dialler then opens another
+        // connection.
         let is_covered = |node| self.is_certified(node, caller.secured.as_ref());
         if self.shutdown.is_cancelled() || !super::caller(headers).is_some_and(is_covered) {
             return false;
         }
-        let guard = self.config.listed.guards.as_ref().map(|it| it.borrow().clone());
-        if guard.is_none_or(|it| it.authorize(Needs::Node, &caller.request(headers)).is_err()) {
+        let guard = self.config.listed.guards.as_ref().map(|guards| guards.borrow().clone());
+        if guard.is_none_or(|guard| guard.authorize(Needs::Node, &caller.request(headers)).is_err())
+        {
             return false;
         }
         let Ok(peer) = self.admit(headers, caller) else { return false };
@@ -490,6 +525,7 @@ impl<D: Deliver> Listener for InboundLinks<D> {
     }
 }
 
+/// Waits for the upgrade to complete. Returns the connection, and the bytes already read from it.
 async fn open(upgrade: OnUpgrade) -> io::Result<(Stream, Bytes)> {
     let (stream, early) = bare(upgrade.await.map_err(io::Error::other)?, Wire::into_stream)?;
     notice_silence(stream.tcp())?;

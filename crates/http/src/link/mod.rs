@@ -1,19 +1,23 @@
-//! Links between nodes: one long-lived connection in each direction, which carries frames.
+//! Links between nodes. A link is a long-lived, one-way channel of frames from one node to another,
+//! so two nodes that exchange messages have one link in each direction.
 //!
 //! ```text
 //!  dialler (Links)                                     listener (InboundLinks)
-//!     GET /peer, Upgrade: paxosd/1, who I am  ────────►  checks cluster, version, id
-//!     ◄──────────────────────  101, who I am (or a problem that says why not)
-//!     frame, frame, frame, …                  ────────►  delivers all that arrived at once
+//!     GET /peer, Upgrade: paxosd/1, identity  ────────►  checks cluster, version, id
+//!     ◄──────────────────────  101, identity (or a problem that says why not)
+//!     frame, frame, frame, …                  ────────►  delivers frames in batches
 //! ```
 //!
-//! The dialler only writes and the listener only reads. So when one side ends, the other sees the
-//! end of its stream at once. A frame is a length (32 bits, little endian) and that many bytes of
-//! any content.
+//! After the upgrade, the dialler only writes and the listener only reads. So when one side exits,
+//! the other immediately sees the end of its stream. A frame is a length (32 bits, little endian)
+//! followed by that many opaque bytes. A link never resends a frame: frames can be lost when a link
+//! breaks, and the protocol above must recover.
 //!
-//! Between current programs, the links of two processes share such a connection: see `trunk`.
+//! The above describes a link with its own connection, which older releases need. Between current
+//! releases, all links from one process to one address share a connection, called a trunk: see
+//! `trunk`.
 //!
-//! If two processes use one id, [`Twins`] decides which of them gets the link.
+//! If two processes use the same node id, [`Twins`] decides which of them gets the link.
 
 mod connection;
 mod inbound;
@@ -52,10 +56,10 @@ use super::shared_ports::SharedPorts;
 use super::stream::Stream;
 use crate::Guard;
 
-/// The path that opens a link.
+/// The path of the upgrade request that opens a link.
 pub const PATH: &str = "/peer";
 
-/// The protocol of links, in the header `Upgrade`.
+/// The value of the `Upgrade` header for a link.
 const PROTOCOL: HeaderValue = HeaderValue::from_static("paxosd/1");
 
 const NODE: HeaderName = HeaderName::from_static("paxos-node");
@@ -64,43 +68,45 @@ const INCARNATION: HeaderName = HeaderName::from_static("paxos-incarnation");
 const VERSION: HeaderName = HeaderName::from_static("paxos-version");
 const FORMAT: HeaderName = HeaderName::from_static("paxos-format");
 
-/// The node that the dialler wants. Older programs do not send it.
+/// The header with the id of the node that the dialler wants to reach. Older releases do not send
+/// it.
 const CALLED: HeaderName = HeaderName::from_static("paxos-called");
 
-/// The number of the caller's machine. Older programs do not send it.
+/// The header with the number of the caller's machine. Older releases do not send it.
 const MACHINE: HeaderName = HeaderName::from_static("paxos-machine");
 
-/// How long a peer may be silent. The connection ends if the peer does not acknowledge data for
-/// this long, does not read for this long while data waits, or does not answer keep-alive probes.
-/// If only its process dies, that is noticed at once.
+/// How long a peer may be unresponsive. The connection is closed if, for this long, the peer does
+/// not acknowledge data, does not read pending data, or does not reply to keep-alive probes. If
+/// only the peer's process dies, its kernel closes the connection immediately.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
-/// Bytes of a frame's length field.
+/// The size of a frame's length field, in bytes.
 const LENGTH_BYTES: usize = 4;
 
-/// What a node says about itself when a link opens.
+/// The identity that each node sends in the handshake of a link.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
     /// The cluster's name.
     pub cluster: String,
     /// The node's id.
     pub node: NodeId,
-    /// Its role.
+    /// The node's role.
     pub role: Role,
     /// A number that changes with each start of the node.
     pub incarnation: Incarnation,
-    /// The version of the messages in its frames. Links connect only equal versions.
+    /// The version of the message encoding. A link opens only between nodes with equal versions.
     pub version: u32,
-    /// The highest format version that its program reads. The first release does not send it.
+    /// The highest format version that the node's binary can read. The first release does not send
+    /// it.
     pub format: FormatVersion,
 }
 
-/// Looks up the names of nodes, for the log.
+/// Looks up the names of nodes, for log messages.
 #[derive(Clone)]
 pub struct NodeNames(Arc<dyn Fn(NodeId) -> String + Send + Sync>);
 
 impl NodeNames {
-    /// Names that `look_up` gives.
+    /// Wraps the function `look_up`, which returns the name of a node.
     pub fn new(look_up: impl Fn(NodeId) -> String + Send + Sync + 'static) -> Self {
         Self(Arc::new(look_up))
     }
@@ -116,23 +122,25 @@ impl fmt::Debug for NodeNames {
     }
 }
 
-/// Looks up the nodes that the configuration lists, with the names that their certificates must
-/// have, and the ports that they share.
+/// The view of the cluster's membership that links need: which nodes the configuration lists, which
+/// names their certificates must have, which ports they share, and which nodes are admitted.
 #[derive(Clone)]
 pub struct Listed {
+    /// Returns the listed nodes, each with the name that its certificate must have.
     look_up: Arc<dyn Fn() -> BTreeMap<NodeId, String> + Send + Sync>,
     shared_ports: SharedPorts,
     admitted: watch::Receiver<Admitted>,
-    /// The number of this node's machine, and its roster.
+    /// The number of this node's machine as a header value, and the local member table.
     machine: Option<(HeaderValue, watch::Receiver<Option<Roster>>)>,
-    /// Without them, each link has its own connection.
+    /// The trunks of this process. If this is `None`, each link has its own connection.
     trunks: Option<Arc<Trunks>>,
-    /// Decides about the links that open inside a trunk, which pass no route.
+    /// The current guard. It authorizes links that open inside a trunk, because those bypass the
+    /// HTTP routes.
     guards: Option<watch::Receiver<Arc<Guard>>>,
 }
 
 impl Listed {
-    /// Nodes that `look_up` gives.
+    /// Creates the view from `look_up`, which returns the listed nodes with their names.
     pub fn new(look_up: impl Fn() -> BTreeMap<NodeId, String> + Send + Sync + 'static) -> Self {
         let (_, admitted) = watch::channel(Admitted::default());
         Self {
@@ -145,25 +153,27 @@ impl Listed {
         }
     }
 
-    /// The same nodes, in a cluster that lets only the `admitted` ones take part.
+    /// Restricts links and calls to the `admitted` nodes.
     #[doc(hidden)]
     #[must_use]
     pub fn admitting(self, admitted: watch::Receiver<Admitted>) -> Self {
         Self { admitted, ..self }
     }
 
-    /// The same nodes, whose links go through `trunks` where the peer knows them.
+    /// Makes links share `trunks` where the peer supports that. `guards` authorizes the links that
+    /// open inside a trunk.
     #[doc(hidden)]
     #[must_use]
     pub fn sharing(self, trunks: Arc<Trunks>, guards: watch::Receiver<Arc<Guard>>) -> Self {
         Self { trunks: Some(trunks), guards: Some(guards), ..self }
     }
 
-    /// The same nodes, for one on the machine with this `number`.
+    /// Sets the `number` of this node's machine, and the member table against which the machine
+    /// numbers of callers are checked.
     #[doc(hidden)]
     #[must_use]
     pub fn on_machine(self, number: Option<u64>, roster: watch::Receiver<Option<Roster>>) -> Self {
-        Self { machine: number.map(|it| (it.into(), roster)), ..self }
+        Self { machine: number.map(|number| (number.into(), roster)), ..self }
     }
 
     fn write_machine(&self, headers: &mut HeaderMap) {
@@ -172,14 +182,18 @@ impl Listed {
         }
     }
 
-    /// The refusal for a call of `node`, if it may not take part.
+    /// Returns the error for a call from `node` if that node is not admitted, or if its machine was
+    /// removed and another machine now has its node id.
     fn refusal(&self, node: NodeId, headers: &HeaderMap) -> Option<Problem> {
         let refuses =
             |roster: &Roster| !roster.accepts(node, field(headers, MACHINE, str::parse).ok());
-        let is_former =
-            self.machine.as_ref().is_some_and(|(_, it)| it.borrow().as_ref().is_some_and(refuses));
-        (is_former || !self.admitted.borrow().contains(node)).then(|| {
-            // A client node passes this on, and its callers should try another one.
+        let is_removed = self
+            .machine
+            .as_ref()
+            .is_some_and(|(_, members)| members.borrow().as_ref().is_some_and(refuses));
+        (is_removed || !self.admitted.borrow().contains(node)).then(|| {
+            // Use 503, because a client node forwards this error, and its callers should try
+            // another node.
             Problem::unavailable("This machine is not listed", Duration::from_secs(1))
                 .detail(
                     "the configuration of the called node does not list the calling machine; give \
@@ -189,24 +203,25 @@ impl Listed {
         })
     }
 
-    /// Completes when `node` may not take part any more.
+    /// Completes when `node` is no longer admitted to the cluster.
     async fn until_out(&self, node: NodeId) {
-        if self.admitted.clone().wait_for(|it| !it.contains(node)).await.is_err() {
+        if self.admitted.clone().wait_for(|admitted| !admitted.contains(node)).await.is_err() {
             std::future::pending::<()>().await;
         }
     }
 
-    /// The same nodes, some of which are called through `shared_ports`.
+    /// Makes links reach some nodes through `shared_ports`.
     #[must_use]
     pub fn through(self, shared_ports: SharedPorts) -> Self {
         Self { shared_ports, ..self }
     }
 
+    /// Returns the nodes that the configuration currently lists, with their names.
     fn now(&self) -> BTreeMap<NodeId, String> {
         (self.look_up)()
     }
 
-    /// The address and the path at which the node with `address` takes links.
+    /// Returns the address and the path at which the node with `address` accepts links.
     fn locate(&self, address: &Address) -> (Address, String) {
         self.shared_ports.locate(address, PATH)
     }
@@ -222,27 +237,28 @@ impl fmt::Debug for Listed {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LinkId(pub u64);
 
-/// A change of a link. Events are never dropped: a link waits until its event is received.
+/// A change in the state of a link. Events are never dropped: a link waits until its event has been
+/// queued.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LinkEvent {
-    /// The link to this node is up: frames are taken from now on.
+    /// The link to this node is up, and accepts frames from now on.
     OutboundUp(NodeId),
-    /// The link to this node is down: frames are refused from now on. Those taken before may be
-    /// lost.
+    /// The link to this node is down, and refuses frames from now on. Frames that it accepted
+    /// earlier may be lost.
     OutboundDown(NodeId),
     /// A link from this node is up.
     InboundUp {
         /// The node.
         node: NodeId,
-        /// Its role, as it says.
+        /// The role that the node has declared.
         role: Role,
-        /// Its incarnation, which changes with each start.
+        /// The node's incarnation, which changes with each start.
         incarnation: Incarnation,
         /// The connection.
         link: LinkId,
     },
-    /// A link from this node is down: no more frames arrive over it. This comes before the
-    /// `InboundUp` of a newer link.
+    /// A link from this node is down, and no more frames arrive over it. This event precedes the
+    /// `InboundUp` of a newer link from the same node.
     InboundDown {
         /// The node.
         node: NodeId,
@@ -251,7 +267,7 @@ pub enum LinkEvent {
     },
 }
 
-/// What is wrong with a peer's headers.
+/// Why a peer's identity cannot be read from its headers.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 enum IdentityError {
     #[error("the header {0} is missing")]
@@ -294,12 +310,13 @@ impl Identity {
     }
 }
 
-/// The node that asks for a link, as it says.
+/// Returns the node id that the headers of a link request claim. The id is not verified.
 #[must_use]
 pub fn caller(headers: &HeaderMap) -> Option<NodeId> {
     Identity::read(headers).ok().map(|identity| identity.node)
 }
 
+/// Parses the value of the header `name` with `parse`.
 fn field<T, E: ToString>(
     headers: &HeaderMap,
     name: HeaderName,
@@ -310,7 +327,7 @@ fn field<T, E: ToString>(
     parse(&text).map_err(|why| IdentityError::Bad { name, text, why: why.to_string() })
 }
 
-/// The encoding of frames with at most `frame_bytes_max` bytes.
+/// Returns the codec for length-prefixed frames of at most `frame_bytes_max` bytes.
 pub(super) fn codec(frame_bytes_max: usize) -> LengthDelimitedCodec {
     LengthDelimitedCodec::builder()
         .little_endian()
@@ -319,7 +336,8 @@ pub(super) fn codec(frame_bytes_max: usize) -> LengthDelimitedCodec {
         .new_codec()
 }
 
-/// The connection below an upgraded one, and the bytes that were already read from it.
+/// Takes the underlying stream out of an upgraded connection. Also returns the bytes that hyper had
+/// already read from it.
 pub(super) fn bare<T: Read + Write + Unpin + 'static>(
     upgraded: Upgraded,
     into_stream: fn(T) -> Stream,
@@ -330,7 +348,8 @@ pub(super) fn bare<T: Read + Write + Unpin + 'static>(
     Ok((into_stream(parts.io), parts.read_buf))
 }
 
-/// Makes the kernel end a connection when the other machine does not respond any more.
+/// Enables TCP keep-alive and a user timeout, so that the kernel closes the connection when the
+/// other machine stops responding.
 fn notice_silence(stream: &TcpStream) -> io::Result<()> {
     let keepalive = TcpKeepalive::new()
         .with_time(Duration::from_secs(2))

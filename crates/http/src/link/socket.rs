@@ -1,5 +1,5 @@
-//! Reads and writes the socket of an outbound link. Any thread may write to it, and nobody ever
-//! waits.
+//! Non-blocking reads and writes on the socket of an outbound link. Any thread may write, also one
+//! outside the tokio runtime.
 
 use std::io::{self, IoSlice, Read, Write};
 
@@ -10,13 +10,14 @@ use tokio_rustls::TlsStream;
 
 use crate::stream::Stream;
 
-/// A TCP connection, and what encrypts it.
+/// A TCP connection, and its TLS session if it is encrypted.
 pub(super) struct LinkSocket {
     tcp: TcpStream,
     tls: Option<Mutex<ClientConnection>>,
 }
 
-/// A socket for code that expects an ordinary one.
+/// Adapts a tokio socket to the `Read` and `Write` traits that rustls needs. Calls return
+/// `WouldBlock` instead of waiting.
 struct Now<'t>(&'t TcpStream);
 
 impl Read for Now<'_> {
@@ -40,8 +41,10 @@ impl Write for Now<'_> {
 }
 
 impl LinkSocket {
+    /// Takes over a connection that this node has dialled.
+    ///
     /// # Errors
-    /// When the connection was accepted, not dialled.
+    /// When `stream` is the server side of a TLS connection.
     pub(super) fn new(stream: Stream) -> io::Result<Self> {
         match stream {
             Stream::Plain(tcp) => Ok(Self { tcp, tls: None }),
@@ -55,18 +58,18 @@ impl LinkSocket {
         }
     }
 
-    /// The TCP connection.
+    /// Returns the underlying TCP connection.
     pub(super) const fn tcp(&self) -> &TcpStream {
         &self.tcp
     }
 
-    /// Writes as much as is taken without waiting. With TLS, some of it may wait in memory until
-    /// [`LinkSocket::try_flush`].
+    /// Writes as many bytes as possible without blocking, and returns their number. With TLS, some
+    /// of them may stay buffered until [`LinkSocket::try_flush`].
     pub(super) fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
         self.try_write_both(bytes, &[])
     }
 
-    /// The same for two parts, with one system call.
+    /// Like [`LinkSocket::try_write`], but writes two buffers with one system call.
     pub(super) fn try_write_both(&self, first: &[u8], second: &[u8]) -> io::Result<usize> {
         let parts = [first, second].map(IoSlice::new);
         let tls = match &self.tls {
@@ -78,13 +81,15 @@ impl LinkSocket {
         self.push(&mut tls)?;
         let count =
             tls.writer().write_vectored(if second.is_empty() { &parts[..1] } else { &parts })?;
+        // The TLS session has taken `count` bytes, so they count as written even if the socket is
+        // full.
         match self.push(&mut tls) {
             Err(error) if error.kind() != io::ErrorKind::WouldBlock => Err(error),
             Ok(()) | Err(_) => Ok(count),
         }
     }
 
-    /// Hands everything to the kernel, or returns `WouldBlock`.
+    /// Hands all buffered TLS data to the kernel, or returns `WouldBlock`.
     pub(super) fn try_flush(&self) -> io::Result<()> {
         self.tls.as_ref().map_or(Ok(()), |tls| self.push(&mut tls.lock()))
     }
@@ -96,19 +101,20 @@ impl LinkSocket {
         Ok(())
     }
 
-    /// Whether encrypted bytes wait in memory.
+    /// Returns whether the TLS session still buffers encrypted bytes.
     pub(super) fn has_unsent(&self) -> bool {
         self.tls.as_ref().is_some_and(|tls| tls.lock().wants_write())
     }
 
-    /// Tells the peer that no more will come.
+    /// Queues a TLS `close_notify`, which the next flush sends. Does nothing without TLS.
     pub(super) fn say_end(&self) {
         if let Some(tls) = &self.tls {
             tls.lock().send_close_notify();
         }
     }
 
-    /// Reads what the peer has sent: the number of bytes, 0 at the end.
+    /// Reads without blocking. Returns the number of bytes read, which is 0 at the end of the
+    /// stream.
     pub(super) fn try_read(&self, buffer: &mut [u8]) -> io::Result<usize> {
         let Some(tls) = &self.tls else { return self.tcp.try_read(buffer) };
         let mut tls = tls.lock();

@@ -19,7 +19,7 @@ use crate::fixture::{Authority, LIMITS, Raw, Server, Shown, TIMEOUT, in_time};
 use crate::tls::Pem;
 use crate::{Address, Bearer, Body, Certificates, Service, Tls, TlsMode, bind};
 
-/// Whatever is noticed at once takes less than this, even on a busy machine.
+/// An upper bound for events that should be noticed immediately, even on a busy machine.
 const AT_ONCE: Duration = Duration::from_secs(1);
 
 const FRAME_BYTES_MAX: usize = 1 << 20;
@@ -39,7 +39,7 @@ fn identity(number: u64) -> Identity {
     }
 }
 
-/// Passes frames on. The frame `bad` counts as invalid.
+/// Forwards frames to a channel. The frame `bad` is rejected as invalid.
 struct Sink(mpsc::Sender<(NodeId, Bytes)>);
 
 impl Deliver for Sink {
@@ -82,7 +82,7 @@ fn names() -> NodeNames {
     NodeNames::new(|node| format!("node{node}"))
 }
 
-/// The configuration lists the first three.
+/// Returns a configuration that lists nodes 1 to 3.
 fn listed() -> Listed {
     Listed::new(|| (1..=3).map(|number| (id(number), format!("node{number}"))).collect())
 }
@@ -112,7 +112,7 @@ impl Node {
         Self::start_with(config(identity(number)), Address::new("127.0.0.1", 0)).await
     }
 
-    /// A node that encrypts, with the certificate of `name`.
+    /// Starts a node that requires TLS, with a certificate for `name`.
     async fn certified(authority: &Authority, number: u64, name: &str) -> Self {
         let config = config(identity(number));
         let shown = authority.issue(name, |_| {});
@@ -128,7 +128,8 @@ impl Node {
     fn start_on(listener: TcpListener, config: LinksConfig, inbound_bytes_max: usize) -> Self {
         let (events_sender, events) = mpsc::channel(1);
         let (frames_sender, frames) = mpsc::channel(1);
-        let (shutdown, tracker) = (CancellationToken::new(), TaskTracker::new());
+        let shutdown = CancellationToken::new();
+        let tracker = TaskTracker::new();
         let links = Links::new(config.clone(), events_sender.clone(), &shutdown, tracker.clone());
         let inbound = InboundLinks::with_twins(
             InboundConfig {
@@ -144,7 +145,8 @@ impl Node {
             shutdown.clone(),
             tracker.clone(),
         );
-        let (me, tls) = (config.me.node, config.tls);
+        let me = config.me.node;
+        let tls = config.tls;
         let service = Peers(inbound, tls.clone());
         let server = Server::start_on(listener, || LIMITS, service);
         Self { me, tls, links, server, shutdown, tracker, events, frames }
@@ -154,7 +156,7 @@ impl Node {
         self.links.set_address(other.me, other.server.address.clone());
     }
 
-    /// What it logs about a caller that it refuses.
+    /// Waits for the warning that this node logs about a refused caller, and returns it.
     async fn warning(&self) -> String {
         in_time(async {
             loop {
@@ -196,7 +198,7 @@ impl Node {
     }
 }
 
-/// Two nodes. The first has a link to the second.
+/// Starts nodes 1 and 2, with a link from the first to the second.
 async fn pair() -> (Node, Node, LinkId) {
     let (mut one, mut two) = (Node::start(1).await, Node::start(2).await);
     one.dial(&two);
@@ -205,7 +207,7 @@ async fn pair() -> (Node, Node, LinkId) {
     (one, two, link)
 }
 
-/// A raw connection that was accepted as a link.
+/// Opens a raw connection, and upgrades it to a link from the node `number`.
 async fn raw_peer(to: &Node, number: u64) -> Raw {
     let mut raw = Raw::open(&to.server.address).await;
     raw.write(upgrade_request(&identity(number))).await;
@@ -247,21 +249,22 @@ async fn encrypted_frames_arrive_likewise() {
     exchange(one, two).await;
 }
 
-/// Node 2 shows `shown`, and calls node 1. Returns what each of them says about it.
+/// Lets node 2 dial node 1 with the certificate `shown`. Returns the dialler's error and the
+/// listener's warning.
 async fn refused(authority: &Authority, shown: Option<Shown>) -> (String, String) {
     let one = Node::certified(authority, 1, "node1").await;
     let config = config(identity(2));
     config.tls.set(Some(authority.certify(TlsMode::Required, shown)));
     let error = dial(id(1), &one.server.address, &config, &twins(&config)).await.unwrap_err();
-    let told = one.warning().await;
+    let warning = one.warning().await;
     one.stop().await;
-    (error.to_string(), told)
+    (error.to_string(), warning)
 }
 
 #[tokio::test]
 async fn a_certificate_that_is_not_right_is_refused_and_both_sides_say_why() {
     let (authority, other) = (Authority::new(), Authority::new());
-    let ends = |params: &mut CertificateParams| {
+    let expired = |params: &mut CertificateParams| {
         params.not_after = (SystemTime::now() - Duration::from_secs(60)).into();
     };
     let is_client = |params: &mut CertificateParams| {
@@ -270,10 +273,10 @@ async fn a_certificate_that_is_not_right_is_refused_and_both_sides_say_why() {
     let key = KeyPair::generate().unwrap();
     let mut own = CertificateParams::new(vec!["node2".to_owned()]).unwrap();
     let signed = own.self_signed(&key).unwrap().pem();
-    // So `openssl req -x509` makes them.
+    // `openssl req -x509` creates certificates like this one.
     own.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let signed_ca = own.self_signed(&key).unwrap().pem();
-    for (shown, says, told) in [
+    for (shown, dial_error, warning) in [
         (
             None,
             "it refuses the link: 403 Forbidden node2 must show its own certificate, but this \
@@ -293,7 +296,7 @@ async fn a_certificate_that_is_not_right_is_refused_and_both_sides_say_why() {
             "refused a link of node2: the caller has the certificate of node2 for clients alone",
         ),
         (
-            Some(authority.issue("node2", ends)),
+            Some(authority.issue("node2", expired)),
             "it says that our certificate has expired, or is not valid yet",
             "refused a TLS connection from 127.0.0.1: its certificate has expired",
         ),
@@ -316,7 +319,7 @@ async fn a_certificate_that_is_not_right_is_refused_and_both_sides_say_why() {
              CA; let a trusted CA (tls.ca_file) sign one with `CA:FALSE`",
         ),
     ] {
-        assert_eq!(refused(&authority, shown).await, (says.to_owned(), told.to_owned()));
+        assert_eq!(refused(&authority, shown).await, (dial_error.to_owned(), warning.to_owned()));
     }
 }
 
@@ -335,7 +338,7 @@ async fn a_node_that_is_not_listed_needs_a_certificate_that_is_no_other_nodes() 
     joined.dial(&one);
     assert_eq!(joined.event().await, LinkEvent::OutboundUp(id(1)));
     one.inbound_up(4).await;
-    // It is called by its host.
+    // An unlisted node's certificate is verified against its host.
     one.dial(&joined);
     assert_eq!(one.event().await, LinkEvent::OutboundUp(id(4)));
     joined.inbound_up(1).await;
@@ -378,7 +381,7 @@ async fn a_link_ends_with_the_certificate_of_either_side() {
     one.dial(&two);
     assert_eq!(one.event().await, LinkEvent::OutboundUp(id(2)));
     let link = two.inbound_up(1).await;
-    // Nothing else ends it.
+    // Only the expiry of the certificate can end the link here.
     assert_eq!(one.event().await, LinkEvent::OutboundDown(id(2)));
     assert_eq!(two.event().await, LinkEvent::InboundDown { node: id(1), link });
     one.stop().await;
@@ -389,7 +392,8 @@ async fn a_link_ends_with_the_certificate_of_either_side() {
 async fn a_link_ends_when_the_authority_of_either_side_is_removed() {
     let (old, new) = (Authority::new(), Authority::new());
     let both = |authority: &Authority, name| {
-        let (authorities, own) = (old.pem.clone() + &new.pem, Some(authority.issue(name, |_| {})));
+        let authorities = old.pem.clone() + &new.pem;
+        let own = Some(authority.issue(name, |_| {}));
         let pem = Pem { mode: TlsMode::Required, authorities, client_authorities: None, own };
         Some(Arc::new(Certificates::read(pem).unwrap()))
     };
@@ -440,7 +444,7 @@ async fn links_change_to_tls_one_node_after_the_other() {
     assert_eq!(two.event().await, LinkEvent::OutboundUp(id(1)));
     let back = one.inbound_up(2).await;
     two.tls.set(certificates(TlsMode::Optional, "node2"));
-    // Links without TLS end when it is required, and come back with it.
+    // Unencrypted links close when TLS becomes required, and reopen with TLS.
     one.tls.set(certificates(TlsMode::Required, "node1"));
     let ended = [one.event().await, one.event().await];
     assert!(ended.contains(&LinkEvent::OutboundDown(id(2))), "{ended:?}");
@@ -636,7 +640,7 @@ async fn a_new_address_is_dialled_without_waiting_out_the_pause() {
 #[tokio::test]
 async fn a_full_queue_refuses_and_its_frames_arrive_once_the_peer_reads_again() {
     let (one, mut two, _) = pair().await;
-    // Nobody reads the frames, so the sink, the sockets and finally the queue fill up.
+    // The test does not read the frames, so the sink, the sockets and finally the queue fill up.
     let frame = Bytes::from(vec![7; FRAME_BYTES_MAX]);
     let mut taken = 0;
     let full = loop {
@@ -715,7 +719,7 @@ async fn a_peer_that_writes_where_it_should_read_loses_the_link() {
     one.stop().await;
 }
 
-/// A second process with the id 2. Its events are dropped.
+/// Starts a second process with the node id 2. Its events are dropped.
 async fn second_process() -> Node {
     let me = Identity { incarnation: Incarnation(7), ..identity(2) };
     let mut node = Node::start_with(config(me), Address::new("127.0.0.1", 0)).await;

@@ -1,18 +1,20 @@
-//! Tells a node from its twin: a second process with the same id, such as a replaced machine that
-//! boots again.
+//! Distinguishes a node from a duplicate process: a second process with the same node id, such as a
+//! replaced machine that boots again.
 //!
-//! The node is the process that answers at the node's address. Each process has a random
-//! incarnation, and sends it when a link opens. So a caller is in doubt if this node has a link to
-//! another incarnation of the same id. The dialler then asks who answers at the address now:
+//! The real node is the process that responds at the node's address. Each process has a random
+//! incarnation, and sends it when a link opens. So a caller is *in doubt* if this node has a link
+//! to another incarnation of the same id. The dialler then checks which process responds at the
+//! address now:
 //!
 //! ```text
-//!  the same process    the caller is a twin; it is refused
-//!  another one, or     the node has restarted or moved; the old link ends, and the caller is
-//!  nobody              let in
+//!  the linked process    the caller is a duplicate, and is refused
+//!  another process,      the node has restarted or moved; the old link is closed, and the
+//!  or none               caller is admitted
 //! ```
 //!
-//! The address from which a caller connects decides nothing, and neither does the one that it
-//! claims. Both differ from the configured one behind NAT and proxies, so they are only shown.
+//! Neither the address from which a caller connects nor the address that it claims affects the
+//! decision. Behind NAT and proxies, both differ from the configured address, so they are only
+//! reported.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -31,70 +33,78 @@ use super::{INCARNATION, Identity, Listed, NODE, field};
 use crate::address::Address;
 use crate::problem::Problem;
 
-/// The address of the caller in its own configuration. Older programs do not send it.
+/// The header with the caller's address according to its own configuration. Older releases do not
+/// send it.
 const ADDRESS: HeaderName = HeaderName::from_static("paxos-address");
 
-/// The member of a refusal that marks the caller as a twin. It says whether the real node runs.
+/// The field of an error response that marks the caller as a duplicate process. Its value says
+/// whether the real node is running.
 pub(super) const IS_TWIN: &str = "twin";
 
-/// Programs that read this format version tell a node from its twin.
+/// The first format version whose releases can detect duplicate processes.
 pub(super) const KNOWS_TWINS: FormatVersion = FormatVersion::new(7);
 
-/// How long a twin waits before it dials again. It may run for weeks, and should cost little.
+/// The extra pause before a duplicate process dials again. A duplicate may run for weeks, and
+/// should cause little load.
 pub(super) const TWIN_PAUSE: Duration = Duration::from_secs(2);
 
-/// After this time without a call, a twin has stopped.
+/// A duplicate process that has not called for this long is assumed to have stopped.
 const FORGET_AFTER: Duration = Duration::from_secs(7);
 
-/// While a twin calls, how often the address is checked. It may lead to the twin by now.
+/// How often a node's address is checked while a duplicate keeps calling. The address may lead to
+/// the duplicate by now.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// How many other processes are remembered for one id.
+/// The maximum number of competing processes that are remembered for one node id.
 const OTHERS_MAX: usize = 4;
 
-/// The IP address from which a request comes. The server adds it to the request.
+/// A request extension with the caller's IP address, which the server adds to link requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CalledFrom(pub IpAddr);
 
-/// A second process with the id of a node, as surveys get it.
+/// A second process with the id of a node, as it is reported to surveys such as `paxosd why`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[doc(alias = "duplicate process")]
 pub struct Twin {
-    /// The id that it uses.
+    /// The node id that the process uses.
     pub id: u8,
-    /// Its address in its own configuration, if it has said so.
+    /// The address of the process according to its own configuration, if it has sent one.
     pub address: Option<String>,
-    /// Where its connections come from.
+    /// The IP address that the process connects from.
     pub from: Option<IpAddr>,
     /// The address of the real node.
     pub node_address: String,
 }
 
-/// What a caller says about itself.
+/// A process that claims to be a certain node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Claimant {
-    /// The id that it uses.
+    /// The node id that the process claims.
     pub node: NodeId,
-    /// Its process.
+    /// The incarnation, which identifies the process.
     pub incarnation: Incarnation,
-    /// Its address in its own configuration.
+    /// The address of the process according to its own configuration.
     pub address: Option<Address>,
-    /// Where its connection comes from.
+    /// The IP address that the process connects from.
     pub from: Option<IpAddr>,
 }
 
-/// Why a caller is not let in.
+/// Why a process that claims a node id is refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Unwelcome {
-    /// This node has a link to another process with its id, and checks whether that one still runs.
+    /// This node has a link to another process with that id, and is checking whether that process
+    /// still runs.
     InDoubt,
-    /// The real node answers at this address.
+    /// The caller is a duplicate: the real node responds at this address.
     Twin(Address),
-    /// It was a twin before the real node went down.
+    /// The caller was found to be a duplicate earlier, and the real node is down now.
     Replaced,
 }
 
-/// The processes that use each id. Clones share them.
+/// Tracks which processes use each node id, to detect duplicates. Clones share their state.
+///
+/// Inbound links and gossip call [`Twins::admit`] for their callers. The outbound links report
+/// which process responds at each node's address, which resolves the doubtful cases.
 #[derive(Debug, Clone)]
 pub struct Twins(Arc<Shared>);
 
@@ -103,34 +113,37 @@ struct Shared {
     me: NodeId,
     incarnation: Incarnation,
     listed: Listed,
-    /// Wakes the links when a process comes into doubt, or a link is up.
+    /// A watch channel, so that links wake up when a caller comes into doubt, or a link comes up.
     table: watch::Sender<ProcessTable>,
 }
 
 #[derive(Debug, Default)]
 struct ProcessTable {
     nodes: BTreeMap<NodeId, Processes>,
-    /// When another node last called this process a twin.
+    /// When another node last refused this process as a duplicate.
     refused_at: Option<Instant>,
 }
 
-/// The processes with one id.
+/// The processes that use one node id.
 #[derive(Debug, Default)]
 struct Processes {
-    /// The one to which this node has a link.
+    /// The incarnation and address of the real node: the process to which this node has a link.
     real: Option<(Incarnation, Address)>,
-    /// Whether the real one is this process, so that there is nothing to check.
+    /// Whether the real node runs in this process, so that its address needs no check.
     is_here: bool,
+    /// The other processes that have called with this id.
     others: BTreeMap<Incarnation, Other>,
 }
 
+/// A process that has called with the id of a node, but is not the linked process.
 #[derive(Debug)]
 struct Other {
     address: Option<Address>,
     from: Option<IpAddr>,
     first_call: Instant,
     last_call: Instant,
-    /// When the real node answered, after the first call of this process.
+    /// When the process was confirmed as a duplicate: the real node responded to a request that was
+    /// sent after `first_call`. `None` while the process is in doubt.
     twin_since: Option<Instant>,
 }
 
@@ -140,45 +153,56 @@ impl Twins {
         Self(Arc::new(Shared { me: me.node, incarnation: me.incarnation, listed, table }))
     }
 
-    /// Notes that this process runs `node`, at `address`. All its nodes have one incarnation.
+    /// Records that this process runs `node` at `address`. All nodes of a process have the same
+    /// incarnation.
     pub fn runs(&self, node: NodeId, address: Address) {
         let real = Some((self.0.incarnation, address));
         let here = Processes { real, is_here: true, others: BTreeMap::new() };
         self.0.table.send_modify(|table| drop(table.nodes.insert(node, here)));
     }
 
-    /// The incarnation of this process.
+    /// Returns the incarnation of this process.
     #[must_use]
     pub fn incarnation(&self) -> Incarnation {
         self.0.incarnation
     }
 
-    /// Decides about a caller that has proved that it may speak as a node, and remembers a refusal.
+    /// Decides whether `caller`, which must already be authenticated as a node, is the real process
+    /// for its id. A refused caller is remembered.
     ///
     /// # Errors
-    /// When another process is that node, or may be.
+    /// When another process is, or may be, the real node.
     pub fn admit(&self, caller: Claimant) -> Result<(), Unwelcome> {
-        let (node, now, mut verdict) = (caller.node, Instant::now(), Ok(()));
+        let node = caller.node;
+        let now = Instant::now();
+        let mut verdict = Ok(());
         self.0.table.send_if_modified(|table| {
             let is_listed = || self.0.listed.now().contains_key(&node);
-            verdict =
-                table.nodes.get_mut(&node).map_or(Ok(()), |it| it.admit(caller, is_listed, now));
+            verdict = table
+                .nodes
+                .get_mut(&node)
+                .map_or(Ok(()), |processes| processes.admit(caller, is_listed, now));
+            // Only a doubtful caller wakes the dialler, which then checks the node's address.
             verdict == Err(Unwelcome::InDoubt)
         });
         verdict
     }
 
-    /// Decides about gossip of an older program, which names no incarnation. While two processes
-    /// use its id, it may be from either. Refusing both does no harm, because this node still asks
-    /// the real one. `address` is the one that the message claims.
+    /// Returns whether to accept gossip from an older release, which sends no incarnation.
+    /// `address` is the address that the message claims.
+    ///
+    /// While two processes use the id `node`, the message may come from either, so it is refused.
+    /// That does no harm, because this node still sends its own gossip requests to the real node.
     #[must_use]
     pub fn admits_unknown(&self, node: NodeId, address: Option<&Address>) -> bool {
-        let (now, mut is_admitted) = (Instant::now(), true);
+        let now = Instant::now();
+        let mut is_admitted = true;
         self.0.table.send_if_modified(|table| {
             let Some(Processes { real, others, .. }) = table.nodes.get_mut(&node) else {
                 return false;
             };
-            let address = address.filter(|it| real.as_ref().is_some_and(|(_, real)| real != *it));
+            let address =
+                address.filter(|claimed| real.as_ref().is_some_and(|(_, real)| real != *claimed));
             for other in others.values_mut().filter(|other| other.still_calls(now)) {
                 is_admitted = false;
                 other.address = other.address.take().or_else(|| address.cloned());
@@ -188,29 +212,30 @@ impl Twins {
         is_admitted
     }
 
-    /// The twins that call now.
+    /// Returns the duplicate processes that are currently calling.
     #[must_use]
     pub fn all(&self) -> Vec<Twin> {
-        let (table, now) = (self.0.table.borrow(), Instant::now());
+        let table = self.0.table.borrow();
+        let now = Instant::now();
         table.nodes.iter().flat_map(|(node, processes)| processes.twins(*node, now)).collect()
     }
 
-    /// Whether another node says that this process is a twin. Then it leaves older nodes alone,
-    /// which cannot tell it from the real node.
+    /// Returns whether another node has recently refused this process as a duplicate. A duplicate
+    /// avoids nodes of older releases, which cannot distinguish it from the real node.
     #[must_use]
     pub fn is_twin_itself(&self) -> bool {
         self.0.table.borrow().is_twin_itself()
     }
 
-    /// Names this process in the headers of a call.
+    /// Adds the node id, the incarnation and the machine number to the headers of a request.
     pub(crate) fn write(&self, headers: &mut HeaderMap) {
         headers.insert(NODE, HeaderValue::from(u16::from(self.0.me.get())));
         headers.insert(INCARNATION, HeaderValue::from(self.0.incarnation.0));
         self.0.listed.write_machine(headers);
     }
 
-    /// The refusal of a call, if its headers name a known twin, or a node that is out. It remembers
-    /// nothing, because the caller has not proved anything yet.
+    /// Returns the error for a request whose headers identify a known duplicate process, or a node
+    /// that is not admitted. Nothing is recorded, because the caller is not authenticated yet.
     pub(crate) fn refusal(&self, headers: &HeaderMap) -> Option<Problem> {
         let node = NodeId::new(field(headers, NODE, str::parse).ok()?).ok()?;
         if let Some(refusal) = self.0.listed.refusal(node, headers) {
@@ -220,28 +245,32 @@ impl Twins {
         let table = self.0.table.borrow();
         let other = table.nodes.get(&node)?.others.get(&incarnation)?;
         (other.twin_since.is_some() && other.still_calls(Instant::now())).then(|| {
-            // A client node passes this on, and its callers should try another one.
+            // Use 503, because a client node forwards this error, and its callers should try
+            // another node.
             Problem::unavailable("This node was replaced", CHECK_INTERVAL)
                 .detail(format!("the cluster knows another process as node {node}"))
                 .hint("call another node; `paxosd why` names the two processes")
         })
     }
 
-    /// Adds the address of this node to the request for a link.
+    /// Adds this node's configured address to the headers of a link request.
     pub(super) fn write_address(&self, headers: &mut HeaderMap) {
         let table = self.0.table.borrow();
         let real = table.nodes.get(&self.0.me).and_then(|me| me.real.as_ref());
-        if let Some(address) = real.and_then(|(_, it)| HeaderValue::try_from(it.to_string()).ok()) {
+        if let Some(address) =
+            real.and_then(|(_, address)| HeaderValue::try_from(address.to_string()).ok())
+        {
             headers.insert(ADDRESS, address);
         }
     }
 
-    /// Notes that the process `incarnation` has answered at the address of `node`, to a request
-    /// that was sent at `asked`.
+    /// Records that the process `incarnation` has responded at the `address` of `node`, to a
+    /// request that was sent at `asked`.
     pub(super) fn answered(
         &self,
         node: NodeId,
-        (incarnation, address): (Incarnation, Address),
+        incarnation: Incarnation,
+        address: Address,
         asked: Instant,
     ) {
         self.0.table.send_modify(|table| {
@@ -249,57 +278,66 @@ impl Twins {
         });
     }
 
-    /// Notes that the link to the process `incarnation` has ended.
+    /// Records that the link to the process `incarnation` of `node` has gone down.
     pub(super) fn unlinked(&self, node: NodeId, incarnation: Incarnation) {
         self.0.table.send_modify(|table| {
-            if let Some(processes) = table.nodes.get_mut(&node).filter(|it| !it.is_here) {
+            if let Some(processes) =
+                table.nodes.get_mut(&node).filter(|processes| !processes.is_here)
+            {
                 processes.real.take_if(|(real, _)| *real == incarnation);
             }
         });
     }
 
-    /// Notes that another node has called this process a twin.
+    /// Records that another node has refused this process as a duplicate.
     pub(super) fn refused(&self) {
         self.0.table.send_if_modified(|table| {
-            let is_news = !table.is_twin_itself();
+            let has_changed = !table.is_twin_itself();
             table.refused_at = Some(Instant::now());
-            is_news
+            has_changed
         });
     }
 
-    /// Completes when another node says that this process is a twin.
+    /// Completes when another node refuses this process as a duplicate.
     pub(super) async fn until_twin_itself(&self) {
         let mut changes = self.0.table.subscribe();
         drop(changes.wait_for(ProcessTable::is_twin_itself).await);
     }
 
-    /// Whether a caller with the id `node` waits for a decision.
+    /// Returns whether a caller with the id `node` is waiting for the node's address to be checked.
     pub(super) fn is_in_doubt(&self, node: NodeId) -> bool {
         self.0.table.borrow().nodes.get(&node).is_some_and(Processes::is_in_doubt)
     }
 
-    /// Completes when the dialler must ask who answers at the address of `node`.
+    /// Completes when the dialler must check which process responds at the address of `node`:
+    /// immediately for a caller in doubt, and after [`CHECK_INTERVAL`] while a known duplicate
+    /// keeps calling.
     pub(super) async fn needs_check(&self, node: NodeId) {
-        let has_others =
-            |it: &Processes| it.others.values().any(|other| other.still_calls(Instant::now()));
+        let has_others = |processes: &Processes| {
+            processes.others.values().any(|other| other.still_calls(Instant::now()))
+        };
         self.until(node, has_others).await;
         drop(timeout(CHECK_INTERVAL, self.until(node, Processes::is_in_doubt)).await);
     }
 
-    /// Completes when another process than `incarnation` answers at the address of `node`.
+    /// Completes when a process other than `incarnation` has responded at the address of `node`.
     pub(super) async fn displaces(&self, node: NodeId, incarnation: Incarnation) {
-        self.until(node, |it| it.real.as_ref().is_some_and(|(real, _)| *real != incarnation)).await;
+        self.until(node, |processes| {
+            processes.real.as_ref().is_some_and(|(real, _)| *real != incarnation)
+        })
+        .await;
     }
 
-    async fn until(&self, node: NodeId, is_so: impl Fn(&Processes) -> bool) {
+    /// Completes when the processes with the id `node` satisfy `condition`.
+    async fn until(&self, node: NodeId, condition: impl Fn(&Processes) -> bool) {
         let mut changes = self.0.table.subscribe();
         // This cannot fail, because `self` has the sender.
-        drop(changes.wait_for(|table| table.nodes.get(&node).is_some_and(&is_so)).await);
+        drop(changes.wait_for(|table| table.nodes.get(&node).is_some_and(&condition)).await);
     }
 }
 
 impl Claimant {
-    /// The `peer` that asks for a link with these `headers`.
+    /// Describes the `peer` that requests a link with these `headers`.
     pub(super) fn of(peer: &Identity, headers: &HeaderMap, from: Option<&CalledFrom>) -> Self {
         Self {
             node: peer.node,
@@ -311,7 +349,8 @@ impl Claimant {
 }
 
 impl Unwelcome {
-    /// The answer to the request for a link of the node `name`.
+    /// Returns the error response for a link request by a process that claims to be the node
+    /// `name`.
     pub(super) fn problem(&self, name: &str) -> Problem {
         let conflict = |detail: String| {
             Problem::new(StatusCode::CONFLICT, "twin", "Two processes", "Two processes")
@@ -338,6 +377,7 @@ impl ProcessTable {
 }
 
 impl Processes {
+    /// Decides whether `caller` is the real process for this id, and otherwise records its call.
     fn admit(
         &mut self,
         caller: Claimant,
@@ -346,11 +386,13 @@ impl Processes {
     ) -> Result<(), Unwelcome> {
         let Claimant { incarnation, address, from, .. } = caller;
         self.others.retain(|_, other| other.still_calls(now));
-        let was_twin = self.others.get(&incarnation).is_some_and(|it| it.twin_since.is_some());
+        let was_twin =
+            self.others.get(&incarnation).is_some_and(|other| other.twin_since.is_some());
         let is_admitted = match &self.real {
             Some((real, _)) => *real == incarnation,
-            // A twin does not take over while the real node restarts. But only gossip can give a
-            // new address to a node that is not listed, so its successor must be heard.
+            // A known duplicate must not take over while the real node restarts. The exception is a
+            // node that the configuration does not list: only gossip can give it a new address, so
+            // its successor must be admitted.
             None => !(was_twin && is_listed()),
         };
         if is_admitted {
@@ -377,10 +419,13 @@ impl Processes {
         })
     }
 
+    /// Records `incarnation` as the real process, and confirms as duplicates the processes that had
+    /// already called at the time `asked`.
     fn answered(&mut self, incarnation: Incarnation, address: Address, asked: Instant) {
         self.others.remove(&incarnation);
         self.real = Some((incarnation, address));
-        // A process that called later may be the successor of the one that has answered.
+        // A process that first called after the request was sent may be the successor of the
+        // process that responded, so it stays in doubt.
         for other in self.others.values_mut().filter(|other| other.first_call <= asked) {
             other.twin_since.get_or_insert_with(Instant::now);
         }
@@ -391,12 +436,14 @@ impl Processes {
         self.others.values().any(|other| other.twin_since.is_none() && other.still_calls(now))
     }
 
-    /// Only a process that calls again counts: the last request of a dead one can arrive late.
+    /// Returns the confirmed duplicates that are still running. A process is reported only if it
+    /// has called again since it was confirmed, because the last request of a dead process can
+    /// arrive late.
     fn twins(&self, node: NodeId, now: Instant) -> impl Iterator<Item = Twin> {
-        let runs = move |other: &&Other| {
+        let is_running = move |other: &&Other| {
             other.still_calls(now) && other.twin_since.is_some_and(|since| other.last_call > since)
         };
-        self.others.values().filter(runs).filter_map(move |other| {
+        self.others.values().filter(is_running).filter_map(move |other| {
             Some(Twin {
                 id: node.get(),
                 address: other.address.as_ref().map(ToString::to_string),
@@ -425,7 +472,7 @@ mod tests {
         let (mut processes, now) = (linked(), Instant::now());
         assert_eq!(processes.admit(caller(REAL), || true, now), Ok(()));
         assert_eq!(processes.admit(caller(OTHER), || true, now), Err(Unwelcome::InDoubt));
-        // An answer to an earlier question proves nothing.
+        // The response to a request from before the first call proves nothing.
         processes.answered(REAL, address(), now - CHECK_INTERVAL);
         assert!(processes.is_in_doubt());
         processes.answered(REAL, address(), now);
@@ -446,7 +493,7 @@ mod tests {
             processes.real = None;
             assert_eq!(processes.admit(caller(OTHER), || is_listed, now), expected);
             assert_eq!(processes.admit(caller(Incarnation(3)), || is_listed, now), Ok(()));
-            // The address leads to it now.
+            // The node's address now leads to the former duplicate.
             processes.answered(OTHER, address(), now);
             assert_eq!(processes.admit(caller(OTHER), || is_listed, now), Ok(()));
         }

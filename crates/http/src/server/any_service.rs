@@ -1,4 +1,4 @@
-//! Hides the type of a service, so that the server is compiled once for all of them.
+//! Erases the type of a service, so that the server is compiled once for all services.
 
 use std::sync::Arc;
 
@@ -9,9 +9,10 @@ use hyper::{Request, Response};
 use super::Service;
 use crate::{Body, Tls, boxed};
 
-/// A [`Service`] behind `dyn`.
+/// An object-safe version of [`Service`].
 pub(crate) trait AnyService: Send + Sync {
-    /// The box also saves time, because hyper moves this future several times.
+    /// Like [`Service::call`], with a boxed future. Boxing also saves time, because hyper moves
+    /// this future several times.
     fn call(self: Arc<Self>, request: Request<Incoming>) -> BoxFuture<'static, Response<Body>>;
 
     fn tls(&self) -> Tls;

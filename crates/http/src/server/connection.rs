@@ -38,22 +38,23 @@ use crate::problem::Problem;
 use crate::tls::{OpenedPlain, Secured, Tls, TlsMode};
 use crate::{duplex, link};
 
-/// How long a connection above the limit may take to send its request. Nodes send theirs at once.
+/// How long a connection above the limit may take to send its request. Nodes send their requests
+/// immediately.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a connection waits for one more request after the caller's certificate has expired or
 /// is no longer trusted.
 pub(super) const LAST_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long a stopping server waits for a request after a connection was opened or last used. A
-/// caller that sends one request after the other cannot know that it is too late for the next one.
+/// How long a stopping server waits for another request after a connection was opened or last used.
+/// A caller that sends requests back to back cannot know yet that the server is stopping.
 const NEXT_REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long the last responses of a closing connection may take. They may be streams.
 const LAST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The buffer of each connection, and its longest request header. Thousands of connections may be
-/// open.
+/// The maximum buffer size of a connection, which also limits the size of a request header. It is
+/// small because thousands of connections may be open.
 const BUFFER_BYTES_MAX: usize = 64 << 10;
 
 /// An accepted connection, and what it needs from its server.
@@ -66,30 +67,37 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// Starts its task. A connection `from` no address is one to a Unix socket.
+    /// Spawns the task that serves the connection. `from` is the caller's address, or `None` for a
+    /// Unix socket.
     pub(super) fn spawn(self, stream: TcpStream, from: Option<IpAddr>) -> JoinHandle<()> {
-        let (tracker, stall_timeout) = (self.tracker.clone(), self.limits.stall_timeout);
-        let unix = from.is_none().then(|| stream.as_fd().try_clone_to_owned().ok()).flatten();
+        let tracker = self.tracker.clone();
+        let stall_timeout = self.limits.stall_timeout;
+        // A Unix socket has no `TCP_USER_TIMEOUT`, so a duplicate of its descriptor is watched for
+        // a caller that stops reading.
+        let unix_socket =
+            from.is_none().then(|| stream.as_fd().try_clone_to_owned().ok()).flatten();
         let served = self.run(stream, from).in_current_span();
-        let Some(socket) = unix else { return tracker.spawn(served) };
-        let ends = select(Box::pin(served), Box::pin(stalled(socket, stall_timeout)));
-        tracker.spawn(async { drop(ends.await) })
+        let Some(socket) = unix_socket else { return tracker.spawn(served) };
+        let served_or_stalled = select(Box::pin(served), Box::pin(stalled(socket, stall_timeout)));
+        tracker.spawn(async { drop(served_or_stalled.await) })
     }
 
     /// Serves the connection until it ends.
     async fn run(self, stream: TcpStream, from: Option<IpAddr>) {
         let Self { service, limits, shutdown, tracker, quota } = self;
-        let (is_served, activity) = (quota.has_slot(), quota.activity.clone());
+        let has_slot = quota.has_slot();
+        let activity = quota.activity.clone();
         set_options(&stream, limits.stall_timeout);
         let tls = service.tls();
         let must_encrypt = || tls.now().is_some_and(|it| it.mode() == TlsMode::Required);
         let is_plain_allowed = !must_encrypt();
-        let timeout = if is_served { limits.header_read_timeout } else { REFUSAL_TIMEOUT };
+        let timeout = if has_slot { limits.header_read_timeout } else { REFUSAL_TIMEOUT };
         let certificates = tls.now();
-        let offer = (certificates.as_deref(), service.takes_http2());
+        let takes_http2 = service.takes_http2();
+        let port_certificates = certificates.as_deref();
         let opened = tokio::select! {
             biased;
-            opened = open(stream, offer, &activity, timeout) => opened,
+            opened = open(stream, port_certificates, takes_http2, &activity, timeout) => opened,
             () = too_late(&shutdown, &activity) => None,
         };
         let Some(Opened { stream, is_http2, is_far }) = opened else { return };
@@ -109,18 +117,20 @@ impl Connection {
         }
         let is_outdated = AtomicBool::new(false);
         let has_expired = || {
-            let ours = certificates.as_ref().and_then(|it| it.own());
-            is_outdated.load(Ordering::Relaxed) || ours.is_some_and(|it| it.left().is_zero())
+            let own = certificates.as_ref().and_then(|it| it.own());
+            is_outdated.load(Ordering::Relaxed) || own.is_some_and(|own| own.left().is_zero())
         };
         let wire = Wire::new(stream, Arc::clone(&activity));
-        let answer = service_fn(|mut request: Request<Incoming>| {
+        let handler = service_fn(|mut request: Request<Incoming>| {
             record_tls(&mut request, secured.as_ref(), is_plain_allowed, &tls);
             if let Some(from) = from.filter(|_| is_link(&request)) {
                 request.extensions_mut().insert(link::CalledFrom(from));
             }
-            // The next request may be on its way already, so it is still answered.
-            let must_end = if secured.is_some() { has_expired() } else { must_encrypt() };
-            let (busy, shutdown) = (activity.busy(), &shutdown);
+            // If the connection must close, this request is still served, because the caller could
+            // not know. Its response announces the close.
+            let must_close = if secured.is_some() { has_expired() } else { must_encrypt() };
+            let busy = activity.busy();
+            let shutdown = &shutdown;
             let call = if !is_link(&request) && !quota.passes(&mut request) {
                 Err(too_many_connections(limits.connections_max))
             } else if let Err(problem) = check_host(&request) {
@@ -135,13 +145,13 @@ impl Connection {
                 };
                 let mut answer = answer.map(|body| Answering::new(body, busy));
                 let is_upgrade = answer.status() == StatusCode::SWITCHING_PROTOCOLS;
-                if must_end || (shutdown.is_cancelled() || !is_served) && !is_upgrade {
+                if must_close || (shutdown.is_cancelled() || !has_slot) && !is_upgrade {
                     answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
                 }
                 Ok::<_, Infallible>(answer)
             }
         });
-        let connection = builder(timeout).serve_connection(wire, answer).with_upgrades();
+        let connection = builder(timeout).serve_connection(wire, handler).with_upgrades();
         let mut connection = pin!(connection);
         let must_end = PollOnWake::new(async {
             tokio::select! {
@@ -157,7 +167,8 @@ impl Connection {
             ended = connection.as_mut() => ended,
             () = must_end => {
                 let last_requests = async {
-                    // The next response tells the caller that the connection ends.
+                    // At shutdown, wait briefly for one more request. Its response tells the caller
+                    // that the connection closes.
                     tokio::select! {
                         biased;
                         ended = connection.as_mut(), if shutdown.is_cancelled() => return ended,
@@ -185,13 +196,14 @@ fn builder(header_read_timeout: Duration) -> http1::Builder {
     builder
 }
 
-/// Completes when a stopping server waits no longer for the first request of a connection.
+/// Completes when the server is stopping, and has waited long enough for the first request of a
+/// connection.
 async fn too_late(shutdown: &CancellationToken, activity: &Activity) {
     shutdown.cancelled().await;
     activity.unused(NEXT_REQUEST_TIMEOUT).await;
 }
 
-/// Lets a connection that takes no more requests finish its responses, up to a timeout.
+/// Lets a connection that accepts no more requests finish its responses, up to a timeout.
 pub(crate) async fn drain(
     connection: impl Future<Output = hyper::Result<()>>,
     shutdown: &CancellationToken,
@@ -221,9 +233,9 @@ pub(crate) fn record_tls(
     }
 }
 
-/// Completes when a connection must end because the caller's certificate has expired or is no
-/// longer trusted. The caller may not know yet, so the connection waits a moment for one more
-/// request.
+/// Completes when a connection must close because the caller's certificate has expired or is no
+/// longer trusted. Sets `is_outdated` first, and then waits a moment for one more request, which
+/// the caller may already be sending.
 async fn outdates(tls: &Tls, secured: Option<&Secured>, is_outdated: &AtomicBool) {
     let Some(secured) = secured.filter(|secured| secured.certificate.is_some()) else {
         return pending().await;
@@ -234,15 +246,15 @@ async fn outdates(tls: &Tls, secured: Option<&Secured>, is_outdated: &AtomicBool
     sleep(LAST_REQUEST_TIMEOUT).await;
 }
 
-/// Whether another node asks for a link, or for the channel of its watches. Other callers send
-/// `Upgrade` too, such as `curl --http2`.
+/// Returns whether `request` is another node's upgrade to a link or a watch connection. The path
+/// must be checked, because other callers send `Upgrade` too, such as `curl --http2`.
 fn is_link<B>(request: &Request<B>) -> bool {
     [link::PATH, duplex::PATH].contains(&request.uri().path())
         && request.headers().contains_key(UPGRADE)
 }
 
 /// Checks that a request has exactly one Host header, as HTTP/1.1 requires (RFC 9112 §3.2). With
-/// several, a proxy and this server could each use another one.
+/// several, a proxy and this server could each use a different one.
 fn check_host<B>(request: &Request<B>) -> Result<(), Problem> {
     let hosts = request.headers().get_all(HOST).iter().count();
     let what = match hosts {
@@ -254,7 +266,7 @@ fn check_host<B>(request: &Request<B>) -> Result<(), Problem> {
         .detail(format!("the request has {what}; HTTP/1.1 requires exactly one")))
 }
 
-/// The response on a connection above the limit.
+/// Returns the 503 response for a connection above the limit.
 pub(crate) fn too_many_connections(connections_max: usize) -> Response<Body> {
     let mut response = Problem::unavailable("Too many connections", Duration::from_secs(1))
         .detail(format!("all {connections_max} connections of this node are in use"))

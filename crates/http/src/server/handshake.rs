@@ -20,57 +20,61 @@ const HANDSHAKE_GRACE: Duration = Duration::from_millis(200);
 /// How long to wait for more bytes if the first ones do not show the protocol yet.
 const PEEK_INTERVAL: Duration = Duration::from_millis(5);
 
-/// The first byte of a caller that speaks TLS. No HTTP request begins with it.
+/// The first byte of a TLS handshake. No HTTP request begins with this byte.
 pub(super) const TLS_HANDSHAKE: u8 = 0x16;
 
-/// A TLS handshake takes one round trip. If it takes this long, the caller counts as far away.
+/// A caller whose TLS handshake, which is one round trip, takes at least this long is treated as
+/// distant.
 const FAR: Duration = Duration::from_millis(10);
 
 /// A connection that is ready for its first request.
 pub(super) struct Opened {
     pub(super) stream: Stream,
     pub(super) is_http2: bool,
-    /// Without TLS, nothing shows the distance.
+    /// Whether the caller has a long round-trip time. Always false without TLS, where no handshake
+    /// measures it.
     pub(super) is_far: bool,
 }
 
-/// Waits up to `timeout` for the caller's first bytes, and does the TLS handshake if they start
-/// one. Returns `None` if the connection ended first, or speaks a protocol that is not taken.
+/// Waits up to `timeout` for the caller's first bytes, and performs the TLS handshake if they begin
+/// one. Returns `None` if the connection closes or is evicted first, or if the caller uses a
+/// protocol that the port does not accept.
 pub(super) async fn open(
     stream: TcpStream,
-    (certificates, takes_http2): (Option<&Certificates>, bool),
+    certificates: Option<&Certificates>,
+    takes_http2: bool,
     activity: &Activity,
     timeout: Duration,
 ) -> Option<Opened> {
-    let mut first = [0; PREFACE.len()];
-    let begin = Instant::now();
-    let first = loop {
+    let mut first_bytes = [0; PREFACE.len()];
+    let started_at = Instant::now();
+    let first_bytes = loop {
         tokio::select! {
             biased;
-            peeked = tokio::time::timeout(timeout, stream.peek(&mut first)) => match peeked {
+            peeked = tokio::time::timeout(timeout, stream.peek(&mut first_bytes)) => match peeked {
                 Ok(Ok(count @ 1..)) => {
-                    let first = first.get(..count).unwrap_or_default();
-                    if first == PREFACE || !PREFACE.starts_with(first) {
-                        break first;
+                    let first_bytes = first_bytes.get(..count).unwrap_or_default();
+                    if first_bytes == PREFACE || !PREFACE.starts_with(first_bytes) {
+                        break first_bytes;
                     }
                     // The bytes so far could begin `POST` as well as the preface of HTTP/2.
-                    if begin.elapsed() > timeout {
+                    if started_at.elapsed() > timeout {
                         return None;
                     }
                     sleep(PEEK_INTERVAL).await;
                 }
                 Ok(Ok(0) | Err(_)) | Err(_) => return None,
             },
-            // The connection is evicted. It stays if its first bytes have just arrived.
+            // The connection was evicted. Keep it if its first bytes have just arrived.
             () = activity.notified() => if ioctl_fionread(&stream).is_ok_and(|unread| unread == 0) {
                 return None;
             }
         }
     };
     activity.renew();
-    let certificates = certificates.filter(|_| first.first() == Some(&TLS_HANDSHAKE));
+    let certificates = certificates.filter(|_| first_bytes.first() == Some(&TLS_HANDSHAKE));
     let Some(certificates) = certificates else {
-        let is_http2 = first == PREFACE;
+        let is_http2 = first_bytes == PREFACE;
         let opened = Opened { stream: Stream::Plain(stream), is_http2, is_far: false };
         return (takes_http2 || !is_http2).then_some(opened);
     };

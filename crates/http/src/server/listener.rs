@@ -19,44 +19,47 @@ pub enum Listener {
 }
 
 impl Listener {
-    /// Listens at `path`. It replaces a socket that an ended process has left, but no other file.
+    /// Listens on a Unix socket at `path`. A stale socket that an exited process has left there is
+    /// replaced, but no other file.
     ///
     /// # Errors
     /// When the path is taken, or the socket cannot be created there.
     pub fn unix(path: &str) -> io::Result<Self> {
-        if fs::metadata(path).is_ok_and(|it| it.file_type().is_socket())
+        if fs::metadata(path).is_ok_and(|metadata| metadata.file_type().is_socket())
             && UnixStream::connect(path)
-                .is_err_and(|it| it.kind() == io::ErrorKind::ConnectionRefused)
+                .is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
         {
             fs::remove_file(path)?;
         }
         UnixListener::bind(path).map(Self::Unix)
     }
 
-    /// The same socket, which stays open while either listener exists.
+    /// Returns a second listener for the same socket, which stays open while either listener
+    /// exists.
     ///
     /// # Errors
     /// When the process has no file descriptor left.
     pub fn try_clone(&self) -> io::Result<Self> {
         match self {
-            Self::Tcp(it) => {
-                TcpListener::from_std(it.as_fd().try_clone_to_owned()?.into()).map(Self::Tcp)
+            Self::Tcp(listener) => {
+                TcpListener::from_std(listener.as_fd().try_clone_to_owned()?.into()).map(Self::Tcp)
             }
-            Self::Unix(it) => {
-                UnixListener::from_std(it.as_fd().try_clone_to_owned()?.into()).map(Self::Unix)
+            Self::Unix(listener) => {
+                UnixListener::from_std(listener.as_fd().try_clone_to_owned()?.into())
+                    .map(Self::Unix)
             }
         }
     }
 
-    /// 0 for a Unix socket.
+    /// Returns the TCP port, or 0 for a Unix socket.
     #[must_use]
     pub fn port(&self) -> u16 {
         let Self::Tcp(listener) = self else { return 0 };
         listener.local_addr().map_or(0, |address| address.port())
     }
 
-    /// Both kinds of connections are read and written alike, so they share one type. That of a Unix
-    /// socket has no address, and takes no options of TCP.
+    /// Accepts a connection. A Unix connection is wrapped in a `TcpStream` too, because both kinds
+    /// are read and written alike. Such a stream has no address, and rejects TCP options.
     pub(super) async fn accept(&self) -> io::Result<TcpStream> {
         match self {
             Self::Tcp(listener) => Ok(listener.accept().await?.0),
@@ -67,11 +70,12 @@ impl Listener {
     }
 }
 
-/// Completes when the caller at a Unix `socket` has made no room for `limit`. For TCP, the kernel
-/// has such a timeout.
+/// Completes when a Unix `socket` has not been writable for `limit`, because the caller has stopped
+/// reading. For TCP, the kernel provides this timeout.
 pub(super) async fn stalled(socket: OwnedFd, limit: Duration) {
     let mut socket = Ok(UnixStream::from(socket));
-    // A new registration tells whether there is room now.
+    // Register the socket anew in each round, so that tokio reports its current readiness and not a
+    // cached one.
     while let Ok(polled) = socket.and_then(tokio::net::UnixStream::from_std)
         && timeout(limit, polled.writable()).await.is_ok()
     {
@@ -88,7 +92,8 @@ mod tests {
 
     #[tokio::test]
     async fn only_a_full_socket_is_stalled() {
-        let ((mut own, _caller), limit) = (UnixStream::pair().unwrap(), Duration::from_millis(100));
+        let (mut own, _caller) = UnixStream::pair().unwrap();
+        let limit = Duration::from_millis(100);
         own.set_nonblocking(true).unwrap();
         let mut watched = Box::pin(stalled(own.try_clone().unwrap().into(), limit));
         assert!(timeout(3 * limit, &mut watched).await.is_err());

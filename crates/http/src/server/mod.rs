@@ -1,7 +1,8 @@
 //! The HTTP server. It accepts connections up to a limit, and serves each in its own task.
 //!
-//! A connection takes one of the `slots`, goes through the `handshake`, and is then served by
-//! `connection`, which reads and writes through a `wire`. Its `quota` counts it for its caller.
+//! An accepted connection takes a slot within the limit (`slots`). `handshake` detects its protocol
+//! and starts TLS, and `connection` then serves it. `wire` wraps the socket to track activity, and
+//! `quota` attributes the connection to its caller.
 
 pub(super) mod any_service;
 mod connection;
@@ -42,32 +43,34 @@ pub(super) use self::wire::Wire;
 use super::body::Body;
 use super::tls::Tls;
 
-/// How many connections above the limit one port keeps open. They get a 503, unless another node
-/// asks for a link, or the service has a reserve for their callers.
+/// How many connections above the limit one port keeps open. Their requests get a 503, unless
+/// another node requests a link, or the caller gets one of the reserved slots.
 pub const REFUSALS_MAX: usize = 32;
 
-/// How often the number of connections is compared with the limit while no new ones arrive. The
-/// limit may have been lowered.
+/// How often idle connections are evicted while no new connection arrives. This is necessary
+/// because the limit may have been lowered.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long to wait when the process has no file descriptors left, so that some can be closed.
+/// How long to pause after a failed `accept`, usually for lack of file descriptors, so that some
+/// can be closed.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Answers requests.
+/// Handles the HTTP requests of a port.
 pub trait Service: Send + Sync + 'static {
-    /// The answer to `request`. The future is dropped when the caller disconnects.
+    /// Returns the response to `request`. The future is dropped when the caller disconnects.
     fn call(
         self: Arc<Self>,
         request: Request<Incoming>,
     ) -> impl Future<Output = Response<Body>> + Send;
 
-    /// The certificates for callers who begin with TLS, if there are any.
+    /// Returns the certificates with which the port accepts TLS connections. By default there are
+    /// none.
     fn tls(&self) -> Tls {
         Tls::default()
     }
 
-    /// Whether it takes connections with HTTP/2. A client of gRPC keeps calling every server that
-    /// does, whatever that answers.
+    /// Returns whether the port accepts HTTP/2 connections. A gRPC client keeps using every server
+    /// that accepts them, whatever errors that server returns.
     #[doc(hidden)]
     fn takes_http2(&self) -> bool {
         true
@@ -81,23 +84,23 @@ pub struct ServerLimits {
     /// between nodes do not count, and are accepted above the limit, so that callers cannot block
     /// the protocol.
     pub connections_max: usize,
-    /// How long a connection may wait for the next complete request header. So a header that
-    /// arrives slowly costs no more than an idle connection.
+    /// How long a connection may take to send the next complete request header. This is also the
+    /// idle timeout, so a header that arrives slowly costs no more than an idle connection.
     pub header_read_timeout: Duration,
-    /// How long an answer may wait for its caller to read. The connection is cut if the caller
+    /// How long a response may wait for its caller to read. The connection is closed if the caller
     /// reads nothing in this time, or less than about a sixteenth of its socket's buffer. The rest
-    /// of the answer stays in memory meanwhile. With HTTP/2, a caller can also stop reading one
-    /// answer. Then only that one is cancelled, unless it [may wait](super::MayWait).
+    /// of the response stays in memory meanwhile. With HTTP/2, a caller can also stop reading a
+    /// single response. Only that response is then cancelled, unless it [may wait](super::MayWait).
     pub stall_timeout: Duration,
     /// How long requests may continue after a shutdown has begun.
     pub drain_timeout: Duration,
 }
 
-/// Serves `listener` until `shutdown`. A connection keeps the `limits` that it started with, except
-/// that the number of connections follows the limit.
+/// Serves `listener` until `shutdown` is cancelled. `limits` is called for each new connection,
+/// which keeps those limits. Only a change of `connections_max` also affects existing connections.
 ///
-/// Connections are tasks of `tracker`: when it is empty, every request has ended or was cut after
-/// `drain_timeout`.
+/// Each connection is a task of `tracker`. Once the tracker is empty, every request has finished or
+/// was aborted after `drain_timeout`.
 pub async fn serve<S: Service>(
     listener: TcpListener,
     limits: impl Fn() -> ServerLimits + Send + 'static,
@@ -108,8 +111,9 @@ pub async fn serve<S: Service>(
     serve_fairly(Listener::Tcp(listener), limits, service, None, (shutdown, tracker)).await;
 }
 
-/// The same. With `shared` slots, the service also gets the requests above the limit, and must make
-/// the [`Claim`] of each request that has one.
+/// Like [`serve`], but can share the connections fairly among callers. If `shared` is set, the
+/// service also receives the requests of connections above the limit. It must then call
+/// [`Claim::refusal_of`] for each request that has a [`Claim`] extension.
 #[doc(hidden)]
 pub async fn serve_fairly<S: Service>(
     listener: Listener,
@@ -119,10 +123,10 @@ pub async fn serve_fairly<S: Service>(
     (shutdown, tracker): (CancellationToken, TaskTracker),
 ) {
     let slots = shared.clone().unwrap_or_default();
-    let start = |stream: TcpStream, limits: ServerLimits, slot| {
+    let spawn_connection = |stream: TcpStream, limits: ServerLimits, slot| {
         let from = stream.peer_addr().ok().map(|from| from.ip());
-        let quota = ConnectionQuota::new(slot, shared.clone(), (limits.connections_max, from));
-        let place = Arc::downgrade(&quota);
+        let quota = ConnectionQuota::new(slot, shared.clone(), limits.connections_max, from);
+        let weak_quota = Arc::downgrade(&quota);
         let connection = Connection {
             service: service.clone(),
             limits,
@@ -130,7 +134,7 @@ pub async fn serve_fairly<S: Service>(
             tracker: tracker.clone(),
             quota,
         };
-        (connection.spawn(stream, from), place)
+        (connection.spawn(stream, from), weak_quota)
     };
     let mut refusals = Refusals::default();
     let mut is_full = false;
@@ -166,7 +170,7 @@ pub async fn serve_fairly<S: Service>(
         let limits = limits();
         let slot = slots.take(limits.connections_max);
         if slots.evict_idle(limits.connections_max) {
-            // This lets most evicted connections close before the next one arrives.
+            // Yield, so that most evicted connections close before the next one is accepted.
             yield_now().await;
         }
         if slot.is_none() != is_full {
@@ -176,24 +180,27 @@ pub async fn serve_fairly<S: Service>(
             }
         }
         let is_refused = slot.is_none();
-        let task = start(stream, limits, slot);
+        let (task, quota) = spawn_connection(stream, limits, slot);
         if is_refused {
-            refusals.add(task).await;
+            refusals.add(task, quota).await;
         }
     }
-    let (Listener::Tcp(listener), limits) = (listener, limits()) else { return };
+    let limits = limits();
+    let Listener::Tcp(listener) = listener else { return };
     for (stream, slot) in last_connections(listener, || slots.take(limits.connections_max)) {
-        start(stream, limits, Some(slot));
+        spawn_connection(stream, limits, Some(slot));
     }
 }
 
-/// Closes `listener`, and returns the connections that wait there while there are slots. Their
-/// callers may have sent requests already, and closing would reset them.
+/// Accepts the connections in the backlog of `listener` for as long as there are slots, and then
+/// closes the listener. Their callers may have sent requests already, and closing the listener
+/// first would reset them.
 fn last_connections(
     listener: TcpListener,
     take_slot: impl Fn() -> Option<ConnectionSlot>,
 ) -> Vec<(TcpStream, ConnectionSlot)> {
-    // The runtime may not have noticed all of them yet, so this asks the kernel.
+    // The runtime may not have noticed all pending connections yet, so accept directly from the
+    // kernel.
     let Ok(listener) = listener.into_std() else { return Vec::new() };
     let next = || {
         let slot = take_slot()?;
@@ -204,8 +211,9 @@ fn last_connections(
     std::iter::from_fn(next).collect()
 }
 
-/// Whether the error is about a single connection, and not the listener. After any other error the
-/// server must pause, or it would spin when the process has no file descriptors left.
+/// Returns whether an `accept` error concerns a single connection rather than the listener. After
+/// any other error the server must pause, or it would spin when the process has no file descriptors
+/// left.
 fn concerns_one_connection(error: &io::Error) -> bool {
     matches!(
         error.kind(),
@@ -215,18 +223,19 @@ fn concerns_one_connection(error: &io::Error) -> bool {
     )
 }
 
-/// The connections above the limit, oldest first.
+/// The tasks of the connections that were accepted above the limit, oldest first.
 #[derive(Debug, Default)]
 struct Refusals(VecDeque<(JoinHandle<()>, Weak<ConnectionQuota>)>);
 
 impl Refusals {
-    /// Adds a connection. If there are too many, it closes the oldest, so that silent callers
-    /// cannot keep other nodes out. It waits until that one is closed, so the limit always holds.
-    async fn add(&mut self, connection: (JoinHandle<()>, Weak<ConnectionQuota>)) {
+    /// Adds a connection. If there are too many, aborts the oldest, so that silent callers cannot
+    /// keep other nodes out. Waits until that connection is closed, so the limit always holds. A
+    /// connection that has got a reserved slot in the meantime is not aborted.
+    async fn add(&mut self, task: JoinHandle<()>, quota: Weak<ConnectionQuota>) {
         // This gives the connection time to respond before newer ones push it out.
         yield_now().await;
         self.0.retain(|(task, _)| !task.is_finished());
-        self.0.push_back(connection);
+        self.0.push_back((task, quota));
         if self.0.len() > REFUSALS_MAX
             && let Some((oldest, quota)) = self.0.pop_front()
             && !quota.upgrade().is_some_and(|quota| quota.has_slot())

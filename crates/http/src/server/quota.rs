@@ -1,8 +1,8 @@
-//! Shares the connections of a port among its callers.
+//! Shares the connections of a port fairly among its callers.
 //!
-//! Only the service knows who calls. So it gets a [`Claim`] with the first request of a connection,
-//! and names the caller. A connection above the limit then gets a slot of the reserve, unless its
-//! caller is the one that has filled the port.
+//! Only the service can authenticate a caller. So the first request of a connection carries a
+//! [`Claim`], through which the service reports the caller. A connection above the limit then gets
+//! a reserved slot, unless its caller is the one that has filled the port.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -18,29 +18,31 @@ use super::slots::{Activity, ConnectionSlot, ConnectionSlots};
 use crate::{Body, Caller};
 
 tokio::task_local! {
-    /// As an extension of the request, it would cost each call three allocations.
+    /// The address of the caller whose request this task serves. As a request extension, the
+    /// address would cost each call three allocations.
     static CALLED_FROM: Option<IpAddr>;
 }
 
-/// The address of the caller whom a service is answering.
+/// Returns the address of the caller whose request the current task is serving. Returns `None`
+/// outside a request, and for a Unix socket.
 #[must_use]
 pub fn called_from() -> Option<IpAddr> {
     CALLED_FROM.try_with(|from| *from).ok()?
 }
 
-/// Whom a connection or a watch counts for.
+/// The party whose quota a connection or a watch is charged to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Holder {
     /// All other nodes together.
     Nodes,
-    /// A caller with a name.
+    /// An authenticated caller with this name.
     Named(Arc<str>),
-    /// Without tokens, callers differ only in their addresses.
+    /// An anonymous caller, which can be distinguished only by its address.
     At(Option<IpAddr>),
 }
 
 impl Holder {
-    /// The holder of a `caller`'s connection `from` this address.
+    /// Returns the holder for `caller`, which is connected from the address `from`.
     #[must_use]
     pub fn of(caller: &Caller, from: Option<IpAddr>) -> Self {
         match caller {
@@ -62,19 +64,21 @@ impl fmt::Display for Holder {
     }
 }
 
-/// The place of one connection at its port: a slot, or none yet.
+/// Tracks whether one connection has a slot at its port, and to which caller it is charged.
 #[derive(Debug)]
 pub(crate) struct ConnectionQuota {
     slot: Mutex<Option<ConnectionSlot>>,
     pub(crate) activity: Arc<Activity>,
-    /// Present if the service makes claims.
+    /// The port's slots, if the service reports its callers through [`Claim`].
     shared: Option<ConnectionSlots>,
+    /// Whether the port was full when the connection was accepted.
     is_above_limit: bool,
     connections_max: usize,
     from: Option<IpAddr>,
 }
 
-/// Among the extensions of a request whose connection has no slot, or counts for nobody yet.
+/// A request extension through which the service reports the caller of a connection. It is present
+/// while the connection has no slot, or is not charged to any caller yet.
 #[derive(Debug, Clone)]
 pub struct Claim(Weak<ConnectionQuota>);
 
@@ -82,12 +86,14 @@ impl ConnectionQuota {
     pub(super) fn new(
         slot: Option<ConnectionSlot>,
         shared: Option<ConnectionSlots>,
-        (connections_max, from): (usize, Option<IpAddr>),
+        connections_max: usize,
+        from: Option<IpAddr>,
     ) -> Arc<Self> {
-        // A connection without a slot is never evicted: it ends soon anyway.
+        // A connection without a slot is never evicted, because it closes soon anyway.
         let activity =
             slot.as_ref().map_or_else(|| Arc::new(Activity::new()), ConnectionSlot::activity);
-        let (is_above_limit, slot) = (slot.is_none(), Mutex::new(slot));
+        let is_above_limit = slot.is_none();
+        let slot = Mutex::new(slot);
         Arc::new(Self { slot, activity, shared, is_above_limit, connections_max, from })
     }
 
@@ -95,7 +101,8 @@ impl ConnectionQuota {
         self.slot.lock().is_some()
     }
 
-    /// Lets `service` answer a request of this connection.
+    /// Calls `service` with a request of this connection, and makes the caller's address available
+    /// to [`called_from`].
     pub(crate) fn call(
         &self,
         service: Arc<dyn AnyService>,
@@ -104,7 +111,8 @@ impl ConnectionQuota {
         CALLED_FROM.scope(self.from, service.call(request))
     }
 
-    /// Whether the service gets `request`. Adds a claim if one must be made.
+    /// Returns whether `request` is passed to the service, instead of being refused with a 503.
+    /// Adds a [`Claim`] to the request if the service must still report the caller.
     pub(crate) fn passes<B>(self: &Arc<Self>, request: &mut Request<B>) -> bool {
         if self.shared.is_none() {
             return self.has_slot();
@@ -117,17 +125,27 @@ impl ConnectionQuota {
 }
 
 impl Claim {
-    /// Counts the connection for `caller`. Returns the refusal if the port has no slot for it.
-    /// `None` stands for a call that needs no name, such as a login: a later one shows the caller.
+    /// Charges the connection to `caller`. Returns the 503 response if the port has no slot for
+    /// that caller, and `None` if the request may proceed.
+    ///
+    /// Pass `None` for a request that needs no authentication, such as a login. A later request
+    /// then identifies the caller.
     pub fn refusal_of(&self, caller: Option<&Caller>) -> Option<Response<Body>> {
         let quota = self.0.upgrade()?;
         let holder = Holder::of(caller.unwrap_or(&Caller::Anybody), quota.from);
-        let (mut slot, most) = (quota.slot.lock(), quota.connections_max);
+        let mut slot = quota.slot.lock();
+        let connections_max = quota.connections_max;
         if quota.is_above_limit && !slot.as_ref().is_some_and(ConnectionSlot::is_counted) {
+            // Release a reserved slot that an earlier anonymous request took, before trying to get
+            // one for this caller.
             *slot = None;
-            *slot = quota.shared.as_ref()?.take_reserved(most, &holder, quota.activity.clone());
+            *slot = quota.shared.as_ref()?.take_reserved(
+                connections_max,
+                &holder,
+                quota.activity.clone(),
+            );
         }
-        let Some(slot) = slot.as_mut() else { return Some(too_many_connections(most)) };
+        let Some(slot) = slot.as_mut() else { return Some(too_many_connections(connections_max)) };
         if caller.is_some() {
             slot.count_for(holder);
         }
@@ -144,9 +162,10 @@ mod tests {
     fn the_reserve_is_for_all_callers_but_the_one_that_has_filled_the_port() {
         let slots = ConnectionSlots::default();
         let connect = |name: &str| {
-            let quota = ConnectionQuota::new(slots.take(70), Some(slots.clone()), (70, None));
-            let (claim, caller) = (Claim(Arc::downgrade(&quota)), Caller::Named(name.into()));
-            // It logs in first.
+            let quota = ConnectionQuota::new(slots.take(70), Some(slots.clone()), 70, None);
+            let claim = Claim(Arc::downgrade(&quota));
+            let caller = Caller::Named(name.into());
+            // The caller logs in first, which is an anonymous request.
             claim
                 .refusal_of(None)
                 .or_else(|| claim.refusal_of(Some(&caller)))

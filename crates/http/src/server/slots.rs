@@ -1,8 +1,8 @@
-//! Limits the connections of a port, and evicts idle ones to free slots for new callers.
+//! Limits the connections of a port, and evicts idle connections to free slots for new callers.
 //!
 //! Only a connection that waits for a request is evicted. Its caller may send the next request at
-//! that very moment, and HTTP cannot prevent that. So an eviction is only a mark, which any new
-//! request removes. The connection's [`Wire`](super::Wire) makes the final decision.
+//! that very moment, and HTTP cannot prevent that. So an eviction only sets a flag, which any new
+//! request clears. The connection's [`Wire`](super::Wire) makes the final decision when it reads.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -26,27 +26,29 @@ const FREE_PART: usize = 16;
 /// The most slots that are kept free.
 const FREE_MAX: usize = 32;
 
-/// How long a connection is kept after an answer, because the caller's next request may be on the
-/// way. The newest connections are kept as long, for their first request.
+/// How long a connection is safe from eviction after a response, because the caller's next request
+/// may be on its way. The newest connections get the same time for their first request.
 const GRACE_PERIOD: Duration = Duration::from_millis(200);
 
-/// How many connections above the limit are served, if their callers have few others. A small
-/// port gets at most as many as its limit.
+/// How many connections above the limit are served, for callers that hold less than half of the
+/// limit. A port with a smaller limit reserves only as many slots as that limit.
 pub const RESERVE: usize = 64;
 
-/// The connections of one port.
+/// The connection slots of one port. Clones share them.
 #[derive(Debug, Clone, Default)]
 pub struct ConnectionSlots(Arc<Mutex<Taken>>);
 
 #[derive(Debug, Default)]
 struct Taken {
+    /// The number for the next slot.
     next: u64,
+    /// The state of each connection that holds a slot, by slot number.
     activities: BTreeMap<u64, Arc<Activity>>,
     /// How many connections each known caller has.
     holders: BTreeMap<Holder, usize>,
 }
 
-/// The right of one connection to be served. Dropping it frees the slot.
+/// A permit for one connection to be served. Dropping it frees the slot.
 #[derive(Debug)]
 pub(super) struct ConnectionSlot {
     slots: ConnectionSlots,
@@ -64,47 +66,49 @@ pub(crate) struct Activity {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct State {
-    /// The requests without a complete response. A write that waits for the caller counts as one
-    /// more.
+    /// The number of requests without a complete response. A write that is blocked on the caller
+    /// counts as one more.
     busy: usize,
-    /// When the caller last sent something, or got the end of an answer.
+    /// When the caller last sent something, or a response was last completed.
     since: Instant,
-    /// The caller has sent a request before.
+    /// Whether the caller has ever sent a request on this connection.
     has_requested: bool,
-    /// Another caller needs the slot. Only an idle connection has this mark.
+    /// Whether another caller needs the slot. This is set only on an idle connection.
     is_evicted: bool,
 }
 
-/// Protects a connection from eviction until this is dropped.
+/// A guard that marks a connection as busy, which protects it from eviction.
 #[derive(Debug)]
 pub(crate) struct Busy(Arc<Activity>);
 
 impl ConnectionSlots {
-    /// A slot, if fewer than `most` are taken.
-    pub(super) fn take(&self, most: usize) -> Option<ConnectionSlot> {
-        self.take_for(Arc::new(Activity::new()), |taken| taken.activities.len() < most)
+    /// Takes a slot if fewer than `connections_max` are in use.
+    pub(super) fn take(&self, connections_max: usize) -> Option<ConnectionSlot> {
+        self.take_for(Arc::new(Activity::new()), |taken| taken.activities.len() < connections_max)
     }
 
-    /// A slot above `most`, unless the reserve is used up or `holder` has half of all slots.
+    /// Takes a reserved slot above `connections_max`. Returns `None` if the reserve is used up, or
+    /// if `holder` already holds half of `connections_max`.
     pub(super) fn take_reserved(
         &self,
-        most: usize,
+        connections_max: usize,
         holder: &Holder,
         activity: Arc<Activity>,
     ) -> Option<ConnectionSlot> {
         self.take_for(activity, |taken| {
             let held = taken.holders.get(holder).copied().unwrap_or(0);
-            taken.activities.len() < most + RESERVE.min(most) && 2 * held < most
+            taken.activities.len() < connections_max + RESERVE.min(connections_max)
+                && 2 * held < connections_max
         })
     }
 
     fn take_for(
         &self,
         activity: Arc<Activity>,
-        may: impl FnOnce(&Taken) -> bool,
+        is_allowed: impl FnOnce(&Taken) -> bool,
     ) -> Option<ConnectionSlot> {
         let mut taken = self.0.lock();
-        if !may(&taken) {
+        if !is_allowed(&taken) {
             return None;
         }
         let number = taken.next;
@@ -114,13 +118,14 @@ impl ConnectionSlots {
         Some(ConnectionSlot { slots: self.clone(), number, activity, holder: None })
     }
 
-    /// How many connections have an open request. The others give way to new callers.
+    /// Returns how many connections have a request in progress. The other connections can be
+    /// evicted for new callers.
     #[must_use]
     pub fn busy(&self) -> usize {
         self.0.lock().activities.values().filter(|activity| activity.is_busy()).count()
     }
 
-    /// The caller with the most connections, and their number.
+    /// Returns the caller with the most connections, and the number of its connections.
     #[must_use]
     pub fn largest_holder(&self) -> Option<(String, usize)> {
         let taken = self.0.lock();
@@ -128,35 +133,37 @@ impl ConnectionSlots {
         Some((holder.to_string(), *count))
     }
 
-    /// Evicts idle connections until some of `most` slots are free. Those that have been idle
-    /// longest go first. Returns whether it evicted any.
+    /// Evicts idle connections until a small share of the `connections_max` slots is free. The
+    /// connections that have been idle longest go first. Returns whether any was evicted.
     ///
-    /// Callers who send one request after the other keep their connections, however many silent
-    /// callers connect.
-    pub(super) fn evict_idle(&self, most: usize) -> bool {
-        let free = (most / FREE_PART).clamp(1, FREE_MAX).min(most / 2);
+    /// Callers who send requests back to back keep their connections, however many silent callers
+    /// connect.
+    pub(super) fn evict_idle(&self, connections_max: usize) -> bool {
+        let free_target = (connections_max / FREE_PART).clamp(1, FREE_MAX).min(connections_max / 2);
         let taken = self.0.lock();
-        if taken.activities.len() + free <= most {
+        if taken.activities.len() + free_target <= connections_max {
             return false;
         }
-        // The states are copied, because the connections continue during the sort.
+        // Copy the states, because the connections keep changing them during the sort.
         let states = taken.activities.values().map(|activity| (*activity.state.lock(), activity));
         let staying: Vec<_> = states.filter(|(state, _)| !state.is_evicted).collect();
-        let excess = (staying.len() + free).saturating_sub(most);
-        let mut waiting: Vec<_> = staying.iter().filter(|(state, _)| state.busy == 0).collect();
-        waiting.sort_by_key(|(state, _)| state.since);
-        let silent = waiting.iter().filter(|(state, _)| !state.has_requested).count();
-        let mut old = silent.saturating_sub(free);
-        waiting.retain(|(state, _)| {
-            let is_old = !state.has_requested && old > 0;
-            old -= usize::from(is_old);
-            is_old || state.since.elapsed() >= GRACE_PERIOD
+        let excess = (staying.len() + free_target).saturating_sub(connections_max);
+        let mut idle: Vec<_> = staying.iter().filter(|(state, _)| state.busy == 0).collect();
+        idle.sort_by_key(|(state, _)| state.since);
+        // Of the connections that have never sent a request, only the newest `free_target` get the
+        // grace period. The older ones can be evicted immediately.
+        let silent = idle.iter().filter(|(state, _)| !state.has_requested).count();
+        let mut old_silent_count = silent.saturating_sub(free_target);
+        idle.retain(|(state, _)| {
+            let is_old_and_silent = !state.has_requested && old_silent_count > 0;
+            old_silent_count -= usize::from(is_old_and_silent);
+            is_old_and_silent || state.since.elapsed() >= GRACE_PERIOD
         });
-        let mut is_any = false;
-        for (state, activity) in waiting.into_iter().take(excess) {
-            is_any |= activity.evict(*state);
+        let mut has_evicted = false;
+        for (state, activity) in idle.into_iter().take(excess) {
+            has_evicted |= activity.evict(*state);
         }
-        is_any
+        has_evicted
     }
 }
 
@@ -165,7 +172,7 @@ impl ConnectionSlot {
         Arc::clone(&self.activity)
     }
 
-    /// Counts the connection for `holder`, unless it counts for somebody already.
+    /// Charges the connection to `holder`, unless it is already charged to a caller.
     pub(super) fn count_for(&mut self, holder: Holder) {
         if self.holder.is_none() {
             *self.slots.0.lock().holders.entry(holder.clone()).or_default() += 1;
@@ -197,35 +204,37 @@ impl Activity {
         Self { state: Mutex::new(state), eviction: Notify::new() }
     }
 
+    /// Marks the connection as busy until the returned guard is dropped. This cancels an eviction.
     pub(crate) fn busy(self: &Arc<Self>) -> Busy {
         let mut state = self.state.lock();
         state.busy += 1;
         state.has_requested = true;
-        // If the request arrived together with an earlier one, no read has renewed the state.
+        // A pipelined request may have been read together with an earlier one, so that no read has
+        // recorded activity for it.
         state.renew();
         drop(state);
         Busy(Arc::clone(self))
     }
 
-    /// Completes after an eviction, even if a request has undone it since.
+    /// Completes after an eviction, even if a request has cancelled that eviction since.
     pub(super) async fn notified(&self) {
         self.eviction.notified().await;
     }
 
     /// Completes when the connection is evicted.
     pub(super) async fn evicted(&self) {
-        // A request may have undone an earlier eviction.
+        // Check again after each notification, because a request may have cancelled the eviction.
         while !self.is_evicted() {
             self.notified().await;
         }
     }
 
-    /// Whether the connection must end because another caller needs its slot.
+    /// Returns whether the connection must close because another caller needs its slot.
     pub(super) fn is_evicted(&self) -> bool {
         self.state.lock().is_evicted
     }
 
-    /// Whether there is a request without a complete answer.
+    /// Returns whether a request has no complete response yet.
     pub(crate) fn is_busy(&self) -> bool {
         self.state.lock().busy > 0
     }
@@ -246,14 +255,15 @@ impl Activity {
         }
     }
 
-    /// Evicts the connection, unless anything has happened on it since it was in `state`.
+    /// Evicts the connection, unless it has been active since the snapshot `state` was taken.
+    /// Returns whether it was evicted.
     fn evict(&self, state: State) -> bool {
-        let mut now = self.state.lock();
-        if *now != state {
+        let mut current = self.state.lock();
+        if *current != state {
             return false;
         }
-        now.is_evicted = true;
-        drop(now);
+        current.is_evicted = true;
+        drop(current);
         self.eviction.notify_one();
         true
     }
@@ -264,7 +274,7 @@ impl Activity {
         assert!(self.evict(state));
     }
 
-    /// Records that the caller is active. This undoes an eviction.
+    /// Records that the caller is active, which cancels an eviction.
     pub(super) fn renew(&self) {
         self.state.lock().renew();
     }
@@ -285,7 +295,7 @@ impl Drop for Busy {
     }
 }
 
-/// The body of an answer. Its connection is busy until the body is complete.
+/// A response body that keeps its connection marked as busy until the body is dropped.
 #[derive(Debug)]
 pub(crate) struct Answering {
     body: Body,
@@ -330,9 +340,9 @@ mod tests {
         taken[0].activity.renew();
         assert!(slots.evict_idle(4));
         assert_eq!(evicted(&taken), [1]);
-        // The evicted one counts as gone.
+        // The evicted connection already counts as closed.
         assert!(!slots.evict_idle(4));
-        // A request arrived before it closed.
+        // A request arrives before the evicted connection closes.
         taken[1].activity.renew();
         assert!(slots.evict_idle(4));
         assert_eq!(evicted(&taken), [2]);
@@ -348,7 +358,7 @@ mod tests {
         assert!(slots.evict_idle(4));
         assert_eq!(evicted(&taken), [3]);
         busy.clear();
-        // They have just got their answers, and may ask again at once.
+        // These callers have just received their responses, and may send the next request at once.
         assert!(!slots.evict_idle(2));
         std::thread::sleep(GRACE_PERIOD);
         assert!(slots.evict_idle(2));
@@ -368,7 +378,7 @@ mod tests {
     }
 
     fn evicted(taken: &[ConnectionSlot]) -> Vec<usize> {
-        let is_evicted = |it: &usize| taken[*it].activity.state.lock().is_evicted;
+        let is_evicted = |index: &usize| taken[*index].activity.state.lock().is_evicted;
         (0..taken.len()).filter(is_evicted).collect()
     }
 }

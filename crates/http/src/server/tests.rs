@@ -88,9 +88,10 @@ async fn a_connection_above_the_limit_gets_503_and_the_others_continue() {
 
 #[tokio::test]
 async fn a_limit_that_changes_holds_for_the_next_connection() {
-    let most = Arc::new(AtomicUsize::new(1));
-    let now = Arc::clone(&most);
-    let limits = move || ServerLimits { connections_max: now.load(Ordering::Relaxed), ..LIMITS };
+    let connections_max = Arc::new(AtomicUsize::new(1));
+    let current = Arc::clone(&connections_max);
+    let limits =
+        move || ServerLimits { connections_max: current.load(Ordering::Relaxed), ..LIMITS };
     let listener = bind(&Address::new("127.0.0.1", 0)).await.unwrap();
     let server = Server::start_on(listener, limits, Responder(async |_| ok()));
     let status = async || {
@@ -102,10 +103,10 @@ async fn a_limit_that_changes_holds_for_the_next_connection() {
     let (first_is_served, _first) = status().await;
     let (second_is_served, _) = status().await;
     assert!(first_is_served && !second_is_served);
-    most.store(2, Ordering::Relaxed);
+    connections_max.store(2, Ordering::Relaxed);
     let (third_is_served, _third) = status().await;
     assert!(third_is_served);
-    most.store(1, Ordering::Relaxed);
+    connections_max.store(1, Ordering::Relaxed);
     assert!(!status().await.0);
     server.stop().await;
 }
@@ -121,7 +122,7 @@ async fn idle_connections_are_closed_for_new_callers() {
         raw
     };
     let mut silent = Vec::new();
-    // This one asks again and again, and is never cut off.
+    // This caller keeps sending requests, and is never evicted.
     let mut regular = answered().await;
     for _ in 0..10 {
         for _ in 0..4 {
@@ -136,7 +137,7 @@ async fn idle_connections_are_closed_for_new_callers() {
         silent.push(answered().await);
         sleep(Duration::from_millis(250)).await;
     }
-    // The same is true for a caller who sends half a request.
+    // A caller that has sent only half a request is evicted too.
     let mut half = Raw::open(&server.address).await;
     half.write("GET / HTTP/1.1\r\n").await;
     for _ in 0..4 {
@@ -151,9 +152,10 @@ async fn idle_connections_are_closed_for_new_callers() {
 
 #[tokio::test]
 async fn a_lower_limit_ends_the_connections_that_wait_for_a_request() {
-    let most = Arc::new(AtomicUsize::new(100));
-    let now = Arc::clone(&most);
-    let limits = move || ServerLimits { connections_max: now.load(Ordering::Relaxed), ..LIMITS };
+    let connections_max = Arc::new(AtomicUsize::new(100));
+    let current = Arc::clone(&connections_max);
+    let limits =
+        move || ServerLimits { connections_max: current.load(Ordering::Relaxed), ..LIMITS };
     let (entered, go_on) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
     let (enter, wait) = (Arc::clone(&entered), Arc::clone(&go_on));
     let answer = Responder(move |request: Request<Incoming>| {
@@ -178,7 +180,7 @@ async fn a_lower_limit_ends_the_connections_that_wait_for_a_request() {
         assert_eq!(raw.read_answer().await.1, "{}");
         idle.push(raw);
     }
-    most.store(4, Ordering::Relaxed);
+    connections_max.store(4, Ordering::Relaxed);
     // One of the four slots stays free, and one is busy.
     for raw in idle.iter_mut().take(7) {
         assert_eq!(raw.read_to_end().await, "");
@@ -233,7 +235,7 @@ async fn a_request_on_its_way_at_the_shutdown_is_answered_and_ends_the_connectio
     let mut used = Raw::open(&server.address).await;
     used.write(GET).await;
     used.read_answer().await;
-    // The server has no turn to accept this one before the shutdown.
+    // The test does not yield, so the server cannot accept this connection before the shutdown.
     let Address { host, port } = &server.address;
     let mut waiting = std::net::TcpStream::connect((host.as_str(), *port)).unwrap();
     server.shutdown.cancel();
@@ -281,7 +283,7 @@ async fn idle_connections_above_the_limit_keep_no_peer_out() {
     let mut peer = Raw::open(&server.address).await;
     peer.write("GET /peer HTTP/1.1\r\nhost: a\r\nupgrade: paxosd/1\r\n\r\n").await;
     assert!(peer.read_answer().await.0.starts_with("HTTP/1.1 200 "));
-    // The oldest was closed for the newer ones.
+    // The oldest connection was closed to make space for newer ones.
     assert_eq!(idle.remove(0).read_to_end().await, "");
     let mut caller = Raw::open(&server.address).await;
     caller.write("GET / HTTP/1.1\r\nhost: a\r\nupgrade: h2c\r\n\r\n").await;
@@ -302,7 +304,7 @@ impl<S: Service> Service for Encrypted<S> {
     }
 }
 
-/// The TLS settings of a process with these `certificates`.
+/// Returns the TLS settings of a process with these `certificates`.
 fn using(certificates: &Arc<Certificates>) -> Tls {
     let tls = Tls::default();
     tls.set(Some(Arc::clone(certificates)));
@@ -353,7 +355,7 @@ async fn a_caller_who_completes_the_handshake_keeps_the_slot() {
             }
         };
         tokio::select! {
-            opened = open(stream, (Some(&certificates), true), &activity, TIMEOUT) => opened,
+        opened = open(stream, Some(&certificates), true, &activity, TIMEOUT) => opened,
             () = others => None,
         }
     };
@@ -498,14 +500,16 @@ async fn a_header_that_does_not_arrive_ends_the_connection() {
 async fn a_caller_with_a_slow_handshake_may_send_a_mebibyte_at_once() {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-    let (authority, tls) = (Authority::new(), Tls::default());
+    let authority = Authority::new();
+    let tls = Tls::default();
     let own = authority.issue("node", |_| {});
     tls.set(Some(authority.certify(TlsMode::Required, Some(own))));
     let server = Server::start(Encrypted(tls, Arc::new(Responder(async |_| ok())))).await;
     let stream = TcpStream::connect((&*server.address.host, server.address.port)).await.unwrap();
     let connector = tokio_rustls::TlsConnector::from(authority.client(vec![b"h2".to_vec()]));
     let mut connecting = connector.connect("node".try_into().unwrap(), stream);
-    // This sends the first message. The server shares this thread, so it cannot have answered.
+    // This poll sends the first handshake message. The server runs on this thread, so it cannot
+    // have replied yet.
     assert!((&mut connecting).now_or_never().is_none());
     sleep(Duration::from_millis(100)).await;
     let mut caller = connecting.await.unwrap();

@@ -1,4 +1,4 @@
-//! The socket of a served connection. It records the caller's activity, and ends an evicted
+//! Wraps the socket of a served connection, to record the caller's activity and to close an evicted
 //! connection unless a request has just arrived.
 
 use std::io::{self, IoSlice};
@@ -13,18 +13,21 @@ use rustix::io::ioctl_fionread;
 use super::slots::{Activity, Busy};
 use crate::stream::Stream;
 
-/// A shorter answer is copied into one piece: the kernel sends that with less work than several.
+/// A vectored write below this size is copied into one buffer, which the kernel sends with less
+/// work than several buffers.
 const JOINED_BYTES_MAX: usize = 1024;
 
-/// The socket of a connection. If the connection is evicted and no request has arrived, a read
-/// reports the end, as if the caller had closed it.
+/// The socket of a served connection. If the connection is evicted and no request has arrived, a
+/// read reports end of file, as if the caller had closed the connection.
 #[derive(Debug)]
 pub(crate) struct Wire {
     io: TokioIo<Stream>,
     activity: Arc<Activity>,
-    /// Set while the caller does not read. The rest of a long response may still be in memory then.
+    /// Keeps the connection busy while a write is blocked on the caller. The rest of a long
+    /// response may still be buffered at that time.
     blocked: Option<Busy>,
-    /// Whether the protocol closes an evicted connection, so that reads need not.
+    /// Whether reads ignore an eviction, because the protocol (HTTP/2) closes the connection
+    /// itself.
     ignores_eviction: bool,
 }
 
@@ -33,7 +36,7 @@ impl Wire {
         Self { io: TokioIo::new(stream), activity, blocked: None, ignores_eviction: false }
     }
 
-    /// The socket of an HTTP/2 connection. That protocol can announce the end to the caller, so
+    /// Wraps the socket of an HTTP/2 connection. HTTP/2 can announce the close to the caller, so
     /// reads ignore an eviction.
     pub(crate) fn for_http2(stream: Stream, activity: Arc<Activity>) -> Self {
         Self { ignores_eviction: true, ..Self::new(stream, activity) }
@@ -43,6 +46,7 @@ impl Wire {
         self.io.into_inner()
     }
 
+    /// Marks the connection as busy while the write is pending, and passes the result through.
     fn after_write<T>(&mut self, written: Poll<T>) -> Poll<T> {
         if written.is_ready() {
             self.blocked = None;
@@ -104,7 +108,7 @@ impl Write for Wire {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        // With TLS, the end of an answer waits here for its caller.
+        // With TLS, the last bytes of a response can block here rather than in a write.
         let flushed = Pin::new(&mut self.io).poll_flush(cx);
         self.after_write(flushed)
     }

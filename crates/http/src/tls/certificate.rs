@@ -1,4 +1,4 @@
-//! What a certificate says about its owner, and which CAs vouch for it.
+//! Determines whom a certificate identifies, and which CAs have issued it.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
@@ -22,41 +22,45 @@ use super::{TlsError, certificates};
 
 const LOCALHOST: &str = "localhost";
 
-/// A certificate, and what counts of it.
+/// A certificate chain, with the properties of its leaf that access control needs.
 #[derive(Clone)]
 pub struct Certificate {
-    /// The DNS names for which it is valid.
+    /// The DNS names for which the certificate is valid.
     names: Vec<String>,
-    /// Empty if its subject has none.
+    /// The common name of the subject, or an empty string if there is none.
     common_name: Arc<str>,
-    /// Whether it is good for servers. That of a caller need not be.
+    /// Whether the extended key usage allows server authentication. A caller's certificate need not
+    /// allow it.
     is_for_servers: bool,
-    /// Whether it is valid for `localhost`, 127.0.0.1 and a further name.
+    /// Whether the certificate is valid for `localhost`, 127.0.0.1 and another DNS name, as the
+    /// manual requires for every node.
     has_usual_names: bool,
-    /// Whether only the CA of the callers vouches for it.
+    /// Whether only the callers' CA, and not the nodes' CA, has issued the certificate.
     pub(super) is_of_callers_ca: bool,
-    /// When it ends.
+    /// When the certificate expires.
     pub ends: SystemTime,
-    /// The certificate itself, and those that lead to its authority.
+    /// The certificate itself, followed by its intermediate certificates.
     pub(super) chain: Vec<CertificateDer<'static>>,
-    /// When it was shown.
+    /// When the certificate was presented.
     seen: UnixTime,
-    /// The digest of the last [`Issuers`] that checked it, with their verdict in the lowest bit.
-    /// So a connection pays for one check of signatures, and not for one with each request.
+    /// A cache for [`Issuers::issued`]: the digest of the last issuers that checked this
+    /// certificate, with the result in the lowest bit. So a connection verifies signatures once,
+    /// and not for each request.
     verdict: Arc<AtomicU64>,
 }
 
-/// The names that the certificate of a listed node has at least. The node checks them when it
-/// starts.
+/// The names that the certificate of a listed node must have. Each node checks its own certificate
+/// for them when it starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedNode {
     /// The name of the node.
     pub name: String,
-    /// Its host, and the address at which it reaches itself.
+    /// The node's host, and the address at which the node reaches itself.
     pub hosts: [String; 2],
 }
 
-/// What the certificate of a node must have besides its names. An empty list demands nothing.
+/// Additional restrictions on node certificates: the allowed common names and host names. An empty
+/// list allows any name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AllowedPeers {
     #[doc(hidden)]
@@ -70,42 +74,48 @@ impl AllowedPeers {
     #[must_use]
     pub fn include(&self, certificate: &Certificate) -> bool {
         let Self { common_names, hostnames } = self;
-        (common_names.is_empty() || common_names.iter().any(|it| **it == *certificate.common_name))
-            && (hostnames.is_empty() || hostnames.iter().any(|it| certificate.is_of(it)))
+        (common_names.is_empty()
+            || common_names.iter().any(|name| **name == *certificate.common_name))
+            && (hostnames.is_empty() || hostnames.iter().any(|host| certificate.is_of(host)))
     }
 }
 
-/// CAs that vouch for the certificates of clients.
+/// A set of CAs against which client certificates are verified.
 #[derive(Debug, Clone)]
 pub struct Issuers {
     pub(super) verifier: Arc<dyn ClientCertVerifier>,
-    /// Of their certificates. The lowest bit is 0, and the digest is never 0.
+    /// A digest of the CAs' certificates. Its lowest bit is 0 and the digest is never 0, so that a
+    /// certificate can cache it together with a result bit in one atomic.
     digest: u64,
 }
 
 impl Certificate {
-    /// Reads the first certificate of `chain`.
+    /// Parses the first certificate of `chain`.
     pub(crate) fn read(chain: &[CertificateDer<'static>]) -> Result<Self, TlsError> {
         let own = chain.first().ok_or(TlsError::Empty("certificate file"))?;
         let damaged = |error: String| TlsError::Damaged("certificate", error);
         let (_, parsed) =
             parse_x509_certificate(own).map_err(|error| damaged(error.to_string()))?;
-        let all = parsed.subject_alternative_name().map_err(|error| damaged(error.to_string()))?;
-        let all = all.as_ref().map_or(&[][..], |names| &names.value.general_names);
-        let names = all.iter().filter_map(|name| {
+        let alternative_names =
+            parsed.subject_alternative_name().map_err(|error| damaged(error.to_string()))?;
+        let alternative_names =
+            alternative_names.as_ref().map_or(&[][..], |names| &names.value.general_names);
+        let names = alternative_names.iter().filter_map(|name| {
             if let GeneralName::DNSName(name) = name { Some((*name).to_owned()) } else { None }
         });
         let names: Vec<String> = names.collect();
         let is_localhost = |name: &String| name.eq_ignore_ascii_case(LOCALHOST);
-        let has_usual_names = all.contains(&GeneralName::IPAddress(&Ipv4Addr::LOCALHOST.octets()))
+        let has_usual_names = alternative_names
+            .contains(&GeneralName::IPAddress(&Ipv4Addr::LOCALHOST.octets()))
             && names.iter().any(is_localhost)
             && !names.iter().all(is_localhost);
-        let uses = parsed.extended_key_usage().map_err(|error| damaged(error.to_string()))?;
+        let key_usage = parsed.extended_key_usage().map_err(|error| damaged(error.to_string()))?;
         let ends = u64::try_from(parsed.validity().not_after.timestamp()).unwrap_or(0);
         Ok(Self {
             names,
             common_name: common_name(&parsed).unwrap_or_default().into(),
-            is_for_servers: uses.is_none_or(|uses| uses.value.any || uses.value.server_auth),
+            is_for_servers: key_usage
+                .is_none_or(|key_usage| key_usage.value.any || key_usage.value.server_auth),
             has_usual_names,
             is_of_callers_ca: false,
             ends: SystemTime::UNIX_EPOCH + Duration::from_secs(ends),
@@ -115,14 +125,16 @@ impl Certificate {
         })
     }
 
-    /// Whether it can be that of a node: it is from the nodes' CA, and good for servers. It must
-    /// also [have the names](Self::has_names_of_a_node).
+    /// Returns whether the certificate could belong to a node: it is from the nodes' CA, and valid
+    /// for servers. A node's certificate must also [have the right
+    /// names](Self::has_names_of_a_node).
     #[must_use]
     pub const fn is_of_a_node(&self) -> bool {
         self.is_for_servers && !self.is_of_callers_ca
     }
 
-    /// Whether it is the certificate of the node or the host `name`. A wildcard does not count.
+    /// Returns whether this is a node certificate for the node name or host `name`. A wildcard name
+    /// does not match.
     #[must_use]
     pub fn is_of(&self, name: &str) -> bool {
         let has_address = || name.parse::<IpAddr>().is_ok() && self.is_valid_for(name);
@@ -130,32 +142,34 @@ impl Certificate {
             && (self.names.iter().any(|it| it.eq_ignore_ascii_case(name)) || has_address())
     }
 
-    /// Whether its owner is a node. Nobody knows the name and the host of a node that is not
-    /// `listed`, so any name beside `localhost` and 127.0.0.1 is enough (ADR 0039).
+    /// Returns whether the certificate identifies a node. The name and host of a node that is not
+    /// `listed` are unknown, so for such a node `localhost`, 127.0.0.1 and any further name are
+    /// enough (ADR 0039).
     #[must_use]
     pub fn has_names_of_a_node(&self, listed: &[ListedNode]) -> bool {
-        let is_its = |node: &ListedNode| {
+        let belongs_to = |node: &ListedNode| {
             self.is_of(&node.name) && node.hosts.iter().all(|host| self.is_valid_for(host))
         };
-        self.is_of_a_node() && (self.has_usual_names || listed.iter().any(is_its))
+        self.is_of_a_node() && (self.has_usual_names || listed.iter().any(belongs_to))
     }
 
-    /// Its names that are like those of a machine's nodes, such as `acceptor3`, if it can be that
-    /// of a node.
+    /// Returns the certificate's names that look like the node names of a machine, such as
+    /// `acceptor3`. There are none unless the certificate could belong to a node.
     pub(crate) fn machine_nodes(&self) -> impl Iterator<Item = &str> {
         self.names.iter().map(String::as_str).filter(|name| {
-            let role = name.trim_end_matches(|it: char| it.is_ascii_digit());
+            let role = name.trim_end_matches(|character: char| character.is_ascii_digit());
             self.is_of_a_node() && role != *name && role.parse::<Role>().is_ok()
         })
     }
 
-    /// The common name of its subject, or an empty text. Of several, the last counts, as in etcd.
+    /// Returns the common name of the subject, or an empty string. If there are several, the last
+    /// one is used, as in etcd.
     #[must_use]
     pub const fn common_name(&self) -> &Arc<str> {
         &self.common_name
     }
 
-    /// How long it is still valid; zero if it has ended.
+    /// Returns how long the certificate is still valid, or zero if it has expired.
     #[must_use]
     pub fn left(&self) -> Duration {
         self.ends.duration_since(SystemTime::now()).unwrap_or_default()
@@ -195,8 +209,8 @@ impl fmt::Debug for Certificate {
 }
 
 impl Issuers {
-    /// The CAs in the PEM `texts`. They let in a client without a certificate too: what it may do
-    /// is decided later.
+    /// Parses the CAs in the PEM `texts`. The verifier also accepts a client without a certificate,
+    /// because the guard decides later what such a client may do.
     pub(super) fn read(texts: &[&str]) -> Result<Self, TlsError> {
         let roots = Arc::new(roots(texts)?);
         let verifier =
@@ -206,13 +220,14 @@ impl Issuers {
         Ok(Self { verifier, digest: xxh3_64(texts.concat().as_bytes()) << 2 | 2 })
     }
 
-    /// Whether one of them vouches for `certificate`, as it was when it was shown. The connection
-    /// ends when the certificate expires.
+    /// Returns whether one of these CAs has issued `certificate`. Validity is checked as of the
+    /// time when the certificate was presented, because its connection is closed anyway when it
+    /// expires.
     #[must_use]
     pub fn issued(&self, certificate: &Certificate) -> bool {
-        let known = certificate.verdict.load(Ordering::Relaxed);
-        if known & !1 == self.digest {
-            return known & 1 == 1;
+        let cached = certificate.verdict.load(Ordering::Relaxed);
+        if cached & !1 == self.digest {
+            return cached & 1 == 1;
         }
         let is_issued = certificate.chain.split_first().is_some_and(|(own, between)| {
             self.verifier.verify_client_cert(own, between, certificate.seen).is_ok()
@@ -230,7 +245,7 @@ impl PartialEq for Issuers {
 
 impl Eq for Issuers {}
 
-/// The CAs in the PEM `texts`.
+/// Parses the CAs in the PEM `texts` into a root store.
 pub(super) fn roots(texts: &[&str]) -> Result<RootCertStore, TlsError> {
     let mut roots = RootCertStore::empty();
     for text in texts {
@@ -242,20 +257,22 @@ pub(super) fn roots(texts: &[&str]) -> Result<RootCertStore, TlsError> {
     Ok(roots)
 }
 
-/// Whether a certificate in the PEM `text` is one of the `authorities`, or names one as its issuer.
+/// Returns whether a certificate in the PEM `text` is one of the `authorities`, or names one of
+/// them as its issuer. Signatures are not verified.
 #[must_use]
 pub fn descends_from(text: &str, authorities: &str) -> bool {
     let [own, authorities] =
-        [text, authorities].map(|it| certificates("CA file", it).unwrap_or_default());
+        [text, authorities].map(|pem| certificates("CA file", pem).unwrap_or_default());
     let [own, authorities] = [&own, &authorities].map(|all| {
-        all.iter().filter_map(|it| Some(parse_x509_certificate(it).ok()?.1)).collect::<Vec<_>>()
+        all.iter().filter_map(|der| Some(parse_x509_certificate(der).ok()?.1)).collect::<Vec<_>>()
     });
-    let is_below = |it: &X509Certificate<'_>, ca: &X509Certificate<'_>| {
-        // Two roots may have the same name.
-        it.public_key().raw == ca.public_key().raw
-            || it.issuer().as_raw() == ca.subject().as_raw() && it.issuer() != it.subject()
+    let descends = |certificate: &X509Certificate<'_>, ca: &X509Certificate<'_>| {
+        // Two roots may have the same name, so a self-issued certificate must match by its key.
+        certificate.public_key().raw == ca.public_key().raw
+            || certificate.issuer().as_raw() == ca.subject().as_raw()
+                && certificate.issuer() != certificate.subject()
     };
-    own.iter().any(|it| authorities.iter().any(|ca| is_below(it, ca)))
+    own.iter().any(|certificate| authorities.iter().any(|ca| descends(certificate, ca)))
 }
 
 fn common_name<'a>(certificate: &'a X509Certificate<'_>) -> Option<&'a str> {

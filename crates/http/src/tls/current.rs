@@ -1,4 +1,5 @@
-//! Holds the certificates that count now, and ends the connections that they do not allow.
+//! Holds the current certificates, which can be replaced at run time, and detects connections that
+//! they no longer allow.
 
 use std::future::pending;
 use std::io;
@@ -14,28 +15,29 @@ use super::refusal::is_no_tls;
 use super::{Certificate, Certificates, Secured, TlsMode};
 use crate::stream::Stream;
 
-/// No connection is open for longer.
+/// The longest timer for the expiry of a certificate. No connection stays open for longer.
 const LONG: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
-/// Why a connection must end, although nobody has closed it.
+/// Why an open connection must be closed for reasons of TLS.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Outdated {
-    /// The certificate of the other side is no longer valid.
+    /// The peer's certificate has expired.
     #[error("the peer's certificate has ended")]
     Ended,
-    /// Its authority was removed.
+    /// The CA of the peer's certificate is no longer trusted.
     #[error("this node no longer trusts the CA of the peer's certificate")]
     Distrusted,
-    /// It has no TLS.
+    /// The connection is not encrypted, and TLS has become required.
     #[error("it is not encrypted, and TLS is required now")]
     Plain,
 }
 
-/// The certificates that count now, if there are any. Clones share them.
+/// A handle to the current certificates of a process, if it has any. Clones see the same updates.
 #[derive(Debug, Clone, Default)]
 pub struct Tls {
     certificates: Arc<watch::Sender<Option<Arc<Certificates>>>>,
-    /// An address, and the host whose certificate is expected there.
+    /// An address, and the host name that the certificate at that address is verified against
+    /// instead.
     alias: Arc<Mutex<Option<(String, String)>>>,
 }
 
@@ -45,32 +47,36 @@ impl Tls {
         self.certificates.send_replace(certificates);
     }
 
-    /// The certificates that count now.
+    /// Returns the current certificates.
     #[must_use]
     pub fn now(&self) -> Option<Arc<Certificates>> {
         self.certificates.borrow().clone()
     }
 
-    /// Expects the certificate of a host at another address, where that node listens.
+    /// Makes connections to the given address verify the certificate against the given host name.
+    /// This is for calling a node at the address where it listens, which its certificate may not
+    /// name.
     #[doc(hidden)]
     pub fn set_alias(&self, address_and_host: Option<(String, String)>) {
         *self.alias.lock() = address_and_host;
     }
 
-    /// Completes when a connection must end because of what is known about the other side.
+    /// Completes when a connection must close, because the peer's certificate has expired or its CA
+    /// is no longer trusted, or because the connection is unencrypted (`secured` is `None`) and TLS
+    /// is required.
     pub(crate) async fn outdates(&self, secured: Option<&Secured>) -> Outdated {
         let shown = secured.and_then(|secured| secured.certificate.as_deref());
-        let is_outdated = |now: &Option<Arc<Certificates>>| {
-            now.as_ref().is_some_and(|now| match (secured, shown) {
-                (None, _) => now.mode() == TlsMode::Required,
+        let is_outdated = |current: &Option<Arc<Certificates>>| {
+            current.as_ref().is_some_and(|current| match (secured, shown) {
+                (None, _) => current.mode() == TlsMode::Required,
                 (Some(_), None) => false,
-                (Some(_), Some(shown)) => !now.trusts(shown),
+                (Some(_), Some(shown)) => !current.trusts(shown),
             })
         };
         let mut changes = self.certificates.subscribe();
         tokio::select! {
             () = end_of(shown) => Outdated::Ended,
-            // This process has a sender as long as it has the connection.
+            // `wait_for` cannot fail, because `self` owns the sender.
             Ok(_) = changes.wait_for(is_outdated) => match secured {
                 Some(_) => Outdated::Distrusted,
                 None => Outdated::Plain,
@@ -78,12 +84,12 @@ impl Tls {
         }
     }
 
-    /// Connects with `dial`, and encrypts the connection if there are certificates. That of the
-    /// other side must be valid for `name`.
+    /// Connects with `dial`, and starts TLS if there are certificates. The peer's certificate must
+    /// be valid for `name`. If TLS is optional and the peer does not support it, dials again
+    /// without TLS.
     ///
     /// # Errors
-    /// When there is no connection, or a certificate is refused. If TLS is optional, a node that
-    /// does not speak it is called without.
+    /// When the connection cannot be opened, or a certificate is refused.
     pub async fn connect<F: Future<Output = io::Result<TcpStream>>>(
         &self,
         name: &str,
@@ -91,7 +97,8 @@ impl Tls {
     ) -> io::Result<Stream> {
         let Some(certificates) = self.now() else { return dial().await.map(Stream::Plain) };
         let alias = self.alias.lock().clone();
-        let name = alias.as_ref().filter(|(address, _)| address == name).map_or(name, |it| &it.1);
+        let name =
+            alias.as_ref().filter(|(address, _)| address == name).map_or(name, |(_, host)| host);
         match certificates.connect(dial().await?, name).await {
             Err(error) if certificates.mode() == TlsMode::Optional && is_no_tls(&error) => {
                 dial().await.map(Stream::Plain)
@@ -101,10 +108,10 @@ impl Tls {
     }
 }
 
-/// Completes when `certificate` ends, if there is one.
+/// Completes when `certificate` expires. Never completes without a certificate.
 async fn end_of(certificate: Option<&Certificate>) {
     match certificate {
-        // No timer runs for longer than two years.
+        // Cap the duration, because tokio's timers cannot run for more than about two years.
         Some(certificate) => sleep(certificate.left().min(LONG)).await,
         None => pending().await,
     }

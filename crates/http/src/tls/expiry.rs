@@ -9,19 +9,21 @@ use x509_parser::certificate::X509Certificate;
 
 use super::pem::{decoded, parsed};
 
-/// With fewer days left, a certificate whose whole life is not known should be replaced.
+/// A certificate whose total lifetime is not known should be replaced when it has fewer days left
+/// than this.
 const DAYS_MIN: u64 = 30;
 
-/// A certificate is due in the last of so many parts of its life. Automatic renewals come earlier:
-/// cert-manager's in the last third.
+/// A certificate is due for renewal in the last `1 / LIFE_PARTS` of its lifetime. Automatic
+/// renewals happen earlier: cert-manager renews when a third is left.
 const LIFE_PARTS: u64 = 5;
 
-/// A long-lived CA is not due for years.
+/// The longest period before its expiry in which a certificate is due, so that a long-lived CA is
+/// not reported for years.
 const DUE_DAYS_MAX: u64 = 180;
 
 const DAY_S: u64 = 24 * 60 * 60;
 
-/// No chain is longer. This also ends the search if two CAs have signed each other.
+/// The maximum length of a chain. The limit also ends the search if two CAs have signed each other.
 const CHAIN_MAX: usize = 8;
 
 /// The position of a certificate in its chain.
@@ -30,9 +32,9 @@ const CHAIN_MAX: usize = 8;
 pub enum Position {
     /// The certificate of the node.
     Own,
-    /// One below it in the same file, with its subject.
+    /// An intermediate certificate in the node's certificate file, with its subject.
     Intermediate(String),
-    /// One in the CA file, with its subject.
+    /// A certificate in the CA file, with its subject.
     Ca(String),
 }
 
@@ -48,14 +50,15 @@ pub struct Expiry {
 /// When a certificate of a chain should be replaced.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Renewal {
-    /// From when it is due, in seconds since 1970.
+    /// When the certificate becomes due for renewal, in seconds since 1970.
     pub due_s: u64,
     /// Which certificate expires, and when.
     pub expiry: Expiry,
 }
 
 impl Renewal {
-    /// One for each certificate of the PEM text `chain`, and for its CA in `authorities`.
+    /// Returns the renewal time of each certificate in the PEM text `chain`, and of its CA in
+    /// `authorities`.
     #[must_use]
     pub fn all(chain: &str, authorities: &str) -> Vec<Self> {
         let (chain, authorities) = (decoded(chain), decoded(authorities));
@@ -67,47 +70,50 @@ impl Renewal {
             let due_for_s = (at_s.saturating_sub(from_s) / LIFE_PARTS).min(DUE_DAYS_MAX * DAY_S);
             Self { due_s: at_s - due_for_s, expiry: Expiry { at_s, position } }
         });
-        // Of two with the same date, the higher one must be replaced first.
+        // Put issuers first: of two certificates with the same expiry, the issuer must be replaced
+        // first.
         renewals.rev().collect()
     }
 
-    /// The first to expire of those `renewals` that are due.
+    /// Returns the earliest expiry among the `renewals` that are due now.
     #[must_use]
     pub fn due(renewals: &[Self]) -> Option<&Expiry> {
-        let due = renewals.iter().filter(|it| it.due_s <= now_s());
+        let due = renewals.iter().filter(|renewal| renewal.due_s <= now_s());
         due.map(|it| &it.expiry).min_by_key(|expiry| expiry.at_s)
     }
 }
 
 impl Expiry {
-    /// The expiry of the PEM text `chain`, with its CA from `authorities`. Certificates that have
-    /// not signed the chain do not count, such as a former CA. `None` if there is no certificate.
+    /// Returns the earliest expiry in the PEM text `chain` and its CA from `authorities`, or `None`
+    /// if there is no certificate. Certificates that have not signed the chain, such as a former
+    /// CA, are ignored.
     #[must_use]
     pub fn of(chain: &str, authorities: &str) -> Option<Self> {
         let expiries = Renewal::all(chain, authorities).into_iter().map(|it| it.expiry);
         expiries.min_by_key(|expiry| expiry.at_s)
     }
 
-    /// Whether the chain has stopped working.
+    /// Returns whether the chain has expired.
     #[must_use]
     pub fn is_over(&self) -> bool {
         self.at_s < now_s()
     }
 
-    /// The whole days that are left, if they are few for a certificate that lasts a year.
+    /// Returns the number of full days left, if there are fewer than 30. That threshold suits a
+    /// certificate that lasts a year.
     #[must_use]
     pub fn days_if_soon(&self) -> Option<u64> {
         Some(self.days()).filter(|days| *days < DAYS_MIN)
     }
 
-    /// The whole days that are left.
+    /// Returns the number of full days left.
     #[doc(hidden)]
     #[must_use]
     pub fn days(&self) -> u64 {
         self.at_s.saturating_sub(now_s()) / DAY_S
     }
 
-    /// The end of a sentence, such as `expires in 3 days`.
+    /// Describes the expiry as the end of a sentence, such as `expires in 3 days`.
     #[must_use]
     pub fn when(&self) -> String {
         match self.days() {
@@ -120,7 +126,7 @@ impl Expiry {
 }
 
 impl Position {
-    /// How to replace the certificate, as a hint.
+    /// Returns a hint on how to replace the certificate at this position.
     #[must_use]
     pub const fn cure(&self) -> &'static str {
         match self {
@@ -151,14 +157,17 @@ impl fmt::Display for Position {
     }
 }
 
-/// Whether a certificate of the PEM text `chain` begins in the future.
+/// Returns whether the validity of a certificate in the PEM text `chain` begins in the future.
 #[must_use]
 pub fn is_not_valid_yet(chain: &str) -> bool {
-    let starts = |it: &X509Certificate<'_>| it.validity().not_before.timestamp();
-    parsed(&decoded(chain)).iter().any(|it| u64::try_from(starts(it)).is_ok_and(|at| at > now_s()))
+    let starts = |certificate: &X509Certificate<'_>| certificate.validity().not_before.timestamp();
+    parsed(&decoded(chain)).iter().any(|certificate| {
+        u64::try_from(starts(certificate)).is_ok_and(|start_s| start_s > now_s())
+    })
 }
 
-/// The first certificate of `chain`, its issuer, and so on, as far as the two files have them.
+/// Returns the first certificate of `chain`, its issuer, that one's issuer, and so on, as far as
+/// `chain` and `authorities` contain them.
 pub(super) fn path<'a, 'c>(
     chain: &'a [X509Certificate<'c>],
     authorities: &'a [X509Certificate<'c>],
@@ -166,13 +175,17 @@ pub(super) fn path<'a, 'c>(
     let Some((mut last, rest)) = chain.split_first() else { return Vec::new() };
     let mut path = vec![(last, Position::Own)];
     while path.len() < CHAIN_MAX && !has_signed(last, last) {
-        // A CA may be renewed with its old key. Then the newer certificate counts.
+        // A CA may be renewed with its old key. In that case, use the certificate that expires
+        // last.
         let issuer_in = |file: &mut dyn Iterator<Item = &'a X509Certificate<'c>>| {
-            file.filter(|it| has_signed(it, last)).max_by_key(|it| it.validity().not_after)
+            file.filter(|candidate| has_signed(candidate, last))
+                .max_by_key(|candidate| candidate.validity().not_after)
         };
-        // Nobody trusts a root because it comes with the chain.
-        let between = issuer_in(&mut rest.iter().filter(|it| !has_signed(it, it)));
-        let next = match (between, issuer_in(&mut authorities.iter())) {
+        // Skip self-signed certificates in the chain file: a root is trusted only if it is in the
+        // CA file.
+        let intermediate =
+            issuer_in(&mut rest.iter().filter(|candidate| !has_signed(candidate, candidate)));
+        let next = match (intermediate, issuer_in(&mut authorities.iter())) {
             (Some(issuer), _) => (issuer, Position::Intermediate(issuer.subject().to_string())),
             (None, Some(issuer)) => (issuer, Position::Ca(issuer.subject().to_string())),
             (None, None) => break,
@@ -183,13 +196,16 @@ pub(super) fn path<'a, 'c>(
     path
 }
 
-/// The name is not enough: `paxosd certs` gives a new CA the name of the old one.
+/// Returns whether `issuer` has signed `certificate`. Comparing names is not enough, because
+/// `paxosd certs` gives a new CA the same name as the old CA.
 fn has_signed(issuer: &X509Certificate<'_>, certificate: &X509Certificate<'_>) -> bool {
     let key = &issuer.public_key().subject_public_key.data;
-    let (signed, signature) = (certificate.tbs_certificate.as_ref(), &certificate.signature_value);
+    let signed = certificate.tbs_certificate.as_ref();
+    let signature = &certificate.signature_value;
     let mut algorithms = default_provider().signature_verification_algorithms.all.iter();
     issuer.subject().as_raw() == certificate.issuer().as_raw()
-        && algorithms.any(|it| it.verify_signature(key, signed, &signature.data).is_ok())
+        && algorithms
+            .any(|algorithm| algorithm.verify_signature(key, signed, &signature.data).is_ok())
 }
 
 fn now_s() -> u64 {
@@ -231,7 +247,7 @@ mod tests {
         let (own, _) = issue("node", 300, Some(&signer));
         let expiry = Expiry::of(&own, &format!("{former}{ca}")).unwrap();
         assert_eq!((expiry.days_if_soon(), expiry.position), (None, Position::Own));
-        // Nor does a newer one that has not signed the chain.
+        // A newer CA that has not signed the chain is ignored too.
         let ((ca, signer), (newer, _)) = (issue("root", 1, None), issue("root", 900, None));
         let (own, _) = issue("node", 300, Some(&signer));
         assert_eq!(Expiry::of(&own, &format!("{newer}{ca}")).unwrap().days_if_soon(), Some(1));
@@ -266,7 +282,8 @@ mod tests {
         issue_for(1000, name, days, by)
     }
 
-    /// A certificate that is valid for a little more than the last `days` of its `life`.
+    /// Issues a certificate with a lifetime of `life` days, of which a little more than `days` are
+    /// left.
     fn issue_for(life: u64, name: &str, days: u64, by: Option<&Signer>) -> (String, Signer) {
         let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
         params.distinguished_name.push(DnType::CommonName, name);

@@ -1,8 +1,8 @@
-//! TLS: the certificate that this process shows, and whom it trusts.
+//! TLS: the certificate that this process presents, and the CAs that it trusts.
 //!
-//! - `certificate` finds out whose certificate a peer has shown.
-//! - `current` has the certificates that count now.
-//! - `expiry` finds out when a chain stops working.
+//! - `certificate` determines whose certificate a peer has presented.
+//! - `current` holds the certificates in use, which can be replaced at run time.
+//! - `expiry` determines when a chain stops working.
 //! - [`pem`] explains what is wrong with a file.
 //! - `refusal` and `verifier` explain why a handshake has failed.
 
@@ -51,26 +51,28 @@ use self::verifier::Explaining;
 use super::http2::{HTTP2, PROTOCOLS};
 use super::stream::{Socket, Stream};
 
-/// What is encrypted.
+/// Whether connections must be encrypted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TlsMode {
-    /// What callers encrypt. This process encrypts if the other side can.
+    /// Callers may connect with or without TLS. This process uses TLS if the other side supports
+    /// it.
     Optional,
-    /// Everything but probes.
+    /// Everything but probes must be encrypted.
     Required,
 }
 
-/// The texts of the files that make up a [`Certificates`].
+/// The contents of the PEM files from which [`Certificates`] are built.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Pem {
-    /// What is encrypted.
+    /// Whether connections must be encrypted.
     pub mode: TlsMode,
-    /// The certificates of the authorities whose nodes are trusted.
+    /// The certificates of the CAs that are trusted to certify nodes.
     pub authorities: String,
-    /// The certificates of the authorities that vouch for callers, if they are set apart.
+    /// The certificates of the CAs that are trusted to certify callers, if those are configured
+    /// separately.
     pub client_authorities: Option<String>,
-    /// The certificate of this process with those that lead to its authority, and its key. A caller
-    /// needs none.
+    /// The certificate chain of this process, and its private key. A process that only calls nodes
+    /// needs neither.
     pub own: Option<(String, String)>,
 }
 
@@ -86,7 +88,7 @@ pub enum TlsError {
     /// The file has no certificate.
     #[error("there is no certificate in the {0}; it must be in the PEM format")]
     Empty(&'static str),
-    /// It cannot be read.
+    /// The file cannot be parsed.
     #[error("the {0} is damaged: {1}")]
     Damaged(&'static str, String),
     /// The key belongs to another certificate, or something else is wrong with both.
@@ -97,52 +99,58 @@ pub enum TlsError {
     Refused(String),
 }
 
-/// How a request came over TLS. A request without TLS does not have it.
+/// The TLS details of a connection's peer. The server adds this extension to each request that
+/// arrives over TLS.
 #[derive(Debug, Clone)]
 pub struct Secured {
-    /// The certificate that the caller has shown, if any. It is from the CA of the nodes, or from
-    /// that of the callers.
+    /// The certificate that the peer presented, if any. It was issued by the nodes' CA or by the
+    /// callers' CA.
     pub certificate: Option<Arc<Certificate>>,
 }
 
-/// Marks a request without TLS whose connection was opened while that was allowed. It is answered,
-/// and then the connection ends. So nobody loses a request when TLS becomes required.
+/// A request extension that marks an unencrypted request whose connection was opened while that was
+/// still allowed. If TLS has become required since, the request is served and the connection is
+/// then closed. So no request is lost in the change.
 #[derive(Debug, Clone, Copy)]
 pub struct OpenedPlain;
 
-/// How long a refused caller may take to read why.
+/// How long a connection stays open after a failed handshake, so that the caller can read the
+/// alert.
 const FAREWELL: Duration = Duration::from_secs(1);
 
-/// Between two equal warnings about refused connections.
+/// The minimum time between two identical warnings about refused connections.
 const QUIET: Duration = Duration::from_secs(10);
 
-/// Different warnings in this time.
+/// The maximum number of distinct warnings within [`QUIET`].
 const WARNINGS_MAX: usize = 16;
 
-/// Certificates, ready for use.
+/// The TLS configurations of a process, built from its PEM files.
 pub struct Certificates {
-    /// The warnings about refused connections that were written of late.
+    /// The recent warnings about refused connections, each with the time when it was logged.
     warned: Mutex<BTreeMap<String, Instant>>,
     pem: Pem,
     client: Arc<ClientConfig>,
+    /// `None` if this process has no certificate of its own.
     node: Option<Node>,
-    /// Keeps apart the connections that were opened in another mode, or while other authorities
-    /// were trusted.
+    /// A URI scheme that encodes the mode and the trusted CAs. The client's pool keys connections
+    /// by scheme, so it does not reuse those that were opened under other settings.
     scheme: Scheme,
-    /// Whether they are those of a separate port for callers.
+    /// Whether these certificates belong to a separate port for callers.
     are_for_callers: bool,
 }
 
-/// What a node has, and other callers need not.
+/// The TLS state that exists only if the process has its own certificate, as every node does.
 struct Node {
     server: Arc<ServerConfig>,
     own: Certificate,
     renewals: Vec<Renewal>,
-    /// How this node checks the nodes that it calls.
+    /// Verifies the certificates of the nodes that this node calls.
     servers: Arc<dyn ServerCertVerifier>,
-    /// The CAs of the nodes, those of the callers, and both together.
+    /// The CAs that certify nodes.
     nodes: Issuers,
+    /// The CAs that certify callers.
     callers: Issuers,
+    /// The CAs of nodes and callers together, which the handshake accepts for client certificates.
     clients: Issuers,
 }
 
@@ -161,22 +169,23 @@ impl PartialEq for Certificates {
 impl Eq for Certificates {}
 
 impl Certificates {
-    /// Reads the texts of the files.
+    /// Builds the TLS configurations from the contents of the PEM files.
     ///
     /// # Errors
-    /// When one is damaged, or the key belongs to another certificate.
+    /// When a file is damaged, or the key belongs to another certificate.
     pub fn read(pem: Pem) -> Result<Self, TlsError> {
         Self::read_with(pem, &[])
     }
 
-    /// The same with only these `suites` for TLS 1.2, unless the list is empty.
+    /// Like [`Certificates::read`], but allows only these cipher `suites` for TLS 1.2, unless the
+    /// list is empty.
     #[doc(hidden)]
     pub fn read_with(pem: Pem, suites: &[String]) -> Result<Self, TlsError> {
         Self::read_for(pem, suites, false)
     }
 
-    /// The same for a separate port for callers. It asks for their certificates only if `pem` has
-    /// authorities for them.
+    /// Like `read_with`, for a separate port for callers. That port requests client certificates
+    /// only if `pem` has CAs for callers.
     #[doc(hidden)]
     pub fn read_for_callers(pem: Pem, suites: &[String]) -> Result<Self, TlsError> {
         Self::read_for(pem, suites, true)
@@ -207,8 +216,8 @@ impl Certificates {
         };
         let nodes = Issuers::read(&[&pem.authorities])?;
         let (callers, clients) = match &pem.client_authorities {
-            Some(theirs) if *theirs != pem.authorities => {
-                (Issuers::read(&[theirs])?, Issuers::read(&[&pem.authorities, theirs])?)
+            Some(caller_cas) if *caller_cas != pem.authorities => {
+                (Issuers::read(&[caller_cas])?, Issuers::read(&[&pem.authorities, caller_cas])?)
             }
             Some(_) | None => (nodes.clone(), nodes.clone()),
         };
@@ -220,8 +229,9 @@ impl Certificates {
             .with_client_auth_cert(chain.clone(), key.clone_key())
             .map_err(|error| unusable(&error))?;
         client.resumption = Resumption::disabled();
-        let asks_nothing = are_for_callers && pem.client_authorities.is_none();
-        let verifier = if asks_nothing { Arc::new(NoClientAuth) } else { clients.verifier.clone() };
+        let skips_client_auth = are_for_callers && pem.client_authorities.is_none();
+        let verifier =
+            if skips_client_auth { Arc::new(NoClientAuth) } else { clients.verifier.clone() };
         let server = server(provider, verifier, chain, key);
         let server = Arc::new(server.map_err(|error| unusable(&error))?);
         let renewals = Renewal::all(certificate, &pem.authorities);
@@ -236,11 +246,12 @@ impl Certificates {
         })
     }
 
-    /// Checks the own certificate as the other nodes will, who call this one by these `names`. One
-    /// that has ended passes: it would not help if the node refused its other files, too.
+    /// Verifies this node's own certificate as the other nodes will, which call this node by these
+    /// `names`. An expired certificate passes, because it would not help if the node rejected its
+    /// other files too.
     ///
     /// # Errors
-    /// When they would refuse it.
+    /// When the other nodes would refuse the certificate.
     pub fn check_own(&self, names: &[&str]) -> Result<(), TlsError> {
         let Some(Node { own, servers, nodes, .. }) = &self.node else {
             return Ok(());
@@ -262,14 +273,16 @@ impl Certificates {
         Ok(())
     }
 
-    /// Whether the authority of `certificate`, which was accepted before, is still trusted.
+    /// Returns whether the CA of `certificate`, which an earlier handshake accepted, is still
+    /// trusted. Expiry is ignored here.
     fn trusts(&self, certificate: &Certificate) -> bool {
         let Some(Node { nodes, clients, .. }) = &self.node else { return true };
         let issuers = if certificate.is_of_a_node() { nodes } else { clients };
         let Some((own, between)) = certificate.chain.split_first() else { return false };
         match issuers.verifier.verify_client_cert(own, between, UnixTime::now()) {
             Ok(_) => true,
-            // It may be one for servers alone.
+            // This verifies a client certificate, so a certificate that is valid only for servers
+            // fails on its purpose. That does not mean that its CA is distrusted.
             Err(rustls::Error::InvalidCertificate(wrong)) => {
                 is_about_time(&wrong)
                     || matches!(
@@ -282,71 +295,75 @@ impl Certificates {
         }
     }
 
-    /// The CAs that vouch for the common names of callers.
+    /// Returns the CAs whose certificates identify callers by their common names.
     #[must_use]
     pub fn issuers(&self) -> Option<&Issuers> {
         self.node.as_ref().map(|node| &node.callers)
     }
 
-    /// What is known about the caller on a `stream` that these certificates have accepted. The
-    /// handshake does not tell which CA vouches for it.
+    /// Returns the TLS details of the caller on a `stream` that these certificates accepted, or
+    /// `None` without TLS. This also determines which CA issued the caller's certificate, which the
+    /// handshake does not report.
     pub(super) fn caller_on(&self, stream: &Stream) -> Option<Secured> {
         let Secured { certificate } = stream.secured()?;
         let certificate = certificate.map(|shown| self.classified(Arc::unwrap_or_clone(shown)));
         Some(Secured { certificate })
     }
 
-    /// Notes whether the CA of the nodes vouches for a certificate that a caller has shown.
+    /// Records in a caller's certificate whether only the callers' CA, and not the nodes' CA, has
+    /// issued it.
     fn classified(&self, mut shown: Certificate) -> Arc<Certificate> {
-        let is_of_nodes = |node: &Node| node.nodes == node.clients || node.nodes.issued(&shown);
-        shown.is_of_callers_ca = !self.node.as_ref().is_some_and(is_of_nodes);
+        let is_from_nodes_ca =
+            |node: &Node| node.nodes == node.clients || node.nodes.issued(&shown);
+        shown.is_of_callers_ca = !self.node.as_ref().is_some_and(is_from_nodes_ca);
         Arc::new(shown)
     }
 
-    /// What a request has whose caller has shown the certificate in the PEM `text`. This is for
-    /// tests: it does not verify the certificate.
+    /// Returns the request extension for a caller that presented the certificate in the PEM `text`.
+    /// This is for tests: it does not verify the certificate.
     #[doc(hidden)]
     pub fn secured_by(&self, text: &str) -> Result<Secured, TlsError> {
         let shown = Certificate::read(&certificates("", text)?)?;
         Ok(Secured { certificate: Some(self.classified(shown)) })
     }
 
-    /// The scheme of the addresses that are called with these certificates.
+    /// Returns the URI scheme under which the client pools connections that use these certificates.
     pub(super) const fn scheme(&self) -> &Scheme {
         &self.scheme
     }
 
-    /// What is encrypted.
+    /// Returns whether connections must be encrypted.
     #[must_use]
     pub const fn mode(&self) -> TlsMode {
         self.pem.mode
     }
 
-    /// The texts from which they were read.
+    /// Returns the PEM texts from which these certificates were read.
     #[must_use]
     pub const fn pem(&self) -> &Pem {
         &self.pem
     }
 
-    /// The certificate that this process shows.
+    /// Returns the certificate that this process presents.
     #[must_use]
     pub fn own(&self) -> Option<&Certificate> {
         self.node.as_ref().map(|node| &node.own)
     }
 
-    /// When the first certificate of this node's chain expires.
+    /// Returns the earliest expiry among the certificates of this node's chain.
     #[must_use]
     pub fn expiry(&self) -> Option<&Expiry> {
         self.renewals().iter().map(|it| &it.expiry).min_by_key(|expiry| expiry.at_s)
     }
 
-    /// When each certificate of this node's chain should be replaced.
+    /// Returns when each certificate of this node's chain should be replaced.
     #[doc(hidden)]
     pub fn renewals(&self) -> &[Renewal] {
         self.node.as_ref().map_or(&[], |node| &node.renewals)
     }
 
-    /// Answers a caller who begins with TLS, and has so long for it. `None` if it is refused.
+    /// Performs the server side of the TLS handshake within `timeout`. Returns `None` if the
+    /// handshake fails or times out.
     pub(super) async fn accept(
         &self,
         stream: TcpStream,
@@ -356,7 +373,7 @@ impl Certificates {
         let from = stream.peer_addr().map(|from| from.ip().to_string()).unwrap_or_default();
         let mut server = self.node.as_ref()?.server.clone();
         if !takes_http2 {
-            Arc::make_mut(&mut server).alpn_protocols.retain(|it| it != HTTP2);
+            Arc::make_mut(&mut server).alpn_protocols.retain(|protocol| protocol != HTTP2);
         }
         let accepting = TlsAcceptor::from(server).accept(Socket::from(stream)).into_fallible();
         let (error, mut stream) = match tokio::time::timeout(timeout, accepting).await.ok()? {
@@ -374,18 +391,20 @@ impl Certificates {
         } else {
             debug!(from, %error, "a TLS connection did not open");
         }
-        // The caller may have sent its request already. If that stayed unread, the kernel would
-        // reset the connection, and the caller would not learn why.
-        let farewell = async {
+        // Drain the connection before closing it. The caller may have sent its request already. If
+        // that stayed unread, the kernel would reset the connection, and the caller would never see
+        // the alert.
+        let drain = async {
             stream.shutdown().await?;
             while stream.read(&mut [0; 1024]).await? > 0 {}
             io::Result::Ok(())
         };
-        drop(tokio::time::timeout(FAREWELL, farewell).await);
+        drop(tokio::time::timeout(FAREWELL, drain).await);
         None
     }
 
-    /// What to add to the reason of a refusal, because callers have other rules than nodes.
+    /// Returns a hint to append to the reason for a refusal, because callers' certificates have
+    /// other requirements than those of nodes. The hint may be empty.
     fn cure_for_callers(&self, error: &io::Error) -> &'static str {
         use CertificateError::{
             BadSignature, InvalidPurpose, InvalidPurposeContext, UnknownIssuer,
@@ -405,13 +424,14 @@ impl Certificates {
         }
     }
 
-    /// The warnings that were written of late.
+    /// Returns the warnings that were logged recently.
     #[cfg(test)]
     pub(super) fn warnings(&self) -> Vec<String> {
         self.warned.lock().keys().cloned().collect()
     }
 
-    /// Logs why somebody was refused. Many callers with the same mistake do not fill the log.
+    /// Logs a warning about a refused connection. Warnings are rate-limited, so that many callers
+    /// with the same mistake do not fill the log.
     pub fn warn(&self, text: &str) {
         let mut warned = self.warned.lock();
         warned.retain(|_, at| at.elapsed() < QUIET);
@@ -429,18 +449,21 @@ impl Certificates {
     }
 }
 
-/// Go leaves out the hash at the end of two names.
+/// Returns a crypto provider with all TLS 1.3 suites, and only these TLS 1.2 `suites` unless the
+/// list is empty. A name may omit `_SHA256`, because Go does that for two suites.
 fn provider_with(suites: &[String]) -> CryptoProvider {
     let mut provider = default_provider();
     provider.cipher_suites.retain(|suite| {
         let name = suite.suite().as_str().unwrap_or_default();
-        let is_it = |it: &String| matches!(name.strip_prefix(it), Some("" | "_SHA256"));
-        suites.is_empty() || suite.tls13().is_some() || suites.iter().any(is_it)
+        let matches_suite =
+            |allowed: &String| matches!(name.strip_prefix(allowed), Some("" | "_SHA256"));
+        suites.is_empty() || suite.tls13().is_some() || suites.iter().any(matches_suite)
     });
     provider
 }
 
-/// Sessions are not resumed: that would skip the check of the caller's certificate.
+/// Builds the server configuration. Session resumption is disabled, because it would skip the check
+/// of the caller's certificate.
 fn server(
     provider: Arc<CryptoProvider>,
     callers: Arc<dyn ClientCertVerifier>,
@@ -457,6 +480,8 @@ fn server(
     Ok(server)
 }
 
+/// Decodes all certificates in the PEM `text`, of which there must be at least one. `file` names
+/// the file in errors.
 fn certificates(file: &'static str, text: &str) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let found = CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>();
     let found = found.map_err(|error| TlsError::Damaged(file, error.to_string()))?;

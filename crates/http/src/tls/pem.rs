@@ -1,7 +1,7 @@
-//! Says in the user's words what is wrong with a file of certificates or with a key.
+//! Explains to the user what is wrong with a certificate file or a key file.
 //!
-//! The TLS library decides whether files work. This module only explains why they do not. No text
-//! shows anything of a key.
+//! The TLS library decides whether the files work. This module only explains why they do not. No
+//! message reveals any part of a key.
 
 use std::net::IpAddr;
 
@@ -29,12 +29,14 @@ pub enum Content {
 }
 
 impl Content {
-    /// What to do if `bytes`, which were read from `file`, are in a binary format.
+    /// If `bytes`, the content of `file`, are in a binary format, returns a message that explains
+    /// how to convert them to PEM.
     #[must_use]
     pub fn binary_fault(self, file: &str, bytes: &[u8]) -> Option<String> {
-        // All these formats are an ASN.1 sequence, and begin with a short tag.
-        let is_binary = bytes.first() == Some(&0x30) && bytes.iter().take(8).any(|it| *it < 7);
-        let is_pkcs12 = bytes.windows(4).take(7).any(|it| it == [2, 1, 3, 0x30]);
+        // DER and PKCS #12 are both ASN.1 sequences (0x30), with a small tag among their first
+        // bytes, which text never has.
+        let is_binary = bytes.first() == Some(&0x30) && bytes.iter().take(8).any(|byte| *byte < 7);
+        let is_pkcs12 = bytes.windows(4).take(7).any(|window| window == [2, 1, 3, 0x30]);
         let (format, command) = match self {
             _ if !is_binary => return None,
             Self::Certificates if is_pkcs12 => ("PKCS #12", "pkcs12 -nokeys"),
@@ -45,7 +47,7 @@ impl Content {
         Some(format!("it is in the binary {format} format, not in PEM; {}", convert(command, file)))
     }
 
-    /// Why `text`, which was read from `file`, cannot be used; `None` if it can.
+    /// Returns why `text`, the content of `file`, cannot be used, or `None` if it can.
     #[must_use]
     pub fn fault(self, file: &str, text: &str) -> Option<String> {
         let error = match self {
@@ -80,7 +82,7 @@ impl Content {
         })
     }
 
-    /// What `text` has in place of this content.
+    /// Describes what `text` contains instead of the expected certificate or key.
     fn other_content(self, file: &str, text: &str) -> String {
         let wanted = if self == Self::Key { "private key" } else { "certificate" };
         let has = |label: &str| text.contains(&format!("{label}-----"));
@@ -113,22 +115,24 @@ impl Content {
     }
 }
 
-/// Why the certificates of `chain` cannot be those of a node; `None` if they can. `key` is the
-/// node's key, if it could be read.
+/// Returns why the certificates in `chain` cannot be a node's, or `None` if they can. `key` is the
+/// node's private key, if it could be read.
 #[must_use]
 pub fn chain_fault(chain: &str, key: Option<&str>) -> Option<String> {
     let chain = decoded(chain);
     let chain = parsed(&chain);
     let first = chain.first()?;
     let key = key.and_then(public_key);
-    let of_key = chain.iter().position(|it| key.as_deref() == Some(it.public_key().raw));
-    let own = of_key.or_else(|| chain.iter().position(|it| !it.is_ca()));
+    let index_by_key =
+        chain.iter().position(|certificate| key.as_deref() == Some(certificate.public_key().raw));
+    let own_index =
+        index_by_key.or_else(|| chain.iter().position(|certificate| !certificate.is_ca()));
     let subject = first.subject();
-    if let Some(own @ 1..) = own {
+    if let Some(own_index @ 1..) = own_index {
         Some(format!(
             "the chain is in the wrong order: it begins with \"{subject}\", and the certificate \
              of the node is number {}; put that one first, and below each certificate its issuer",
-            own + 1
+            own_index + 1
         ))
     } else if first.is_ca() {
         Some(format!(
@@ -146,14 +150,15 @@ pub fn chain_fault(chain: &str, key: Option<&str>) -> Option<String> {
     }
 }
 
-/// Whether `key` belongs to the first certificate of `chain`.
+/// Returns whether `key` belongs to the first certificate of `chain`.
 #[must_use]
 pub fn is_key_of(key: &str, chain: &str) -> bool {
-    let (key, chain) = (public_key(key), decoded(chain));
-    parsed(&chain).first().is_some_and(|it| key.as_deref() == Some(it.public_key().raw))
+    let key = public_key(key);
+    let chain = decoded(chain);
+    parsed(&chain).first().is_some_and(|leaf| key.as_deref() == Some(leaf.public_key().raw))
 }
 
-/// What is missing between `chain` and `authorities`; `None` if one leads to the other.
+/// Returns why `chain` does not lead to one of the `authorities`, or `None` if it does.
 #[must_use]
 pub fn issuer_fault(chain: &str, authorities: &str) -> Option<String> {
     let (chain, authorities) = (decoded(chain), decoded(authorities));
@@ -161,9 +166,9 @@ pub fn issuer_fault(chain: &str, authorities: &str) -> Option<String> {
     let path = path(&chain, &authorities);
     let (last, _) = path.last().filter(|(_, position)| !matches!(position, Position::Ca(_)))?;
     let issuer = last.issuer();
-    Some(if !authorities.iter().any(|it| it.is_ca() || it.subject() == it.issuer()) {
+    Some(if !authorities.iter().any(|ca| ca.is_ca() || ca.subject() == ca.issuer()) {
         format!("that file has no certificate of a CA; it needs that of \"{issuer}\"")
-    } else if authorities.iter().any(|it| it.subject() == issuer) {
+    } else if authorities.iter().any(|ca| ca.subject() == issuer) {
         format!("that file has another CA that is also called \"{issuer}\"; add the right one")
     } else {
         format!(
@@ -173,7 +178,8 @@ pub fn issuer_fault(chain: &str, authorities: &str) -> Option<String> {
     })
 }
 
-/// The names and IP addresses for which the first certificate of `chain` is valid, in its order.
+/// Returns the DNS names and IP addresses for which the first certificate of `chain` is valid, in
+/// the certificate's order.
 #[must_use]
 pub fn alternative_names(chain: &str) -> Vec<String> {
     let chain = decoded(chain);
@@ -191,17 +197,18 @@ pub fn alternative_names(chain: &str) -> Vec<String> {
     names.iter().flat_map(|names| &names.value.general_names).filter_map(text).collect()
 }
 
-/// The certificates of a PEM text that can be decoded.
+/// Decodes the certificates of a PEM text into DER, up to the first error.
 pub(super) fn decoded(text: &str) -> Vec<CertificateDer<'static>> {
     CertificateDer::pem_slice_iter(text.as_bytes()).map_while(Result::ok).collect()
 }
 
-/// The `certificates` that can be parsed.
+/// Parses DER `certificates`, and skips those that are malformed.
 pub(super) fn parsed<'c>(certificates: &'c [CertificateDer<'_>]) -> Vec<X509Certificate<'c>> {
-    certificates.iter().filter_map(|it| Some(parse_x509_certificate(it).ok()?.1)).collect()
+    certificates.iter().filter_map(|der| Some(parse_x509_certificate(der).ok()?.1)).collect()
 }
 
-/// The public half of a key, as certificates contain it. `None` if TLS cannot use the key.
+/// Returns the public key for the private key in the PEM `text`, encoded as in a certificate.
+/// Returns `None` if TLS cannot use the key.
 fn public_key(text: &str) -> Option<Vec<u8>> {
     let key = PrivateKeyDer::from_pem_slice(text.as_bytes()).ok()?;
     let key = default_provider().key_provider.load_private_key(key).ok()?;

@@ -1,4 +1,4 @@
-//! Finds out why a handshake has failed, and says it in words.
+//! Turns the errors of failed TLS handshakes into explanations for the user.
 
 use std::error::Error as StdError;
 use std::io;
@@ -7,7 +7,7 @@ use rustls::{AlertDescription, CertificateError};
 
 use super::verifier::Flaw;
 
-/// Whether a certificate is only refused for the time of day.
+/// Returns whether a certificate was refused only because it has expired or is not valid yet.
 pub(super) fn is_about_time(wrong: &CertificateError) -> bool {
     matches!(
         wrong,
@@ -18,20 +18,21 @@ pub(super) fn is_about_time(wrong: &CertificateError) -> bool {
     )
 }
 
-/// Whether the other side does not know TLS, so that it did not understand the first message.
+/// Returns whether `error` suggests that the peer does not speak TLS, and did not understand the
+/// first handshake message.
 pub(super) fn is_no_tls(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset)
         || matches!(cause(error), Some(rustls::Error::InvalidMessage(_)))
 }
 
-/// The error of TLS that is behind `error`.
+/// Finds the rustls error in the chain of causes of `error`.
 pub(super) fn cause<'e>(error: &'e (dyn StdError + 'static)) -> Option<&'e rustls::Error> {
     let mut next = Some(error);
     while let Some(error) = next {
         if let Some(found) = error.downcast_ref() {
             return Some(found);
         }
-        // An I/O error is no source of the one that it wraps.
+        // `io::Error::source` skips the error that it wraps, so get that error directly.
         let wrapped = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
         next = match wrapped {
             Some(wrapped) => Some(wrapped),
@@ -41,7 +42,8 @@ pub(super) fn cause<'e>(error: &'e (dyn StdError + 'static)) -> Option<&'e rustl
     None
 }
 
-/// Says in words which certificate was refused and why, if that is what `error` is about.
+/// Explains which certificate was refused and why, or that the peer does not speak TLS. Returns
+/// `None` for other errors.
 #[must_use]
 #[expect(clippy::wildcard_enum_match_arm, reason = "the other errors are not about certificates")]
 pub fn why_refused(error: &(dyn StdError + 'static)) -> Option<String> {
@@ -71,12 +73,13 @@ pub fn why_refused(error: &(dyn StdError + 'static)) -> Option<String> {
     Some(text.to_owned())
 }
 
-/// Whether one side has refused the certificate of the other.
+/// Returns whether `error` means that one side has refused the certificate of the other.
 pub(crate) fn is_about_certificate(error: &(dyn StdError + 'static)) -> bool {
     why_refused(error).is_some() && !matches!(cause(error), Some(rustls::Error::InvalidMessage(_)))
 }
 
-/// Faults that the library tells only by their names, and the words for them.
+/// Certificate errors that can be recognized only by the names in their `Debug` output, each with
+/// its explanation.
 const OTHER_FAULTS: [(&str, &str); 7] = [
     (
         "CaUsedAsEndEntity",
@@ -100,7 +103,8 @@ const OTHER_FAULTS: [(&str, &str); 7] = [
     ("BadEncoding", "is malformed; create a new one"),
 ];
 
-/// What is wrong with a certificate, as the end of a sentence.
+/// Describes what is wrong with a certificate, as the end of a sentence that begins with "the
+/// certificate".
 #[expect(clippy::wildcard_enum_match_arm, reason = "the library describes the others")]
 pub(super) fn fault(wrong: &CertificateError) -> String {
     let text = match wrong {
@@ -108,13 +112,13 @@ pub(super) fn fault(wrong: &CertificateError) -> String {
         CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
             "is not valid yet; compare the clocks"
         }
-        // Two authorities may have the same name.
+        // Two CAs may have the same name, and then an unknown issuer shows as a bad signature.
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
             "is not from a CA that this node trusts (tls.ca_file)"
         }
         CertificateError::NotValidForNameContext { expected, presented } => {
             let expected = expected.to_str();
-            // Each is written as `DnsName("node1")` or `IpAddress(10.0.0.1)`.
+            // rustls formats each name as `DnsName("node1")` or `IpAddress(10.0.0.1)`.
             let name = |text: &String| {
                 let name = text.split_once('(').map_or(&**text, |(_, name)| name);
                 name.trim_end_matches(')').trim_matches('"').to_owned()

@@ -1,5 +1,5 @@
-//! Checks the certificates of callers as the library does, but gives more exact reasons. For
-//! example, the library reports a short key like a certificate from another CA.
+//! Verifies client certificates as rustls does, but gives more exact reasons for a refusal. For
+//! example, rustls reports a short key like a certificate from another CA.
 
 use std::sync::Arc;
 
@@ -16,12 +16,15 @@ use super::refusal::is_about_time;
 
 const RSA_BITS_MIN: usize = 2048;
 
-/// Begins the ids of all signatures with RSA.
+/// The prefix of the object identifiers of all RSA signature algorithms.
 const RSA: &str = "1.2.840.113549.1.1.";
 
+/// Wraps a verifier, and replaces its misleading errors by a [`Flaw`]. It accepts exactly the same
+/// certificates.
 #[derive(Debug)]
 pub(super) struct Explaining(pub(super) Arc<dyn ClientCertVerifier>);
 
+/// A more exact reason for refusing a certificate than rustls gives.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Flaw {
     #[error("has an RSA key below {RSA_BITS_MIN} bits; create it again with a longer key")]
@@ -58,7 +61,7 @@ impl ClientCertVerifier for Explaining {
         let verified = self.0.verify_client_cert(own, between, now);
         if let Err(Error::InvalidCertificate(wrong)) = &verified
             && is_about_time(wrong)
-            && parse_x509_certificate(own).is_ok_and(|(_, it)| it.validity().is_valid())
+            && parse_x509_certificate(own).is_ok_and(|(_, leaf)| leaf.validity().is_valid())
         {
             return Err(CertificateError::Other(OtherError(Arc::new(Flaw::DatesOfCa))).into());
         }
@@ -71,7 +74,7 @@ impl ClientCertVerifier for Explaining {
         own: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.0.verify_tls12_signature(message, own, signed).map_err(|it| explained(it, own))
+        self.0.verify_tls12_signature(message, own, signed).map_err(|error| explained(error, own))
     }
 
     fn verify_tls13_signature(
@@ -80,10 +83,11 @@ impl ClientCertVerifier for Explaining {
         own: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.0.verify_tls13_signature(message, own, signed).map_err(|it| explained(it, own))
+        self.0.verify_tls13_signature(message, own, signed).map_err(|error| explained(error, own))
     }
 }
 
+/// Replaces a `BadSignature` error by a more exact one if `certificate` involves a short RSA key.
 fn explained(error: Error, certificate: &CertificateDer<'_>) -> Error {
     match short_key_in(certificate) {
         Some(short) if error == CertificateError::BadSignature.into() => {
@@ -93,9 +97,10 @@ fn explained(error: Error, certificate: &CertificateDer<'_>) -> Error {
     }
 }
 
+/// Checks whether `certificate`, or the CA that signed it, has an RSA key that is too short.
 fn short_key_in(certificate: &CertificateDer<'_>) -> Option<Flaw> {
     let (_, parsed) = parse_x509_certificate(certificate).ok()?;
-    // Such a signature is as long as the key that has made it.
+    // An RSA signature is as long as the key that made it.
     let is_signed_by_rsa = parsed.signature_algorithm.algorithm.to_id_string().starts_with(RSA);
     if is_signed_by_rsa && parsed.signature_value.data.len() * 8 < RSA_BITS_MIN {
         return Some(Flaw::ShortKeyOfCa);

@@ -1,4 +1,5 @@
-//! What carries the frames of an outbound link: a trunk, or for an older peer a connection.
+//! The transport of an outbound link: a trunk, or a separate connection for a peer of an older
+//! release.
 
 use std::io;
 use std::sync::Arc;
@@ -20,48 +21,59 @@ use crate::link::trunk::{Outlet, Status, Trunk};
 use crate::link::twins::Twins;
 use crate::tls::Secured;
 
-/// How long waiting frames may take to be sent when the node stops.
+/// How long a stopping node waits for its queued frames to be sent.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The transport that carries the frames of one open outbound link.
 pub(super) enum Carrier {
+    /// A link inside a trunk.
     Shared(Outlet),
+    /// A separate connection, with the peer's incarnation and TLS details.
     Own(Box<Connection>, Incarnation, Option<Secured>),
 }
 
 impl Carrier {
-    /// Opens a link to `node`: in the trunk to its address if that works, or else by dialling.
+    /// Opens a link to `node`: inside the existing trunk to its address if possible, and otherwise
+    /// over a new connection.
     pub(super) async fn open(
-        (node, address): (NodeId, &Address),
+        node: NodeId,
+        address: &Address,
         config: &LinksConfig,
         twins: &Twins,
         budget: &Arc<MemoryBudget>,
     ) -> Result<Self, DialError> {
-        let own = async || {
+        let dial_new = async || {
             let (stream, peer, checks) = dial(node, address, config, twins).await?;
             if let Some(checks) = checks {
                 return Ok(Self::Shared(Trunk::start(stream, peer, checks, budget)?));
             }
-            let (secured, socket) = (stream.secured(), LinkSocket::new(stream)?);
+            let secured = stream.secured();
+            let socket = LinkSocket::new(stream)?;
             let connection = Connection::new(socket, config.queue_frames_max, budget, peer.format);
             Ok::<_, DialError>(Self::Own(Box::new(connection), peer.incarnation, secured))
         };
-        let Some(trunks) = &config.listed.trunks else { return own().await };
+        let Some(trunks) = &config.listed.trunks else { return dial_new().await };
         let route = trunks.route(config.listed.locate(address).0);
-        let mut known = route.lock().await;
-        let Some(trunk) = known.trunk.upgrade().filter(|trunk| trunk.is_open()) else {
-            if known.is_older {
-                drop(known);
+        // The lock is held during the dial below, so that other links to this address wait for the
+        // new trunk instead of each opening a connection.
+        let mut route_state = route.lock().await;
+        let Some(trunk) = route_state.trunk.upgrade().filter(|trunk| trunk.is_open()) else {
+            if route_state.is_older {
+                drop(route_state);
                 drop(route);
-                return own().await;
+                return dial_new().await;
             }
-            let carrier = own().await?;
-            known.is_older = carrier.trunk().is_none();
-            known.trunk = carrier.trunk().map(Arc::downgrade).unwrap_or_default();
+            let carrier = dial_new().await?;
+            route_state.is_older = carrier.trunk().is_none();
+            route_state.trunk = carrier.trunk().map(Arc::downgrade).unwrap_or_default();
             return Ok(carrier);
         };
-        drop(known);
+        drop(route_state);
         let name = config.listed.now().remove(&node).unwrap_or_else(|| address.host.clone());
-        let covers = |it: &Secured| it.certificate.as_ref().is_some_and(|it| it.is_of(&name));
+        let covers = |secured: &Secured| {
+            secured.certificate.as_ref().is_some_and(|certificate| certificate.is_of(&name))
+        };
+        // Use the trunk only if the certificate at its other end is also valid for `node`.
         if trunk.secured.as_ref().is_none_or(covers)
             && let Some(outlet) = trunk.join(&link_headers(node, config, twins)?, budget)
         {
@@ -69,11 +81,12 @@ impl Carrier {
                 Ok(Status::Open) => return Ok(Self::Shared(outlet)),
                 Ok(Status::Later) => return Err(io::Error::other("it is starting").into()),
                 Err(_) => return Err(DialError::Timeout(config.connect_timeout)),
-                // The response to an upgrade says why.
+                // A refusal inside a trunk carries no reason. Dial separately, which either
+                // succeeds or returns the reason.
                 Ok(Status::Asked | Status::Ended(_)) => {}
             }
         }
-        own().await
+        dial_new().await
     }
 
     pub(super) const fn trunk(&self) -> Option<&Arc<Trunk>> {
@@ -83,7 +96,7 @@ impl Carrier {
         }
     }
 
-    /// The process at the other end, and how it has proved who it is.
+    /// Returns the incarnation of the process at the other end, and its TLS details.
     pub(super) fn peer(&self) -> (Incarnation, Option<&Secured>) {
         match self {
             Self::Shared(Outlet { trunk, .. }) => (trunk.peer.incarnation, trunk.secured.as_ref()),
@@ -91,7 +104,7 @@ impl Carrier {
         }
     }
 
-    /// The highest format version that the peer's program reads.
+    /// Returns the highest format version that the peer's binary can read.
     pub(super) fn format(&self) -> FormatVersion {
         match self {
             Self::Shared(outlet) => outlet.trunk.peer.format,
@@ -106,15 +119,23 @@ impl Carrier {
         }
     }
 
-    /// Takes a frame, which a task writes.
-    pub(super) fn push(&self, to: NodeId, frame: Parts, most: usize) -> Result<(), SendError> {
+    /// Queues a frame, which the task of the link or trunk writes later.
+    pub(super) fn push(
+        &self,
+        to: NodeId,
+        frame: Parts,
+        frames_max: usize,
+    ) -> Result<(), SendError> {
         match self {
-            Self::Shared(it) => it.push(to, frame, most).map(|()| it.trunk.write_soon()),
+            Self::Shared(outlet) => {
+                outlet.push(to, frame, frames_max).map(|()| outlet.trunk.write_soon())
+            }
             Self::Own(connection, ..) => connection.push(to, frame.joined()),
         }
     }
 
-    /// Carries frames until the link ends. At `stop`, it sends those that wait.
+    /// Writes frames until the link goes down, and returns the reason. When `stop` is cancelled,
+    /// flushes the queued frames first.
     pub(super) async fn carry(&self, stop: &CancellationToken) -> End {
         let flushed = match self {
             Self::Shared(outlet) => {
@@ -138,8 +159,8 @@ impl Carrier {
     }
 }
 
-/// Writes frames until `stop`. The peer sends nothing, but this reads all the same, because the end
-/// of the stream is the first sign that the peer is gone.
+/// Writes frames until `stop` is cancelled. The peer sends nothing, but the socket is still read,
+/// because the end of the stream is the first sign that the peer is gone.
 async fn write(connection: &Connection, stop: &CancellationToken) -> Result<(), End> {
     loop {
         tokio::select! {

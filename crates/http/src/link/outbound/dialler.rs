@@ -1,4 +1,5 @@
-//! The task for one peer: it dials until there is a link, and writes the frames that wait.
+//! The task for one peer, which dials until a link is up, runs that link, and redials when it
+//! breaks.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -28,7 +29,7 @@ pub(super) struct Dialler {
     pub(super) events: mpsc::Sender<LinkEvent>,
     pub(super) address: watch::Receiver<Address>,
     pub(super) queue: Queue,
-    /// Tells that the peer has called.
+    /// Notified when the peer has opened a link to this node, which shows that it is running again.
     pub(super) is_back: Arc<Notify>,
     pub(super) budget: Arc<MemoryBudget>,
     pub(super) old_peers: Arc<AtomicUsize>,
@@ -40,14 +41,15 @@ pub(super) struct Dialler {
 }
 
 impl Dialler {
+    /// Dials the peer and runs its link in a loop, with exponential backoff, until `stop` is
+    /// cancelled.
     pub(super) async fn run(mut self) {
         let stop = self.stop.clone();
         let mut backoff = Backoff::<16>::default();
         loop {
             let address = self.address.borrow_and_update().clone();
             let asked = Instant::now();
-            let open =
-                Carrier::open((self.node, &address), &self.config, &self.twins, &self.budget);
+            let open = Carrier::open(self.node, &address, &self.config, &self.twins, &self.budget);
             let dialled = tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
@@ -61,13 +63,14 @@ impl Dialler {
             let has_failed = dialled.is_err();
             match dialled {
                 Ok(carrier) => {
-                    let (since, (incarnation, _)) = (Instant::now(), carrier.peer());
-                    self.twins.answered(self.node, (incarnation, address.clone()), asked);
+                    let linked_at = Instant::now();
+                    let (incarnation, _) = carrier.peer();
+                    self.twins.answered(self.node, incarnation, address.clone(), asked);
                     self.keep(Arc::new(carrier), &address).await;
                     self.twins.unlinked(self.node, incarnation);
-                    // A peer that accepts links and drops them at once is dialled with longer and
-                    // longer pauses.
-                    if since.elapsed() >= self.config.retry_max {
+                    // Reset the backoff only after a link that lasted. A peer that accepts links
+                    // and drops them at once is dialled with growing pauses.
+                    if linked_at.elapsed() >= self.config.retry_max {
                         backoff = Backoff::default();
                     }
                 }
@@ -84,21 +87,23 @@ impl Dialler {
                 () = stop.cancelled() => return,
                 changed = self.address.changed() => if changed.is_err() { return },
                 () = sleep(pause) => {}
-                // It may have a new address, which only the next lookup finds.
+                // The peer has called, so retry now. It may have a new IP address, which only the
+                // next lookup finds.
                 () = called_back, if has_failed && !is_twin => backoff = Backoff::default(),
             }
         }
     }
 
-    /// A random pause between the shortest one and `pause_max`, so that nodes do not dial at the
-    /// same time.
+    /// Returns a random pause between `retry_min` and `pause_max`, so that nodes do not all dial at
+    /// the same time.
     fn pause(&mut self, pause_max: Duration) -> Duration {
         let spread = pause_max.saturating_sub(self.config.retry_min);
         self.config.retry_min + spread.mul_f64(self.rng.random_range(0.0..=1.0))
     }
 
     fn on_failure(&mut self, address: &Address, error: &DialError) {
-        let (node, text) = (self.node, error.to_string());
+        let node = self.node;
+        let text = error.to_string();
         let (address, _) = self.config.listed.locate(address);
         let name = self.config.names.of(node);
         if matches!(error, DialError::Twin { real_runs: true, .. }) {
@@ -114,9 +119,11 @@ impl Dialler {
         self.last_failure = Some(text);
     }
 
-    /// Uses the connection until it ends.
+    /// Reports the link as up, runs it until it ends, and then reports it as down.
     async fn keep(&mut self, carrier: Arc<Carrier>, address: &Address) {
-        let (node, format, (incarnation, secured)) = (self.node, carrier.format(), carrier.peer());
+        let node = self.node;
+        let format = carrier.format();
+        let (incarnation, secured) = carrier.peer();
         let (address, _) = self.config.listed.locate(address);
         let is_old = usize::from(format < FormatVersion::NEWEST);
         self.old_peers.fetch_add(is_old, Ordering::Relaxed);
@@ -135,8 +142,11 @@ impl Dialler {
         self.old_peers.fetch_sub(is_old, Ordering::Relaxed);
         match (&*carrier, &end) {
             (Carrier::Own(connection, ..), _) => connection.close(),
-            // The next link must not open in the same connection.
-            (Carrier::Shared(it), End::Moved | End::Outdated(_)) => it.trunk.cut(&end.to_string()),
+            // The trunk leads to the wrong process or has outdated TLS. Close all of it, so that
+            // the next link does not open inside the same connection.
+            (Carrier::Shared(outlet), End::Moved | End::Outdated(_)) => {
+                outlet.trunk.cut(&end.to_string());
+            }
             (Carrier::Shared(_), _) => {}
         }
         if matches!(end, End::Stopped) {
@@ -147,20 +157,23 @@ impl Dialler {
         self.tell(LinkEvent::OutboundDown(node)).await;
     }
 
-    /// Completes when another process calls as the peer, and the process `linked` is not at the
-    /// peer's address any more. A link can outlive that: the address has changed, its name leads
-    /// elsewhere, or the machine has died without a word.
+    /// Completes when another process calls as the peer, and the process `linked` no longer
+    /// responds at the peer's address. A link can stay up in that situation: the address has
+    /// changed, its name resolves to another machine, or the machine has died without closing the
+    /// connection.
     async fn moves(&self, linked: Incarnation) {
         let Self { node, config, twins, .. } = self;
         loop {
             twins.needs_check(*node).await;
-            let (address, asked) = (self.address.borrow().clone(), Instant::now());
+            let address = self.address.borrow().clone();
+            let asked = Instant::now();
             match who_is_at(*node, &address, config).await {
                 Ok(peer) if peer.incarnation == linked => {
-                    twins.answered(*node, (linked, address), asked);
+                    twins.answered(*node, linked, address, asked);
                 }
                 Ok(_) => return,
-                // A proxy may not pass the question on. Then the next link answers it.
+                // A proxy may not forward the identity query. In that case drop the link, and let
+                // the next handshake show which process is there.
                 Err(_) if twins.is_in_doubt(*node) => return,
                 Err(error) => debug!(%node, %error, "cannot ask who is at the peer's address"),
             }

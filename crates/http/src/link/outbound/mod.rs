@@ -1,6 +1,7 @@
-//! The dialling side of links: a queue of frames for each peer.
+//! The dialling side of links, with a queue of frames for each peer.
 //!
-//! `dialler` keeps the link to one peer, and `carrier` writes it. `upgrade` opens a connection.
+//! `dialler` has the task that keeps the link to one peer open. `carrier` writes the link's frames,
+//! to a trunk or to a separate connection. `upgrade` opens a connection and performs the handshake.
 
 mod carrier;
 mod dialler;
@@ -39,32 +40,32 @@ use crate::tls::Tls;
 pub struct LinksConfig {
     /// This node.
     pub me: Identity,
-    /// What this node shows to be let in.
+    /// The credential that this node presents to its peers.
     pub bearer: Bearer,
-    /// Its certificates, if there is TLS.
+    /// The certificates of this node, if there is TLS.
     pub tls: Tls,
-    /// Whose certificates must have which names.
+    /// The listed nodes, and the names that their certificates must have.
     pub listed: Listed,
-    /// How the log calls the peers.
+    /// The names of the peers, for log messages.
     pub names: NodeNames,
-    /// Frames that may wait for each peer.
+    /// The maximum number of frames queued for each peer.
     pub queue_frames_max: usize,
-    /// Bytes of the longest frame.
+    /// The maximum length of a frame, in bytes.
     pub frame_bytes_max: usize,
     /// How long connecting and upgrading may take together.
     pub connect_timeout: Duration,
     /// The shortest pause before a peer is dialled again.
     pub retry_min: Duration,
-    /// The longest pause. Pauses double until they reach it.
+    /// The longest pause before a peer is dialled again. Pauses double until they reach this limit.
     pub retry_max: Duration,
     /// The seed for the random part of the pauses.
     pub seed: u64,
 }
 
-/// Why a frame was not sent. No part of it was.
+/// Why a frame was not sent. No part of the frame has reached the peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum SendError {
-    /// Too many frames or bytes wait for the node.
+    /// Too many frames or bytes are queued for the node.
     #[error("the queue to node {0} is full")]
     Full(NodeId),
     /// There is no connection to the node now.
@@ -76,38 +77,44 @@ pub enum SendError {
     /// The frame is longer than allowed.
     #[error("a frame of {bytes} bytes exceeds the limit of {bytes_max}")]
     TooLarge {
-        /// Its length.
+        /// The length of the frame, in bytes.
         bytes: usize,
         /// The limit.
         bytes_max: usize,
     },
 }
 
-/// The outbound links of a node. Dropping them ends them.
+/// The outbound links of a node. Dropping this value closes them.
+///
+/// [`Links::set_address`] starts a task that dials a peer, and redials whenever the link breaks.
+/// Sending never waits and never retries: a frame is refused while the link is down, and a queued
+/// frame is lost if the link breaks.
 pub struct Links {
     config: Arc<LinksConfig>,
     events: mpsc::Sender<LinkEvent>,
     tracker: TaskTracker,
     stop: CancellationToken,
     _stop_on_drop: DropGuard,
-    /// Locked only to look something up, never while waiting.
+    /// The lock is never held across an `await`.
     peers: RwLock<BTreeMap<NodeId, Peer>>,
-    /// The budget for the frames that wait for all peers together.
+    /// The budget for the queued frames of all peers together.
     budget: Arc<MemoryBudget>,
-    /// Links to programs that do not read the newest format version.
+    /// The number of open links to binaries that cannot read the newest format version.
     old_peers: Arc<AtomicUsize>,
     twins: Twins,
 }
 
+/// The handle to the dialler task of one peer.
 struct Peer {
     address: watch::Sender<Address>,
     queue: Queue,
+    /// Notified when the peer has opened a link to this node.
     is_back: Arc<Notify>,
     stop: CancellationToken,
 }
 
-/// The current connection, if there is one. Each connection has its own frames, so that no frame is
-/// sent over a later one.
+/// The carrier of a peer's link, or `None` while the link is down. Each carrier has its own queue,
+/// so frames that were queued for a broken link are never sent over a later link.
 #[derive(Clone, Default)]
 struct Queue(Arc<RwLock<Option<Arc<Carrier>>>>);
 
@@ -126,8 +133,9 @@ impl Queue {
 }
 
 impl Links {
-    /// Starts without links; [`Links::set_address`] adds them. Changes are reported to `events`. At
-    /// `shutdown`, links send what waits and end. Their tasks belong to `tracker`.
+    /// Creates a node's outbound side, without links; [`Links::set_address`] adds them. Link
+    /// changes are reported to `events`. When `shutdown` is cancelled, each link flushes its queued
+    /// frames and closes. The links' tasks belong to `tracker`.
     #[must_use]
     pub fn new(
         config: LinksConfig,
@@ -150,7 +158,7 @@ impl Links {
     }
 
     /// Sets the address of `node`, and keeps a link to it from now on. If the node is being
-    /// dialled, that starts over with the new address. A link that is up stays, until another
+    /// dialled, dialling restarts with the new address. A link that is up stays open, until another
     /// process calls as `node`. Must run inside a tokio runtime.
     pub fn set_address(&self, node: NodeId, address: Address) {
         let mut peers = self.peers.write();
@@ -189,7 +197,8 @@ impl Links {
         peers.insert(node, peer);
     }
 
-    /// `node` has called, so it is dialled without a long pause.
+    /// Reports that `node` has opened a link to this node, so that a failed dial is retried without
+    /// the usual backoff.
     #[doc(hidden)]
     pub fn call_back(&self, node: NodeId) {
         if let Some(peer) = self.peers.read().get(&node) {
@@ -197,7 +206,7 @@ impl Links {
         }
     }
 
-    /// Ends the link to `node`, and does not dial it again.
+    /// Closes the link to `node`, and stops dialling it.
     pub fn remove(&self, node: NodeId) {
         let removed = self.peers.write().remove(&node);
         if let Some(peer) = removed {
@@ -215,7 +224,7 @@ impl Links {
         self.send_parts(node, frame.into())
     }
 
-    /// The same for a frame in parts.
+    /// Like [`Links::send`], for a frame whose payload may be shared with other frames.
     #[doc(hidden)]
     pub fn send_parts(&self, node: NodeId, frame: Parts) -> Result<(), SendError> {
         self.measure(&frame)?;
@@ -229,17 +238,19 @@ impl Links {
         self.send_all_now(vec![(node, frames.into_iter().map(Parts::from).collect())])
     }
 
-    /// The same for several nodes, with one write for each trunk.
+    /// Like [`Links::send_now`], for several nodes. The frames that share a trunk are written
+    /// together.
     #[doc(hidden)]
     pub fn send_all_now(&self, by_node: Vec<(NodeId, Vec<Parts>)>) -> Vec<SendError> {
-        let (mut refused, mut trunks) = (Vec::new(), Vec::new());
+        let mut refused = Vec::new();
+        let mut trunks = Vec::new();
         for (node, mut frames) in by_node {
-            frames.retain(|frame| self.measure(frame).map_err(|it| refused.push(it)).is_ok());
+            frames.retain(|frame| self.measure(frame).map_err(|error| refused.push(error)).is_ok());
             match self.connection(node).as_deref() {
                 Ok(Carrier::Shared(outlet)) => {
                     let push = |frame| outlet.push(node, frame, self.config.queue_frames_max).err();
                     refused.extend(frames.into_iter().filter_map(push));
-                    if !trunks.iter().any(|it| Arc::ptr_eq(it, &outlet.trunk)) {
+                    if !trunks.iter().any(|trunk| Arc::ptr_eq(trunk, &outlet.trunk)) {
                         trunks.push(outlet.trunk.clone());
                     }
                 }
@@ -267,32 +278,33 @@ impl Links {
         peer.queue.get().ok_or(SendError::Down(node))
     }
 
-    /// The processes that use each id, as these links find them.
+    /// Returns the tracker of duplicate processes, which these links keep up to date.
     #[must_use]
     pub const fn twins(&self) -> &Twins {
         &self.twins
     }
 
-    /// Whether there is a link to a program that does not read the newest format version.
+    /// Returns whether there is a link to a binary that cannot read the newest format version.
     #[must_use]
     pub fn has_old_peers(&self) -> bool {
         self.old_peers.load(Ordering::Relaxed) > 0
     }
 
-    /// Whether there is a link to paxosd 0.2.0 or older.
+    /// Returns whether there is a link to paxosd 0.2.0 or older, which has no trunks.
     #[doc(hidden)]
     pub fn has_peers_without_trunks(&self) -> bool {
         let peers = self.peers.read();
-        peers.values().filter_map(|peer| peer.queue.get()).any(|it| it.trunk().is_none())
+        peers.values().filter_map(|peer| peer.queue.get()).any(|carrier| carrier.trunk().is_none())
     }
 
-    /// The highest format version that `node` reads, if there is a link to it.
+    /// Returns the highest format version that `node` can read, or `None` if there is no link to
+    /// it.
     #[must_use]
     pub fn format_of(&self, node: NodeId) -> Option<FormatVersion> {
         self.connection(node).ok().map(|connection| connection.format())
     }
 
-    /// Whether there is a link to `node` that takes frames.
+    /// Returns whether the link to `node` is up and accepts frames.
     #[must_use]
     pub fn is_up(&self, node: NodeId) -> bool {
         let peers = self.peers.read();

@@ -1,4 +1,4 @@
-//! Opens a link with an HTTP upgrade, and checks who answers.
+//! Opens a link with an HTTP upgrade, and verifies which node responds.
 
 use std::io;
 use std::net::SocketAddr;
@@ -25,10 +25,10 @@ use crate::resolver::RESOLVER;
 use crate::stream::Stream;
 use crate::tls::why_refused;
 
-/// How much of a refusal is read.
+/// The maximum number of bytes that are read of an error response.
 const REFUSAL_BYTES_MAX: usize = 16 * 1024;
 
-/// Why there is no link.
+/// Why a link could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub(in crate::link) enum DialError {
     #[error("{0}")]
@@ -43,8 +43,10 @@ pub(in crate::link) enum DialError {
     Timeout(Duration),
     #[error("it refuses the link: {status} {detail}")]
     Refused { status: StatusCode, detail: String },
+    /// The peer refuses this process as a duplicate of the real node.
     #[error("it refuses the link: {detail}")]
     Twin { detail: String, real_runs: bool },
+    /// This process is a duplicate, and avoids a peer that is too old to detect that.
     #[error("another process runs as this node, and this peer is too old to tell the two apart")]
     LeftAlone,
     #[error("its answer does not identify it: {0}")]
@@ -54,7 +56,8 @@ pub(in crate::link) enum DialError {
 }
 
 impl DialError {
-    /// Whether somebody must correct the configuration. Other errors go away when the peer starts.
+    /// Returns whether an operator must correct the configuration. The other errors go away when
+    /// the peer starts.
     pub(super) fn is_misconfiguration(&self) -> bool {
         match self {
             Self::Refused { status, .. } => *status != StatusCode::SERVICE_UNAVAILABLE,
@@ -71,13 +74,15 @@ impl DialError {
 
 impl From<hyper::Error> for DialError {
     fn from(error: hyper::Error) -> Self {
-        // The peer looks at our certificate when we think that all is well already.
+        // The peer verifies our certificate after our side of the TLS handshake has completed, so
+        // its refusal surfaces as an HTTP error.
         why_refused(&error).map_or(Self::Http(error), Self::Certificate)
     }
 }
 
-/// Opens a link to `address`, and checks that `node` answers there. If the connection is a trunk,
-/// also returns its checks.
+/// Opens a link to `address`, and verifies that `node` responds there. Returns the connection and
+/// the peer's identity. If the peer accepts the connection as a trunk, also returns the agreed
+/// checks.
 pub(in crate::link) async fn dial(
     node: NodeId,
     address: &Address,
@@ -108,7 +113,7 @@ pub(in crate::link) async fn dial(
     .await
 }
 
-/// The headers that say who wants a link to `node`.
+/// Returns the handshake headers with which this node requests a link to `node`.
 pub(super) fn link_headers(
     node: NodeId,
     config: &LinksConfig,
@@ -123,8 +128,8 @@ pub(super) fn link_headers(
     Ok(headers)
 }
 
-/// Asks which process of `node` is at `address`. It is the request for a link in HTTP/1.0, which
-/// has no upgrades. So an older program answers too, and keeps the link that it has.
+/// Queries the identity of the process of `node` at `address`. The query is a link request in
+/// HTTP/1.0, which has no upgrades. So an older release responds too, and keeps its existing link.
 pub(super) async fn who_is_at(
     node: NodeId,
     address: &Address,
@@ -149,27 +154,30 @@ async fn call<T, F: Future<Output = Result<T, DialError>>>(
     config: &LinksConfig,
     exchange: impl FnOnce(SendRequest<Empty<Bytes>>) -> F,
 ) -> Result<T, DialError> {
-    let after = config.connect_timeout;
-    // A slow name server must not use up the time of the dial.
+    let time_limit = config.connect_timeout;
+    // Resolve the name before the timeout starts, so that a slow name server does not use it up.
     let (address, _) = config.listed.locate(address);
-    let found = RESOLVER.resolve(&address.host, address.port).await?;
+    let resolved = RESOLVER.resolve(&address.host, address.port).await?;
     let call = async {
-        let stream = connect(node, (&address, &found), config).await?;
+        let stream = connect(node, &address, &resolved, config).await?;
         let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-        // Both must run together, because the connection moves the bytes that the exchange waits
-        // for. The connection's own error adds nothing to that of the exchange.
+        // Both futures must run together, because the connection transfers the bytes that the
+        // exchange waits for. The connection's own error adds nothing to that of the exchange.
         tokio::join!(connection.with_upgrades(), exchange(sender)).1
     };
-    timeout(after, Box::pin(call)).await.unwrap_or(Err(DialError::Timeout(after)))
+    timeout(time_limit, Box::pin(call)).await.unwrap_or(Err(DialError::Timeout(time_limit)))
 }
 
+/// Connects to one of the `resolved` socket addresses. With TLS, the certificate must be valid for
+/// the node's name, or for its host if the node is not listed.
 async fn connect(
     node: NodeId,
-    (address, found): (&Address, &[SocketAddr]),
+    address: &Address,
+    resolved: &[SocketAddr],
     config: &LinksConfig,
 ) -> Result<Stream, DialError> {
     let dial = async || {
-        let stream = address::connect(found, config.connect_timeout).await?;
+        let stream = address::connect(resolved, config.connect_timeout).await?;
         stream.set_nodelay(true)?;
         notice_silence(&stream)?;
         Ok(stream)
@@ -183,7 +191,7 @@ async fn connect(
     })
 }
 
-/// The request for a link.
+/// Builds the upgrade request for a link, with this node's identity and credential.
 fn request(address: &Address, config: &LinksConfig) -> Result<Request<Empty<Bytes>>, DialError> {
     let (address, path) = config.listed.locate(address);
     let mut request = Request::builder()
@@ -198,7 +206,7 @@ fn request(address: &Address, config: &LinksConfig) -> Result<Request<Empty<Byte
     Ok(request)
 }
 
-/// The sender of `answer`, which must be `node`.
+/// Reads the peer's identity from its response, and checks that the peer is `node` of this cluster.
 fn identify(
     node: NodeId,
     answer: &Response<Incoming>,
@@ -211,7 +219,7 @@ fn identify(
     Ok(peer)
 }
 
-/// The reason in the peer's refusal, or only its status if it gives none.
+/// Converts the peer's error response into an error, with the reason from its body if there is one.
 async fn refusal(answer: Response<Incoming>) -> DialError {
     let status = answer.status();
     let text = collect(&mut answer.into_body(), REFUSAL_BYTES_MAX).await.unwrap_or_default();

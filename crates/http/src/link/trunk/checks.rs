@@ -1,4 +1,4 @@
-//! What the two ends of a trunk check, and how they agree on it.
+//! The integrity and liveness checks of a trunk, and their negotiation in the handshake.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -6,31 +6,34 @@ use std::time::{Duration, Instant};
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use paxosd_core::types::locks::Mutex;
 
-/// With this header, the dialler offers a trunk, and the listener takes it.
+/// The header with which the dialler offers a trunk, and the listener accepts it.
 const TRUNK: HeaderName = HeaderName::from_static("paxos-trunk");
 const VERSION: HeaderValue = HeaderValue::from_static("1");
 
-/// The same for the checks.
+/// The header with which the dialler offers checks, and the listener names the checks that both
+/// ends use.
 const CHECKS: HeaderName = HeaderName::from_static("paxos-trunk-checks");
 const SILENCE: HeaderValue = HeaderValue::from_static("silence");
 const ALL: HeaderValue = HeaderValue::from_static("silence, crc32c");
 
-/// How many damaged records this process has received, and when the last one came.
+/// How many damaged records this process has received, and when the last one arrived.
 static DAMAGED: Mutex<Option<(u64, Instant)>> = Mutex::new(None);
 
+/// The checks that a trunk uses. The variants are ordered, and each includes the previous one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::link) enum Checks {
-    /// The other end runs paxosd 0.3.0.
+    /// No checks, because the other end runs paxosd 0.3.0.
     #[default]
     Nothing,
-    /// TLS checks the bytes.
+    /// ALIVE records detect a silent peer. TLS protects the bytes, so there are no checksums.
     Silence,
-    /// Each record has a checksum too.
+    /// ALIVE records, and a checksum on each record.
     All,
 }
 
 impl Checks {
-    /// `None` if the `headers` name no trunk.
+    /// Reads the checks from the handshake. Returns `None` if the `headers` do not offer or accept
+    /// a trunk.
     pub(in crate::link) fn read(headers: &HeaderMap) -> Option<Self> {
         (headers.get(TRUNK)? == VERSION).then(|| match headers.get(CHECKS) {
             Some(named) if named == ALL => Self::All,
@@ -49,13 +52,14 @@ impl Checks {
     }
 }
 
-/// How many damaged records this process has received, and how long ago the last one came.
+/// Returns how many damaged records this process has received, and how long ago the last one
+/// arrived. Returns `None` if there was none.
 #[must_use]
 pub fn damaged_records() -> Option<(u64, Duration)> {
     DAMAGED.lock().map(|(count, at)| (count, at.elapsed()))
 }
 
-/// Counts a damaged record, and returns the error that ends its trunk.
+/// Counts a damaged record, and returns the error that closes its trunk.
 pub(super) fn damaged() -> io::Error {
     let mut damaged = DAMAGED.lock();
     *damaged = Some((damaged.map_or(1, |(count, _)| count + 1), Instant::now()));

@@ -1,5 +1,10 @@
 //! Trunks: one connection for all links from a process to an address (ADR 0058).
 //!
+//! With a connection for each pair of nodes, a few machines need hundreds of connections, and a
+//! batch crosses the network once for each role. A trunk multiplexes the links instead. Each link
+//! has its own flow-control window, so a stalled role blocks no other link. Long frames are sent in
+//! pieces, so they do not delay heartbeats, and a recently sent payload is not sent again.
+//!
 //! ```text
 //!  dialler                                                  listener
 //!     the upgrade of link 0, with `paxos-trunk`  ────────►
@@ -9,8 +14,9 @@
 //!     ◄────────────────────────────────────  Credit, when a role has taken frames
 //! ```
 //!
-//! `record` is the encoding, and `outbox` decides what goes next. `sender` and `receiver` are the
-//! two ends of a connection. They agree on their `checks`, and `pulse` notices silence.
+//! `record` defines the encoding, and `outbox` schedules what is sent next. `sender` and `receiver`
+//! are the two ends of a connection. `checks` negotiates checksums and keep-alives, and `pulse`
+//! detects an end that has gone silent.
 
 mod checks;
 mod outbox;
@@ -35,69 +41,78 @@ pub(super) use self::receiver::{Caller, Inlet, Listener, receive};
 pub(super) use self::sender::{Outlet, Status, Trunk};
 use crate::address::Address;
 
-/// A link begins no frame while its receiver has not taken so many bytes.
+/// The flow-control window of a link. The sender starts no further frame while this many bytes have
+/// been sent but not yet consumed by the receiving role.
 const WINDOW_BYTES: usize = 4 << 20;
 
-/// A frame has stopped arriving if no byte of it has come for so long.
+/// A partly received frame is considered stuck if none of its bytes has arrived for this long.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The trunk to an address. Whoever dials holds the lock, so that the others need no handshake.
+/// The shared state of all links to one address. The link that dials holds the lock, so that the
+/// other links wait for its trunk instead of each performing a handshake.
 type Route = Arc<tokio::sync::Mutex<Known>>;
 
-/// What the last dial of an address has found.
+/// The result of the last dial of an address.
 #[derive(Debug, Default)]
 pub(super) struct Known {
     pub(super) trunk: Weak<Trunk>,
-    /// An older program answers there, so nobody should wait for a trunk.
+    /// Whether an older release without trunks runs at the address, so that links need not wait for
+    /// each other's dials.
     pub(super) is_older: bool,
 }
 
-/// When a long frame began to arrive, and when its last bytes came.
+/// For the long frame that a trunk is receiving, if any: when it began to arrive, and when its
+/// latest bytes arrived.
 type Progress = Mutex<Option<(Instant, Instant)>>;
 
-/// The trunks of a process.
+/// The registry of all trunks of a process, which its nodes share.
 #[derive(Debug)]
 pub struct Trunks {
     routes: Mutex<BTreeMap<Address, Route>>,
-    /// The nodes of this process, from the time when they take links.
+    /// An entry for each node of this process, which is set once that node accepts links.
     listeners: BTreeMap<NodeId, OnceLock<Weak<dyn Listener>>>,
+    /// The progress of the long frame on each inbound trunk.
     arrivals: Mutex<Vec<Weak<Progress>>>,
 }
 
 impl Trunks {
-    /// The trunks of a process that runs these `nodes`.
+    /// Creates the registry for a process that runs these `nodes`.
     #[must_use]
     pub fn of(nodes: &BTreeSet<NodeId>) -> Self {
         let listeners = nodes.iter().map(|node| (*node, OnceLock::new())).collect();
         Self { routes: Mutex::default(), listeners, arrivals: Mutex::default() }
     }
 
-    /// For how long the oldest frame has been arriving that is not complete yet.
+    /// Returns for how long the oldest incomplete frame has been arriving, or `None` if no long
+    /// frame is making progress.
     pub fn arriving_for(&self) -> Option<Duration> {
         let arrivals = self.arrivals.lock();
-        let frames = arrivals.iter().filter_map(|it| *it.upgrade()?.lock());
-        let moving = frames.filter(|(_, last)| last.elapsed() < ARRIVAL_TIMEOUT);
-        moving.map(|(began, _)| began.elapsed()).max()
+        let frames = arrivals.iter().filter_map(|progress| *progress.upgrade()?.lock());
+        let progressing = frames.filter(|(_, last)| last.elapsed() < ARRIVAL_TIMEOUT);
+        progressing.map(|(began, _)| began.elapsed()).max()
     }
 
+    /// Returns the shared state for `address`, and removes the entries that are no longer in use.
     pub(super) fn route(&self, address: Address) -> Route {
         let is_in_use = |route: &Route| {
             Arc::strong_count(route) > 1
-                || route.try_lock().is_ok_and(|it| it.trunk.strong_count() > 0)
+                || route.try_lock().is_ok_and(|state| state.trunk.strong_count() > 0)
         };
         let mut routes = self.routes.lock();
         routes.retain(|_, route| is_in_use(route));
         routes.entry(address).or_default().clone()
     }
 
+    /// Registers `listener` to accept the links for `node` that open inside a trunk.
     pub(super) fn listen(&self, node: NodeId, listener: Weak<dyn Listener>) {
-        if let Some(place) = self.listeners.get(&node) {
-            place.get_or_init(|| listener);
+        if let Some(entry) = self.listeners.get(&node) {
+            entry.get_or_init(|| listener);
         }
     }
 }
 
-/// What a frame counts in the window: about the memory that it takes while it waits.
+/// Returns the bytes that a frame occupies in its link's window: roughly the memory that it needs
+/// while it is queued.
 const fn cost(frame: &Parts) -> usize {
     frame.bytes() + 64
 }

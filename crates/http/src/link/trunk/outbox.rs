@@ -1,4 +1,4 @@
-//! The frames that wait for a trunk, and the order in which they go.
+//! Queues the outgoing frames of a trunk, and schedules them fairly among its links.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -12,39 +12,45 @@ use super::{Checks, WINDOW_BYTES, cost};
 use crate::budget::{MemoryBudget, OwnedPermit};
 use crate::link::connection::has_room;
 
-/// What one link may add to a write. A longer frame goes in pieces.
+/// How many bytes one link may add to a write before the next link gets its turn. A longer frame is
+/// sent in pieces.
 const SHARE_BYTES: usize = 64 << 10;
 
-/// Nothing passes a piece that has begun. So pieces shrink while the socket takes longer for one.
+/// The target time for sending one piece. No record can overtake a piece that has begun, so pieces
+/// shrink while the socket takes longer than this.
 const PIECE_TIME: Duration = Duration::from_millis(20);
 
-/// The smallest piece has 4 KiB.
+/// How often the piece size may be halved. The smallest piece has 4 KiB.
 const HALVINGS_MAX: u32 = 5;
 
+/// The outgoing side of a trunk, without any I/O. [`Outbox::push`] queues a frame, and
+/// [`Outbox::fill`] encodes the records of the next write.
 #[derive(Debug, Default)]
 pub(super) struct Outbox {
     checks: Checks,
     queues: BTreeMap<u32, Queue>,
-    /// The links with waiting frames, in the order of their turns.
+    /// The links that have queued frames, in round-robin order.
     waiting: VecDeque<u32>,
-    /// Records that go before all waiting frames.
+    /// Encoded control records and heartbeats, which are sent before all queued frames.
     urgent: BytesMut,
     long: Option<Long>,
     recent: Recent,
-    /// How often the pieces were halved.
+    /// How often the piece size has been halved.
     halvings: u32,
 }
 
+/// The queued frames of one link.
 #[derive(Debug)]
 struct Queue {
     frames: VecDeque<Parts>,
-    /// Covers the `frames`.
+    /// Charges the `frames` to the node's memory budget.
     permit: OwnedPermit,
-    /// The cost of the frames that have begun, and that the receiver has not taken yet.
+    /// The cost of the frames that have been sent or begun, and for which the receiver has not
+    /// returned credit yet.
     in_window: usize,
 }
 
-/// The frame that goes in pieces.
+/// The long frame that is being sent in pieces. A trunk has at most one at a time.
 #[derive(Debug)]
 struct Long {
     link: u32,
@@ -61,7 +67,8 @@ impl Outbox {
         self.checks.put(&mut self.urgent, kind::ALIVE, 0, &[]);
     }
 
-    /// Adds a link. All but the first tell the receiver their `headers`.
+    /// Adds a link, and queues an OPEN record with its `headers`. The first link has no headers
+    /// here, because the HTTP upgrade has opened it.
     pub(super) fn open(&mut self, link: u32, headers: Option<&[u8]>, budget: &Arc<MemoryBudget>) {
         let queue = Queue { frames: VecDeque::new(), permit: budget.empty_permit(), in_window: 0 };
         self.queues.insert(link, queue);
@@ -70,18 +77,22 @@ impl Outbox {
         }
     }
 
-    /// Ends a link, and drops its waiting frames.
+    /// Removes a link, drops its queued frames, and queues a CLOSE record.
     pub(super) fn close(&mut self, link: u32) {
         if self.queues.remove(&link).is_some() {
             self.checks.put(&mut self.urgent, kind::CLOSE, link, &[]);
         }
     }
 
-    /// Takes a frame, unless too many wait. Returns whether it has.
+    /// Queues a frame. Returns `false` if the link's queue is full or the link is unknown.
     pub(super) fn push(&mut self, link: u32, frame: Parts, frames_max: usize) -> bool {
-        let is_busy = self.is_in_pieces(link);
+        let is_sending_long_frame = self.is_in_pieces(link);
         let Some(queue) = self.queues.get_mut(&link) else { return false };
-        if (is_busy || queue.permit.bytes() > SHARE_BYTES) && is_heartbeat(&frame.head) {
+        // A heartbeat overtakes the backlog of its own link, so that a busy link does not look
+        // dead.
+        if (is_sending_long_frame || queue.permit.bytes() > SHARE_BYTES)
+            && is_heartbeat(&frame.head)
+        {
             queue.in_window += cost(&frame);
             self.checks.put(&mut self.urgent, kind::FRAME, link, &[&frame.head]);
             return true;
@@ -97,13 +108,15 @@ impl Outbox {
         true
     }
 
+    /// Frees `bytes` of the link's window, after the receiver has returned credit for them.
     pub(super) fn credit(&mut self, link: u32, bytes: usize) {
         if let Some(queue) = self.queues.get_mut(&link) {
             queue.in_window = queue.in_window.saturating_sub(bytes);
         }
     }
 
-    /// The socket takes bytes again after this `wait`. Returns the size of a piece, if it changes.
+    /// Adapts the piece size to `wait`, the time until the socket was writable again. Returns the
+    /// new size in bytes if it has changed.
     pub(super) fn on_wait(&mut self, wait: Duration) -> Option<usize> {
         let before = self.halvings;
         if wait > PIECE_TIME {
@@ -118,19 +131,20 @@ impl Outbox {
         BODY_BYTES_MAX >> self.halvings
     }
 
-    /// Whether all frames of `link` have left the outbox.
+    /// Returns whether all frames of `link` have left the outbox.
     pub(super) fn is_drained(&self, link: u32) -> bool {
         !self.is_in_pieces(link) && !self.waiting.contains(&link)
     }
 
-    /// Whether `link` waits for its receiver, and not for the network.
+    /// Returns whether `link` is blocked by its full window, rather than by the network.
     pub(super) fn is_stalled(&self, link: u32) -> bool {
         !self.is_in_pieces(link)
             && self.queues.get(&link).is_some_and(|queue| queue.in_window >= WINDOW_BYTES)
     }
 
-    /// Appends the records of the next write to `out`: none if no link may send. If the last one is
-    /// a piece of a long frame, its body is not copied but returned.
+    /// Appends the records of the next write to `out`; there are none if no link may send. If the
+    /// last record is a piece of a long frame, its body is returned instead of being copied, and
+    /// the caller must write it after `out`. Otherwise the result is empty.
     pub(super) fn fill(&mut self, out: &mut BytesMut) -> Bytes {
         out.extend_from_slice(&self.urgent);
         self.urgent.clear();
@@ -142,22 +156,24 @@ impl Outbox {
         let Some(Long { link, rest, .. }) = &mut self.long else { return Bytes::new() };
         let piece = rest.split_to(rest.len().min(piece_bytes));
         self.checks.put_head(out, kind::MORE, *link, &[&piece]);
-        if let Some(Long { link, frame, .. }) = self.long.take_if(|it| it.rest.is_empty()) {
+        if let Some(Long { link, frame, .. }) = self.long.take_if(|long| long.rest.is_empty()) {
             self.recent.add(&frame);
-            // The next long frame is that of another link.
-            let position = self.waiting.iter().position(|it| *it == link);
-            self.waiting.rotate_left(position.map_or(0, |it| it + 1));
+            // Move this link to the back of the rotation, so that another link sends the next long
+            // frame.
+            let position = self.waiting.iter().position(|waiting| *waiting == link);
+            self.waiting.rotate_left(position.map_or(0, |index| index + 1));
         }
         piece
     }
 
-    /// Appends the share of `link`. Returns whether frames of it still wait.
+    /// Appends the frames of `link` to `out`, up to its share of one write. Returns whether the
+    /// link still has queued frames.
     fn take_turn(&mut self, link: u32, out: &mut BytesMut) -> bool {
         let Some(queue) = self.queues.get_mut(&link) else { return false };
         let end = out.len() + SHARE_BYTES;
         while let Some(frame) = queue.frames.front() {
-            let is_busy = self.long.as_ref().is_some_and(|long| long.link == link);
-            if is_busy || out.len() >= end || queue.in_window >= WINDOW_BYTES {
+            let is_sending_long_frame = self.long.as_ref().is_some_and(|long| long.link == link);
+            if is_sending_long_frame || out.len() >= end || queue.in_window >= WINDOW_BYTES {
                 return true;
             }
             if let Some((position, head)) = self.recent.find(frame) {
@@ -175,6 +191,7 @@ impl Outbox {
                 };
                 self.long = Some(Long { link, frame: frame.clone(), rest });
             } else {
+                // Another link's long frame is in progress, and a trunk has only one at a time.
                 return true;
             }
             queue.in_window += cost(frame);

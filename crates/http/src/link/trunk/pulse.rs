@@ -1,4 +1,5 @@
-//! Notices that the other end of a trunk is silent. A proxy answers TCP's keep-alives by itself.
+//! Detects that the other end of a trunk has gone silent. TCP keep-alives are not enough, because a
+//! proxy in between replies to them itself.
 
 use std::future::pending;
 use std::io;
@@ -7,13 +8,14 @@ use std::time::Duration;
 
 use super::Checks;
 
-/// An end that has written nothing for so long says that it is alive.
+/// An end that has written nothing for this long sends an ALIVE record.
 const PERIOD: Duration = Duration::from_secs(2);
 
-/// The trunk ends after so many silent periods. If this process stands still, that is one period.
+/// The trunk is closed after this many periods without incoming data. Periods are counted instead
+/// of time, so a pause of this process counts as only one period.
 const SILENT_MAX: u32 = 5;
 
-/// What one end has done in this period.
+/// Whether one end of a trunk has read and written anything in the current period.
 #[derive(Debug, Default)]
 pub(super) struct Pulse {
     has_read: AtomicBool,
@@ -29,18 +31,20 @@ impl Pulse {
         self.has_written.store(true, Ordering::Relaxed);
     }
 
-    /// Calls `say_alive` after each idle period, until the other end is silent.
+    /// Calls `say_alive` after each period without a write. Returns an error once the other end has
+    /// been silent for too long. Never returns if the peer does not support this check.
     pub(super) async fn until_silent(&self, checks: Checks, say_alive: impl Fn()) -> io::Error {
         if checks == Checks::Nothing {
             return pending().await;
         }
-        let mut silent = 0;
-        while silent < SILENT_MAX {
+        let mut silent_periods = 0;
+        while silent_periods < SILENT_MAX {
             tokio::time::sleep(PERIOD).await;
             if !self.has_written.swap(false, Ordering::Relaxed) {
                 say_alive();
             }
-            silent = if self.has_read.swap(false, Ordering::Relaxed) { 0 } else { silent + 1 };
+            silent_periods =
+                if self.has_read.swap(false, Ordering::Relaxed) { 0 } else { silent_periods + 1 };
         }
         io::Error::new(io::ErrorKind::TimedOut, "the peer is silent")
     }

@@ -1,4 +1,5 @@
-//! The listener's end of a trunk. It reads without waiting for any role.
+//! The listener's end of a trunk. Its task never waits for a role: it queues each frame for its
+//! link, and the links' windows bound those queues.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;
@@ -23,25 +24,29 @@ use crate::poll_on_wake::PollOnWake;
 use crate::stream::Stream;
 use crate::tls::Secured;
 
-/// A read has room for at least so many bytes, and the buffer grows by four times as many.
+/// The minimum free space in the buffer for a read. When there is less, four times this much is
+/// reserved.
 const READ_BYTES_MIN: usize = 16 << 10;
 
-/// While a long frame arrives, the buffer takes only so much, and pieces go straight to the frame.
+/// The size of a read between two pieces of a long frame. The read is small, so that most of the
+/// next piece can be read directly into the frame.
 const BETWEEN_PIECES_BYTES: usize = 4 << 10;
 
-/// While more frames wait, short ones are copied, so that they keep no read buffer in memory.
+/// Once this many frames are queued for a link, further short frames are copied, so that they do
+/// not keep whole read buffers in memory.
 const SHARING_MAX: usize = 16;
 
-/// One for each pair of nodes.
+/// The maximum number of links in one trunk: one for each pair of nodes.
 const LINKS_MAX: usize = 50 * 50;
 
-/// A node that takes links.
+/// A node that accepts links inside a trunk.
 pub(in crate::link) trait Listener: Send + Sync {
-    /// Reads `inlet` from now on, unless it refuses the link. Returns whether it does.
+    /// Checks the handshake `headers` of a new link, and starts reading its frames from `inlet`.
+    /// Returns `false` if the link is refused.
     fn join(self: Arc<Self>, headers: &HeaderMap, caller: &Caller, inlet: Inlet) -> bool;
 }
 
-/// What a connection shows of its dialler.
+/// What the connection itself reveals about its dialler: TLS details, address and port.
 #[derive(Debug, Clone)]
 pub(in crate::link) struct Caller {
     pub(in crate::link) secured: Option<Secured>,
@@ -50,7 +55,8 @@ pub(in crate::link) struct Caller {
 }
 
 impl Caller {
-    /// A request with these headers on its connection, as a guard sees it.
+    /// Builds a request with these `headers` and this connection's extensions, for the guard to
+    /// authorize.
     pub(in crate::link) fn request(&self, headers: &HeaderMap) -> Request<()> {
         let mut request = Request::new(());
         request.headers_mut().clone_from(headers);
@@ -64,7 +70,7 @@ impl Caller {
     }
 }
 
-/// The frames of one link in a trunk. Dropping it ends the link.
+/// The receiving end of one link in a trunk. Dropping it closes the link.
 pub(in crate::link) struct Inlet {
     link: u32,
     arrived: Arc<Mailbox<Arrived>>,
@@ -73,13 +79,15 @@ pub(in crate::link) struct Inlet {
     taken: usize,
 }
 
+/// A value behind a lock, with a notification for the one task that waits for changes.
 #[derive(Default)]
 struct Mailbox<T> {
     content: Mutex<T>,
     changed: Notify,
 }
 
-/// The records for the dialler.
+/// The outgoing direction of the listener's end: encoded records that wait to be sent to the
+/// dialler.
 #[derive(Default)]
 struct Replies {
     checks: Checks,
@@ -87,6 +95,7 @@ struct Replies {
     pulse: Pulse,
 }
 
+/// The frames that have arrived for one link, and that its role has not taken yet.
 #[derive(Default)]
 struct Arrived {
     frames: Vec<Parts>,
@@ -101,19 +110,25 @@ struct Receiver {
     links: BTreeMap<u32, Arc<Mailbox<Arrived>>>,
     replies: Arc<Replies>,
     progress: Arc<Progress>,
-    /// What may wait for a link: its window, and the frame that fills it, with a margin.
+    /// The maximum cost of the frames queued for a link: its window and the frame that fills it,
+    /// with a margin. A peer that exceeds this is violating flow control.
     cost_max: usize,
 }
 
-/// Reads an upgraded connection as a trunk, and returns its first link.
+/// Spawns the task that reads an upgraded connection as a trunk, and returns the trunk's first
+/// link. `already_read` has the bytes that arrived together with the upgrade.
 pub(in crate::link) fn receive(
-    (stream, early): (Stream, Bytes),
-    (trunks, checks): (Arc<Trunks>, Checks),
+    stream: Stream,
+    already_read: Bytes,
+    trunks: Arc<Trunks>,
+    checks: Checks,
     caller: Caller,
     config: &InboundConfig,
 ) -> Inlet {
-    let (progress, tls, secured) = (Arc::default(), config.tls.clone(), caller.secured.clone());
-    trunks.arrivals.lock().retain(|it| it.strong_count() > 0);
+    let progress = Arc::default();
+    let tls = config.tls.clone();
+    let secured = caller.secured.clone();
+    trunks.arrivals.lock().retain(|progress| progress.strong_count() > 0);
     trunks.arrivals.lock().push(Arc::downgrade(&progress));
     let mut receiver = Receiver {
         trunks,
@@ -124,11 +139,13 @@ pub(in crate::link) fn receive(
         progress,
         cost_max: 2 * WINDOW_BYTES + config.frame_bytes_max,
     };
-    let (first, replies) = (receiver.inlet(0), receiver.replies.clone());
-    // The task belongs to no node. The dialler ends it when all have dropped their links.
+    let first = receiver.inlet(0);
+    let replies = receiver.replies.clone();
+    // The task is not tracked by any node, because the trunk serves all of them. It exits when the
+    // dialler closes the connection, after its last link is dropped.
     tokio::spawn(async move {
         let (reading, writing) = tokio::io::split(stream);
-        let others = PollOnWake::new(async {
+        let write_and_monitor = PollOnWake::new(async {
             let say_alive = || replies.send(kind::ALIVE, 0, &[]);
             tokio::select! {
                 ended = replies.write(writing) => ended,
@@ -138,8 +155,8 @@ pub(in crate::link) fn receive(
         });
         let ended = tokio::select! {
             biased;
-            ended = others => ended,
-            ended = receiver.read(reading, early.into()) => ended,
+            ended = write_and_monitor => ended,
+            ended = receiver.read(reading, already_read.into()) => ended,
         };
         match ended {
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
@@ -147,7 +164,7 @@ pub(in crate::link) fn receive(
             }
             Ok(()) | Err(_) => debug!(?ended, "an inbound trunk has ended"),
         }
-        receiver.links.values().for_each(|link| link.change(|it| it.has_ended = true));
+        receiver.links.values().for_each(|link| link.change(|arrived| arrived.has_ended = true));
     });
     first
 }
@@ -170,7 +187,7 @@ impl Replies {
 
 impl Receiver {
     async fn read(&mut self, mut stream: ReadHalf<Stream>, mut buffer: BytesMut) -> io::Result<()> {
-        // When the long frame began that is arriving.
+        // When the current long frame began to arrive, if there is one.
         let mut began = None;
         let checks = self.replies.checks;
         loop {
@@ -183,7 +200,8 @@ impl Receiver {
                     _ => match self.assembler.add(kind, body)? {
                         Some(frame) => {
                             if kind == kind::MORE {
-                                (began, *self.progress.lock()) = (None, None);
+                                began = None;
+                                *self.progress.lock() = None;
                             }
                             self.pass_on(link, frame)?;
                         }
@@ -193,6 +211,7 @@ impl Receiver {
             }
             if let Some(began) = began {
                 *self.progress.lock() = Some((began, Instant::now()));
+                // Read the rest of an incomplete piece directly into its frame, to save a copy.
                 if let Some(mut rest) = self.assembler.rest_of_piece(checks, &mut buffer) {
                     while rest.has_remaining_mut() {
                         if stream.read_buf(&mut rest).await? == 0 {
@@ -208,23 +227,26 @@ impl Receiver {
                 buffer.reserve(4 * READ_BYTES_MIN);
             }
             let may_be_piece = began.is_some() && buffer.is_empty();
-            let most = if may_be_piece { BETWEEN_PIECES_BYTES } else { usize::MAX };
-            if stream.read_buf(&mut (&mut buffer).limit(most)).await? == 0 {
+            let read_limit = if may_be_piece { BETWEEN_PIECES_BYTES } else { usize::MAX };
+            if stream.read_buf(&mut (&mut buffer).limit(read_limit)).await? == 0 {
                 return Ok(());
             }
         }
     }
 
+    /// Handles an OPEN record: offers the new link to the called node, and replies with OPENED,
+    /// LATER or CLOSE.
     fn open(&mut self, link: u32, json: &[u8]) -> io::Result<()> {
         let texts: HashMap<String, String> = serde_json::from_slice(json)?;
         let headers = HeaderMap::try_from(&texts).map_err(io::Error::other)?;
+        // Replies pile up if the peer keeps opening links without reading.
         let is_flooding = self.replies.records.content.lock().len() > WINDOW_BYTES;
         if is_flooding || self.links.len() >= LINKS_MAX || self.links.contains_key(&link) {
             return Err(invalid("the peer opens too many links"));
         }
         let called = field(&headers, CALLED, str::parse).ok().and_then(|id| NodeId::new(id).ok());
-        let place = called.and_then(|node| self.trunks.listeners.get(&node));
-        let answer = match place.map(|place| place.get()?.upgrade()) {
+        let entry = called.and_then(|node| self.trunks.listeners.get(&node));
+        let reply = match entry.map(|entry| entry.get()?.upgrade()) {
             None => kind::CLOSE,
             Some(None) => kind::LATER,
             Some(Some(listener)) => {
@@ -236,7 +258,7 @@ impl Receiver {
                 }
             }
         };
-        self.replies.send(answer, link, &[]);
+        self.replies.send(reply, link, &[]);
         Ok(())
     }
 
@@ -251,6 +273,7 @@ impl Receiver {
         Inlet { link, arrived, replies: self.replies.clone(), taken: 0 }
     }
 
+    /// Queues a complete frame for `link`. The frame is dropped if the link has been closed.
     fn pass_on(&self, link: u32, frame: Parts) -> io::Result<()> {
         let Some(link) = self.links.get(&link) else { return Ok(()) };
         link.change(|arrived| {
@@ -261,15 +284,18 @@ impl Receiver {
             if arrived.cost > self.cost_max {
                 return Err(invalid("the peer exceeds the window of a link"));
             }
-            let shares = arrived.frames.len() < SHARING_MAX || frame.bytes() > BODY_BYTES_MAX;
-            arrived.frames.push(if shares { frame } else { frame.copied().into() });
+            let may_share_buffer =
+                arrived.frames.len() < SHARING_MAX || frame.bytes() > BODY_BYTES_MAX;
+            arrived.frames.push(if may_share_buffer { frame } else { frame.copied().into() });
             Ok(())
         })
     }
 }
 
 impl Inlet {
-    /// All frames that have arrived, or `None` at the end. The role must have the earlier ones.
+    /// Waits for frames, and returns all that have arrived, or `None` once the link is closed. Call
+    /// this only after the role has taken the previous frames, because the call returns their
+    /// credit to the sender.
     pub(in crate::link) async fn next(&mut self) -> Option<Vec<Parts>> {
         if self.taken >= WINDOW_BYTES / 4 {
             let credit = number(std::mem::take(&mut self.taken));
@@ -293,7 +319,8 @@ impl Inlet {
 impl Drop for Inlet {
     fn drop(&mut self) {
         let ended = Arrived { has_ended: true, ..Arrived::default() };
-        // A dialler that has stopped would answer with a reset, which discards its last frames.
+        // Send CLOSE only if the dialler has not closed the link itself. A dialler that has exited
+        // would respond with a TCP reset, which discards its last frames.
         if !std::mem::replace(&mut *self.arrived.content.lock(), ended).has_ended {
             self.replies.send(kind::CLOSE, self.link, &[]);
         }

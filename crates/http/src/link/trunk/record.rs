@@ -1,8 +1,9 @@
-//! The records of a trunk, and how frames are put together from them.
+//! The records of a trunk, and the reassembly of frames from them.
 //!
-//! A record is its kind (8 bits), its link and the length of its body (32 bits each, little
-//! endian), and the body. With [`Checks::All`], two checksums stand before the body. One byte
-//! covers the length, so that nobody waits for bytes that never come. A CRC-32C covers everything.
+//! A record consists of its kind (8 bits), its link and the length of its body (32 bits each,
+//! little endian), and the body. With [`Checks::All`], two checksums precede the body. A parity
+//! byte covers the length, so that a damaged length does not make the receiver wait for bytes that
+//! never arrive. A CRC-32C covers everything.
 
 use std::collections::VecDeque;
 use std::io;
@@ -18,31 +19,36 @@ const HEAD_BYTES: usize = 9;
 const CHECKSUM_BYTES: usize = 5;
 pub(super) const BODY_BYTES_MAX: usize = 128 << 10;
 
-/// Both ends remember the payloads from this length on, up to these limits, and the newest one.
+/// The shortest payload that both ends cache for REPEAT records.
 const RECENT_BYTES_MIN: usize = 1 << 10;
+/// The maximum total size of the cached payloads. The newest payload is kept even if it is longer.
 const RECENT_BYTES_MAX: usize = 4 << 20;
+/// The maximum number of cached payloads.
 const RECENT_MAX: usize = 32;
 
 pub(super) mod kind {
-    //! What a record says, and what its body is.
+    //! The kinds of records.
 
-    /// The headers of a new link, as JSON.
+    /// Opens a link. The body has the link's handshake headers, as JSON.
     pub(crate) const OPEN: u8 = 1;
+    /// The listener has accepted the link.
     pub(crate) const OPENED: u8 = 2;
-    /// The called node has not started yet.
+    /// The listener refuses the link for now, because the called node has not started yet.
     pub(crate) const LATER: u8 = 3;
-    /// Either end refuses or ends the link.
+    /// Either end refuses or closes the link.
     pub(crate) const CLOSE: u8 = 4;
-    /// By how much the window has grown again.
+    /// Returns flow-control credit. The body is the number of bytes that the receiver has consumed.
     pub(crate) const CREDIT: u8 = 5;
+    /// The body is a complete frame.
     pub(crate) const FRAME: u8 = 6;
-    /// The length of a long frame. A trunk has one at a time.
+    /// Begins a long frame. The body is the frame's length. A trunk has one long frame at a time.
     pub(crate) const BEGIN: u8 = 7;
-    /// Its next piece.
+    /// The body is the next piece of the long frame.
     pub(crate) const MORE: u8 = 8;
-    /// The position of a recent payload, and the frame up to that payload.
+    /// A frame whose payload was sent recently. The body is the payload's position in the cache,
+    /// followed by the frame's bytes before that payload.
     pub(crate) const REPEAT: u8 = 9;
-    /// Either end has nothing else to say.
+    /// A keep-alive, which either end sends when it has been idle.
     pub(crate) const ALIVE: u8 = 10;
 }
 
@@ -53,7 +59,7 @@ pub(super) struct Record {
     pub(super) body: Bytes,
 }
 
-/// A record up to its body.
+/// The fields of a record that precede its body.
 #[derive(Debug, Clone, Copy)]
 struct Head {
     kind: u8,
@@ -64,13 +70,14 @@ struct Head {
 
 impl Head {
     fn verify(self, body: &[u8]) -> io::Result<()> {
-        let is_right = |it| it == checksum(self.kind, self.link, &[body]);
+        let is_right = |expected| expected == checksum(self.kind, self.link, &[body]);
         if self.checksum.is_none_or(is_right) { Ok(()) } else { Err(damaged()) }
     }
 }
 
 impl Checks {
-    /// Takes the first record out of `buffer`, if all of it is there.
+    /// Removes the first record from `buffer` and verifies it. Returns `None` if the record is not
+    /// complete yet.
     pub(super) fn take(self, buffer: &mut BytesMut) -> io::Result<Option<Record>> {
         let is_whole = |head: &Head| buffer.len() >= self.head_bytes() + head.length;
         let Some(head) = self.head(buffer)?.filter(is_whole) else { return Ok(None) };
@@ -80,7 +87,7 @@ impl Checks {
         Ok(Some(Record { kind: head.kind, link: head.link, body }))
     }
 
-    /// Appends a record whose body has these `parts`.
+    /// Appends a record whose body is the concatenation of `parts`.
     pub(super) fn put(self, out: &mut BytesMut, kind: u8, link: u32, parts: &[&[u8]]) {
         self.put_head(out, kind, link, parts);
         for part in parts {
@@ -88,7 +95,8 @@ impl Checks {
         }
     }
 
-    /// The same up to the body.
+    /// Appends only the head of a record whose body is the concatenation of `parts`. The caller
+    /// must write the body.
     pub(super) fn put_head(self, out: &mut BytesMut, kind: u8, link: u32, parts: &[&[u8]]) {
         let length = parts.iter().map(|part| part.len()).sum();
         out.put_u8(kind);
@@ -100,10 +108,14 @@ impl Checks {
         }
     }
 
+    /// Parses the head at the start of `buffer` without consuming it. Returns `None` if the head is
+    /// not complete yet.
     fn head(self, buffer: &[u8]) -> io::Result<Option<Head>> {
         let Some(mut head) = buffer.get(..self.head_bytes()) else { return Ok(None) };
-        let (kind, link, length) = (head.get_u8(), head.get_u32_le(), take_number(&mut head)?);
-        if head.try_get_u8().is_ok_and(|it| it != parity(length)) {
+        let kind = head.get_u8();
+        let link = head.get_u32_le();
+        let length = take_number(&mut head)?;
+        if head.try_get_u8().is_ok_and(|received| received != parity(length)) {
             return Err(damaged());
         }
         if length > BODY_BYTES_MAX {
@@ -121,10 +133,11 @@ fn parity(length: usize) -> u8 {
     number(length).into_iter().fold(u8::MAX, |sum, byte| sum ^ byte)
 }
 
-/// The kind and the link are its first value, which saves a pass over them.
+/// Returns the CRC-32C of a record. The kind and the link form the initial value, which saves a
+/// pass over them.
 fn checksum(kind: u8, link: u32, parts: &[&[u8]]) -> u32 {
-    let first = link.rotate_left(8) ^ u32::from(kind);
-    parts.iter().filter(|it| !it.is_empty()).fold(first, |sum, part| crc32c_append(sum, part))
+    let seed = link.rotate_left(8) ^ u32::from(kind);
+    parts.iter().filter(|part| !part.is_empty()).fold(seed, |sum, part| crc32c_append(sum, part))
 }
 
 pub(super) fn number(value: usize) -> [u8; 4] {
@@ -139,7 +152,8 @@ pub(super) fn invalid(why: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, why)
 }
 
-/// The payloads of the last complete frames, the newest first. Both ends have the same.
+/// A cache of the payloads of the latest complete frames, newest first. Both ends add the same
+/// frames in the same order, so a position means the same payload to both.
 #[derive(Debug, Default)]
 pub(super) struct Recent {
     payloads: VecDeque<Bytes>,
@@ -161,25 +175,28 @@ impl Recent {
         self.payloads.push_front(frame.payload());
     }
 
-    /// The position of the payload of `frame`, and the bytes before that payload.
+    /// If the payload of `frame` is cached, returns its position and the frame's bytes before the
+    /// payload.
     pub(super) fn find<'f>(&self, frame: &'f Parts) -> Option<(usize, &'f [u8])> {
         let (head, payload) = frame.split();
         if payload.len() < RECENT_BYTES_MIN || head.len() > BODY_BYTES_MAX / 2 {
             return None;
         }
-        let is_same = |it: &Bytes| std::ptr::eq(it.as_ref(), payload) || it == payload;
+        let is_same = |cached: &Bytes| std::ptr::eq(cached.as_ref(), payload) || cached == payload;
         Some((self.payloads.iter().position(is_same)?, head))
     }
 }
 
-/// Makes frames of records. It needs all of them, also those of links that have ended.
+/// Reassembles frames from records. It must see all data records, even those of closed links, so
+/// that its payload cache stays equal to the sender's.
 #[derive(Debug)]
 pub(super) struct Assembler {
     frame_bytes_max: usize,
     recent: Recent,
-    /// The beginning of a long frame, and its whole length.
+    /// The bytes of the current long frame so far, and the frame's total length.
     long: Option<(Vec<u8>, usize)>,
-    /// The piece that is read straight into that frame.
+    /// The head of the piece that is being read directly into the long frame. The next call of
+    /// `add` verifies its checksum.
     unverified: Option<Head>,
 }
 
@@ -188,7 +205,7 @@ impl Assembler {
         Self { frame_bytes_max, recent: Recent::default(), long: None, unverified: None }
     }
 
-    /// The frame that a record completes, if any.
+    /// Processes a data record, and returns the frame that it completes, if any.
     pub(super) fn add(&mut self, kind: u8, mut body: Bytes) -> io::Result<Option<Parts>> {
         if let Some((piece, (frame, _))) = self.unverified.take().zip(self.long.as_ref()) {
             piece.verify(frame.split_at(frame.len() - piece.length).1)?;
@@ -220,8 +237,11 @@ impl Assembler {
         Ok(Some(frame))
     }
 
-    /// If `buffer` has only the beginning of a piece, returns the place for its other bytes in the
-    /// frame. The caller must fill that. The piece stays in `buffer`, with an empty body.
+    /// Lets the caller read the rest of a piece directly into the long frame, to save a copy.
+    ///
+    /// If `buffer` holds only the beginning of a MORE record, moves those bytes into the frame, and
+    /// returns the space for the missing bytes, which the caller must fill completely. An empty
+    /// MORE record replaces the original in `buffer`, so that the next `add` verifies the piece.
     pub(super) fn rest_of_piece(
         &mut self,
         checks: Checks,
@@ -229,7 +249,7 @@ impl Assembler {
     ) -> Option<Limit<&mut Vec<u8>>> {
         let (frame, frame_bytes) = self.long.as_mut()?;
         let head @ Head { link, length, .. } =
-            checks.head(buffer).ok()?.filter(|it| it.kind == kind::MORE)?;
+            checks.head(buffer).ok()?.filter(|head| head.kind == kind::MORE)?;
         let (_, arrived) = buffer.split_at(checks.head_bytes());
         let fits = frame.len() + length <= *frame_bytes;
         let missing = length.checked_sub(arrived.len()).filter(|_| fits)?;

@@ -1,4 +1,5 @@
-//! The dialler's end of a trunk. Any thread may write to it; its task writes what had to wait.
+//! The dialler's end of a trunk. Any thread may write to the socket without blocking, and the
+//! trunk's task writes whatever remains.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -27,28 +28,32 @@ use crate::poll_on_wake::PollOnWake;
 use crate::stream::Stream;
 use crate::tls::Secured;
 
-/// After so many writes, a thread leaves the rest to the task.
+/// After this many writes in a row, a thread leaves the rest to the trunk's task.
 const WRITES_MAX: usize = 8;
 
-/// How often a node that stops looks whether its frames have left.
+/// How often a stopping node checks whether its frames have been written.
 const DRAIN_POLL: Duration = Duration::from_millis(5);
 
 const CLOSED: &str = "the peer closed it";
 
-/// A connection, and the links in it. It ends with the last of them.
+/// The dialler's end of a shared connection, with its links. The connection closes with its last
+/// link.
 pub(in crate::link) struct Trunk {
     socket: LinkSocket,
     state: Mutex<State>,
+    /// Wakes the trunk's task when there is something to write.
     wake: Notify,
     pulse: Pulse,
-    /// The node that has answered the upgrade. Its neighbours have its incarnation and format.
+    /// The node that responded to the upgrade. The other nodes of its process have the same
+    /// incarnation and format version.
     pub(in crate::link) peer: Identity,
     pub(in crate::link) secured: Option<Secured>,
 }
 
 struct State {
     outbox: Outbox,
-    /// Records that the socket has not taken yet. Absent while a thread writes them.
+    /// Encoded records that the socket has not taken yet. `None` while a thread is writing them,
+    /// which keeps other threads from writing.
     unwritten: Option<Chain<BytesMut, Bytes>>,
     links: BTreeMap<u32, Link>,
     next_link: u32,
@@ -56,19 +61,23 @@ struct State {
 
 struct Link {
     status: watch::Sender<Status>,
+    /// When a sender first found the link's window full, since the last credit.
     stalled_since: Option<Instant>,
 }
 
+/// The state of one link in a trunk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::link) enum Status {
+    /// The OPEN record is queued or sent, and the listener has not replied yet.
     Asked,
     Open,
-    /// The called node has not started yet.
+    /// The link was refused for now, because the called node has not started yet.
     Later,
+    /// The link was refused or closed, for this reason.
     Ended(String),
 }
 
-/// One link in a trunk. Dropping it ends the link.
+/// The sending end of one link in a trunk. Dropping it closes the link.
 pub(in crate::link) struct Outlet {
     pub(in crate::link) trunk: Arc<Trunk>,
     link: u32,
@@ -76,7 +85,7 @@ pub(in crate::link) struct Outlet {
 }
 
 impl Trunk {
-    /// Makes a trunk of an upgraded connection, and returns its first link.
+    /// Starts a trunk on an upgraded connection, and returns its first link.
     pub(in crate::link) fn start(
         stream: Stream,
         peer: Identity,
@@ -84,25 +93,30 @@ impl Trunk {
         budget: &Arc<MemoryBudget>,
     ) -> io::Result<Outlet> {
         limit_unsent(stream.tcp(), BODY_BYTES_MAX)?;
-        let (outbox, unwritten) = (Outbox::new(checks), Some(BytesMut::new().chain(Bytes::new())));
+        let outbox = Outbox::new(checks);
+        let unwritten = Some(BytesMut::new().chain(Bytes::new()));
         let state = Mutex::new(State { outbox, unwritten, links: BTreeMap::new(), next_link: 0 });
-        let (secured, socket) = (stream.secured(), LinkSocket::new(stream)?);
-        let (wake, pulse) = Default::default();
+        let secured = stream.secured();
+        let socket = LinkSocket::new(stream)?;
+        let wake = Notify::new();
+        let pulse = Pulse::default();
         let trunk = Arc::new(Self { socket, state, wake, pulse, peer, secured });
         let outlet = trunk.add(&mut trunk.state.lock(), None, budget);
-        // The task belongs to no node, and ends when all have dropped their links.
+        // The task is not tracked by any node, because the trunk serves all of them. It exits when
+        // the last link is dropped.
         tokio::spawn(trunk.run(checks));
         Ok(outlet)
     }
 
-    /// Asks for another link. `None` if the trunk has ended.
+    /// Requests another link in this trunk, with these handshake `headers`. Returns `None` if the
+    /// trunk has closed.
     pub(in crate::link) fn join(
         self: &Arc<Self>,
         headers: &HeaderMap,
         budget: &Arc<MemoryBudget>,
     ) -> Option<Outlet> {
         let texts =
-            headers.iter().filter_map(|(name, it)| Some((name.as_str(), it.to_str().ok()?)));
+            headers.iter().filter_map(|(name, value)| Some((name.as_str(), value.to_str().ok()?)));
         let json = serde_json::to_vec(&texts.collect::<BTreeMap<_, _>>()).ok()?;
         let mut state = self.state.lock();
         self.wake.notify_one();
@@ -113,7 +127,7 @@ impl Trunk {
         !self.state.lock().links.is_empty()
     }
 
-    /// Ends all its links.
+    /// Closes all links of the trunk with the reason `why`, and shuts down the socket.
     pub(in crate::link) fn cut(&self, why: &str) {
         let mut state = self.state.lock();
         while let Some(&link) = state.links.keys().next() {
@@ -123,14 +137,16 @@ impl Trunk {
         self.wake.notify_one();
     }
 
-    /// Lets the task write what waits, together with all that comes before its turn.
+    /// Wakes the trunk's task to write the queued frames, together with any that are queued before
+    /// it runs.
     pub(in crate::link) fn write_soon(&self) {
         self.wake.notify_one();
     }
 
-    /// Writes what waits, as far as that needs no waiting.
+    /// Writes the queued frames on the calling thread, as far as possible without blocking. The
+    /// trunk's task writes the rest.
     pub(in crate::link) fn write_now(&self) {
-        // The task gets the same error.
+        // On an error, wake the task too. It will get the same error and handle it.
         if self.try_write().unwrap_or(true) {
             self.wake.notify_one();
         }
@@ -155,7 +171,7 @@ impl Trunk {
             self.state.lock().outbox.say_alive();
             self.write_now();
         });
-        let others = PollOnWake::new(async {
+        let read_and_monitor = PollOnWake::new(async {
             tokio::select! {
                 biased;
                 ended = self.read(checks) => ended,
@@ -165,7 +181,7 @@ impl Trunk {
         let ended = tokio::select! {
             biased;
             ended = self.write() => ended,
-            ended = others => ended,
+            ended = read_and_monitor => ended,
         };
         self.cut(&ended.map_or_else(|error| error.to_string(), |()| CLOSED.to_owned()));
     }
@@ -190,12 +206,16 @@ impl Trunk {
         self.socket.try_flush()
     }
 
+    /// Adapts the piece size, and the kernel's limit on unsent bytes, to how long the socket was
+    /// blocked.
     fn on_wait(&self, wait: Duration) -> io::Result<()> {
         let piece_bytes = self.state.lock().outbox.on_wait(wait);
         piece_bytes.map_or(Ok(()), |bytes| limit_unsent(self.socket.tcp(), bytes))
     }
 
-    /// Returns whether more may wait. If another thread writes, that one takes all that waits.
+    /// Writes queued records without blocking. Returns `true` if it stopped at [`WRITES_MAX`], so
+    /// that more may be queued. If another thread is writing, returns `false` at once, because that
+    /// thread also writes the new records.
     fn try_write(&self) -> io::Result<bool> {
         let mut state = self.state.lock();
         for _ in 0..WRITES_MAX {
@@ -218,13 +238,14 @@ impl Trunk {
         Ok(true)
     }
 
-    /// Takes the listener's records until it closes the connection.
+    /// Reads and handles the listener's records until the listener closes the connection.
     async fn read(&self, checks: Checks) -> io::Result<()> {
-        let (mut buffer, mut piece) = (BytesMut::new(), [0; 512]);
+        let mut buffer = BytesMut::new();
+        let mut chunk = [0; 512];
         loop {
-            match self.socket.try_read(&mut piece) {
+            match self.socket.try_read(&mut chunk) {
                 Ok(0) => return Ok(()),
-                Ok(count) => buffer.extend_from_slice(piece.split_at(count).0),
+                Ok(count) => buffer.extend_from_slice(chunk.split_at(count).0),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     self.socket.tcp().readable().await?;
                 }
@@ -239,21 +260,22 @@ impl Trunk {
     }
 }
 
-/// No heartbeat can overtake what the kernel has taken.
+/// Limits the unsent bytes in the kernel's send buffer, because a heartbeat cannot overtake data
+/// that the kernel has already taken.
 fn limit_unsent(socket: &TcpStream, bytes: usize) -> io::Result<()> {
     SockRef::from(socket).set_tcp_notsent_lowat(u32::try_from(bytes).unwrap_or(u32::MAX))
 }
 
 impl State {
     fn on_record(&mut self, Record { kind, link, mut body }: Record) -> io::Result<()> {
-        let Some(known) = self.links.get_mut(&link) else { return Ok(()) };
+        let Some(link_state) = self.links.get_mut(&link) else { return Ok(()) };
         match kind {
-            kind::OPENED => drop(known.status.send_replace(Status::Open)),
+            kind::OPENED => drop(link_state.status.send_replace(Status::Open)),
             kind::ALIVE => {}
             kind::LATER => self.end(link, Status::Later),
             kind::CLOSE => self.end(link, Status::Ended(CLOSED.to_owned())),
             kind::CREDIT => {
-                known.stalled_since = None;
+                link_state.stalled_since = None;
                 self.outbox.credit(link, take_number(&mut body)?);
             }
             _ => return Err(invalid("the peer sent an unknown record")),
@@ -270,7 +292,10 @@ impl State {
 }
 
 impl Outlet {
-    /// Takes a frame. The caller then lets the trunk write.
+    /// Queues a frame. The caller must then call [`Trunk::write_soon`] or [`Trunk::write_now`].
+    ///
+    /// If the link's window has been full for longer than [`SILENCE_MAX`], the receiving role is
+    /// considered stuck, and the link is closed.
     pub(in crate::link) fn push(
         &self,
         to: NodeId,
@@ -292,18 +317,18 @@ impl Outlet {
         *self.status.borrow() != Status::Open
     }
 
-    /// Waits until the link has another status than `old`.
+    /// Waits until the link's status differs from `old`, and returns the new status.
     pub(in crate::link) async fn after(&self, old: Status) -> Status {
-        // The sender sets the last status before it goes.
+        // An error is harmless, because the final status is set before the sender is dropped.
         drop(self.status.clone().wait_for(|status| *status != old).await);
         self.status.borrow().clone()
     }
 
-    /// Waits until the kernel has all its frames.
+    /// Waits until all frames of this link have been handed to the kernel, or the link is closed.
     pub(in crate::link) async fn drained(&self) {
         let is_drained = |state: &State| {
             state.outbox.is_drained(self.link)
-                && state.unwritten.as_ref().is_some_and(|it| !it.has_remaining())
+                && state.unwritten.as_ref().is_some_and(|unwritten| !unwritten.has_remaining())
                 && !self.trunk.socket.has_unsent()
         };
         while !self.is_closed() && !is_drained(&self.trunk.state.lock()) {

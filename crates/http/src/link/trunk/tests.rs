@@ -91,14 +91,14 @@ fn a_piece_beyond_the_end_of_its_frame_gets_no_place() {
 
 #[test]
 fn each_flipped_bit_is_noticed_without_further_bytes() {
-    let mut sound = BytesMut::new();
-    Checks::All.put(&mut sound, kind::MORE, 3, &[b"pay ", b"1000"]);
-    for bit in 0..8 * sound.len() {
-        let mut record = sound.clone();
+    let mut intact = BytesMut::new();
+    Checks::All.put(&mut intact, kind::MORE, 3, &[b"pay ", b"1000"]);
+    for bit in 0..8 * intact.len() {
+        let mut record = intact.clone();
         record[bit / 8] ^= 1 << (bit % 8);
         assert!(Checks::All.take(&mut record.clone()).is_err(), "bit {bit}");
 
-        let (mut assembler, late) = (Assembler::new(MIB), record.split_off(sound.len() - 5));
+        let (mut assembler, late) = (Assembler::new(MIB), record.split_off(intact.len() - 5));
         assembler.add(kind::BEGIN, number(8).to_vec().into()).unwrap();
         match assembler.rest_of_piece(Checks::All, &mut record) {
             Some(mut rest) => rest.put_slice(&late),
@@ -140,16 +140,16 @@ proptest! {
     }
 }
 
-/// A frame without a body, whose payload has `length` times the byte `fill`.
+/// Returns a frame with an empty message body, and a payload of `length` times the byte `fill`.
 fn frame(kind: u8, fill: u8, length: usize) -> Bytes {
     [&[1, kind][..], &[0; 14], &vec![fill; length]].concat().into()
 }
 
-/// Both ends of a trunk with three links.
+/// Simulates both ends of a trunk with three links.
 struct Wire {
     outbox: Outbox,
     assembler: Assembler,
-    /// The link whose role takes nothing.
+    /// The link whose receiving role never returns credit.
     stalled: Option<u32>,
     sent: BTreeMap<u32, Vec<Bytes>>,
     received: BTreeMap<u32, Vec<Bytes>>,
@@ -158,27 +158,28 @@ struct Wire {
 
 impl Wire {
     fn new() -> Self {
-        let (mut outbox, budget) =
-            (Outbox::new(Checks::All), Budgets::of_process().outbound_frames.create());
+        let mut outbox = Outbox::new(Checks::All);
+        let budget = Budgets::of_process().outbound_frames.create();
         (0..3).for_each(|link| outbox.open(link, None, &budget));
         let (sent, received) = Default::default();
         Self { outbox, assembler: Assembler::new(2 * MIB), stalled: None, sent, received, bytes: 0 }
     }
 
     fn push(&mut self, link: u32, frame: Bytes) {
-        // The last link has its frames in one part.
+        // Link 2 sends its frames without a separate shared payload.
         let at = if link == 2 { frame.len() } else { 16 };
         let parts = Parts { head: frame.slice(..at), shared: frame.slice(at..) };
         assert!(self.outbox.push(link, parts, usize::MAX));
         self.sent.entry(link).or_default().push(frame);
     }
 
-    /// Returns whether there was something to write.
+    /// Transfers one write from the outbox to the assembler. Returns whether there was anything to
+    /// write.
     fn write(&mut self) -> bool {
         let mut out = BytesMut::new();
         let piece = self.outbox.fill(&mut out);
         let length = out.len() + piece.len();
-        // A read ends within the piece, or after it.
+        // Split the piece, to simulate a read that ends within it or after it.
         let (early, late) = piece.split_at(piece.len().min(self.bytes % 200_000));
         out.put_slice(early);
         self.receive(&mut out);
