@@ -17,10 +17,10 @@ use tokio::sync::mpsc;
 use tokio_util::codec::{Decoder as _, Encoder as _, LengthDelimitedCodec};
 
 use super::body::Body;
-use super::link::{bare, codec};
+use super::link::{codec, into_raw_stream};
 use super::poll_on_wake::PollOnWake;
 use super::problem::Problem;
-use super::server::Wire;
+use super::server::ServedSocket;
 use super::stream::Stream;
 use super::tls::{Secured, Tls};
 
@@ -73,19 +73,19 @@ impl Duplex {
         }
         let mut response = Response::new(Body::empty());
         *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
-        name_protocol(response.headers_mut());
+        add_upgrade_headers(response.headers_mut());
         let upgrade = hyper::upgrade::on(request);
         let opened = async move {
             let upgraded = upgrade.await.map_err(io::Error::other)?;
-            let (stream, already_read) = bare(upgraded, Wire::into_stream)?;
+            let (stream, already_read) = into_raw_stream(upgraded, ServedSocket::into_stream)?;
             Ok(Self::new(stream, already_read, tls))
         };
         Ok((response, opened))
     }
 
     /// Wraps the connection of an upgrade that this node requested.
-    pub(super) fn dialled(upgraded: Upgraded, tls: Tls) -> io::Result<Self> {
-        let (stream, already_read) = bare(upgraded, TokioIo::into_inner)?;
+    pub(super) fn from_client_upgrade(upgraded: Upgraded, tls: Tls) -> io::Result<Self> {
+        let (stream, already_read) = into_raw_stream(upgraded, TokioIo::into_inner)?;
         Ok(Self::new(stream, already_read, tls))
     }
 
@@ -155,7 +155,7 @@ impl FrameWriter {
         tokio::select! {
             biased;
             written = write => written,
-            why = PollOnWake::new(tls.outdates(secured.as_ref())) => {
+            why = PollOnWake::new(tls.until_outdated(secured.as_ref())) => {
                 Err(io::Error::other(why))
             }
         }
@@ -163,7 +163,7 @@ impl FrameWriter {
 }
 
 /// Adds the `Connection` and `Upgrade` headers, which both the request and the response need.
-pub(super) fn name_protocol(headers: &mut HeaderMap) {
+pub(super) fn add_upgrade_headers(headers: &mut HeaderMap) {
     headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
     headers.insert(UPGRADE, PROTOCOL);
 }

@@ -31,9 +31,9 @@ pub(super) const LIMITS: ServerLimits = ServerLimits {
 };
 
 /// A [`Service`] that handles each request by calling a closure.
-pub(super) struct Responder<F>(pub(super) F);
+pub(super) struct FnService<F>(pub(super) F);
 
-impl<F, R> Service for Responder<F>
+impl<F, R> Service for FnService<F>
 where
     F: Fn(Request<Incoming>) -> R + Send + Sync + 'static,
     R: Future<Output = Response<Body>> + Send,
@@ -76,7 +76,7 @@ impl Server {
     pub(super) async fn stop(self) {
         self.shutdown.cancel();
         self.tracker.close();
-        in_time(self.tracker.wait()).await;
+        with_timeout(self.tracker.wait()).await;
     }
 }
 
@@ -97,7 +97,11 @@ impl Authority {
 
     /// Issues a certificate for `name` and 127.0.0.1, and returns it with its key. `change` may
     /// adjust the parameters first.
-    pub(super) fn issue(&self, name: &str, change: impl Fn(&mut CertificateParams)) -> Shown {
+    pub(super) fn issue(
+        &self,
+        name: &str,
+        change: impl Fn(&mut CertificateParams),
+    ) -> CertificateAndKey {
         let mut params =
             CertificateParams::new(vec![name.to_owned(), "127.0.0.1".to_owned()]).unwrap();
         change(&mut params);
@@ -124,7 +128,7 @@ impl Authority {
 
     /// Returns the TLS settings of a node with a certificate from this CA, which accepts client
     /// certificates from the CA `callers`.
-    pub(super) fn certify_beside(&self, callers: &Self) -> Certificates {
+    pub(super) fn certify_with_caller_ca(&self, callers: &Self) -> Certificates {
         let authorities = self.pem.clone();
         let client_authorities = Some(callers.pem.clone());
         let own = Some(self.issue("node", |_| {}));
@@ -145,25 +149,29 @@ impl Authority {
 
     /// Returns the TLS settings of a process that trusts this CA, and presents the certificate
     /// `own`.
-    pub(super) fn certify(&self, mode: TlsMode, own: Option<Shown>) -> Arc<Certificates> {
+    pub(super) fn certify(
+        &self,
+        mode: TlsMode,
+        own: Option<CertificateAndKey>,
+    ) -> Arc<Certificates> {
         let pem = Pem { mode, authorities: self.pem.clone(), client_authorities: None, own };
         Arc::new(Certificates::read(pem).unwrap())
     }
 }
 
 /// A certificate and its private key, both in PEM.
-pub(super) type Shown = (String, String);
+pub(super) type CertificateAndKey = (String, String);
 
 /// A connection over which a test writes and reads raw bytes.
-pub(super) struct Raw<S = TcpStream>(pub(super) S);
+pub(super) struct RawConnection<S = TcpStream>(pub(super) S);
 
-impl Raw {
+impl RawConnection {
     pub(super) async fn open(to: &Address) -> Self {
         Self(TcpStream::connect((to.host.as_str(), to.port)).await.unwrap())
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> Raw<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> RawConnection<S> {
     /// Writes bytes. If the server has already closed the connection, the test does not fail.
     pub(super) async fn write(&mut self, bytes: impl AsRef<[u8]>) {
         drop(self.0.write_all(bytes.as_ref()).await);
@@ -171,10 +179,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Raw<S> {
 
     /// Reads one response with a `Content-Length`. Returns its head, and its body without the
     /// trailing newline.
-    pub(super) async fn read_answer(&mut self) -> (String, String) {
+    pub(super) async fn read_response(&mut self) -> (String, String) {
         let mut bytes = Vec::new();
         while !bytes.ends_with(b"\r\n\r\n") {
-            bytes.push(in_time(self.0.read_u8()).await.unwrap());
+            bytes.push(with_timeout(self.0.read_u8()).await.unwrap());
         }
         let head = String::from_utf8(bytes).unwrap();
         let length = head
@@ -182,7 +190,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Raw<S> {
             .find_map(|line| line.strip_prefix("content-length: "))
             .map_or(0, |length| length.parse().unwrap());
         let mut body = vec![0; length];
-        in_time(self.0.read_exact(&mut body)).await.unwrap();
+        with_timeout(self.0.read_exact(&mut body)).await.unwrap();
         let body = String::from_utf8(body).unwrap();
         (head, body.strip_suffix('\n').unwrap_or(&body).to_owned())
     }
@@ -190,12 +198,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Raw<S> {
     /// Reads until the connection is closed or reset.
     pub(super) async fn read_to_end(&mut self) -> String {
         let mut bytes = Vec::new();
-        drop(in_time(self.0.read_to_end(&mut bytes)).await);
+        drop(with_timeout(self.0.read_to_end(&mut bytes)).await);
         String::from_utf8_lossy(&bytes).into_owned()
     }
 }
 
 /// Awaits `future`, and panics if that takes longer than [`TIMEOUT`].
-pub(super) async fn in_time<F: Future>(future: F) -> F::Output {
+pub(super) async fn with_timeout<F: Future>(future: F) -> F::Output {
     tokio::time::timeout(TIMEOUT, future).await.expect("this takes too long")
 }

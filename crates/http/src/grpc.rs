@@ -26,7 +26,7 @@ const STATUS: HeaderName = HeaderName::from_static("grpc-status");
 const MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
 
 /// The characters that are percent-encoded in `grpc-message`.
-const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
+const PERCENT_ENCODED: &AsciiSet = &CONTROLS.add(b'%');
 
 /// The length of the prefix of a message: one byte of flags, and the message's length in four
 /// bytes.
@@ -40,7 +40,7 @@ const MEMORY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Returns whether the `Content-Type` in `headers` is gRPC.
 #[must_use]
 pub fn is_declared(headers: &HeaderMap) -> bool {
-    headers.get(CONTENT_TYPE).is_some_and(|it| it.as_bytes().starts_with(b"application/grpc"))
+    headers.get(CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"))
 }
 
 /// Returns the trailers of a call that succeeded.
@@ -56,7 +56,8 @@ pub fn success() -> HeaderMap {
 pub fn failure(code: u16, text: &str) -> HeaderMap {
     let mut trailers = HeaderMap::new();
     trailers.insert(STATUS, code.into());
-    if let Ok(text) = HeaderValue::try_from(utf8_percent_encode(text, ESCAPED).to_string()) {
+    if let Ok(text) = HeaderValue::try_from(utf8_percent_encode(text, PERCENT_ENCODED).to_string())
+    {
         trailers.insert(MESSAGE, text);
     }
     trailers
@@ -74,7 +75,7 @@ pub fn refusal(code: u16, text: &str) -> Response<Body> {
 /// Converts an HTTP error response into a gRPC status with the same explanation, and leaves a
 /// successful response unchanged. For a plain HTTP error, gRPC clients would show only the status
 /// code, or an error about the media type.
-pub(super) fn with_status(mut response: Response<Body>) -> Response<Body> {
+pub(super) fn convert_http_error(mut response: Response<Body>) -> Response<Body> {
     #[derive(Deserialize)]
     struct Explanation {
         detail: String,
@@ -85,17 +86,17 @@ pub(super) fn with_status(mut response: Response<Body>) -> Response<Body> {
     if status.is_success() {
         return response;
     }
-    let problem = body::take_whole(response.body_mut());
+    let problem = body::take_complete_bytes(response.body_mut());
     let text = match problem.and_then(|json| serde_json::from_slice(&json).ok()) {
         Some(Explanation { detail, hint: Some(hint) }) => format!("{detail}; {hint}"),
         Some(Explanation { detail, hint: None }) => detail,
         None => status.to_string(),
     };
-    refusal(code_of(status), &text)
+    refusal(grpc_code_for(status), &text)
 }
 
 /// Maps an HTTP error status to a gRPC status code.
-fn code_of(status: StatusCode) -> u16 {
+fn grpc_code_for(status: StatusCode) -> u16 {
     match status.as_u16() {
         404 | 405 | 415 | 426 | 501 => 12, // unimplemented
         401 => 16,                         // unauthenticated
@@ -137,7 +138,7 @@ where
     B: HttpBody<Data = Bytes> + Unpin,
     B::Error: std::fmt::Display,
 {
-    let start = extend(Bytes::new(), PREFIX_BYTES, body, limit).await?;
+    let start = read_at_least(Bytes::new(), PREFIX_BYTES, body, limit).await?;
     let Some(&[_, a, b, c, d]) = start.first_chunk() else { return Ok(start) };
     let announced = u32::from_be_bytes([a, b, c, d]);
     let length = usize::try_from(announced).unwrap_or(usize::MAX);
@@ -150,8 +151,8 @@ where
         // The futures are boxed to keep this function's future small for short messages.
         match Box::pin(body::reserve_message(length, MEMORY_TIMEOUT)).await {
             Ok(permit) => {
-                let whole = extend(start, PREFIX_BYTES + length, body, limit).await?;
-                return Ok(hold(whole, permit));
+                let message = read_at_least(start, PREFIX_BYTES + length, body, limit).await?;
+                return Ok(hold(message, permit));
             }
             Err(problem) => problem,
         }
@@ -166,7 +167,7 @@ where
 
 /// Appends data from `body` to `start` until there are at least `length` bytes, or the body ends.
 /// If `start` is empty and the data arrives in one frame, it is not copied.
-async fn extend<B>(
+async fn read_at_least<B>(
     start: Bytes,
     length: usize,
     body: &mut B,
@@ -176,7 +177,7 @@ where
     B: HttpBody<Data = Bytes> + Unpin,
     B::Error: std::fmt::Display,
 {
-    let extended = async {
+    let read = async {
         let mut joined = BytesMut::new();
         if !start.is_empty() {
             joined.reserve(length);
@@ -195,8 +196,8 @@ where
         }
         Ok(joined.freeze())
     };
-    let extended = timeout(limit.read_timeout, extended).await;
-    extended.unwrap_or_else(|_| Err(Problem::request_timeout(limit.read_timeout)))
+    let read = timeout(limit.read_timeout, read).await;
+    read.unwrap_or_else(|_| Err(Problem::request_timeout(limit.read_timeout)))
 }
 
 #[cfg(test)]
@@ -240,7 +241,8 @@ mod tests {
 
     #[test]
     fn a_problem_becomes_a_status_with_its_detail_and_hint() {
-        let response = with_status(Problem::not_found("/é").hint("ask client1").into_response());
+        let response =
+            convert_http_error(Problem::not_found("/é").hint("ask client1").into_response());
         assert_eq!(response.status(), StatusCode::OK);
         assert!(is_declared(response.headers()) && response.body().is_end_stream());
         assert_eq!(response.headers()[STATUS], "12");

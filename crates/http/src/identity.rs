@@ -40,7 +40,7 @@ const EPOCH: HeaderName = HeaderName::from_static("paxos-epoch");
 
 /// The headers that identify a cluster. They are meant for the direct caller, so a proxied response
 /// omits them.
-pub(super) const NAMES: [HeaderName; 2] = [CLUSTER, EPOCH];
+pub(super) const CLUSTER_HEADERS: [HeaderName; 2] = [CLUSTER, EPOCH];
 
 /// The maximum number of characters of a foreign cluster name in error messages. No valid name is
 /// longer.
@@ -48,7 +48,7 @@ const NAME_CHARS_MAX: usize = 63;
 
 /// The paths that a duplicate process may still call, so that `paxosd why` can detect the duplicate
 /// even when it queries the duplicate itself.
-const OPEN_TO_TWINS: [&str; 4] = ["/view-logs", "/health", "/metrics", link::PATH];
+const PATHS_OPEN_TO_DUPLICATES: [&str; 4] = ["/view-logs", "/health", "/metrics", link::PATH];
 
 /// The identity of the cluster that a node or another caller belongs to. Clones share the epoch, so
 /// all of them see it once it is set.
@@ -58,9 +58,9 @@ pub struct ClusterId {
     /// The digest of the first epoch, as a number and as a header value. `None` until it is known.
     epoch: Arc<RwLock<Option<(EpochDigest, HeaderValue)>>>,
     /// The tracker of duplicate processes. `None` unless the caller is a node.
-    twins: Option<Twins>,
+    duplicates: Option<Twins>,
     /// When a node of another cluster with the same name last called this node.
-    namesake_called_at: Arc<Mutex<Option<Instant>>>,
+    same_name_cluster_called_at: Arc<Mutex<Option<Instant>>>,
 }
 
 impl PartialEq for ClusterId {
@@ -115,14 +115,19 @@ impl ClusterId {
     #[must_use]
     pub fn new(name: &str) -> Self {
         let name = HeaderValue::try_from(name).expect("a cluster's name has letters and digits");
-        Self { name, epoch: Arc::default(), twins: None, namesake_called_at: Arc::default() }
+        Self {
+            name,
+            epoch: Arc::default(),
+            duplicates: None,
+            same_name_cluster_called_at: Arc::default(),
+        }
     }
 
     /// Returns this identity for use by a node, which refuses calls from the duplicate processes
-    /// that `twins` has detected.
+    /// that `duplicates` has detected.
     #[must_use]
-    pub fn with_twins(self, twins: Twins) -> Self {
-        Self { twins: Some(twins), ..self }
+    pub fn with_twins(self, duplicates: Twins) -> Self {
+        Self { duplicates: Some(duplicates), ..self }
     }
 
     /// Records the epoch that the cluster was formed with.
@@ -146,7 +151,7 @@ impl ClusterId {
     #[doc(hidden)]
     #[must_use]
     pub fn founded(&self) -> Option<EpochDigest> {
-        self.epoch.read().as_ref().map(|it| it.0)
+        self.epoch.read().as_ref().map(|(digest, _)| *digest)
     }
 
     /// Returns this identity for a port that other nodes do not call. Calls there from another
@@ -154,7 +159,7 @@ impl ClusterId {
     #[doc(hidden)]
     #[must_use]
     pub fn ignoring_namesakes(self) -> Self {
-        Self { namesake_called_at: Arc::default(), ..self }
+        Self { same_name_cluster_called_at: Arc::default(), ..self }
     }
 
     /// Returns whether a node of another cluster with the same name has called this node within the
@@ -164,7 +169,7 @@ impl ClusterId {
     /// status may depend on it.
     #[doc(hidden)]
     pub fn is_wanted_by_namesake(&self, time: Duration) -> bool {
-        let called_at = self.namesake_called_at.lock();
+        let called_at = self.same_name_cluster_called_at.lock();
         called_at.is_some_and(|at| at.elapsed() < time)
     }
 
@@ -177,13 +182,13 @@ impl ClusterId {
     /// Adds the cluster's name and epoch to the headers of a request. A node also adds the identity
     /// of its process.
     pub fn write(&self, headers: &mut HeaderMap) {
-        self.write_names(headers);
-        if let Some(twins) = &self.twins {
-            twins.write(headers);
+        self.write_cluster_headers(headers);
+        if let Some(duplicates) = &self.duplicates {
+            duplicates.write(headers);
         }
     }
 
-    fn write_names(&self, headers: &mut HeaderMap) {
+    fn write_cluster_headers(&self, headers: &mut HeaderMap) {
         headers.insert(CLUSTER, self.name.clone());
         match self.epoch() {
             Some(epoch) => headers.insert(EPOCH, epoch),
@@ -195,7 +200,7 @@ impl ClusterId {
     ///
     /// # Errors
     /// When the response comes from another cluster.
-    pub(super) fn check_answer(&self, headers: &HeaderMap) -> Result<(), OtherCluster> {
+    pub(super) fn check_response(&self, headers: &HeaderMap) -> Result<(), OtherCluster> {
         let Some(found) = headers.get(CLUSTER) else { return Ok(()) };
         compare((found, headers.get(EPOCH)), (&self.name, self.epoch().as_ref()))
     }
@@ -208,25 +213,25 @@ impl ClusterId {
         if self.name == found {
             return Ok(());
         }
-        Err(OtherCluster::Name { found: shown(found), wanted: text(&self.name) })
+        Err(OtherCluster::Name { found: truncate_name(found), wanted: header_text(&self.name) })
     }
 
     /// On the called node, checks the cluster that a request names, if it names one.
-    fn check_call(&self, headers: &HeaderMap) -> Result<(), OtherCluster> {
+    fn check_request(&self, headers: &HeaderMap) -> Result<(), OtherCluster> {
         let Some(wanted) = headers.get(CLUSTER) else { return Ok(()) };
         compare((&self.name, self.epoch().as_ref()), (wanted, headers.get(EPOCH)))
     }
 
     /// Returns the error for `request` if it comes from a duplicate process or a removed machine,
     /// unless its path is open to them.
-    fn refuse_twin<B>(&self, request: &Request<B>) -> Option<Problem> {
-        let refusal = self.twins.as_ref()?.refusal(request.headers())?;
-        (!OPEN_TO_TWINS.contains(&request.uri().path())).then_some(refusal)
+    fn duplicate_process_error<B>(&self, request: &Request<B>) -> Option<Problem> {
+        let refusal = self.duplicates.as_ref()?.refusal(request.headers())?;
+        (!PATHS_OPEN_TO_DUPLICATES.contains(&request.uri().path())).then_some(refusal)
     }
 }
 
 /// Returns whether the headers of a request or response name a cluster.
-pub(super) fn names_cluster(headers: &HeaderMap) -> bool {
+pub(super) fn has_cluster_header(headers: &HeaderMap) -> bool {
     headers.contains_key(CLUSTER)
 }
 
@@ -234,36 +239,39 @@ pub(super) fn names_cluster(headers: &HeaderMap) -> bool {
 /// a cluster.
 #[must_use]
 pub fn epoch_of(headers: &HeaderMap) -> Option<String> {
-    headers.get(EPOCH).map(text)
+    headers.get(EPOCH).map(header_text)
 }
 
 /// The header values with a cluster's name and, if known, its epoch.
-type Named<'h> = (&'h HeaderValue, Option<&'h HeaderValue>);
+type ClusterHeaders<'h> = (&'h HeaderValue, Option<&'h HeaderValue>);
 
 /// Compares the cluster of the called node (`found`) with that of the caller (`wanted`). The epochs
 /// are compared only if both are known.
-fn compare(found: Named<'_>, wanted: Named<'_>) -> Result<(), OtherCluster> {
+fn compare(found: ClusterHeaders<'_>, wanted: ClusterHeaders<'_>) -> Result<(), OtherCluster> {
     let (found_name, found_epoch) = found;
     let (wanted_name, wanted_epoch) = wanted;
     if found_name != wanted_name {
-        return Err(OtherCluster::Name { found: text(found_name), wanted: text(wanted_name) });
+        return Err(OtherCluster::Name {
+            found: header_text(found_name),
+            wanted: header_text(wanted_name),
+        });
     }
     match (found_epoch, wanted_epoch) {
         (Some(found), Some(wanted)) if found != wanted => Err(OtherCluster::Epoch {
-            name: text(found_name),
-            found: text(found),
-            wanted: text(wanted),
+            name: header_text(found_name),
+            found: header_text(found),
+            wanted: header_text(wanted),
         }),
         (Some(_) | None, Some(_) | None) => Ok(()),
     }
 }
 
 /// Converts a header value into text of limited length for an error message.
-fn text(value: &HeaderValue) -> String {
-    shown(&String::from_utf8_lossy(value.as_bytes()))
+fn header_text(value: &HeaderValue) -> String {
+    truncate_name(&String::from_utf8_lossy(value.as_bytes()))
 }
 
-fn shown(name: &str) -> String {
+fn truncate_name(name: &str) -> String {
     name.chars().take(NAME_CHARS_MAX).collect()
 }
 
@@ -291,29 +299,29 @@ impl<S: Service> OfCluster<S> {
 impl<S: Service> Service for OfCluster<S> {
     async fn call(self: Arc<Self>, request: Request<Incoming>) -> Response<Body> {
         let service = Arc::clone(&self.service);
-        if !names_cluster(request.headers()) {
+        if !has_cluster_header(request.headers()) {
             return service.call(request).await;
         }
         let is_link = request.uri().path() == link::PATH;
-        let mut response = match self.cluster.check_call(request.headers()) {
+        let mut response = match self.cluster.check_request(request.headers()) {
             // The link handshake compares cluster names itself, and its error names both nodes.
             Err(OtherCluster::Name { .. }) if is_link => service.call(request).await,
             Err(other) => {
                 let secured = request.extensions().get::<Secured>();
-                let has_certificate = secured.is_some_and(|it| it.certificate.is_some());
+                let has_certificate = secured.is_some_and(|secured| secured.certificate.is_some());
                 // With TLS, record the call only if the caller has a certificate, so that an
                 // unauthenticated caller cannot make this node report itself unhealthy.
                 if other.epoch().is_some() && (has_certificate || self.tls().now().is_none()) {
-                    *self.cluster.namesake_called_at.lock() = Some(Instant::now());
+                    *self.cluster.same_name_cluster_called_at.lock() = Some(Instant::now());
                 }
-                misdirected(&other).into_response()
+                misdirected_error(&other).into_response()
             }
-            Ok(()) => match self.cluster.refuse_twin(&request) {
+            Ok(()) => match self.cluster.duplicate_process_error(&request) {
                 Some(refusal) => refusal.into_response(),
                 None => service.call(request).await,
             },
         };
-        self.cluster.write_names(response.headers_mut());
+        self.cluster.write_cluster_headers(response.headers_mut());
         response
     }
 
@@ -323,7 +331,7 @@ impl<S: Service> Service for OfCluster<S> {
 }
 
 /// Returns the 421 error for a request that is meant for another cluster.
-fn misdirected(other: &OtherCluster) -> Problem {
+fn misdirected_error(other: &OtherCluster) -> Problem {
     Problem::new(
         StatusCode::MISDIRECTED_REQUEST,
         "another-cluster",
@@ -343,7 +351,7 @@ mod tests {
     use paxosd_core::types::{FormatVersion, Incarnation, NodeId, Role};
 
     use super::*;
-    use crate::fixture::{LIMITS, Raw, Responder, Server, TIMEOUT};
+    use crate::fixture::{FnService, LIMITS, RawConnection, Server, TIMEOUT};
     use crate::{Address, ClientError, ClientLimits, HttpClient, bind};
 
     const CLIENT_LIMITS: ClientLimits = ClientLimits {
@@ -365,11 +373,11 @@ mod tests {
     async fn node(cluster: ClusterId) -> (Server, Arc<AtomicUsize>) {
         let done = Arc::new(AtomicUsize::new(0));
         let count = Arc::clone(&done);
-        let answer = Responder(move |_| {
+        let handler = FnService(move |_| {
             count.fetch_add(1, Ordering::Relaxed);
             async { Response::new(Body::full("done")) }
         });
-        (Server::start_with(LIMITS, OfCluster::new(cluster, answer)).await, done)
+        (Server::start_with(LIMITS, OfCluster::new(cluster, handler)).await, done)
     }
 
     #[tokio::test]
@@ -395,7 +403,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_caller_who_knows_less_of_the_cluster_is_served() {
+    async fn a_call_is_served_if_either_side_has_no_epoch() {
         let (formed, _) = node(cluster("paxos", Some(1))).await;
         let (unformed, _) = node(cluster("paxos", None)).await;
         let client = HttpClient::new(&CLIENT_LIMITS);
@@ -411,27 +419,27 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_answer_of_another_cluster_is_not_believed() {
+    async fn a_response_from_another_cluster_is_not_trusted() {
         // This server ignores which cluster the request names, as a cache in between might.
-        let careless = Server::start(Responder(async |_| {
-            let mut answer = Response::new(Body::full("done"));
-            cluster("paxos", None).write(answer.headers_mut());
-            answer
+        let ignores_cluster = Server::start(FnService(async |_| {
+            let mut response = Response::new(Body::full("done"));
+            cluster("paxos", None).write(response.headers_mut());
+            response
         }))
         .await;
         let client = HttpClient::new(&CLIENT_LIMITS).within(cluster("orders", None));
-        let error = client.get(&careless.address, "/", TIMEOUT).await.unwrap_err();
+        let error = client.get(&ignores_cluster.address, "/", TIMEOUT).await.unwrap_err();
         assert!(matches!(error, ClientError::OtherCluster { is_refused: false, .. }), "{error}");
         assert!(!error.is_certainly_not_sent());
-        careless.stop().await;
+        ignores_cluster.stop().await;
     }
 
     #[tokio::test]
-    async fn a_program_that_names_no_cluster_is_served_without_such_headers() {
+    async fn a_caller_that_names_no_cluster_is_served_without_cluster_headers() {
         let (server, _) = node(cluster("paxos", Some(1))).await;
-        let mut raw = Raw::open(&server.address).await;
+        let mut raw = RawConnection::open(&server.address).await;
         raw.write("GET / HTTP/1.1\r\nhost: a\r\n\r\n").await;
-        let (head, body) = raw.read_answer().await;
+        let (head, body) = raw.read_response().await;
         assert!(head.starts_with("HTTP/1.1 200 ") && !head.contains("paxos-"), "{head}");
         assert_eq!(body, "done");
         server.stop().await;
@@ -443,9 +451,9 @@ mod tests {
         cluster: &'static str,
         former: Option<&Address>,
     ) -> (Server, Arc<AtomicUsize>) {
-        let asked = Arc::new(AtomicUsize::new(0));
-        let count = Arc::clone(&asked);
-        let answer = Responder(move |request: Request<Incoming>| {
+        let gossip_requests = Arc::new(AtomicUsize::new(0));
+        let count = Arc::clone(&gossip_requests);
+        let handler = FnService(move |request: Request<Incoming>| {
             let is_gossip = request.uri().path() == "/gossip";
             count.fetch_add(usize::from(is_gossip), Ordering::Relaxed);
             let gossip = format!(r#"{{"status":"ok","cluster":"{cluster}"}}"#);
@@ -454,11 +462,11 @@ mod tests {
         });
         let port = former.map_or(0, |former| former.port);
         let listener = bind(&Address::new("127.0.0.1", port)).await.unwrap();
-        (Server::start_on(listener, || LIMITS, answer), asked)
+        (Server::start_on(listener, || LIMITS, handler), gossip_requests)
     }
 
     #[tokio::test]
-    async fn a_node_of_an_older_program_is_known_by_its_gossip() {
+    async fn the_cluster_of_an_older_node_is_checked_through_gossip() {
         let (old, _) = old_node("paxos", None).await;
         let client = HttpClient::new(&CLIENT_LIMITS);
         let ours = client.strictly_within(cluster("paxos", Some(1)));
@@ -470,14 +478,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn such_a_node_is_asked_once_for_each_connection() {
-        let (old, asked) = old_node("paxos", None).await;
+    async fn an_older_node_is_checked_once_for_each_connection() {
+        let (old, gossip_requests) = old_node("paxos", None).await;
         let client = HttpClient::new(&CLIENT_LIMITS).strictly_within(cluster("paxos", Some(1)));
         for _ in 0..10 {
             assert_eq!(client.get(&old.address, "/", TIMEOUT).await.unwrap().body, "done");
         }
         // The gossip request may open a second connection, which later requests then reuse.
-        assert!((1..=2).contains(&asked.load(Ordering::Relaxed)), "{asked:?}");
+        assert!((1..=2).contains(&gossip_requests.load(Ordering::Relaxed)), "{gossip_requests:?}");
         let address = old.address.clone();
         old.stop().await;
         let (other, _) = old_node("orders", Some(&address)).await;
@@ -487,7 +495,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_twin_may_only_ask_how_a_node_is() {
+    async fn a_duplicate_process_may_only_call_diagnostic_paths() {
         let node_with = |incarnation| {
             let me = link::Identity {
                 cluster: "paxos".to_owned(),
@@ -497,12 +505,12 @@ mod tests {
                 version: 1,
                 format: FormatVersion::NEWEST,
             };
-            let twins = Twins::new(&me, link::Listed::new(BTreeMap::new));
-            twins.runs(me.node, Address::new("here", 1));
-            (cluster("paxos", None).with_twins(twins.clone()), twins, me)
+            let duplicates = Twins::new(&me, link::Listed::new(BTreeMap::new));
+            duplicates.runs(me.node, Address::new("here", 1));
+            (cluster("paxos", None).with_twins(duplicates.clone()), duplicates, me)
         };
-        let (real, twins, _) = node_with(1);
-        let (twin, _, me) = node_with(2);
+        let (real, duplicates, _) = node_with(1);
+        let (duplicate, _, me) = node_with(2);
         let (server, _) = node(real.clone()).await;
         let status = async |caller: &ClusterId, path| {
             let client = HttpClient::new(&CLIENT_LIMITS).within(caller.clone());
@@ -510,17 +518,19 @@ mod tests {
         };
         // A plain call is not authenticated as a node, so it does not mark its sender as a
         // duplicate.
-        assert_eq!((status(&twin, "/keys").await, twins.all()), (200, Vec::new()));
+        assert_eq!((status(&duplicate, "/keys").await, duplicates.all()), (200, Vec::new()));
         let link::Identity { node, incarnation, .. } = me;
-        twins.admit(link::Claimant { node, incarnation, address: None, from: None }).unwrap_err();
-        assert_eq!(status(&twin, "/keys").await, 503);
-        assert_eq!(status(&twin, "/view-logs").await, 200);
+        duplicates
+            .admit(link::Claimant { node, incarnation, address: None, from: None })
+            .unwrap_err();
+        assert_eq!(status(&duplicate, "/keys").await, 503);
+        assert_eq!(status(&duplicate, "/view-logs").await, 200);
         assert_eq!(status(&real, "/keys").await, 200);
         server.stop().await;
     }
 
     #[test]
-    fn the_newest_epoch_is_the_one_that_counts() {
+    fn a_new_epoch_replaces_the_old_one_in_all_clones() {
         // A client node may keep running while its cluster is formed again from scratch.
         let cluster = cluster("paxos", Some(1));
         let shared = cluster.clone();

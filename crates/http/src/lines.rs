@@ -4,7 +4,7 @@ use bytes::{Buf, Bytes, BytesMut};
 
 /// The UTF-8 byte order mark, which Windows programs write at the beginning of files. It is
 /// stripped from the first line.
-const MARK: &[u8] = b"\xEF\xBB\xBF";
+const BYTE_ORDER_MARK: &[u8] = b"\xEF\xBB\xBF";
 
 /// A line, without the newline that ends it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,18 +36,18 @@ pub enum Text {
 pub struct Splitter {
     bytes_max: usize,
     /// The part of the current line that has arrived so far; empty if the line is too long.
-    begun: BytesMut,
+    partial_line: BytesMut,
     /// The length of the current line so far, including discarded bytes.
-    bytes: u64,
+    line_bytes: u64,
     /// The number of complete lines so far.
-    ended: u64,
+    line_count: u64,
 }
 
 impl Splitter {
     /// Creates a splitter for lines of at most `bytes_max` bytes.
     #[must_use]
     pub fn new(bytes_max: usize) -> Self {
-        Self { bytes_max, begun: BytesMut::new(), bytes: 0, ended: 0 }
+        Self { bytes_max, partial_line: BytesMut::new(), line_bytes: 0, line_count: 0 }
     }
 
     /// Consumes `chunk` up to and including the first newline, and returns the line that ends
@@ -55,51 +55,51 @@ impl Splitter {
     pub fn next(&mut self, chunk: &mut Bytes) -> Option<Line> {
         let newline = chunk.iter().position(|&byte| byte == b'\n');
         let part = chunk.split_to(newline.unwrap_or(chunk.len()));
-        self.bytes += u64::try_from(part.len()).unwrap_or(u64::MAX);
+        self.line_bytes += u64::try_from(part.len()).unwrap_or(u64::MAX);
         let is_too_long = self.is_too_long();
         if is_too_long {
             // Replace the buffer instead of clearing it, to free its memory.
-            self.begun = BytesMut::new();
+            self.partial_line = BytesMut::new();
         }
         if newline.is_none() {
             if !is_too_long {
-                self.begun.extend_from_slice(&part);
+                self.partial_line.extend_from_slice(&part);
             }
             return None;
         }
         chunk.advance(1);
         // A line that lies within one chunk needs no copy.
-        if self.begun.is_empty() && !is_too_long {
-            return Some(self.end(part));
+        if self.partial_line.is_empty() && !is_too_long {
+            return Some(self.finish_line(part));
         }
-        self.begun.extend_from_slice(if is_too_long { &[] } else { &part });
-        let whole = self.begun.split().freeze();
-        Some(self.end(whole))
+        self.partial_line.extend_from_slice(if is_too_long { &[] } else { &part });
+        let whole = self.partial_line.split().freeze();
+        Some(self.finish_line(whole))
     }
 
     /// Returns the text after the last newline as a final line, if there is any. Call this only for
     /// a complete body: if the connection broke after `12`, the line may have been `123`.
     pub fn finish(&mut self) -> Option<Line> {
-        let whole = self.begun.split().freeze();
-        (self.bytes > 0).then(|| self.end(whole))
+        let whole = self.partial_line.split().freeze();
+        (self.line_bytes > 0).then(|| self.finish_line(whole))
     }
 
     fn is_too_long(&self) -> bool {
-        usize::try_from(self.bytes).is_ok_and(|bytes| bytes > self.bytes_max)
+        usize::try_from(self.line_bytes).is_ok_and(|bytes| bytes > self.bytes_max)
     }
 
-    fn end(&mut self, mut whole: Bytes) -> Line {
-        if self.ended == 0 && whole.starts_with(MARK) {
-            whole.advance(MARK.len());
+    fn finish_line(&mut self, mut whole: Bytes) -> Line {
+        if self.line_count == 0 && whole.starts_with(BYTE_ORDER_MARK) {
+            whole.advance(BYTE_ORDER_MARK.len());
         }
         let text = if self.is_too_long() {
-            Text::TooLong { bytes: self.bytes }
+            Text::TooLong { bytes: self.line_bytes }
         } else {
             Text::Whole(whole)
         };
-        self.bytes = 0;
-        self.ended += 1;
-        Line { number: self.ended, text }
+        self.line_bytes = 0;
+        self.line_count += 1;
+        Line { number: self.line_count, text }
     }
 }
 
@@ -119,7 +119,10 @@ mod tests {
                 lines.push(line);
             }
             assert!(chunk.is_empty(), "a chunk is used up");
-            assert!(splitter.begun.len() <= bytes_max, "no more is held than a line may have");
+            assert!(
+                splitter.partial_line.len() <= bytes_max,
+                "no more is held than a line may have"
+            );
         }
         lines.extend(splitter.finish());
         lines

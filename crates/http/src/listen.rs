@@ -16,7 +16,7 @@ const BACKLOG: i32 = 1024;
 
 /// How long a connection may be idle before the kernel sends a TCP keep-alive probe, and the time
 /// between probes.
-const KEEPALIVE: Duration = Duration::from_secs(60);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Why a node cannot listen on a port.
 #[derive(Debug, thiserror::Error)]
@@ -64,11 +64,14 @@ pub enum BindError {
 /// # Errors
 /// When the port cannot be opened.
 pub async fn bind_all(port: u16) -> Result<TcpListener, BindError> {
-    bind_either(&Address::new("::", port), &Address::new("0.0.0.0", port)).await
+    bind_with_fallback(&Address::new("::", port), &Address::new("0.0.0.0", port)).await
 }
 
 /// Listens on `preferred`, or on `fallback` if this machine does not have the preferred address.
-async fn bind_either(preferred: &Address, fallback: &Address) -> Result<TcpListener, BindError> {
+async fn bind_with_fallback(
+    preferred: &Address,
+    fallback: &Address,
+) -> Result<TcpListener, BindError> {
     match bind(preferred).await {
         Err(BindError::NotThisMachine { .. }) => bind(fallback).await,
         bound => bound,
@@ -89,7 +92,7 @@ pub async fn bind(address: &Address) -> Result<TcpListener, BindError> {
     for socket_address in found {
         last_error = match listen(socket_address) {
             Ok(listener) => return Ok(listener),
-            Err(error) if is_not_this_machine(&error) => continue,
+            Err(error) if is_address_unavailable(&error) => continue,
             Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
                 return Err(BindError::Taken { address: address.clone() });
             }
@@ -101,7 +104,7 @@ pub async fn bind(address: &Address) -> Result<TcpListener, BindError> {
 
 /// Returns whether `error` means that this machine does not have the address, or does not support
 /// its address family at all.
-fn is_not_this_machine(error: &io::Error) -> bool {
+fn is_address_unavailable(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::AddrNotAvailable
         || Errno::from_io_error(error) == Some(Errno::AFNOSUPPORT)
 }
@@ -131,7 +134,8 @@ pub(super) fn set_options(stream: &TcpStream, stall_timeout: Duration) {
     }
     // A streamed response may be silent for hours. Keep-alive probes detect a caller that has
     // disappeared meanwhile.
-    let keepalive = TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE);
+    let keepalive =
+        TcpKeepalive::new().with_time(KEEPALIVE_INTERVAL).with_interval(KEEPALIVE_INTERVAL);
     if let Err(error) = SockRef::from(stream).set_tcp_keepalive(&keepalive) {
         debug!(%error, "cannot set SO_KEEPALIVE");
     }
@@ -142,7 +146,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_taken_port_is_named_with_a_way_out() {
+    async fn the_error_for_a_port_in_use_says_what_to_do() {
         let first = bind(&Address::new("127.0.0.1", 0)).await.unwrap();
         let port = first.local_addr().unwrap().port();
         let error = bind(&Address::new("127.0.0.1", port)).await.unwrap_err();
@@ -162,14 +166,14 @@ mod tests {
         for host in ["127.0.0.1", "::1"] {
             match TcpStream::connect((host, port)).await {
                 // Not every machine has IPv6.
-                Err(error) if is_not_this_machine(&error) && host == "::1" => {}
+                Err(error) if is_address_unavailable(&error) && host == "::1" => {}
                 connected => drop(connected.unwrap()),
             }
         }
         // A machine without IPv6 reports this error, which must also lead to the fallback.
-        assert!(is_not_this_machine(&io::Error::from(Errno::AFNOSUPPORT)));
+        assert!(is_address_unavailable(&io::Error::from(Errno::AFNOSUPPORT)));
         let nowhere = Address::new("2001:db8::1", 0);
-        let bound = bind_either(&nowhere, &Address::new("0.0.0.0", 0)).await.unwrap();
+        let bound = bind_with_fallback(&nowhere, &Address::new("0.0.0.0", 0)).await.unwrap();
         assert!(bound.local_addr().unwrap().is_ipv4());
     }
 

@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn it_is_polled_once_to_begin_and_once_when_it_is_woken() {
+    async fn the_future_is_polled_only_at_the_start_and_when_woken() {
         let (sender, mut receiver) = oneshot::channel();
         let task = tokio::spawn(async move {
             let mut polls = 0;

@@ -89,7 +89,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_looks_as_serde_would_write_it(value in any_json()) {
+        fn the_output_equals_that_of_serde_json(value in any_json()) {
             let text = serde_json::to_string(&value).unwrap();
             let pretty = serde_json::to_string_pretty(&value).unwrap();
             prop_assert_eq!(indented(text.as_bytes()), pretty.as_bytes());

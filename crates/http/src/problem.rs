@@ -36,7 +36,7 @@ pub struct QuorumState {
 enum Leader {
     Node(u64),
     /// There is no known leader. Serialized as `null`.
-    Nobody,
+    Absent,
 }
 
 /// An error, as an `application/problem+json` document.
@@ -302,7 +302,7 @@ impl Problem {
     /// Sets `leader` to the leader's node id. `None` is serialized as `null`.
     #[must_use]
     pub fn leader(mut self, leader: Option<u64>) -> Self {
-        self.0.leader = Some(leader.map_or(Leader::Nobody, Leader::Node));
+        self.0.leader = Some(leader.map_or(Leader::Absent, Leader::Node));
         self
     }
 

@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn an_option_is_read_as_what_it_should_be() {
+    fn an_option_is_parsed_as_its_type() {
         let uri = "/get-values?from=17&consistency=stale&from=18".parse().unwrap();
         let query = Query::of(&uri);
         assert_eq!(query.parse::<u64>("from").unwrap(), Some(17));
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bare_name_switches_on() {
+    fn a_flag_without_a_value_is_true() {
         let uri = "/?verbose&forward=false&follow=true".parse().unwrap();
         let query = Query::of(&uri);
         assert!(query.flag("verbose", false).unwrap());

@@ -18,46 +18,46 @@ use tokio::time::timeout;
 
 /// How long the result of a lookup is reused. This limits the rate of lookups while many links
 /// redial a machine that is down.
-const FRESH: Duration = Duration::from_millis(100);
+const CACHE_TTL: Duration = Duration::from_millis(100);
 
 /// Once a lookup has run for this long, its callers fall back to the last successful result.
-const HANGS: Duration = Duration::from_millis(500);
+const FALLBACK_AFTER: Duration = Duration::from_millis(500);
 
 /// A lookup that takes longer than this is considered slow: it has waited for a dead name server.
-const SLOW: Duration = Duration::from_secs(2);
+const SLOW_THRESHOLD: Duration = Duration::from_secs(2);
 
 /// How long a command waits for a lookup. The system resolver gives each name server 5 s, so this
 /// leaves time to reach the second server.
 pub const LOOKUP_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// How long a name is still reported as slow after a slow lookup has finished.
-const REPORTED: Duration = Duration::from_secs(30);
+const SLOW_REPORT_WINDOW: Duration = Duration::from_secs(30);
 
 /// Above this many cached names, the resolver evicts those that have not been looked up recently.
 const NAMES_MAX: usize = 1024;
 
 /// The resolver of this process.
-pub static RESOLVER: Resolver = Resolver::asking(ask_system);
+pub static RESOLVER: Resolver = Resolver::with_lookup(system_lookup);
 
 /// A caching DNS resolver, which shares each lookup among concurrent callers.
 #[derive(Debug)]
 pub struct Resolver {
-    names: Mutex<BTreeMap<String, watch::Sender<Name>>>,
+    names: Mutex<BTreeMap<String, watch::Sender<NameState>>>,
     /// The blocking function that performs a lookup. Tests replace it.
-    ask: fn(&str) -> Lookup,
+    look_up: fn(&str) -> LookupResult,
 }
 
-type Lookup = Result<Vec<SocketAddr>, Failure>;
+type LookupResult = Result<Vec<SocketAddr>, LookupFailure>;
 
 #[derive(Debug, Default)]
-struct Failure {
+struct LookupFailure {
     text: String,
     is_no_such_name: bool,
 }
 
 /// The cached result for one host name, and the state of its lookups.
 #[derive(Debug, Default)]
-struct Name {
+struct NameState {
     /// The last successful result. If it is empty, `failure` has the reason.
     addresses: Vec<SocketAddr>,
     failure: String,
@@ -66,12 +66,12 @@ struct Name {
     /// When the last lookup finished.
     ended_at: Option<Instant>,
     /// How long the last lookup took.
-    took: Duration,
+    last_duration: Duration,
 }
 
 impl Resolver {
-    const fn asking(ask: fn(&str) -> Lookup) -> Self {
-        Self { names: Mutex::new(BTreeMap::new()), ask }
+    const fn with_lookup(look_up: fn(&str) -> LookupResult) -> Self {
+        Self { names: Mutex::new(BTreeMap::new()), look_up }
     }
 
     /// Returns the addresses of `host` (at least one), with `port`.
@@ -82,17 +82,18 @@ impl Resolver {
         if let Ok(ip) = host.parse::<IpAddr>() {
             return Ok(vec![(ip, port).into()]);
         }
-        let mut name = self.begin(host);
-        let (ended_at, wait) = {
+        let mut name = self.start_lookup(host);
+        let (ended_at, wait_limit) = {
             // Read both values under one borrow. A second, overlapping borrow could deadlock with
             // the lookup thread, which needs the write lock.
             let known = name.borrow();
-            (known.ended_at, known.wait())
+            (known.ended_at, known.wait_limit())
         };
-        let has_ended = |state: &Name| state.running_since.is_none() || state.ended_at != ended_at;
+        let has_ended =
+            |state: &NameState| state.running_since.is_none() || state.ended_at != ended_at;
         // After a timeout, the code below falls back to the last successful result.
-        drop(timeout(wait, name.wait_for(has_ended)).await);
-        let Name { addresses, failure, .. } = &*name.borrow();
+        drop(timeout(wait_limit, name.wait_for(has_ended)).await);
+        let NameState { addresses, failure, .. } = &*name.borrow();
         if addresses.is_empty() {
             return Err(io::Error::new(io::ErrorKind::NotFound, failure.clone()));
         }
@@ -125,45 +126,45 @@ impl Resolver {
 
     /// Starts a lookup of `host`, unless one is running or has just finished. Returns a receiver
     /// for the state of that name.
-    fn begin(&self, host: &str) -> watch::Receiver<Name> {
+    fn start_lookup(&self, host: &str) -> watch::Receiver<NameState> {
         let mut names = self.names();
         if names.len() > NAMES_MAX {
-            names.retain(|_, state| state.borrow().is_active_within(REPORTED));
+            names.retain(|_, state| state.borrow().is_active_within(SLOW_REPORT_WINDOW));
         }
         let name = names.entry(host.to_owned()).or_default();
-        if !name.borrow().is_active_within(FRESH) {
+        if !name.borrow().is_active_within(CACHE_TTL) {
             name.send_modify(|state| state.running_since = Some(Instant::now()));
-            let ask = self.ask;
+            let look_up = self.look_up;
             let host = host.to_owned();
             let sender = name.clone();
             // Use a detached thread instead of `spawn_blocking`, because the runtime would wait for
             // a hung lookup at shutdown.
             let spawned =
                 std::thread::Builder::new().name("resolver".to_owned()).spawn(move || {
-                    let found = ask(&host);
+                    let found = look_up(&host);
                     sender.send_modify(|state| state.on_result(found));
                 });
             if let Err(error) = spawned {
-                let failure = Failure { text: error.to_string(), is_no_such_name: false };
+                let failure = LookupFailure { text: error.to_string(), is_no_such_name: false };
                 name.send_modify(|state| state.on_result(Err(failure)));
             }
         }
         name.subscribe()
     }
 
-    fn names(&self) -> MutexGuard<'_, BTreeMap<String, watch::Sender<Name>>> {
+    fn names(&self) -> MutexGuard<'_, BTreeMap<String, watch::Sender<NameState>>> {
         self.names.lock()
     }
 }
 
-impl Name {
-    fn on_result(&mut self, found: Lookup) {
-        self.took = self.running_for();
+impl NameState {
+    fn on_result(&mut self, found: LookupResult) {
+        self.last_duration = self.running_for();
         self.ended_at = Some(Instant::now());
         self.running_since = None;
         match found {
             Ok(addresses) => self.addresses = addresses,
-            Err(Failure { text, is_no_such_name }) => {
+            Err(LookupFailure { text, is_no_such_name }) => {
                 self.failure = text;
                 // A temporary failure keeps the last successful result as a fallback.
                 self.addresses.retain(|_| !is_no_such_name);
@@ -173,13 +174,13 @@ impl Name {
 
     /// Returns how long a caller should wait for the running lookup before it falls back to the
     /// cached addresses. Without cached addresses, the wait is unlimited.
-    fn wait(&self) -> Duration {
+    fn wait_limit(&self) -> Duration {
         if self.addresses.is_empty() {
             Duration::MAX
         } else if self.is_slow() {
             Duration::ZERO
         } else {
-            HANGS.saturating_sub(self.running_for())
+            FALLBACK_AFTER.saturating_sub(self.running_for())
         }
     }
 
@@ -188,7 +189,7 @@ impl Name {
     }
 
     fn has_ended_within(&self, span: Duration) -> bool {
-        self.ended_at.is_some_and(|it| it.elapsed() < span)
+        self.ended_at.is_some_and(|ended_at| ended_at.elapsed() < span)
     }
 
     fn is_active_within(&self, span: Duration) -> bool {
@@ -196,15 +197,16 @@ impl Name {
     }
 
     fn is_slow(&self) -> bool {
-        self.running_for() > SLOW || self.took > SLOW && self.has_ended_within(REPORTED)
+        self.running_for() > SLOW_THRESHOLD
+            || self.last_duration > SLOW_THRESHOLD && self.has_ended_within(SLOW_REPORT_WINDOW)
     }
 }
 
 /// Looks up `host` with `getaddrinfo`. The standard library's lookup is not used, because its
 /// errors do not distinguish "no such name" from a name server that is down.
-fn ask_system(host: &str) -> Lookup {
+fn system_lookup(host: &str) -> LookupResult {
     let hints = AddrInfoHints { socktype: SockType::Stream.into(), ..AddrInfoHints::default() };
-    let found = getaddrinfo(Some(host), None, Some(hints)).map_err(|error| Failure {
+    let found = getaddrinfo(Some(host), None, Some(hints)).map_err(|error| LookupFailure {
         is_no_such_name: matches!(error.kind(), LookupErrorKind::NoName | LookupErrorKind::NoData),
         text: error.to_string(),
     })?;
@@ -220,11 +222,11 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_old_answer_counts_only_while_lookups_hang_or_fail_for_the_moment() {
+    async fn a_cached_result_is_used_only_while_lookups_hang_or_fail_temporarily() {
         static LOOKUPS: AtomicU8 = AtomicU8::new(0);
-        let resolver = Resolver::asking(|_| match LOOKUPS.fetch_add(1, Ordering::Relaxed) {
-            1 | 4 => Err(Failure::default()),
-            3 => Err(Failure { is_no_such_name: true, ..Failure::default() }),
+        let resolver = Resolver::with_lookup(|_| match LOOKUPS.fetch_add(1, Ordering::Relaxed) {
+            1 | 4 => Err(LookupFailure::default()),
+            3 => Err(LookupFailure { is_no_such_name: true, ..LookupFailure::default() }),
             6 => loop {
                 std::thread::park();
             },
@@ -235,7 +237,7 @@ mod tests {
             for found in join_all([(); 5].map(|()| resolver.resolve("a.test", 80))).await {
                 assert_eq!(found.ok(), wanted);
             }
-            tokio::time::sleep(FRESH).await;
+            tokio::time::sleep(CACHE_TTL).await;
         }
         assert_eq!(LOOKUPS.load(Ordering::Relaxed), 7);
     }

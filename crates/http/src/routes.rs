@@ -79,7 +79,7 @@ impl<T> Router<T> {
         }
         let mut paths = matchit::Router::new();
         for (path, endpoints) in by_path {
-            let allow = allow(&endpoints);
+            let allow = allow_header(&endpoints);
             paths
                 .insert(path, Methods { endpoints, allow })
                 .map_err(|source| RouteError::Pattern { path, source })?;
@@ -114,7 +114,7 @@ impl<T> Router<T> {
 }
 
 /// Returns the `Allow` header for a path with these `endpoints`.
-fn allow<T>(endpoints: &[(Method, T)]) -> HeaderValue {
+fn allow_header<T>(endpoints: &[(Method, T)]) -> HeaderValue {
     let mut names: Vec<&str> = endpoints.iter().map(|(method, _)| method.as_str()).collect();
     if names.contains(&"GET") {
         names.push("HEAD");
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn head_is_answered_as_get() {
+    fn head_uses_the_endpoint_of_get() {
         assert_eq!(*table().find(&Method::HEAD, "/send").unwrap().endpoint, "form");
     }
 

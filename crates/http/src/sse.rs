@@ -80,8 +80,8 @@ pub fn respond(events: mpsc::Receiver<Event>, shutdown: &CancellationToken) -> R
     let mut heartbeat = interval_at(tokio::time::Instant::now() + HEARTBEAT, HEARTBEAT);
     heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let shutdown = Box::pin(shutdown.clone().cancelled_owned());
-    let turns = PollSemaphore::new(Arc::new(Semaphore::new(1)));
-    stream(Body::events(EventStream { events, heartbeat, shutdown, turns, turn: None }))
+    let chunk_permits = PollSemaphore::new(Arc::new(Semaphore::new(1)));
+    stream(Body::events(EventStream { events, heartbeat, shutdown, chunk_permits, permit: None }))
 }
 
 /// Returns an event-stream response with `body`, which must consist of encoded events.
@@ -131,17 +131,17 @@ impl Reader {
     /// # Errors
     /// When an event is too long. The rest of the stream cannot be read then.
     pub fn read(&mut self, bytes: &[u8]) -> Result<Vec<String>, TooLong> {
-        self.read_within(bytes, READ_BYTES_MAX)
+        self.read_with_limit(bytes, READ_BYTES_MAX)
     }
 
     /// Like [`Reader::read`], but without a limit on the length of an event. One revision can
     /// delete all keys of a store, which makes a very long event.
     #[doc(hidden)]
     pub fn read_any(&mut self, bytes: &[u8]) -> Vec<String> {
-        self.read_within(bytes, usize::MAX).expect("no event is larger than all memory")
+        self.read_with_limit(bytes, usize::MAX).expect("no event is larger than all memory")
     }
 
-    fn read_within(&mut self, bytes: &[u8], bytes_max: usize) -> Result<Vec<String>, TooLong> {
+    fn read_with_limit(&mut self, bytes: &[u8], bytes_max: usize) -> Result<Vec<String>, TooLong> {
         let mut events = Vec::new();
         for &byte in bytes {
             if byte != b'\n' {
@@ -179,9 +179,9 @@ pub(super) struct EventStream {
     shutdown: Pin<Box<WaitForCancellationFutureOwned>>,
     /// A semaphore with one permit, which each chunk holds until the socket has taken it. So at
     /// most one chunk is in memory at a time.
-    turns: PollSemaphore,
+    chunk_permits: PollSemaphore,
     /// The permit for the next chunk, kept here while no event is queued.
-    turn: Option<OwnedSemaphorePermit>,
+    permit: Option<OwnedSemaphorePermit>,
 }
 
 impl EventStream {
@@ -190,11 +190,11 @@ impl EventStream {
         if self.shutdown.as_mut().poll(cx).is_ready() {
             return Poll::Ready(None);
         }
-        let turn = match self.turn.take() {
-            None => ready!(self.turns.poll_acquire(cx)),
-            turn => turn,
+        let permit = match self.permit.take() {
+            None => ready!(self.chunk_permits.poll_acquire(cx)),
+            permit => permit,
         };
-        let Some(turn) = turn else { return Poll::Ready(None) };
+        let Some(permit) = permit else { return Poll::Ready(None) };
         let mut text = String::new();
         while text.len() < CHUNK_BYTES {
             match self.events.poll_recv(cx) {
@@ -203,14 +203,14 @@ impl EventStream {
                 Poll::Ready(None) => break,
                 Poll::Pending if !text.is_empty() => break,
                 Poll::Pending => {
-                    self.turn = Some(turn);
+                    self.permit = Some(permit);
                     ready!(self.heartbeat.poll_tick(cx));
                     return Poll::Ready(Some(HEARTBEAT_TEXT));
                 }
             }
         }
         self.heartbeat.reset();
-        Poll::Ready(Some(hold(Bytes::from(text), turn)))
+        Poll::Ready(Some(hold(Bytes::from(text), permit)))
     }
 }
 
@@ -221,7 +221,7 @@ mod tests {
     use http_body_util::BodyExt;
 
     use super::*;
-    use crate::fixture::{Raw, Responder, Server, in_time};
+    use crate::fixture::{FnService, RawConnection, Server, with_timeout};
 
     fn event(id: u64, data: &str) -> Event {
         Event { id: Some(id), event: Some("value"), data: data.to_owned() }
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn events_that_wait_leave_together_and_the_stream_ends_with_its_source() {
+    async fn queued_events_share_a_chunk_and_the_stream_ends_with_its_source() {
         let (sender, receiver) = mpsc::channel(4);
         let mut response = respond(receiver, &CancellationToken::new());
         assert_eq!(response.headers()[CONTENT_TYPE], "text/event-stream");
@@ -261,22 +261,22 @@ mod tests {
     async fn a_reader_that_leaves_is_noticed_at_once() {
         let (sender, receiver) = mpsc::channel(4);
         let receiver = Mutex::new(Some(receiver));
-        let server = Server::start(Responder(move |_| {
+        let server = Server::start(FnService(move |_| {
             let receiver = receiver.lock().unwrap().take().unwrap();
             async { respond(receiver, &CancellationToken::new()) }
         }))
         .await;
-        let mut raw = Raw::open(&server.address).await;
+        let mut raw = RawConnection::open(&server.address).await;
         raw.write("GET / HTTP/1.1\r\nhost: a\r\n\r\n").await;
         sender.send(event(1, "a")).await.unwrap();
-        raw.read_answer().await;
+        raw.read_response().await;
         drop(raw);
-        in_time(sender.closed()).await;
+        with_timeout(sender.closed()).await;
         server.stop().await;
     }
 
     #[test]
-    fn a_silent_stream_shows_that_it_lives() {
+    fn an_idle_stream_sends_a_heartbeat() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
         runtime.block_on(async {
             let (_sender, receiver) = mpsc::channel::<Event>(4);
@@ -284,8 +284,8 @@ mod tests {
                 events: receiver,
                 heartbeat: tokio::time::interval(Duration::from_millis(5)),
                 shutdown: Box::pin(CancellationToken::new().cancelled_owned()),
-                turns: PollSemaphore::new(Arc::new(Semaphore::new(1))),
-                turn: None,
+                chunk_permits: PollSemaphore::new(Arc::new(Semaphore::new(1))),
+                permit: None,
             };
             let chunk = std::future::poll_fn(|cx| stream.poll_next(cx)).await.unwrap();
             assert_eq!(chunk, ": still here\n\n");
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_however_it_is_cut() {
+    fn events_are_parsed_regardless_of_chunk_boundaries() {
         let mut text = ": still here\n\n".to_owned();
         for data in ["{\"größer\":1}", "two\nlines", ""] {
             event(7, data).write(&mut text);
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_that_comes_back_says_where_it_left_off() {
+    fn the_last_event_id_is_read_from_its_header() {
         let mut headers = HeaderMap::new();
         assert_eq!(last_event_id(&headers), None);
         headers.insert("last-event-id", HeaderValue::from_static("41"));

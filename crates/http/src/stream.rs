@@ -28,7 +28,7 @@ pub enum Stream {
 pub struct Socket {
     tcp: TcpStream,
     /// The number of completed reads.
-    arrivals: u64,
+    read_count: u64,
 }
 
 impl Stream {
@@ -43,10 +43,10 @@ impl Stream {
 
     /// Returns a counter that changes whenever bytes arrive below TLS, even a part of a record.
     /// Without TLS, it is always 0.
-    pub(super) fn arrivals(&self) -> u64 {
+    pub(super) fn read_count(&self) -> u64 {
         match self {
             Self::Plain(_) => 0,
-            Self::Tls(tls) => tls.get_ref().0.arrivals,
+            Self::Tls(tls) => tls.get_ref().0.read_count,
         }
     }
 
@@ -70,7 +70,7 @@ impl Stream {
 
 impl From<TcpStream> for Socket {
     fn from(tcp: TcpStream) -> Self {
-        Self { tcp, arrivals: 0 }
+        Self { tcp, read_count: 0 }
     }
 }
 
@@ -87,7 +87,7 @@ impl AsyncRead for Socket {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let read = Pin::new(&mut self.tcp).poll_read(cx, buffer);
-        self.arrivals += u64::from(read.is_ready());
+        self.read_count += u64::from(read.is_ready());
         read
     }
 }

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use paxosd_core::kv::{Extras, KeyRange, OutOfScope, Scope};
 use paxosd_core::types::Pass;
 
-use super::proof::Proof;
-use super::tokens::{Account, UserRights};
+use super::credentials::Credentials;
+use super::tokens::{Account, UserPermissions};
 use super::{Caller, Hash, Needs, Right};
 use crate::problem::Problem;
 
-const EVERYTHING: &[Right] = &[Right::Read, Right::Write, Right::Administer];
+const FULL_ACCESS: &[Right] = &[Right::Read, Right::Write, Right::Administer];
 
 /// The permissions of a certificate from the callers' CA while neither a token file nor the user
 /// table lists callers.
@@ -55,7 +55,7 @@ pub struct Admission {
     #[doc(hidden)]
     pub is_unchecked: bool,
     pub(super) needs: Needs,
-    pub(super) proof: Proof,
+    pub(super) credentials: Credentials,
 }
 
 /// The caller that a request's credentials have been resolved to.
@@ -70,7 +70,7 @@ pub(super) enum Identity<'a> {
     Certificate(&'a Account),
     /// The holder of a certificate from the callers' CA, while neither a token file nor the user
     /// table lists callers. `name` is the common name.
-    Vouched {
+    TrustedCertificate {
         name: &'a Arc<str>,
         is_root: bool,
     },
@@ -81,7 +81,7 @@ impl Admission {
     #[doc(hidden)]
     #[must_use]
     pub fn of_node() -> Self {
-        Identity::Node.admission(Needs::Node, Proof::default())
+        Identity::Node.admission(Needs::Node, Credentials::default())
     }
 
     /// Returns whether the call needs no authentication, so that no change of the files or the
@@ -113,14 +113,14 @@ impl Admission {
     #[doc(hidden)]
     #[must_use]
     pub const fn has_token(&self) -> bool {
-        self.proof.token.is_some()
+        self.credentials.token.is_some()
     }
 
     /// Returns the hash of the caller's token, if that is the token of a known login.
     #[doc(hidden)]
     #[must_use]
     pub fn login(&self) -> Option<Hash> {
-        self.proof.generation.and(self.proof.token)
+        self.credentials.generation.and(self.credentials.token)
     }
 
     /// Returns the hash of the caller's token, if it looks like a login token but this node has not
@@ -128,7 +128,7 @@ impl Admission {
     #[doc(hidden)]
     #[must_use]
     pub fn unknown_login(&self) -> Option<Hash> {
-        self.proof.unknown_login()
+        self.credentials.unknown_login()
     }
 }
 
@@ -140,30 +140,30 @@ impl<'a> Identity<'a> {
     }
 
     /// Builds the admission for this caller. This does not check `needs`; see [`Self::check`].
-    pub(super) fn admission(self, needs: Needs, proof: Proof) -> Admission {
+    pub(super) fn admission(self, needs: Needs, credentials: Credentials) -> Admission {
         let caller = match self {
             Self::Anybody => Caller::Anybody,
             Self::Node => Caller::Node,
             Self::Token(account) | Self::Certificate(account) => {
                 Caller::Named(account.name.clone())
             }
-            Self::Vouched { name, .. } => Caller::Named(name.clone()),
+            Self::TrustedCertificate { name, .. } => Caller::Named(name.clone()),
         };
-        let may = |right| !needs.is_open() && self.may().contains(&right);
+        let may = |permission| !needs.is_open() && self.permissions().contains(&permission);
         Admission {
             caller,
             scope: self.account().map_or(Scope::ALL, |account| account.scope.clone()),
             may_read: may(Right::Read),
             may_write: may(Right::Write),
             may_administer: may(Right::Administer),
-            may_read_list: self.may_on_all_keys().contains(&Right::Read),
-            may_append: self.may_on_all_keys().contains(&Right::Write),
+            may_read_list: self.permissions_on_all_keys().contains(&Right::Read),
+            may_append: self.permissions_on_all_keys().contains(&Right::Write),
             may_have_hashes: may(Right::Administer) || may(Right::Backup),
             is_of_files: self.is_of_files(),
             user_pass: self.account().and_then(|account| Some(account.user.as_ref()?.pass)),
             is_unchecked: false,
             needs,
-            proof,
+            credentials,
         }
     }
 
@@ -173,29 +173,30 @@ impl<'a> Identity<'a> {
             Self::Anybody | Self::Node => return Ok(()),
             Self::Token(account) => ("token", &account.name),
             Self::Certificate(account) => ("certificate", &account.name),
-            Self::Vouched { name, .. } => ("certificate", name),
+            Self::TrustedCertificate { name, .. } => ("certificate", name),
         };
         let (needs, checks_keys) =
             if let Needs::OnKeys(needs) = needs { (*needs, true) } else { (needs, false) };
-        let (rights, required_count, conjunction) = match needs {
-            Needs::OneOf(rights) => (rights, 1, " or "),
-            Needs::AllOf(rights) => (rights, rights.len(), " and "),
+        let (permissions, required_count, conjunction) = match needs {
+            Needs::OneOf(permissions) => (permissions, 1, " or "),
+            Needs::AllOf(permissions) => (permissions, permissions.len(), " and "),
             Needs::Node | Needs::Nothing | Needs::Encryption | Needs::OnKeys(_) => {
                 return Err(Problem::forbidden("Not allowed")
                     .detail(format!("`{name}` is no node; only nodes make this call")));
             }
         };
         let is_enough = |may: &[Right]| {
-            rights.iter().filter(|permission| may.contains(permission)).count() >= required_count
+            permissions.iter().filter(|permission| may.contains(permission)).count()
+                >= required_count
         };
-        if !is_enough(self.may()) {
+        if !is_enough(self.permissions()) {
             return Err(Problem::forbidden("Not allowed").detail(format!(
                 "the {kind} `{name}` may {}; this call needs a {kind} that may {}",
-                words(self.may(), " and "),
-                words(rights, conjunction)
+                join_permissions(self.permissions(), " and "),
+                join_permissions(permissions, conjunction)
             )));
         }
-        if !checks_keys && !is_enough(self.may_on_all_keys()) {
+        if !checks_keys && !is_enough(self.permissions_on_all_keys()) {
             return Err(Problem::forbidden("Not allowed").detail(format!(
                 "the {kind} `{name}` is limited to prefixes of keys; this call needs a {kind} \
                  without prefixes"
@@ -213,20 +214,22 @@ impl<'a> Identity<'a> {
     }
 
     /// Returns the caller's permissions, which may be restricted to key prefixes.
-    fn may(self) -> &'a [Right] {
+    fn permissions(self) -> &'a [Right] {
         match self {
-            Self::Anybody | Self::Node | Self::Vouched { is_root: true, .. } => EVERYTHING,
+            Self::Anybody | Self::Node | Self::TrustedCertificate { is_root: true, .. } => {
+                FULL_ACCESS
+            }
             Self::Token(account) | Self::Certificate(account) => &account.may,
-            Self::Vouched { .. } => READ_AND_WRITE,
+            Self::TrustedCertificate { .. } => READ_AND_WRITE,
         }
     }
 
     /// Returns the caller's permissions that are not restricted to key prefixes.
-    fn may_on_all_keys(self) -> &'a [Right] {
+    fn permissions_on_all_keys(self) -> &'a [Right] {
         match self.account() {
-            Some(Account { user: Some(UserRights { on_all_keys, .. }), .. }) => on_all_keys,
+            Some(Account { user: Some(UserPermissions { on_all_keys, .. }), .. }) => on_all_keys,
             Some(account) if account.scope.is_limited() => &[],
-            Some(_) | None => self.may(),
+            Some(_) | None => self.permissions(),
         }
     }
 }
@@ -250,9 +253,9 @@ pub fn out_of_scope(scope: &Scope, why: OutOfScope) -> Problem {
 }
 
 /// Joins the names of permissions with `conjunction`, for an error message.
-fn words(rights: &[Right], conjunction: &str) -> String {
-    if rights.is_empty() {
+fn join_permissions(permissions: &[Right], conjunction: &str) -> String {
+    if permissions.is_empty() {
         return "do nothing".to_owned();
     }
-    rights.iter().map(|right| right.as_str()).collect::<Vec<_>>().join(conjunction)
+    permissions.iter().map(|permission| permission.as_str()).collect::<Vec<_>>().join(conjunction)
 }

@@ -23,11 +23,11 @@ impl From<Problem> for Denial {
 
 impl From<Denial> for Problem {
     fn from(denial: Denial) -> Self {
-        problem_of(denial)
+        to_problem(denial)
     }
 }
 
-fn problem_of(denial: Denial) -> Problem {
+fn to_problem(denial: Denial) -> Problem {
     match denial {
         Denial::NoTls => Problem::forbidden("TLS required")
             .detail("this node takes encrypted calls only")

@@ -4,8 +4,8 @@ use hyper::Request;
 use paxosd_core::kv::users::{ROOT, Table};
 
 use super::admission::Identity;
-use super::proof::{Proof, SeparatePort, token_for};
-use super::website::{needs_no_consent, writes_from_elsewhere};
+use super::credentials::{Credentials, SeparatePort, encode_as_token};
+use super::cross_site::{is_cross_site_write, is_unlisted_without_preflight};
 use super::{Admission, Caller, Denial, Hash, Needs, NodeKeys, Tokens, Users, hash};
 use crate::problem::Problem;
 use crate::tls::{AllowedPeers, Certificate, Issuers, ListedNode, OpenedPlain, Secured};
@@ -89,18 +89,21 @@ impl Guard {
         // Logins need no permission, but the peer port admits only nodes, so that passwords cannot
         // be guessed there.
         if needs == Needs::Encryption && port == Some(&SeparatePort::Peers) {
-            self.identify(&self.proof_in(request), needs)?;
+            self.identify(&self.credentials_of(request), needs)?;
         }
         if needs.is_open() {
-            refuse_other_website(&Identity::Anybody, false, request)?;
-            return Ok(Identity::Anybody.admission(needs, Proof::default()));
+            check_cross_site_write(&Identity::Anybody, false, request)?;
+            return Ok(Identity::Anybody.admission(needs, Credentials::default()));
         }
-        let proof = self.proof_in(request);
-        if needs_tls && needs == Needs::Node && !self.is_node(&proof, needs) {
-            let is_excluded =
-                proof.certificate.as_ref().is_some_and(|presented| !self.peers.include(presented));
-            let presented =
-                proof.certificate.map_or("none".to_owned(), |presented| presented.to_string());
+        let credentials = self.credentials_of(request);
+        if needs_tls && needs == Needs::Node && !self.is_node(&credentials, needs) {
+            let is_excluded = credentials
+                .certificate
+                .as_ref()
+                .is_some_and(|presented| !self.peers.include(presented));
+            let presented = credentials
+                .certificate
+                .map_or("none".to_owned(), |presented| presented.to_string());
             return Err(Problem::forbidden("Certificate required")
                 .detail(format!(
                     "only nodes make this call, and they show their certificate; this caller has \
@@ -115,20 +118,20 @@ impl Guard {
                 })
                 .into());
         }
-        let identity = self.identify(&proof, needs)?;
-        refuse_other_website(&identity, proof.is_password, request)?;
+        let identity = self.identify(&credentials, needs)?;
+        check_cross_site_write(&identity, credentials.is_password, request)?;
         identity.check(needs)?;
-        Ok(identity.admission(needs, proof.clone()))
+        Ok(identity.admission(needs, credentials.clone()))
     }
 
     /// Authorizes a running call again with this guard, from the credentials in its earlier
     /// `admission`.
     #[doc(hidden)]
     pub fn readmit(&self, admission: &Admission) -> Result<Admission, Denial> {
-        let proof = admission.proof.clone().with_login(self.users.as_ref());
-        let identity = self.identify(&proof, admission.needs)?;
+        let credentials = admission.credentials.clone().with_login(self.users.as_ref());
+        let identity = self.identify(&credentials, admission.needs)?;
         identity.check(admission.needs)?;
-        Ok(identity.admission(admission.needs, proof.clone()))
+        Ok(identity.admission(admission.needs, credentials.clone()))
     }
 
     /// Returns whether a call that an earlier guard admitted may continue: its caller must still
@@ -165,11 +168,11 @@ impl Guard {
     /// Returns whether a newer user table could admit a request that this guard has refused.
     #[doc(hidden)]
     pub fn could_admit<B>(&self, needs: Needs, request: &Request<B>) -> bool {
-        let proof = self.proof_in(request);
-        let has_no_credentials = proof.token.is_none() && proof.certificate.is_none();
+        let credentials = self.credentials_of(request);
+        let has_no_credentials = credentials.token.is_none() && credentials.certificate.is_none();
         let is_decided_by_files = has_no_credentials && self.is_on()
-            || self.identify(&proof, needs).is_ok_and(Identity::is_of_files);
-        let is_for_nodes = needs == Needs::Node || proof.port == Some(SeparatePort::Peers);
+            || self.identify(&credentials, needs).is_ok_and(Identity::is_of_files);
+        let is_for_nodes = needs == Needs::Node || credentials.port == Some(SeparatePort::Peers);
         self.users.is_some() && !is_for_nodes && !is_decided_by_files
     }
 
@@ -177,13 +180,13 @@ impl Guard {
     /// not cached that login.
     #[doc(hidden)]
     pub fn unknown_login<B>(&self, request: &Request<B>) -> Option<Hash> {
-        self.proof_in(request).unknown_login()
+        self.credentials_of(request).unknown_login()
     }
 
     /// Returns whether `secret` is a token of the token file, or a node key.
     #[must_use]
     pub fn knows(&self, secret: &str) -> bool {
-        self.of_secret(&hash(secret.trim().as_bytes())).is_some()
+        self.find_by_secret(&hash(secret.trim().as_bytes())).is_some()
     }
 
     /// Handles a login whose `password` is itself a valid token or node key, and returns that
@@ -194,56 +197,60 @@ impl Guard {
         let users = self.users_in_force();
         let is_known = |secret: &&str| {
             let hash = hash(secret.as_bytes());
-            self.of_secret(&hash).is_some()
-                || users.and_then(|users| users.of_token(&hash)).is_some()
+            self.find_by_secret(&hash).is_some()
+                || users.and_then(|users| users.find_by_token(&hash)).is_some()
         };
         let secret = [password, password.trim()].into_iter().find(is_known)?;
-        (self.is_on() || users.is_some()).then(|| token_for(secret))
+        (self.is_on() || users.is_some()).then(|| encode_as_token(secret))
     }
 
     /// Returns the caller of a refused request, for the audit log. Without valid credentials, the
     /// caller is anonymous.
     #[doc(hidden)]
     pub fn caller_of<B>(&self, needs: Needs, request: &Request<B>) -> Caller {
-        let proof = self.proof_in(request);
-        let identity = self.identify(&proof, needs).unwrap_or(Identity::Anybody);
-        identity.admission(needs, Proof::default()).caller
+        let credentials = self.credentials_of(request);
+        let identity = self.identify(&credentials, needs).unwrap_or(Identity::Anybody);
+        identity.admission(needs, Credentials::default()).caller
     }
 
     /// Extracts the credentials of `request`, and looks up the user if the token is a login token.
-    fn proof_in<B>(&self, request: &Request<B>) -> Proof {
-        Proof::read(request.headers(), request.extensions()).with_login(self.users.as_ref())
+    fn credentials_of<B>(&self, request: &Request<B>) -> Credentials {
+        Credentials::read(request.headers(), request.extensions()).with_login(self.users.as_ref())
     }
 
     /// Resolves credentials to a caller. The order is: a node certificate, a node key or a token of
     /// the token file, a user's token, and last a caller's certificate. So a token takes precedence
     /// over a caller's certificate, as in etcd.
-    fn identify<'a>(&'a self, proof: &'a Proof, needs: Needs) -> Result<Identity<'a>, Denial> {
-        if self.is_node(proof, needs) {
+    fn identify<'a>(
+        &'a self,
+        credentials: &'a Credentials,
+        needs: Needs,
+    ) -> Result<Identity<'a>, Denial> {
+        if self.is_node(credentials, needs) {
             return Ok(Identity::Node);
         }
-        if proof.port == Some(SeparatePort::Peers) {
-            let is_key = proof
+        if credentials.port == Some(SeparatePort::Peers) {
+            let is_key = credentials
                 .token
                 .zip(self.keys.as_ref())
                 .is_some_and(|(token, keys)| keys.accepts(&token));
-            return match proof
+            return match credentials
                 .certificate
                 .as_ref()
                 .filter(|presented| !self.peers.include(presented))
             {
                 _ if is_key => Ok(Identity::Node),
-                Some(presented) => Err(not_an_allowed_peer(presented)),
-                None => Err(only_for_nodes()),
+                Some(presented) => Err(peer_not_allowed_error(presented)),
+                None => Err(nodes_only_error()),
             };
         }
-        if proof.is_at_callers_port() && needs == Needs::Node {
-            return Err(only_for_nodes());
+        if credentials.is_at_callers_port() && needs == Needs::Node {
+            return Err(nodes_only_error());
         }
         let has_users = self.users.is_some();
-        let token = proof.token.as_ref().filter(|_| self.is_on() || has_users);
-        if let Some(identity) = token.and_then(|token| self.of_secret(token))
-            && !(proof.is_at_callers_port() && matches!(identity, Identity::Node))
+        let token = credentials.token.as_ref().filter(|_| self.is_on() || has_users);
+        if let Some(identity) = token.and_then(|token| self.find_by_secret(token))
+            && !(credentials.is_at_callers_port() && matches!(identity, Identity::Node))
         {
             return Ok(identity);
         }
@@ -255,9 +262,11 @@ impl Guard {
         if !self.is_on() && users.is_none() && !must_be_node {
             return Ok(Identity::Anybody);
         }
-        if let Some(token) = &proof.token {
+        if let Some(token) = &credentials.token {
             let user = |users: &'a Users| {
-                users.of_token(token).or_else(|| users.of_generation(proof.generation?))
+                users
+                    .find_by_token(token)
+                    .or_else(|| users.find_by_generation(credentials.generation?))
             };
             if let Some(account) = users.and_then(user) {
                 return Ok(Identity::Token(account));
@@ -266,7 +275,7 @@ impl Guard {
             // already send their future tokens.
             if self.tokens.is_some() || users.is_some() {
                 return Err(Problem::unauthorized("Unknown token")
-                    .detail(if proof.is_login {
+                    .detail(if credentials.is_login {
                         "this login has ended; log in again"
                     } else {
                         "this token is not valid in this cluster"
@@ -275,28 +284,32 @@ impl Guard {
             }
         }
         let is_trusted = |certificate: &&Certificate| {
-            proof.is_at_callers_port()
+            credentials.is_at_callers_port()
                 || self.issuers.as_ref().is_some_and(|ca| ca.issued(certificate))
-                    && !self.is_of_former_machine(certificate)
+                    && !self.names_unlisted_machine(certificate)
         };
-        let Some(certificate) = proof.certificate.as_deref().filter(is_trusted) else {
-            return Err(self.unidentified(proof).into());
+        let Some(certificate) = credentials.certificate.as_deref().filter(is_trusted) else {
+            return Err(self.missing_credentials_error(credentials).into());
         };
         let name = certificate.common_name();
         if self.tokens.is_none() && users.is_none() {
             // The certificate named `root` may administer, because someone must be able to add the
             // first users.
-            return Ok(Identity::Vouched { name, is_root: has_users && **name == *ROOT });
+            return Ok(Identity::TrustedCertificate {
+                name,
+                is_root: has_users && **name == *ROOT,
+            });
         }
-        let from_file = self.tokens.as_ref().and_then(|tokens| tokens.of_certificate(name));
-        let account = from_file.or_else(|| users?.of_certificate(name));
+        let from_file = self.tokens.as_ref().and_then(|tokens| tokens.find_by_common_name(name));
+        let account = from_file.or_else(|| users?.find_by_common_name(name));
         account.map(Identity::Certificate).ok_or_else(|| Denial::UnknownCertificate(name.clone()))
     }
 
     /// Returns whether the credentials include a certificate that identifies a node, for a route
     /// that requires `needs`.
-    fn is_node(&self, proof: &Proof, needs: Needs) -> bool {
-        let Some(certificate) = proof.certificate.as_ref().filter(|_| !proof.is_at_callers_port())
+    fn is_node(&self, credentials: &Credentials, needs: Needs) -> bool {
+        let Some(certificate) =
+            credentials.certificate.as_ref().filter(|_| !credentials.is_at_callers_port())
         else {
             return false;
         };
@@ -315,8 +328,8 @@ impl Guard {
         certificate.has_names_of_a_node(&self.nodes)
             && (admits_unlisted || self.is_listed(certificate))
             || self.hosts.iter().any(|host| certificate.is_of(host))
-                && (proof.port == Some(SeparatePort::Peers) || is_not_from_callers_ca())
-                && !self.is_of_former_machine(certificate)
+                && (credentials.port == Some(SeparatePort::Peers) || is_not_from_callers_ca())
+                && !self.names_unlisted_machine(certificate)
     }
 
     /// Returns whether `certificate` has the name of a node that the configuration lists.
@@ -327,30 +340,31 @@ impl Guard {
     /// Returns whether `certificate` names the nodes of a machine that is not listed, such as a
     /// removed machine. Another machine may have taken over its host, so the host alone must not
     /// admit it.
-    fn is_of_former_machine(&self, certificate: &Certificate) -> bool {
+    fn names_unlisted_machine(&self, certificate: &Certificate) -> bool {
         let is_not_a_host =
             |name: &str| !self.hosts.iter().any(|host| host.eq_ignore_ascii_case(name));
         self.unlisted != UnlistedRights::All
-            && certificate.machine_nodes().any(is_not_a_host)
+            && certificate.machine_node_names().any(is_not_a_host)
             && !self.is_listed(certificate)
     }
 
     /// Finds the caller whose node key or token-file token has this hash.
-    fn of_secret(&self, hash: &Hash) -> Option<Identity<'_>> {
+    fn find_by_secret(&self, hash: &Hash) -> Option<Identity<'_>> {
         // Always search both, so that the time taken does not reveal which one matched.
         let is_key = self.keys.as_ref().is_some_and(|keys| keys.accepts(hash));
-        let account = self.tokens.as_ref().and_then(|tokens| tokens.of_token(hash));
+        let account = self.tokens.as_ref().and_then(|tokens| tokens.find_by_token(hash));
         if is_key { Some(Identity::Node) } else { account.map(Identity::Token) }
     }
 
     /// Returns the 401 error for a caller that presents no usable credentials.
-    fn unidentified(&self, proof: &Proof) -> Problem {
+    fn missing_credentials_error(&self, credentials: &Credentials) -> Problem {
         if !self.needs_certificate {
             return Problem::unauthorized("Token required")
                 .detail("this call needs a token, and the request has none");
         }
         let or_token = if self.tokens.is_some() { ", or a token" } else { "" };
-        let presented = if proof.certificate.is_some() { "one of another CA" } else { "none" };
+        let presented =
+            if credentials.certificate.is_some() { "one of another CA" } else { "none" };
         Problem::unauthorized("Certificate required")
             .detail(format!(
                 "this call needs a certificate from the CA in tls.client_ca_file{or_token}; the \
@@ -360,7 +374,7 @@ impl Guard {
     }
 }
 
-fn not_an_allowed_peer(certificate: &Certificate) -> Denial {
+fn peer_not_allowed_error(certificate: &Certificate) -> Denial {
     let why = format!(
         "the certificate of `{}` does not fit --peer-cert-allowed-cn or \
          --peer-cert-allowed-hostname",
@@ -369,7 +383,7 @@ fn not_an_allowed_peer(certificate: &Certificate) -> Denial {
     Problem::forbidden("Not allowed").detail(why).hint("callers use the other port").into()
 }
 
-fn only_for_nodes() -> Denial {
+fn nodes_only_error() -> Denial {
     Problem::forbidden("Not allowed")
         .detail("this needs the key of the nodes or a machine's certificate, at the peer port")
         .hint("callers use the other port; with etcd's flags, all members need the same token")
@@ -379,12 +393,12 @@ fn only_for_nodes() -> Denial {
 /// Protects against cross-site request forgery: refuses a write from a page of another origin,
 /// unless the page itself sent a token, or no authentication is required and the origin is listed
 /// in `api.cors_origins`.
-fn refuse_other_website<B>(
+fn check_cross_site_write<B>(
     identity: &Identity<'_>,
     is_password: bool,
     request: &Request<B>,
 ) -> Result<(), Problem> {
-    if !writes_from_elsewhere(request) {
+    if !is_cross_site_write(request) {
         return Ok(());
     }
     let hint = match identity {
@@ -392,9 +406,11 @@ fn refuse_other_website<B>(
         // A browser or a proxy may have added these credentials without the page knowing them, so
         // they prove nothing. A listed origin or a CORS preflight shows that the website is
         // allowed.
-        Identity::Anybody | Identity::Node if !needs_no_consent(request) => return Ok(()),
+        Identity::Anybody | Identity::Node if !is_unlisted_without_preflight(request) => {
+            return Ok(());
+        }
         Identity::Anybody | Identity::Node => "list its origin in api.cors_origins",
-        Identity::Token(_) | Identity::Certificate(_) | Identity::Vouched { .. } => {
+        Identity::Token(_) | Identity::Certificate(_) | Identity::TrustedCertificate { .. } => {
             "the page must send a token itself"
         }
     };

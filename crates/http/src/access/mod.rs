@@ -5,19 +5,19 @@
 //! the token file, which `tokens` parses, and the user table in the replicated log, of which
 //! `users` holds a copy.
 //!
-//! `guard` decides about each request. It extracts the credentials (`proof`), finds out whom they
-//! identify, and checks that caller's permissions (`admission`). `website` protects against
+//! `guard` decides about each request. It extracts the `credentials`, finds out whom they
+//! identify, and checks that caller's permissions (`admission`). `cross_site` protects against
 //! cross-site request forgery.
 
 mod admission;
+mod credentials;
+mod cross_site;
 mod denial;
 mod guard;
-mod proof;
 #[cfg(test)]
 mod tests;
 mod tokens;
 mod users;
-mod website;
 
 use std::fmt;
 use std::sync::Arc;
@@ -29,18 +29,18 @@ use sha2::{Digest, Sha256};
 use subtle::{Choice, ConstantTimeEq as _};
 
 pub use self::admission::{Admission, out_of_scope};
+#[doc(hidden)]
+pub use self::credentials::SeparatePort;
+#[doc(hidden)]
+pub use self::cross_site::ListedWebsite;
 pub use self::denial::Denial;
 #[doc(hidden)]
 pub use self::denial::hashes_refused;
 pub use self::guard::{Guard, UnlistedRights};
-#[doc(hidden)]
-pub use self::proof::SeparatePort;
 pub use self::tokens::{Entry, Tokens, is_name};
 pub use self::users::Users;
 #[doc(hidden)]
 pub use self::users::{LOGIN_PREFIX, rights_of};
-#[doc(hidden)]
-pub use self::website::ListedWebsite;
 
 /// The request header with which a node declares that it checks its callers against the user table.
 /// CLI commands send it too. After `auth enable`, learners return no values to nodes that omit it.
@@ -51,7 +51,7 @@ pub const CHECKS_USERS: HeaderName = HeaderName::from_static("paxos-checks-users
 const SECRET_CHARS_MIN: usize = 32;
 
 /// An example line of the token file, for error messages.
-const ENTRY: &str = "`- {name: NAME, sha256: HASH, may: [read]}`";
+const EXAMPLE_ENTRY: &str = "`- {name: NAME, sha256: HASH, may: [read]}`";
 
 /// A permission that a caller can have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
@@ -135,12 +135,12 @@ pub fn hash(secret: &[u8]) -> Hash {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SecretsError {
     /// The file is not valid YAML, or an entry has wrong fields.
-    #[error("{0}; each line must look like {ENTRY}")]
+    #[error("{0}; each line must look like {EXAMPLE_ENTRY}")]
     Yaml(String),
     /// The file is not a list of entries.
     #[error(
-        "this is not a list of tokens: each line must look like {ENTRY}; a token itself does not \
-         belong here, and `paxosd token NAME --may read --file FILE` adds its hash"
+        "this is not a list of tokens: each line must look like {EXAMPLE_ENTRY}; a token itself \
+         does not belong here, and `paxosd token NAME --may read --file FILE` adds its hash"
     )]
     NoList,
     /// The node key file is really a token file or a PEM file.
@@ -180,7 +180,7 @@ pub enum SecretsError {
 #[derive(Clone, PartialEq, Eq)]
 pub struct NodeKeys {
     /// The `Authorization` header with the first key.
-    shown: HeaderValue,
+    presented: HeaderValue,
     accepted: Vec<Hash>,
 }
 
@@ -203,17 +203,17 @@ impl NodeKeys {
         if Tokens::parse(text).is_ok_and(|tokens| !tokens.is_empty()) {
             return Err(SecretsError::OtherFile("with tokens"));
         }
-        let mut shown = None;
+        let mut presented = None;
         let mut accepted = Vec::new();
         let lines = text.lines().map(str::trim).enumerate();
         for (index, key) in lines.filter(|(_, line)| !line.is_empty()) {
             let header = authorization(key).filter(|_| key.len() >= SECRET_CHARS_MIN);
             let header = header.ok_or(SecretsError::Key(index + 1))?;
-            shown.get_or_insert(header);
+            presented.get_or_insert(header);
             accepted.push(hash(key.as_bytes()));
         }
-        let shown = shown.ok_or(SecretsError::NoKey)?;
-        Ok(Self { shown, accepted })
+        let presented = presented.ok_or(SecretsError::NoKey)?;
+        Ok(Self { presented, accepted })
     }
 
     /// Returns a short checksum of each key's hash, starting with the key that this node presents.
@@ -262,7 +262,7 @@ impl Bearer {
 
     /// Sends the first of `keys` from now on, or no credential if `keys` is `None`.
     pub fn set(&self, keys: Option<&NodeKeys>) {
-        let header = keys.map(|keys| keys.shown.clone());
+        let header = keys.map(|keys| keys.presented.clone());
         *self.header.write() = header;
     }
 

@@ -25,7 +25,7 @@ fn request(authorization: &str) -> Request<()> {
     let request = Request::post("/").header(HOST, "a:1");
     match authorization {
         "" => request.body(()).unwrap(),
-        shown => request.header(AUTHORIZATION, shown).body(()).unwrap(),
+        presented => request.header(AUTHORIZATION, presented).body(()).unwrap(),
     }
 }
 
@@ -36,7 +36,7 @@ fn status(needs: Needs, authorization: &str) -> u16 {
 
 #[test]
 fn a_token_allows_what_its_entry_says_and_nothing_else() {
-    for (needs, shown, expected) in [
+    for (needs, presented, expected) in [
         (READ, "Bearer secret-1", 200),
         (WRITE, "bearer  secret-1 ", 200),
         (READ, "Bearer secret-2", 200),
@@ -52,7 +52,7 @@ fn a_token_allows_what_its_entry_says_and_nothing_else() {
         (Needs::Nothing, "", 200),
         (Needs::Nothing, "Bearer secret-3", 200),
     ] {
-        assert_eq!(status(needs, shown), expected, "{needs:?} {shown}");
+        assert_eq!(status(needs, presented), expected, "{needs:?} {presented}");
     }
     let refused = guard().admit(WRITE, &request("Bearer secret-2")).unwrap_err();
     let detail = "the token `backup@b.example` may read; this call needs a token that may write";
@@ -91,14 +91,14 @@ fn without_tokens_everybody_may_do_everything() {
 }
 
 #[test]
-fn another_website_cannot_write_with_what_a_proxy_asks_for_or_adds() {
+fn credentials_of_a_proxy_do_not_allow_a_cross_site_write() {
     let key = format!("Bearer {KEY}");
-    for (guard, shown) in [(Guard::default(), "Basic YTpi"), (guard(), key.as_str())] {
-        let mut request = request(shown);
+    for (guard, presented) in [(Guard::default(), "Basic YTpi"), (guard(), key.as_str())] {
+        let mut request = request(presented);
         assert!(guard.admit(WRITE, &request).is_ok());
         request.headers_mut().insert(ORIGIN, HeaderValue::from_static("http://b:1"));
         for needs in [WRITE, Needs::Encryption] {
-            assert_eq!(guard.admit(needs, &request).unwrap_err().status(), 403, "{shown}");
+            assert_eq!(guard.admit(needs, &request).unwrap_err().status(), 403, "{presented}");
         }
         request.extensions_mut().insert(ListedWebsite);
         assert!(guard.admit(WRITE, &request).is_ok());
@@ -173,38 +173,38 @@ fn prefixes_and_common_names_with_a_mistake_are_refused() {
 }
 
 #[test]
-fn a_call_goes_on_unless_its_caller_has_lost_what_it_needs() {
+fn a_call_continues_unless_its_caller_has_lost_permissions() {
     let with = |fields: &str| {
         let text = format!("- {{name: a, sha256: '{}', {fields}}}", Entry::hash_of("secret"));
         Guard { tokens: Some(Tokens::parse(&text).unwrap()), ..Guard::default() }
     };
     let watch = |guard: &Guard| guard.authorize(Needs::OnKeys(&READ), &request("Bearer secret"));
     let admission = watch(&with("may: [read, write], prefixes: [a/]")).unwrap();
-    for (fields, goes_on) in [
+    for (fields, continues) in [
         ("may: [read], prefixes: [a/]", true),
         ("may: [read], prefixes: [a, b]", true),
         ("may: [read]", true),
         ("may: [write], prefixes: [a/]", false),
         ("may: [read, write], prefixes: [a/x/]", false),
     ] {
-        assert_eq!(with(fields).still_allows(&admission), goes_on, "{fields}");
+        assert_eq!(with(fields).still_allows(&admission), continues, "{fields}");
     }
     assert!(!guard().still_allows(&admission) && Guard::default().still_allows(&admission));
     // Authentication is enabled while the call is running.
-    let early = watch(&Guard::default()).unwrap();
-    assert!(with("may: [read]").still_allows(&early) && !guard().still_allows(&early));
+    let before_auth = watch(&Guard::default()).unwrap();
+    assert!(with("may: [read]").still_allows(&before_auth) && !guard().still_allows(&before_auth));
 }
 
 #[test]
 fn only_a_certificate_of_the_nodes_ca_with_the_names_of_a_node_makes_a_node() {
     let nodes = Authority::new();
     let callers = Authority::new();
-    let certificates = nodes.certify_beside(&callers);
+    let certificates = nodes.certify_with_caller_ca(&callers);
     let hosts = ["machine1".to_owned(), "127.0.0.1".to_owned()];
     let listed = vec![ListedNode { name: "client1".to_owned(), hosts }];
     let guard = Guard { needs_tls: true, nodes: listed, ..guard() };
     let is_node = |ca: &Authority, names: &[&str], usages: &[ExtendedKeyUsagePurpose]| {
-        let request = showing(&certificates, &ca.issue_to("x", names, usages));
+        let request = request_with_certificate(&certificates, &ca.issue_to("x", names, usages));
         guard.admit(READ, &request).is_ok_and(|caller| caller == Caller::Node)
             && guard.admit(Needs::Node, &request).is_ok()
     };
@@ -232,8 +232,8 @@ fn the_certificate_of_a_removed_machine_opens_nothing_although_another_one_has_i
     let hosts = ["10.0.0.3".to_owned(), "127.0.0.1".to_owned()];
     let listed = vec![ListedNode { name: "client4".to_owned(), hosts }];
     let by_name = Guard { needs_tls: true, nodes: listed, ..guard() };
-    let separate_cas = nodes.certify_beside(&Authority::new());
-    let same_ca = nodes.certify_beside(&nodes);
+    let separate_cas = nodes.certify_with_caller_ca(&Authority::new());
+    let same_ca = nodes.certify_with_caller_ca(&nodes);
     let by_host = Guard {
         issuers: separate_cas.issuers().cloned(),
         hosts: vec!["10.0.0.3".to_owned()],
@@ -246,7 +246,7 @@ fn the_certificate_of_a_removed_machine_opens_nothing_although_another_one_has_i
     {
         let admitted = |unlisted, name| {
             let names = [name, "10.0.0.3", "localhost", "127.0.0.1"];
-            let request = showing(certificates, &nodes.issue_to("x", &names, &[]));
+            let request = request_with_certificate(certificates, &nodes.issue_to("x", &names, &[]));
             let guard = Guard { unlisted, ..guard.clone() };
             [READ, Needs::Node].map(|needs| guard.admit(needs, &request).is_ok())
         };
@@ -261,13 +261,15 @@ fn the_certificate_of_a_removed_machine_opens_nothing_although_another_one_has_i
 fn a_common_name_counts_only_from_the_ca_of_the_callers() {
     let nodes = Authority::new();
     let callers = Authority::new();
-    let certificates = nodes.certify_beside(&callers);
+    let certificates = nodes.certify_with_caller_ca(&callers);
     let issuers = certificates.issuers().cloned();
     let without_file = Guard { needs_certificate: true, issuers, ..Guard::default() };
     let text = Tokens::line("orders", "secret-1", &[Right::Read, Right::Write])
         + "- {name: reader, common_name: app, may: [read]}";
     let with_file = Guard { tokens: Some(Tokens::parse(&text).unwrap()), ..without_file.clone() };
-    let of = |ca: &Authority, name| showing(&certificates, &ca.issue_to(name, &[], &[ClientAuth]));
+    let of = |ca: &Authority, name| {
+        request_with_certificate(&certificates, &ca.issue_to(name, &[], &[ClientAuth]))
+    };
     let statuses = |guard: &Guard, request: &Request<()>| {
         [READ, WRITE, Needs::OneOf(&[Right::Administer]), Needs::Node].map(|needs| {
             guard.admit(needs, request).map_or_else(|it| it.status().as_u16(), |_| 200)
@@ -283,7 +285,7 @@ fn a_common_name_counts_only_from_the_ca_of_the_callers() {
     }
     // The CA is replaced while the connection is open.
     let admission = without_file.authorize(READ, &app).unwrap();
-    let issuers = nodes.certify_beside(&Authority::new()).issuers().cloned();
+    let issuers = nodes.certify_with_caller_ca(&Authority::new()).issuers().cloned();
     assert!(!Guard { issuers, ..without_file.clone() }.still_allows(&admission));
     // A browser also presents the certificate for requests that other websites trigger.
     app.headers_mut().insert(ORIGIN, HeaderValue::from_static("https://b:1"));
@@ -293,7 +295,7 @@ fn a_common_name_counts_only_from_the_ca_of_the_callers() {
 }
 
 /// Returns a request over a TLS connection whose caller presented `certificate`.
-fn showing(certificates: &Certificates, certificate: &str) -> Request<()> {
+fn request_with_certificate(certificates: &Certificates, certificate: &str) -> Request<()> {
     let mut request = request("");
     request.extensions_mut().insert(certificates.secured_by(certificate).unwrap());
     request
@@ -304,12 +306,15 @@ fn a_host_alone_makes_a_machine_only_if_the_ca_of_the_callers_does_not_vouch_for
     let nodes = Authority::new();
     let callers = Authority::new();
     let is_node = |callers: &Authority, ca: &Authority, name, usages: &[_]| {
-        let certificates = nodes.certify_beside(callers);
+        let certificates = nodes.certify_with_caller_ca(callers);
         let issuers = certificates.issuers().cloned();
         let hosts = ["10.0.0.1", "a.b.example"].map(str::to_owned).into();
         let guard = Guard { needs_tls: true, issuers, hosts, ..guard() };
         guard
-            .admit(Needs::Node, &showing(&certificates, &ca.issue_to("x", &[name], usages)))
+            .admit(
+                Needs::Node,
+                &request_with_certificate(&certificates, &ca.issue_to("x", &[name], usages)),
+            )
             .is_ok()
     };
     assert!(is_node(&callers, &nodes, "10.0.0.1", &[ServerAuth, ClientAuth]));

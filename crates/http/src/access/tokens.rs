@@ -14,7 +14,7 @@ use std::fmt::{self, Write as _};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use paxosd_core::kv::users::{Credential, Edit, Permission, Role};
+use paxosd_core::kv::users::{Credential, Edit, Permission as KeyPermission, Role};
 use paxosd_core::kv::{KeyRange, Scope};
 use paxosd_core::types::Pass;
 use serde::{Deserialize, Deserializer};
@@ -53,12 +53,12 @@ pub(super) struct Account {
     pub(super) may: Vec<Right>,
     pub(super) scope: Scope,
     /// `None` for a caller from the token file.
-    pub(super) user: Option<UserRights>,
+    pub(super) user: Option<UserPermissions>,
 }
 
 /// The part of an [`Account`] that only a user of the user table has.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct UserRights {
+pub(super) struct UserPermissions {
     pub(super) pass: Pass,
     /// The user's permissions that are not restricted to key ranges.
     pub(super) on_all_keys: Vec<Right>,
@@ -70,7 +70,7 @@ pub struct Tokens {
     by_token: Vec<(Hash, Account)>,
     by_common_name: BTreeMap<String, Account>,
     /// For each caller's name, a hash of its normalized entry, which is used to detect changes.
-    meanings: BTreeMap<String, Hash>,
+    entry_hashes: BTreeMap<String, Hash>,
 }
 
 impl fmt::Debug for Tokens {
@@ -103,7 +103,11 @@ impl Tokens {
             if !is_name(&entry.name) {
                 return Err(SecretsError::Name(entry.name));
             }
-            if tokens.meanings.insert(entry.name.clone(), entry.clone().meaning()).is_some() {
+            if tokens
+                .entry_hashes
+                .insert(entry.name.clone(), entry.clone().normalized_hash())
+                .is_some()
+            {
                 return Err(SecretsError::Twice(entry.name));
             }
             tokens.add(entry)?;
@@ -124,7 +128,8 @@ impl Tokens {
     #[doc(hidden)]
     #[must_use]
     pub fn digest(&self) -> String {
-        let [a, b, c, ..] = hash(&self.meanings.values().flatten().copied().collect::<Vec<_>>());
+        let [a, b, c, ..] =
+            hash(&self.entry_hashes.values().flatten().copied().collect::<Vec<_>>());
         format!("{a:02x}{b:02x}{c:02x}")
     }
 
@@ -135,18 +140,19 @@ impl Tokens {
         &'a self,
         old: &'a Self,
     ) -> impl Iterator<Item = (&'a str, &'static str)> {
-        let removed = old.meanings.keys().filter(|name| !self.meanings.contains_key(*name));
-        let others = self.meanings.iter().filter_map(|(name, new)| match old.meanings.get(name) {
-            None => Some((&**name, "add")),
-            Some(old) => (old != new).then_some((&**name, "change")),
-        });
+        let removed = old.entry_hashes.keys().filter(|name| !self.entry_hashes.contains_key(*name));
+        let others =
+            self.entry_hashes.iter().filter_map(|(name, new)| match old.entry_hashes.get(name) {
+                None => Some((&**name, "add")),
+                Some(old) => (old != new).then_some((&**name, "change")),
+            });
         removed.map(|name| (&**name, "remove")).chain(others)
     }
 
     /// Returns the names of all callers.
     #[doc(hidden)]
     pub fn names(&self) -> impl Iterator<Item = &str> {
-        self.meanings.keys().map(String::as_str)
+        self.entry_hashes.keys().map(String::as_str)
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -154,14 +160,14 @@ impl Tokens {
     }
 
     /// Finds the account whose token has this hash. All entries are compared, in constant time.
-    pub(super) fn of_token(&self, wanted: &Hash) -> Option<&Account> {
+    pub(super) fn find_by_token(&self, wanted: &Hash) -> Option<&Account> {
         self.by_token.iter().fold(None, |found, (hash, account)| {
             if hash.ct_eq(wanted).into() { Some(account) } else { found }
         })
     }
 
     /// Finds the account whose certificate has this common name.
-    pub(super) fn of_certificate(&self, common_name: &str) -> Option<&Account> {
+    pub(super) fn find_by_common_name(&self, common_name: &str) -> Option<&Account> {
         self.by_common_name.get(common_name)
     }
 
@@ -210,7 +216,7 @@ impl Entry {
         // JSON strings are valid YAML, so JSON's quoting can be used.
         let quoted = |text: &String| serde_json::Value::from(text.as_str()).to_string();
         let list = |texts: &Vec<String>| texts.iter().map(quoted).collect::<Vec<_>>().join(", ");
-        let may: Vec<&str> = self.may.iter().map(|right| right.as_str()).collect();
+        let may: Vec<&str> = self.may.iter().map(|permission| permission.as_str()).collect();
         let fields = [
             Some(format!("name: {}", quoted(&self.name))),
             self.sha256.as_ref().map(|hash| format!("sha256: {}", quoted(hash))),
@@ -234,7 +240,7 @@ impl Entry {
             return Err(SecretsError::Name(self.name));
         }
         Tokens::default().add(self.clone())?;
-        let may = |right| self.may.contains(&right);
+        let may = |permission| self.may.contains(&permission);
         let mut role = Role::default();
         role.powers.administer = may(Right::Administer);
         role.powers.backup = may(Right::Backup);
@@ -245,7 +251,7 @@ impl Entry {
         for (prefixes, may_write) in [(prefixes, may(Right::Write)), (self.read_prefixes, false)] {
             for keys in prefixes.into_iter().flatten().map(|prefix| KeyRange::prefix(prefix.into()))
             {
-                role.widen(Permission::new(keys, may(Right::Read), may_write));
+                role.widen(KeyPermission::new(keys, may(Right::Read), may_write));
             }
         }
         let token = self.sha256.as_deref().and_then(from_hex).map(Credential::Token);
@@ -262,7 +268,7 @@ impl Entry {
 
     /// Returns a hash of the entry that ignores the order within its lists and the case of hex
     /// digits.
-    fn meaning(mut self) -> Hash {
+    fn normalized_hash(mut self) -> Hash {
         self.may.sort_unstable();
         self.sha256.iter_mut().for_each(|digits| digits.make_ascii_lowercase());
         self.prefixes.iter_mut().chain(&mut self.read_prefixes).for_each(|list| list.sort());

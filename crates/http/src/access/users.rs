@@ -8,7 +8,7 @@ use paxosd_core::kv::users::{Credential, Fetched, KnownLogins, Replica, Table, U
 use paxosd_core::types::locks::Mutex;
 use tokio::sync::Notify;
 
-use super::tokens::{Account, UserRights};
+use super::tokens::{Account, UserPermissions};
 use super::{Hash, Right};
 
 /// The prefix of login tokens. An unknown token is looked up at a learner only if it has this
@@ -101,20 +101,20 @@ impl Users {
         generation
     }
 
-    pub(super) fn of_token(&self, token: &Hash) -> Option<&Account> {
-        self.of_generation(*self.index.by_token.get(token)?)
+    pub(super) fn find_by_token(&self, token: &Hash) -> Option<&Account> {
+        self.find_by_generation(*self.index.by_token.get(token)?)
     }
 
-    pub(super) fn of_certificate(&self, common_name: &str) -> Option<&Account> {
-        self.of_generation(*self.index.by_common_name.get(common_name)?)
+    pub(super) fn find_by_common_name(&self, common_name: &str) -> Option<&Account> {
+        self.find_by_generation(*self.index.by_common_name.get(common_name)?)
     }
 
-    pub(super) fn of_generation(&self, generation: u64) -> Option<&Account> {
+    pub(super) fn find_by_generation(&self, generation: u64) -> Option<&Account> {
         let (name, account) = self.index.accounts.get(&generation)?;
         account.get().or_else(|| {
             let table = self.replica.table()?;
             let user = table.users.get(name)?;
-            Some(account.get_or_init(|| account_of(table, name, user)))
+            Some(account.get_or_init(|| build_account(table, name, user)))
         })
     }
 }
@@ -124,23 +124,23 @@ impl Users {
 pub fn rights_of(table: &Table, user: &User, key_access: [bool; 2]) -> Vec<Right> {
     let [reads, writes] = key_access;
     let powers = table.powers_of(user);
-    let rights = [
+    let permissions = [
         (Right::Read, reads),
         (Right::Write, writes),
         (Right::Administer, powers.administer),
         (Right::Backup, powers.backup),
         (Right::Monitor, powers.monitor),
     ];
-    rights.into_iter().filter_map(|(right, has)| has.then_some(right)).collect()
+    permissions.into_iter().filter_map(|(permission, has)| has.then_some(permission)).collect()
 }
 
-fn account_of(table: &Table, name: &str, user: &User) -> Account {
+fn build_account(table: &Table, name: &str, user: &User) -> Account {
     let scope = table.scope_of(user);
     // etcd checks permissions only on keys. So a user that was created through etcd's API needs no
     // role to grant a lease or to list the members.
     let is_etcd_user = matches!(user.credential, Credential::Password(_) | Credential::NoPassword);
     let may = rights_of(table, user, if is_etcd_user { [true; 2] } else { scope.reaches_any() });
     let on_all_keys = rights_of(table, user, scope.reaches_all());
-    let user = Some(UserRights { pass: user.pass(), on_all_keys });
+    let user = Some(UserPermissions { pass: user.pass(), on_all_keys });
     Account { name: name.into(), may, scope, user }
 }

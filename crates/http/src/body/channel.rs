@@ -124,7 +124,7 @@ mod tests {
             }
         });
         for round in 0..2000 {
-            let (to, _gone, mut body) = Body::channel(1);
+            let (to, _reader_gone, mut body) = Body::channel(1);
             senders.send(to).unwrap();
             let mut cx = Context::from_waker(Waker::noop());
             let first = loop {
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_that_cannot_wait_comes_back() {
+    fn try_send_returns_the_frame_if_the_queue_is_full() {
         let (mut to, _from) = channel(1);
         to.try_send(Frame::data("first".into())).unwrap();
         assert_eq!((to.capacity(), to.max_capacity()), (0, 1));

@@ -7,20 +7,20 @@ use http_body_util::BodyExt as _;
 use hyper::body::Body as HttpBody;
 use tokio::time::timeout;
 
-use super::UNCOUNTED_BYTES_MAX;
+use super::UNBUDGETED_BYTES_MAX;
 use crate::budget::{Budgets, MemoryBudget, Permit};
 use crate::http2::unread_bytes_max;
 
 /// How a body waits when its memory budget is exhausted.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Wait {
+pub(super) struct WaitPolicy {
     pub(super) timeout: Duration,
     /// The budget that is charged for the bytes that arrive during the wait. `None` if the kernel
     /// buffers those bytes, as with HTTP/1.1.
     pub(super) queue: Option<&'static MemoryBudget>,
 }
 
-impl Wait {
+impl WaitPolicy {
     pub(super) const FOREVER: Self = Self { timeout: Duration::MAX, queue: None };
 }
 
@@ -46,12 +46,13 @@ where
     B: HttpBody<Data = Bytes> + Unpin,
 {
     let budget = &Budgets::of_process().peer_responses;
-    // `Wait::FOREVER` has no timeout, so the defaults below are never used. The permit is dropped
-    // before the body is returned. Otherwise a caller that keeps one response while it requests the
-    // next could deadlock on its own permit.
-    let permit = reserve(budget, Wait::FOREVER, body).await.unwrap_or_default();
-    let gathered = gather(budget, Wait::FOREVER, permit, body, bytes_max).await?;
-    Ok(gathered.map(|(bytes, _)| bytes).unwrap_or_default())
+    // `WaitPolicy::FOREVER` has no timeout, so the defaults below are never used. The permit is
+    // dropped before the body is returned. Otherwise a caller that keeps one response while it
+    // requests the next could deadlock on its own permit.
+    let permit = reserve(budget, WaitPolicy::FOREVER, body).await.unwrap_or_default();
+    let collected =
+        collect_with_budget(budget, WaitPolicy::FOREVER, permit, body, bytes_max).await?;
+    Ok(collected.map(|(bytes, _)| bytes).unwrap_or_default())
 }
 
 /// The memory budget did not grant a permit in time.
@@ -62,22 +63,22 @@ pub(super) struct NoMemory;
 /// memory piece by piece could deadlock each other.
 pub(super) async fn reserve<B: HttpBody>(
     budget: &'static MemoryBudget,
-    wait: Wait,
+    wait: WaitPolicy,
     body: &B,
 ) -> Result<Option<Permit>, NoMemory> {
     let bytes = usize::try_from(body.size_hint().exact().unwrap_or(0)).unwrap_or(usize::MAX);
-    if bytes <= UNCOUNTED_BYTES_MAX {
+    if bytes <= UNBUDGETED_BYTES_MAX {
         return Ok(None);
     }
-    take(budget, wait, bytes).await.map(Some).ok_or(NoMemory)
+    acquire_permit(budget, wait, bytes).await.map(Some).ok_or(NoMemory)
 }
 
 /// Reads all of `body`, up to `bytes_max` bytes, and returns it with its permit, if it needs one.
 /// Returns `Ok(None)` if the budget grants no permit in time. A body that arrives in one frame is
 /// not copied.
-pub(super) async fn gather<B>(
+pub(super) async fn collect_with_budget<B>(
     budget: &'static MemoryBudget,
-    wait: Wait,
+    wait: WaitPolicy,
     mut permit: Option<Permit>,
     body: &mut B,
     bytes_max: usize,
@@ -93,9 +94,11 @@ where
         if length > bytes_max {
             return Err(CollectError::TooLong { read: u64::try_from(length).unwrap_or(u64::MAX) });
         }
-        if length > UNCOUNTED_BYTES_MAX && permit.is_none() {
+        if length > UNBUDGETED_BYTES_MAX && permit.is_none() {
             // The length was not declared, so the permit must cover the longest allowed body.
-            let Some(taken) = take(budget, wait, bytes_max).await else { return Ok(None) };
+            let Some(taken) = acquire_permit(budget, wait, bytes_max).await else {
+                return Ok(None);
+            };
             permit = Some(taken);
         }
         if length == data.len() {
@@ -118,9 +121,9 @@ where
 
 /// Takes a permit for `bytes`, queueing behind earlier waiters. Returns `None` after the timeout,
 /// or immediately if the budget for waiting bodies is exhausted.
-pub(super) async fn take(
+pub(super) async fn acquire_permit(
     budget: &'static MemoryBudget,
-    wait: Wait,
+    wait: WaitPolicy,
     bytes: usize,
 ) -> Option<Permit> {
     if !budget.has_waiters()

@@ -22,7 +22,7 @@ pub struct Interrupter(Arc<Mutex<State>>);
 #[derive(Debug)]
 pub(super) struct Interruptible {
     state: Arc<Mutex<State>>,
-    _gone: DropGuard,
+    _reader_gone: DropGuard,
 }
 
 #[derive(Debug)]
@@ -37,7 +37,7 @@ impl Body {
     /// Returns whether the body is streamed, and so may last for a long time.
     #[must_use]
     pub fn is_stream(&self) -> bool {
-        !matches!(self.0, Kind::Trailed(..)) && self.size_hint().exact().is_none()
+        !matches!(self.0, Kind::WithTrailers(..)) && self.size_hint().exact().is_none()
     }
 
     /// Makes this body interruptible. The token is cancelled when the body has been sent or its
@@ -45,10 +45,11 @@ impl Body {
     pub fn interrupter(&mut self) -> (Interrupter, CancellationToken) {
         let body = std::mem::replace(self, Self::empty());
         let state = Arc::new(Mutex::new(State::Running(body, Waker::noop().clone())));
-        let gone = CancellationToken::new();
-        let body = Interruptible { state: state.clone(), _gone: gone.clone().drop_guard() };
+        let reader_gone = CancellationToken::new();
+        let body =
+            Interruptible { state: state.clone(), _reader_gone: reader_gone.clone().drop_guard() };
         self.0 = Kind::Interruptible(body);
-        (Interrupter(state), gone)
+        (Interrupter(state), reader_gone)
     }
 }
 
@@ -96,7 +97,7 @@ mod tests {
     #[test]
     fn the_writer_stops_at_once_and_frames_that_wait_are_not_sent() {
         let (mut to, writer_may_stop, mut body) = Body::channel(2);
-        let (interrupter, gone) = body.interrupter();
+        let (interrupter, reader_gone) = body.interrupter();
         for text in ["first", "second"] {
             to.send_data(text.into()).now_or_never().unwrap().unwrap();
         }
@@ -107,8 +108,8 @@ mod tests {
 
         assert!(writer_may_stop.is_cancelled());
         assert!(matches!(next(), Some(Err(BodyError::Late))));
-        assert!(!gone.is_cancelled());
+        assert!(!reader_gone.is_cancelled());
         drop(body);
-        assert!(gone.is_cancelled());
+        assert!(reader_gone.is_cancelled());
     }
 }

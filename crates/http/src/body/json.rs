@@ -5,7 +5,7 @@ use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 use hyper::{Response, StatusCode};
 use serde::{Deserialize, Serialize};
 
-use super::{Body, take_whole};
+use super::{Body, take_complete_bytes};
 use crate::pretty::indented;
 use crate::problem::{PROBLEM_JSON, Problem};
 
@@ -17,7 +17,7 @@ pub const NDJSON: HeaderValue = HeaderValue::from_static("application/x-ndjson")
 
 /// The initial capacity of a response buffer. Most responses are shorter, so the buffer rarely
 /// grows.
-const USUAL_ANSWER_BYTES: usize = 256;
+const RESPONSE_CAPACITY_BYTES: usize = 256;
 
 /// Returns a response with `value` as JSON. An object gets the leading field `ok`, which says
 /// whether `status` is a success.
@@ -39,7 +39,7 @@ pub fn json(status: StatusCode, value: &impl Serialize) -> Response<Body> {
 #[must_use]
 pub fn with_ok(ok: bool, value: &impl Serialize) -> Vec<u8> {
     let prefix: &[u8] = if ok { br#"{"ok":true"# } else { br#"{"ok":false"# };
-    let mut text = Vec::with_capacity(USUAL_ANSWER_BYTES);
+    let mut text = Vec::with_capacity(RESPONSE_CAPACITY_BYTES);
     text.extend_from_slice(prefix);
     serde_json::to_writer(&mut text, value).expect("answers are plain structures");
     // The buffer now holds the `ok` prefix followed by the serialized value. Merge the two in
@@ -78,7 +78,7 @@ pub fn pretty(mut response: Response<Body>) -> Response<Body> {
     let is_json = response.headers().get(CONTENT_TYPE).is_some_and(|media_type| {
         [JSON.as_bytes(), PROBLEM_JSON.as_bytes()].contains(&media_type.as_bytes())
     });
-    if is_json && let Some(text) = take_whole(response.body_mut()) {
+    if is_json && let Some(text) = take_complete_bytes(response.body_mut()) {
         *response.body_mut() = Body::full(Bytes::from([&indented(&text)[..], b"\n"].concat()));
     }
     response

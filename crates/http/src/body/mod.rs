@@ -36,7 +36,7 @@ use super::sse::EventStream;
 
 /// A body of up to this many bytes is not charged to a memory budget. Most bodies are shorter, and
 /// every connection may hold one.
-const UNCOUNTED_BYTES_MAX: usize = 32 << 10;
+const UNBUDGETED_BYTES_MAX: usize = 32 << 10;
 
 /// The `Retry-After` of a request that was refused because a memory budget was exhausted.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -49,9 +49,9 @@ pub struct Body(Kind);
 enum Kind {
     Full(Full<Bytes>),
     /// A complete body that already has a permit for its memory.
-    Counted(Full<Bytes>),
+    Budgeted(Full<Bytes>),
     /// A complete body with trailers.
-    Trailed(Full<Bytes>, Option<HeaderMap>),
+    WithTrailers(Full<Bytes>, Option<HeaderMap>),
     Channel(BodyReceiver, #[expect(dead_code, reason = "it acts when it is dropped")] DropGuard),
     Relay(Relay),
     Events(EventStream),
@@ -90,13 +90,13 @@ impl Body {
     /// not charge it again.
     #[must_use]
     pub fn counted(bytes: Bytes) -> Self {
-        Self(Kind::Counted(Full::new(bytes)))
+        Self(Kind::Budgeted(Full::new(bytes)))
     }
 
     /// Creates a complete body with trailers. HTTP/1.1 omits the trailers.
     #[must_use]
     pub fn with_trailers(bytes: Bytes, trailers: HeaderMap) -> Self {
-        Self(Kind::Trailed(Full::new(bytes), Some(trailers)))
+        Self(Kind::WithTrailers(Full::new(bytes), Some(trailers)))
     }
 
     /// Creates an empty body.
@@ -111,9 +111,9 @@ impl Body {
     #[must_use]
     pub fn channel(chunks_max: usize) -> (BodySender, CancellationToken, Self) {
         let (sender, channel) = channel::channel(chunks_max);
-        let gone = CancellationToken::new();
-        let guard = gone.clone().drop_guard();
-        (sender, gone, Self(Kind::Channel(channel, guard)))
+        let reader_gone = CancellationToken::new();
+        let guard = reader_gone.clone().drop_guard();
+        (sender, reader_gone, Self(Kind::Channel(channel, guard)))
     }
 
     pub(super) fn relay(body: Incoming, deadline: Pin<Box<Sleep>>) -> Self {
@@ -134,11 +134,11 @@ impl HttpBody for Body {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         match &mut self.0 {
-            Kind::Full(body) | Kind::Counted(body) => {
+            Kind::Full(body) | Kind::Budgeted(body) => {
                 let frame = ready!(Pin::new(body).poll_frame(cx));
                 Poll::Ready(frame.map(|frame| frame.map_err(|never| match never {})))
             }
-            Kind::Trailed(body, trailers) => {
+            Kind::WithTrailers(body, trailers) => {
                 let frame = ready!(Pin::new(body).poll_frame(cx));
                 let frame = frame.map(|frame| frame.map_err(|never| match never {}));
                 Poll::Ready(
@@ -162,8 +162,8 @@ impl HttpBody for Body {
 
     fn is_end_stream(&self) -> bool {
         match &self.0 {
-            Kind::Full(body) | Kind::Counted(body) => body.is_end_stream(),
-            Kind::Trailed(_, trailers) => trailers.is_none(),
+            Kind::Full(body) | Kind::Budgeted(body) => body.is_end_stream(),
+            Kind::WithTrailers(_, trailers) => trailers.is_none(),
 
             Kind::Relay(relay) => relay.body.is_end_stream(),
             Kind::Channel(..) | Kind::Events(_) | Kind::Interruptible(_) => false,
@@ -172,12 +172,13 @@ impl HttpBody for Body {
 
     fn size_hint(&self) -> SizeHint {
         match &self.0 {
-            Kind::Full(body) | Kind::Counted(body) => body.size_hint(),
+            Kind::Full(body) | Kind::Budgeted(body) => body.size_hint(),
 
             Kind::Relay(relay) => relay.body.size_hint(),
-            Kind::Channel(..) | Kind::Events(_) | Kind::Trailed(..) | Kind::Interruptible(_) => {
-                SizeHint::default()
-            }
+            Kind::Channel(..)
+            | Kind::Events(_)
+            | Kind::WithTrailers(..)
+            | Kind::Interruptible(_) => SizeHint::default(),
         }
     }
 }
@@ -191,16 +192,16 @@ pub fn within_room(response: hyper::Response<Body>) -> hyper::Response<Body> {
 
 /// Takes the bytes out of a complete body without trailers. Returns `None` for other kinds of
 /// bodies, and for an empty body.
-pub(super) fn take_whole(body: &mut Body) -> Option<Bytes> {
-    if !matches!(body.0, Kind::Full(_) | Kind::Counted(_)) {
+pub(super) fn take_complete_bytes(body: &mut Body) -> Option<Bytes> {
+    if !matches!(body.0, Kind::Full(_) | Kind::Budgeted(_)) {
         return None;
     }
-    at_once(body)
+    take_ready_data(body)
 }
 
 /// Takes the first data frame of a complete body. Such a body is always ready, so no waker is
 /// needed.
-fn at_once(body: &mut (impl HttpBody<Data = Bytes> + Unpin)) -> Option<Bytes> {
+fn take_ready_data(body: &mut (impl HttpBody<Data = Bytes> + Unpin)) -> Option<Bytes> {
     let mut cx = Context::from_waker(std::task::Waker::noop());
     let Poll::Ready(Some(Ok(frame))) = Pin::new(body).poll_frame(&mut cx) else { return None };
     frame.into_data().ok()

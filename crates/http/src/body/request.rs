@@ -10,8 +10,10 @@ use hyper::{Request, Version};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use super::collect::{CollectError, NoMemory, Wait, gather, reserve, take};
-use super::{RETRY_AFTER, UNCOUNTED_BYTES_MAX, check_json};
+use super::collect::{
+    CollectError, NoMemory, WaitPolicy, acquire_permit, collect_with_budget, reserve,
+};
+use super::{RETRY_AFTER, UNBUDGETED_BYTES_MAX, check_json};
 use crate::budget::{Budgets, MemoryBudget, Permit, hold};
 use crate::problem::Problem;
 
@@ -27,7 +29,7 @@ const MEMORY_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Limits how many HTTP/1.1 bodies are drained at the same time after they were refused for lack of
 /// memory.
-static DISCARDS: Semaphore = Semaphore::const_new(8);
+static DISCARD_PERMITS: Semaphore = Semaphore::const_new(8);
 
 /// Limits on reading a body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -68,7 +70,7 @@ where
     let budget = budget_for(request.body().size_hint().exact());
     let is_http2 = request.version() == Version::HTTP_2;
     let queue = is_http2.then_some(&Budgets::of_process().waiting_requests);
-    read_within(budget, Wait { timeout: MEMORY_TIMEOUT, queue }, request, limit).await
+    read_with_budget(budget, WaitPolicy { timeout: MEMORY_TIMEOUT, queue }, request, limit).await
 }
 
 /// Reserves memory for a gRPC message with a length of `bytes`. Returns `Ok(None)` for a short
@@ -77,11 +79,14 @@ pub(crate) async fn reserve_message(
     bytes: usize,
     timeout: Duration,
 ) -> Result<Option<Permit>, Problem> {
-    if bytes <= UNCOUNTED_BYTES_MAX {
+    if bytes <= UNBUDGETED_BYTES_MAX {
         return Ok(None);
     }
-    let wait = Wait { timeout, queue: Some(&Budgets::of_process().waiting_requests) };
-    take(budget_for(u64::try_from(bytes).ok()), wait, bytes).await.map(Some).ok_or_else(no_memory)
+    let wait = WaitPolicy { timeout, queue: Some(&Budgets::of_process().waiting_requests) };
+    acquire_permit(budget_for(u64::try_from(bytes).ok()), wait, bytes)
+        .await
+        .map(Some)
+        .ok_or_else(no_memory_error)
 }
 
 /// Returns the budget for a request body with this declared `length`.
@@ -92,16 +97,16 @@ fn budget_for(length: Option<u64>) -> &'static MemoryBudget {
 }
 
 /// Returns the 429 error for a body that got no memory.
-fn no_memory() -> Problem {
+fn no_memory_error() -> Problem {
     Problem::too_many_requests("Too many large requests", RETRY_AFTER)
         .detail("the bodies of other requests use all the memory for bodies")
         .hint("send fewer large requests at once")
 }
 
 /// Implements [`read`], with the budget and the way of waiting as parameters.
-pub(super) async fn read_within<B>(
+pub(super) async fn read_with_budget<B>(
     budget: &'static MemoryBudget,
-    wait: Wait,
+    wait: WaitPolicy,
     request: &mut Request<B>,
     limit: &BodyLimit,
 ) -> Result<Bytes, Problem>
@@ -122,14 +127,14 @@ where
         }
         return Err(too_large(Some(size)));
     }
-    let gathered = match reserve(budget, wait, body).await {
+    let collected = match reserve(budget, wait, body).await {
         Ok(permit) => {
-            let gathered = gather(budget, wait, permit, body, limit.bytes_max);
-            timeout(limit.read_timeout, gathered).await
+            let collected = collect_with_budget(budget, wait, permit, body, limit.bytes_max);
+            timeout(limit.read_timeout, collected).await
         }
         Err(NoMemory) => Ok(Ok(None)),
     };
-    match gathered {
+    match collected {
         Ok(Ok(Some((bytes, Some(permit))))) => Ok(hold(bytes, permit)),
         Ok(Ok(Some((bytes, None)))) => Ok(bytes),
         Ok(Ok(None)) => {
@@ -139,13 +144,16 @@ where
                 let discarded = async {
                     // An HTTP/2 body is drained without queueing for a permit, because its unread
                     // bytes occupy memory in this process.
-                    let _permit =
-                        if wait.queue.is_none() { DISCARDS.acquire().await.ok() } else { None };
+                    let _permit = if wait.queue.is_none() {
+                        DISCARD_PERMITS.acquire().await.ok()
+                    } else {
+                        None
+                    };
                     discard(body, bytes_max).await
                 };
                 drop(timeout(limit.read_timeout, discarded).await);
             }
-            Err(no_memory())
+            Err(no_memory_error())
         }
         Ok(Err(CollectError::TooLong { read })) => {
             let rest = discard(body, DISCARD_BYTES_MAX);

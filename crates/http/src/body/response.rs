@@ -3,7 +3,7 @@
 use hyper::Response;
 use hyper::body::Body as _;
 
-use super::{Body, Kind, RETRY_AFTER, UNCOUNTED_BYTES_MAX, at_once, take_whole};
+use super::{Body, Kind, RETRY_AFTER, UNBUDGETED_BYTES_MAX, take_complete_bytes, take_ready_data};
 use crate::budget::{Budgets, MemoryBudget, hold};
 use crate::problem::Problem;
 
@@ -11,24 +11,24 @@ use crate::problem::Problem;
 /// keep too many long responses in memory, returns a 503 instead.
 #[must_use]
 pub fn within_budget(response: Response<Body>) -> Response<Body> {
-    within(&Budgets::of_process().responses, response)
+    charge_response(&Budgets::of_process().responses, response)
 }
 
 /// Implements [`within_budget`], with the budget as a parameter.
-pub(super) fn within(
+pub(super) fn charge_response(
     budget: &'static MemoryBudget,
     mut response: Response<Body>,
 ) -> Response<Body> {
     let bytes = match &response.body().0 {
-        Kind::Full(body) | Kind::Trailed(body, _) => body.size_hint().exact().unwrap_or(0),
-        Kind::Counted(_)
+        Kind::Full(body) | Kind::WithTrailers(body, _) => body.size_hint().exact().unwrap_or(0),
+        Kind::Budgeted(_)
         | Kind::Channel(..)
         | Kind::Relay(_)
         | Kind::Events(_)
         | Kind::Interruptible(_) => 0,
     };
     let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
-    if bytes <= UNCOUNTED_BYTES_MAX {
+    if bytes <= UNBUDGETED_BYTES_MAX {
         return response;
     }
     let Some(permit) = budget.try_take(bytes) else {
@@ -37,12 +37,12 @@ pub(super) fn within(
             .hint("try again, or ask for less at once")
             .into_response();
     };
-    if let Kind::Trailed(body, trailers) = &mut response.body_mut().0 {
+    if let Kind::WithTrailers(body, trailers) = &mut response.body_mut().0 {
         let trailers = trailers.take().unwrap_or_default();
-        if let Some(bytes) = at_once(body) {
+        if let Some(bytes) = take_ready_data(body) {
             *response.body_mut() = Body::with_trailers(hold(bytes, permit), trailers);
         }
-    } else if let Some(text) = take_whole(response.body_mut()) {
+    } else if let Some(text) = take_complete_bytes(response.body_mut()) {
         *response.body_mut() = Body::full(hold(text, permit));
     }
     response

@@ -6,18 +6,18 @@ use hyper::{Request, StatusCode};
 use serde::Deserialize;
 use serde_json::{Value, json, value::RawValue};
 
-use super::collect::{Wait, gather, take};
-use super::request::read_within;
-use super::response::within;
+use super::collect::{WaitPolicy, acquire_permit, collect_with_budget};
+use super::request::read_with_budget;
+use super::response::charge_response;
 use super::*;
 use crate::budget::{Budgets, MemoryBudget};
-use crate::fixture::{Raw, Responder, Server, in_time};
+use crate::fixture::{FnService, RawConnection, Server, with_timeout};
 
 const LIMIT: BodyLimit =
     BodyLimit { name: "limits.body_bytes", bytes_max: 16, read_timeout: Duration::from_secs(5) };
 
 async fn echo(limit: BodyLimit) -> Server {
-    Server::start(Responder(move |mut request: Request<Incoming>| async move {
+    Server::start(FnService(move |mut request: Request<Incoming>| async move {
         match read_json(&mut request, &limit).await {
             Ok(bytes) => json_bytes(StatusCode::OK, bytes),
             Err(problem) => problem.into_response(),
@@ -33,48 +33,48 @@ fn post(headers: &str, body: &str) -> String {
 #[tokio::test]
 async fn a_declared_size_over_the_limit_is_refused_and_the_connection_goes_on() {
     let server = echo(LIMIT).await;
-    let mut raw = Raw::open(&server.address).await;
+    let mut raw = RawConnection::open(&server.address).await;
     raw.write(post("content-length: 17", "01234567890123456")).await;
-    let (head, body) = raw.read_answer().await;
+    let (head, body) = raw.read_response().await;
     assert!(head.starts_with("HTTP/1.1 413 "), "{head}");
     assert!(head.contains("content-type: application/problem+json"), "{head}");
     assert!(body.contains(r#""detail":"the body has 17 bytes; limits.body_bytes allows 16""#));
     raw.write(post("content-length: 2", "{}")).await;
-    assert!(raw.read_answer().await.0.starts_with("HTTP/1.1 200 "));
+    assert!(raw.read_response().await.0.starts_with("HTTP/1.1 200 "));
     server.stop().await;
 }
 
 #[tokio::test]
 async fn a_far_too_large_declared_size_is_refused_before_the_body_is_sent() {
     let server = echo(LIMIT).await;
-    let mut raw = Raw::open(&server.address).await;
+    let mut raw = RawConnection::open(&server.address).await;
     raw.write(post("content-length: 99999999\r\nexpect: 100-continue", "")).await;
-    let answer = raw.read_to_end().await;
-    assert!(answer.starts_with("HTTP/1.1 413 "), "{answer}");
-    assert!(answer.contains(r#""size_bytes":99999999"#), "{answer}");
+    let response = raw.read_to_end().await;
+    assert!(response.starts_with("HTTP/1.1 413 "), "{response}");
+    assert!(response.contains(r#""size_bytes":99999999"#), "{response}");
     server.stop().await;
 }
 
 #[tokio::test]
 async fn a_stream_over_the_limit_is_refused_late_and_the_connection_goes_on() {
     let server = echo(LIMIT).await;
-    let mut raw = Raw::open(&server.address).await;
+    let mut raw = RawConnection::open(&server.address).await;
     let chunks = "a\r\n0123456789\r\na\r\n0123456789\r\n0\r\n\r\n";
     raw.write(post("transfer-encoding: chunked", chunks)).await;
-    let (head, body) = raw.read_answer().await;
+    let (head, body) = raw.read_response().await;
     assert!(head.starts_with("HTTP/1.1 413 "), "{head}");
     assert!(body.contains(r#""size_bytes":20"#), "{body}");
     raw.write(post("transfer-encoding: chunked", "2\r\n{}\r\n0\r\n\r\n")).await;
-    assert_eq!(raw.read_answer().await.1, "{}");
+    assert_eq!(raw.read_response().await.1, "{}");
     server.stop().await;
 }
 
 #[tokio::test]
 async fn a_body_that_does_not_arrive_is_given_up() {
     let server = echo(BodyLimit { read_timeout: Duration::from_millis(20), ..LIMIT }).await;
-    let mut raw = Raw::open(&server.address).await;
+    let mut raw = RawConnection::open(&server.address).await;
     raw.write(post("content-length: 9", "1")).await;
-    assert!(raw.read_answer().await.0.starts_with("HTTP/1.1 408 "));
+    assert!(raw.read_response().await.0.starts_with("HTTP/1.1 408 "));
     server.stop().await;
 }
 
@@ -88,14 +88,14 @@ async fn bodies_stay_within_their_memory_and_further_ones_get_429() {
     let read = async |bytes| {
         let limit = BodyLimit { bytes_max: 100 << 20, ..LIMIT };
         let mut request = Request::new(Full::from(vec![b'1'; bytes]));
-        let wait = Wait { timeout: Duration::from_millis(20), queue: None };
-        read_within(budget, wait, &mut request, &limit).await
+        let wait = WaitPolicy { timeout: Duration::from_millis(20), queue: None };
+        read_with_budget(budget, wait, &mut request, &limit).await
     };
     let first = read(60 << 20).await.unwrap();
     let refused = read(8 << 20).await.unwrap_err();
     assert_eq!(refused.status(), StatusCode::TOO_MANY_REQUESTS);
     assert!(refused.into_response().headers().contains_key("retry-after"));
-    assert!(read(UNCOUNTED_BYTES_MAX).await.is_ok());
+    assert!(read(UNBUDGETED_BYTES_MAX).await.is_ok());
     // Any slice of the body keeps the whole permit.
     let part = first.slice(..1);
     drop(first);
@@ -110,13 +110,14 @@ async fn bodies_stay_within_their_memory_and_further_ones_get_429() {
 async fn a_body_is_refused_at_once_if_too_many_wait_for_memory() {
     static BUDGET: MemoryBudget = MemoryBudget::new(1);
     static QUEUE: MemoryBudget = MemoryBudget::new(1);
-    let take = || take(&BUDGET, Wait { queue: Some(&QUEUE), ..Wait::FOREVER }, 1);
+    let take =
+        || acquire_permit(&BUDGET, WaitPolicy { queue: Some(&QUEUE), ..WaitPolicy::FOREVER }, 1);
     let first = take().await.unwrap();
     let third = async move {
         assert!(take().await.is_none());
         drop(first);
     };
-    let (second, ()) = in_time(async { tokio::join!(take(), third) }).await;
+    let (second, ()) = with_timeout(async { tokio::join!(take(), third) }).await;
     assert!(second.is_some());
     assert_eq!(QUEUE.used_bytes(), 0);
 }
@@ -127,7 +128,7 @@ async fn long_bodies_do_not_use_the_memory_of_short_ones() {
     let _all = long.take(long.bytes_max()).await;
     let limit = BodyLimit { bytes_max: 1 << 20, ..LIMIT };
     let mut request = Request::new(Full::from(vec![b'1'; 100 << 10]));
-    assert_eq!(in_time(read(&mut request, &limit)).await.unwrap().len(), 100 << 10);
+    assert_eq!(with_timeout(read(&mut request, &limit)).await.unwrap().len(), 100 << 10);
 }
 
 #[tokio::test]
@@ -135,36 +136,38 @@ async fn a_body_of_unknown_length_releases_the_memory_that_it_does_not_need() {
     let budget = budget(64 << 20);
     let (mut sender, mut body) = http_body_util::Channel::<Bytes, BodyError>::new(4);
     for _ in 0..2 {
-        sender.send_data(Bytes::from(vec![b'1'; UNCOUNTED_BYTES_MAX])).await.unwrap();
+        sender.send_data(Bytes::from(vec![b'1'; UNBUDGETED_BYTES_MAX])).await.unwrap();
     }
     drop(sender);
-    let gathered = gather(budget, Wait::FOREVER, None, &mut body, 8 << 20).await;
-    let (bytes, permit) = gathered.ok().flatten().unwrap();
-    assert_eq!(bytes.len(), 2 * UNCOUNTED_BYTES_MAX);
+    let collected =
+        collect_with_budget(budget, WaitPolicy::FOREVER, None, &mut body, 8 << 20).await;
+    let (bytes, permit) = collected.ok().flatten().unwrap();
+    assert_eq!(bytes.len(), 2 * UNBUDGETED_BYTES_MAX);
     assert_eq!(permit.unwrap().bytes(), bytes.len());
 }
 
 #[tokio::test]
-async fn unread_long_answers_block_further_long_ones_but_not_short_ones() {
-    let budget = budget(2 * UNCOUNTED_BYTES_MAX);
-    let answer = |bytes| within(budget, json_bytes(StatusCode::OK, vec![b'1'; bytes].into()));
-    let long = answer(2 * UNCOUNTED_BYTES_MAX);
+async fn unread_long_responses_block_further_long_ones_but_not_short_ones() {
+    let budget = budget(2 * UNBUDGETED_BYTES_MAX);
+    let respond =
+        |bytes| charge_response(budget, json_bytes(StatusCode::OK, vec![b'1'; bytes].into()));
+    let long = respond(2 * UNBUDGETED_BYTES_MAX);
     assert_eq!(long.status(), StatusCode::OK);
-    assert_eq!(answer(UNCOUNTED_BYTES_MAX + 1).status(), StatusCode::SERVICE_UNAVAILABLE);
-    assert_eq!(answer(UNCOUNTED_BYTES_MAX / 2).status(), StatusCode::OK);
+    assert_eq!(respond(UNBUDGETED_BYTES_MAX + 1).status(), StatusCode::SERVICE_UNAVAILABLE);
+    assert_eq!(respond(UNBUDGETED_BYTES_MAX / 2).status(), StatusCode::OK);
     let taken = long.into_body().collect().await.unwrap().to_bytes();
-    assert_eq!(taken.trim_ascii_end().len(), 2 * UNCOUNTED_BYTES_MAX);
+    assert_eq!(taken.trim_ascii_end().len(), 2 * UNBUDGETED_BYTES_MAX);
     drop(taken);
-    assert_eq!(answer(UNCOUNTED_BYTES_MAX + 1).status(), StatusCode::OK);
+    assert_eq!(respond(UNBUDGETED_BYTES_MAX + 1).status(), StatusCode::OK);
 }
 
 #[tokio::test]
 async fn a_form_is_415_with_a_hint_for_curl() {
     let server = echo(LIMIT).await;
-    let mut raw = Raw::open(&server.address).await;
+    let mut raw = RawConnection::open(&server.address).await;
     let form = "content-type: application/x-www-form-urlencoded\r\ncontent-length: 2";
     raw.write(post(form, "{}")).await;
-    let (head, body) = raw.read_answer().await;
+    let (head, body) = raw.read_response().await;
     assert!(head.starts_with("HTTP/1.1 415 "), "{head}");
     assert_eq!(
         body,
@@ -179,7 +182,7 @@ async fn a_form_is_415_with_a_hint_for_curl() {
     );
     for json in ["content-type: application/JSON; charset=utf-8", "accept: */*"] {
         raw.write(post(&format!("{json}\r\ncontent-length: 2"), "{}")).await;
-        assert_eq!(raw.read_answer().await.1, "{}");
+        assert_eq!(raw.read_response().await.1, "{}");
     }
     server.stop().await;
 }
@@ -217,7 +220,7 @@ fn json_of_another_shape_is_400_too() {
 }
 
 #[test]
-fn nothing_reads_as_an_empty_object_and_a_value_keeps_its_bytes() {
+fn an_empty_body_parses_as_an_object_and_a_raw_value_keeps_its_bytes() {
     #[derive(Deserialize)]
     struct Send<'a> {
         #[serde(borrow)]
@@ -233,13 +236,13 @@ async fn a_body_in_one_piece_is_not_copied_and_one_in_many_is_joined() {
     let whole = Bytes::from_static(b"abcdef");
     let read = collect(&mut Full::new(whole.clone()), 6).await.unwrap();
     assert_eq!(read.as_ptr(), whole.as_ptr());
-    let (mut sender, gone, mut body) = Body::channel(4);
+    let (mut sender, reader_gone, mut body) = Body::channel(4);
     for part in ["ab", "", "cd", "ef"] {
         sender.send_data(Bytes::from(part)).await.unwrap();
     }
     drop(sender);
     assert_eq!(collect(&mut body, 6).await.unwrap(), whole);
-    assert!(!gone.is_cancelled());
+    assert!(!reader_gone.is_cancelled());
     drop(body);
-    assert!(gone.is_cancelled(), "the writer learns that nobody reads");
+    assert!(reader_gone.is_cancelled(), "the writer learns that nobody reads");
 }

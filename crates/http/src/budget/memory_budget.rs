@@ -53,7 +53,7 @@ struct Waiter {
 
 /// A guard that removes a waiter from the queue if its future is cancelled, and releases any bytes
 /// that the waiter was already granted.
-struct Waiting<'a> {
+struct WaiterGuard<'a> {
     budget: &'a MemoryBudget,
     /// The waiter's key in the queue. `None` once a permit has taken over the bytes.
     ticket: Option<u64>,
@@ -155,7 +155,7 @@ impl MemoryBudget {
         waiting.ticket = None;
     }
 
-    fn enqueue(&self, waiter: Waiter) -> Waiting<'_> {
+    fn enqueue(&self, waiter: Waiter) -> WaiterGuard<'_> {
         let mut queue = self.queue.lock();
         let ticket = queue.next_ticket;
         let bytes = waiter.bytes;
@@ -165,7 +165,7 @@ impl MemoryBudget {
         // A permit that was dropped just before the flag was set did not see this waiter, so check
         // for free bytes now.
         self.grant(queue);
-        Waiting { budget: self, ticket: Some(ticket), bytes }
+        WaiterGuard { budget: self, ticket: Some(ticket), bytes }
     }
 
     fn release(&self, bytes: usize) {
@@ -225,7 +225,7 @@ impl<B: Deref<Target = MemoryBudget>> Drop for Permit<B> {
     }
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for WaiterGuard<'_> {
     fn drop(&mut self) {
         let Some(ticket) = self.ticket else { return };
         let mut queue = self.budget.queue.lock();
@@ -242,15 +242,15 @@ impl Drop for Waiting<'_> {
 /// example when the socket has taken all of a response.
 #[must_use]
 pub fn hold(bytes: Bytes, permit: impl Send + 'static) -> Bytes {
-    Bytes::from_owner(Held { bytes, _permit: permit })
+    Bytes::from_owner(BytesWithPermit { bytes, _permit: permit })
 }
 
-struct Held<T> {
+struct BytesWithPermit<T> {
     bytes: Bytes,
     _permit: T,
 }
 
-impl<T> AsRef<[u8]> for Held<T> {
+impl<T> AsRef<[u8]> for BytesWithPermit<T> {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }

@@ -8,27 +8,27 @@ use paxosd_core::types::locks::Mutex;
 use tokio::time::Instant;
 
 /// The local and the remote address of a connection.
-pub(super) type Connection = (SocketAddr, SocketAddr);
+pub(super) type ConnectionAddresses = (SocketAddr, SocketAddr);
 
 /// How long a check stays valid. Checks must expire, because a new connection may reuse the
 /// addresses of a closed connection.
-const CHECKED_FOR: Duration = Duration::from_secs(10);
+const CHECK_VALIDITY: Duration = Duration::from_secs(10);
 
 /// The connections to nodes of older releases that have passed the cluster check through gossip,
 /// each with the time of the check. An open connection always leads to the same process, so one
 /// check covers many responses.
 #[derive(Debug, Default)]
-pub(super) struct Checked(Mutex<BTreeMap<Connection, Instant>>);
+pub(super) struct CheckedConnections(Mutex<BTreeMap<ConnectionAddresses, Instant>>);
 
-impl Checked {
-    pub(super) fn holds(&self, connection: Connection) -> bool {
+impl CheckedConnections {
+    pub(super) fn is_checked(&self, connection: ConnectionAddresses) -> bool {
         let checked = self.0.lock();
-        checked.get(&connection).is_some_and(|at| at.elapsed() < CHECKED_FOR)
+        checked.get(&connection).is_some_and(|at| at.elapsed() < CHECK_VALIDITY)
     }
 
-    pub(super) fn add(&self, connection: Connection) {
+    pub(super) fn add(&self, connection: ConnectionAddresses) {
         let mut checked = self.0.lock();
-        checked.retain(|_, at| at.elapsed() < CHECKED_FOR);
+        checked.retain(|_, at| at.elapsed() < CHECK_VALIDITY);
         checked.insert(connection, Instant::now());
     }
 }

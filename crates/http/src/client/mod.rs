@@ -25,13 +25,13 @@ use hyper_util::rt::{TokioExecutor, TokioTimer};
 use serde::Deserialize;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use self::checked::{Checked, Connection};
+use self::checked::{CheckedConnections, ConnectionAddresses};
 use self::connector::{Alias, Connector};
 pub use self::error::ClientError;
 #[doc(hidden)]
 pub use self::error::{Fault, with_causes};
 pub use self::outgoing::CONTINUE;
-use self::outgoing::Outgoing;
+use self::outgoing::OutgoingBody;
 #[doc(hidden)]
 pub use self::shared::SharedPool;
 use super::access::Bearer;
@@ -40,7 +40,7 @@ use super::body::{self, Body, CollectError};
 use super::duplex::{self, Duplex};
 use super::identity::{self, ClusterId, OtherCluster};
 use super::shared_ports::SharedPorts;
-use super::tls::{Tls, is_about_certificate, why_refused};
+use super::tls::{Tls, is_certificate_error, why_refused};
 
 /// The headers that apply to a single connection, and must not be forwarded (RFC 9110 §7.6.1).
 const HOP_BY_HOP: [HeaderName; 6] =
@@ -62,7 +62,7 @@ pub struct ClientLimits {
 /// An HTTP client for calls to other nodes. Clones share their connection pool.
 #[derive(Debug, Clone)]
 pub struct HttpClient {
-    pool: Client<Connector, Outgoing>,
+    pool: Client<Connector, OutgoingBody>,
     tls: Tls,
     answer_bytes_max: usize,
     /// The token that each request carries.
@@ -72,7 +72,7 @@ pub struct HttpClient {
     /// Whether the client checks a node's cluster through gossip if the response names no cluster.
     is_strict: bool,
     /// The connections whose node has passed that gossip check.
-    checked: Arc<Checked>,
+    checked: Arc<CheckedConnections>,
     shared_ports: SharedPorts,
 }
 
@@ -215,9 +215,9 @@ impl HttpClient {
         let (to, path) = &self.shared_ports.locate(to, path);
         let deadline = Instant::now() + timeout;
         let timed_out = |_| ClientError::Timeout { to: to.clone(), after: timeout };
-        let answer =
+        let response =
             timeout_at(deadline, self.open(to, path, request)).await.map_err(timed_out)??;
-        let (head, mut body) = answer.into_parts();
+        let (head, mut body) = response.into_parts();
         let bytes = timeout_at(deadline, body::collect(&mut body, self.answer_bytes_max))
             .await
             .map_err(timed_out)?;
@@ -246,12 +246,12 @@ impl HttpClient {
     ) -> Result<Response<Body>, ClientError> {
         let (to, path) = &self.shared_ports.locate(to, path);
         let deadline = Instant::now() + timeout;
-        let answer = timeout_at(deadline, self.open(to, path, request))
+        let response = timeout_at(deadline, self.open(to, path, request))
             .await
             .map_err(|_| ClientError::Timeout { to: to.clone(), after: timeout })?
             .map_err(|fault| fault.error)?;
-        let (mut head, body) = answer.into_parts();
-        for name in HOP_BY_HOP.iter().chain(&identity::NAMES) {
+        let (mut head, body) = response.into_parts();
+        for name in HOP_BY_HOP.iter().chain(&identity::CLUSTER_HEADERS) {
             head.headers.remove(name);
         }
         Ok(Response::from_parts(head, Body::relay(body, Box::pin(sleep_until(deadline)))))
@@ -265,14 +265,15 @@ impl HttpClient {
         let (to, path) = &self.shared_ports.locate(to, duplex::PATH);
         let broken = |cause: String| ClientError::Broken { to: to.clone(), cause };
         let mut request = Request::new(Full::default());
-        duplex::name_protocol(request.headers_mut());
-        let answer = self.send(to, path, request).await.map_err(|fault| fault.error)?;
-        if answer.status() != StatusCode::SWITCHING_PROTOCOLS {
-            return Err(broken(format!("it answers {}", answer.status())));
+        duplex::add_upgrade_headers(request.headers_mut());
+        let response = self.send(to, path, request).await.map_err(|fault| fault.error)?;
+        if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+            return Err(broken(format!("it answers {}", response.status())));
         }
         let upgraded =
-            hyper::upgrade::on(answer).await.map_err(|error| broken(with_causes(&error)))?;
-        Duplex::dialled(upgraded, self.tls.clone()).map_err(|error| broken(error.to_string()))
+            hyper::upgrade::on(response).await.map_err(|error| broken(with_causes(&error)))?;
+        Duplex::from_client_upgrade(upgraded, self.tls.clone())
+            .map_err(|error| broken(error.to_string()))
     }
 
     /// Builds the URI of a request. Returns `None` if `to` and `path` do not form a valid URI.
@@ -318,10 +319,10 @@ impl HttpClient {
         if let Some(cluster) = &self.cluster {
             cluster.write(request.headers_mut());
         }
-        let answer = self.start(request).await.map_err(|error| {
+        let response = self.start(request).await.map_err(|error| {
             let cause = why_refused(&error).unwrap_or_else(|| with_causes(&error));
             let to = to.clone();
-            let is_certificate = is_about_certificate(&error);
+            let is_certificate = is_certificate_error(&error);
             let error = if error.is_connect() {
                 ClientError::NotSent { to, cause }
             } else {
@@ -329,29 +330,30 @@ impl HttpClient {
             };
             Fault { error, is_certificate }
         })?;
-        let Some(cluster) = &self.cluster else { return Ok(answer) };
-        let is_read = method == Method::GET && !answer.status().is_server_error();
-        let needs_gossip_check = self.is_strict && !identity::names_cluster(answer.headers());
+        let Some(cluster) = &self.cluster else { return Ok(response) };
+        let is_read = method == Method::GET && !response.status().is_server_error();
+        let needs_gossip_check =
+            self.is_strict && !identity::has_cluster_header(response.headers());
         let checked = if is_read && needs_gossip_check {
-            let addresses = answer.extensions().get::<HttpInfo>();
+            let addresses = response.extensions().get::<HttpInfo>();
             let addresses =
                 addresses.map(|addresses| (addresses.local_addr(), addresses.remote_addr()));
             self.check_by_gossip(cluster, to, addresses).await
         } else {
-            cluster.check_answer(answer.headers())
+            cluster.check_response(response.headers())
         };
         checked.map_err(|other| ClientError::OtherCluster {
             to: to.clone(),
             other,
-            is_refused: answer.status() == StatusCode::MISDIRECTED_REQUEST,
+            is_refused: response.status() == StatusCode::MISDIRECTED_REQUEST,
         })?;
-        Ok(answer)
+        Ok(response)
     }
 
     /// Hands a request to the pool. This is not an `async fn`, because that would compile hyper's
     /// client into each crate that makes a call.
     fn start(&self, request: Request<Full<Bytes>>) -> ResponseFuture {
-        self.pool.request(Outgoing::of(request))
+        self.pool.request(OutgoingBody::wrap(request))
     }
 
     /// Checks the cluster of a node of an older release, which names its cluster only in gossip. If
@@ -360,9 +362,9 @@ impl HttpClient {
         &self,
         cluster: &ClusterId,
         to: &Address,
-        connection: Option<Connection>,
+        connection: Option<ConnectionAddresses>,
     ) -> Result<(), OtherCluster> {
-        if connection.is_some_and(|connection| self.checked.holds(connection)) {
+        if connection.is_some_and(|connection| self.checked.is_checked(connection)) {
             return Ok(());
         }
         // This gossip message has no node records and requests none, so it has no effect.
@@ -372,8 +374,8 @@ impl HttpClient {
         self.bearer.write(request.headers_mut());
         let Some(uri) = self.uri(to, "/gossip") else { return Ok(()) };
         *request.uri_mut() = uri;
-        let Ok(mut answer) = self.start(request).await else { return Ok(()) };
-        let bytes = body::collect(answer.body_mut(), self.answer_bytes_max).await;
+        let Ok(mut response) = self.start(request).await else { return Ok(()) };
+        let bytes = body::collect(response.body_mut(), self.answer_bytes_max).await;
         let gossip: Gossip = serde_json::from_slice(&bytes.unwrap_or_default()).unwrap_or_default();
         let Some(name) = gossip.cluster else { return Ok(()) };
         cluster.check_name(&name)?;

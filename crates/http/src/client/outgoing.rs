@@ -21,22 +21,22 @@ pub const CONTINUE: HeaderValue = HeaderValue::from_static("100-continue");
 const CONTINUE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The body of a request.
-pub(super) struct Outgoing {
+pub(super) struct OutgoingBody {
     bytes: Full<Bytes>,
     /// Completes when the body may be sent. `None` if the body need not wait.
     gate: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
 }
 
-impl Outgoing {
+impl OutgoingBody {
     /// Wraps the body of `request`, and holds it back if the request has `Expect: 100-continue`.
-    pub(super) fn of(mut request: Request<Full<Bytes>>) -> Request<Self> {
+    pub(super) fn wrap(mut request: Request<Full<Bytes>>) -> Request<Self> {
         if request.headers().get(EXPECT) != Some(&CONTINUE) {
             return request.map(|bytes| Self { bytes, gate: None });
         }
         let agreed = CancellationToken::new();
         let waiting = agreed.clone().cancelled_owned();
-        hyper::ext::on_informational(&mut request, move |answer| {
-            if answer.status() == StatusCode::CONTINUE {
+        hyper::ext::on_informational(&mut request, move |response| {
+            if response.status() == StatusCode::CONTINUE {
                 agreed.cancel();
             }
         });
@@ -46,7 +46,7 @@ impl Outgoing {
     }
 }
 
-impl HttpBody for Outgoing {
+impl HttpBody for OutgoingBody {
     type Data = Bytes;
     type Error = Infallible;
 

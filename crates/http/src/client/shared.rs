@@ -17,16 +17,16 @@ const CALLS_MAX: usize = 2;
 
 /// Lets the nodes of a process share a few connections to each address.
 #[derive(Debug, Default)]
-pub struct SharedPool(Mutex<BTreeMap<Address, Line>>);
+pub struct SharedPool(Mutex<BTreeMap<Address, AddressPool>>);
 
 /// The state that all calls to one address share.
 #[derive(Debug)]
-struct Line {
+struct AddressPool {
     /// Limits the number of concurrent calls.
-    turns: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     /// The client whose connection pool and certificate all calls use. It is cleared when a call
     /// fails or gets a 403, so that the next caller's client takes over.
-    owner: Option<HttpClient>,
+    shared_client: Option<HttpClient>,
 }
 
 impl SharedPool {
@@ -43,26 +43,30 @@ impl SharedPool {
         after: Duration,
     ) -> Result<Reply, ClientError> {
         let address = client.shared_ports.locate(to, path).0;
-        let turns = self.with_line(&address, |line| line.turns.clone());
+        let permits = self.with_entry(&address, |entry| entry.permits.clone());
         let timed_out = |_| ClientError::Timeout { to: to.clone(), after };
-        let _permit = timeout(after, turns.acquire()).await.map_err(timed_out)?;
-        let client = self.with_line(&address, |line| {
-            let HttpClient { pool, tls, .. } = line.owner.get_or_insert_with(|| client.clone());
+        let _permit = timeout(after, permits.acquire()).await.map_err(timed_out)?;
+        let client = self.with_entry(&address, |entry| {
+            let HttpClient { pool, tls, .. } =
+                entry.shared_client.get_or_insert_with(|| client.clone());
             HttpClient { pool: pool.clone(), tls: tls.clone(), ..client.clone() }
         });
         let reply = client.post_json(to, path, json, after).await;
         if !reply.as_ref().is_ok_and(|reply| reply.status != StatusCode::FORBIDDEN) {
-            self.with_line(&address, |line| line.owner = None);
+            self.with_entry(&address, |entry| entry.shared_client = None);
         }
         reply
     }
 
     /// Runs `work` on the entry for `address`, which is created if necessary. Also removes unused
     /// entries.
-    fn with_line<T>(&self, address: &Address, work: impl FnOnce(&mut Line) -> T) -> T {
-        let mut lines = self.0.lock();
-        lines.retain(|_, line| line.owner.is_some() || Arc::strong_count(&line.turns) > 1);
-        let new = || Line { turns: Arc::new(Semaphore::new(CALLS_MAX)), owner: None };
-        work(lines.entry(address.clone()).or_insert_with(new))
+    fn with_entry<T>(&self, address: &Address, work: impl FnOnce(&mut AddressPool) -> T) -> T {
+        let mut entries = self.0.lock();
+        entries.retain(|_, entry| {
+            entry.shared_client.is_some() || Arc::strong_count(&entry.permits) > 1
+        });
+        let new =
+            || AddressPool { permits: Arc::new(Semaphore::new(CALLS_MAX)), shared_client: None };
+        work(entries.entry(address.clone()).or_insert_with(new))
     }
 }

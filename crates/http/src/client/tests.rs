@@ -8,7 +8,7 @@ use tower_service::Service as _;
 
 use super::*;
 use crate::TlsMode;
-use crate::fixture::{Authority, Responder, Server, TIMEOUT, in_time};
+use crate::fixture::{Authority, FnService, Server, TIMEOUT, with_timeout};
 
 const LIMITS: ClientLimits = ClientLimits {
     connect_timeout: Duration::from_secs(1),
@@ -18,8 +18,8 @@ const LIMITS: ClientLimits = ClientLimits {
 };
 
 #[tokio::test]
-async fn an_answer_is_read_whole_whatever_its_status() {
-    let server = Server::start(Responder(async |request: Request<Incoming>| {
+async fn a_response_is_read_completely_whatever_its_status() {
+    let server = Server::start(FnService(async |request: Request<Incoming>| {
         let path = request.uri().to_string();
         let read = request.into_body().collect().await.unwrap().to_bytes();
         let text = format!("{path} {}", String::from_utf8_lossy(&read));
@@ -36,8 +36,8 @@ async fn an_answer_is_read_whole_whatever_its_status() {
 }
 
 #[tokio::test]
-async fn a_body_that_is_announced_is_sent_only_to_a_server_that_reads_it() {
-    let server = Server::start(Responder(async |request: Request<Incoming>| {
+async fn with_expect_continue_a_body_is_sent_only_if_the_server_reads_it() {
+    let server = Server::start(FnService(async |request: Request<Incoming>| {
         if request.uri().path() == "/refuse" {
             return body::json_bytes(StatusCode::PAYLOAD_TOO_LARGE, "no".into());
         }
@@ -47,11 +47,11 @@ async fn a_body_that_is_announced_is_sent_only_to_a_server_that_reads_it() {
     .await;
     let client = HttpClient::new(&LIMITS);
     let bytes = Bytes::from(vec![0; 20_000_000]);
-    for (path, answer) in [("/refuse", "no\n"), ("/read", "20000000\n")] {
+    for (path, response) in [("/refuse", "no\n"), ("/read", "20000000\n")] {
         let request = Request::put("/").header(EXPECT, CONTINUE);
         let request = request.body(Full::new(bytes.clone())).unwrap();
         let reply = client.call(&server.address, path, request, TIMEOUT).await.unwrap();
-        assert_eq!(reply.body, answer);
+        assert_eq!(reply.body, response);
     }
     drop(client);
     server.stop().await;
@@ -59,7 +59,7 @@ async fn a_body_that_is_announced_is_sent_only_to_a_server_that_reads_it() {
 
 #[tokio::test]
 async fn without_tls_a_name_may_take_long_to_look_up() {
-    let server = Server::start(Responder(async |_| Response::new(Body::full("")))).await;
+    let server = Server::start(FnService(async |_| Response::new(Body::full("")))).await;
     let mut connector = Connector {
         alias: Arc::new(|_| None),
         tls: Tls::default(),
@@ -67,13 +67,13 @@ async fn without_tls_a_name_may_take_long_to_look_up() {
         timeout: Duration::ZERO,
     };
     let to = Address::new("localhost", server.address.port);
-    drop(in_time(connector.call(uri(Scheme::HTTP, &to, "/").unwrap())).await.unwrap());
+    drop(with_timeout(connector.call(uri(Scheme::HTTP, &to, "/").unwrap())).await.unwrap());
     server.stop().await;
 }
 
 #[tokio::test]
 async fn a_connection_without_tls_is_not_used_once_tls_is_required() {
-    let server = Server::start(Responder(async |_| Response::new(Body::full("")))).await;
+    let server = Server::start(FnService(async |_| Response::new(Body::full("")))).await;
     let authority = Authority::new();
     let tls = Tls::default();
     let client = HttpClient::with_tls(&LIMITS, tls.clone());
@@ -113,8 +113,8 @@ async fn a_connection_that_breaks_after_the_request_leaves_it_in_doubt() {
 }
 
 #[tokio::test]
-async fn a_late_or_endless_answer_is_an_error() {
-    let server = Server::start(Responder(async |request: Request<Incoming>| {
+async fn a_late_or_oversized_response_is_an_error() {
+    let server = Server::start(FnService(async |request: Request<Incoming>| {
         if request.uri().path() == "/late" {
             std::future::pending::<()>().await;
         }
@@ -132,24 +132,24 @@ async fn a_late_or_endless_answer_is_an_error() {
 }
 
 #[tokio::test]
-async fn an_answer_is_passed_on_as_it_arrives() {
+async fn a_proxied_response_is_forwarded_as_it_arrives() {
     let (mut sender, _, body) = Body::channel(1);
     let body = Mutex::new(Some(body));
-    let server = Server::start(Responder(move |_| {
+    let server = Server::start(FnService(move |_| {
         let body = body.lock().unwrap().take().unwrap();
         async { Response::new(body) }
     }))
     .await;
     let client = HttpClient::new(&LIMITS);
     let request = Request::new(Full::default());
-    let mut answer = client.proxy(&server.address, "/", request, TIMEOUT).await.unwrap();
-    assert!(!answer.headers().contains_key(TRANSFER_ENCODING));
+    let mut response = client.proxy(&server.address, "/", request, TIMEOUT).await.unwrap();
+    assert!(!response.headers().contains_key(TRANSFER_ENCODING));
     for text in ["one", "two"] {
         sender.send_data(text.into()).await.unwrap();
-        let frame = in_time(answer.body_mut().frame()).await.unwrap().unwrap();
+        let frame = with_timeout(response.body_mut().frame()).await.unwrap().unwrap();
         assert_eq!(frame.into_data().unwrap(), text);
     }
     drop(sender);
-    assert!(in_time(answer.body_mut().frame()).await.is_none());
+    assert!(with_timeout(response.body_mut().frame()).await.is_none());
     server.stop().await;
 }

@@ -41,7 +41,7 @@ const AUTHORITY: usize = 1;
 /// The printable characters in HPACK's Huffman code, grouped by the length of their codes, starting
 /// at 1 bit. The code is canonical, so this order is all that a decoder needs (RFC 7541, appendix
 /// B).
-const CODES: [&[u8]; 15] = [
+const HUFFMAN_CODES: [&[u8]; 15] = [
     b"",
     b"",
     b"",
@@ -61,62 +61,67 @@ const CODES: [&[u8]; 15] = [
 
 /// Wraps the socket of an HTTP/2 connection, and replaces each malformed authority that it reads.
 #[derive(Debug)]
-pub(super) struct Repaired<T> {
+pub(super) struct AuthorityRepair<T> {
     io: T,
     /// Bytes that were read from the socket but not yet passed on: at most one frame and one read.
-    arrived: BytesMut,
+    buffered: BytesMut,
     /// How many of the next bytes may be passed on without a check. Some of them may not have
     /// arrived yet.
-    checked: usize,
-    client: Client,
+    checked_bytes: usize,
+    client: ClientKind,
 }
 
 /// The kind of client, as the first request of a connection reveals it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Client {
+enum ClientKind {
     Unknown,
-    Correct,
+    WellFormed,
     /// The client sends a malformed authority. All its requests must be checked, because it sends
     /// the value again whenever the value has dropped out of the HPACK table.
-    Old,
+    Malformed,
 }
 
-impl<T> Repaired<T> {
+impl<T> AuthorityRepair<T> {
     pub(super) fn new(io: T) -> Self {
-        Self { io, arrived: BytesMut::new(), checked: PREFACE_BYTES, client: Client::Unknown }
+        Self {
+            io,
+            buffered: BytesMut::new(),
+            checked_bytes: PREFACE_BYTES,
+            client: ClientKind::Unknown,
+        }
     }
 
     /// Checks the first buffered frame and repairs its authority, if enough of the frame has
     /// arrived.
     fn check_frame(&mut self) {
-        let Some(&[a, b, c, kind, flags]) = self.arrived.first_chunk() else { return };
+        let Some(&[a, b, c, kind, flags]) = self.buffered.first_chunk() else { return };
         let length = usize::from(a) << 16 | usize::from(b) << 8 | usize::from(c);
         let end = FRAME_HEAD_BYTES + length;
         if kind != HEADERS || length > FRAME_BYTES_MAX.into() {
-            self.checked = end;
+            self.checked_bytes = end;
             return;
         }
-        let Some(frame) = self.arrived.get(..end) else { return };
+        let Some(frame) = self.buffered.get(..end) else { return };
         let start = FRAME_HEAD_BYTES
             + usize::from(flags & PADDED != 0)
             + 5 * usize::from(flags & PRIORITY != 0);
-        self.checked = end;
+        self.checked_bytes = end;
         if let Some((range, replacement)) = repair(frame, start) {
-            let mut bytes = self.arrived.to_vec();
-            self.checked = end - range.len() + replacement.len();
+            let mut bytes = self.buffered.to_vec();
+            self.checked_bytes = end - range.len() + replacement.len();
             bytes.splice(range, replacement);
-            let [.., a, b, c] = (self.checked - FRAME_HEAD_BYTES).to_be_bytes();
+            let [.., a, b, c] = (self.checked_bytes - FRAME_HEAD_BYTES).to_be_bytes();
             bytes.splice(..3, [a, b, c]);
-            self.arrived = bytes.as_slice().into();
-            self.client = Client::Old;
-        } else if self.client == Client::Unknown {
-            self.checked = self.arrived.len();
-            self.client = Client::Correct;
+            self.buffered = bytes.as_slice().into();
+            self.client = ClientKind::Malformed;
+        } else if self.client == ClientKind::Unknown {
+            self.checked_bytes = self.buffered.len();
+            self.client = ClientKind::WellFormed;
         }
     }
 }
 
-impl<T: Read + Unpin> Repaired<T> {
+impl<T: Read + Unpin> AuthorityRepair<T> {
     /// Reads while checking frames. This is never inlined, so that connections that need no checks
     /// do not pay for zeroing its buffer.
     #[inline(never)]
@@ -127,14 +132,14 @@ impl<T: Read + Unpin> Repaired<T> {
     ) -> Poll<io::Result<()>> {
         let mut buffer = [0; 8 << 10];
         while to.remaining() > 0 {
-            if self.checked == 0 {
+            if self.checked_bytes == 0 {
                 self.check_frame();
             }
-            let count = self.checked.min(self.arrived.len()).min(to.remaining());
+            let count = self.checked_bytes.min(self.buffered.len()).min(to.remaining());
             if count > 0 {
-                to.put_slice(self.arrived.split_at(count).0);
-                self.arrived.advance(count);
-                self.checked -= count;
+                to.put_slice(self.buffered.split_at(count).0);
+                self.buffered.advance(count);
+                self.checked_bytes -= count;
                 break;
             }
             let mut read = ReadBuf::new(&mut buffer);
@@ -142,29 +147,29 @@ impl<T: Read + Unpin> Repaired<T> {
             if read.filled().is_empty() {
                 break;
             }
-            self.arrived.extend_from_slice(read.filled());
+            self.buffered.extend_from_slice(read.filled());
         }
-        if self.client == Client::Correct && self.arrived.is_empty() {
-            self.arrived = BytesMut::new();
+        if self.client == ClientKind::WellFormed && self.buffered.is_empty() {
+            self.buffered = BytesMut::new();
         }
         Poll::Ready(Ok(()))
     }
 }
 
-impl<T: Read + Unpin> Read for Repaired<T> {
+impl<T: Read + Unpin> Read for AuthorityRepair<T> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         to: ReadBufCursor<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.client == Client::Correct && self.arrived.is_empty() {
+        if self.client == ClientKind::WellFormed && self.buffered.is_empty() {
             return Pin::new(&mut self.io).poll_read(cx, to);
         }
         self.poll_checked(cx, to)
     }
 }
 
-impl<T: Write + Unpin> Write for Repaired<T> {
+impl<T: Write + Unpin> Write for AuthorityRepair<T> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -204,7 +209,7 @@ fn repair(frame: &[u8], start: usize) -> Option<(Range<usize>, Vec<u8>)> {
         // The first bits say what kind of field this is (RFC 7541 §6).
         let (index_bits, is_added_to_table) = match rest.first()? {
             0x80.. => {
-                if integer(&mut rest, 7)? == AUTHORITY {
+                if take_integer(&mut rest, 7)? == AUTHORITY {
                     // The static table's entry has an empty authority. Remove the field, since a
                     // request may omit it.
                     return Some((field..position(rest), Vec::new()));
@@ -213,17 +218,17 @@ fn repair(frame: &[u8], start: usize) -> Option<(Range<usize>, Vec<u8>)> {
             }
             0x40.. => (6, true),
             0x20.. => {
-                integer(&mut rest, 5)?;
+                take_integer(&mut rest, 5)?;
                 continue;
             }
             _ => (4, false),
         };
-        let is_authority = match integer(&mut rest, index_bits)? {
-            0 => string(&mut rest)?.is(b":authority"),
+        let is_authority = match take_integer(&mut rest, index_bits)? {
+            0 => take_string(&mut rest)?.is(b":authority"),
             index => index == AUTHORITY,
         };
         let value_start = position(rest);
-        let value = string(&mut rest)?;
+        let value = take_string(&mut rest)?;
         if !is_authority {
             continue;
         }
@@ -234,13 +239,13 @@ fn repair(frame: &[u8], start: usize) -> Option<(Range<usize>, Vec<u8>)> {
             // An empty value cannot be repaired: any other value would change the size of the
             // table.
             (true, 0) => None,
-            (true, length) => Some((value_start..position(rest), zeros(length))),
+            (true, length) => Some((value_start..position(rest), encode_zeros(length))),
         };
     }
 }
 
 /// Consumes an HPACK integer whose prefix is the low `bits` bits of the first byte (RFC 7541 §5.1).
-fn integer(rest: &mut &[u8], bits: u32) -> Option<usize> {
+fn take_integer(rest: &mut &[u8], bits: u32) -> Option<usize> {
     let mask = (1 << bits) - 1;
     let mut number = usize::from(*rest.split_off_first()?) & mask;
     if number < mask {
@@ -257,24 +262,24 @@ fn integer(rest: &mut &[u8], bits: u32) -> Option<usize> {
 }
 
 /// A header name or value in its HPACK encoding.
-struct Text<'a> {
+struct HpackString<'a> {
     bytes: &'a [u8],
     is_huffman: bool,
 }
 
 /// Consumes an HPACK string literal (RFC 7541 §5.2).
-fn string<'a>(rest: &mut &'a [u8]) -> Option<Text<'a>> {
+fn take_string<'a>(rest: &mut &'a [u8]) -> Option<HpackString<'a>> {
     let is_huffman = *rest.first()? >= 0x80;
-    let length = integer(rest, 7)?;
-    Some(Text { bytes: rest.split_off(..length)?, is_huffman })
+    let length = take_integer(rest, 7)?;
+    Some(HpackString { bytes: rest.split_off(..length)?, is_huffman })
 }
 
-impl Text<'_> {
+impl HpackString<'_> {
     fn is(&self, text: &[u8]) -> bool {
         self.decoded().is_some_and(|decoded| decoded == text)
     }
 
-    /// Decodes the string. Returns `None` if it has a character that is not in [`CODES`].
+    /// Decodes the string. Returns `None` if it has a character that is not in [`HUFFMAN_CODES`].
     fn decoded(&self) -> Option<Vec<u8>> {
         if !self.is_huffman {
             return Some(self.bytes.to_vec());
@@ -286,7 +291,7 @@ impl Text<'_> {
         let mut offset = 0;
         for byte in self.bytes {
             for shift in (0..8).rev() {
-                let characters = CODES.get(bits)?;
+                let characters = HUFFMAN_CODES.get(bits)?;
                 offset = offset * 2 + usize::from(byte >> shift & 1);
                 if let Some(character) = characters.get(offset) {
                     text.push(*character);
@@ -304,7 +309,7 @@ impl Text<'_> {
 
 /// Returns the Huffman-encoded HPACK string of `count` times the digit 0. That digit's code is five
 /// zero bits and no code is shorter, so the result is never longer than the string it replaces.
-fn zeros(count: usize) -> Vec<u8> {
+fn encode_zeros(count: usize) -> Vec<u8> {
     let length = (5 * count).div_ceil(8);
     let low_byte_with_top_bit = |number: usize| 0x80 | number.to_le_bytes()[0];
     let mut string = vec![low_byte_with_top_bit(length.min(0x7f))];
@@ -341,16 +346,16 @@ mod tests {
             // Codes of 12, 13, 8 and 15 bits.
             (b"\xff\xaf\xfd\xfd\xff\xfc", "#[;<"),
         ] {
-            assert!(Text { bytes, is_huffman: true }.is(text.as_bytes()), "{text}");
+            assert!(HpackString { bytes, is_huffman: true }.is(text.as_bytes()), "{text}");
         }
     }
 
     #[test]
     fn the_replacement_has_the_length_of_the_original_and_is_valid() {
         for count in 1..600 {
-            let written = zeros(count);
+            let written = encode_zeros(count);
             let mut rest = written.as_slice();
-            let read = string(&mut rest).unwrap().decoded().unwrap();
+            let read = take_string(&mut rest).unwrap().decoded().unwrap();
             assert!(rest.is_empty() && read == vec![b'0'; count], "{count}");
             Authority::try_from(read).unwrap();
         }
@@ -367,8 +372,8 @@ mod tests {
         let malformed = connection(b"\x83\x41\x03a/b\x84", b"\x83\x00\x0a:authority\x01#\x84");
         let repaired = connection(b"\x83\x41\x82\x00\x01\x84", b"\x83\x84");
         for size in 1..=malformed.len() {
-            assert_eq!(passed(&valid, size).await, valid, "{size}");
-            assert_eq!(passed(&malformed, size).await, repaired, "{size}");
+            assert_eq!(read_through_repair(&valid, size).await, valid, "{size}");
+            assert_eq!(read_through_repair(&malformed, size).await, repaired, "{size}");
         }
     }
 
@@ -392,9 +397,9 @@ mod tests {
     }
 
     /// Returns what `h2` would read if `bytes` arrived in chunks of `size` bytes.
-    async fn passed(bytes: &[u8], size: usize) -> Vec<u8> {
+    async fn read_through_repair(bytes: &[u8], size: usize) -> Vec<u8> {
         let (mut client, server) = duplex(size);
-        let mut server = TokioIo::new(Repaired::new(TokioIo::new(server)));
+        let mut server = TokioIo::new(AuthorityRepair::new(TokioIo::new(server)));
         let mut read = Vec::new();
         let write = async move { client.write_all(bytes).await };
         tokio::try_join!(write, server.read_to_end(&mut read)).unwrap();

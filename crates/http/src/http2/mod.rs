@@ -26,15 +26,16 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use tracing::{Instrument as _, debug};
 
-use self::authority::{FRAME_BYTES_MAX, Repaired};
+use self::authority::{AuthorityRepair, FRAME_BYTES_MAX};
 pub use self::unread::MayWait;
-use self::unread::{Parts, Unread};
+use self::unread::{ChunkedBody, UnreadChunks};
 use super::body::Body;
 use super::grpc;
 use super::poll_on_wake::PollOnWake;
 use super::server::any_service::AnyService;
 use super::server::{
-    Answering, ConnectionQuota, ServerLimits, Wire, drain, record_tls, too_many_connections,
+    BusyBody, ConnectionQuota, ServedSocket, ServerLimits, drain, record_tls,
+    too_many_connections_response,
 };
 use super::stream::Stream;
 use super::tls::{Secured, Tls};
@@ -44,7 +45,7 @@ use super::tls::{Secured, Tls};
 pub(super) const PREFACE: &[u8] = b"PRI";
 
 /// The ALPN protocols that a node offers, in order of preference.
-pub(super) const PROTOCOLS: [&[u8]; 2] = [HTTP2, b"http/1.1"];
+pub(super) const ALPN_PROTOCOLS: [&[u8]; 2] = [HTTP2, b"http/1.1"];
 
 /// The ALPN name of HTTP/2.
 pub(super) const HTTP2: &[u8] = b"h2";
@@ -55,11 +56,11 @@ const REQUESTS_MAX: u32 = 4096;
 
 /// The flow-control window of a request: how many bytes of its body a caller may send before the
 /// handler reads them.
-const UNREAD_BYTES_MAX: u32 = 64 << 10;
+const STREAM_WINDOW_BYTES: u32 = 64 << 10;
 
 /// The flow-control window of a request from a distant caller, for which each window costs a long
 /// round trip. The price is that fewer such bodies can wait for the memory budget.
-const FAR_UNREAD_BYTES_MAX: u32 = 1 << 20;
+const DISTANT_STREAM_WINDOW_BYTES: u32 = 1 << 20;
 
 tokio::task_local! {
     /// The flow-control window, in bytes, of the request that this task serves.
@@ -70,26 +71,26 @@ tokio::task_local! {
 /// before the current task reads it. The result lies between the default window and this request's
 /// window.
 pub(super) fn unread_bytes_max(bytes: usize) -> usize {
-    let window = WINDOW.try_with(|window| *window).unwrap_or(UNREAD_BYTES_MAX);
-    let bytes = u32::try_from(bytes).unwrap_or(window).clamp(UNREAD_BYTES_MAX, window);
+    let window = WINDOW.try_with(|window| *window).unwrap_or(STREAM_WINDOW_BYTES);
+    let bytes = u32::try_from(bytes).unwrap_or(window).clamp(STREAM_WINDOW_BYTES, window);
     usize::try_from(bytes).unwrap_or(usize::MAX)
 }
 
 /// The flow-control window of the whole connection. It is larger than the budget for bodies that
 /// wait for memory. Waiting bodies could fill a smaller window, and the bodies that hold the memory
 /// could then never finish.
-const ALL_UNREAD_BYTES_MAX: u32 = REQUESTS_MAX * UNREAD_BYTES_MAX;
+const CONNECTION_WINDOW_BYTES: u32 = REQUESTS_MAX * STREAM_WINDOW_BYTES;
 
 /// How many requests may arrive together with their cancellation, before the connection's task has
 /// accepted them. Above this limit, `h2` closes the connection. Its default is 20, but a node that
 /// was paused finds thousands.
-const CANCELLED_MAX: usize = 1 << 16;
+const PENDING_RESETS_MAX: usize = 1 << 16;
 
 /// How many streams `h2` may reset because of errors during the life of a connection, before it
 /// closes the connection. The default is 1024, but correct clients cause such resets too, when a
 /// body arrives after its request was refused. Some limit must remain, because each reset stays in
 /// memory until the caller reads it.
-const RESETS_MAX: usize = 1 << 16;
+const ERROR_RESETS_MAX: usize = 1 << 16;
 
 /// How many bytes of one response may be buffered for the socket, if the caller's window allows
 /// them.
@@ -100,14 +101,14 @@ const HEADER_BYTES_MAX: u32 = 64 << 10;
 
 /// How often the server pings a caller to check that it is still there. A streamed response may be
 /// silent for hours.
-const PING: Duration = Duration::from_secs(30);
+const PING_INTERVAL: Duration = Duration::from_secs(30);
 
 /// How long the reply to a ping may take. If the caller's machine is gone, the kernel notices
 /// sooner.
 const PING_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How often a connection looks for responses that the caller has stopped reading.
-const CHECK: Duration = Duration::from_secs(1);
+const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long the graceful shutdown of an idle connection may take.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -134,61 +135,72 @@ pub(super) struct Http2 {
 
 impl Http2 {
     /// Serves the connection until it closes. A connection that gets no slot is closed after its
-    /// first response. `is_far` selects the larger flow-control window.
-    pub(super) async fn serve(self, stream: Stream, service: Arc<dyn AnyService>, is_far: bool) {
+    /// first response. `is_distant` selects the larger flow-control window.
+    pub(super) async fn serve(
+        self,
+        stream: Stream,
+        service: Arc<dyn AnyService>,
+        is_distant: bool,
+    ) {
         let Self { quota, limits, idle_timeout, shutdown, tracker, tls, secured, .. } = self;
         let is_plain_allowed = self.is_plain_allowed;
-        let unread = Unread::default();
+        let unread = UnreadChunks::default();
         let activity = quota.activity.clone();
         let has_slot = quota.has_slot();
         // Cancelled once a caller without a slot has its response.
         let refused = CancellationToken::new();
         // The request handler owns these clones.
-        let (handler_activity, handler_unread) = (activity.clone(), unread.clone());
-        let (handler_secured, handler_tls) = (secured.clone(), tls.clone());
+        let handler_activity = activity.clone();
+        let handler_unread = unread.clone();
+        let handler_secured = secured.clone();
+        let handler_tls = tls.clone();
         let refusal = refused.clone();
         let handler = service_fn(move |mut request: Request<Incoming>| {
-            name_host(&mut request);
+            copy_authority_to_host(&mut request);
             record_tls(&mut request, handler_secured.as_ref(), is_plain_allowed, &handler_tls);
             let busy = handler_activity.busy();
             let unread = handler_unread.clone();
             let is_head = request.method() == Method::HEAD;
             let is_grpc = grpc::is_declared(request.headers());
-            let call = quota.passes(&mut request).then(|| quota.call(service.clone(), request));
+            let call =
+                quota.admit_request(&mut request).then(|| quota.call(service.clone(), request));
             let above_limit = (!has_slot).then(|| (quota.clone(), refusal.clone()));
             async move {
-                let mut answer = match call {
+                let mut response = match call {
                     Some(call) => call.await,
-                    None => too_many_connections(limits.connections_max),
+                    None => too_many_connections_response(limits.connections_max),
                 };
                 if let Some((_, refusal)) = above_limit.filter(|(quota, _)| !quota.has_slot()) {
                     refusal.cancel();
                 }
                 if is_grpc {
-                    answer = grpc::with_status(answer);
+                    response = grpc::convert_http_error(response);
                 }
                 if is_head {
-                    strip_body(&mut answer);
+                    strip_body(&mut response);
                 }
-                finish_headers(answer.headers_mut());
-                let may_wait = answer.extensions().get().copied();
+                finish_headers(response.headers_mut());
+                let may_wait = response.extensions().get().copied();
                 Ok::<_, Infallible>(
-                    answer.map(|body| Parts::new(Answering::new(body, busy), may_wait, unread)),
+                    response
+                        .map(|body| ChunkedBody::new(BusyBody::new(body, busy), may_wait, unread)),
                 )
             }
         });
         let running = Arc::default();
-        let window = if is_far { FAR_UNREAD_BYTES_MAX } else { UNREAD_BYTES_MAX };
-        let connection = builder(Tasks { tracker, running: Arc::downgrade(&running), window })
-            .serve_connection(Repaired::new(Wire::for_http2(stream, activity.clone())), handler);
+        let window = if is_distant { DISTANT_STREAM_WINDOW_BYTES } else { STREAM_WINDOW_BYTES };
+        let executor = RequestExecutor { tracker, running: Arc::downgrade(&running), window };
+        let socket = AuthorityRepair::new(ServedSocket::for_http2(stream, activity.clone()));
+        let connection = builder(executor).serve_connection(socket, handler);
         let mut connection = pin!(connection);
-        let mut must_end = PollOnWake::new(async {
+        let mut must_close = PollOnWake::new(async {
+            // If TLS was already required when a plain connection opened, keep the connection, so
+            // that its responses can tell the caller to use TLS.
+            let can_become_outdated = secured.is_some() || is_plain_allowed;
             tokio::select! {
                 () = shutdown.cancelled() => {}
                 () = refused.cancelled() => {}
-                // If TLS was already required when a plain connection opened, keep the connection,
-                // so that its responses can tell the caller to use TLS.
-                why = tls.outdates(secured.as_ref()), if secured.is_some() || is_plain_allowed => {
+                why = tls.until_outdated(secured.as_ref()), if can_become_outdated => {
                     debug!(%why, "a connection must end");
                 }
             }
@@ -197,11 +209,11 @@ impl Http2 {
             tokio::select! {
                 biased;
                 done = connection.as_mut() => break done,
-                () = &mut must_end => {
+                () = &mut must_close => {
                     connection.as_mut().graceful_shutdown();
                     break drain(connection, &shutdown, limits).await;
                 }
-                () = PollOnWake::new(activity.unused(idle_timeout)) => {
+                () = PollOnWake::new(activity.until_idle(idle_timeout)) => {
                     connection.as_mut().graceful_shutdown();
                     tokio::select! {
                         biased;
@@ -211,10 +223,10 @@ impl Http2 {
                         () = sleep(CLOSE_TIMEOUT) => if !activity.is_busy() { return },
                     }
                 }
-                () = sleep(CHECK) => {
+                () = sleep(STALL_CHECK_INTERVAL) => {
                     let stalled = unread.stalled(limits.stall_timeout);
                     let mut running = running.lock();
-                    running.forget_ended();
+                    running.remove_finished();
                     running.cancel(&stalled);
                 }
             }
@@ -235,28 +247,28 @@ fn strip_body(response: &mut Response<Body>) {
 
 /// Returns a connection builder that sets every limit explicitly, so that no limit depends on
 /// hyper's defaults.
-fn builder(tasks: Tasks) -> http2::Builder<Tasks> {
-    let window = tasks.window;
-    let mut builder = http2::Builder::new(tasks);
+fn builder(executor: RequestExecutor) -> http2::Builder<RequestExecutor> {
+    let window = executor.window;
+    let mut builder = http2::Builder::new(executor);
     builder
         .timer(TokioTimer::new())
         .auto_date_header(false)
         .max_concurrent_streams(REQUESTS_MAX)
-        .initial_connection_window_size(ALL_UNREAD_BYTES_MAX)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .initial_stream_window_size(window)
         .max_frame_size(u32::from(FRAME_BYTES_MAX))
         .max_header_list_size(HEADER_BYTES_MAX)
         .max_send_buf_size(UNSENT_BYTES_MAX)
-        .max_pending_accept_reset_streams(CANCELLED_MAX)
-        .max_local_error_reset_streams(RESETS_MAX)
-        .keep_alive_interval(PING)
+        .max_pending_accept_reset_streams(PENDING_RESETS_MAX)
+        .max_local_error_reset_streams(ERROR_RESETS_MAX)
+        .keep_alive_interval(PING_INTERVAL)
         .keep_alive_timeout(PING_TIMEOUT);
     builder
 }
 
 /// Copies the authority of the URI, where HTTP/2 carries the host, into the `Host` header. The
 /// check for cross-site requests reads that header.
-fn name_host(request: &mut Request<Incoming>) {
+fn copy_authority_to_host(request: &mut Request<Incoming>) {
     if request.headers().contains_key(HOST) {
         return;
     }
@@ -281,16 +293,16 @@ fn finish_headers(headers: &mut HeaderMap) {
 
 /// The executor that spawns a task for each request of a connection.
 #[derive(Debug, Clone)]
-struct Tasks {
+struct RequestExecutor {
     tracker: TaskTracker,
     /// A weak reference, because the connection owns the tasks, so that they are aborted when it
     /// closes.
-    running: Weak<Mutex<Running>>,
+    running: Weak<Mutex<RequestTasks>>,
     /// The flow-control window of each request, in bytes.
     window: u32,
 }
 
-impl<F> Executor<F> for Tasks
+impl<F> Executor<F> for RequestExecutor
 where
     F: Future<Output = ()> + Send + 'static,
 {
@@ -304,19 +316,19 @@ where
 /// The request tasks of one connection, including some that have finished. A `JoinSet` would cost
 /// each request one more allocation and several more locks.
 #[derive(Debug, Default)]
-struct Running(Vec<AbortOnDropHandle<()>>);
+struct RequestTasks(Vec<AbortOnDropHandle<()>>);
 
-impl Running {
+impl RequestTasks {
     fn spawn(&mut self, request: impl Future<Output = ()> + Send + 'static) {
         if self.0.len() == self.0.capacity() {
-            self.forget_ended();
+            self.remove_finished();
         }
         self.0.push(AbortOnDropHandle::new(tokio::spawn(request)));
     }
 
     /// Removes the finished tasks. Leaves capacity for as many new tasks as remain, so that the
     /// cost of the next pass is amortized over them.
-    fn forget_ended(&mut self) {
+    fn remove_finished(&mut self) {
         self.0.retain(|task| !task.is_finished());
         let spare = self.0.len().max(4);
         self.0.shrink_to(4 * spare);

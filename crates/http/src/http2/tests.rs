@@ -13,7 +13,7 @@ use tokio::net::TcpStream;
 use super::*;
 use crate::body::{Body, json_bytes};
 use crate::budget::{MemoryBudget, hold};
-use crate::fixture::{Authority, LIMITS, Raw, Responder, Server, in_time};
+use crate::fixture::{Authority, FnService, LIMITS, RawConnection, Server, with_timeout};
 use crate::{Address, TlsMode};
 
 type Caller = SendRequest<Empty<Bytes>>;
@@ -32,7 +32,7 @@ fn get(path: &str) -> Request<Empty<Bytes>> {
 }
 
 /// Responds with the request's host. `/never` gets no response, and `/long` gets 8 MiB.
-async fn answer(request: Request<Incoming>) -> Response<Body> {
+async fn handler(request: Request<Incoming>) -> Response<Body> {
     match request.uri().path() {
         "/never" => pending().await,
         "/long" => json_bytes(StatusCode::OK, vec![b' '; 8 << 20].into()),
@@ -46,7 +46,7 @@ async fn text(response: Response<Incoming>) -> Vec<u8> {
 
 #[tokio::test]
 async fn a_connection_forgets_its_ended_requests_and_ends_the_others() {
-    let mut running = Running::default();
+    let mut running = RequestTasks::default();
     let held = Arc::new(());
     let held_by_task = held.clone();
     running.spawn(async move {
@@ -66,22 +66,22 @@ async fn a_connection_forgets_its_ended_requests_and_ends_the_others() {
 
 #[tokio::test]
 async fn requests_do_not_wait_for_each_other_and_other_callers_get_their_protocol() {
-    let server = Server::start(Responder(answer)).await;
+    let server = Server::start(FnService(handler)).await;
     let mut caller = open(&server.address).await;
     let never = tokio::spawn(caller.send_request(get("/never")));
-    let response = in_time(caller.send_request(get("/"))).await.unwrap();
+    let response = with_timeout(caller.send_request(get("/"))).await.unwrap();
     httpdate::parse_http_date(response.headers()[DATE].to_str().unwrap()).unwrap();
     assert_eq!(text(response).await, b"node\n");
-    let long = in_time(caller.send_request(get("/long"))).await.unwrap();
-    assert_eq!(in_time(text(long)).await.len(), (8 << 20) + 1);
+    let long = with_timeout(caller.send_request(get("/long"))).await.unwrap();
+    assert_eq!(with_timeout(text(long)).await.len(), (8 << 20) + 1);
     assert!(!never.is_finished());
     // The first bytes arrive one by one, and begin like the HTTP/2 preface.
-    let mut raw = Raw::open(&server.address).await;
+    let mut raw = RawConnection::open(&server.address).await;
     for part in ["P", "O", "ST / HTTP/1.1\r\nhost: a\r\n\r\n"] {
         raw.write(part).await;
         sleep(Duration::from_millis(20)).await;
     }
-    assert_eq!(raw.read_answer().await.1, "a");
+    assert_eq!(raw.read_response().await.1, "a");
     drop((caller, never, raw));
     server.stop().await;
 }
@@ -90,11 +90,11 @@ async fn requests_do_not_wait_for_each_other_and_other_callers_get_their_protoco
 async fn a_connection_ends_when_it_is_idle_and_stays_while_it_has_a_request() {
     let header_read_timeout = Duration::from_millis(300);
     let limits = ServerLimits { header_read_timeout, ..LIMITS };
-    let server = Server::start_with(limits, Responder(answer)).await;
+    let server = Server::start_with(limits, FnService(handler)).await;
     let (mut idle, mut busy) = (open(&server.address).await, open(&server.address).await);
-    in_time(idle.send_request(get("/"))).await.unwrap();
+    with_timeout(idle.send_request(get("/"))).await.unwrap();
     let never = tokio::spawn(busy.send_request(get("/never")));
-    in_time(async {
+    with_timeout(async {
         while !idle.is_closed() {
             sleep(Duration::from_millis(10)).await;
         }
@@ -102,14 +102,14 @@ async fn a_connection_ends_when_it_is_idle_and_stays_while_it_has_a_request() {
     .await;
     assert!(!busy.is_closed() && !never.is_finished());
     server.stop().await;
-    assert!(in_time(never).await.unwrap().is_err());
+    assert!(with_timeout(never).await.unwrap().is_err());
 }
 
 #[tokio::test]
-async fn an_unread_answer_is_cancelled_alone_unless_it_may_wait() {
+async fn only_the_unread_response_is_cancelled_unless_it_may_wait() {
     static PLAIN: MemoryBudget = MemoryBudget::new(1);
     const BYTES: usize = 1 << 20;
-    let answer = |request: Request<Incoming>| async move {
+    let handler = |request: Request<Incoming>| async move {
         let (budget, may_wait) = match request.uri().path() {
             "/waits" => (None, Some(MayWait)),
             _ => (Some(&PLAIN), None),
@@ -122,19 +122,19 @@ async fn an_unread_answer_is_cancelled_alone_unless_it_may_wait() {
         response
     };
     let limits = ServerLimits { stall_timeout: Duration::from_millis(100), ..LIMITS };
-    let server = Server::start_with(limits, Responder(answer)).await;
+    let server = Server::start_with(limits, FnService(handler)).await;
     let mut caller = open(&server.address).await;
     let mut unread = Vec::new();
     for path in ["/waits", "/plain"] {
-        unread.push(in_time(caller.send_request(get(path))).await.unwrap());
+        unread.push(with_timeout(caller.send_request(get(path))).await.unwrap());
     }
 
     // The memory of the `/plain` response is released when that response is cancelled.
-    in_time(PLAIN.take(1)).await;
+    with_timeout(PLAIN.take(1)).await;
 
     let mut lengths = Vec::new();
     for response in unread {
-        let body = in_time(response.into_body().collect()).await;
+        let body = with_timeout(response.into_body().collect()).await;
         lengths.push(body.ok().map(|it| it.to_bytes().len()));
     }
     assert_eq!(lengths, [Some(BYTES), None]);
@@ -144,7 +144,7 @@ async fn an_unread_answer_is_cancelled_alone_unless_it_may_wait() {
 
 #[tokio::test]
 async fn bodies_that_nobody_reads_yet_do_not_block_the_connection() {
-    let server = Server::start(Responder(async |request: Request<Incoming>| {
+    let server = Server::start(FnService(async |request: Request<Incoming>| {
         if request.uri().path() == "/never" {
             return pending().await;
         }
@@ -162,7 +162,7 @@ async fn bodies_that_nobody_reads_yet_do_not_block_the_connection() {
         caller.send_request(request.body(Body::full(body.clone())).unwrap())
     };
     let waiting: Vec<_> = (0..300).map(|_| post("/never")).collect();
-    assert_eq!(text(in_time(post("/")).await.unwrap()).await, b"1048576");
+    assert_eq!(text(with_timeout(post("/")).await.unwrap()).await, b"1048576");
     drop((waiting, caller));
     server.stop().await;
 }
@@ -171,21 +171,21 @@ async fn bodies_that_nobody_reads_yet_do_not_block_the_connection() {
 async fn thousands_of_cancelled_requests_do_not_end_the_connection() {
     let cancelled = |stream| [frame(1, 4, stream, NEVER), frame(3, 0, stream, &[0, 0, 0, 8])];
     let frames = (0..5000).flat_map(|number| cancelled(2 * number + 1));
-    assert_eq!(answer_after(frames, 10_001, ROOT).await, b"a\n");
+    assert_eq!(response_after(frames, 10_001, ROOT).await, b"a\n");
 }
 
 #[tokio::test]
 async fn thousands_of_streams_with_errors_do_not_end_the_connection() {
     // These requests are invalid, because they have no `:scheme`.
     let frames = (0..2000).map(|number| frame(1, 5, 2 * number + 1, b"\x82\x84"));
-    assert_eq!(answer_after(frames, 4001, ROOT).await, b"a\n");
+    assert_eq!(response_after(frames, 4001, ROOT).await, b"a\n");
 }
 
 #[tokio::test]
 async fn many_short_messages_that_nobody_reads_yet_do_not_end_the_connection() {
     let messages = (0..9000).map(|_| frame(0, 0, 1, b"\0\0\0\0\x02\x08\x07"));
     let frames = [frame(1, 4, 1, NEVER)].into_iter().chain(messages);
-    assert_eq!(answer_after(frames, 3, ROOT).await, b"a\n");
+    assert_eq!(response_after(frames, 3, ROOT).await, b"a\n");
 }
 
 #[tokio::test]
@@ -194,7 +194,7 @@ async fn a_malformed_authority_is_replaced_in_the_table_of_headers_too() {
         let length = u8::try_from(authority.len()).unwrap();
         let first = [b"\x82\x86\x04\x06/never\x41", &[length][..], authority.as_bytes()].concat();
         // The second request refers to the entry that the first one has made.
-        let host = answer_after([frame(1, 5, 1, &first)], 3, b"\x82\x86\x84\xbe").await;
+        let host = response_after([frame(1, 5, 1, &first)], 3, b"\x82\x86\x84\xbe").await;
         assert_eq!(host.trim_ascii_end(), vec![b'0'; authority.len()]);
     }
 }
@@ -202,11 +202,11 @@ async fn a_malformed_authority_is_replaced_in_the_table_of_headers_too() {
 #[tokio::test]
 async fn idle_connections_are_closed_for_new_callers() {
     let limits = ServerLimits { connections_max: 4, ..LIMITS };
-    let server = Server::start_with(limits, Responder(answer)).await;
+    let server = Server::start_with(limits, FnService(handler)).await;
     let mut callers = Vec::new();
     for _ in 0..8 {
         let mut caller = open(&server.address).await;
-        let response = in_time(caller.send_request(get("/"))).await.unwrap();
+        let response = with_timeout(caller.send_request(get("/"))).await.unwrap();
         assert_eq!(response.status(), StatusCode::OK);
         callers.push(caller);
         sleep(Duration::from_millis(250)).await;
@@ -235,7 +235,7 @@ async fn with_tls_both_sides_agree_on_the_protocol() {
         let (stream, mut caller) = tokio::join!(accepted, connected);
         assert_eq!(stream.is_http2(), chosen);
         drop(stream);
-        drop(in_time(caller.read(&mut [0])).await);
+        drop(with_timeout(caller.read(&mut [0])).await);
     }
 }
 
@@ -250,21 +250,21 @@ fn frame(kind: u8, flags: u8, stream: u32, content: &[u8]) -> Vec<u8> {
 
 /// Sends `frames` all at once, and then a request with these `headers`. Returns the body of the
 /// response to that request.
-async fn answer_after(
+async fn response_after(
     frames: impl IntoIterator<Item = Vec<u8>>,
     stream: u32,
     headers: &[u8],
 ) -> Vec<u8> {
-    let server = Server::start(Responder(answer)).await;
-    let mut raw = Raw::open(&server.address).await;
+    let server = Server::start(FnService(handler)).await;
+    let mut raw = RawConnection::open(&server.address).await;
     let mut bytes = [&b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"[..], &frame(4, 0, 0, &[])].concat();
     bytes.extend(frames.into_iter().flatten().chain(frame(1, 5, stream, headers)));
     raw.write(bytes).await;
-    let answer = loop {
+    let response = loop {
         let mut head = [0; 9];
-        in_time(raw.0.read_exact(&mut head)).await.unwrap();
+        with_timeout(raw.0.read_exact(&mut head)).await.unwrap();
         let mut content = vec![0; usize::from(head[1]) << 8 | usize::from(head[2])];
-        in_time(raw.0.read_exact(&mut content)).await.unwrap();
+        with_timeout(raw.0.read_exact(&mut content)).await.unwrap();
         assert_ne!(head[3], 7, "GOAWAY: {}", String::from_utf8_lossy(&content));
         if head[3] == 0 && head[5..] == stream.to_be_bytes() {
             break content;
@@ -272,5 +272,5 @@ async fn answer_after(
     };
     drop(raw);
     server.stop().await;
-    answer
+    response
 }

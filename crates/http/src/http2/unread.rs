@@ -13,11 +13,11 @@ use slab::Slab;
 use tokio::task;
 
 use crate::body::BodyError;
-use crate::server::Answering;
+use crate::server::BusyBody;
 
 /// The maximum size of the chunks in which a response is handed to the connection. The connection
 /// polls for the next chunk only when the caller reads, which reveals a caller that has stopped.
-const PART_BYTES: usize = 64 << 10;
+const CHUNK_BYTES: usize = 64 << 10;
 
 /// A response extension that allows the caller to stop reading for any length of time. It has an
 /// effect only with HTTP/2. Without it, an unread response is cancelled after the server's
@@ -27,26 +27,33 @@ pub struct MayWait;
 
 /// The response chunks that were handed to one connection, and that the caller has not read yet.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Unread(Arc<Mutex<Slab<Part>>>);
+pub(super) struct UnreadChunks(Arc<Mutex<Slab<UnreadChunk>>>);
 
 #[derive(Debug)]
-struct Part {
+struct UnreadChunk {
     /// When the chunk was handed to the connection.
-    since: Instant,
+    handed_over_at: Instant,
     /// The task that serves the request.
     task: task::Id,
     may_wait: Option<MayWait>,
 }
 
-impl Unread {
+impl UnreadChunks {
     /// Returns the tasks whose response has been unread for longer than `timeout`, except responses
     /// that are marked with [`MayWait`].
     pub(super) fn stalled(&self, timeout: Duration) -> Vec<task::Id> {
-        let must_end = |part: &&Part| part.may_wait.is_none() && part.since.elapsed() > timeout;
-        self.parts().iter().map(|(_, part)| part).filter(must_end).map(|part| part.task).collect()
+        let is_stalled = |chunk: &&UnreadChunk| {
+            chunk.may_wait.is_none() && chunk.handed_over_at.elapsed() > timeout
+        };
+        self.chunks()
+            .iter()
+            .map(|(_, chunk)| chunk)
+            .filter(is_stalled)
+            .map(|chunk| chunk.task)
+            .collect()
     }
 
-    fn parts(&self) -> MutexGuard<'_, Slab<Part>> {
+    fn chunks(&self) -> MutexGuard<'_, Slab<UnreadChunk>> {
         self.0.lock()
     }
 }
@@ -54,35 +61,39 @@ impl Unread {
 /// A response body that is split into chunks. The connection polls for the next chunk when the
 /// caller can receive it.
 #[derive(Debug)]
-pub(super) struct Parts {
-    body: Answering,
+pub(super) struct ChunkedBody {
+    body: BusyBody,
     may_wait: Option<MayWait>,
     /// The part of the current data frame that has not been handed out yet.
     rest: Bytes,
     /// The key of the latest chunk in `unread`, until the connection polls again.
-    last: Option<usize>,
-    unread: Unread,
+    latest_chunk: Option<usize>,
+    unread: UnreadChunks,
 }
 
-impl Parts {
-    pub(super) const fn new(body: Answering, may_wait: Option<MayWait>, unread: Unread) -> Self {
-        Self { body, may_wait, rest: Bytes::new(), last: None, unread }
+impl ChunkedBody {
+    pub(super) const fn new(
+        body: BusyBody,
+        may_wait: Option<MayWait>,
+        unread: UnreadChunks,
+    ) -> Self {
+        Self { body, may_wait, rest: Bytes::new(), latest_chunk: None, unread }
     }
 
-    fn forget_last(&mut self) {
-        if let Some(last) = self.last.take() {
-            self.unread.parts().remove(last);
+    fn mark_latest_read(&mut self) {
+        if let Some(latest_chunk) = self.latest_chunk.take() {
+            self.unread.chunks().remove(latest_chunk);
         }
     }
 }
 
-impl Drop for Parts {
+impl Drop for ChunkedBody {
     fn drop(&mut self) {
-        self.forget_last();
+        self.mark_latest_read();
     }
 }
 
-impl HttpBody for Parts {
+impl HttpBody for ChunkedBody {
     type Data = Bytes;
     type Error = BodyError;
 
@@ -93,7 +104,7 @@ impl HttpBody for Parts {
         let this = &mut *self;
         // This poll shows that the caller has read all earlier chunks, and some of the latest
         // chunk.
-        this.forget_last();
+        this.mark_latest_read();
         let is_continued = !this.rest.is_empty();
         if !is_continued {
             match ready!(Pin::new(&mut this.body).poll_frame(cx)) {
@@ -104,8 +115,8 @@ impl HttpBody for Parts {
                 end => return Poll::Ready(end),
             }
         }
-        let part = if this.rest.len() > PART_BYTES {
-            this.rest.split_to(PART_BYTES)
+        let chunk = if this.rest.len() > CHUNK_BYTES {
+            this.rest.split_to(CHUNK_BYTES)
         } else if is_continued {
             // There is no signal for whether the caller reads all of the final chunk. So copy that
             // chunk, or it could keep the whole response in memory.
@@ -113,9 +124,13 @@ impl HttpBody for Parts {
         } else {
             std::mem::take(&mut this.rest)
         };
-        let unread = Part { since: Instant::now(), task: task::id(), may_wait: this.may_wait };
-        this.last = Some(this.unread.parts().insert(unread));
-        Poll::Ready(Some(Ok(Frame::data(part))))
+        let unread = UnreadChunk {
+            handed_over_at: Instant::now(),
+            task: task::id(),
+            may_wait: this.may_wait,
+        };
+        this.latest_chunk = Some(this.unread.chunks().insert(unread));
+        Poll::Ready(Some(Ok(Frame::data(chunk))))
     }
 
     fn is_end_stream(&self) -> bool {

@@ -20,7 +20,7 @@ use crate::budget::{MemoryBudget, OwnedPermit};
 use crate::tls::Outdated;
 
 /// The maximum number of frames that a writer takes from the queue at once.
-const FRAMES_PER_TURN_MAX: usize = 1024;
+const BATCH_FRAMES_MAX: usize = 1024;
 
 /// The maximum number of bytes queued for one peer. A single frame may be longer.
 const QUEUE_BYTES_MAX: usize = 64 << 20;
@@ -38,7 +38,7 @@ const WRITE_BYTES: usize = 256 * 1024;
 
 /// Why an outbound link went down.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum End {
+pub(super) enum DownReason {
     #[error("the peer closed it")]
     Closed,
     #[error("the peer sent data over a link on which it must only read")]
@@ -58,7 +58,7 @@ pub(super) enum End {
 pub(super) struct Connection {
     socket: LinkSocket,
     frames_max: usize,
-    waiting: Mutex<Waiting>,
+    queue: Mutex<SendQueue>,
     /// Wakes the link's task when frames are queued and no thread is writing.
     pub(super) wake: Notify,
     /// The highest format version that the peer's binary can read.
@@ -66,7 +66,7 @@ pub(super) struct Connection {
 }
 
 /// The frames that are queued for a connection.
-struct Waiting {
+struct SendQueue {
     batch: Batch,
     /// Covers all frames that were queued and not yet written, including their length fields.
     permit: OwnedPermit,
@@ -84,27 +84,27 @@ impl Connection {
         budget: &Arc<MemoryBudget>,
         format: FormatVersion,
     ) -> Self {
-        let waiting = Mutex::new(Waiting::new(budget));
-        Self { socket, frames_max, waiting, wake: Notify::new(), format }
+        let queue = Mutex::new(SendQueue::new(budget));
+        Self { socket, frames_max, queue, wake: Notify::new(), format }
     }
 
     /// Returns whether the connection refuses new frames.
     pub(super) fn is_closed(&self) -> bool {
-        self.waiting.lock().is_closed
+        self.queue.lock().is_closed
     }
 
     /// Refuses new frames from now on.
     pub(super) fn close(&self) {
-        self.waiting.lock().is_closed = true;
+        self.queue.lock().is_closed = true;
     }
 
     /// Queues a frame. The link's task writes it, together with other frames that are queued before
     /// the task runs.
     pub(super) fn push(&self, to: NodeId, frame: Bytes) -> Result<(), SendError> {
-        let mut waiting = self.waiting.lock();
-        waiting.push(to, frame, self.frames_max)?;
-        if waiting.writing.is_none() {
-            drop(waiting);
+        let mut queue = self.queue.lock();
+        queue.push(to, frame, self.frames_max)?;
+        if queue.writing.is_none() {
+            drop(queue);
             self.wake.notify_one();
         }
         Ok(())
@@ -114,28 +114,28 @@ impl Connection {
     /// the socket is full, the link's task writes the rest. Returns an error for each frame that
     /// was not queued.
     pub(super) fn push_now(&self, to: NodeId, frames: Vec<Bytes>) -> Vec<SendError> {
-        let mut waiting = self.waiting.lock();
+        let mut queue = self.queue.lock();
         let refused = frames
             .into_iter()
-            .filter_map(|frame| waiting.push(to, frame, self.frames_max).err())
+            .filter_map(|frame| queue.push(to, frame, self.frames_max).err())
             .collect();
         // Once the connection is closed, only the link's task writes the remaining frames.
-        if waiting.is_closed {
+        if queue.is_closed {
             return refused;
         }
-        let Some(mut batch) = waiting.take() else { return refused };
-        drop(waiting);
+        let Some(mut batch) = queue.take() else { return refused };
+        drop(queue);
         if let Err(error) = batch.try_write(&self.socket) {
             debug!(%to, %error, "cannot write; the link's task will get the same error");
         }
-        self.end(batch);
+        self.finish_write(batch);
         refused
     }
 
     /// Writes one batch of queued frames, waiting for the socket as necessary. If more frames are
     /// queued afterwards, wakes the link's task again.
     pub(super) async fn write_batch(&self) -> io::Result<()> {
-        let mut batch = self.waiting.lock().take();
+        let mut batch = self.queue.lock().take();
         while let Err(error) = match &mut batch {
             Some(batch) => batch.try_write(&self.socket),
             None => self.socket.try_flush(),
@@ -146,15 +146,15 @@ impl Connection {
             self.socket.tcp().writable().await?;
         }
         if let Some(batch) = batch {
-            self.end(batch);
+            self.finish_write(batch);
         }
         Ok(())
     }
 
     /// Hands a batch back after a write, whether or not it was written completely, and wakes the
     /// link's task if anything is left.
-    fn end(&self, batch: Batch) {
-        let has_more = self.waiting.lock().end(batch);
+    fn finish_write(&self, batch: Batch) {
+        let has_more = self.queue.lock().finish_write(batch);
         if has_more || self.socket.has_unsent() {
             self.wake.notify_one();
         }
@@ -168,34 +168,34 @@ impl Connection {
             // Another thread may be writing now. That thread never blocks, so it finishes soon.
             tokio::task::yield_now().await;
         }
-        self.socket.say_end();
+        self.socket.send_close_notify();
         self.write_batch().await?;
         SockRef::from(self.socket.tcp()).shutdown(Shutdown::Write)
     }
 
     fn is_idle(&self) -> bool {
-        let waiting = self.waiting.lock();
-        waiting.writing.is_none() && waiting.batch.is_empty() && !self.socket.has_unsent()
+        let queue = self.queue.lock();
+        queue.writing.is_none() && queue.batch.is_empty() && !self.socket.has_unsent()
     }
 
     /// Waits until the peer closes the connection or the connection breaks. The peer must not send
     /// any data, so data ends the link too.
-    pub(super) async fn ended(&self) -> End {
+    pub(super) async fn until_closed(&self) -> DownReason {
         loop {
             if let Err(error) = self.socket.tcp().readable().await {
-                return End::Broken(error);
+                return DownReason::Broken(error);
             }
             match self.socket.try_read(&mut [0]) {
-                Ok(0) => return End::Closed,
-                Ok(_) => return End::SentData,
+                Ok(0) => return DownReason::Closed,
+                Ok(_) => return DownReason::SentData,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                Err(error) => return End::Broken(error),
+                Err(error) => return DownReason::Broken(error),
             }
         }
     }
 }
 
-impl Waiting {
+impl SendQueue {
     fn new(budget: &Arc<MemoryBudget>) -> Self {
         Self {
             batch: Batch::default(),
@@ -211,7 +211,7 @@ impl Waiting {
         }
         let frame_bytes = LENGTH_BYTES + frame.len();
         if self.writing.unwrap_or(0) + self.batch.frames.len() >= frames_max
-            || !has_room(&self.permit, frame_bytes)
+            || !has_capacity(&self.permit, frame_bytes)
         {
             return Err(SendError::Full(to));
         }
@@ -221,13 +221,13 @@ impl Waiting {
     }
 
     /// Takes the next batch to write. Returns `None` if nothing is queued or another thread is
-    /// writing. Otherwise the caller is the only writer until it calls [`Waiting::end`].
+    /// writing. Otherwise the caller is the only writer until it calls [`SendQueue::finish_write`].
     fn take(&mut self) -> Option<Batch> {
         if self.writing.is_some() || self.batch.is_empty() {
             return None;
         }
         let mut batch = std::mem::take(&mut self.batch);
-        let count = batch.frames.len().min(FRAMES_PER_TURN_MAX);
+        let count = batch.frames.len().min(BATCH_FRAMES_MAX);
         self.batch.frames = batch.frames.split_off(count);
         self.writing = Some(count);
         Some(batch)
@@ -235,7 +235,7 @@ impl Waiting {
 
     /// Finishes a write: releases the memory of the written bytes, and puts the unwritten rest back
     /// before newer frames. Returns whether frames are still queued.
-    fn end(&mut self, mut written: Batch) -> bool {
+    fn finish_write(&mut self, mut written: Batch) -> bool {
         self.writing = None;
         let bytes = std::mem::take(&mut written.written);
         self.permit.shrink_to(self.permit.bytes() - bytes);
@@ -247,7 +247,7 @@ impl Waiting {
 
 /// Returns whether a peer's queue, which holds `permit`, can take `extra_bytes` more. An empty
 /// queue accepts a frame of any size.
-pub(super) fn has_room(permit: &OwnedPermit, extra_bytes: usize) -> bool {
+pub(super) fn has_capacity(permit: &OwnedPermit, extra_bytes: usize) -> bool {
     let bytes = permit.bytes().saturating_add(extra_bytes);
     // Two links that check at the same moment may exceed the limit by a frame.
     let exceeds_shared_budget =
@@ -320,39 +320,39 @@ mod tests {
     }
 
     /// Fills the queue with frames of `bytes` bytes each, and returns how many it accepted.
-    fn fill(waiting: &mut Waiting, bytes: usize) -> usize {
+    fn fill(queue: &mut SendQueue, bytes: usize) -> usize {
         let frame = Bytes::from(vec![0; bytes]);
-        (0..10_000).take_while(|_| waiting.push(peer(), frame.clone(), 10_000).is_ok()).count()
+        (0..10_000).take_while(|_| queue.push(peer(), frame.clone(), 10_000).is_ok()).count()
     }
 
     #[test]
     fn the_queue_of_a_peer_is_limited_in_bytes_and_one_frame_always_fits() {
         let all = Budgets::of_process().outbound_frames.create();
-        let mut waiting = Waiting::new(&all);
-        assert!(waiting.push(peer(), Bytes::from(vec![0; 100 << 20]), 10_000).is_ok());
-        assert_eq!(waiting.push(peer(), Bytes::new(), 10_000), Err(SendError::Full(peer())));
-        drop(waiting);
-        assert_eq!(fill(&mut Waiting::new(&all), FRAME_BYTES), 7);
+        let mut queue = SendQueue::new(&all);
+        assert!(queue.push(peer(), Bytes::from(vec![0; 100 << 20]), 10_000).is_ok());
+        assert_eq!(queue.push(peer(), Bytes::new(), 10_000), Err(SendError::Full(peer())));
+        drop(queue);
+        assert_eq!(fill(&mut SendQueue::new(&all), FRAME_BYTES), 7);
         assert_eq!(all.used_bytes(), 0);
     }
 
     #[test]
     fn slow_peers_stay_within_the_common_limit_and_do_not_block_the_rest() {
         let all = Budgets::of_process().outbound_frames.create();
-        let mut slow: Vec<Waiting> = (0..4).map(|_| Waiting::new(&all)).collect();
-        let taken: usize = slow.iter_mut().map(|waiting| fill(waiting, FRAME_BYTES)).sum();
+        let mut slow: Vec<SendQueue> = (0..4).map(|_| SendQueue::new(&all)).collect();
+        let taken: usize = slow.iter_mut().map(|queue| fill(queue, FRAME_BYTES)).sum();
         let bytes = taken * FRAME_BYTES;
         // Two peers use up the shared budget. The other peers still get their minimum.
         assert!(
             (all.bytes_max() - 2 * FRAME_BYTES..=all.bytes_max() + 2 * QUEUE_BYTES_MIN)
                 .contains(&bytes)
         );
-        let mut quick = Waiting::new(&all);
+        let mut quick = SendQueue::new(&all);
         assert!(fill(&mut quick, 4000) * 4000 > QUEUE_BYTES_MIN - 100_000);
         let mut written = quick.take().unwrap();
         written.written = quick.permit.bytes();
         written.frames.clear();
-        quick.end(written);
+        quick.finish_write(written);
         assert_eq!(quick.push(peer(), Bytes::from(vec![0; FRAME_BYTES]), 10_000), Ok(()));
     }
 }

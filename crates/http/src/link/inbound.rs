@@ -21,17 +21,17 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{Instrument as _, Span, debug, info, warn};
 
-use super::trunk::{self, Caller, Checks, Inlet, Listener};
-use super::twins::{Claimant, KNOWS_TWINS, Twins};
+use super::duplicates::{Claimant, DUPLICATE_DETECTION_FORMAT, Twins};
+use super::trunk::{self, Checks, ConnectionInfo, LinkReceiver, Listener};
 use super::{
-    CALLED, Identity, LinkEvent, LinkId, Listed, NodeNames, PROTOCOL, VERSION, bare, codec, field,
-    notice_silence,
+    CALLED_NODE, Identity, LinkEvent, LinkId, Listed, NodeNames, PROTOCOL, VERSION, codec,
+    enable_keepalive, into_raw_stream, parse_header,
 };
 use crate::Needs;
 use crate::body::Body;
 use crate::poll_on_wake::PollOnWake;
 use crate::problem::Problem;
-use crate::server::Wire;
+use crate::server::ServedSocket;
 use crate::stream::Stream;
 use crate::tls::{Outdated, Secured, Tls};
 
@@ -114,14 +114,14 @@ pub struct InboundConfig {
 /// one.
 pub struct InboundLinks<D> {
     config: InboundConfig,
-    twins: Twins,
+    duplicates: Twins,
     sink: D,
     events: mpsc::Sender<LinkEvent>,
     shutdown: CancellationToken,
     tracker: TaskTracker,
     next_link: AtomicU64,
     /// The current link of each peer. The lock is never held across an `await`.
-    current: Mutex<BTreeMap<NodeId, Claim>>,
+    current: Mutex<BTreeMap<NodeId, Registration>>,
     /// The tracing span of this node, for links that open inside a trunk, whose task belongs to no
     /// node.
     span: Span,
@@ -130,14 +130,14 @@ pub struct InboundLinks<D> {
 /// Where the frames of a link come from.
 enum FrameSource {
     /// The link is part of a trunk.
-    Shared(Inlet),
+    Shared(LinkReceiver),
     /// The link has its own connection. The bytes were already read from it during the upgrade.
-    Own(Stream, Bytes),
+    Dedicated(Stream, Bytes),
 }
 
 /// The registration of a link as the current link of its peer.
 #[derive(Clone)]
-struct Claim {
+struct Registration {
     link: LinkId,
     /// Cancelled when a newer link replaces this link.
     replaced: CancellationToken,
@@ -147,7 +147,7 @@ struct Claim {
 
 /// Why an inbound link went down.
 #[derive(Debug, thiserror::Error)]
-enum End {
+enum DownReason {
     #[error("the peer closed it")]
     Closed,
     #[error(transparent)]
@@ -163,9 +163,9 @@ enum End {
     #[error("another process answers at the address of the peer")]
     Displaced,
     #[error("another process runs as this node, and the peer must look for that one")]
-    Twin,
+    Duplicate,
     #[error("the machine of the peer is not listed any more")]
-    Out,
+    NotAdmitted,
     #[error("this node is stopping")]
     Stopped,
 }
@@ -181,15 +181,15 @@ impl<D: Deliver> InboundLinks<D> {
         shutdown: CancellationToken,
         tracker: TaskTracker,
     ) -> Arc<Self> {
-        let twins = Twins::new(&config.me, config.listed.clone());
-        Self::with_twins(config, twins, sink, events, shutdown, tracker)
+        let duplicates = Twins::new(&config.me, config.listed.clone());
+        Self::with_twins(config, duplicates, sink, events, shutdown, tracker)
     }
 
-    /// Like [`InboundLinks::new`], but shares `twins` with the outbound links, so that the
+    /// Like [`InboundLinks::new`], but shares `duplicates` with the outbound links, so that the
     /// duplicate processes which those detect are refused.
     pub fn with_twins(
         config: InboundConfig,
-        twins: Twins,
+        duplicates: Twins,
         sink: D,
         events: mpsc::Sender<LinkEvent>,
         shutdown: CancellationToken,
@@ -197,7 +197,7 @@ impl<D: Deliver> InboundLinks<D> {
     ) -> Arc<Self> {
         let links = Arc::new(Self {
             config,
-            twins,
+            duplicates,
             sink,
             events,
             shutdown,
@@ -226,7 +226,7 @@ impl<D: Deliver> InboundLinks<D> {
     pub fn accept(self: &Arc<Self>, request: &mut Request<Incoming>) -> Response<Body> {
         let mut response = Response::new(Body::empty());
         let extensions = request.extensions();
-        let caller = Caller {
+        let caller = ConnectionInfo {
             secured: extensions.get().cloned(),
             from: extensions.get().copied(),
             port: extensions.get().copied(),
@@ -253,13 +253,14 @@ impl<D: Deliver> InboundLinks<D> {
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("upgrade"));
         response.headers_mut().insert(UPGRADE, PROTOCOL);
         // TLS already detects damaged bytes, so an encrypted trunk needs no checksums.
-        let needed = if caller.secured.is_some() { Checks::Silence } else { Checks::All };
+        let needed = if caller.secured.is_some() { Checks::KeepAlive } else { Checks::All };
         let checks = Checks::read(request.headers()).map(|offered| offered.min(needed));
         let trunks = self.config.listed.trunks.clone().zip(checks);
         if let Some((_, checks)) = trunks {
             checks.write(response.headers_mut());
         }
-        let (upgrade, links) = (hyper::upgrade::on(request), Arc::clone(self));
+        let upgrade = hyper::upgrade::on(request);
+        let links = Arc::clone(self);
         let link = async move {
             let source = match (open(upgrade).await, trunks) {
                 (Ok((stream, already_read)), Some((trunks, checks))) => {
@@ -272,7 +273,7 @@ impl<D: Deliver> InboundLinks<D> {
                         &links.config,
                     ))
                 }
-                (Ok((stream, already_read)), None) => FrameSource::Own(stream, already_read),
+                (Ok((stream, already_read)), None) => FrameSource::Dedicated(stream, already_read),
                 (Err(error), _) => {
                     return debug!(node = %peer.node, %error, "a link broke while it opened");
                 }
@@ -285,7 +286,7 @@ impl<D: Deliver> InboundLinks<D> {
 
     /// Returns the identity of the calling node, if it belongs to this cluster, is admitted, and
     /// has the right certificate.
-    fn identify(&self, headers: &HeaderMap, caller: &Caller) -> Result<Identity, Problem> {
+    fn identify(&self, headers: &HeaderMap, caller: &ConnectionInfo) -> Result<Identity, Problem> {
         let peer = self.check(headers)?;
         self.config.listed.refusal(peer.node, headers).map_or(Ok(()), Err)?;
         self.check_certificate(&peer, caller.secured.as_ref())?;
@@ -293,10 +294,12 @@ impl<D: Deliver> InboundLinks<D> {
     }
 
     /// Like [`Self::identify`], but also refuses a caller that is or may be a duplicate process.
-    fn admit(&self, headers: &HeaderMap, caller: &Caller) -> Result<Identity, Problem> {
+    fn admit(&self, headers: &HeaderMap, caller: &ConnectionInfo) -> Result<Identity, Problem> {
         let peer = self.identify(headers, caller)?;
         let claimant = Claimant::of(&peer, headers, caller.from.as_ref());
-        self.twins.admit(claimant).map_err(|why| why.problem(&self.config.names.of(peer.node)))?;
+        self.duplicates
+            .admit(claimant)
+            .map_err(|why| why.problem(&self.config.names.of(peer.node)))?;
         Ok(peer)
     }
 
@@ -304,7 +307,7 @@ impl<D: Deliver> InboundLinks<D> {
     /// node.
     fn check(&self, headers: &HeaderMap) -> Result<Identity, Problem> {
         let me = &self.config.me;
-        if headers.get(UPGRADE).is_none_or(|asked| asked != PROTOCOL) {
+        if headers.get(UPGRADE).is_none_or(|protocol| protocol != PROTOCOL) {
             return Err(Problem::upgrade_required(PROTOCOL));
         }
         let peer =
@@ -325,7 +328,7 @@ impl<D: Deliver> InboundLinks<D> {
         }
         // An older release cannot distinguish this duplicate process from the real node, so it must
         // not get a link.
-        if peer.format < KNOWS_TWINS && self.twins.is_twin_itself() {
+        if peer.format < DUPLICATE_DETECTION_FORMAT && self.duplicates.is_twin_itself() {
             return Err(Problem::conflict("Two processes").detail(format!(
                 "another process runs as node {}; correct its address in the configuration",
                 me.node
@@ -338,7 +341,7 @@ impl<D: Deliver> InboundLinks<D> {
         }
         // Refuse a request for another node. Accepting it would replace the caller's working link
         // to this node.
-        if let Ok(called) = field(headers, CALLED, str::parse::<u8>)
+        if let Ok(called) = parse_header(headers, CALLED_NODE, str::parse::<u8>)
             && called != me.node.get()
         {
             let name = self.config.names.of(me.node);
@@ -356,10 +359,10 @@ impl<D: Deliver> InboundLinks<D> {
     /// node. A node that is not listed may have any name that no listed node has.
     fn is_certified(&self, node: NodeId, secured: Option<&Secured>) -> bool {
         let Some(Secured { certificate }) = secured else { return true };
-        let listed = self.config.listed.now();
-        certificate.as_ref().is_some_and(|shown| match listed.get(&node) {
-            Some(name) => shown.is_of(name),
-            None => shown.is_of_a_node() && !listed.values().any(|name| shown.is_of(name)),
+        let listed = self.config.listed.nodes();
+        certificate.as_ref().is_some_and(|presented| match listed.get(&node) {
+            Some(name) => presented.is_of(name),
+            None => presented.is_of_a_node() && !listed.values().any(|name| presented.is_of(name)),
         })
     }
 
@@ -368,124 +371,130 @@ impl<D: Deliver> InboundLinks<D> {
             return Ok(());
         }
         let name = self.config.names.of(peer.node);
-        let shown = secured.and_then(|it| it.certificate.as_ref());
-        let shown = shown.map_or_else(|| "no certificate".to_owned(), ToString::to_string);
+        let presented = secured.and_then(|secured| secured.certificate.as_ref());
+        let presented = presented.map_or_else(|| "no certificate".to_owned(), ToString::to_string);
         if let Some(certificates) = self.config.tls.now() {
-            certificates.warn(&format!("refused a link of {name}: the caller has {shown}"));
+            certificates.warn(&format!("refused a link of {name}: the caller has {presented}"));
         }
-        Err(Problem::forbidden("Not your certificate")
-            .detail(format!("{name} must show its own certificate, but this caller has {shown}")))
+        Err(Problem::forbidden("Not your certificate").detail(format!(
+            "{name} must show its own certificate, but this caller has {presented}"
+        )))
     }
 
     /// Runs one link from start to end: reports it as up, delivers its frames, and reports it as
     /// down.
     async fn run(self: Arc<Self>, source: FrameSource, peer: Identity, secured: Option<Secured>) {
         let node = peer.node;
-        let claim = self.claim(node).await;
-        let link = claim.link;
+        let registration = self.register(node).await;
+        let link = registration.link;
         let name = self.config.names.of(node);
         info!(%node, %name, role = %peer.role, link = link.0, "inbound link is up");
-        self.tell(LinkEvent::InboundUp {
+        self.report_event(LinkEvent::InboundUp {
             node,
             role: peer.role,
             incarnation: peer.incarnation,
             link,
         })
         .await;
-        let must_end = PollOnWake::new(async {
+        let must_close = PollOnWake::new(async {
             tokio::select! {
                 biased;
-                () = self.shutdown.cancelled() => End::Stopped,
-                () = claim.replaced.cancelled() => End::Replaced,
-                () = self.config.listed.until_out(node) => End::Out,
-                () = self.twins.displaces(node, peer.incarnation) => End::Displaced,
+                () = self.shutdown.cancelled() => DownReason::Stopped,
+                () = registration.replaced.cancelled() => DownReason::Replaced,
+                () = self.config.listed.until_not_admitted(node) => DownReason::NotAdmitted,
+                () = self.duplicates.until_displaced(node, peer.incarnation) => {
+                    DownReason::Displaced
+                }
                 // If this process is a duplicate, close the links of older releases. They would
                 // keep a working link even after the node's address has changed.
-                () = self.twins.until_twin_itself(), if peer.format < KNOWS_TWINS => End::Twin,
-                outdated = self.config.tls.outdates(secured.as_ref()) => End::Outdated(outdated),
+                () = self.duplicates.until_self_is_duplicate(),
+                    if peer.format < DUPLICATE_DETECTION_FORMAT => DownReason::Duplicate,
+                outdated = self.config.tls.until_outdated(secured.as_ref()) => {
+                    DownReason::Outdated(outdated)
+                }
             }
         });
         let end = tokio::select! {
             biased;
-            end = must_end => end,
+            end = must_close => end,
             end = self.read(node, link, source) => end,
         };
         match &end {
-            End::Garbage(_) | End::Refused(_) => {
+            DownReason::Garbage(_) | DownReason::Refused(_) => {
                 warn!(%node, %name, link = link.0, %end, "inbound link is cut");
             }
-            End::Closed
-            | End::Broken(_)
-            | End::Outdated(_)
-            | End::Replaced
-            | End::Displaced
-            | End::Twin
-            | End::Out
-            | End::Stopped => {
+            DownReason::Closed
+            | DownReason::Broken(_)
+            | DownReason::Outdated(_)
+            | DownReason::Replaced
+            | DownReason::Displaced
+            | DownReason::Duplicate
+            | DownReason::NotAdmitted
+            | DownReason::Stopped => {
                 info!(%node, %name, link = link.0, %end, "inbound link is down");
             }
         }
-        self.tell(LinkEvent::InboundDown { node, link }).await;
-        self.release(node, &claim);
+        self.report_event(LinkEvent::InboundDown { node, link }).await;
+        self.unregister(node, &registration);
     }
 
     /// Registers a new link as the current link of `node`. Stops the node's older link and waits
     /// until it has ended, so that the events and frames of the two links never mix.
-    async fn claim(&self, node: NodeId) -> Claim {
-        let claim = Claim {
+    async fn register(&self, node: NodeId) -> Registration {
+        let registration = Registration {
             link: LinkId(self.next_link.fetch_add(1, Ordering::Relaxed)),
             replaced: CancellationToken::new(),
             ended: CancellationToken::new(),
         };
-        let older = self.current.lock().insert(node, claim.clone());
+        let older = self.current.lock().insert(node, registration.clone());
         if let Some(older) = older {
             older.replaced.cancel();
             older.ended.cancelled().await;
         }
-        claim
+        registration
     }
 
     /// Unregisters a link, unless a newer link has replaced it, and lets that newer link proceed.
-    fn release(&self, node: NodeId, claim: &Claim) {
+    fn unregister(&self, node: NodeId, registration: &Registration) {
         let mut current = self.current.lock();
-        if current.get(&node).is_some_and(|newest| newest.link == claim.link) {
+        if current.get(&node).is_some_and(|newest| newest.link == registration.link) {
             current.remove(&node);
         }
-        claim.ended.cancel();
+        registration.ended.cancel();
     }
 
-    async fn tell(&self, event: LinkEvent) {
+    async fn report_event(&self, event: LinkEvent) {
         if self.events.send(event).await.is_err() {
             debug!(?event, "nobody receives link events any more");
         }
     }
 
     /// Reads and delivers frames until the link ends, and returns the reason.
-    async fn read(&self, node: NodeId, link: LinkId, source: FrameSource) -> End {
-        let (mut stream, early) = match source {
-            FrameSource::Own(stream, early) => (stream, early),
-            FrameSource::Shared(mut inlet) => loop {
-                let Some(frames) = inlet.next().await else { return End::Closed };
+    async fn read(&self, node: NodeId, link: LinkId, source: FrameSource) -> DownReason {
+        let (mut stream, already_read) = match source {
+            FrameSource::Dedicated(stream, already_read) => (stream, already_read),
+            FrameSource::Shared(mut link_receiver) => loop {
+                let Some(frames) = link_receiver.next().await else { return DownReason::Closed };
                 if let Err(error) = self.sink.deliver_parts(node, link, frames).await {
-                    return End::Refused(error);
+                    return DownReason::Refused(error);
                 }
             },
         };
         let mut codec = codec(self.config.frame_bytes_max);
-        let mut buffer = BytesMut::from(early);
+        let mut buffer = BytesMut::from(already_read);
         loop {
             let mut frames = Vec::new();
             loop {
                 match codec.decode(&mut buffer) {
                     Ok(Some(frame)) => frames.push(frame.freeze()),
                     Ok(None) => break,
-                    Err(error) => return End::Garbage(error),
+                    Err(error) => return DownReason::Garbage(error),
                 }
             }
             if !frames.is_empty()
                 && let Err(error) = self.sink.deliver(node, link, frames).await
             {
-                return End::Refused(error);
+                return DownReason::Refused(error);
             }
             // For a long frame, the codec has already reserved the space. Reserving more would copy
             // the bytes that have arrived.
@@ -493,19 +502,26 @@ impl<D: Deliver> InboundLinks<D> {
                 buffer.reserve(READ_BYTES);
             }
             match stream.read_buf(&mut buffer).await {
-                Ok(0) => return End::Closed,
+                Ok(0) => return DownReason::Closed,
                 Ok(_) => {}
                 // A process that was killed cannot send a TLS `close_notify`, so treat this as a
                 // normal close.
-                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return End::Closed,
-                Err(error) => return End::Broken(error),
+                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
+                    return DownReason::Closed;
+                }
+                Err(error) => return DownReason::Broken(error),
             }
         }
     }
 }
 
 impl<D: Deliver> Listener for InboundLinks<D> {
-    fn join(self: Arc<Self>, headers: &HeaderMap, caller: &Caller, inlet: Inlet) -> bool {
+    fn join(
+        self: Arc<Self>,
+        headers: &HeaderMap,
+        caller: &ConnectionInfo,
+        link_receiver: LinkReceiver,
+    ) -> bool {
         // The nodes of a process may each have their own certificate, so the trunk's certificate
         // need not cover this link. Refuse without a warning: the dialler then opens another
         // connection.
@@ -519,7 +535,8 @@ impl<D: Deliver> Listener for InboundLinks<D> {
             return false;
         }
         let Ok(peer) = self.admit(headers, caller) else { return false };
-        let link = self.clone().run(FrameSource::Shared(inlet), peer, caller.secured.clone());
+        let link =
+            self.clone().run(FrameSource::Shared(link_receiver), peer, caller.secured.clone());
         self.tracker.spawn(link.instrument(self.span.clone()));
         true
     }
@@ -527,9 +544,10 @@ impl<D: Deliver> Listener for InboundLinks<D> {
 
 /// Waits for the upgrade to complete. Returns the connection, and the bytes already read from it.
 async fn open(upgrade: OnUpgrade) -> io::Result<(Stream, Bytes)> {
-    let (stream, early) = bare(upgrade.await.map_err(io::Error::other)?, Wire::into_stream)?;
-    notice_silence(stream.tcp())?;
-    Ok((stream, early))
+    let (stream, already_read) =
+        into_raw_stream(upgrade.await.map_err(io::Error::other)?, ServedSocket::into_stream)?;
+    enable_keepalive(stream.tcp())?;
+    Ok((stream, already_read))
 }
 
 impl<D> fmt::Debug for InboundLinks<D> {

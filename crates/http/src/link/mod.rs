@@ -20,11 +20,11 @@
 //! If two processes use the same node id, [`Twins`] decides which of them gets the link.
 
 mod connection;
+mod duplicates;
 mod inbound;
 mod outbound;
 mod socket;
 mod trunk;
-mod twins;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -32,6 +32,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use duplicates::{CalledFrom, Claimant, Twin, Twins, Unwelcome};
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use hyper::rt::{Read, Write};
 use hyper::upgrade::Upgraded;
@@ -47,7 +48,6 @@ use tokio_util::bytes::Bytes;
 use tokio_util::codec::LengthDelimitedCodec;
 #[doc(hidden)]
 pub use trunk::{Trunks, damaged_records};
-pub use twins::{CalledFrom, Claimant, Twin, Twins, Unwelcome};
 
 use super::address::Address;
 use super::identity::CLUSTER;
@@ -70,7 +70,7 @@ const FORMAT: HeaderName = HeaderName::from_static("paxos-format");
 
 /// The header with the id of the node that the dialler wants to reach. Older releases do not send
 /// it.
-const CALLED: HeaderName = HeaderName::from_static("paxos-called");
+const CALLED_NODE: HeaderName = HeaderName::from_static("paxos-called");
 
 /// The header with the number of the caller's machine. Older releases do not send it.
 const MACHINE: HeaderName = HeaderName::from_static("paxos-machine");
@@ -78,7 +78,7 @@ const MACHINE: HeaderName = HeaderName::from_static("paxos-machine");
 /// How long a peer may be unresponsive. The connection is closed if, for this long, the peer does
 /// not acknowledge data, does not read pending data, or does not reply to keep-alive probes. If
 /// only the peer's process dies, its kernel closes the connection immediately.
-const SILENCE_MAX: Duration = Duration::from_secs(5);
+const UNRESPONSIVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The size of a frame's length field, in bytes.
 const LENGTH_BYTES: usize = 4;
@@ -172,8 +172,12 @@ impl Listed {
     /// numbers of callers are checked.
     #[doc(hidden)]
     #[must_use]
-    pub fn on_machine(self, number: Option<u64>, roster: watch::Receiver<Option<Roster>>) -> Self {
-        Self { machine: number.map(|number| (number.into(), roster)), ..self }
+    pub fn on_machine(
+        self,
+        number: Option<u64>,
+        member_table: watch::Receiver<Option<Roster>>,
+    ) -> Self {
+        Self { machine: number.map(|number| (number.into(), member_table)), ..self }
     }
 
     fn write_machine(&self, headers: &mut HeaderMap) {
@@ -185,8 +189,9 @@ impl Listed {
     /// Returns the error for a call from `node` if that node is not admitted, or if its machine was
     /// removed and another machine now has its node id.
     fn refusal(&self, node: NodeId, headers: &HeaderMap) -> Option<Problem> {
-        let refuses =
-            |roster: &Roster| !roster.accepts(node, field(headers, MACHINE, str::parse).ok());
+        let refuses = |member_table: &Roster| {
+            !member_table.accepts(node, parse_header(headers, MACHINE, str::parse).ok())
+        };
         let is_removed = self
             .machine
             .as_ref()
@@ -204,7 +209,7 @@ impl Listed {
     }
 
     /// Completes when `node` is no longer admitted to the cluster.
-    async fn until_out(&self, node: NodeId) {
+    async fn until_not_admitted(&self, node: NodeId) {
         if self.admitted.clone().wait_for(|admitted| !admitted.contains(node)).await.is_err() {
             std::future::pending::<()>().await;
         }
@@ -217,7 +222,7 @@ impl Listed {
     }
 
     /// Returns the nodes that the configuration currently lists, with their names.
-    fn now(&self) -> BTreeMap<NodeId, String> {
+    fn nodes(&self) -> BTreeMap<NodeId, String> {
         (self.look_up)()
     }
 
@@ -294,16 +299,16 @@ impl Identity {
     /// Reads an identity from `headers`.
     fn read(headers: &HeaderMap) -> Result<Self, IdentityError> {
         Ok(Self {
-            cluster: field(headers, CLUSTER, |text| Ok::<_, String>(text.to_owned()))?,
-            node: field(headers, NODE, |text| {
+            cluster: parse_header(headers, CLUSTER, |text| Ok::<_, String>(text.to_owned()))?,
+            node: parse_header(headers, NODE, |text| {
                 let number = text.parse::<u64>().map_err(|error| error.to_string())?;
                 NodeId::new(number).map_err(|error| error.to_string())
             })?,
-            role: field(headers, ROLE, str::parse)?,
-            incarnation: Incarnation(field(headers, INCARNATION, str::parse)?),
-            version: field(headers, VERSION, str::parse)?,
+            role: parse_header(headers, ROLE, str::parse)?,
+            incarnation: Incarnation(parse_header(headers, INCARNATION, str::parse)?),
+            version: parse_header(headers, VERSION, str::parse)?,
             format: match headers.get(&FORMAT) {
-                Some(_) => FormatVersion::new(field(headers, FORMAT, str::parse)?),
+                Some(_) => FormatVersion::new(parse_header(headers, FORMAT, str::parse)?),
                 None => FormatVersion::FIRST,
             },
         })
@@ -317,7 +322,7 @@ pub fn caller(headers: &HeaderMap) -> Option<NodeId> {
 }
 
 /// Parses the value of the header `name` with `parse`.
-fn field<T, E: ToString>(
+fn parse_header<T, E: ToString>(
     headers: &HeaderMap,
     name: HeaderName,
     parse: impl FnOnce(&str) -> Result<T, E>,
@@ -338,7 +343,7 @@ pub(super) fn codec(frame_bytes_max: usize) -> LengthDelimitedCodec {
 
 /// Takes the underlying stream out of an upgraded connection. Also returns the bytes that hyper had
 /// already read from it.
-pub(super) fn bare<T: Read + Write + Unpin + 'static>(
+pub(super) fn into_raw_stream<T: Read + Write + Unpin + 'static>(
     upgraded: Upgraded,
     into_stream: fn(T) -> Stream,
 ) -> io::Result<(Stream, Bytes)> {
@@ -350,14 +355,14 @@ pub(super) fn bare<T: Read + Write + Unpin + 'static>(
 
 /// Enables TCP keep-alive and a user timeout, so that the kernel closes the connection when the
 /// other machine stops responding.
-fn notice_silence(stream: &TcpStream) -> io::Result<()> {
+fn enable_keepalive(stream: &TcpStream) -> io::Result<()> {
     let keepalive = TcpKeepalive::new()
         .with_time(Duration::from_secs(2))
         .with_interval(Duration::from_secs(1))
         .with_retries(3);
     let socket = SockRef::from(stream);
     socket.set_tcp_keepalive(&keepalive)?;
-    socket.set_tcp_user_timeout(Some(SILENCE_MAX))
+    socket.set_tcp_user_timeout(Some(UNRESPONSIVE_TIMEOUT))
 }
 
 #[cfg(test)]

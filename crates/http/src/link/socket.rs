@@ -18,15 +18,15 @@ pub(super) struct LinkSocket {
 
 /// Adapts a tokio socket to the `Read` and `Write` traits that rustls needs. Calls return
 /// `WouldBlock` instead of waiting.
-struct Now<'t>(&'t TcpStream);
+struct NonBlocking<'t>(&'t TcpStream);
 
-impl Read for Now<'_> {
+impl Read for NonBlocking<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         self.0.try_read(buffer)
     }
 }
 
-impl Write for Now<'_> {
+impl Write for NonBlocking<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.try_write(bytes)
     }
@@ -78,12 +78,12 @@ impl LinkSocket {
             None => return self.tcp.try_write_vectored(&parts),
         };
         let mut tls = tls.lock();
-        self.push(&mut tls)?;
+        self.write_tls_data(&mut tls)?;
         let count =
             tls.writer().write_vectored(if second.is_empty() { &parts[..1] } else { &parts })?;
         // The TLS session has taken `count` bytes, so they count as written even if the socket is
         // full.
-        match self.push(&mut tls) {
+        match self.write_tls_data(&mut tls) {
             Err(error) if error.kind() != io::ErrorKind::WouldBlock => Err(error),
             Ok(()) | Err(_) => Ok(count),
         }
@@ -91,12 +91,12 @@ impl LinkSocket {
 
     /// Hands all buffered TLS data to the kernel, or returns `WouldBlock`.
     pub(super) fn try_flush(&self) -> io::Result<()> {
-        self.tls.as_ref().map_or(Ok(()), |tls| self.push(&mut tls.lock()))
+        self.tls.as_ref().map_or(Ok(()), |tls| self.write_tls_data(&mut tls.lock()))
     }
 
-    fn push(&self, tls: &mut ClientConnection) -> io::Result<()> {
+    fn write_tls_data(&self, tls: &mut ClientConnection) -> io::Result<()> {
         while tls.wants_write() {
-            tls.write_tls(&mut Now(&self.tcp))?;
+            tls.write_tls(&mut NonBlocking(&self.tcp))?;
         }
         Ok(())
     }
@@ -107,7 +107,7 @@ impl LinkSocket {
     }
 
     /// Queues a TLS `close_notify`, which the next flush sends. Does nothing without TLS.
-    pub(super) fn say_end(&self) {
+    pub(super) fn send_close_notify(&self) {
         if let Some(tls) = &self.tls {
             tls.lock().send_close_notify();
         }
@@ -123,7 +123,7 @@ impl LinkSocket {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 read => return read,
             }
-            if tls.read_tls(&mut Now(&self.tcp))? == 0 {
+            if tls.read_tls(&mut NonBlocking(&self.tcp))? == 0 {
                 return Ok(0);
             }
             tls.process_new_packets().map_err(io::Error::other)?;

@@ -15,12 +15,14 @@ use tokio_util::task::TaskTracker;
 
 use super::outbound::dial;
 use super::*;
-use crate::fixture::{Authority, LIMITS, Raw, Server, Shown, TIMEOUT, in_time};
+use crate::fixture::{
+    Authority, CertificateAndKey, LIMITS, RawConnection, Server, TIMEOUT, with_timeout,
+};
 use crate::tls::Pem;
 use crate::{Address, Bearer, Body, Certificates, Service, Tls, TlsMode, bind};
 
 /// An upper bound for events that should be noticed immediately, even on a busy machine.
-const AT_ONCE: Duration = Duration::from_secs(1);
+const IMMEDIATE: Duration = Duration::from_secs(1);
 
 const FRAME_BYTES_MAX: usize = 1 << 20;
 
@@ -103,7 +105,7 @@ fn config(me: Identity) -> LinksConfig {
     }
 }
 
-fn twins(config: &LinksConfig) -> Twins {
+fn duplicates(config: &LinksConfig) -> Twins {
     Twins::new(&config.me, listed())
 }
 
@@ -115,8 +117,8 @@ impl Node {
     /// Starts a node that requires TLS, with a certificate for `name`.
     async fn certified(authority: &Authority, number: u64, name: &str) -> Self {
         let config = config(identity(number));
-        let shown = authority.issue(name, |_| {});
-        config.tls.set(Some(authority.certify(TlsMode::Required, Some(shown))));
+        let presented = authority.issue(name, |_| {});
+        config.tls.set(Some(authority.certify(TlsMode::Required, Some(presented))));
         Self::start_with(config, Address::new("127.0.0.1", 0)).await
     }
 
@@ -158,7 +160,7 @@ impl Node {
 
     /// Waits for the warning that this node logs about a refused caller, and returns it.
     async fn warning(&self) -> String {
-        in_time(async {
+        with_timeout(async {
             loop {
                 if let Some(text) = self.tls.now().unwrap().warnings().pop() {
                     return text;
@@ -170,11 +172,11 @@ impl Node {
     }
 
     async fn event(&mut self) -> LinkEvent {
-        in_time(self.events.recv()).await.unwrap()
+        with_timeout(self.events.recv()).await.unwrap()
     }
 
     async fn frame(&mut self) -> (NodeId, Bytes) {
-        in_time(self.frames.recv()).await.unwrap()
+        with_timeout(self.frames.recv()).await.unwrap()
     }
 
     async fn inbound_up(&mut self, from: u64) -> LinkId {
@@ -193,7 +195,7 @@ impl Node {
         drop((events, links));
         shutdown.cancel();
         tracker.close();
-        in_time(tracker.wait()).await;
+        with_timeout(tracker.wait()).await;
         server.stop().await;
     }
 }
@@ -208,10 +210,10 @@ async fn pair() -> (Node, Node, LinkId) {
 }
 
 /// Opens a raw connection, and upgrades it to a link from the node `number`.
-async fn raw_peer(to: &Node, number: u64) -> Raw {
-    let mut raw = Raw::open(&to.server.address).await;
+async fn raw_peer(to: &Node, number: u64) -> RawConnection {
+    let mut raw = RawConnection::open(&to.server.address).await;
     raw.write(upgrade_request(&identity(number))).await;
-    let (head, _) = raw.read_answer().await;
+    let (head, _) = raw.read_response().await;
     assert!(head.starts_with("HTTP/1.1 101 "), "{head}");
     raw
 }
@@ -239,7 +241,7 @@ async fn frames_of_all_sizes_arrive_in_order_both_ways() {
 }
 
 #[tokio::test]
-async fn encrypted_frames_arrive_likewise() {
+async fn frames_of_all_sizes_arrive_in_order_with_tls() {
     let authority = Authority::new();
     let mut one = Node::certified(&authority, 1, "node1").await;
     let mut two = Node::certified(&authority, 2, "node2").await;
@@ -249,13 +251,13 @@ async fn encrypted_frames_arrive_likewise() {
     exchange(one, two).await;
 }
 
-/// Lets node 2 dial node 1 with the certificate `shown`. Returns the dialler's error and the
+/// Lets node 2 dial node 1 with the certificate `presented`. Returns the dialler's error and the
 /// listener's warning.
-async fn refused(authority: &Authority, shown: Option<Shown>) -> (String, String) {
+async fn refused(authority: &Authority, presented: Option<CertificateAndKey>) -> (String, String) {
     let one = Node::certified(authority, 1, "node1").await;
     let config = config(identity(2));
-    config.tls.set(Some(authority.certify(TlsMode::Required, shown)));
-    let error = dial(id(1), &one.server.address, &config, &twins(&config)).await.unwrap_err();
+    config.tls.set(Some(authority.certify(TlsMode::Required, presented)));
+    let error = dial(id(1), &one.server.address, &config, &duplicates(&config)).await.unwrap_err();
     let warning = one.warning().await;
     one.stop().await;
     (error.to_string(), warning)
@@ -276,7 +278,7 @@ async fn a_certificate_that_is_not_right_is_refused_and_both_sides_say_why() {
     // `openssl req -x509` creates certificates like this one.
     own.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let signed_ca = own.self_signed(&key).unwrap().pem();
-    for (shown, dial_error, warning) in [
+    for (presented, dial_error, warning) in [
         (
             None,
             "it refuses the link: 403 Forbidden node2 must show its own certificate, but this \
@@ -319,7 +321,10 @@ async fn a_certificate_that_is_not_right_is_refused_and_both_sides_say_why() {
              CA; let a trusted CA (tls.ca_file) sign one with `CA:FALSE`",
         ),
     ] {
-        assert_eq!(refused(&authority, shown).await, (dial_error.to_owned(), warning.to_owned()));
+        assert_eq!(
+            refused(&authority, presented).await,
+            (dial_error.to_owned(), warning.to_owned())
+        );
     }
 }
 
@@ -328,10 +333,12 @@ async fn a_node_that_is_not_listed_needs_a_certificate_that_is_no_other_nodes() 
     let authority = Authority::new();
     let mut one = Node::certified(&authority, 1, "node1").await;
     let config = config(identity(4));
-    let certified = |shown| Some(authority.certify(TlsMode::Required, Some(shown)));
+    let certified = |presented| Some(authority.certify(TlsMode::Required, Some(presented)));
     config.tls.set(certified(authority.issue("node2", |_| {})));
-    let error =
-        dial(id(1), &one.server.address, &config, &twins(&config)).await.unwrap_err().to_string();
+    let error = dial(id(1), &one.server.address, &config, &duplicates(&config))
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(error.ends_with("this caller has the certificate of node2"), "{error}");
     config.tls.set(certified(authority.issue("joined", |_| {})));
     let mut joined = Node::start_with(config, Address::new("127.0.0.1", 0)).await;
@@ -351,18 +358,22 @@ async fn a_node_that_is_called_must_show_its_own_certificate_too() {
     let authority = Authority::new();
     let two = Node::certified(&authority, 2, "node3").await;
     let config = config(identity(1));
-    let shown = authority.issue("node1", |_| {});
-    config.tls.set(Some(authority.certify(TlsMode::Required, Some(shown))));
-    let error =
-        dial(id(2), &two.server.address, &config, &twins(&config)).await.unwrap_err().to_string();
+    let presented = authority.issue("node1", |_| {});
+    config.tls.set(Some(authority.certify(TlsMode::Required, Some(presented))));
+    let error = dial(id(2), &two.server.address, &config, &duplicates(&config))
+        .await
+        .unwrap_err()
+        .to_string();
     assert_eq!(error, "its certificate is not valid for node2, but for node3, 127.0.0.1");
-    let says = "it refuses our certificate, which is not valid for the name that it called";
-    assert_eq!(two.warning().await, format!("refused a TLS connection from 127.0.0.1: {says}"));
+    let reason = "it refuses our certificate, which is not valid for the name that it called";
+    assert_eq!(two.warning().await, format!("refused a TLS connection from 127.0.0.1: {reason}"));
     two.stop().await;
 
     let plain = Node::start(2).await;
-    let error =
-        dial(id(2), &plain.server.address, &config, &twins(&config)).await.unwrap_err().to_string();
+    let error = dial(id(2), &plain.server.address, &config, &duplicates(&config))
+        .await
+        .unwrap_err()
+        .to_string();
     assert_eq!(error, "it does not speak TLS");
     plain.stop().await;
 }
@@ -375,8 +386,8 @@ async fn a_link_ends_with_the_certificate_of_either_side() {
     };
     let mut one = Node::certified(&authority, 1, "node1").await;
     let config = config(identity(2));
-    let shown = authority.issue("node2", soon);
-    config.tls.set(Some(authority.certify(TlsMode::Required, Some(shown))));
+    let presented = authority.issue("node2", soon);
+    config.tls.set(Some(authority.certify(TlsMode::Required, Some(presented))));
     let mut two = Node::start_with(config, Address::new("127.0.0.1", 0)).await;
     one.dial(&two);
     assert_eq!(one.event().await, LinkEvent::OutboundUp(id(2)));
@@ -432,8 +443,8 @@ async fn links_change_to_tls_one_node_after_the_other() {
     let authority = Authority::new();
     let (mut one, mut two, link) = pair().await;
     let certificates = |mode, name| {
-        let shown = authority.issue(name, |_| {});
-        Some(authority.certify(mode, Some(shown)))
+        let presented = authority.issue(name, |_| {});
+        Some(authority.certify(mode, Some(presented)))
     };
     // The open link stays.
     one.tls.set(certificates(TlsMode::Optional, "node1"));
@@ -517,9 +528,9 @@ async fn a_peer_that_does_not_belong_is_told_why() {
         (other_framing, 426, "this path is for other nodes, which send Upgrade: paxosd/1"),
     ];
     for (request, status, detail) in cases {
-        let mut raw = Raw::open(&node.server.address).await;
+        let mut raw = RawConnection::open(&node.server.address).await;
         raw.write(request).await;
-        let (head, body) = raw.read_answer().await;
+        let (head, body) = raw.read_response().await;
         assert!(head.starts_with(&format!("HTTP/1.1 {status} ")), "{head}");
         assert!(body.contains(&format!(r#""detail":"{detail}""#)), "{body}");
     }
@@ -530,7 +541,8 @@ async fn a_peer_that_does_not_belong_is_told_why() {
 async fn a_call_for_the_former_node_at_an_address_ends_no_link_of_the_new_one() {
     let (one, mut two, _) = pair().await;
     let config = config(identity(1));
-    let refusal = dial(id(3), &two.server.address, &config, &twins(&config)).await.unwrap_err();
+    let refusal =
+        dial(id(3), &two.server.address, &config, &duplicates(&config)).await.unwrap_err();
     assert!(refusal.to_string().contains("refuses the link: 409"), "{refusal}");
     one.links.send(id(2), Bytes::from("still here")).unwrap();
     assert_eq!(two.frame().await.1, "still here");
@@ -541,7 +553,7 @@ async fn a_call_for_the_former_node_at_an_address_ends_no_link_of_the_new_one() 
 #[tokio::test]
 async fn garbage_ends_only_the_connection_it_came_over() {
     let (one, mut two, _) = pair().await;
-    let mut noise = Raw::open(&two.server.address).await;
+    let mut noise = RawConnection::open(&two.server.address).await;
     noise.write([0xff; 100]).await;
     noise.read_to_end().await;
     let mut raw = raw_peer(&two, 3).await;
@@ -592,7 +604,7 @@ async fn the_end_of_either_side_is_noticed_at_once() {
     let since = Instant::now();
     two.stop().await;
     assert_eq!(one.event().await, LinkEvent::OutboundDown(id(2)));
-    assert!(since.elapsed() < AT_ONCE, "{:?}", since.elapsed());
+    assert!(since.elapsed() < IMMEDIATE, "{:?}", since.elapsed());
     assert!(!one.links.is_up(id(2)));
     one.stop().await;
 
@@ -600,7 +612,7 @@ async fn the_end_of_either_side_is_noticed_at_once() {
     let since = Instant::now();
     one.stop().await;
     assert_eq!(two.event().await, LinkEvent::InboundDown { node: id(1), link });
-    assert!(since.elapsed() < AT_ONCE, "{:?}", since.elapsed());
+    assert!(since.elapsed() < IMMEDIATE, "{:?}", since.elapsed());
     two.stop().await;
 }
 
@@ -707,12 +719,12 @@ async fn a_peer_that_writes_where_it_should_read_loses_the_link() {
     let address = Address::from(listener.local_addr().unwrap());
     let mut one = Node::start(1).await;
     one.links.set_address(id(2), address);
-    let (stream, _) = in_time(listener.accept()).await.unwrap();
-    let mut raw = Raw(stream);
-    let asked = raw.read_answer().await.0;
-    assert!(asked.starts_with("GET /peer HTTP/1.1\r\n"), "{asked}");
-    let answer = upgrade_request(&identity(2));
-    raw.write(answer.replace("GET /peer HTTP/1.1", "HTTP/1.1 101 Switching Protocols")).await;
+    let (stream, _) = with_timeout(listener.accept()).await.unwrap();
+    let mut raw = RawConnection(stream);
+    let request_head = raw.read_response().await.0;
+    assert!(request_head.starts_with("GET /peer HTTP/1.1\r\n"), "{request_head}");
+    let response = upgrade_request(&identity(2));
+    raw.write(response.replace("GET /peer HTTP/1.1", "HTTP/1.1 101 Switching Protocols")).await;
     assert_eq!(one.event().await, LinkEvent::OutboundUp(id(2)));
     raw.write("x").await;
     assert_eq!(one.event().await, LinkEvent::OutboundDown(id(2)));
@@ -728,15 +740,15 @@ async fn second_process() -> Node {
 }
 
 #[tokio::test]
-async fn a_twin_is_refused_and_disturbs_no_link() {
+async fn a_duplicate_process_is_refused_and_disturbs_no_link() {
     let (mut one, mut two, _) = pair().await;
     two.dial(&one);
     assert_eq!(two.event().await, LinkEvent::OutboundUp(id(1)));
     one.inbound_up(2).await;
-    let twin = second_process().await;
-    twin.dial(&one);
-    in_time(async {
-        while one.links.twins().all().is_empty() || !twin.links.twins().is_twin_itself() {
+    let duplicate = second_process().await;
+    duplicate.dial(&one);
+    with_timeout(async {
+        while one.links.twins().all().is_empty() || !duplicate.links.twins().is_twin_itself() {
             sleep(Duration::from_millis(5)).await;
         }
     })
@@ -744,8 +756,8 @@ async fn a_twin_is_refused_and_disturbs_no_link() {
     assert_eq!(one.links.twins().all()[0].node_address, two.server.address.to_string());
     two.links.send(id(1), Bytes::from("real")).unwrap();
     assert_eq!(one.frame().await, (id(2), Bytes::from("real")));
-    assert!(one.events.is_empty() && two.events.is_empty() && !twin.links.is_up(id(1)));
-    for node in [one, two, twin] {
+    assert!(one.events.is_empty() && two.events.is_empty() && !duplicate.links.is_up(id(1)));
+    for node in [one, two, duplicate] {
         node.stop().await;
     }
 }
@@ -759,7 +771,7 @@ async fn a_link_follows_the_address_when_the_process_there_calls() {
     let mut successor = second_process().await;
     successor.dial(&one);
     one.dial(&successor);
-    in_time(async {
+    with_timeout(async {
         while !successor.links.is_up(id(1)) || !former.links.twins().is_twin_itself() {
             sleep(Duration::from_millis(5)).await;
         }

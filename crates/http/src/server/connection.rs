@@ -25,11 +25,11 @@ use tracing::{Instrument as _, debug};
 
 use super::ServerLimits;
 use super::any_service::AnyService;
-use super::handshake::{Opened, open};
-use super::listener::stalled;
+use super::handshake::{OpenedConnection, open};
+use super::listener::until_stalled;
 use super::quota::ConnectionQuota;
-use super::slots::{Activity, Answering};
-use super::wire::Wire;
+use super::slots::{Activity, BusyBody};
+use super::socket::ServedSocket;
 use crate::body::Body;
 use crate::http2::Http2;
 use crate::listen::set_options;
@@ -78,7 +78,8 @@ impl Connection {
             from.is_none().then(|| stream.as_fd().try_clone_to_owned().ok()).flatten();
         let served = self.run(stream, from).in_current_span();
         let Some(socket) = unix_socket else { return tracker.spawn(served) };
-        let served_or_stalled = select(Box::pin(served), Box::pin(stalled(socket, stall_timeout)));
+        let served_or_stalled =
+            select(Box::pin(served), Box::pin(until_stalled(socket, stall_timeout)));
         tracker.spawn(async { drop(served_or_stalled.await) })
     }
 
@@ -89,7 +90,7 @@ impl Connection {
         let activity = quota.activity.clone();
         set_options(&stream, limits.stall_timeout);
         let tls = service.tls();
-        let must_encrypt = || tls.now().is_some_and(|it| it.mode() == TlsMode::Required);
+        let must_encrypt = || tls.now().is_some_and(|current| current.mode() == TlsMode::Required);
         let is_plain_allowed = !must_encrypt();
         let timeout = if has_slot { limits.header_read_timeout } else { REFUSAL_TIMEOUT };
         let certificates = tls.now();
@@ -98,10 +99,10 @@ impl Connection {
         let opened = tokio::select! {
             biased;
             opened = open(stream, port_certificates, takes_http2, &activity, timeout) => opened,
-            () = too_late(&shutdown, &activity) => None,
+            () = until_shutdown_grace_ends(&shutdown, &activity) => None,
         };
-        let Some(Opened { stream, is_http2, is_far }) = opened else { return };
-        let secured = certificates.as_ref().and_then(|it| it.caller_on(&stream));
+        let Some(OpenedConnection { stream, is_http2, is_distant }) = opened else { return };
+        let secured = certificates.as_ref().and_then(|current| current.caller_on(&stream));
         if is_http2 {
             let connection = Http2 {
                 quota,
@@ -113,17 +114,17 @@ impl Connection {
                 secured,
                 is_plain_allowed,
             };
-            return connection.serve(stream, service, is_far).await;
+            return connection.serve(stream, service, is_distant).await;
         }
         let is_outdated = AtomicBool::new(false);
         let has_expired = || {
             let own = certificates.as_ref().and_then(|it| it.own());
             is_outdated.load(Ordering::Relaxed) || own.is_some_and(|own| own.left().is_zero())
         };
-        let wire = Wire::new(stream, Arc::clone(&activity));
+        let socket = ServedSocket::new(stream, Arc::clone(&activity));
         let handler = service_fn(|mut request: Request<Incoming>| {
             record_tls(&mut request, secured.as_ref(), is_plain_allowed, &tls);
-            if let Some(from) = from.filter(|_| is_link(&request)) {
+            if let Some(from) = from.filter(|_| is_peer_upgrade(&request)) {
                 request.extensions_mut().insert(link::CalledFrom(from));
             }
             // If the connection must close, this request is still served, because the caller could
@@ -131,32 +132,32 @@ impl Connection {
             let must_close = if secured.is_some() { has_expired() } else { must_encrypt() };
             let busy = activity.busy();
             let shutdown = &shutdown;
-            let call = if !is_link(&request) && !quota.passes(&mut request) {
-                Err(too_many_connections(limits.connections_max))
+            let call = if !is_peer_upgrade(&request) && !quota.admit_request(&mut request) {
+                Err(too_many_connections_response(limits.connections_max))
             } else if let Err(problem) = check_host(&request) {
                 Err(problem.into_response())
             } else {
                 Ok(quota.call(service.clone(), request))
             };
             async move {
-                let answer = match call {
+                let response = match call {
                     Ok(call) => call.await,
                     Err(refusal) => refusal,
                 };
-                let mut answer = answer.map(|body| Answering::new(body, busy));
-                let is_upgrade = answer.status() == StatusCode::SWITCHING_PROTOCOLS;
+                let mut response = response.map(|body| BusyBody::new(body, busy));
+                let is_upgrade = response.status() == StatusCode::SWITCHING_PROTOCOLS;
                 if must_close || (shutdown.is_cancelled() || !has_slot) && !is_upgrade {
-                    answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+                    response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
                 }
-                Ok::<_, Infallible>(answer)
+                Ok::<_, Infallible>(response)
             }
         });
-        let connection = builder(timeout).serve_connection(wire, handler).with_upgrades();
+        let connection = builder(timeout).serve_connection(socket, handler).with_upgrades();
         let mut connection = pin!(connection);
-        let must_end = PollOnWake::new(async {
+        let must_close = PollOnWake::new(async {
             tokio::select! {
                 () = shutdown.cancelled() => {}
-                () = outdates(&tls, secured.as_ref(), &is_outdated) => {}
+                () = until_caller_outdated(&tls, secured.as_ref(), &is_outdated) => {}
                 // An eviction only wakes the task. The connection then reads again, and ends if no
                 // request has arrived.
                 () = async { loop { activity.notified().await; yield_now().await } } => {}
@@ -165,14 +166,15 @@ impl Connection {
         let ended = tokio::select! {
             biased;
             ended = connection.as_mut() => ended,
-            () = must_end => {
+            () = must_close => {
                 let last_requests = async {
                     // At shutdown, wait briefly for one more request. Its response tells the caller
                     // that the connection closes.
                     tokio::select! {
                         biased;
                         ended = connection.as_mut(), if shutdown.is_cancelled() => return ended,
-                        () = activity.unused(NEXT_REQUEST_TIMEOUT), if shutdown.is_cancelled() => {}
+                        () = activity.until_idle(NEXT_REQUEST_TIMEOUT),
+                            if shutdown.is_cancelled() => {}
                         else => {}
                     }
                     connection.as_mut().graceful_shutdown();
@@ -198,9 +200,9 @@ fn builder(header_read_timeout: Duration) -> http1::Builder {
 
 /// Completes when the server is stopping, and has waited long enough for the first request of a
 /// connection.
-async fn too_late(shutdown: &CancellationToken, activity: &Activity) {
+async fn until_shutdown_grace_ends(shutdown: &CancellationToken, activity: &Activity) {
     shutdown.cancelled().await;
-    activity.unused(NEXT_REQUEST_TIMEOUT).await;
+    activity.until_idle(NEXT_REQUEST_TIMEOUT).await;
 }
 
 /// Lets a connection that accepts no more requests finish its responses, up to a timeout.
@@ -236,11 +238,11 @@ pub(crate) fn record_tls(
 /// Completes when a connection must close because the caller's certificate has expired or is no
 /// longer trusted. Sets `is_outdated` first, and then waits a moment for one more request, which
 /// the caller may already be sending.
-async fn outdates(tls: &Tls, secured: Option<&Secured>, is_outdated: &AtomicBool) {
+async fn until_caller_outdated(tls: &Tls, secured: Option<&Secured>, is_outdated: &AtomicBool) {
     let Some(secured) = secured.filter(|secured| secured.certificate.is_some()) else {
         return pending().await;
     };
-    let why = tls.outdates(Some(secured)).await;
+    let why = tls.until_outdated(Some(secured)).await;
     debug!(%why, "a connection must end");
     is_outdated.store(true, Ordering::Relaxed);
     sleep(LAST_REQUEST_TIMEOUT).await;
@@ -248,7 +250,7 @@ async fn outdates(tls: &Tls, secured: Option<&Secured>, is_outdated: &AtomicBool
 
 /// Returns whether `request` is another node's upgrade to a link or a watch connection. The path
 /// must be checked, because other callers send `Upgrade` too, such as `curl --http2`.
-fn is_link<B>(request: &Request<B>) -> bool {
+fn is_peer_upgrade<B>(request: &Request<B>) -> bool {
     [link::PATH, duplex::PATH].contains(&request.uri().path())
         && request.headers().contains_key(UPGRADE)
 }
@@ -267,7 +269,7 @@ fn check_host<B>(request: &Request<B>) -> Result<(), Problem> {
 }
 
 /// Returns the 503 response for a connection above the limit.
-pub(crate) fn too_many_connections(connections_max: usize) -> Response<Body> {
+pub(crate) fn too_many_connections_response(connections_max: usize) -> Response<Body> {
     let mut response = Problem::unavailable("Too many connections", Duration::from_secs(1))
         .detail(format!("all {connections_max} connections of this node are in use"))
         .hint("reuse connections, and open fewer of them")

@@ -25,15 +25,15 @@ pub(super) const TLS_HANDSHAKE: u8 = 0x16;
 
 /// A caller whose TLS handshake, which is one round trip, takes at least this long is treated as
 /// distant.
-const FAR: Duration = Duration::from_millis(10);
+const DISTANT_HANDSHAKE_MIN: Duration = Duration::from_millis(10);
 
 /// A connection that is ready for its first request.
-pub(super) struct Opened {
+pub(super) struct OpenedConnection {
     pub(super) stream: Stream,
     pub(super) is_http2: bool,
     /// Whether the caller has a long round-trip time. Always false without TLS, where no handshake
     /// measures it.
-    pub(super) is_far: bool,
+    pub(super) is_distant: bool,
 }
 
 /// Waits up to `timeout` for the caller's first bytes, and performs the TLS handshake if they begin
@@ -45,7 +45,7 @@ pub(super) async fn open(
     takes_http2: bool,
     activity: &Activity,
     timeout: Duration,
-) -> Option<Opened> {
+) -> Option<OpenedConnection> {
     let mut first_bytes = [0; PREFACE.len()];
     let started_at = Instant::now();
     let first_bytes = loop {
@@ -71,20 +71,25 @@ pub(super) async fn open(
             }
         }
     };
-    activity.renew();
+    activity.record_activity();
     let certificates = certificates.filter(|_| first_bytes.first() == Some(&TLS_HANDSHAKE));
     let Some(certificates) = certificates else {
         let is_http2 = first_bytes == PREFACE;
-        let opened = Opened { stream: Stream::Plain(stream), is_http2, is_far: false };
+        let opened =
+            OpenedConnection { stream: Stream::Plain(stream), is_http2, is_distant: false };
         return (takes_http2 || !is_http2).then_some(opened);
     };
     let hello_at = Instant::now();
     let opened = tokio::select! {
         biased;
         opened = certificates.accept(stream, HANDSHAKE_TIMEOUT, takes_http2) => opened?,
-        () = async { activity.evicted().await; sleep(HANDSHAKE_GRACE).await } => return None,
+        () = async { activity.until_evicted().await; sleep(HANDSHAKE_GRACE).await } => return None,
     };
-    activity.renew();
+    activity.record_activity();
     let is_http2 = opened.is_http2();
-    Some(Opened { stream: opened, is_http2, is_far: hello_at.elapsed() >= FAR })
+    Some(OpenedConnection {
+        stream: opened,
+        is_http2,
+        is_distant: hello_at.elapsed() >= DISTANT_HANDSHAKE_MIN,
+    })
 }

@@ -1,7 +1,7 @@
 //! The HTTP server. It accepts connections up to a limit, and serves each in its own task.
 //!
 //! An accepted connection takes a slot within the limit (`slots`). `handshake` detects its protocol
-//! and starts TLS, and `connection` then serves it. `wire` wraps the socket to track activity, and
+//! and starts TLS, and `connection` then serves it. `socket` tracks its activity, and
 //! `quota` attributes the connection to its caller.
 
 pub(super) mod any_service;
@@ -10,9 +10,9 @@ mod handshake;
 mod listener;
 mod quota;
 mod slots;
+mod socket;
 #[cfg(test)]
 mod tests;
-mod wire;
 
 use std::collections::VecDeque;
 use std::io;
@@ -29,17 +29,17 @@ use tokio_util::task::TaskTracker;
 use tracing::{debug, warn};
 
 use self::connection::Connection;
-pub(super) use self::connection::{drain, record_tls, too_many_connections};
+pub(super) use self::connection::{drain, record_tls, too_many_connections_response};
 #[doc(hidden)]
 pub use self::listener::Listener;
 pub(super) use self::quota::ConnectionQuota;
 #[doc(hidden)]
 pub use self::quota::{Claim, Holder, called_from};
-pub(super) use self::slots::Answering;
+pub(super) use self::slots::BusyBody;
 use self::slots::ConnectionSlot;
 #[doc(hidden)]
 pub use self::slots::{ConnectionSlots, RESERVE};
-pub(super) use self::wire::Wire;
+pub(super) use self::socket::ServedSocket;
 use super::body::Body;
 use super::tls::Tls;
 
@@ -136,7 +136,7 @@ pub async fn serve_fairly<S: Service>(
         };
         (connection.spawn(stream, from), weak_quota)
     };
-    let mut refusals = Refusals::default();
+    let mut excess_connections = ExcessConnections::default();
     let mut is_full = false;
     let mut is_failing = false;
     loop {
@@ -154,7 +154,7 @@ pub async fn serve_fairly<S: Service>(
                 is_failing = false;
                 stream
             }
-            Err(error) if concerns_one_connection(&error) => {
+            Err(error) if is_per_connection_error(&error) => {
                 debug!(%error, "a connection broke before it was accepted");
                 continue;
             }
@@ -182,12 +182,12 @@ pub async fn serve_fairly<S: Service>(
         let is_refused = slot.is_none();
         let (task, quota) = spawn_connection(stream, limits, slot);
         if is_refused {
-            refusals.add(task, quota).await;
+            excess_connections.add(task, quota).await;
         }
     }
     let limits = limits();
     let Listener::Tcp(listener) = listener else { return };
-    for (stream, slot) in last_connections(listener, || slots.take(limits.connections_max)) {
+    for (stream, slot) in accept_backlog(listener, || slots.take(limits.connections_max)) {
         spawn_connection(stream, limits, Some(slot));
     }
 }
@@ -195,7 +195,7 @@ pub async fn serve_fairly<S: Service>(
 /// Accepts the connections in the backlog of `listener` for as long as there are slots, and then
 /// closes the listener. Their callers may have sent requests already, and closing the listener
 /// first would reset them.
-fn last_connections(
+fn accept_backlog(
     listener: TcpListener,
     take_slot: impl Fn() -> Option<ConnectionSlot>,
 ) -> Vec<(TcpStream, ConnectionSlot)> {
@@ -214,7 +214,7 @@ fn last_connections(
 /// Returns whether an `accept` error concerns a single connection rather than the listener. After
 /// any other error the server must pause, or it would spin when the process has no file descriptors
 /// left.
-fn concerns_one_connection(error: &io::Error) -> bool {
+fn is_per_connection_error(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::ConnectionAborted
@@ -225,9 +225,9 @@ fn concerns_one_connection(error: &io::Error) -> bool {
 
 /// The tasks of the connections that were accepted above the limit, oldest first.
 #[derive(Debug, Default)]
-struct Refusals(VecDeque<(JoinHandle<()>, Weak<ConnectionQuota>)>);
+struct ExcessConnections(VecDeque<(JoinHandle<()>, Weak<ConnectionQuota>)>);
 
-impl Refusals {
+impl ExcessConnections {
     /// Adds a connection. If there are too many, aborts the oldest, so that silent callers cannot
     /// keep other nodes out. Waits until that connection is closed, so the limit always holds. A
     /// connection that has got a reserved slot in the meantime is not aborted.

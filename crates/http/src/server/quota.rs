@@ -13,7 +13,7 @@ use hyper::{Request, Response};
 use paxosd_core::types::locks::Mutex;
 
 use super::any_service::AnyService;
-use super::connection::too_many_connections;
+use super::connection::too_many_connections_response;
 use super::slots::{Activity, ConnectionSlot, ConnectionSlots};
 use crate::{Body, Caller};
 
@@ -113,11 +113,11 @@ impl ConnectionQuota {
 
     /// Returns whether `request` is passed to the service, instead of being refused with a 503.
     /// Adds a [`Claim`] to the request if the service must still report the caller.
-    pub(crate) fn passes<B>(self: &Arc<Self>, request: &mut Request<B>) -> bool {
+    pub(crate) fn admit_request<B>(self: &Arc<Self>, request: &mut Request<B>) -> bool {
         if self.shared.is_none() {
             return self.has_slot();
         }
-        if !self.slot.lock().as_ref().is_some_and(ConnectionSlot::is_counted) {
+        if !self.slot.lock().as_ref().is_some_and(ConnectionSlot::is_charged) {
             request.extensions_mut().insert(Claim(Arc::downgrade(self)));
         }
         true
@@ -135,7 +135,7 @@ impl Claim {
         let holder = Holder::of(caller.unwrap_or(&Caller::Anybody), quota.from);
         let mut slot = quota.slot.lock();
         let connections_max = quota.connections_max;
-        if quota.is_above_limit && !slot.as_ref().is_some_and(ConnectionSlot::is_counted) {
+        if quota.is_above_limit && !slot.as_ref().is_some_and(ConnectionSlot::is_charged) {
             // Release a reserved slot that an earlier anonymous request took, before trying to get
             // one for this caller.
             *slot = None;
@@ -145,9 +145,11 @@ impl Claim {
                 quota.activity.clone(),
             );
         }
-        let Some(slot) = slot.as_mut() else { return Some(too_many_connections(connections_max)) };
+        let Some(slot) = slot.as_mut() else {
+            return Some(too_many_connections_response(connections_max));
+        };
         if caller.is_some() {
-            slot.count_for(holder);
+            slot.charge_to(holder);
         }
         None
     }

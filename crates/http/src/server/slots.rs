@@ -2,7 +2,8 @@
 //!
 //! Only a connection that waits for a request is evicted. Its caller may send the next request at
 //! that very moment, and HTTP cannot prevent that. So an eviction only sets a flag, which any new
-//! request clears. The connection's [`Wire`](super::Wire) makes the final decision when it reads.
+//! request clears. The connection's [`ServedSocket`](super::ServedSocket) makes the final decision
+//! when it reads.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -21,10 +22,10 @@ use crate::body::{Body, BodyError};
 
 /// One slot in this many is kept free for new callers, as long as there are idle connections to
 /// evict.
-const FREE_PART: usize = 16;
+const FREE_SLOTS_DIVISOR: usize = 16;
 
 /// The most slots that are kept free.
-const FREE_MAX: usize = 32;
+const FREE_SLOTS_MAX: usize = 32;
 
 /// How long a connection is safe from eviction after a response, because the caller's next request
 /// may be on its way. The newest connections get the same time for their first request.
@@ -36,10 +37,10 @@ pub const RESERVE: usize = 64;
 
 /// The connection slots of one port. Clones share them.
 #[derive(Debug, Clone, Default)]
-pub struct ConnectionSlots(Arc<Mutex<Taken>>);
+pub struct ConnectionSlots(Arc<Mutex<SlotTable>>);
 
 #[derive(Debug, Default)]
-struct Taken {
+struct SlotTable {
     /// The number for the next slot.
     next: u64,
     /// The state of each connection that holds a slot, by slot number.
@@ -70,7 +71,7 @@ struct State {
     /// counts as one more.
     busy: usize,
     /// When the caller last sent something, or a response was last completed.
-    since: Instant,
+    last_active_at: Instant,
     /// Whether the caller has ever sent a request on this connection.
     has_requested: bool,
     /// Whether another caller needs the slot. This is set only on an idle connection.
@@ -79,12 +80,14 @@ struct State {
 
 /// A guard that marks a connection as busy, which protects it from eviction.
 #[derive(Debug)]
-pub(crate) struct Busy(Arc<Activity>);
+pub(crate) struct BusyGuard(Arc<Activity>);
 
 impl ConnectionSlots {
     /// Takes a slot if fewer than `connections_max` are in use.
     pub(super) fn take(&self, connections_max: usize) -> Option<ConnectionSlot> {
-        self.take_for(Arc::new(Activity::new()), |taken| taken.activities.len() < connections_max)
+        self.take_if_allowed(Arc::new(Activity::new()), |taken| {
+            taken.activities.len() < connections_max
+        })
     }
 
     /// Takes a reserved slot above `connections_max`. Returns `None` if the reserve is used up, or
@@ -95,17 +98,17 @@ impl ConnectionSlots {
         holder: &Holder,
         activity: Arc<Activity>,
     ) -> Option<ConnectionSlot> {
-        self.take_for(activity, |taken| {
+        self.take_if_allowed(activity, |taken| {
             let held = taken.holders.get(holder).copied().unwrap_or(0);
             taken.activities.len() < connections_max + RESERVE.min(connections_max)
                 && 2 * held < connections_max
         })
     }
 
-    fn take_for(
+    fn take_if_allowed(
         &self,
         activity: Arc<Activity>,
-        is_allowed: impl FnOnce(&Taken) -> bool,
+        is_allowed: impl FnOnce(&SlotTable) -> bool,
     ) -> Option<ConnectionSlot> {
         let mut taken = self.0.lock();
         if !is_allowed(&taken) {
@@ -139,7 +142,9 @@ impl ConnectionSlots {
     /// Callers who send requests back to back keep their connections, however many silent callers
     /// connect.
     pub(super) fn evict_idle(&self, connections_max: usize) -> bool {
-        let free_target = (connections_max / FREE_PART).clamp(1, FREE_MAX).min(connections_max / 2);
+        let free_target = (connections_max / FREE_SLOTS_DIVISOR)
+            .clamp(1, FREE_SLOTS_MAX)
+            .min(connections_max / 2);
         let taken = self.0.lock();
         if taken.activities.len() + free_target <= connections_max {
             return false;
@@ -149,7 +154,7 @@ impl ConnectionSlots {
         let staying: Vec<_> = states.filter(|(state, _)| !state.is_evicted).collect();
         let excess = (staying.len() + free_target).saturating_sub(connections_max);
         let mut idle: Vec<_> = staying.iter().filter(|(state, _)| state.busy == 0).collect();
-        idle.sort_by_key(|(state, _)| state.since);
+        idle.sort_by_key(|(state, _)| state.last_active_at);
         // Of the connections that have never sent a request, only the newest `free_target` get the
         // grace period. The older ones can be evicted immediately.
         let silent = idle.iter().filter(|(state, _)| !state.has_requested).count();
@@ -157,7 +162,7 @@ impl ConnectionSlots {
         idle.retain(|(state, _)| {
             let is_old_and_silent = !state.has_requested && old_silent_count > 0;
             old_silent_count -= usize::from(is_old_and_silent);
-            is_old_and_silent || state.since.elapsed() >= GRACE_PERIOD
+            is_old_and_silent || state.last_active_at.elapsed() >= GRACE_PERIOD
         });
         let mut has_evicted = false;
         for (state, activity) in idle.into_iter().take(excess) {
@@ -173,14 +178,14 @@ impl ConnectionSlot {
     }
 
     /// Charges the connection to `holder`, unless it is already charged to a caller.
-    pub(super) fn count_for(&mut self, holder: Holder) {
+    pub(super) fn charge_to(&mut self, holder: Holder) {
         if self.holder.is_none() {
             *self.slots.0.lock().holders.entry(holder.clone()).or_default() += 1;
             self.holder = Some(holder);
         }
     }
 
-    pub(super) const fn is_counted(&self) -> bool {
+    pub(super) const fn is_charged(&self) -> bool {
         self.holder.is_some()
     }
 }
@@ -199,21 +204,25 @@ impl Drop for ConnectionSlot {
 
 impl Activity {
     pub(super) fn new() -> Self {
-        let state =
-            State { busy: 0, since: Instant::now(), has_requested: false, is_evicted: false };
+        let state = State {
+            busy: 0,
+            last_active_at: Instant::now(),
+            has_requested: false,
+            is_evicted: false,
+        };
         Self { state: Mutex::new(state), eviction: Notify::new() }
     }
 
     /// Marks the connection as busy until the returned guard is dropped. This cancels an eviction.
-    pub(crate) fn busy(self: &Arc<Self>) -> Busy {
+    pub(crate) fn busy(self: &Arc<Self>) -> BusyGuard {
         let mut state = self.state.lock();
         state.busy += 1;
         state.has_requested = true;
         // A pipelined request may have been read together with an earlier one, so that no read has
         // recorded activity for it.
-        state.renew();
+        state.record_activity();
         drop(state);
-        Busy(Arc::clone(self))
+        BusyGuard(Arc::clone(self))
     }
 
     /// Completes after an eviction, even if a request has cancelled that eviction since.
@@ -222,7 +231,7 @@ impl Activity {
     }
 
     /// Completes when the connection is evicted.
-    pub(super) async fn evicted(&self) {
+    pub(super) async fn until_evicted(&self) {
         // Check again after each notification, because a request may have cancelled the eviction.
         while !self.is_evicted() {
             self.notified().await;
@@ -240,10 +249,10 @@ impl Activity {
     }
 
     /// Completes when the connection has been idle for `timeout`, or is evicted.
-    pub(crate) async fn unused(&self, timeout: Duration) {
+    pub(crate) async fn until_idle(&self, timeout: Duration) {
         loop {
-            let State { busy, since, is_evicted, .. } = *self.state.lock();
-            let left = timeout.saturating_sub(since.elapsed());
+            let State { busy, last_active_at, is_evicted, .. } = *self.state.lock();
+            let left = timeout.saturating_sub(last_active_at.elapsed());
             if is_evicted || busy == 0 && left.is_zero() {
                 return;
             }
@@ -275,40 +284,40 @@ impl Activity {
     }
 
     /// Records that the caller is active, which cancels an eviction.
-    pub(super) fn renew(&self) {
-        self.state.lock().renew();
+    pub(super) fn record_activity(&self) {
+        self.state.lock().record_activity();
     }
 }
 
 impl State {
-    fn renew(&mut self) {
-        self.since = Instant::now();
+    fn record_activity(&mut self) {
+        self.last_active_at = Instant::now();
         self.is_evicted = false;
     }
 }
 
-impl Drop for Busy {
+impl Drop for BusyGuard {
     fn drop(&mut self) {
         let mut state = self.0.state.lock();
         state.busy -= 1;
-        state.renew();
+        state.record_activity();
     }
 }
 
 /// A response body that keeps its connection marked as busy until the body is dropped.
 #[derive(Debug)]
-pub(crate) struct Answering {
+pub(crate) struct BusyBody {
     body: Body,
-    _busy: Busy,
+    _busy: BusyGuard,
 }
 
-impl Answering {
-    pub(crate) const fn new(body: Body, busy: Busy) -> Self {
+impl BusyBody {
+    pub(crate) const fn new(body: Body, busy: BusyGuard) -> Self {
         Self { body, _busy: busy }
     }
 }
 
-impl HttpBody for Answering {
+impl HttpBody for BusyBody {
     type Data = Bytes;
     type Error = BodyError;
 
@@ -337,13 +346,13 @@ mod tests {
         let slots = ConnectionSlots::default();
         let taken: Vec<ConnectionSlot> = (0..4).map_while(|_| slots.take(4)).collect();
         assert!(taken.len() == 4 && slots.take(4).is_none());
-        taken[0].activity.renew();
+        taken[0].activity.record_activity();
         assert!(slots.evict_idle(4));
         assert_eq!(evicted(&taken), [1]);
         // The evicted connection already counts as closed.
         assert!(!slots.evict_idle(4));
         // A request arrives before the evicted connection closes.
-        taken[1].activity.renew();
+        taken[1].activity.record_activity();
         assert!(slots.evict_idle(4));
         assert_eq!(evicted(&taken), [2]);
     }
@@ -352,7 +361,7 @@ mod tests {
     fn busy_connections_stay_and_the_newest_one_gets_time_for_its_request() {
         let slots = ConnectionSlots::default();
         let taken: Vec<ConnectionSlot> = (0..4).map_while(|_| slots.take(4)).collect();
-        let mut busy: Vec<Busy> = taken[..3].iter().map(|slot| slot.activity.busy()).collect();
+        let mut busy: Vec<BusyGuard> = taken[..3].iter().map(|slot| slot.activity.busy()).collect();
         assert!(!slots.evict_idle(4));
         std::thread::sleep(GRACE_PERIOD);
         assert!(slots.evict_idle(4));
@@ -371,7 +380,7 @@ mod tests {
         let taken: Vec<ConnectionSlot> = (0..4).map_while(|_| slots.take(4)).collect();
         drop(taken[0].activity.busy());
         for slot in &taken[1..] {
-            slot.activity.renew();
+            slot.activity.record_activity();
         }
         assert!(slots.evict_idle(4));
         assert_eq!(evicted(&taken), [1]);

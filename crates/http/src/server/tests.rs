@@ -17,7 +17,7 @@ use super::handshake::{HANDSHAKE_TIMEOUT, TLS_HANDSHAKE, open};
 use super::*;
 use crate::address::Address;
 use crate::bind;
-use crate::fixture::{Authority, LIMITS, Raw, Responder, Server, TIMEOUT, in_time};
+use crate::fixture::{Authority, FnService, LIMITS, RawConnection, Server, TIMEOUT, with_timeout};
 use crate::stream::Stream;
 use crate::tls::Pem;
 use crate::tls::{Certificates, TlsMode};
@@ -30,11 +30,11 @@ fn ok() -> Response<Body> {
 
 #[tokio::test]
 async fn a_connection_serves_one_request_after_the_other() {
-    let server = Server::start(Responder(async |_| ok())).await;
-    let mut raw = Raw::open(&server.address).await;
+    let server = Server::start(FnService(async |_| ok())).await;
+    let mut raw = RawConnection::open(&server.address).await;
     for _ in 0..3 {
         raw.write(GET).await;
-        assert_eq!(raw.read_answer().await.1, "{}");
+        assert_eq!(raw.read_response().await.1, "{}");
     }
     raw.write("HEAD / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n").await;
     let head = raw.read_to_end().await;
@@ -43,22 +43,22 @@ async fn a_connection_serves_one_request_after_the_other() {
 }
 
 #[tokio::test]
-async fn a_caller_that_does_not_read_its_answer_is_disconnected() {
+async fn a_caller_that_does_not_read_its_response_is_disconnected() {
     let stall_timeout = Duration::from_millis(500);
     let limits = ServerLimits { connections_max: 1, stall_timeout, ..LIMITS };
-    let answer = Responder(async |request: Request<Incoming>| match request.uri().path() {
+    let handler = FnService(async |request: Request<Incoming>| match request.uri().path() {
         // More than the buffers of both sockets hold.
         "/long" => crate::body::json_bytes(StatusCode::OK, vec![b' '; 64 << 20].into()),
         _ => ok(),
     });
-    let server = Server::start_with(limits, answer).await;
-    let mut silent = Raw::open(&server.address).await;
+    let server = Server::start_with(limits, handler).await;
+    let mut silent = RawConnection::open(&server.address).await;
     silent.write("GET /long HTTP/1.1\r\nhost: a\r\n\r\n").await;
-    in_time(async {
+    with_timeout(async {
         loop {
-            let mut next = Raw::open(&server.address).await;
+            let mut next = RawConnection::open(&server.address).await;
             next.write(GET).await;
-            if next.read_answer().await.0.starts_with("HTTP/1.1 200 ") {
+            if next.read_response().await.0.starts_with("HTTP/1.1 200 ") {
                 return;
             }
             sleep(Duration::from_millis(50)).await;
@@ -72,17 +72,17 @@ async fn a_caller_that_does_not_read_its_answer_is_disconnected() {
 #[tokio::test]
 async fn a_connection_above_the_limit_gets_503_and_the_others_continue() {
     let limits = ServerLimits { connections_max: 1, ..LIMITS };
-    let server = Server::start_with(limits, Responder(async |_| ok())).await;
-    let mut first = Raw::open(&server.address).await;
+    let server = Server::start_with(limits, FnService(async |_| ok())).await;
+    let mut first = RawConnection::open(&server.address).await;
     first.write(GET).await;
-    first.read_answer().await;
-    let mut second = Raw::open(&server.address).await;
+    first.read_response().await;
+    let mut second = RawConnection::open(&server.address).await;
     second.write(GET).await;
-    let answer = second.read_to_end().await;
-    assert!(answer.starts_with("HTTP/1.1 503 "), "{answer}");
-    assert!(answer.contains("all 1 connections of this node are in use"), "{answer}");
+    let response = second.read_to_end().await;
+    assert!(response.starts_with("HTTP/1.1 503 "), "{response}");
+    assert!(response.contains("all 1 connections of this node are in use"), "{response}");
     first.write(GET).await;
-    assert_eq!(first.read_answer().await.1, "{}");
+    assert_eq!(first.read_response().await.1, "{}");
     server.stop().await;
 }
 
@@ -93,11 +93,11 @@ async fn a_limit_that_changes_holds_for_the_next_connection() {
     let limits =
         move || ServerLimits { connections_max: current.load(Ordering::Relaxed), ..LIMITS };
     let listener = bind(&Address::new("127.0.0.1", 0)).await.unwrap();
-    let server = Server::start_on(listener, limits, Responder(async |_| ok()));
+    let server = Server::start_on(listener, limits, FnService(async |_| ok()));
     let status = async || {
-        let mut raw = Raw::open(&server.address).await;
+        let mut raw = RawConnection::open(&server.address).await;
         raw.write(GET).await;
-        let (head, _) = raw.read_answer().await;
+        let (head, _) = raw.read_response().await;
         (head.starts_with("HTTP/1.1 200 "), raw)
     };
     let (first_is_served, _first) = status().await;
@@ -114,35 +114,35 @@ async fn a_limit_that_changes_holds_for_the_next_connection() {
 #[tokio::test]
 async fn idle_connections_are_closed_for_new_callers() {
     let limits = ServerLimits { connections_max: 4, ..LIMITS };
-    let server = Server::start_with(limits, Responder(async |_| ok())).await;
-    let answered = async || {
-        let mut raw = Raw::open(&server.address).await;
+    let server = Server::start_with(limits, FnService(async |_| ok())).await;
+    let served_connection = async || {
+        let mut raw = RawConnection::open(&server.address).await;
         raw.write(GET).await;
-        assert_eq!(raw.read_answer().await.1, "{}");
+        assert_eq!(raw.read_response().await.1, "{}");
         raw
     };
     let mut silent = Vec::new();
     // This caller keeps sending requests, and is never evicted.
-    let mut regular = answered().await;
+    let mut regular = served_connection().await;
     for _ in 0..10 {
         for _ in 0..4 {
-            silent.push(Raw::open(&server.address).await);
+            silent.push(RawConnection::open(&server.address).await);
         }
-        drop(answered().await);
+        drop(served_connection().await);
         regular.write(GET).await;
-        assert_eq!(regular.read_answer().await.1, "{}");
+        assert_eq!(regular.read_response().await.1, "{}");
     }
     // Connections that are idle after a response are evicted a little later.
     for _ in 0..6 {
-        silent.push(answered().await);
+        silent.push(served_connection().await);
         sleep(Duration::from_millis(250)).await;
     }
     // A caller that has sent only half a request is evicted too.
-    let mut half = Raw::open(&server.address).await;
+    let mut half = RawConnection::open(&server.address).await;
     half.write("GET / HTTP/1.1\r\n").await;
     for _ in 0..4 {
-        drop(answered().await);
-        silent.push(Raw::open(&server.address).await);
+        drop(served_connection().await);
+        silent.push(RawConnection::open(&server.address).await);
     }
     let began = Instant::now();
     assert_eq!(half.read_to_end().await, "");
@@ -156,9 +156,9 @@ async fn a_lower_limit_ends_the_connections_that_wait_for_a_request() {
     let current = Arc::clone(&connections_max);
     let limits =
         move || ServerLimits { connections_max: current.load(Ordering::Relaxed), ..LIMITS };
-    let (entered, go_on) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
-    let (enter, wait) = (Arc::clone(&entered), Arc::clone(&go_on));
-    let answer = Responder(move |request: Request<Incoming>| {
+    let (entered, resume) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
+    let (enter, wait) = (Arc::clone(&entered), Arc::clone(&resume));
+    let handler = FnService(move |request: Request<Incoming>| {
         let (enter, wait) = (Arc::clone(&enter), Arc::clone(&wait));
         async move {
             if request.uri().path() == "/late" {
@@ -169,15 +169,15 @@ async fn a_lower_limit_ends_the_connections_that_wait_for_a_request() {
         }
     });
     let listener = bind(&Address::new("127.0.0.1", 0)).await.unwrap();
-    let server = Server::start_on(listener, limits, answer);
-    let mut busy = Raw::open(&server.address).await;
+    let server = Server::start_on(listener, limits, handler);
+    let mut busy = RawConnection::open(&server.address).await;
     busy.write("GET /late HTTP/1.1\r\nhost: a\r\n\r\n").await;
-    in_time(entered.notified()).await;
+    with_timeout(entered.notified()).await;
     let mut idle = Vec::new();
     for _ in 0..9 {
-        let mut raw = Raw::open(&server.address).await;
+        let mut raw = RawConnection::open(&server.address).await;
         raw.write(GET).await;
-        assert_eq!(raw.read_answer().await.1, "{}");
+        assert_eq!(raw.read_response().await.1, "{}");
         idle.push(raw);
     }
     connections_max.store(4, Ordering::Relaxed);
@@ -185,11 +185,11 @@ async fn a_lower_limit_ends_the_connections_that_wait_for_a_request() {
     for raw in idle.iter_mut().take(7) {
         assert_eq!(raw.read_to_end().await, "");
     }
-    go_on.notify_one();
-    assert_eq!(busy.read_answer().await.1, "{}");
+    resume.notify_one();
+    assert_eq!(busy.read_response().await.1, "{}");
     for raw in idle.iter_mut().skip(7) {
         raw.write(GET).await;
-        assert_eq!(raw.read_answer().await.1, "{}");
+        assert_eq!(raw.read_response().await.1, "{}");
     }
     server.stop().await;
 }
@@ -197,18 +197,18 @@ async fn a_lower_limit_ends_the_connections_that_wait_for_a_request() {
 #[tokio::test]
 async fn a_peer_may_open_a_link_above_the_limit() {
     let limits = ServerLimits { connections_max: 0, ..LIMITS };
-    let server = Server::start_with(limits, Responder(async |_| ok())).await;
-    let mut raw = Raw::open(&server.address).await;
+    let server = Server::start_with(limits, FnService(async |_| ok())).await;
+    let mut raw = RawConnection::open(&server.address).await;
     raw.write("GET /peer HTTP/1.1\r\nhost: a\r\nupgrade: paxosd/1\r\n\r\n").await;
-    assert!(raw.read_answer().await.0.starts_with("HTTP/1.1 200 "));
+    assert!(raw.read_response().await.0.starts_with("HTTP/1.1 200 "));
     server.stop().await;
 }
 
 #[tokio::test]
 async fn a_request_in_flight_is_answered_after_the_shutdown_began() {
-    let (entered, go_on) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
-    let (enter, wait) = (Arc::clone(&entered), Arc::clone(&go_on));
-    let server = Server::start(Responder(move |_| {
+    let (entered, resume) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
+    let (enter, wait) = (Arc::clone(&entered), Arc::clone(&resume));
+    let server = Server::start(FnService(move |_| {
         let (enter, wait) = (Arc::clone(&enter), Arc::clone(&wait));
         async move {
             enter.notify_one();
@@ -217,24 +217,24 @@ async fn a_request_in_flight_is_answered_after_the_shutdown_began() {
         }
     }))
     .await;
-    let mut idle = Raw::open(&server.address).await;
-    let mut raw = Raw::open(&server.address).await;
+    let mut idle = RawConnection::open(&server.address).await;
+    let mut raw = RawConnection::open(&server.address).await;
     raw.write(GET).await;
-    in_time(entered.notified()).await;
+    with_timeout(entered.notified()).await;
     server.shutdown.cancel();
     assert_eq!(idle.read_to_end().await, "");
-    go_on.notify_one();
-    let answer = raw.read_to_end().await;
-    assert!(answer.starts_with("HTTP/1.1 200 ") && answer.ends_with("{}\n"), "{answer}");
+    resume.notify_one();
+    let response = raw.read_to_end().await;
+    assert!(response.starts_with("HTTP/1.1 200 ") && response.ends_with("{}\n"), "{response}");
     server.stop().await;
 }
 
 #[tokio::test]
 async fn a_request_on_its_way_at_the_shutdown_is_answered_and_ends_the_connection() {
-    let server = Server::start(Responder(|_| async { ok() })).await;
-    let mut used = Raw::open(&server.address).await;
+    let server = Server::start(FnService(|_| async { ok() })).await;
+    let mut used = RawConnection::open(&server.address).await;
     used.write(GET).await;
-    used.read_answer().await;
+    used.read_response().await;
     // The test does not yield, so the server cannot accept this connection before the shutdown.
     let Address { host, port } = &server.address;
     let mut waiting = std::net::TcpStream::connect((host.as_str(), *port)).unwrap();
@@ -244,10 +244,10 @@ async fn a_request_on_its_way_at_the_shutdown_is_answered_and_ends_the_connectio
     waiting.write_all(GET.as_bytes()).unwrap();
     let first = used.read_to_end().await;
     server.stop().await;
-    for answer in [first, io::read_to_string(waiting).unwrap()] {
+    for response in [first, io::read_to_string(waiting).unwrap()] {
         assert!(
-            answer.contains("HTTP/1.1 200 ") && answer.contains("connection: close"),
-            "{answer}"
+            response.contains("HTTP/1.1 200 ") && response.contains("connection: close"),
+            "{response}"
         );
     }
 }
@@ -259,15 +259,15 @@ async fn a_request_that_does_not_end_is_cut_when_its_time_is_up() {
     let enter = Arc::clone(&entered);
     let server = Server::start_with(
         limits,
-        Responder(move |_| {
+        FnService(move |_| {
             enter.notify_one();
             pending()
         }),
     )
     .await;
-    let mut raw = Raw::open(&server.address).await;
+    let mut raw = RawConnection::open(&server.address).await;
     raw.write(GET).await;
-    in_time(entered.notified()).await;
+    with_timeout(entered.notified()).await;
     server.stop().await;
     assert_eq!(raw.read_to_end().await, "");
 }
@@ -275,17 +275,17 @@ async fn a_request_that_does_not_end_is_cut_when_its_time_is_up() {
 #[tokio::test]
 async fn idle_connections_above_the_limit_keep_no_peer_out() {
     let limits = ServerLimits { connections_max: 0, ..LIMITS };
-    let server = Server::start_with(limits, Responder(async |_| ok())).await;
+    let server = Server::start_with(limits, FnService(async |_| ok())).await;
     let mut idle = Vec::new();
     for _ in 0..2 * REFUSALS_MAX {
-        idle.push(Raw::open(&server.address).await);
+        idle.push(RawConnection::open(&server.address).await);
     }
-    let mut peer = Raw::open(&server.address).await;
+    let mut peer = RawConnection::open(&server.address).await;
     peer.write("GET /peer HTTP/1.1\r\nhost: a\r\nupgrade: paxosd/1\r\n\r\n").await;
-    assert!(peer.read_answer().await.0.starts_with("HTTP/1.1 200 "));
+    assert!(peer.read_response().await.0.starts_with("HTTP/1.1 200 "));
     // The oldest connection was closed to make space for newer ones.
     assert_eq!(idle.remove(0).read_to_end().await, "");
-    let mut caller = Raw::open(&server.address).await;
+    let mut caller = RawConnection::open(&server.address).await;
     caller.write("GET / HTTP/1.1\r\nhost: a\r\nupgrade: h2c\r\n\r\n").await;
     assert!(caller.read_to_end().await.starts_with("HTTP/1.1 503 "));
     server.stop().await;
@@ -305,7 +305,7 @@ impl<S: Service> Service for Encrypted<S> {
 }
 
 /// Returns the TLS settings of a process with these `certificates`.
-fn using(certificates: &Arc<Certificates>) -> Tls {
+fn tls_with(certificates: &Arc<Certificates>) -> Tls {
     let tls = Tls::default();
     tls.set(Some(Arc::clone(certificates)));
     tls
@@ -313,7 +313,7 @@ fn using(certificates: &Arc<Certificates>) -> Tls {
 
 /// Opens a connection with TLS.
 async fn encrypted(authority: &Authority, to: &Address) -> Stream {
-    let tls = using(&authority.certify(TlsMode::Required, None));
+    let tls = tls_with(&authority.certify(TlsMode::Required, None));
     tls.connect("node", || TcpStream::connect((&*to.host, to.port))).await.unwrap()
 }
 
@@ -323,13 +323,13 @@ async fn half_a_handshake_keeps_no_slot_that_others_need() {
     let own = authority.issue("node", |_| {});
     let certificates = authority.certify(TlsMode::Optional, Some(own));
     let limits = ServerLimits { connections_max: 2, ..LIMITS };
-    let service = Encrypted(using(&certificates), Arc::new(Responder(async |_| ok())));
+    let service = Encrypted(tls_with(&certificates), Arc::new(FnService(async |_| ok())));
     let server = Server::start_with(limits, service).await;
-    let mut half = Raw::open(&server.address).await;
+    let mut half = RawConnection::open(&server.address).await;
     half.write([TLS_HANDSHAKE]).await;
     sleep(Duration::from_millis(50)).await;
     let began = Instant::now();
-    let _other = Raw::open(&server.address).await;
+    let _other = RawConnection::open(&server.address).await;
     assert_eq!(half.read_to_end().await, "");
     assert!(began.elapsed() < HANDSHAKE_TIMEOUT / 2, "{:?}", began.elapsed());
     server.stop().await;
@@ -362,7 +362,7 @@ async fn a_caller_who_completes_the_handshake_keeps_the_slot() {
     let (_caller, opened) = tokio::join!(encrypted(&authority, &address), accepted);
     assert!(opened.is_some());
     assert!(
-        tokio::time::timeout(Duration::ZERO, activity.evicted()).await.is_err(),
+        tokio::time::timeout(Duration::ZERO, activity.until_evicted()).await.is_err(),
         "it is evicted"
     );
 }
@@ -374,9 +374,9 @@ async fn no_request_fails_when_a_certificate_expires() {
         params.not_after = (SystemTime::now() + Duration::from_secs(3)).into();
     });
     let certificates = authority.certify(TlsMode::Required, Some(own));
-    let (entered, go_on) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
-    let (enter, wait) = (Arc::clone(&entered), Arc::clone(&go_on));
-    let answer = Responder(move |request: Request<Incoming>| {
+    let (entered, resume) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
+    let (enter, wait) = (Arc::clone(&entered), Arc::clone(&resume));
+    let handler = FnService(move |request: Request<Incoming>| {
         let (enter, wait) = (Arc::clone(&enter), Arc::clone(&wait));
         async move {
             if request.uri().path() == "/late" {
@@ -387,21 +387,21 @@ async fn no_request_fails_when_a_certificate_expires() {
         }
     });
     let limits = ServerLimits { drain_timeout: Duration::from_millis(20), ..LIMITS };
-    let service = Encrypted(using(&certificates), Arc::new(answer));
+    let service = Encrypted(tls_with(&certificates), Arc::new(handler));
     let server = Server::start_with(limits, service).await;
-    let mut idle = Raw(encrypted(&authority, &server.address).await);
-    let mut busy = Raw(encrypted(&authority, &server.address).await);
+    let mut idle = RawConnection(encrypted(&authority, &server.address).await);
+    let mut busy = RawConnection(encrypted(&authority, &server.address).await);
     idle.write(GET).await;
-    assert!(!idle.read_answer().await.0.contains("connection: close"));
+    assert!(!idle.read_response().await.0.contains("connection: close"));
     busy.write("GET /late HTTP/1.1\r\nhost: a\r\n\r\n").await;
-    in_time(entered.notified()).await;
+    with_timeout(entered.notified()).await;
     sleep(certificates.own().unwrap().left() + Duration::from_millis(100)).await;
     idle.write(GET).await;
-    let (head, body) = idle.read_answer().await;
+    let (head, body) = idle.read_response().await;
     assert!(head.contains("connection: close\r\n") && body == "{}", "{head}{body}");
     assert_eq!(idle.read_to_end().await, "");
-    go_on.notify_one();
-    assert_eq!(busy.read_answer().await.1, "{}");
+    resume.notify_one();
+    assert_eq!(busy.read_response().await.1, "{}");
     server.stop().await;
 }
 
@@ -422,8 +422,8 @@ async fn connections_end_when_the_authority_of_the_caller_is_removed() {
     };
     let tls = Tls::default();
     tls.set(certified(format!("{}{}", old.pem, new.pem)));
-    let answer = Arc::new(Responder(async |_| ok()));
-    let server = Server::start(Encrypted(tls.clone(), answer)).await;
+    let handler = Arc::new(FnService(async |_| ok()));
+    let server = Server::start(Encrypted(tls.clone(), handler)).await;
     let open = async |authority: &Authority| {
         let own = Some(authority.issue("other", |_| {}));
         let pem = Pem {
@@ -432,30 +432,31 @@ async fn connections_end_when_the_authority_of_the_caller_is_removed() {
             client_authorities: None,
             own,
         };
-        let tls = using(&Arc::new(Certificates::read(pem).unwrap()));
+        let tls = tls_with(&Arc::new(Certificates::read(pem).unwrap()));
         let to = &server.address;
-        let mut raw =
-            Raw(tls.connect("node", || TcpStream::connect((&*to.host, to.port))).await.unwrap());
+        let mut raw = RawConnection(
+            tls.connect("node", || TcpStream::connect((&*to.host, to.port))).await.unwrap(),
+        );
         raw.write(GET).await;
-        assert!(!raw.read_answer().await.0.contains("connection: close"));
+        assert!(!raw.read_response().await.0.contains("connection: close"));
         raw
     };
     let (mut idle, mut asking, mut newer) = (open(&old).await, open(&old).await, open(&new).await);
     tls.set(certified(new.pem.clone()));
     sleep(LAST_REQUEST_TIMEOUT / 10).await;
     asking.write(GET).await;
-    assert!(asking.read_answer().await.0.contains("connection: close"));
+    assert!(asking.read_response().await.0.contains("connection: close"));
     assert_eq!(asking.read_to_end().await, "");
     assert_eq!(idle.read_to_end().await, "");
     newer.write(GET).await;
-    assert!(!newer.read_answer().await.0.contains("connection: close"));
+    assert!(!newer.read_response().await.0.contains("connection: close"));
     server.stop().await;
 }
 
 #[tokio::test]
 async fn a_request_must_have_one_host_header() {
-    let server = Server::start(Responder(async |_| ok())).await;
-    let mut raw = Raw::open(&server.address).await;
+    let server = Server::start(FnService(async |_| ok())).await;
+    let mut raw = RawConnection::open(&server.address).await;
     for (request, status) in [
         ("GET / HTTP/1.1\r\n\r\n", "400"),
         ("GET / HTTP/1.1\r\nhost: a\r\nhost: a\r\n\r\n", "400"),
@@ -463,7 +464,7 @@ async fn a_request_must_have_one_host_header() {
         ("GET / HTTP/1.0\r\n\r\n", "200"),
     ] {
         raw.write(request).await;
-        let (head, body) = raw.read_answer().await;
+        let (head, body) = raw.read_response().await;
         assert_eq!(head.split(' ').nth(1), Some(status), "{request}: {body}");
     }
     server.stop().await;
@@ -474,13 +475,13 @@ async fn a_connection_may_idle_for_the_idle_timeout_after_each_request() {
     let idle_timeout = Duration::from_millis(300);
     let server = Server::start_with(
         ServerLimits { header_read_timeout: idle_timeout, ..LIMITS },
-        Responder(async |_| ok()),
+        FnService(async |_| ok()),
     )
     .await;
-    let mut raw = Raw::open(&server.address).await;
+    let mut raw = RawConnection::open(&server.address).await;
     let asked = Instant::now();
     raw.write(GET).await;
-    assert_eq!(raw.read_answer().await.1, "{}");
+    assert_eq!(raw.read_response().await.1, "{}");
     assert_eq!(raw.read_to_end().await, "");
     assert!(asked.elapsed() >= idle_timeout, "{} ms", asked.elapsed().as_millis());
     server.stop().await;
@@ -489,8 +490,8 @@ async fn a_connection_may_idle_for_the_idle_timeout_after_each_request() {
 #[tokio::test]
 async fn a_header_that_does_not_arrive_ends_the_connection() {
     let limits = ServerLimits { header_read_timeout: Duration::from_millis(20), ..LIMITS };
-    let server = Server::start_with(limits, Responder(async |_| ok())).await;
-    let mut raw = Raw::open(&server.address).await;
+    let server = Server::start_with(limits, FnService(async |_| ok())).await;
+    let mut raw = RawConnection::open(&server.address).await;
     raw.write("GET / HTTP/1.1\r\nhost:").await;
     raw.read_to_end().await;
     server.stop().await;
@@ -504,7 +505,7 @@ async fn a_caller_with_a_slow_handshake_may_send_a_mebibyte_at_once() {
     let tls = Tls::default();
     let own = authority.issue("node", |_| {});
     tls.set(Some(authority.certify(TlsMode::Required, Some(own))));
-    let server = Server::start(Encrypted(tls, Arc::new(Responder(async |_| ok())))).await;
+    let server = Server::start(Encrypted(tls, Arc::new(FnService(async |_| ok())))).await;
     let stream = TcpStream::connect((&*server.address.host, server.address.port)).await.unwrap();
     let connector = tokio_rustls::TlsConnector::from(authority.client(vec![b"h2".to_vec()]));
     let mut connecting = connector.connect("node".try_into().unwrap(), stream);
@@ -516,7 +517,7 @@ async fn a_caller_with_a_slow_handshake_may_send_a_mebibyte_at_once() {
     caller.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.unwrap();
 
     let mut head = [0; 9];
-    in_time(caller.read_exact(&mut head)).await.unwrap();
+    with_timeout(caller.read_exact(&mut head)).await.unwrap();
     let mut settings = vec![0; head[2].into()];
     caller.read_exact(&mut settings).await.unwrap();
     let window = settings.chunks(6).find_map(|it| it.strip_prefix(&[0, 4])).unwrap();

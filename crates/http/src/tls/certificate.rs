@@ -34,19 +34,19 @@ pub struct Certificate {
     is_for_servers: bool,
     /// Whether the certificate is valid for `localhost`, 127.0.0.1 and another DNS name, as the
     /// manual requires for every node.
-    has_usual_names: bool,
+    has_standard_node_names: bool,
     /// Whether only the callers' CA, and not the nodes' CA, has issued the certificate.
-    pub(super) is_of_callers_ca: bool,
+    pub(super) is_from_callers_ca: bool,
     /// When the certificate expires.
     pub ends: SystemTime,
     /// The certificate itself, followed by its intermediate certificates.
     pub(super) chain: Vec<CertificateDer<'static>>,
     /// When the certificate was presented.
-    seen: UnixTime,
+    presented_at: UnixTime,
     /// A cache for [`Issuers::issued`]: the digest of the last issuers that checked this
     /// certificate, with the result in the lowest bit. So a connection verifies signatures once,
     /// and not for each request.
-    verdict: Arc<AtomicU64>,
+    issuer_cache: Arc<AtomicU64>,
 }
 
 /// The names that the certificate of a listed node must have. Each node checks its own certificate
@@ -92,10 +92,10 @@ pub struct Issuers {
 impl Certificate {
     /// Parses the first certificate of `chain`.
     pub(crate) fn read(chain: &[CertificateDer<'static>]) -> Result<Self, TlsError> {
-        let own = chain.first().ok_or(TlsError::Empty("certificate file"))?;
+        let leaf = chain.first().ok_or(TlsError::Empty("certificate file"))?;
         let damaged = |error: String| TlsError::Damaged("certificate", error);
         let (_, parsed) =
-            parse_x509_certificate(own).map_err(|error| damaged(error.to_string()))?;
+            parse_x509_certificate(leaf).map_err(|error| damaged(error.to_string()))?;
         let alternative_names =
             parsed.subject_alternative_name().map_err(|error| damaged(error.to_string()))?;
         let alternative_names =
@@ -105,7 +105,7 @@ impl Certificate {
         });
         let names: Vec<String> = names.collect();
         let is_localhost = |name: &String| name.eq_ignore_ascii_case(LOCALHOST);
-        let has_usual_names = alternative_names
+        let has_standard_node_names = alternative_names
             .contains(&GeneralName::IPAddress(&Ipv4Addr::LOCALHOST.octets()))
             && names.iter().any(is_localhost)
             && !names.iter().all(is_localhost);
@@ -116,12 +116,12 @@ impl Certificate {
             common_name: common_name(&parsed).unwrap_or_default().into(),
             is_for_servers: key_usage
                 .is_none_or(|key_usage| key_usage.value.any || key_usage.value.server_auth),
-            has_usual_names,
-            is_of_callers_ca: false,
+            has_standard_node_names,
+            is_from_callers_ca: false,
             ends: SystemTime::UNIX_EPOCH + Duration::from_secs(ends),
             chain: chain.to_vec(),
-            seen: UnixTime::now(),
-            verdict: Arc::default(),
+            presented_at: UnixTime::now(),
+            issuer_cache: Arc::default(),
         })
     }
 
@@ -130,7 +130,7 @@ impl Certificate {
     /// names](Self::has_names_of_a_node).
     #[must_use]
     pub const fn is_of_a_node(&self) -> bool {
-        self.is_for_servers && !self.is_of_callers_ca
+        self.is_for_servers && !self.is_from_callers_ca
     }
 
     /// Returns whether this is a node certificate for the node name or host `name`. A wildcard name
@@ -139,7 +139,8 @@ impl Certificate {
     pub fn is_of(&self, name: &str) -> bool {
         let has_address = || name.parse::<IpAddr>().is_ok() && self.is_valid_for(name);
         self.is_of_a_node()
-            && (self.names.iter().any(|it| it.eq_ignore_ascii_case(name)) || has_address())
+            && (self.names.iter().any(|dns_name| dns_name.eq_ignore_ascii_case(name))
+                || has_address())
     }
 
     /// Returns whether the certificate identifies a node. The name and host of a node that is not
@@ -150,12 +151,12 @@ impl Certificate {
         let belongs_to = |node: &ListedNode| {
             self.is_of(&node.name) && node.hosts.iter().all(|host| self.is_valid_for(host))
         };
-        self.is_of_a_node() && (self.has_usual_names || listed.iter().any(belongs_to))
+        self.is_of_a_node() && (self.has_standard_node_names || listed.iter().any(belongs_to))
     }
 
     /// Returns the certificate's names that look like the node names of a machine, such as
     /// `acceptor3`. There are none unless the certificate could belong to a node.
-    pub(crate) fn machine_nodes(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn machine_node_names(&self) -> impl Iterator<Item = &str> {
         self.names.iter().map(String::as_str).filter(|name| {
             let role = name.trim_end_matches(|character: char| character.is_ascii_digit());
             self.is_of_a_node() && role != *name && role.parse::<Role>().is_ok()
@@ -176,7 +177,7 @@ impl Certificate {
     }
 
     fn is_valid_for(&self, host: &str) -> bool {
-        let parsed = self.chain.first().and_then(|own| ParsedCertificate::try_from(own).ok());
+        let parsed = self.chain.first().and_then(|leaf| ParsedCertificate::try_from(leaf).ok());
         let both = parsed.zip(ServerName::try_from(host).ok());
         both.is_some_and(|(parsed, host)| verify_server_name(&parsed, &host).is_ok())
     }
@@ -198,7 +199,7 @@ impl fmt::Display for Certificate {
             names => write!(f, "the certificate of {}", names.join(", "))?,
         }
         f.write_str(if self.is_for_servers { "" } else { " for clients alone" })?;
-        f.write_str(if self.is_of_callers_ca { " from the CA of the callers" } else { "" })
+        f.write_str(if self.is_from_callers_ca { " from the CA of the callers" } else { "" })
     }
 }
 
@@ -225,14 +226,14 @@ impl Issuers {
     /// expires.
     #[must_use]
     pub fn issued(&self, certificate: &Certificate) -> bool {
-        let cached = certificate.verdict.load(Ordering::Relaxed);
+        let cached = certificate.issuer_cache.load(Ordering::Relaxed);
         if cached & !1 == self.digest {
             return cached & 1 == 1;
         }
-        let is_issued = certificate.chain.split_first().is_some_and(|(own, between)| {
-            self.verifier.verify_client_cert(own, between, certificate.seen).is_ok()
+        let is_issued = certificate.chain.split_first().is_some_and(|(leaf, intermediates)| {
+            self.verifier.verify_client_cert(leaf, intermediates, certificate.presented_at).is_ok()
         });
-        certificate.verdict.store(self.digest | u64::from(is_issued), Ordering::Relaxed);
+        certificate.issuer_cache.store(self.digest | u64::from(is_issued), Ordering::Relaxed);
         is_issued
     }
 }
@@ -261,9 +262,9 @@ pub(super) fn roots(texts: &[&str]) -> Result<RootCertStore, TlsError> {
 /// them as its issuer. Signatures are not verified.
 #[must_use]
 pub fn descends_from(text: &str, authorities: &str) -> bool {
-    let [own, authorities] =
+    let [chain, authorities] =
         [text, authorities].map(|pem| certificates("CA file", pem).unwrap_or_default());
-    let [own, authorities] = [&own, &authorities].map(|all| {
+    let [chain, authorities] = [&chain, &authorities].map(|all| {
         all.iter().filter_map(|der| Some(parse_x509_certificate(der).ok()?.1)).collect::<Vec<_>>()
     });
     let descends = |certificate: &X509Certificate<'_>, ca: &X509Certificate<'_>| {
@@ -272,7 +273,7 @@ pub fn descends_from(text: &str, authorities: &str) -> bool {
             || certificate.issuer().as_raw() == ca.subject().as_raw()
                 && certificate.issuer() != certificate.subject()
     };
-    own.iter().any(|certificate| authorities.iter().any(|ca| descends(certificate, ca)))
+    chain.iter().any(|certificate| authorities.iter().any(|ca| descends(certificate, ca)))
 }
 
 fn common_name<'a>(certificate: &'a X509Certificate<'_>) -> Option<&'a str> {

@@ -11,12 +11,12 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::refusal::is_no_tls;
+use super::refusal::is_peer_without_tls;
 use super::{Certificate, Certificates, Secured, TlsMode};
 use crate::stream::Stream;
 
 /// The longest timer for the expiry of a certificate. No connection stays open for longer.
-const LONG: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+const TIMER_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 /// Why an open connection must be closed for reasons of TLS.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -64,18 +64,18 @@ impl Tls {
     /// Completes when a connection must close, because the peer's certificate has expired or its CA
     /// is no longer trusted, or because the connection is unencrypted (`secured` is `None`) and TLS
     /// is required.
-    pub(crate) async fn outdates(&self, secured: Option<&Secured>) -> Outdated {
-        let shown = secured.and_then(|secured| secured.certificate.as_deref());
+    pub(crate) async fn until_outdated(&self, secured: Option<&Secured>) -> Outdated {
+        let presented = secured.and_then(|secured| secured.certificate.as_deref());
         let is_outdated = |current: &Option<Arc<Certificates>>| {
-            current.as_ref().is_some_and(|current| match (secured, shown) {
+            current.as_ref().is_some_and(|current| match (secured, presented) {
                 (None, _) => current.mode() == TlsMode::Required,
                 (Some(_), None) => false,
-                (Some(_), Some(shown)) => !current.trusts(shown),
+                (Some(_), Some(presented)) => !current.trusts(presented),
             })
         };
         let mut changes = self.certificates.subscribe();
         tokio::select! {
-            () = end_of(shown) => Outdated::Ended,
+            () = until_expired(presented) => Outdated::Ended,
             // `wait_for` cannot fail, because `self` owns the sender.
             Ok(_) = changes.wait_for(is_outdated) => match secured {
                 Some(_) => Outdated::Distrusted,
@@ -100,7 +100,9 @@ impl Tls {
         let name =
             alias.as_ref().filter(|(address, _)| address == name).map_or(name, |(_, host)| host);
         match certificates.connect(dial().await?, name).await {
-            Err(error) if certificates.mode() == TlsMode::Optional && is_no_tls(&error) => {
+            Err(error)
+                if certificates.mode() == TlsMode::Optional && is_peer_without_tls(&error) =>
+            {
                 dial().await.map(Stream::Plain)
             }
             connected => connected,
@@ -109,10 +111,10 @@ impl Tls {
 }
 
 /// Completes when `certificate` expires. Never completes without a certificate.
-async fn end_of(certificate: Option<&Certificate>) {
+async fn until_expired(certificate: Option<&Certificate>) {
     match certificate {
         // Cap the duration, because tokio's timers cannot run for more than about two years.
-        Some(certificate) => sleep(certificate.left().min(LONG)).await,
+        Some(certificate) => sleep(certificate.left().min(TIMER_MAX)).await,
         None => pending().await,
     }
 }

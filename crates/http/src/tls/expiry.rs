@@ -7,15 +7,15 @@ use rustls::crypto::aws_lc_rs::default_provider;
 use serde::{Deserialize, Serialize};
 use x509_parser::certificate::X509Certificate;
 
-use super::pem::{decoded, parsed};
+use super::pem::{decode_pem, parse_der};
 
 /// A certificate whose total lifetime is not known should be replaced when it has fewer days left
 /// than this.
 const DAYS_MIN: u64 = 30;
 
-/// A certificate is due for renewal in the last `1 / LIFE_PARTS` of its lifetime. Automatic
+/// A certificate is due for renewal in the last `1 / LIFETIME_DIVISOR` of its lifetime. Automatic
 /// renewals happen earlier: cert-manager renews when a third is left.
-const LIFE_PARTS: u64 = 5;
+const LIFETIME_DIVISOR: u64 = 5;
 
 /// The longest period before its expiry in which a certificate is due, so that a long-lived CA is
 /// not reported for years.
@@ -61,15 +61,19 @@ impl Renewal {
     /// `authorities`.
     #[must_use]
     pub fn all(chain: &str, authorities: &str) -> Vec<Self> {
-        let (chain, authorities) = (decoded(chain), decoded(authorities));
-        let (chain, authorities) = (parsed(&chain), parsed(&authorities));
-        let renewals = path(&chain, &authorities).into_iter().map(|(certificate, position)| {
-            let validity = certificate.validity();
-            let [from_s, at_s] = [validity.not_before, validity.not_after]
-                .map(|time| u64::try_from(time.timestamp()).unwrap_or(0));
-            let due_for_s = (at_s.saturating_sub(from_s) / LIFE_PARTS).min(DUE_DAYS_MAX * DAY_S);
-            Self { due_s: at_s - due_for_s, expiry: Expiry { at_s, position } }
-        });
+        let chain = decode_pem(chain);
+        let authorities = decode_pem(authorities);
+        let chain = parse_der(&chain);
+        let authorities = parse_der(&authorities);
+        let renewals =
+            issuer_path(&chain, &authorities).into_iter().map(|(certificate, position)| {
+                let validity = certificate.validity();
+                let [from_s, at_s] = [validity.not_before, validity.not_after]
+                    .map(|time| u64::try_from(time.timestamp()).unwrap_or(0));
+                let due_for_s =
+                    (at_s.saturating_sub(from_s) / LIFETIME_DIVISOR).min(DUE_DAYS_MAX * DAY_S);
+                Self { due_s: at_s - due_for_s, expiry: Expiry { at_s, position } }
+            });
         // Put issuers first: of two certificates with the same expiry, the issuer must be replaced
         // first.
         renewals.rev().collect()
@@ -161,20 +165,20 @@ impl fmt::Display for Position {
 #[must_use]
 pub fn is_not_valid_yet(chain: &str) -> bool {
     let starts = |certificate: &X509Certificate<'_>| certificate.validity().not_before.timestamp();
-    parsed(&decoded(chain)).iter().any(|certificate| {
+    parse_der(&decode_pem(chain)).iter().any(|certificate| {
         u64::try_from(starts(certificate)).is_ok_and(|start_s| start_s > now_s())
     })
 }
 
 /// Returns the first certificate of `chain`, its issuer, that one's issuer, and so on, as far as
 /// `chain` and `authorities` contain them.
-pub(super) fn path<'a, 'c>(
+pub(super) fn issuer_path<'a, 'c>(
     chain: &'a [X509Certificate<'c>],
     authorities: &'a [X509Certificate<'c>],
 ) -> Vec<(&'a X509Certificate<'c>, Position)> {
     let Some((mut last, rest)) = chain.split_first() else { return Vec::new() };
-    let mut path = vec![(last, Position::Own)];
-    while path.len() < CHAIN_MAX && !has_signed(last, last) {
+    let mut issuer_path = vec![(last, Position::Own)];
+    while issuer_path.len() < CHAIN_MAX && !has_signed(last, last) {
         // A CA may be renewed with its old key. In that case, use the certificate that expires
         // last.
         let issuer_in = |file: &mut dyn Iterator<Item = &'a X509Certificate<'c>>| {
@@ -191,9 +195,9 @@ pub(super) fn path<'a, 'c>(
             (None, None) => break,
         };
         last = next.0;
-        path.push(next);
+        issuer_path.push(next);
     }
-    path
+    issuer_path
 }
 
 /// Returns whether `issuer` has signed `certificate`. Comparing names is not enough, because

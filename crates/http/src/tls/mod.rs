@@ -44,11 +44,11 @@ pub use self::current::{Outdated, Tls};
 #[doc(hidden)]
 pub use self::expiry::Renewal;
 pub use self::expiry::{Expiry, Position, is_not_valid_yet};
-pub(super) use self::refusal::is_about_certificate;
+pub(super) use self::refusal::is_certificate_error;
 pub use self::refusal::why_refused;
-use self::refusal::{cause, fault, is_about_time};
-use self::verifier::Explaining;
-use super::http2::{HTTP2, PROTOCOLS};
+use self::refusal::{describe_error, find_tls_error, is_validity_period_error};
+use self::verifier::ExplainingVerifier;
+use super::http2::{ALPN_PROTOCOLS, HTTP2};
 use super::stream::{Socket, Stream};
 
 /// Whether connections must be encrypted.
@@ -116,22 +116,22 @@ pub struct OpenedPlain;
 
 /// How long a connection stays open after a failed handshake, so that the caller can read the
 /// alert.
-const FAREWELL: Duration = Duration::from_secs(1);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The minimum time between two identical warnings about refused connections.
-const QUIET: Duration = Duration::from_secs(10);
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The maximum number of distinct warnings within [`QUIET`].
+/// The maximum number of distinct warnings within [`WARNING_INTERVAL`].
 const WARNINGS_MAX: usize = 16;
 
 /// The TLS configurations of a process, built from its PEM files.
 pub struct Certificates {
     /// The recent warnings about refused connections, each with the time when it was logged.
-    warned: Mutex<BTreeMap<String, Instant>>,
+    recent_warnings: Mutex<BTreeMap<String, Instant>>,
     pem: Pem,
     client: Arc<ClientConfig>,
     /// `None` if this process has no certificate of its own.
-    node: Option<Node>,
+    node: Option<NodeTls>,
     /// A URI scheme that encodes the mode and the trusted CAs. The client's pool keys connections
     /// by scheme, so it does not reuse those that were opened under other settings.
     scheme: Scheme,
@@ -140,18 +140,18 @@ pub struct Certificates {
 }
 
 /// The TLS state that exists only if the process has its own certificate, as every node does.
-struct Node {
+struct NodeTls {
     server: Arc<ServerConfig>,
     own: Certificate,
     renewals: Vec<Renewal>,
     /// Verifies the certificates of the nodes that this node calls.
-    servers: Arc<dyn ServerCertVerifier>,
+    server_verifier: Arc<dyn ServerCertVerifier>,
     /// The CAs that certify nodes.
-    nodes: Issuers,
+    node_cas: Issuers,
     /// The CAs that certify callers.
-    callers: Issuers,
+    caller_cas: Issuers,
     /// The CAs of nodes and callers together, which the handshake accepts for client certificates.
-    clients: Issuers,
+    client_cas: Issuers,
 }
 
 impl fmt::Debug for Certificates {
@@ -181,32 +181,32 @@ impl Certificates {
     /// list is empty.
     #[doc(hidden)]
     pub fn read_with(pem: Pem, suites: &[String]) -> Result<Self, TlsError> {
-        Self::read_for(pem, suites, false)
+        Self::build(pem, suites, false)
     }
 
     /// Like `read_with`, for a separate port for callers. That port requests client certificates
     /// only if `pem` has CAs for callers.
     #[doc(hidden)]
     pub fn read_for_callers(pem: Pem, suites: &[String]) -> Result<Self, TlsError> {
-        Self::read_for(pem, suites, true)
+        Self::build(pem, suites, true)
     }
 
-    fn read_for(pem: Pem, suites: &[String], are_for_callers: bool) -> Result<Self, TlsError> {
+    fn build(pem: Pem, suites: &[String], are_for_callers: bool) -> Result<Self, TlsError> {
         let unusable = |error: &dyn fmt::Display| TlsError::Unusable(error.to_string());
         let provider = Arc::new(provider_with(suites));
         let roots = Arc::new(roots(&[&pem.authorities])?);
-        let servers = WebPkiServerVerifier::builder_with_provider(roots, provider.clone());
-        let servers = servers.build().map_err(|error| unusable(&error))?;
+        let server_verifier = WebPkiServerVerifier::builder_with_provider(roots, provider.clone());
+        let server_verifier = server_verifier.build().map_err(|error| unusable(&error))?;
         let client = ClientConfig::builder_with_provider(provider.clone())
             .with_safe_default_protocol_versions()
             .map_err(|error| unusable(&error))?
-            .with_webpki_verifier(servers.clone());
+            .with_webpki_verifier(server_verifier.clone());
         let scheme = format!("https-{:?}-{:x}", pem.mode, xxh3_64(pem.authorities.as_bytes()));
         let scheme = Scheme::try_from(&*scheme).map_err(|error| unusable(&error))?;
         let Some((certificate, key)) = &pem.own else {
             let client = Arc::new(client.with_no_client_auth());
             return Ok(Self {
-                warned: Mutex::default(),
+                recent_warnings: Mutex::default(),
                 pem,
                 client,
                 node: None,
@@ -214,12 +214,12 @@ impl Certificates {
                 are_for_callers,
             });
         };
-        let nodes = Issuers::read(&[&pem.authorities])?;
-        let (callers, clients) = match &pem.client_authorities {
-            Some(caller_cas) if *caller_cas != pem.authorities => {
-                (Issuers::read(&[caller_cas])?, Issuers::read(&[&pem.authorities, caller_cas])?)
+        let node_cas = Issuers::read(&[&pem.authorities])?;
+        let (caller_cas, client_cas) = match &pem.client_authorities {
+            Some(caller_pem) if *caller_pem != pem.authorities => {
+                (Issuers::read(&[caller_pem])?, Issuers::read(&[&pem.authorities, caller_pem])?)
             }
-            Some(_) | None => (nodes.clone(), nodes.clone()),
+            Some(_) | None => (node_cas.clone(), node_cas.clone()),
         };
         let chain = certificates("certificate file", certificate)?;
         let own = Certificate::read(&chain)?;
@@ -231,13 +231,21 @@ impl Certificates {
         client.resumption = Resumption::disabled();
         let skips_client_auth = are_for_callers && pem.client_authorities.is_none();
         let verifier =
-            if skips_client_auth { Arc::new(NoClientAuth) } else { clients.verifier.clone() };
+            if skips_client_auth { Arc::new(NoClientAuth) } else { client_cas.verifier.clone() };
         let server = server(provider, verifier, chain, key);
         let server = Arc::new(server.map_err(|error| unusable(&error))?);
         let renewals = Renewal::all(certificate, &pem.authorities);
-        let node = Some(Node { server, own, renewals, servers, nodes, callers, clients });
+        let node = Some(NodeTls {
+            server,
+            own,
+            renewals,
+            server_verifier,
+            node_cas,
+            caller_cas,
+            client_cas,
+        });
         Ok(Self {
-            warned: Mutex::default(),
+            recent_warnings: Mutex::default(),
             pem,
             client: Arc::new(client),
             node,
@@ -253,22 +261,30 @@ impl Certificates {
     /// # Errors
     /// When the other nodes would refuse the certificate.
     pub fn check_own(&self, names: &[&str]) -> Result<(), TlsError> {
-        let Some(Node { own, servers, nodes, .. }) = &self.node else {
+        let Some(NodeTls { own, server_verifier, node_cas, .. }) = &self.node else {
             return Ok(());
         };
-        let Some((own, between)) = own.chain.split_first() else { return Ok(()) };
+        let Some((own, intermediates)) = own.chain.split_first() else { return Ok(()) };
         let now = UnixTime::now();
         let check = |checked: Result<(), rustls::Error>| match checked {
             Ok(()) => Ok(()),
-            Err(rustls::Error::InvalidCertificate(wrong)) if is_about_time(&wrong) => Ok(()),
-            Err(rustls::Error::InvalidCertificate(wrong)) => Err(TlsError::Refused(fault(&wrong))),
+            Err(rustls::Error::InvalidCertificate(certificate_error))
+                if is_validity_period_error(&certificate_error) =>
+            {
+                Ok(())
+            }
+            Err(rustls::Error::InvalidCertificate(certificate_error)) => {
+                Err(TlsError::Refused(describe_error(&certificate_error)))
+            }
             Err(other) => Err(TlsError::Refused(format!("cannot be checked: {other}"))),
         };
-        check(nodes.verifier.verify_client_cert(own, between, now).map(drop))?;
+        check(node_cas.verifier.verify_client_cert(own, intermediates, now).map(drop))?;
         for name in names {
             let name = ServerName::try_from(*name)
                 .map_err(|_| TlsError::Refused(format!("cannot have the name `{name}`")))?;
-            check(servers.verify_server_cert(own, between, &name, &[], now).map(drop))?;
+            check(
+                server_verifier.verify_server_cert(own, intermediates, &name, &[], now).map(drop),
+            )?;
         }
         Ok(())
     }
@@ -276,17 +292,17 @@ impl Certificates {
     /// Returns whether the CA of `certificate`, which an earlier handshake accepted, is still
     /// trusted. Expiry is ignored here.
     fn trusts(&self, certificate: &Certificate) -> bool {
-        let Some(Node { nodes, clients, .. }) = &self.node else { return true };
-        let issuers = if certificate.is_of_a_node() { nodes } else { clients };
-        let Some((own, between)) = certificate.chain.split_first() else { return false };
-        match issuers.verifier.verify_client_cert(own, between, UnixTime::now()) {
+        let Some(NodeTls { node_cas, client_cas, .. }) = &self.node else { return true };
+        let issuers = if certificate.is_of_a_node() { node_cas } else { client_cas };
+        let Some((own, intermediates)) = certificate.chain.split_first() else { return false };
+        match issuers.verifier.verify_client_cert(own, intermediates, UnixTime::now()) {
             Ok(_) => true,
             // This verifies a client certificate, so a certificate that is valid only for servers
             // fails on its purpose. That does not mean that its CA is distrusted.
-            Err(rustls::Error::InvalidCertificate(wrong)) => {
-                is_about_time(&wrong)
+            Err(rustls::Error::InvalidCertificate(certificate_error)) => {
+                is_validity_period_error(&certificate_error)
                     || matches!(
-                        wrong,
+                        certificate_error,
                         CertificateError::InvalidPurpose
                             | CertificateError::InvalidPurposeContext { .. }
                     )
@@ -298,7 +314,7 @@ impl Certificates {
     /// Returns the CAs whose certificates identify callers by their common names.
     #[must_use]
     pub fn issuers(&self) -> Option<&Issuers> {
-        self.node.as_ref().map(|node| &node.callers)
+        self.node.as_ref().map(|node| &node.caller_cas)
     }
 
     /// Returns the TLS details of the caller on a `stream` that these certificates accepted, or
@@ -306,25 +322,26 @@ impl Certificates {
     /// handshake does not report.
     pub(super) fn caller_on(&self, stream: &Stream) -> Option<Secured> {
         let Secured { certificate } = stream.secured()?;
-        let certificate = certificate.map(|shown| self.classified(Arc::unwrap_or_clone(shown)));
+        let certificate =
+            certificate.map(|presented| self.classify(Arc::unwrap_or_clone(presented)));
         Some(Secured { certificate })
     }
 
     /// Records in a caller's certificate whether only the callers' CA, and not the nodes' CA, has
     /// issued it.
-    fn classified(&self, mut shown: Certificate) -> Arc<Certificate> {
+    fn classify(&self, mut presented: Certificate) -> Arc<Certificate> {
         let is_from_nodes_ca =
-            |node: &Node| node.nodes == node.clients || node.nodes.issued(&shown);
-        shown.is_of_callers_ca = !self.node.as_ref().is_some_and(is_from_nodes_ca);
-        Arc::new(shown)
+            |node: &NodeTls| node.node_cas == node.client_cas || node.node_cas.issued(&presented);
+        presented.is_from_callers_ca = !self.node.as_ref().is_some_and(is_from_nodes_ca);
+        Arc::new(presented)
     }
 
     /// Returns the request extension for a caller that presented the certificate in the PEM `text`.
     /// This is for tests: it does not verify the certificate.
     #[doc(hidden)]
     pub fn secured_by(&self, text: &str) -> Result<Secured, TlsError> {
-        let shown = Certificate::read(&certificates("", text)?)?;
-        Ok(Secured { certificate: Some(self.classified(shown)) })
+        let presented = Certificate::read(&certificates("", text)?)?;
+        Ok(Secured { certificate: Some(self.classify(presented)) })
     }
 
     /// Returns the URI scheme under which the client pools connections that use these certificates.
@@ -386,7 +403,7 @@ impl Certificates {
             } else {
                 why
             };
-            let why = why + self.cure_for_callers(&error);
+            let why = why + self.hint_for_callers(&error);
             self.warn(&format!("refused a TLS connection from {from}: {why}"));
         } else {
             debug!(from, %error, "a TLS connection did not open");
@@ -399,22 +416,25 @@ impl Certificates {
             while stream.read(&mut [0; 1024]).await? > 0 {}
             io::Result::Ok(())
         };
-        drop(tokio::time::timeout(FAREWELL, drain).await);
+        drop(tokio::time::timeout(DRAIN_TIMEOUT, drain).await);
         None
     }
 
     /// Returns a hint to append to the reason for a refusal, because callers' certificates have
     /// other requirements than those of nodes. The hint may be empty.
-    fn cure_for_callers(&self, error: &io::Error) -> &'static str {
+    fn hint_for_callers(&self, error: &io::Error) -> &'static str {
         use CertificateError::{
             BadSignature, InvalidPurpose, InvalidPurposeContext, UnknownIssuer,
         };
-        let Some(rustls::Error::InvalidCertificate(wrong)) = cause(error) else { return "" };
-        if matches!(wrong, InvalidPurpose | InvalidPurposeContext { .. }) {
+        let Some(rustls::Error::InvalidCertificate(certificate_error)) = find_tls_error(error)
+        else {
+            return "";
+        };
+        if matches!(certificate_error, InvalidPurpose | InvalidPurposeContext { .. }) {
             "; that of a caller needs only `clientAuth`, by that name"
-        } else if *wrong == UnknownIssuer && self.are_for_callers {
+        } else if *certificate_error == UnknownIssuer && self.are_for_callers {
             ", or the caller has left out an intermediate certificate"
-        } else if matches!(wrong, UnknownIssuer | BadSignature)
+        } else if matches!(certificate_error, UnknownIssuer | BadSignature)
             && self.pem().client_authorities.is_some()
             && !self.are_for_callers
         {
@@ -427,16 +447,16 @@ impl Certificates {
     /// Returns the warnings that were logged recently.
     #[cfg(test)]
     pub(super) fn warnings(&self) -> Vec<String> {
-        self.warned.lock().keys().cloned().collect()
+        self.recent_warnings.lock().keys().cloned().collect()
     }
 
     /// Logs a warning about a refused connection. Warnings are rate-limited, so that many callers
     /// with the same mistake do not fill the log.
     pub fn warn(&self, text: &str) {
-        let mut warned = self.warned.lock();
-        warned.retain(|_, at| at.elapsed() < QUIET);
-        if warned.len() < WARNINGS_MAX && !warned.contains_key(text) {
-            warned.insert(text.to_owned(), Instant::now());
+        let mut recent_warnings = self.recent_warnings.lock();
+        recent_warnings.retain(|_, at| at.elapsed() < WARNING_INTERVAL);
+        if recent_warnings.len() < WARNINGS_MAX && !recent_warnings.contains_key(text) {
+            recent_warnings.insert(text.to_owned(), Instant::now());
             warn!("{text}");
         }
     }
@@ -466,17 +486,17 @@ fn provider_with(suites: &[String]) -> CryptoProvider {
 /// of the caller's certificate.
 fn server(
     provider: Arc<CryptoProvider>,
-    callers: Arc<dyn ClientCertVerifier>,
+    caller_cas: Arc<dyn ClientCertVerifier>,
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
 ) -> Result<ServerConfig, rustls::Error> {
     let mut server = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
-        .with_client_cert_verifier(Arc::new(Explaining(callers)))
+        .with_client_cert_verifier(Arc::new(ExplainingVerifier(caller_cas)))
         .with_single_cert(chain, key)?;
     server.session_storage = Arc::new(NoServerSessionStorage {});
     server.send_tls13_tickets = 0;
-    server.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).into();
+    server.alpn_protocols = ALPN_PROTOCOLS.map(<[u8]>::to_vec).into();
     Ok(server)
 }
 

@@ -12,7 +12,7 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 use x509_parser::parse_x509_certificate;
 
-use super::expiry::{Position, path};
+use super::expiry::{Position, issuer_path};
 
 const BEGIN: &str = "-----BEGIN ";
 
@@ -44,7 +44,10 @@ impl Content {
             Self::Certificates => ("DER", "x509 -inform DER"),
             Self::Key => ("DER", "pkey -inform DER"),
         };
-        Some(format!("it is in the binary {format} format, not in PEM; {}", convert(command, file)))
+        Some(format!(
+            "it is in the binary {format} format, not in PEM; {}",
+            conversion_hint(command, file)
+        ))
     }
 
     /// Returns why `text`, the content of `file`, cannot be used, or `None` if it can.
@@ -55,12 +58,12 @@ impl Content {
                 let all = CertificateDer::pem_slice_iter(text.as_bytes());
                 match all.collect::<Result<Vec<_>, _>>() {
                     Ok(all) if all.is_empty() => PemError::NoItemsFound,
-                    Ok(all) => return (parsed(&all).len() < all.len()).then(damaged),
+                    Ok(all) => return (parse_der(&all).len() < all.len()).then(damaged_message),
                     Err(error) => error,
                 }
             }
             Self::Key => match PrivateKeyDer::from_pem_slice(text.as_bytes()) {
-                Ok(_) => return public_key(text).is_none().then(unsupported),
+                Ok(_) => return public_key(text).is_none().then(unsupported_key_message),
                 Err(error) => error,
             },
         };
@@ -76,14 +79,14 @@ impl Content {
         } else if matches!(error, PemError::MissingSectionEnd { .. }) {
             "it ends before the line that begins with -----END; copy the whole file".to_owned()
         } else if matches!(error, PemError::NoItemsFound) {
-            self.other_content(file, text)
+            self.describe_other_content(file, text)
         } else {
-            damaged()
+            damaged_message()
         })
     }
 
     /// Describes what `text` contains instead of the expected certificate or key.
-    fn other_content(self, file: &str, text: &str) -> String {
+    fn describe_other_content(self, file: &str, text: &str) -> String {
         let wanted = if self == Self::Key { "private key" } else { "certificate" };
         let has = |label: &str| text.contains(&format!("{label}-----"));
         let is_indented = |line: &str| !line.starts_with(BEGIN) && line.contains(BEGIN);
@@ -106,9 +109,9 @@ impl Content {
         } else if has("PUBLIC KEY") {
             format!("it has a public key, but no {wanted}; name the right file")
         } else if has("PKCS7") {
-            format!("it is in the PKCS #7 format; {}", convert("pkcs7 -print_certs", file))
+            format!("it is in the PKCS #7 format; {}", conversion_hint("pkcs7 -print_certs", file))
         } else if has("TRUSTED CERTIFICATE") {
-            format!("it is in a format of OpenSSL alone; {}", convert("x509", file))
+            format!("it is in a format of OpenSSL alone; {}", conversion_hint("x509", file))
         } else {
             format!("it has no {wanted} in the PEM format, which begins with -----BEGIN")
         }
@@ -119,8 +122,8 @@ impl Content {
 /// node's private key, if it could be read.
 #[must_use]
 pub fn chain_fault(chain: &str, key: Option<&str>) -> Option<String> {
-    let chain = decoded(chain);
-    let chain = parsed(&chain);
+    let chain = decode_pem(chain);
+    let chain = parse_der(&chain);
     let first = chain.first()?;
     let key = key.and_then(public_key);
     let index_by_key =
@@ -154,17 +157,20 @@ pub fn chain_fault(chain: &str, key: Option<&str>) -> Option<String> {
 #[must_use]
 pub fn is_key_of(key: &str, chain: &str) -> bool {
     let key = public_key(key);
-    let chain = decoded(chain);
-    parsed(&chain).first().is_some_and(|leaf| key.as_deref() == Some(leaf.public_key().raw))
+    let chain = decode_pem(chain);
+    parse_der(&chain).first().is_some_and(|leaf| key.as_deref() == Some(leaf.public_key().raw))
 }
 
 /// Returns why `chain` does not lead to one of the `authorities`, or `None` if it does.
 #[must_use]
 pub fn issuer_fault(chain: &str, authorities: &str) -> Option<String> {
-    let (chain, authorities) = (decoded(chain), decoded(authorities));
-    let (chain, authorities) = (parsed(&chain), parsed(&authorities));
-    let path = path(&chain, &authorities);
-    let (last, _) = path.last().filter(|(_, position)| !matches!(position, Position::Ca(_)))?;
+    let chain = decode_pem(chain);
+    let authorities = decode_pem(authorities);
+    let chain = parse_der(&chain);
+    let authorities = parse_der(&authorities);
+    let issuer_path = issuer_path(&chain, &authorities);
+    let (last, _) =
+        issuer_path.last().filter(|(_, position)| !matches!(position, Position::Ca(_)))?;
     let issuer = last.issuer();
     Some(if !authorities.iter().any(|ca| ca.is_ca() || ca.subject() == ca.issuer()) {
         format!("that file has no certificate of a CA; it needs that of \"{issuer}\"")
@@ -182,8 +188,8 @@ pub fn issuer_fault(chain: &str, authorities: &str) -> Option<String> {
 /// the certificate's order.
 #[must_use]
 pub fn alternative_names(chain: &str) -> Vec<String> {
-    let chain = decoded(chain);
-    let chain = parsed(&chain);
+    let chain = decode_pem(chain);
+    let chain = parse_der(&chain);
     let names = chain.first().and_then(|first| first.subject_alternative_name().ok()?);
     let text = |name: &GeneralName<'_>| {
         if let GeneralName::DNSName(name) = name {
@@ -198,12 +204,12 @@ pub fn alternative_names(chain: &str) -> Vec<String> {
 }
 
 /// Decodes the certificates of a PEM text into DER, up to the first error.
-pub(super) fn decoded(text: &str) -> Vec<CertificateDer<'static>> {
+pub(super) fn decode_pem(text: &str) -> Vec<CertificateDer<'static>> {
     CertificateDer::pem_slice_iter(text.as_bytes()).map_while(Result::ok).collect()
 }
 
 /// Parses DER `certificates`, and skips those that are malformed.
-pub(super) fn parsed<'c>(certificates: &'c [CertificateDer<'_>]) -> Vec<X509Certificate<'c>> {
+pub(super) fn parse_der<'c>(certificates: &'c [CertificateDer<'_>]) -> Vec<X509Certificate<'c>> {
     certificates.iter().filter_map(|der| Some(parse_x509_certificate(der).ok()?.1)).collect()
 }
 
@@ -215,15 +221,15 @@ fn public_key(text: &str) -> Option<Vec<u8>> {
     Some(key.public_key()?.to_vec())
 }
 
-fn convert(command: &str, file: &str) -> String {
+fn conversion_hint(command: &str, file: &str) -> String {
     format!("convert it with `openssl {command} -in {file} -out converted.pem`, and use that file")
 }
 
-fn damaged() -> String {
+fn damaged_message() -> String {
     "the text between -----BEGIN and -----END is damaged; copy the original file again".to_owned()
 }
 
-fn unsupported() -> String {
+fn unsupported_key_message() -> String {
     "the key is damaged, or of a kind that paxosd cannot use; use RSA with at least 2048 bits, \
      ECDSA with P-256, P-384 or P-521, or Ed25519"
         .to_owned()
@@ -235,7 +241,7 @@ mod tests {
     use crate::fixture::Authority;
 
     #[test]
-    fn each_usual_mistake_in_a_file_has_words_of_its_own() {
+    fn each_common_mistake_in_a_file_has_its_own_message() {
         use Content::{Certificates, Key};
         let (certificate, key) = Authority::new().issue("node1", |_| {});
         let labelled = |label: &str| key.replace("PRIVATE KEY", label);
@@ -244,7 +250,7 @@ mod tests {
             "\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES-256-CBC,00\n\n",
             1,
         );
-        for (content, text, says) in [
+        for (content, text, expected) in [
             (Key, labelled("ENCRYPTED PRIVATE KEY"), "has a password"),
             (Key, with_header, "`openssl pkey -in f -out plain.key`"),
             (Key, labelled("OPENSSH PRIVATE KEY"), "a key for SSH"),
@@ -265,7 +271,7 @@ mod tests {
             (Certificates, "<html>".to_owned(), "no certificate in the PEM format"),
         ] {
             let fault = content.fault("f", &text).unwrap_or_default();
-            assert!(fault.contains(says), "`{says}` is not in `{fault}`");
+            assert!(fault.contains(expected), "`{expected}` is not in `{fault}`");
             assert!(key.lines().all(|line| !fault.contains(line)), "{fault}");
         }
         let both = format!("A comment\r\n{}{key}", certificate.replace('\n', "\r\n"));
@@ -273,15 +279,19 @@ mod tests {
     }
 
     #[test]
-    fn binary_files_are_told_from_text() {
+    fn binary_files_are_distinguished_from_text() {
         let (certificate, key) = Authority::new().issue("node1", |_| {});
         let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap();
-        for (content, bytes, says) in [
-            (Content::Certificates, &*decoded(&certificate)[0], "`openssl x509 -inform DER -in f "),
+        for (content, bytes, expected) in [
+            (
+                Content::Certificates,
+                &*decode_pem(&certificate)[0],
+                "`openssl x509 -inform DER -in f ",
+            ),
             (Content::Key, key.secret_der(), "`openssl pkey -inform DER -in f "),
             (Content::Key, &[0x30, 0x82, 4, 9, 2, 1, 3, 0x30, 0x82][..], "PKCS #12"),
         ] {
-            assert!(content.binary_fault("f", bytes).unwrap().contains(says), "{says}");
+            assert!(content.binary_fault("f", bytes).unwrap().contains(expected), "{expected}");
         }
         assert_eq!(Content::Key.binary_fault("f", b"0: a comment\n"), None);
     }

@@ -8,9 +8,9 @@ use rustls::{AlertDescription, CertificateError};
 use super::verifier::Flaw;
 
 /// Returns whether a certificate was refused only because it has expired or is not valid yet.
-pub(super) fn is_about_time(wrong: &CertificateError) -> bool {
+pub(super) fn is_validity_period_error(certificate_error: &CertificateError) -> bool {
     matches!(
-        wrong,
+        certificate_error,
         CertificateError::Expired
             | CertificateError::ExpiredContext { .. }
             | CertificateError::NotValidYet
@@ -20,13 +20,13 @@ pub(super) fn is_about_time(wrong: &CertificateError) -> bool {
 
 /// Returns whether `error` suggests that the peer does not speak TLS, and did not understand the
 /// first handshake message.
-pub(super) fn is_no_tls(error: &io::Error) -> bool {
+pub(super) fn is_peer_without_tls(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset)
-        || matches!(cause(error), Some(rustls::Error::InvalidMessage(_)))
+        || matches!(find_tls_error(error), Some(rustls::Error::InvalidMessage(_)))
 }
 
 /// Finds the rustls error in the chain of causes of `error`.
-pub(super) fn cause<'e>(error: &'e (dyn StdError + 'static)) -> Option<&'e rustls::Error> {
+pub(super) fn find_tls_error<'e>(error: &'e (dyn StdError + 'static)) -> Option<&'e rustls::Error> {
     let mut next = Some(error);
     while let Some(error) = next {
         if let Some(found) = error.downcast_ref() {
@@ -47,9 +47,9 @@ pub(super) fn cause<'e>(error: &'e (dyn StdError + 'static)) -> Option<&'e rustl
 #[must_use]
 #[expect(clippy::wildcard_enum_match_arm, reason = "the other errors are not about certificates")]
 pub fn why_refused(error: &(dyn StdError + 'static)) -> Option<String> {
-    let text = match cause(error)? {
-        rustls::Error::InvalidCertificate(wrong) => {
-            return Some(format!("its certificate {}", fault(wrong)));
+    let text = match find_tls_error(error)? {
+        rustls::Error::InvalidCertificate(certificate_error) => {
+            return Some(format!("its certificate {}", describe_error(certificate_error)));
         }
         rustls::Error::AlertReceived(alert) => match alert {
             AlertDescription::CertificateExpired => {
@@ -74,13 +74,14 @@ pub fn why_refused(error: &(dyn StdError + 'static)) -> Option<String> {
 }
 
 /// Returns whether `error` means that one side has refused the certificate of the other.
-pub(crate) fn is_about_certificate(error: &(dyn StdError + 'static)) -> bool {
-    why_refused(error).is_some() && !matches!(cause(error), Some(rustls::Error::InvalidMessage(_)))
+pub(crate) fn is_certificate_error(error: &(dyn StdError + 'static)) -> bool {
+    why_refused(error).is_some()
+        && !matches!(find_tls_error(error), Some(rustls::Error::InvalidMessage(_)))
 }
 
 /// Certificate errors that can be recognized only by the names in their `Debug` output, each with
 /// its explanation.
-const OTHER_FAULTS: [(&str, &str); 7] = [
+const EXPLANATIONS_BY_NAME: [(&str, &str); 7] = [
     (
         "CaUsedAsEndEntity",
         "is self-signed or that of a CA; let a trusted CA (tls.ca_file) sign one with `CA:FALSE`",
@@ -106,8 +107,8 @@ const OTHER_FAULTS: [(&str, &str); 7] = [
 /// Describes what is wrong with a certificate, as the end of a sentence that begins with "the
 /// certificate".
 #[expect(clippy::wildcard_enum_match_arm, reason = "the library describes the others")]
-pub(super) fn fault(wrong: &CertificateError) -> String {
-    let text = match wrong {
+pub(super) fn describe_error(certificate_error: &CertificateError) -> String {
+    let text = match certificate_error {
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => "has expired",
         CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
             "is not valid yet; compare the clocks"
@@ -132,7 +133,7 @@ pub(super) fn fault(wrong: &CertificateError) -> String {
         CertificateError::Other(other) if other.0.is::<Flaw>() => return other.to_string(),
         other => {
             let name = format!("{other:?}");
-            let known = OTHER_FAULTS.iter().find(|(part, _)| name.contains(part));
+            let known = EXPLANATIONS_BY_NAME.iter().find(|(part, _)| name.contains(part));
             let Some((_, text)) = known else { return format!("cannot be used: {other}") };
             text
         }

@@ -12,7 +12,7 @@ use rustls::{
 use x509_parser::parse_x509_certificate;
 use x509_parser::public_key::PublicKey;
 
-use super::refusal::is_about_time;
+use super::refusal::is_validity_period_error;
 
 const RSA_BITS_MIN: usize = 2048;
 
@@ -22,7 +22,7 @@ const RSA: &str = "1.2.840.113549.1.1.";
 /// Wraps a verifier, and replaces its misleading errors by a [`Flaw`]. It accepts exactly the same
 /// certificates.
 #[derive(Debug)]
-pub(super) struct Explaining(pub(super) Arc<dyn ClientCertVerifier>);
+pub(super) struct ExplainingVerifier(pub(super) Arc<dyn ClientCertVerifier>);
 
 /// A more exact reason for refusing a certificate than rustls gives.
 #[derive(Debug, thiserror::Error)]
@@ -32,10 +32,10 @@ pub(super) enum Flaw {
     #[error("is from a CA with an RSA key below {RSA_BITS_MIN} bits; use a CA with a longer key")]
     ShortKeyOfCa,
     #[error("has an intermediate certificate that has expired, or is not valid yet")]
-    DatesOfCa,
+    IntermediateOutsideValidity,
 }
 
-impl ClientCertVerifier for Explaining {
+impl ClientCertVerifier for ExplainingVerifier {
     fn offer_client_auth(&self) -> bool {
         self.0.offer_client_auth()
     }
@@ -54,42 +54,51 @@ impl ClientCertVerifier for Explaining {
 
     fn verify_client_cert(
         &self,
-        own: &CertificateDer<'_>,
-        between: &[CertificateDer<'_>],
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let verified = self.0.verify_client_cert(own, between, now);
-        if let Err(Error::InvalidCertificate(wrong)) = &verified
-            && is_about_time(wrong)
-            && parse_x509_certificate(own).is_ok_and(|(_, leaf)| leaf.validity().is_valid())
+        let verified = self.0.verify_client_cert(leaf, intermediates, now);
+        if let Err(Error::InvalidCertificate(certificate_error)) = &verified
+            && is_validity_period_error(certificate_error)
+            && parse_x509_certificate(leaf).is_ok_and(|(_, leaf)| leaf.validity().is_valid())
         {
-            return Err(CertificateError::Other(OtherError(Arc::new(Flaw::DatesOfCa))).into());
+            return Err(CertificateError::Other(OtherError(Arc::new(
+                Flaw::IntermediateOutsideValidity,
+            )))
+            .into());
         }
-        verified.map_err(|error| between.iter().fold(explained(error, own), explained))
+        verified.map_err(|error| {
+            intermediates.iter().fold(explain_short_key(error, leaf), explain_short_key)
+        })
     }
 
     fn verify_tls12_signature(
         &self,
         message: &[u8],
-        own: &CertificateDer<'_>,
+        leaf: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.0.verify_tls12_signature(message, own, signed).map_err(|error| explained(error, own))
+        self.0
+            .verify_tls12_signature(message, leaf, signed)
+            .map_err(|error| explain_short_key(error, leaf))
     }
 
     fn verify_tls13_signature(
         &self,
         message: &[u8],
-        own: &CertificateDer<'_>,
+        leaf: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.0.verify_tls13_signature(message, own, signed).map_err(|error| explained(error, own))
+        self.0
+            .verify_tls13_signature(message, leaf, signed)
+            .map_err(|error| explain_short_key(error, leaf))
     }
 }
 
 /// Replaces a `BadSignature` error by a more exact one if `certificate` involves a short RSA key.
-fn explained(error: Error, certificate: &CertificateDer<'_>) -> Error {
-    match short_key_in(certificate) {
+fn explain_short_key(error: Error, certificate: &CertificateDer<'_>) -> Error {
+    match find_short_key(certificate) {
         Some(short) if error == CertificateError::BadSignature.into() => {
             CertificateError::Other(OtherError(Arc::new(short))).into()
         }
@@ -98,7 +107,7 @@ fn explained(error: Error, certificate: &CertificateDer<'_>) -> Error {
 }
 
 /// Checks whether `certificate`, or the CA that signed it, has an RSA key that is too short.
-fn short_key_in(certificate: &CertificateDer<'_>) -> Option<Flaw> {
+fn find_short_key(certificate: &CertificateDer<'_>) -> Option<Flaw> {
     let (_, parsed) = parse_x509_certificate(certificate).ok()?;
     // An RSA signature is as long as the key that made it.
     let is_signed_by_rsa = parsed.signature_algorithm.algorithm.to_id_string().starts_with(RSA);

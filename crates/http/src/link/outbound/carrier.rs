@@ -15,10 +15,10 @@ use super::upgrade::{DialError, dial, link_headers};
 use super::{LinksConfig, SendError};
 use crate::address::Address;
 use crate::budget::MemoryBudget;
-use crate::link::connection::{Connection, End};
+use crate::link::connection::{Connection, DownReason};
+use crate::link::duplicates::Twins;
 use crate::link::socket::LinkSocket;
-use crate::link::trunk::{Outlet, Status, Trunk};
-use crate::link::twins::Twins;
+use crate::link::trunk::{LinkSender, Status, Trunk};
 use crate::tls::Secured;
 
 /// How long a stopping node waits for its queued frames to be sent.
@@ -27,9 +27,9 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// The transport that carries the frames of one open outbound link.
 pub(super) enum Carrier {
     /// A link inside a trunk.
-    Shared(Outlet),
+    Shared(LinkSender),
     /// A separate connection, with the peer's incarnation and TLS details.
-    Own(Box<Connection>, Incarnation, Option<Secured>),
+    Dedicated(Box<Connection>, Incarnation, Option<Secured>),
 }
 
 impl Carrier {
@@ -39,18 +39,18 @@ impl Carrier {
         node: NodeId,
         address: &Address,
         config: &LinksConfig,
-        twins: &Twins,
+        duplicates: &Twins,
         budget: &Arc<MemoryBudget>,
     ) -> Result<Self, DialError> {
         let dial_new = async || {
-            let (stream, peer, checks) = dial(node, address, config, twins).await?;
+            let (stream, peer, checks) = dial(node, address, config, duplicates).await?;
             if let Some(checks) = checks {
                 return Ok(Self::Shared(Trunk::start(stream, peer, checks, budget)?));
             }
             let secured = stream.secured();
             let socket = LinkSocket::new(stream)?;
             let connection = Connection::new(socket, config.queue_frames_max, budget, peer.format);
-            Ok::<_, DialError>(Self::Own(Box::new(connection), peer.incarnation, secured))
+            Ok::<_, DialError>(Self::Dedicated(Box::new(connection), peer.incarnation, secured))
         };
         let Some(trunks) = &config.listed.trunks else { return dial_new().await };
         let route = trunks.route(config.listed.locate(address).0);
@@ -58,32 +58,34 @@ impl Carrier {
         // new trunk instead of each opening a connection.
         let mut route_state = route.lock().await;
         let Some(trunk) = route_state.trunk.upgrade().filter(|trunk| trunk.is_open()) else {
-            if route_state.is_older {
+            if route_state.is_older_release {
                 drop(route_state);
                 drop(route);
                 return dial_new().await;
             }
             let carrier = dial_new().await?;
-            route_state.is_older = carrier.trunk().is_none();
+            route_state.is_older_release = carrier.trunk().is_none();
             route_state.trunk = carrier.trunk().map(Arc::downgrade).unwrap_or_default();
             return Ok(carrier);
         };
         drop(route_state);
-        let name = config.listed.now().remove(&node).unwrap_or_else(|| address.host.clone());
+        let name = config.listed.nodes().remove(&node).unwrap_or_else(|| address.host.clone());
         let covers = |secured: &Secured| {
             secured.certificate.as_ref().is_some_and(|certificate| certificate.is_of(&name))
         };
         // Use the trunk only if the certificate at its other end is also valid for `node`.
         if trunk.secured.as_ref().is_none_or(covers)
-            && let Some(outlet) = trunk.join(&link_headers(node, config, twins)?, budget)
+            && let Some(link_sender) = trunk.join(&link_headers(node, config, duplicates)?, budget)
         {
-            match timeout(config.connect_timeout, outlet.after(Status::Asked)).await {
-                Ok(Status::Open) => return Ok(Self::Shared(outlet)),
-                Ok(Status::Later) => return Err(io::Error::other("it is starting").into()),
+            match timeout(config.connect_timeout, link_sender.wait_for_change(Status::Requested))
+                .await
+            {
+                Ok(Status::Open) => return Ok(Self::Shared(link_sender)),
+                Ok(Status::NotStarted) => return Err(io::Error::other("it is starting").into()),
                 Err(_) => return Err(DialError::Timeout(config.connect_timeout)),
                 // A refusal inside a trunk carries no reason. Dial separately, which either
                 // succeeds or returns the reason.
-                Ok(Status::Asked | Status::Ended(_)) => {}
+                Ok(Status::Requested | Status::Ended(_)) => {}
             }
         }
         dial_new().await
@@ -91,31 +93,33 @@ impl Carrier {
 
     pub(super) const fn trunk(&self) -> Option<&Arc<Trunk>> {
         match self {
-            Self::Shared(outlet) => Some(&outlet.trunk),
-            Self::Own(..) => None,
+            Self::Shared(link_sender) => Some(&link_sender.trunk),
+            Self::Dedicated(..) => None,
         }
     }
 
     /// Returns the incarnation of the process at the other end, and its TLS details.
     pub(super) fn peer(&self) -> (Incarnation, Option<&Secured>) {
         match self {
-            Self::Shared(Outlet { trunk, .. }) => (trunk.peer.incarnation, trunk.secured.as_ref()),
-            Self::Own(_, incarnation, secured) => (*incarnation, secured.as_ref()),
+            Self::Shared(LinkSender { trunk, .. }) => {
+                (trunk.peer.incarnation, trunk.secured.as_ref())
+            }
+            Self::Dedicated(_, incarnation, secured) => (*incarnation, secured.as_ref()),
         }
     }
 
     /// Returns the highest format version that the peer's binary can read.
     pub(super) fn format(&self) -> FormatVersion {
         match self {
-            Self::Shared(outlet) => outlet.trunk.peer.format,
-            Self::Own(connection, ..) => connection.format,
+            Self::Shared(link_sender) => link_sender.trunk.peer.format,
+            Self::Dedicated(connection, ..) => connection.format,
         }
     }
 
     pub(super) fn is_closed(&self) -> bool {
         match self {
-            Self::Shared(outlet) => outlet.is_closed(),
-            Self::Own(connection, ..) => connection.is_closed(),
+            Self::Shared(link_sender) => link_sender.is_closed(),
+            Self::Dedicated(connection, ..) => connection.is_closed(),
         }
     }
 
@@ -127,25 +131,26 @@ impl Carrier {
         frames_max: usize,
     ) -> Result<(), SendError> {
         match self {
-            Self::Shared(outlet) => {
-                outlet.push(to, frame, frames_max).map(|()| outlet.trunk.write_soon())
+            Self::Shared(link_sender) => {
+                link_sender.push(to, frame, frames_max).map(|()| link_sender.trunk.write_soon())
             }
-            Self::Own(connection, ..) => connection.push(to, frame.joined()),
+            Self::Dedicated(connection, ..) => connection.push(to, frame.joined()),
         }
     }
 
     /// Writes frames until the link goes down, and returns the reason. When `stop` is cancelled,
     /// flushes the queued frames first.
-    pub(super) async fn carry(&self, stop: &CancellationToken) -> End {
+    pub(super) async fn run(&self, stop: &CancellationToken) -> DownReason {
         let flushed = match self {
-            Self::Shared(outlet) => {
-                let status = stop.run_until_cancelled(outlet.after(Status::Open)).await;
+            Self::Shared(link_sender) => {
+                let status =
+                    stop.run_until_cancelled(link_sender.wait_for_change(Status::Open)).await;
                 if let Some(Status::Ended(why)) = status {
-                    return End::Broken(io::Error::other(why));
+                    return DownReason::Broken(io::Error::other(why));
                 }
-                timeout(FLUSH_TIMEOUT, outlet.drained()).await.map(Ok)
+                timeout(FLUSH_TIMEOUT, link_sender.drained()).await.map(Ok)
             }
-            Self::Own(connection, ..) => {
+            Self::Dedicated(connection, ..) => {
                 if let Err(end) = write(connection, stop).await {
                     return end;
                 }
@@ -155,23 +160,23 @@ impl Carrier {
         if !matches!(flushed, Ok(Ok(()))) {
             debug!(?flushed, "the last frames did not leave");
         }
-        End::Stopped
+        DownReason::Stopped
     }
 }
 
 /// Writes frames until `stop` is cancelled. The peer sends nothing, but the socket is still read,
 /// because the end of the stream is the first sign that the peer is gone.
-async fn write(connection: &Connection, stop: &CancellationToken) -> Result<(), End> {
+async fn write(connection: &Connection, stop: &CancellationToken) -> Result<(), DownReason> {
     loop {
         tokio::select! {
             biased;
             () = stop.cancelled() => return Ok(()),
-            end = connection.ended() => return Err(end),
+            end = connection.until_closed() => return Err(end),
             () = connection.wake.notified() => {}
         }
         tokio::select! {
             biased;
-            end = connection.ended() => return Err(end),
+            end = connection.until_closed() => return Err(end),
             written = connection.write_batch() => written?,
         }
     }

@@ -14,13 +14,13 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use super::carrier::Carrier;
-use super::upgrade::{DialError, who_is_at};
-use super::{LinksConfig, Queue};
+use super::upgrade::{DialError, query_identity};
+use super::{CurrentCarrier, LinksConfig};
 use crate::address::Address;
 use crate::budget::MemoryBudget;
 use crate::link::LinkEvent;
-use crate::link::connection::End;
-use crate::link::twins::{TWIN_PAUSE, Twins};
+use crate::link::connection::DownReason;
+use crate::link::duplicates::{DUPLICATE_REDIAL_PAUSE, Twins};
 use crate::poll_on_wake::PollOnWake;
 
 pub(super) struct Dialler {
@@ -28,12 +28,12 @@ pub(super) struct Dialler {
     pub(super) config: Arc<LinksConfig>,
     pub(super) events: mpsc::Sender<LinkEvent>,
     pub(super) address: watch::Receiver<Address>,
-    pub(super) queue: Queue,
+    pub(super) current_carrier: CurrentCarrier,
     /// Notified when the peer has opened a link to this node, which shows that it is running again.
-    pub(super) is_back: Arc<Notify>,
+    pub(super) inbound_link_opened: Arc<Notify>,
     pub(super) budget: Arc<MemoryBudget>,
     pub(super) old_peers: Arc<AtomicUsize>,
-    pub(super) twins: Twins,
+    pub(super) duplicates: Twins,
     pub(super) stop: CancellationToken,
     pub(super) rng: ChaCha8Rng,
     /// The last error that was logged, so that an unreachable peer is logged only once.
@@ -48,8 +48,9 @@ impl Dialler {
         let mut backoff = Backoff::<16>::default();
         loop {
             let address = self.address.borrow_and_update().clone();
-            let asked = Instant::now();
-            let open = Carrier::open(self.node, &address, &self.config, &self.twins, &self.budget);
+            let requested_at = Instant::now();
+            let open =
+                Carrier::open(self.node, &address, &self.config, &self.duplicates, &self.budget);
             let dialled = tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
@@ -59,15 +60,23 @@ impl Dialler {
                 },
                 dialled = Box::pin(open) => dialled,
             };
-            let is_twin = matches!(dialled, Err(DialError::Twin { .. } | DialError::LeftAlone));
+            let is_duplicate = matches!(
+                dialled,
+                Err(DialError::Duplicate { .. } | DialError::DuplicateWithOldPeer)
+            );
             let has_failed = dialled.is_err();
             match dialled {
                 Ok(carrier) => {
                     let linked_at = Instant::now();
                     let (incarnation, _) = carrier.peer();
-                    self.twins.answered(self.node, incarnation, address.clone(), asked);
-                    self.keep(Arc::new(carrier), &address).await;
-                    self.twins.unlinked(self.node, incarnation);
+                    self.duplicates.on_response(
+                        self.node,
+                        incarnation,
+                        address.clone(),
+                        requested_at,
+                    );
+                    self.run_link(Arc::new(carrier), &address).await;
+                    self.duplicates.on_link_down(self.node, incarnation);
                     // Reset the backoff only after a link that lasted. A peer that accepts links
                     // and drops them at once is dialled with growing pauses.
                     if linked_at.elapsed() >= self.config.retry_max {
@@ -78,9 +87,10 @@ impl Dialler {
             }
             backoff.grow();
             let pause_max = backoff.wait(self.config.retry_min).min(self.config.retry_max);
-            let pause = self.pause(pause_max) + if is_twin { TWIN_PAUSE } else { Duration::ZERO };
-            let called_back = async {
-                tokio::join!(sleep(self.config.retry_min), self.is_back.notified());
+            let pause = self.pause(pause_max)
+                + if is_duplicate { DUPLICATE_REDIAL_PAUSE } else { Duration::ZERO };
+            let peer_has_connected = async {
+                tokio::join!(sleep(self.config.retry_min), self.inbound_link_opened.notified());
             };
             tokio::select! {
                 biased;
@@ -89,7 +99,9 @@ impl Dialler {
                 () = sleep(pause) => {}
                 // The peer has called, so retry now. It may have a new IP address, which only the
                 // next lookup finds.
-                () = called_back, if has_failed && !is_twin => backoff = Backoff::default(),
+                () = peer_has_connected, if has_failed && !is_duplicate => {
+                    backoff = Backoff::default();
+                }
             }
         }
     }
@@ -106,8 +118,8 @@ impl Dialler {
         let text = error.to_string();
         let (address, _) = self.config.listed.locate(address);
         let name = self.config.names.of(node);
-        if matches!(error, DialError::Twin { real_runs: true, .. }) {
-            self.twins.refused();
+        if matches!(error, DialError::Duplicate { is_real_node_running: true, .. }) {
+            self.duplicates.on_refused_as_duplicate();
         }
         if self.last_failure.as_ref() == Some(&text) {
             debug!(%node, %name, %address, %error, "still cannot reach the peer");
@@ -120,68 +132,68 @@ impl Dialler {
     }
 
     /// Reports the link as up, runs it until it ends, and then reports it as down.
-    async fn keep(&mut self, carrier: Arc<Carrier>, address: &Address) {
+    async fn run_link(&mut self, carrier: Arc<Carrier>, address: &Address) {
         let node = self.node;
         let format = carrier.format();
         let (incarnation, secured) = carrier.peer();
         let (address, _) = self.config.listed.locate(address);
         let is_old = usize::from(format < FormatVersion::NEWEST);
         self.old_peers.fetch_add(is_old, Ordering::Relaxed);
-        self.queue.set(Some(carrier.clone()));
+        self.current_carrier.set(Some(carrier.clone()));
         self.last_failure = None;
         let name = self.config.names.of(node);
         info!(%node, %name, %address, "outbound link is up");
-        self.tell(LinkEvent::OutboundUp(node)).await;
+        self.report_event(LinkEvent::OutboundUp(node)).await;
         let end = tokio::select! {
             biased;
-            end = carrier.carry(&self.stop) => end,
-            outdated = self.config.tls.outdates(secured) => End::Outdated(outdated),
-            () = PollOnWake::new(self.moves(incarnation)) => End::Moved,
+            end = carrier.run(&self.stop) => end,
+            outdated = self.config.tls.until_outdated(secured) => DownReason::Outdated(outdated),
+            () = PollOnWake::new(self.until_peer_moved(incarnation)) => DownReason::Moved,
         };
-        self.queue.set(None);
+        self.current_carrier.set(None);
         self.old_peers.fetch_sub(is_old, Ordering::Relaxed);
         match (&*carrier, &end) {
-            (Carrier::Own(connection, ..), _) => connection.close(),
+            (Carrier::Dedicated(connection, ..), _) => connection.close(),
             // The trunk leads to the wrong process or has outdated TLS. Close all of it, so that
             // the next link does not open inside the same connection.
-            (Carrier::Shared(outlet), End::Moved | End::Outdated(_)) => {
-                outlet.trunk.cut(&end.to_string());
+            (Carrier::Shared(link_sender), DownReason::Moved | DownReason::Outdated(_)) => {
+                link_sender.trunk.close_all(&end.to_string());
             }
             (Carrier::Shared(_), _) => {}
         }
-        if matches!(end, End::Stopped) {
+        if matches!(end, DownReason::Stopped) {
             info!(%node, %name, "outbound link is down: {end}");
         } else {
             warn!(%node, %name, %address, %end, "outbound link is lost; dialling again");
         }
-        self.tell(LinkEvent::OutboundDown(node)).await;
+        self.report_event(LinkEvent::OutboundDown(node)).await;
     }
 
     /// Completes when another process calls as the peer, and the process `linked` no longer
     /// responds at the peer's address. A link can stay up in that situation: the address has
     /// changed, its name resolves to another machine, or the machine has died without closing the
     /// connection.
-    async fn moves(&self, linked: Incarnation) {
-        let Self { node, config, twins, .. } = self;
+    async fn until_peer_moved(&self, linked: Incarnation) {
+        let Self { node, config, duplicates, .. } = self;
         loop {
-            twins.needs_check(*node).await;
+            duplicates.until_check_needed(*node).await;
             let address = self.address.borrow().clone();
-            let asked = Instant::now();
-            match who_is_at(*node, &address, config).await {
+            let requested_at = Instant::now();
+            match query_identity(*node, &address, config).await {
                 Ok(peer) if peer.incarnation == linked => {
-                    twins.answered(*node, linked, address, asked);
+                    duplicates.on_response(*node, linked, address, requested_at);
                 }
                 Ok(_) => return,
                 // A proxy may not forward the identity query. In that case drop the link, and let
                 // the next handshake show which process is there.
-                Err(_) if twins.is_in_doubt(*node) => return,
+                Err(_) if duplicates.is_in_doubt(*node) => return,
                 Err(error) => debug!(%node, %error, "cannot ask who is at the peer's address"),
             }
             sleep(config.retry_min).await;
         }
     }
 
-    async fn tell(&self, event: LinkEvent) {
+    async fn report_event(&self, event: LinkEvent) {
         if self.events.send(event).await.is_err() {
             debug!(?event, "nobody receives link events any more");
         }

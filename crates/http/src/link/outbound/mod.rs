@@ -28,7 +28,7 @@ use self::carrier::Carrier;
 use self::dialler::Dialler;
 #[cfg(test)]
 pub(super) use self::upgrade::dial;
-use super::twins::Twins;
+use super::duplicates::Twins;
 use super::{Identity, LinkEvent, Listed, NodeNames};
 use crate::access::Bearer;
 use crate::address::Address;
@@ -101,24 +101,24 @@ pub struct Links {
     budget: Arc<MemoryBudget>,
     /// The number of open links to binaries that cannot read the newest format version.
     old_peers: Arc<AtomicUsize>,
-    twins: Twins,
+    duplicates: Twins,
 }
 
 /// The handle to the dialler task of one peer.
 struct Peer {
     address: watch::Sender<Address>,
-    queue: Queue,
+    current_carrier: CurrentCarrier,
     /// Notified when the peer has opened a link to this node.
-    is_back: Arc<Notify>,
+    inbound_link_opened: Arc<Notify>,
     stop: CancellationToken,
 }
 
 /// The carrier of a peer's link, or `None` while the link is down. Each carrier has its own queue,
 /// so frames that were queued for a broken link are never sent over a later link.
 #[derive(Clone, Default)]
-struct Queue(Arc<RwLock<Option<Arc<Carrier>>>>);
+struct CurrentCarrier(Arc<RwLock<Option<Arc<Carrier>>>>);
 
-impl Queue {
+impl CurrentCarrier {
     fn set(&self, connection: Option<Arc<Carrier>>) {
         *self.0.write() = connection;
     }
@@ -145,7 +145,7 @@ impl Links {
     ) -> Self {
         let stop = shutdown.child_token();
         Self {
-            twins: Twins::new(&config.me, config.listed.clone()),
+            duplicates: Twins::new(&config.me, config.listed.clone()),
             config: Arc::new(config),
             events,
             tracker,
@@ -173,8 +173,8 @@ impl Links {
         let (sender, receiver) = watch::channel(address);
         let peer = Peer {
             address: sender,
-            queue: Queue::default(),
-            is_back: Arc::default(),
+            current_carrier: CurrentCarrier::default(),
+            inbound_link_opened: Arc::default(),
             stop: self.stop.child_token(),
         };
         let dialler = Dialler {
@@ -182,11 +182,11 @@ impl Links {
             config: Arc::clone(&self.config),
             events: self.events.clone(),
             address: receiver,
-            queue: peer.queue.clone(),
-            is_back: peer.is_back.clone(),
+            current_carrier: peer.current_carrier.clone(),
+            inbound_link_opened: peer.inbound_link_opened.clone(),
             budget: self.budget.clone(),
             old_peers: self.old_peers.clone(),
-            twins: self.twins.clone(),
+            duplicates: self.duplicates.clone(),
             stop: peer.stop.clone(),
             rng: ChaCha8Rng::seed_from_u64(
                 self.config.seed.wrapping_mul(100).wrapping_add(u64::from(node.get())),
@@ -202,7 +202,7 @@ impl Links {
     #[doc(hidden)]
     pub fn call_back(&self, node: NodeId) {
         if let Some(peer) = self.peers.read().get(&node) {
-            peer.is_back.notify_one();
+            peer.inbound_link_opened.notify_one();
         }
     }
 
@@ -210,7 +210,7 @@ impl Links {
     pub fn remove(&self, node: NodeId) {
         let removed = self.peers.write().remove(&node);
         if let Some(peer) = removed {
-            peer.queue.set(None);
+            peer.current_carrier.set(None);
             peer.stop.cancel();
         }
     }
@@ -227,7 +227,7 @@ impl Links {
     /// Like [`Links::send`], for a frame whose payload may be shared with other frames.
     #[doc(hidden)]
     pub fn send_parts(&self, node: NodeId, frame: Parts) -> Result<(), SendError> {
-        self.measure(&frame)?;
+        self.check_size(&frame)?;
         self.connection(node)?.push(node, frame, self.config.queue_frames_max)
     }
 
@@ -245,16 +245,19 @@ impl Links {
         let mut refused = Vec::new();
         let mut trunks = Vec::new();
         for (node, mut frames) in by_node {
-            frames.retain(|frame| self.measure(frame).map_err(|error| refused.push(error)).is_ok());
+            frames.retain(|frame| {
+                self.check_size(frame).map_err(|error| refused.push(error)).is_ok()
+            });
             match self.connection(node).as_deref() {
-                Ok(Carrier::Shared(outlet)) => {
-                    let push = |frame| outlet.push(node, frame, self.config.queue_frames_max).err();
+                Ok(Carrier::Shared(link_sender)) => {
+                    let push =
+                        |frame| link_sender.push(node, frame, self.config.queue_frames_max).err();
                     refused.extend(frames.into_iter().filter_map(push));
-                    if !trunks.iter().any(|trunk| Arc::ptr_eq(trunk, &outlet.trunk)) {
-                        trunks.push(outlet.trunk.clone());
+                    if !trunks.iter().any(|trunk| Arc::ptr_eq(trunk, &link_sender.trunk)) {
+                        trunks.push(link_sender.trunk.clone());
                     }
                 }
-                Ok(Carrier::Own(connection, ..)) => {
+                Ok(Carrier::Dedicated(connection, ..)) => {
                     let frames = frames.into_iter().map(Parts::joined).collect();
                     refused.extend(connection.push_now(node, frames));
                 }
@@ -267,21 +270,22 @@ impl Links {
         refused
     }
 
-    fn measure(&self, frame: &Parts) -> Result<(), SendError> {
-        let (bytes, bytes_max) = (frame.bytes(), self.config.frame_bytes_max);
+    fn check_size(&self, frame: &Parts) -> Result<(), SendError> {
+        let bytes = frame.bytes();
+        let bytes_max = self.config.frame_bytes_max;
         if bytes > bytes_max { Err(SendError::TooLarge { bytes, bytes_max }) } else { Ok(()) }
     }
 
     fn connection(&self, node: NodeId) -> Result<Arc<Carrier>, SendError> {
         let peers = self.peers.read();
         let peer = peers.get(&node).ok_or(SendError::Unknown(node))?;
-        peer.queue.get().ok_or(SendError::Down(node))
+        peer.current_carrier.get().ok_or(SendError::Down(node))
     }
 
     /// Returns the tracker of duplicate processes, which these links keep up to date.
     #[must_use]
     pub const fn twins(&self) -> &Twins {
-        &self.twins
+        &self.duplicates
     }
 
     /// Returns whether there is a link to a binary that cannot read the newest format version.
@@ -294,7 +298,10 @@ impl Links {
     #[doc(hidden)]
     pub fn has_peers_without_trunks(&self) -> bool {
         let peers = self.peers.read();
-        peers.values().filter_map(|peer| peer.queue.get()).any(|carrier| carrier.trunk().is_none())
+        peers
+            .values()
+            .filter_map(|peer| peer.current_carrier.get())
+            .any(|carrier| carrier.trunk().is_none())
     }
 
     /// Returns the highest format version that `node` can read, or `None` if there is no link to
@@ -308,7 +315,7 @@ impl Links {
     #[must_use]
     pub fn is_up(&self, node: NodeId) -> bool {
         let peers = self.peers.read();
-        peers.get(&node).is_some_and(|peer| peer.queue.is_open())
+        peers.get(&node).is_some_and(|peer| peer.current_carrier.is_open())
     }
 }
 

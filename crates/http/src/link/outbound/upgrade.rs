@@ -17,10 +17,12 @@ use tokio::time::timeout;
 use super::LinksConfig;
 use crate::address::{self, Address};
 use crate::body::collect;
-use crate::link::connection::End;
+use crate::link::connection::DownReason;
+use crate::link::duplicates::{DUPLICATE_DETECTION_FORMAT, DUPLICATE_FIELD, Twins};
 use crate::link::trunk::Checks;
-use crate::link::twins::{IS_TWIN, KNOWS_TWINS, Twins};
-use crate::link::{CALLED, Identity, IdentityError, PROTOCOL, bare, notice_silence};
+use crate::link::{
+    CALLED_NODE, Identity, IdentityError, PROTOCOL, enable_keepalive, into_raw_stream,
+};
 use crate::resolver::RESOLVER;
 use crate::stream::Stream;
 use crate::tls::why_refused;
@@ -45,10 +47,10 @@ pub(in crate::link) enum DialError {
     Refused { status: StatusCode, detail: String },
     /// The peer refuses this process as a duplicate of the real node.
     #[error("it refuses the link: {detail}")]
-    Twin { detail: String, real_runs: bool },
+    Duplicate { detail: String, is_real_node_running: bool },
     /// This process is a duplicate, and avoids a peer that is too old to detect that.
     #[error("another process runs as this node, and this peer is too old to tell the two apart")]
-    LeftAlone,
+    DuplicateWithOldPeer,
     #[error("its answer does not identify it: {0}")]
     NoIdentity(#[from] IdentityError),
     #[error("node {found} of cluster `{cluster}` answers at this address")]
@@ -61,8 +63,8 @@ impl DialError {
     pub(super) fn is_misconfiguration(&self) -> bool {
         match self {
             Self::Refused { status, .. } => *status != StatusCode::SERVICE_UNAVAILABLE,
-            Self::Twin { .. }
-            | Self::LeftAlone
+            Self::Duplicate { .. }
+            | Self::DuplicateWithOldPeer
             | Self::Request(_)
             | Self::Certificate(_)
             | Self::NoIdentity(_)
@@ -87,26 +89,29 @@ pub(in crate::link) async fn dial(
     node: NodeId,
     address: &Address,
     config: &LinksConfig,
-    twins: &Twins,
+    duplicates: &Twins,
 ) -> Result<(Stream, Identity, Option<Checks>), DialError> {
-    if twins.is_twin_itself() && who_is_at(node, address, config).await?.format < KNOWS_TWINS {
-        return Err(DialError::LeftAlone);
+    if duplicates.is_twin_itself()
+        && query_identity(node, address, config).await?.format < DUPLICATE_DETECTION_FORMAT
+    {
+        return Err(DialError::DuplicateWithOldPeer);
     }
     let mut request = request(address, config)?;
-    request.headers_mut().extend(link_headers(node, config, twins)?);
+    request.headers_mut().extend(link_headers(node, config, duplicates)?);
     if config.listed.trunks.is_some() {
         Checks::All.write(request.headers_mut());
     }
     call(node, address, config, |mut sender| async move {
-        let answer = sender.send_request(request).await?;
-        if answer.status() != StatusCode::SWITCHING_PROTOCOLS {
-            return Err(refusal(answer).await);
+        let response = sender.send_request(request).await?;
+        if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+            return Err(error_from_response(response).await);
         }
-        let peer = identify(node, &answer, config)?;
-        let checks = Checks::read(answer.headers());
-        let (stream, early) = bare(hyper::upgrade::on(answer).await?, TokioIo::into_inner)?;
-        if !early.is_empty() {
-            return Err(DialError::Connect(io::Error::other(End::SentData)));
+        let peer = identify(node, &response, config)?;
+        let checks = Checks::read(response.headers());
+        let (stream, already_read) =
+            into_raw_stream(hyper::upgrade::on(response).await?, TokioIo::into_inner)?;
+        if !already_read.is_empty() {
+            return Err(DialError::Connect(io::Error::other(DownReason::SentData)));
         }
         Ok((stream, peer, checks))
     })
@@ -117,20 +122,20 @@ pub(in crate::link) async fn dial(
 pub(super) fn link_headers(
     node: NodeId,
     config: &LinksConfig,
-    twins: &Twins,
+    duplicates: &Twins,
 ) -> Result<HeaderMap, DialError> {
     let called = HeaderValue::from(u16::from(node.get()));
-    let mut headers = HeaderMap::from_iter([(UPGRADE, PROTOCOL), (CALLED, called)]);
+    let mut headers = HeaderMap::from_iter([(UPGRADE, PROTOCOL), (CALLED_NODE, called)]);
     config.me.write(&mut headers)?;
     config.listed.write_machine(&mut headers);
     config.bearer.write(&mut headers);
-    twins.write_address(&mut headers);
+    duplicates.write_address(&mut headers);
     Ok(headers)
 }
 
 /// Queries the identity of the process of `node` at `address`. The query is a link request in
 /// HTTP/1.0, which has no upgrades. So an older release responds too, and keeps its existing link.
-pub(super) async fn who_is_at(
+pub(super) async fn query_identity(
     node: NodeId,
     address: &Address,
     config: &LinksConfig,
@@ -138,11 +143,11 @@ pub(super) async fn who_is_at(
     let mut request = request(address, config)?;
     *request.version_mut() = Version::HTTP_10;
     call(node, address, config, |mut sender| async move {
-        let answer = sender.send_request(request).await?;
-        if !matches!(answer.status(), StatusCode::OK | StatusCode::SWITCHING_PROTOCOLS) {
-            return Err(refusal(answer).await);
+        let response = sender.send_request(request).await?;
+        if !matches!(response.status(), StatusCode::OK | StatusCode::SWITCHING_PROTOCOLS) {
+            return Err(error_from_response(response).await);
         }
-        identify(node, &answer, config)
+        identify(node, &response, config)
     })
     .await
 }
@@ -179,10 +184,10 @@ async fn connect(
     let dial = async || {
         let stream = address::connect(resolved, config.connect_timeout).await?;
         stream.set_nodelay(true)?;
-        notice_silence(&stream)?;
+        enable_keepalive(&stream)?;
         Ok(stream)
     };
-    let listed = config.listed.now();
+    let listed = config.listed.nodes();
     let name = listed.get(&node).unwrap_or(&address.host);
     let stream = config.tls.connect(name, dial).await;
     stream.map_err(|error| match why_refused(&error) {
@@ -209,10 +214,10 @@ fn request(address: &Address, config: &LinksConfig) -> Result<Request<Empty<Byte
 /// Reads the peer's identity from its response, and checks that the peer is `node` of this cluster.
 fn identify(
     node: NodeId,
-    answer: &Response<Incoming>,
+    response: &Response<Incoming>,
     config: &LinksConfig,
 ) -> Result<Identity, DialError> {
-    let peer = Identity::read(answer.headers())?;
+    let peer = Identity::read(response.headers())?;
     if peer.node != node || peer.cluster != config.me.cluster {
         return Err(DialError::WrongNode { found: peer.node, cluster: peer.cluster });
     }
@@ -220,13 +225,15 @@ fn identify(
 }
 
 /// Converts the peer's error response into an error, with the reason from its body if there is one.
-async fn refusal(answer: Response<Incoming>) -> DialError {
-    let status = answer.status();
-    let text = collect(&mut answer.into_body(), REFUSAL_BYTES_MAX).await.unwrap_or_default();
+async fn error_from_response(response: Response<Incoming>) -> DialError {
+    let status = response.status();
+    let text = collect(&mut response.into_body(), REFUSAL_BYTES_MAX).await.unwrap_or_default();
     let problem: serde_json::Value = serde_json::from_slice(&text).unwrap_or_default();
     let detail = problem.get("detail").and_then(serde_json::Value::as_str).unwrap_or_default();
-    if let Some(real_runs) = problem.get(IS_TWIN).and_then(serde_json::Value::as_bool) {
-        return DialError::Twin { detail: detail.to_owned(), real_runs };
+    if let Some(is_real_node_running) =
+        problem.get(DUPLICATE_FIELD).and_then(serde_json::Value::as_bool)
+    {
+        return DialError::Duplicate { detail: detail.to_owned(), is_real_node_running };
     }
     DialError::Refused { status, detail: detail.to_owned() }
 }

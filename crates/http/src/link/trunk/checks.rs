@@ -26,7 +26,7 @@ pub(in crate::link) enum Checks {
     #[default]
     Nothing,
     /// ALIVE records detect a silent peer. TLS protects the bytes, so there are no checksums.
-    Silence,
+    KeepAlive,
     /// ALIVE records, and a checksum on each record.
     All,
 }
@@ -37,7 +37,7 @@ impl Checks {
     pub(in crate::link) fn read(headers: &HeaderMap) -> Option<Self> {
         (headers.get(TRUNK)? == VERSION).then(|| match headers.get(CHECKS) {
             Some(named) if named == ALL => Self::All,
-            Some(named) if named == SILENCE => Self::Silence,
+            Some(named) if named == SILENCE => Self::KeepAlive,
             Some(_) | None => Self::Nothing,
         })
     }
@@ -46,7 +46,7 @@ impl Checks {
         headers.insert(TRUNK, VERSION);
         headers.extend(match self {
             Self::Nothing => None,
-            Self::Silence => Some((CHECKS, SILENCE)),
+            Self::KeepAlive => Some((CHECKS, SILENCE)),
             Self::All => Some((CHECKS, ALL)),
         });
     }
@@ -60,8 +60,8 @@ pub fn damaged_records() -> Option<(u64, Duration)> {
 }
 
 /// Counts a damaged record, and returns the error that closes its trunk.
-pub(super) fn damaged() -> io::Error {
+pub(super) fn count_damaged_record() -> io::Error {
     let mut damaged = DAMAGED.lock();
     *damaged = Some((damaged.map_or(1, |(count, _)| count + 1), Instant::now()));
-    super::record::invalid("a checksum is wrong, so the network has changed some bytes")
+    super::record::invalid_data_error("a checksum is wrong, so the network has changed some bytes")
 }

@@ -15,12 +15,12 @@
 //! ```
 //!
 //! `record` defines the encoding, and `outbox` schedules what is sent next. `sender` and `receiver`
-//! are the two ends of a connection. `checks` negotiates checksums and keep-alives, and `pulse`
+//! are the two ends of a connection. `checks` negotiates checksums and keep-alives, and `liveness`
 //! detects an end that has gone silent.
 
 mod checks;
+mod liveness;
 mod outbox;
-mod pulse;
 mod receiver;
 mod record;
 mod sender;
@@ -37,8 +37,8 @@ use paxosd_core::types::locks::Mutex;
 
 pub(super) use self::checks::Checks;
 pub use self::checks::damaged_records;
-pub(super) use self::receiver::{Caller, Inlet, Listener, receive};
-pub(super) use self::sender::{Outlet, Status, Trunk};
+pub(super) use self::receiver::{ConnectionInfo, LinkReceiver, Listener, receive};
+pub(super) use self::sender::{LinkSender, Status, Trunk};
 use crate::address::Address;
 
 /// The flow-control window of a link. The sender starts no further frame while this many bytes have
@@ -50,15 +50,15 @@ const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The shared state of all links to one address. The link that dials holds the lock, so that the
 /// other links wait for its trunk instead of each performing a handshake.
-type Route = Arc<tokio::sync::Mutex<Known>>;
+type Route = Arc<tokio::sync::Mutex<RouteState>>;
 
 /// The result of the last dial of an address.
 #[derive(Debug, Default)]
-pub(super) struct Known {
+pub(super) struct RouteState {
     pub(super) trunk: Weak<Trunk>,
     /// Whether an older release without trunks runs at the address, so that links need not wait for
     /// each other's dials.
-    pub(super) is_older: bool,
+    pub(super) is_older_release: bool,
 }
 
 /// For the long frame that a trunk is receiving, if any: when it began to arrive, and when its
@@ -113,6 +113,6 @@ impl Trunks {
 
 /// Returns the bytes that a frame occupies in its link's window: roughly the memory that it needs
 /// while it is queued.
-const fn cost(frame: &Parts) -> usize {
+const fn window_cost(frame: &Parts) -> usize {
     frame.bytes() + 64
 }

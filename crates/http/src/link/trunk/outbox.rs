@@ -7,14 +7,14 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use paxosd_core::paxos::codec::frame::{Parts, is_heartbeat};
 
-use super::record::{BODY_BYTES_MAX, Recent, kind, number};
-use super::{Checks, WINDOW_BYTES, cost};
+use super::record::{BODY_BYTES_MAX, PayloadCache, encode_u32, kind};
+use super::{Checks, WINDOW_BYTES, window_cost};
 use crate::budget::{MemoryBudget, OwnedPermit};
-use crate::link::connection::has_room;
+use crate::link::connection::has_capacity;
 
 /// How many bytes one link may add to a write before the next link gets its turn. A longer frame is
 /// sent in pieces.
-const SHARE_BYTES: usize = 64 << 10;
+const LINK_SHARE_BYTES: usize = 64 << 10;
 
 /// The target time for sending one piece. No record can overtake a piece that has begun, so pieces
 /// shrink while the socket takes longer than this.
@@ -33,8 +33,8 @@ pub(super) struct Outbox {
     waiting: VecDeque<u32>,
     /// Encoded control records and heartbeats, which are sent before all queued frames.
     urgent: BytesMut,
-    long: Option<Long>,
-    recent: Recent,
+    long: Option<LongFrame>,
+    payload_cache: PayloadCache,
     /// How often the piece size has been halved.
     halvings: u32,
 }
@@ -52,7 +52,7 @@ struct Queue {
 
 /// The long frame that is being sent in pieces. A trunk has at most one at a time.
 #[derive(Debug)]
-struct Long {
+struct LongFrame {
     link: u32,
     frame: Parts,
     rest: Bytes,
@@ -63,8 +63,8 @@ impl Outbox {
         Self { checks, ..Self::default() }
     }
 
-    pub(super) fn say_alive(&mut self) {
-        self.checks.put(&mut self.urgent, kind::ALIVE, 0, &[]);
+    pub(super) fn send_alive(&mut self) {
+        self.checks.put_record(&mut self.urgent, kind::ALIVE, 0, &[]);
     }
 
     /// Adds a link, and queues an OPEN record with its `headers`. The first link has no headers
@@ -73,31 +73,31 @@ impl Outbox {
         let queue = Queue { frames: VecDeque::new(), permit: budget.empty_permit(), in_window: 0 };
         self.queues.insert(link, queue);
         if let Some(headers) = headers {
-            self.checks.put(&mut self.urgent, kind::OPEN, link, &[headers]);
+            self.checks.put_record(&mut self.urgent, kind::OPEN, link, &[headers]);
         }
     }
 
     /// Removes a link, drops its queued frames, and queues a CLOSE record.
     pub(super) fn close(&mut self, link: u32) {
         if self.queues.remove(&link).is_some() {
-            self.checks.put(&mut self.urgent, kind::CLOSE, link, &[]);
+            self.checks.put_record(&mut self.urgent, kind::CLOSE, link, &[]);
         }
     }
 
     /// Queues a frame. Returns `false` if the link's queue is full or the link is unknown.
     pub(super) fn push(&mut self, link: u32, frame: Parts, frames_max: usize) -> bool {
-        let is_sending_long_frame = self.is_in_pieces(link);
+        let is_sending_long_frame = self.is_sending_long_frame(link);
         let Some(queue) = self.queues.get_mut(&link) else { return false };
         // A heartbeat overtakes the backlog of its own link, so that a busy link does not look
         // dead.
-        if (is_sending_long_frame || queue.permit.bytes() > SHARE_BYTES)
+        if (is_sending_long_frame || queue.permit.bytes() > LINK_SHARE_BYTES)
             && is_heartbeat(&frame.head)
         {
-            queue.in_window += cost(&frame);
-            self.checks.put(&mut self.urgent, kind::FRAME, link, &[&frame.head]);
+            queue.in_window += window_cost(&frame);
+            self.checks.put_record(&mut self.urgent, kind::FRAME, link, &[&frame.head]);
             return true;
         }
-        if queue.frames.len() >= frames_max || !has_room(&queue.permit, frame.bytes()) {
+        if queue.frames.len() >= frames_max || !has_capacity(&queue.permit, frame.bytes()) {
             return false;
         }
         if queue.frames.is_empty() {
@@ -133,12 +133,12 @@ impl Outbox {
 
     /// Returns whether all frames of `link` have left the outbox.
     pub(super) fn is_drained(&self, link: u32) -> bool {
-        !self.is_in_pieces(link) && !self.waiting.contains(&link)
+        !self.is_sending_long_frame(link) && !self.waiting.contains(&link)
     }
 
     /// Returns whether `link` is blocked by its full window, rather than by the network.
     pub(super) fn is_stalled(&self, link: u32) -> bool {
-        !self.is_in_pieces(link)
+        !self.is_sending_long_frame(link)
             && self.queues.get(&link).is_some_and(|queue| queue.in_window >= WINDOW_BYTES)
     }
 
@@ -153,11 +153,12 @@ impl Outbox {
         self.waiting = waiting;
 
         let piece_bytes = self.piece_bytes();
-        let Some(Long { link, rest, .. }) = &mut self.long else { return Bytes::new() };
+        let Some(LongFrame { link, rest, .. }) = &mut self.long else { return Bytes::new() };
         let piece = rest.split_to(rest.len().min(piece_bytes));
         self.checks.put_head(out, kind::MORE, *link, &[&piece]);
-        if let Some(Long { link, frame, .. }) = self.long.take_if(|long| long.rest.is_empty()) {
-            self.recent.add(&frame);
+        if let Some(LongFrame { link, frame, .. }) = self.long.take_if(|long| long.rest.is_empty())
+        {
+            self.payload_cache.add(&frame);
             // Move this link to the back of the rotation, so that another link sends the next long
             // frame.
             let position = self.waiting.iter().position(|waiting| *waiting == link);
@@ -170,38 +171,38 @@ impl Outbox {
     /// link still has queued frames.
     fn take_turn(&mut self, link: u32, out: &mut BytesMut) -> bool {
         let Some(queue) = self.queues.get_mut(&link) else { return false };
-        let end = out.len() + SHARE_BYTES;
+        let end = out.len() + LINK_SHARE_BYTES;
         while let Some(frame) = queue.frames.front() {
             let is_sending_long_frame = self.long.as_ref().is_some_and(|long| long.link == link);
             if is_sending_long_frame || out.len() >= end || queue.in_window >= WINDOW_BYTES {
                 return true;
             }
-            if let Some((position, head)) = self.recent.find(frame) {
-                self.checks.put(out, kind::REPEAT, link, &[&number(position), head]);
-            } else if frame.bytes() <= SHARE_BYTES {
-                self.checks.put(out, kind::FRAME, link, &[&frame.head, &frame.shared]);
-                self.recent.add(frame);
+            if let Some((position, head)) = self.payload_cache.find(frame) {
+                self.checks.put_record(out, kind::REPEAT, link, &[&encode_u32(position), head]);
+            } else if frame.bytes() <= LINK_SHARE_BYTES {
+                self.checks.put_record(out, kind::FRAME, link, &[&frame.head, &frame.shared]);
+                self.payload_cache.add(frame);
             } else if self.long.is_none() {
-                self.checks.put(out, kind::BEGIN, link, &[&number(frame.bytes())]);
+                self.checks.put_record(out, kind::BEGIN, link, &[&encode_u32(frame.bytes())]);
                 let rest = if frame.shared.is_empty() {
                     frame.head.clone()
                 } else {
-                    self.checks.put(out, kind::MORE, link, &[&frame.head]);
+                    self.checks.put_record(out, kind::MORE, link, &[&frame.head]);
                     frame.shared.clone()
                 };
-                self.long = Some(Long { link, frame: frame.clone(), rest });
+                self.long = Some(LongFrame { link, frame: frame.clone(), rest });
             } else {
                 // Another link's long frame is in progress, and a trunk has only one at a time.
                 return true;
             }
-            queue.in_window += cost(frame);
+            queue.in_window += window_cost(frame);
             queue.permit.shrink_to(queue.permit.bytes() - frame.bytes());
             queue.frames.pop_front();
         }
         false
     }
 
-    fn is_in_pieces(&self, link: u32) -> bool {
+    fn is_sending_long_frame(&self, link: u32) -> bool {
         self.long.as_ref().is_some_and(|long| long.link == link)
     }
 }

@@ -15,11 +15,11 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf};
 use tokio::sync::Notify;
 use tracing::{debug, warn};
 
-use super::pulse::Pulse;
-use super::record::{Assembler, BODY_BYTES_MAX, Record, invalid, kind, number};
-use super::{Checks, Progress, Trunks, WINDOW_BYTES, cost};
+use super::liveness::Liveness;
+use super::record::{Assembler, BODY_BYTES_MAX, Record, encode_u32, invalid_data_error, kind};
+use super::{Checks, Progress, Trunks, WINDOW_BYTES, window_cost};
 use crate::access::SeparatePort;
-use crate::link::{CALLED, CalledFrom, InboundConfig, field};
+use crate::link::{CALLED_NODE, CalledFrom, InboundConfig, parse_header};
 use crate::poll_on_wake::PollOnWake;
 use crate::stream::Stream;
 use crate::tls::Secured;
@@ -34,27 +34,32 @@ const BETWEEN_PIECES_BYTES: usize = 4 << 10;
 
 /// Once this many frames are queued for a link, further short frames are copied, so that they do
 /// not keep whole read buffers in memory.
-const SHARING_MAX: usize = 16;
+const UNCOPIED_FRAMES_MAX: usize = 16;
 
 /// The maximum number of links in one trunk: one for each pair of nodes.
 const LINKS_MAX: usize = 50 * 50;
 
 /// A node that accepts links inside a trunk.
 pub(in crate::link) trait Listener: Send + Sync {
-    /// Checks the handshake `headers` of a new link, and starts reading its frames from `inlet`.
-    /// Returns `false` if the link is refused.
-    fn join(self: Arc<Self>, headers: &HeaderMap, caller: &Caller, inlet: Inlet) -> bool;
+    /// Checks the handshake `headers` of a new link, and starts reading its frames from
+    /// `link_receiver`. Returns `false` if the link is refused.
+    fn join(
+        self: Arc<Self>,
+        headers: &HeaderMap,
+        caller: &ConnectionInfo,
+        link_receiver: LinkReceiver,
+    ) -> bool;
 }
 
 /// What the connection itself reveals about its dialler: TLS details, address and port.
 #[derive(Debug, Clone)]
-pub(in crate::link) struct Caller {
+pub(in crate::link) struct ConnectionInfo {
     pub(in crate::link) secured: Option<Secured>,
     pub(in crate::link) from: Option<CalledFrom>,
     pub(in crate::link) port: Option<SeparatePort>,
 }
 
-impl Caller {
+impl ConnectionInfo {
     /// Builds a request with these `headers` and this connection's extensions, for the guard to
     /// authorize.
     pub(in crate::link) fn request(&self, headers: &HeaderMap) -> Request<()> {
@@ -71,9 +76,9 @@ impl Caller {
 }
 
 /// The receiving end of one link in a trunk. Dropping it closes the link.
-pub(in crate::link) struct Inlet {
+pub(in crate::link) struct LinkReceiver {
     link: u32,
-    arrived: Arc<Mailbox<Arrived>>,
+    arrived: Arc<Mailbox<ReceivedFrames>>,
     replies: Arc<Replies>,
     /// The cost of the frames that were taken since the last credit.
     taken: usize,
@@ -92,22 +97,22 @@ struct Mailbox<T> {
 struct Replies {
     checks: Checks,
     records: Mailbox<BytesMut>,
-    pulse: Pulse,
+    liveness: Liveness,
 }
 
 /// The frames that have arrived for one link, and that its role has not taken yet.
 #[derive(Default)]
-struct Arrived {
+struct ReceivedFrames {
     frames: Vec<Parts>,
-    cost: usize,
+    window_cost: usize,
     has_ended: bool,
 }
 
 struct Receiver {
     trunks: Arc<Trunks>,
-    caller: Caller,
+    caller: ConnectionInfo,
     assembler: Assembler,
-    links: BTreeMap<u32, Arc<Mailbox<Arrived>>>,
+    links: BTreeMap<u32, Arc<Mailbox<ReceivedFrames>>>,
     replies: Arc<Replies>,
     progress: Arc<Progress>,
     /// The maximum cost of the frames queued for a link: its window and the frame that fills it,
@@ -122,9 +127,9 @@ pub(in crate::link) fn receive(
     already_read: Bytes,
     trunks: Arc<Trunks>,
     checks: Checks,
-    caller: Caller,
+    caller: ConnectionInfo,
     config: &InboundConfig,
-) -> Inlet {
+) -> LinkReceiver {
     let progress = Arc::default();
     let tls = config.tls.clone();
     let secured = caller.secured.clone();
@@ -139,18 +144,18 @@ pub(in crate::link) fn receive(
         progress,
         cost_max: 2 * WINDOW_BYTES + config.frame_bytes_max,
     };
-    let first = receiver.inlet(0);
+    let first = receiver.add_link(0);
     let replies = receiver.replies.clone();
     // The task is not tracked by any node, because the trunk serves all of them. It exits when the
     // dialler closes the connection, after its last link is dropped.
     tokio::spawn(async move {
         let (reading, writing) = tokio::io::split(stream);
         let write_and_monitor = PollOnWake::new(async {
-            let say_alive = || replies.send(kind::ALIVE, 0, &[]);
+            let send_alive = || replies.send(kind::ALIVE, 0, &[]);
             tokio::select! {
                 ended = replies.write(writing) => ended,
-                silent = replies.pulse.until_silent(checks, say_alive) => Err(silent),
-                outdated = tls.outdates(secured.as_ref()) => Err(io::Error::other(outdated)),
+                silent = replies.liveness.until_silent(checks, send_alive) => Err(silent),
+                outdated = tls.until_outdated(secured.as_ref()) => Err(io::Error::other(outdated)),
             }
         });
         let ended = tokio::select! {
@@ -171,7 +176,7 @@ pub(in crate::link) fn receive(
 
 impl Replies {
     fn send(&self, kind: u8, link: u32, body: &[u8]) {
-        self.records.change(|out| self.checks.put(out, kind, link, &[body]));
+        self.records.change(|out| self.checks.put_record(out, kind, link, &[body]));
     }
 
     async fn write(&self, mut stream: WriteHalf<Stream>) -> io::Result<()> {
@@ -180,7 +185,7 @@ impl Replies {
             let records = self.records.content.lock().split();
             stream.write_all(&records).await?;
             stream.flush().await?;
-            self.pulse.on_write();
+            self.liveness.on_write();
         }
     }
 }
@@ -191,8 +196,8 @@ impl Receiver {
         let mut began = None;
         let checks = self.replies.checks;
         loop {
-            self.replies.pulse.on_read();
-            while let Some(Record { kind, link, body }) = checks.take(&mut buffer)? {
+            self.replies.liveness.on_read();
+            while let Some(Record { kind, link, body }) = checks.take_record(&mut buffer)? {
                 match kind {
                     kind::ALIVE => {}
                     kind::OPEN => self.open(link, &body)?,
@@ -203,7 +208,7 @@ impl Receiver {
                                 began = None;
                                 *self.progress.lock() = None;
                             }
-                            self.pass_on(link, frame)?;
+                            self.enqueue_frame(link, frame)?;
                         }
                         None => began = began.or_else(|| Some(Instant::now())),
                     },
@@ -217,7 +222,7 @@ impl Receiver {
                         if stream.read_buf(&mut rest).await? == 0 {
                             return Ok(());
                         }
-                        self.replies.pulse.on_read();
+                        self.replies.liveness.on_read();
                         *self.progress.lock() = Some((began, Instant::now()));
                     }
                     continue;
@@ -242,16 +247,18 @@ impl Receiver {
         // Replies pile up if the peer keeps opening links without reading.
         let is_flooding = self.replies.records.content.lock().len() > WINDOW_BYTES;
         if is_flooding || self.links.len() >= LINKS_MAX || self.links.contains_key(&link) {
-            return Err(invalid("the peer opens too many links"));
+            return Err(invalid_data_error("the peer opens too many links"));
         }
-        let called = field(&headers, CALLED, str::parse).ok().and_then(|id| NodeId::new(id).ok());
+        let called = parse_header(&headers, CALLED_NODE, str::parse)
+            .ok()
+            .and_then(|id| NodeId::new(id).ok());
         let entry = called.and_then(|node| self.trunks.listeners.get(&node));
         let reply = match entry.map(|entry| entry.get()?.upgrade()) {
             None => kind::CLOSE,
             Some(None) => kind::LATER,
             Some(Some(listener)) => {
-                let inlet = self.inlet(link);
-                if listener.join(&headers, &self.caller, inlet) {
+                let link_receiver = self.add_link(link);
+                if listener.join(&headers, &self.caller, link_receiver) {
                     kind::OPENED
                 } else {
                     kind::CLOSE
@@ -268,44 +275,44 @@ impl Receiver {
         }
     }
 
-    fn inlet(&mut self, link: u32) -> Inlet {
+    fn add_link(&mut self, link: u32) -> LinkReceiver {
         let arrived = self.links.entry(link).or_default().clone();
-        Inlet { link, arrived, replies: self.replies.clone(), taken: 0 }
+        LinkReceiver { link, arrived, replies: self.replies.clone(), taken: 0 }
     }
 
     /// Queues a complete frame for `link`. The frame is dropped if the link has been closed.
-    fn pass_on(&self, link: u32, frame: Parts) -> io::Result<()> {
+    fn enqueue_frame(&self, link: u32, frame: Parts) -> io::Result<()> {
         let Some(link) = self.links.get(&link) else { return Ok(()) };
         link.change(|arrived| {
             if arrived.has_ended {
                 return Ok(());
             }
-            arrived.cost += cost(&frame);
-            if arrived.cost > self.cost_max {
-                return Err(invalid("the peer exceeds the window of a link"));
+            arrived.window_cost += window_cost(&frame);
+            if arrived.window_cost > self.cost_max {
+                return Err(invalid_data_error("the peer exceeds the window of a link"));
             }
             let may_share_buffer =
-                arrived.frames.len() < SHARING_MAX || frame.bytes() > BODY_BYTES_MAX;
+                arrived.frames.len() < UNCOPIED_FRAMES_MAX || frame.bytes() > BODY_BYTES_MAX;
             arrived.frames.push(if may_share_buffer { frame } else { frame.copied().into() });
             Ok(())
         })
     }
 }
 
-impl Inlet {
+impl LinkReceiver {
     /// Waits for frames, and returns all that have arrived, or `None` once the link is closed. Call
     /// this only after the role has taken the previous frames, because the call returns their
     /// credit to the sender.
     pub(in crate::link) async fn next(&mut self) -> Option<Vec<Parts>> {
         if self.taken >= WINDOW_BYTES / 4 {
-            let credit = number(std::mem::take(&mut self.taken));
+            let credit = encode_u32(std::mem::take(&mut self.taken));
             self.replies.send(kind::CREDIT, self.link, &credit);
         }
         loop {
             {
                 let mut arrived = self.arrived.content.lock();
                 if !arrived.frames.is_empty() {
-                    self.taken += std::mem::take(&mut arrived.cost);
+                    self.taken += std::mem::take(&mut arrived.window_cost);
                     return Some(std::mem::take(&mut arrived.frames));
                 } else if arrived.has_ended {
                     return None;
@@ -316,9 +323,9 @@ impl Inlet {
     }
 }
 
-impl Drop for Inlet {
+impl Drop for LinkReceiver {
     fn drop(&mut self) {
-        let ended = Arrived { has_ended: true, ..Arrived::default() };
+        let ended = ReceivedFrames { has_ended: true, ..ReceivedFrames::default() };
         // Send CLOSE only if the dialler has not closed the link itself. A dialler that has exited
         // would respond with a TCP reset, which discards its last frames.
         if !std::mem::replace(&mut *self.arrived.content.lock(), ended).has_ended {

@@ -13,18 +13,18 @@ use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use crc32c::crc32c_append;
 use paxosd_core::paxos::codec::frame::Parts;
 
-use super::checks::{Checks, damaged};
+use super::checks::{Checks, count_damaged_record};
 
 const HEAD_BYTES: usize = 9;
 const CHECKSUM_BYTES: usize = 5;
 pub(super) const BODY_BYTES_MAX: usize = 128 << 10;
 
 /// The shortest payload that both ends cache for REPEAT records.
-const RECENT_BYTES_MIN: usize = 1 << 10;
+const CACHED_PAYLOAD_BYTES_MIN: usize = 1 << 10;
 /// The maximum total size of the cached payloads. The newest payload is kept even if it is longer.
-const RECENT_BYTES_MAX: usize = 4 << 20;
+const CACHE_BYTES_MAX: usize = 4 << 20;
 /// The maximum number of cached payloads.
-const RECENT_MAX: usize = 32;
+const CACHE_ENTRIES_MAX: usize = 32;
 
 pub(super) mod kind {
     //! The kinds of records.
@@ -70,17 +70,17 @@ struct Head {
 
 impl Head {
     fn verify(self, body: &[u8]) -> io::Result<()> {
-        let is_right = |expected| expected == checksum(self.kind, self.link, &[body]);
-        if self.checksum.is_none_or(is_right) { Ok(()) } else { Err(damaged()) }
+        let is_intact = |expected| expected == checksum(self.kind, self.link, &[body]);
+        if self.checksum.is_none_or(is_intact) { Ok(()) } else { Err(count_damaged_record()) }
     }
 }
 
 impl Checks {
     /// Removes the first record from `buffer` and verifies it. Returns `None` if the record is not
     /// complete yet.
-    pub(super) fn take(self, buffer: &mut BytesMut) -> io::Result<Option<Record>> {
-        let is_whole = |head: &Head| buffer.len() >= self.head_bytes() + head.length;
-        let Some(head) = self.head(buffer)?.filter(is_whole) else { return Ok(None) };
+    pub(super) fn take_record(self, buffer: &mut BytesMut) -> io::Result<Option<Record>> {
+        let is_complete = |head: &Head| buffer.len() >= self.head_bytes() + head.length;
+        let Some(head) = self.head(buffer)?.filter(is_complete) else { return Ok(None) };
         buffer.advance(self.head_bytes());
         let body = buffer.split_to(head.length).freeze();
         head.verify(&body)?;
@@ -88,7 +88,7 @@ impl Checks {
     }
 
     /// Appends a record whose body is the concatenation of `parts`.
-    pub(super) fn put(self, out: &mut BytesMut, kind: u8, link: u32, parts: &[&[u8]]) {
+    pub(super) fn put_record(self, out: &mut BytesMut, kind: u8, link: u32, parts: &[&[u8]]) {
         self.put_head(out, kind, link, parts);
         for part in parts {
             out.put_slice(part);
@@ -101,7 +101,7 @@ impl Checks {
         let length = parts.iter().map(|part| part.len()).sum();
         out.put_u8(kind);
         out.put_u32_le(link);
-        out.put_slice(&number(length));
+        out.put_slice(&encode_u32(length));
         if self == Self::All {
             out.put_u8(parity(length));
             out.put_u32_le(checksum(kind, link, parts));
@@ -114,12 +114,12 @@ impl Checks {
         let Some(mut head) = buffer.get(..self.head_bytes()) else { return Ok(None) };
         let kind = head.get_u8();
         let link = head.get_u32_le();
-        let length = take_number(&mut head)?;
+        let length = take_u32(&mut head)?;
         if head.try_get_u8().is_ok_and(|received| received != parity(length)) {
-            return Err(damaged());
+            return Err(count_damaged_record());
         }
         if length > BODY_BYTES_MAX {
-            return Err(invalid("a record is too long"));
+            return Err(invalid_data_error("a record is too long"));
         }
         Ok(Some(Head { kind, link, length, checksum: head.try_get_u32_le().ok() }))
     }
@@ -130,7 +130,7 @@ impl Checks {
 }
 
 fn parity(length: usize) -> u8 {
-    number(length).into_iter().fold(u8::MAX, |sum, byte| sum ^ byte)
+    encode_u32(length).into_iter().fold(u8::MAX, |sum, byte| sum ^ byte)
 }
 
 /// Returns the CRC-32C of a record. The kind and the link form the initial value, which saves a
@@ -140,34 +140,34 @@ fn checksum(kind: u8, link: u32, parts: &[&[u8]]) -> u32 {
     parts.iter().filter(|part| !part.is_empty()).fold(seed, |sum, part| crc32c_append(sum, part))
 }
 
-pub(super) fn number(value: usize) -> [u8; 4] {
+pub(super) fn encode_u32(value: usize) -> [u8; 4] {
     u32::try_from(value).expect("the configuration limits frames").to_le_bytes()
 }
 
-pub(super) fn take_number(body: &mut impl bytes::Buf) -> io::Result<usize> {
+pub(super) fn take_u32(body: &mut impl bytes::Buf) -> io::Result<usize> {
     usize::try_from(body.try_get_u32_le()?).map_err(io::Error::other)
 }
 
-pub(super) fn invalid(why: &str) -> io::Error {
+pub(super) fn invalid_data_error(why: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, why)
 }
 
 /// A cache of the payloads of the latest complete frames, newest first. Both ends add the same
 /// frames in the same order, so a position means the same payload to both.
 #[derive(Debug, Default)]
-pub(super) struct Recent {
+pub(super) struct PayloadCache {
     payloads: VecDeque<Bytes>,
     bytes: usize,
 }
 
-impl Recent {
+impl PayloadCache {
     pub(super) fn add(&mut self, frame: &Parts) {
         let (_, payload) = frame.split();
-        if payload.len() < RECENT_BYTES_MIN {
+        if payload.len() < CACHED_PAYLOAD_BYTES_MIN {
             return;
         }
         self.bytes += payload.len();
-        while (self.bytes > RECENT_BYTES_MAX || self.payloads.len() >= RECENT_MAX)
+        while (self.bytes > CACHE_BYTES_MAX || self.payloads.len() >= CACHE_ENTRIES_MAX)
             && let Some(oldest) = self.payloads.pop_back()
         {
             self.bytes -= oldest.len();
@@ -179,7 +179,7 @@ impl Recent {
     /// payload.
     pub(super) fn find<'f>(&self, frame: &'f Parts) -> Option<(usize, &'f [u8])> {
         let (head, payload) = frame.split();
-        if payload.len() < RECENT_BYTES_MIN || head.len() > BODY_BYTES_MAX / 2 {
+        if payload.len() < CACHED_PAYLOAD_BYTES_MIN || head.len() > BODY_BYTES_MAX / 2 {
             return None;
         }
         let is_same = |cached: &Bytes| std::ptr::eq(cached.as_ref(), payload) || cached == payload;
@@ -192,7 +192,7 @@ impl Recent {
 #[derive(Debug)]
 pub(super) struct Assembler {
     frame_bytes_max: usize,
-    recent: Recent,
+    payload_cache: PayloadCache,
     /// The bytes of the current long frame so far, and the frame's total length.
     long: Option<(Vec<u8>, usize)>,
     /// The head of the piece that is being read directly into the long frame. The next call of
@@ -202,7 +202,12 @@ pub(super) struct Assembler {
 
 impl Assembler {
     pub(super) fn new(frame_bytes_max: usize) -> Self {
-        Self { frame_bytes_max, recent: Recent::default(), long: None, unverified: None }
+        Self {
+            frame_bytes_max,
+            payload_cache: PayloadCache::default(),
+            long: None,
+            unverified: None,
+        }
     }
 
     /// Processes a data record, and returns the frame that it completes, if any.
@@ -213,7 +218,7 @@ impl Assembler {
         let frame = match (kind, &mut self.long) {
             (kind::FRAME, _) => body,
             (kind::BEGIN, None) => {
-                let length = self.checked(take_number(&mut body)?)?;
+                let length = self.check_length(take_u32(&mut body)?)?;
                 self.long = Some((Vec::with_capacity(length), length));
                 return Ok(None);
             }
@@ -224,16 +229,17 @@ impl Assembler {
                 frame.into()
             }
             (kind::REPEAT, _) => {
-                let payload = self.recent.payloads.get(take_number(&mut body)?);
-                let payload = payload.ok_or_else(|| invalid("a repeated payload is unknown"))?;
-                self.checked(body.len() + payload.len())?;
+                let payload = self.payload_cache.payloads.get(take_u32(&mut body)?);
+                let payload =
+                    payload.ok_or_else(|| invalid_data_error("a repeated payload is unknown"))?;
+                self.check_length(body.len() + payload.len())?;
                 return Ok(Some(Parts { head: body, shared: payload.clone() }));
             }
-            _ => return Err(invalid("a record is unknown, or out of place")),
+            _ => return Err(invalid_data_error("a record is unknown, or out of place")),
         };
-        self.checked(frame.len())?;
+        self.check_length(frame.len())?;
         let frame = frame.into();
-        self.recent.add(&frame);
+        self.payload_cache.add(&frame);
         Ok(Some(frame))
     }
 
@@ -255,16 +261,16 @@ impl Assembler {
         let missing = length.checked_sub(arrived.len()).filter(|_| fits)?;
         frame.extend_from_slice(arrived);
         buffer.clear();
-        checks.put(buffer, kind::MORE, link, &[]);
+        checks.put_record(buffer, kind::MORE, link, &[]);
         self.unverified = Some(head);
         Some(frame.limit(missing))
     }
 
-    fn checked(&self, length: usize) -> io::Result<usize> {
+    fn check_length(&self, length: usize) -> io::Result<usize> {
         if length <= self.frame_bytes_max {
             Ok(length)
         } else {
-            Err(invalid("a frame is too long"))
+            Err(invalid_data_error("a frame is too long"))
         }
     }
 }

@@ -18,12 +18,12 @@ use tokio::net::TcpStream;
 use tokio::sync::{Notify, watch};
 
 use super::Checks;
+use super::liveness::Liveness;
 use super::outbox::Outbox;
-use super::pulse::Pulse;
-use super::record::{BODY_BYTES_MAX, Record, invalid, kind, take_number};
+use super::record::{BODY_BYTES_MAX, Record, invalid_data_error, kind, take_u32};
 use crate::budget::MemoryBudget;
 use crate::link::socket::LinkSocket;
-use crate::link::{Identity, SILENCE_MAX, SendError};
+use crate::link::{Identity, SendError, UNRESPONSIVE_TIMEOUT};
 use crate::poll_on_wake::PollOnWake;
 use crate::stream::Stream;
 use crate::tls::Secured;
@@ -43,7 +43,7 @@ pub(in crate::link) struct Trunk {
     state: Mutex<State>,
     /// Wakes the trunk's task when there is something to write.
     wake: Notify,
-    pulse: Pulse,
+    liveness: Liveness,
     /// The node that responded to the upgrade. The other nodes of its process have the same
     /// incarnation and format version.
     pub(in crate::link) peer: Identity,
@@ -69,16 +69,16 @@ struct Link {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::link) enum Status {
     /// The OPEN record is queued or sent, and the listener has not replied yet.
-    Asked,
+    Requested,
     Open,
     /// The link was refused for now, because the called node has not started yet.
-    Later,
+    NotStarted,
     /// The link was refused or closed, for this reason.
     Ended(String),
 }
 
 /// The sending end of one link in a trunk. Dropping it closes the link.
-pub(in crate::link) struct Outlet {
+pub(in crate::link) struct LinkSender {
     pub(in crate::link) trunk: Arc<Trunk>,
     link: u32,
     status: watch::Receiver<Status>,
@@ -91,7 +91,7 @@ impl Trunk {
         peer: Identity,
         checks: Checks,
         budget: &Arc<MemoryBudget>,
-    ) -> io::Result<Outlet> {
+    ) -> io::Result<LinkSender> {
         limit_unsent(stream.tcp(), BODY_BYTES_MAX)?;
         let outbox = Outbox::new(checks);
         let unwritten = Some(BytesMut::new().chain(Bytes::new()));
@@ -99,13 +99,13 @@ impl Trunk {
         let secured = stream.secured();
         let socket = LinkSocket::new(stream)?;
         let wake = Notify::new();
-        let pulse = Pulse::default();
-        let trunk = Arc::new(Self { socket, state, wake, pulse, peer, secured });
-        let outlet = trunk.add(&mut trunk.state.lock(), None, budget);
+        let liveness = Liveness::default();
+        let trunk = Arc::new(Self { socket, state, wake, liveness, peer, secured });
+        let link_sender = trunk.add(&mut trunk.state.lock(), None, budget);
         // The task is not tracked by any node, because the trunk serves all of them. It exits when
         // the last link is dropped.
         tokio::spawn(trunk.run(checks));
-        Ok(outlet)
+        Ok(link_sender)
     }
 
     /// Requests another link in this trunk, with these handshake `headers`. Returns `None` if the
@@ -114,7 +114,7 @@ impl Trunk {
         self: &Arc<Self>,
         headers: &HeaderMap,
         budget: &Arc<MemoryBudget>,
-    ) -> Option<Outlet> {
+    ) -> Option<LinkSender> {
         let texts =
             headers.iter().filter_map(|(name, value)| Some((name.as_str(), value.to_str().ok()?)));
         let json = serde_json::to_vec(&texts.collect::<BTreeMap<_, _>>()).ok()?;
@@ -128,7 +128,7 @@ impl Trunk {
     }
 
     /// Closes all links of the trunk with the reason `why`, and shuts down the socket.
-    pub(in crate::link) fn cut(&self, why: &str) {
+    pub(in crate::link) fn close_all(&self, why: &str) {
         let mut state = self.state.lock();
         while let Some(&link) = state.links.keys().next() {
             state.end(link, Status::Ended(why.to_owned()));
@@ -157,18 +157,18 @@ impl Trunk {
         state: &mut State,
         headers: Option<&[u8]>,
         budget: &Arc<MemoryBudget>,
-    ) -> Outlet {
+    ) -> LinkSender {
         let link = state.next_link;
         state.next_link += 1;
-        let (sender, status) = watch::channel(headers.map_or(Status::Open, |_| Status::Asked));
+        let (sender, status) = watch::channel(headers.map_or(Status::Open, |_| Status::Requested));
         state.links.insert(link, Link { status: sender, stalled_since: None });
         state.outbox.open(link, headers, budget);
-        Outlet { trunk: self.clone(), link, status }
+        LinkSender { trunk: self.clone(), link, status }
     }
 
     async fn run(self: Arc<Self>, checks: Checks) {
-        let silence = self.pulse.until_silent(checks, || {
-            self.state.lock().outbox.say_alive();
+        let silence = self.liveness.until_silent(checks, || {
+            self.state.lock().outbox.send_alive();
             self.write_now();
         });
         let read_and_monitor = PollOnWake::new(async {
@@ -183,7 +183,7 @@ impl Trunk {
             ended = self.write() => ended,
             ended = read_and_monitor => ended,
         };
-        self.cut(&ended.map_or_else(|error| error.to_string(), |()| CLOSED.to_owned()));
+        self.close_all(&ended.map_or_else(|error| error.to_string(), |()| CLOSED.to_owned()));
     }
 
     async fn write(&self) -> io::Result<()> {
@@ -202,7 +202,7 @@ impl Trunk {
                 Err(error) => return Err(error),
             }
         }
-        self.socket.say_end();
+        self.socket.send_close_notify();
         self.socket.try_flush()
     }
 
@@ -228,7 +228,7 @@ impl Trunk {
                 return self.socket.try_flush().map(|()| false);
             }
             drop(state);
-            self.pulse.on_write();
+            self.liveness.on_write();
             let written = self.socket.try_write_both(bytes.first_ref(), bytes.last_ref());
             let written = written.map(|count| bytes.advance(count));
             state = self.state.lock();
@@ -251,8 +251,8 @@ impl Trunk {
                 }
                 Err(error) => return Err(error),
             }
-            while let Some(record) = checks.take(&mut buffer)? {
-                self.pulse.on_read();
+            while let Some(record) = checks.take_record(&mut buffer)? {
+                self.liveness.on_read();
                 self.state.lock().on_record(record)?;
                 self.wake.notify_one();
             }
@@ -272,13 +272,13 @@ impl State {
         match kind {
             kind::OPENED => drop(link_state.status.send_replace(Status::Open)),
             kind::ALIVE => {}
-            kind::LATER => self.end(link, Status::Later),
+            kind::LATER => self.end(link, Status::NotStarted),
             kind::CLOSE => self.end(link, Status::Ended(CLOSED.to_owned())),
             kind::CREDIT => {
                 link_state.stalled_since = None;
-                self.outbox.credit(link, take_number(&mut body)?);
+                self.outbox.credit(link, take_u32(&mut body)?);
             }
-            _ => return Err(invalid("the peer sent an unknown record")),
+            _ => return Err(invalid_data_error("the peer sent an unknown record")),
         }
         Ok(())
     }
@@ -291,11 +291,11 @@ impl State {
     }
 }
 
-impl Outlet {
+impl LinkSender {
     /// Queues a frame. The caller must then call [`Trunk::write_soon`] or [`Trunk::write_now`].
     ///
-    /// If the link's window has been full for longer than [`SILENCE_MAX`], the receiving role is
-    /// considered stuck, and the link is closed.
+    /// If the link's window has been full for longer than [`UNRESPONSIVE_TIMEOUT`], the receiving
+    /// role is considered stuck, and the link is closed.
     pub(in crate::link) fn push(
         &self,
         to: NodeId,
@@ -305,7 +305,7 @@ impl Outlet {
         let state = &mut *self.trunk.state.lock();
         let link = state.links.get_mut(&self.link).ok_or(SendError::Down(to))?;
         if state.outbox.is_stalled(self.link)
-            && link.stalled_since.get_or_insert_with(Instant::now).elapsed() > SILENCE_MAX
+            && link.stalled_since.get_or_insert_with(Instant::now).elapsed() > UNRESPONSIVE_TIMEOUT
         {
             state.end(self.link, Status::Ended("the peer takes no frames".to_owned()));
             return Err(SendError::Down(to));
@@ -318,7 +318,7 @@ impl Outlet {
     }
 
     /// Waits until the link's status differs from `old`, and returns the new status.
-    pub(in crate::link) async fn after(&self, old: Status) -> Status {
+    pub(in crate::link) async fn wait_for_change(&self, old: Status) -> Status {
         // An error is harmless, because the final status is set before the sender is dropped.
         drop(self.status.clone().wait_for(|status| *status != old).await);
         self.status.borrow().clone()
@@ -337,7 +337,7 @@ impl Outlet {
     }
 }
 
-impl Drop for Outlet {
+impl Drop for LinkSender {
     fn drop(&mut self) {
         self.trunk.state.lock().end(self.link, Status::Ended(String::new()));
         self.trunk.write_soon();

@@ -9,8 +9,8 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::outbox::Outbox;
-use super::record::{Assembler, Record, kind, number};
-use super::{Checks, WINDOW_BYTES, cost};
+use super::record::{Assembler, Record, encode_u32, kind};
+use super::{Checks, WINDOW_BYTES, window_cost};
 use crate::budget::Budgets;
 
 const ACCEPT: u8 = 0x14;
@@ -21,70 +21,70 @@ const MIB: usize = 1 << 20;
 #[test]
 fn a_batch_crosses_once_for_an_acceptor_a_learner_and_a_resend() {
     for length in [2000, MIB] {
-        let mut wire = Wire::new();
+        let mut trunk = TestTrunk::new();
         for (link, kind) in [(0, ACCEPT), (1, CHOSEN), (0, ACCEPT)] {
-            wire.push(link, frame(kind, 7, length));
+            trunk.push(link, frame(kind, 7, length));
         }
-        wire.drain();
-        assert_eq!(wire.received, wire.sent);
-        assert!(wire.bytes < length + 250, "{} bytes", wire.bytes);
+        trunk.drain();
+        assert_eq!(trunk.received, trunk.sent);
+        assert!(trunk.bytes < length + 250, "{} bytes", trunk.bytes);
     }
 }
 
 #[test]
 fn a_backlog_delays_no_heartbeat_and_no_other_link() {
-    let mut wire = Wire::new();
-    (0..3).for_each(|fill| wire.push(0, frame(ACCEPT, fill, MIB)));
-    wire.write();
-    wire.push(0, frame(HEARTBEAT, 0, 0));
-    wire.push(1, frame(CHOSEN, 9, 10));
-    wire.push(2, frame(CHOSEN, 9, MIB));
-    wire.write();
-    assert_eq!(wire.received[&0], [frame(HEARTBEAT, 0, 0)]);
-    assert_eq!(wire.received[&1], wire.sent[&1]);
-    while !wire.received.contains_key(&2) {
-        assert!(wire.write());
+    let mut trunk = TestTrunk::new();
+    (0..3).for_each(|fill| trunk.push(0, frame(ACCEPT, fill, MIB)));
+    trunk.write();
+    trunk.push(0, frame(HEARTBEAT, 0, 0));
+    trunk.push(1, frame(CHOSEN, 9, 10));
+    trunk.push(2, frame(CHOSEN, 9, MIB));
+    trunk.write();
+    assert_eq!(trunk.received[&0], [frame(HEARTBEAT, 0, 0)]);
+    assert_eq!(trunk.received[&1], trunk.sent[&1]);
+    while !trunk.received.contains_key(&2) {
+        assert!(trunk.write());
     }
-    assert_eq!(wire.received[&0].len(), 2, "long frames take turns");
+    assert_eq!(trunk.received[&0].len(), 2, "long frames take turns");
 }
 
 #[test]
 fn pieces_shrink_on_a_slow_link_and_grow_again() {
-    let mut wire = Wire::new();
-    wire.push(0, frame(ACCEPT, 1, MIB));
+    let mut trunk = TestTrunk::new();
+    trunk.push(0, frame(ACCEPT, 1, MIB));
     for (wait_ms, kib) in [(100, 4), (0, 128)] {
-        while wire.outbox.on_wait(Duration::from_millis(wait_ms)).is_some() {}
-        wire.bytes = 0;
-        wire.write();
-        assert_eq!(wire.bytes >> 10, kib);
+        while trunk.outbox.on_wait(Duration::from_millis(wait_ms)).is_some() {}
+        trunk.bytes = 0;
+        trunk.write();
+        assert_eq!(trunk.bytes >> 10, kib);
     }
-    wire.drain();
-    assert_eq!(wire.received, wire.sent);
+    trunk.drain();
+    assert_eq!(trunk.received, trunk.sent);
 }
 
 #[test]
 fn a_stalled_role_gets_one_window_and_blocks_no_other() {
-    let mut wire = Wire { stalled: Some(0), ..Wire::new() };
-    (0..20).for_each(|fill| wire.push(u32::from(fill % 2), frame(ACCEPT, fill, MIB)));
-    wire.drain();
-    assert_eq!((wire.received[&0].len(), wire.received[&1].len()), (WINDOW_BYTES / MIB, 10));
-    assert!(wire.outbox.is_stalled(0) && !wire.outbox.is_stalled(1));
+    let mut trunk = TestTrunk { stalled: Some(0), ..TestTrunk::new() };
+    (0..20).for_each(|fill| trunk.push(u32::from(fill % 2), frame(ACCEPT, fill, MIB)));
+    trunk.drain();
+    assert_eq!((trunk.received[&0].len(), trunk.received[&1].len()), (WINDOW_BYTES / MIB, 10));
+    assert!(trunk.outbox.is_stalled(0) && !trunk.outbox.is_stalled(1));
 }
 
 #[test]
 fn a_link_that_ends_within_a_frame_disturbs_no_other() {
-    let mut wire = Wire::new();
-    (0..2).for_each(|link| wire.push(link, frame(ACCEPT, 1, MIB)));
-    wire.write();
-    wire.outbox.close(0);
-    wire.drain();
-    assert_eq!(wire.received[&1], wire.sent[&1]);
+    let mut trunk = TestTrunk::new();
+    (0..2).for_each(|link| trunk.push(link, frame(ACCEPT, 1, MIB)));
+    trunk.write();
+    trunk.outbox.close(0);
+    trunk.drain();
+    assert_eq!(trunk.received[&1], trunk.sent[&1]);
 }
 
 #[test]
-fn a_piece_beyond_the_end_of_its_frame_gets_no_place() {
+fn a_piece_that_overruns_its_frame_is_not_read_into_it() {
     let (mut assembler, mut buffer) = (Assembler::new(MIB), BytesMut::new());
-    assembler.add(kind::BEGIN, number(10).to_vec().into()).unwrap();
+    assembler.add(kind::BEGIN, encode_u32(10).to_vec().into()).unwrap();
     Checks::All.put_head(&mut buffer, kind::MORE, 0, &[&[0; 11]]);
     assert!(assembler.rest_of_piece(Checks::All, &mut buffer).is_none());
 }
@@ -92,19 +92,20 @@ fn a_piece_beyond_the_end_of_its_frame_gets_no_place() {
 #[test]
 fn each_flipped_bit_is_noticed_without_further_bytes() {
     let mut intact = BytesMut::new();
-    Checks::All.put(&mut intact, kind::MORE, 3, &[b"pay ", b"1000"]);
+    Checks::All.put_record(&mut intact, kind::MORE, 3, &[b"pay ", b"1000"]);
     for bit in 0..8 * intact.len() {
         let mut record = intact.clone();
         record[bit / 8] ^= 1 << (bit % 8);
-        assert!(Checks::All.take(&mut record.clone()).is_err(), "bit {bit}");
+        assert!(Checks::All.take_record(&mut record.clone()).is_err(), "bit {bit}");
 
-        let (mut assembler, late) = (Assembler::new(MIB), record.split_off(intact.len() - 5));
-        assembler.add(kind::BEGIN, number(8).to_vec().into()).unwrap();
+        let (mut assembler, second_part) =
+            (Assembler::new(MIB), record.split_off(intact.len() - 5));
+        assembler.add(kind::BEGIN, encode_u32(8).to_vec().into()).unwrap();
         match assembler.rest_of_piece(Checks::All, &mut record) {
-            Some(mut rest) => rest.put_slice(&late),
-            None => record.put_slice(&late),
+            Some(mut rest) => rest.put_slice(&second_part),
+            None => record.put_slice(&second_part),
         }
-        let taken = Checks::All.take(&mut record).map(Option::unwrap);
+        let taken = Checks::All.take_record(&mut record).map(Option::unwrap);
         assert!(taken.and_then(|it| assembler.add(it.kind, it.body)).is_err(), "bit {bit}");
     }
 }
@@ -116,15 +117,15 @@ proptest! {
     fn each_link_gets_its_frames_in_order(
         steps in vec((0..3_u32, 0..20_u8, 0..5_usize, any::<bool>()), 0..120),
     ) {
-        let mut wire = Wire::new();
+        let mut trunk = TestTrunk::new();
         for (link, fill, size, writes) in steps {
-            wire.push(link, frame(ACCEPT, fill, [0, 1024, 65_520, 131_056, 500_000][size]));
+            trunk.push(link, frame(ACCEPT, fill, [0, 1024, 65_520, 131_056, 500_000][size]));
             if writes {
-                wire.write();
+                trunk.write();
             }
         }
-        wire.drain();
-        prop_assert!(wire.received == wire.sent);
+        trunk.drain();
+        prop_assert!(trunk.received == trunk.sent);
     }
 
     #[test]
@@ -146,7 +147,7 @@ fn frame(kind: u8, fill: u8, length: usize) -> Bytes {
 }
 
 /// Simulates both ends of a trunk with three links.
-struct Wire {
+struct TestTrunk {
     outbox: Outbox,
     assembler: Assembler,
     /// The link whose receiving role never returns credit.
@@ -156,7 +157,7 @@ struct Wire {
     bytes: usize,
 }
 
-impl Wire {
+impl TestTrunk {
     fn new() -> Self {
         let mut outbox = Outbox::new(Checks::All);
         let budget = Budgets::of_process().outbound_frames.create();
@@ -180,12 +181,12 @@ impl Wire {
         let piece = self.outbox.fill(&mut out);
         let length = out.len() + piece.len();
         // Split the piece, to simulate a read that ends within it or after it.
-        let (early, late) = piece.split_at(piece.len().min(self.bytes % 200_000));
-        out.put_slice(early);
+        let (first_part, second_part) = piece.split_at(piece.len().min(self.bytes % 200_000));
+        out.put_slice(first_part);
         self.receive(&mut out);
         if let Some(mut rest) = self.assembler.rest_of_piece(Checks::All, &mut out) {
-            assert_eq!(rest.remaining_mut(), late.len());
-            rest.put_slice(late);
+            assert_eq!(rest.remaining_mut(), second_part.len());
+            rest.put_slice(second_part);
         }
         self.receive(&mut out);
         self.bytes += length;
@@ -193,11 +194,12 @@ impl Wire {
     }
 
     fn receive(&mut self, buffer: &mut BytesMut) {
-        while let Some(Record { kind, link, body }) = Checks::All.take(buffer).unwrap() {
+        while let Some(Record { kind, link, body }) = Checks::All.take_record(buffer).unwrap() {
             if kind != kind::CLOSE
                 && let Some(frame) = self.assembler.add(kind, body).unwrap()
             {
-                self.outbox.credit(link, if self.stalled == Some(link) { 0 } else { cost(&frame) });
+                self.outbox
+                    .credit(link, if self.stalled == Some(link) { 0 } else { window_cost(&frame) });
                 self.received.entry(link).or_default().push(frame.joined());
             }
         }

@@ -13,16 +13,16 @@ const PERIOD: Duration = Duration::from_secs(2);
 
 /// The trunk is closed after this many periods without incoming data. Periods are counted instead
 /// of time, so a pause of this process counts as only one period.
-const SILENT_MAX: u32 = 5;
+const SILENT_PERIODS_MAX: u32 = 5;
 
 /// Whether one end of a trunk has read and written anything in the current period.
 #[derive(Debug, Default)]
-pub(super) struct Pulse {
+pub(super) struct Liveness {
     has_read: AtomicBool,
     has_written: AtomicBool,
 }
 
-impl Pulse {
+impl Liveness {
     pub(super) fn on_read(&self) {
         self.has_read.store(true, Ordering::Relaxed);
     }
@@ -31,17 +31,17 @@ impl Pulse {
         self.has_written.store(true, Ordering::Relaxed);
     }
 
-    /// Calls `say_alive` after each period without a write. Returns an error once the other end has
-    /// been silent for too long. Never returns if the peer does not support this check.
-    pub(super) async fn until_silent(&self, checks: Checks, say_alive: impl Fn()) -> io::Error {
+    /// Calls `send_alive` after each period without a write. Returns an error once the other end
+    /// has been silent for too long. Never returns if the peer does not support this check.
+    pub(super) async fn until_silent(&self, checks: Checks, send_alive: impl Fn()) -> io::Error {
         if checks == Checks::Nothing {
             return pending().await;
         }
         let mut silent_periods = 0;
-        while silent_periods < SILENT_MAX {
+        while silent_periods < SILENT_PERIODS_MAX {
             tokio::time::sleep(PERIOD).await;
             if !self.has_written.swap(false, Ordering::Relaxed) {
-                say_alive();
+                send_alive();
             }
             silent_periods =
                 if self.has_read.swap(false, Ordering::Relaxed) { 0 } else { silent_periods + 1 };

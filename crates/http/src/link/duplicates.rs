@@ -29,7 +29,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-use super::{INCARNATION, Identity, Listed, NODE, field};
+use super::{INCARNATION, Identity, Listed, NODE, parse_header};
 use crate::address::Address;
 use crate::problem::Problem;
 
@@ -39,14 +39,14 @@ const ADDRESS: HeaderName = HeaderName::from_static("paxos-address");
 
 /// The field of an error response that marks the caller as a duplicate process. Its value says
 /// whether the real node is running.
-pub(super) const IS_TWIN: &str = "twin";
+pub(super) const DUPLICATE_FIELD: &str = "twin";
 
 /// The first format version whose releases can detect duplicate processes.
-pub(super) const KNOWS_TWINS: FormatVersion = FormatVersion::new(7);
+pub(super) const DUPLICATE_DETECTION_FORMAT: FormatVersion = FormatVersion::new(7);
 
 /// The extra pause before a duplicate process dials again. A duplicate may run for weeks, and
 /// should cause little load.
-pub(super) const TWIN_PAUSE: Duration = Duration::from_secs(2);
+pub(super) const DUPLICATE_REDIAL_PAUSE: Duration = Duration::from_secs(2);
 
 /// A duplicate process that has not called for this long is assumed to have stopped.
 const FORGET_AFTER: Duration = Duration::from_secs(7);
@@ -130,21 +130,21 @@ struct Processes {
     /// The incarnation and address of the real node: the process to which this node has a link.
     real: Option<(Incarnation, Address)>,
     /// Whether the real node runs in this process, so that its address needs no check.
-    is_here: bool,
+    is_local: bool,
     /// The other processes that have called with this id.
-    others: BTreeMap<Incarnation, Other>,
+    others: BTreeMap<Incarnation, OtherProcess>,
 }
 
 /// A process that has called with the id of a node, but is not the linked process.
 #[derive(Debug)]
-struct Other {
+struct OtherProcess {
     address: Option<Address>,
     from: Option<IpAddr>,
     first_call: Instant,
     last_call: Instant,
     /// When the process was confirmed as a duplicate: the real node responded to a request that was
     /// sent after `first_call`. `None` while the process is in doubt.
-    twin_since: Option<Instant>,
+    duplicate_since: Option<Instant>,
 }
 
 impl Twins {
@@ -157,7 +157,7 @@ impl Twins {
     /// incarnation.
     pub fn runs(&self, node: NodeId, address: Address) {
         let real = Some((self.0.incarnation, address));
-        let here = Processes { real, is_here: true, others: BTreeMap::new() };
+        let here = Processes { real, is_local: true, others: BTreeMap::new() };
         self.0.table.send_modify(|table| drop(table.nodes.insert(node, here)));
     }
 
@@ -177,7 +177,7 @@ impl Twins {
         let now = Instant::now();
         let mut verdict = Ok(());
         self.0.table.send_if_modified(|table| {
-            let is_listed = || self.0.listed.now().contains_key(&node);
+            let is_listed = || self.0.listed.nodes().contains_key(&node);
             verdict = table
                 .nodes
                 .get_mut(&node)
@@ -203,7 +203,7 @@ impl Twins {
             };
             let address =
                 address.filter(|claimed| real.as_ref().is_some_and(|(_, real)| real != *claimed));
-            for other in others.values_mut().filter(|other| other.still_calls(now)) {
+            for other in others.values_mut().filter(|other| other.has_called_recently(now)) {
                 is_admitted = false;
                 other.address = other.address.take().or_else(|| address.cloned());
             }
@@ -217,7 +217,7 @@ impl Twins {
     pub fn all(&self) -> Vec<Twin> {
         let table = self.0.table.borrow();
         let now = Instant::now();
-        table.nodes.iter().flat_map(|(node, processes)| processes.twins(*node, now)).collect()
+        table.nodes.iter().flat_map(|(node, processes)| processes.duplicates(*node, now)).collect()
     }
 
     /// Returns whether another node has recently refused this process as a duplicate. A duplicate
@@ -237,14 +237,14 @@ impl Twins {
     /// Returns the error for a request whose headers identify a known duplicate process, or a node
     /// that is not admitted. Nothing is recorded, because the caller is not authenticated yet.
     pub(crate) fn refusal(&self, headers: &HeaderMap) -> Option<Problem> {
-        let node = NodeId::new(field(headers, NODE, str::parse).ok()?).ok()?;
+        let node = NodeId::new(parse_header(headers, NODE, str::parse).ok()?).ok()?;
         if let Some(refusal) = self.0.listed.refusal(node, headers) {
             return Some(refusal);
         }
-        let incarnation = Incarnation(field(headers, INCARNATION, str::parse).ok()?);
+        let incarnation = Incarnation(parse_header(headers, INCARNATION, str::parse).ok()?);
         let table = self.0.table.borrow();
         let other = table.nodes.get(&node)?.others.get(&incarnation)?;
-        (other.twin_since.is_some() && other.still_calls(Instant::now())).then(|| {
+        (other.duplicate_since.is_some() && other.has_called_recently(Instant::now())).then(|| {
             // Use 503, because a client node forwards this error, and its callers should try
             // another node.
             Problem::unavailable("This node was replaced", CHECK_INTERVAL)
@@ -265,24 +265,24 @@ impl Twins {
     }
 
     /// Records that the process `incarnation` has responded at the `address` of `node`, to a
-    /// request that was sent at `asked`.
-    pub(super) fn answered(
+    /// request that was sent at `requested_at`.
+    pub(super) fn on_response(
         &self,
         node: NodeId,
         incarnation: Incarnation,
         address: Address,
-        asked: Instant,
+        requested_at: Instant,
     ) {
         self.0.table.send_modify(|table| {
-            table.nodes.entry(node).or_default().answered(incarnation, address, asked);
+            table.nodes.entry(node).or_default().on_response(incarnation, address, requested_at);
         });
     }
 
     /// Records that the link to the process `incarnation` of `node` has gone down.
-    pub(super) fn unlinked(&self, node: NodeId, incarnation: Incarnation) {
+    pub(super) fn on_link_down(&self, node: NodeId, incarnation: Incarnation) {
         self.0.table.send_modify(|table| {
             if let Some(processes) =
-                table.nodes.get_mut(&node).filter(|processes| !processes.is_here)
+                table.nodes.get_mut(&node).filter(|processes| !processes.is_local)
             {
                 processes.real.take_if(|(real, _)| *real == incarnation);
             }
@@ -290,7 +290,7 @@ impl Twins {
     }
 
     /// Records that another node has refused this process as a duplicate.
-    pub(super) fn refused(&self) {
+    pub(super) fn on_refused_as_duplicate(&self) {
         self.0.table.send_if_modified(|table| {
             let has_changed = !table.is_twin_itself();
             table.refused_at = Some(Instant::now());
@@ -299,7 +299,7 @@ impl Twins {
     }
 
     /// Completes when another node refuses this process as a duplicate.
-    pub(super) async fn until_twin_itself(&self) {
+    pub(super) async fn until_self_is_duplicate(&self) {
         let mut changes = self.0.table.subscribe();
         drop(changes.wait_for(ProcessTable::is_twin_itself).await);
     }
@@ -312,16 +312,16 @@ impl Twins {
     /// Completes when the dialler must check which process responds at the address of `node`:
     /// immediately for a caller in doubt, and after [`CHECK_INTERVAL`] while a known duplicate
     /// keeps calling.
-    pub(super) async fn needs_check(&self, node: NodeId) {
+    pub(super) async fn until_check_needed(&self, node: NodeId) {
         let has_others = |processes: &Processes| {
-            processes.others.values().any(|other| other.still_calls(Instant::now()))
+            processes.others.values().any(|other| other.has_called_recently(Instant::now()))
         };
         self.until(node, has_others).await;
         drop(timeout(CHECK_INTERVAL, self.until(node, Processes::is_in_doubt)).await);
     }
 
     /// Completes when a process other than `incarnation` has responded at the address of `node`.
-    pub(super) async fn displaces(&self, node: NodeId, incarnation: Incarnation) {
+    pub(super) async fn until_displaced(&self, node: NodeId, incarnation: Incarnation) {
         self.until(node, |processes| {
             processes.real.as_ref().is_some_and(|(real, _)| *real != incarnation)
         })
@@ -342,7 +342,7 @@ impl Claimant {
         Self {
             node: peer.node,
             incarnation: peer.incarnation,
-            address: field(headers, ADDRESS, str::parse).ok(),
+            address: parse_header(headers, ADDRESS, str::parse).ok(),
             from: from.map(|from| from.0.to_canonical()),
         }
     }
@@ -362,10 +362,10 @@ impl Unwelcome {
                 .detail(format!("it checks whether another process still runs as {name}")),
             Self::Twin(address) => {
                 conflict(format!("another process runs as {name}, at {address}"))
-                    .member(IS_TWIN, true)
+                    .member(DUPLICATE_FIELD, true)
             }
             Self::Replaced => conflict(format!("another process has replaced this one as {name}"))
-                .member(IS_TWIN, false),
+                .member(DUPLICATE_FIELD, false),
         }
     }
 }
@@ -385,15 +385,15 @@ impl Processes {
         now: Instant,
     ) -> Result<(), Unwelcome> {
         let Claimant { incarnation, address, from, .. } = caller;
-        self.others.retain(|_, other| other.still_calls(now));
-        let was_twin =
-            self.others.get(&incarnation).is_some_and(|other| other.twin_since.is_some());
+        self.others.retain(|_, other| other.has_called_recently(now));
+        let was_duplicate =
+            self.others.get(&incarnation).is_some_and(|other| other.duplicate_since.is_some());
         let is_admitted = match &self.real {
             Some((real, _)) => *real == incarnation,
             // A known duplicate must not take over while the real node restarts. The exception is a
             // node that the configuration does not list: only gossip can give it a new address, so
             // its successor must be admitted.
-            None => !(was_twin && is_listed()),
+            None => !(was_duplicate && is_listed()),
         };
         if is_admitted {
             self.others.remove(&incarnation);
@@ -402,17 +402,17 @@ impl Processes {
         if self.others.len() >= OTHERS_MAX && !self.others.contains_key(&incarnation) {
             return Err(Unwelcome::InDoubt);
         }
-        let other = self.others.entry(incarnation).or_insert(Other {
+        let other = self.others.entry(incarnation).or_insert(OtherProcess {
             address: None,
             from: None,
             first_call: now,
             last_call: now,
-            twin_since: self.is_here.then_some(now),
+            duplicate_since: self.is_local.then_some(now),
         });
         other.last_call = now;
         other.address = address.or(other.address.take());
         other.from = from.or(other.from);
-        Err(match (other.twin_since, &self.real) {
+        Err(match (other.duplicate_since, &self.real) {
             (None, _) => Unwelcome::InDoubt,
             (Some(_), Some((_, address))) => Unwelcome::Twin(address.clone()),
             (Some(_), None) => Unwelcome::Replaced,
@@ -420,28 +420,31 @@ impl Processes {
     }
 
     /// Records `incarnation` as the real process, and confirms as duplicates the processes that had
-    /// already called at the time `asked`.
-    fn answered(&mut self, incarnation: Incarnation, address: Address, asked: Instant) {
+    /// already called at the time `requested_at`.
+    fn on_response(&mut self, incarnation: Incarnation, address: Address, requested_at: Instant) {
         self.others.remove(&incarnation);
         self.real = Some((incarnation, address));
         // A process that first called after the request was sent may be the successor of the
         // process that responded, so it stays in doubt.
-        for other in self.others.values_mut().filter(|other| other.first_call <= asked) {
-            other.twin_since.get_or_insert_with(Instant::now);
+        for other in self.others.values_mut().filter(|other| other.first_call <= requested_at) {
+            other.duplicate_since.get_or_insert_with(Instant::now);
         }
     }
 
     fn is_in_doubt(&self) -> bool {
         let now = Instant::now();
-        self.others.values().any(|other| other.twin_since.is_none() && other.still_calls(now))
+        self.others
+            .values()
+            .any(|other| other.duplicate_since.is_none() && other.has_called_recently(now))
     }
 
     /// Returns the confirmed duplicates that are still running. A process is reported only if it
     /// has called again since it was confirmed, because the last request of a dead process can
     /// arrive late.
-    fn twins(&self, node: NodeId, now: Instant) -> impl Iterator<Item = Twin> {
-        let is_running = move |other: &&Other| {
-            other.still_calls(now) && other.twin_since.is_some_and(|since| other.last_call > since)
+    fn duplicates(&self, node: NodeId, now: Instant) -> impl Iterator<Item = Twin> {
+        let is_running = move |other: &&OtherProcess| {
+            other.has_called_recently(now)
+                && other.duplicate_since.is_some_and(|since| other.last_call > since)
         };
         self.others.values().filter(is_running).filter_map(move |other| {
             Some(Twin {
@@ -454,8 +457,8 @@ impl Processes {
     }
 }
 
-impl Other {
-    fn still_calls(&self, now: Instant) -> bool {
+impl OtherProcess {
+    fn has_called_recently(&self, now: Instant) -> bool {
         now.duration_since(self.last_call) < FORGET_AFTER
     }
 }
@@ -468,33 +471,33 @@ mod tests {
     const OTHER: Incarnation = Incarnation(2);
 
     #[test]
-    fn a_second_process_is_a_twin_once_the_first_has_answered_again() {
+    fn a_second_process_is_a_duplicate_once_the_first_has_responded_again() {
         let (mut processes, now) = (linked(), Instant::now());
         assert_eq!(processes.admit(caller(REAL), || true, now), Ok(()));
         assert_eq!(processes.admit(caller(OTHER), || true, now), Err(Unwelcome::InDoubt));
         // The response to a request from before the first call proves nothing.
-        processes.answered(REAL, address(), now - CHECK_INTERVAL);
+        processes.on_response(REAL, address(), now - CHECK_INTERVAL);
         assert!(processes.is_in_doubt());
-        processes.answered(REAL, address(), now);
-        assert_eq!(processes.twins(node(), now).count(), 0, "it may be dead");
+        processes.on_response(REAL, address(), now);
+        assert_eq!(processes.duplicates(node(), now).count(), 0, "it may be dead");
         let later = Instant::now() + CHECK_INTERVAL;
         let refused = processes.admit(caller(OTHER), || true, later);
         assert_eq!(refused, Err(Unwelcome::Twin(address())));
-        assert_eq!(processes.twins(node(), later).count(), 1);
-        assert_eq!(processes.twins(node(), later + FORGET_AFTER).count(), 0);
+        assert_eq!(processes.duplicates(node(), later).count(), 1);
+        assert_eq!(processes.duplicates(node(), later + FORGET_AFTER).count(), 0);
     }
 
     #[test]
-    fn a_twin_follows_a_dead_node_only_if_no_file_lists_that() {
+    fn a_duplicate_replaces_a_dead_node_only_if_that_node_is_not_listed() {
         for (is_listed, expected) in [(true, Err(Unwelcome::Replaced)), (false, Ok(()))] {
             let (mut processes, now) = (linked(), Instant::now());
             processes.admit(caller(OTHER), || is_listed, now).unwrap_err();
-            processes.answered(REAL, address(), now);
+            processes.on_response(REAL, address(), now);
             processes.real = None;
             assert_eq!(processes.admit(caller(OTHER), || is_listed, now), expected);
             assert_eq!(processes.admit(caller(Incarnation(3)), || is_listed, now), Ok(()));
             // The node's address now leads to the former duplicate.
-            processes.answered(OTHER, address(), now);
+            processes.on_response(OTHER, address(), now);
             assert_eq!(processes.admit(caller(OTHER), || is_listed, now), Ok(()));
         }
     }

@@ -12,7 +12,7 @@ use crate::tls::{Certificate, Secured};
 
 /// The prefix of a token that wraps a secret which is not valid in a header. The secret follows in
 /// base64.
-const ENCODED: &str = "paxosd-base64.";
+const BASE64_TOKEN_PREFIX: &str = "paxosd-base64.";
 
 /// A request extension that marks a request from a port with its own access rules
 /// (`callers.separate`).
@@ -30,7 +30,7 @@ pub enum SeparatePort {
 
 /// The credentials that a request presents.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Proof {
+pub(super) struct Credentials {
     /// The hash of the bearer token or password.
     pub(super) token: Option<Hash>,
     /// Whether the token came as the password of `Basic` authentication. A browser prompts for a
@@ -46,7 +46,7 @@ pub(super) struct Proof {
     pub(super) port: Option<SeparatePort>,
 }
 
-impl Proof {
+impl Credentials {
     /// Reads `Authorization: Bearer TOKEN`, or `Basic` with the token as the password.
     pub(super) fn read(headers: &HeaderMap, extensions: &Extensions) -> Self {
         let port = extensions.get().copied();
@@ -57,7 +57,7 @@ impl Proof {
         let (scheme, rest) = text.and_then(|text| text.split_once(' ')).unwrap_or_default();
         let is_password = scheme.eq_ignore_ascii_case("basic");
         let rest = rest.trim();
-        let decoded = if is_password { password_in(rest) } else { secret_in(rest) };
+        let decoded = if is_password { basic_password(rest) } else { decode_token(rest) };
         let is_bearer = scheme.eq_ignore_ascii_case("bearer");
         let secret = decoded.as_deref().filter(|_| is_password || is_bearer);
         let secret = secret.or(is_bearer.then_some(rest.as_bytes()));
@@ -84,21 +84,21 @@ impl Proof {
 }
 
 /// Returns `secret` as a token that is valid in a header, encoding it if necessary.
-pub(super) fn token_for(secret: &str) -> String {
+pub(super) fn encode_as_token(secret: &str) -> String {
     let is_plain = secret.bytes().all(|byte| byte.is_ascii_graphic());
-    if is_plain && !secret.is_empty() && !secret.starts_with(ENCODED) {
+    if is_plain && !secret.is_empty() && !secret.starts_with(BASE64_TOKEN_PREFIX) {
         return secret.to_owned();
     }
-    format!("{ENCODED}{}", STANDARD.encode(secret))
+    format!("{BASE64_TOKEN_PREFIX}{}", STANDARD.encode(secret))
 }
 
 /// Decodes a token that wraps a base64-encoded secret. Returns `None` for a plain token.
-fn secret_in(token: &str) -> Option<Vec<u8>> {
-    STANDARD.decode(token.strip_prefix(ENCODED)?).ok()
+fn decode_token(token: &str) -> Option<Vec<u8>> {
+    STANDARD.decode(token.strip_prefix(BASE64_TOKEN_PREFIX)?).ok()
 }
 
 /// Extracts the password from the base64-encoded `user:password` of `Basic` authentication.
-fn password_in(credentials: &str) -> Option<Vec<u8>> {
+fn basic_password(credentials: &str) -> Option<Vec<u8>> {
     let mut pair = STANDARD.decode(credentials).ok()?;
     let colon = pair.iter().position(|byte| *byte == b':')?;
     Some(pair.split_off(colon + 1))

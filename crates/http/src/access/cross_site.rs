@@ -6,7 +6,7 @@ use hyper::{Method, Request};
 
 /// The content types that a browser posts to another origin without a CORS preflight request. A
 /// body without a type needs no preflight either.
-const UNASKED_TYPES: [&str; 3] =
+const NO_PREFLIGHT_TYPES: [&str; 3] =
     ["text/plain", "application/x-www-form-urlencoded", "multipart/form-data"];
 
 /// A request extension that marks a request whose origin is listed in `api.cors_origins`.
@@ -15,27 +15,28 @@ pub struct ListedWebsite;
 
 /// Returns whether `request` may change something, and comes from a page that this node has not
 /// served.
-pub(super) fn writes_from_elsewhere<B>(request: &Request<B>) -> bool {
-    let Some(origin) = text(request, ORIGIN.as_str()) else { return false };
+pub(super) fn is_cross_site_write<B>(request: &Request<B>) -> bool {
+    let Some(origin) = header_text(request, ORIGIN.as_str()) else { return false };
     // A proxy may rewrite `Host`. In that case only the browser's `Sec-Fetch-Site` shows that the
     // page is our own.
-    let is_own = origin.split_once("://").map(|(_, host)| host) == text(request, HOST.as_str())
-        || text(request, "sec-fetch-site") == Some("same-origin");
+    let is_own = origin.split_once("://").map(|(_, host)| host)
+        == header_text(request, HOST.as_str())
+        || header_text(request, "sec-fetch-site") == Some("same-origin");
     !is_own && !matches!(*request.method(), Method::GET | Method::HEAD)
 }
 
 /// Returns whether `request` comes from an origin that is not listed, and is of a kind that
 /// browsers send without a CORS preflight.
-pub(super) fn needs_no_consent<B>(request: &Request<B>) -> bool {
+pub(super) fn is_unlisted_without_preflight<B>(request: &Request<B>) -> bool {
     let needs_no_preflight = |content_type: &str| {
         let content_type = content_type.to_ascii_lowercase();
-        UNASKED_TYPES.iter().any(|simple_type| content_type.starts_with(simple_type))
+        NO_PREFLIGHT_TYPES.iter().any(|simple_type| content_type.starts_with(simple_type))
     };
     request.method() == Method::POST
         && request.extensions().get::<ListedWebsite>().is_none()
-        && text(request, CONTENT_TYPE.as_str()).is_none_or(needs_no_preflight)
+        && header_text(request, CONTENT_TYPE.as_str()).is_none_or(needs_no_preflight)
 }
 
-fn text<'a, B>(request: &'a Request<B>, header: &str) -> Option<&'a str> {
+fn header_text<'a, B>(request: &'a Request<B>, header: &str) -> Option<&'a str> {
     request.headers().get(header)?.to_str().ok()
 }

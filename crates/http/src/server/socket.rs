@@ -10,28 +10,28 @@ use hyper::rt::{Read, ReadBufCursor, Write};
 use hyper_util::rt::TokioIo;
 use rustix::io::ioctl_fionread;
 
-use super::slots::{Activity, Busy};
+use super::slots::{Activity, BusyGuard};
 use crate::stream::Stream;
 
 /// A vectored write below this size is copied into one buffer, which the kernel sends with less
 /// work than several buffers.
-const JOINED_BYTES_MAX: usize = 1024;
+const COALESCE_BYTES_MAX: usize = 1024;
 
 /// The socket of a served connection. If the connection is evicted and no request has arrived, a
 /// read reports end of file, as if the caller had closed the connection.
 #[derive(Debug)]
-pub(crate) struct Wire {
+pub(crate) struct ServedSocket {
     io: TokioIo<Stream>,
     activity: Arc<Activity>,
     /// Keeps the connection busy while a write is blocked on the caller. The rest of a long
     /// response may still be buffered at that time.
-    blocked: Option<Busy>,
+    blocked: Option<BusyGuard>,
     /// Whether reads ignore an eviction, because the protocol (HTTP/2) closes the connection
     /// itself.
     ignores_eviction: bool,
 }
 
-impl Wire {
+impl ServedSocket {
     pub(crate) fn new(stream: Stream, activity: Arc<Activity>) -> Self {
         Self { io: TokioIo::new(stream), activity, blocked: None, ignores_eviction: false }
     }
@@ -57,16 +57,16 @@ impl Wire {
     }
 }
 
-impl Read for Wire {
+impl Read for ServedSocket {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buffer: ReadBufCursor<'_>,
     ) -> Poll<io::Result<()>> {
-        let before = self.io.inner().arrivals();
+        let before = self.io.inner().read_count();
         let read = Pin::new(&mut self.io).poll_read(cx, buffer);
-        if read.is_ready() || self.io.inner().arrivals() != before {
-            self.activity.renew();
+        if read.is_ready() || self.io.inner().read_count() != before {
+            self.activity.record_activity();
         } else if !self.ignores_eviction
             && self.activity.is_evicted()
             // The kernel may have bytes that the runtime has not noticed yet.
@@ -78,7 +78,7 @@ impl Read for Wire {
     }
 }
 
-impl Write for Wire {
+impl Write for ServedSocket {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -97,9 +97,9 @@ impl Write for Wire {
         cx: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let mut joined = [0; JOINED_BYTES_MAX];
+        let mut joined = [0; COALESCE_BYTES_MAX];
         if let Ok(length) = io::Write::write_vectored(&mut &mut joined[..], parts)
-            && length < JOINED_BYTES_MAX
+            && length < COALESCE_BYTES_MAX
         {
             return self.poll_write(cx, joined.split_at(length).0);
         }
@@ -130,7 +130,7 @@ mod tests {
     use tokio_rustls::TlsStream;
 
     use super::*;
-    use crate::fixture::{Authority, TIMEOUT, in_time};
+    use crate::fixture::{Authority, TIMEOUT, with_timeout};
     use crate::{Tls, TlsMode};
 
     #[tokio::test]
@@ -141,19 +141,19 @@ mod tests {
         stream.set_nonblocking(true).unwrap();
         caller.write_all(b"GET").unwrap();
         let activity = Arc::new(Activity::new());
-        let mut wire = Wire::new(plain(stream), Arc::clone(&activity));
+        let mut socket = ServedSocket::new(plain(stream), Arc::clone(&activity));
         let mut read = async |is_ready_now: bool| {
             activity.evict_now();
             let mut bytes = [0; 8];
             let mut buffer = ReadBuf::new(&mut bytes);
             let mut first = true;
             let read = poll_fn(|cx| {
-                let read = Pin::new(&mut wire).poll_read(cx, buffer.unfilled());
+                let read = Pin::new(&mut socket).poll_read(cx, buffer.unfilled());
                 assert!(!first || read.is_ready() == is_ready_now);
                 first = false;
                 read
             });
-            in_time(read).await.unwrap();
+            with_timeout(read).await.unwrap();
             buffer.filled().to_vec()
         };
         // The kernel has the request, but the runtime has not noticed yet.
@@ -168,13 +168,14 @@ mod tests {
         let (stream, _) = listener.accept().unwrap();
         stream.set_nonblocking(true).unwrap();
         let activity = Arc::new(Activity::new());
-        let mut wire = Wire::new(plain(stream), Arc::clone(&activity));
+        let mut socket = ServedSocket::new(plain(stream), Arc::clone(&activity));
         activity.evict_now();
         let _busy = activity.busy();
         // If the read reported the end, the server would drop the request.
         let mut bytes = [0; 8];
         let mut buffer = ReadBuf::new(&mut bytes);
-        let read = poll_fn(|cx| Poll::Ready(Pin::new(&mut wire).poll_read(cx, buffer.unfilled())));
+        let read =
+            poll_fn(|cx| Poll::Ready(Pin::new(&mut socket).poll_read(cx, buffer.unfilled())));
         assert!(read.await.is_pending());
     }
 
@@ -204,16 +205,16 @@ mod tests {
         let (part, rest) = record.split_at(record.len() / 2);
 
         let activity = Arc::new(Activity::new());
-        let mut wire = Wire::new(stream, Arc::clone(&activity));
+        let mut socket = ServedSocket::new(stream, Arc::clone(&activity));
         activity.evict_now();
         tcp.write_all(part).await.unwrap();
         let mut bytes = [0; 8];
         let mut buffer = ReadBuf::new(&mut bytes);
-        let mut read = poll_fn(|cx| Pin::new(&mut wire).poll_read(cx, buffer.unfilled()));
+        let mut read = poll_fn(|cx| Pin::new(&mut socket).poll_read(cx, buffer.unfilled()));
         assert!(tokio::time::timeout(Duration::from_millis(100), &mut read).await.is_err());
         assert!(!activity.is_evicted());
         tcp.write_all(rest).await.unwrap();
-        in_time(read).await.unwrap();
+        with_timeout(read).await.unwrap();
         assert_eq!(buffer.filled(), b"GET");
     }
 
