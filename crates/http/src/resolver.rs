@@ -26,7 +26,7 @@ const FALLBACK_AFTER: Duration = Duration::from_millis(500);
 /// A lookup that takes longer than this is considered slow: it has waited for a dead name server.
 const SLOW_THRESHOLD: Duration = Duration::from_secs(2);
 
-/// How long a command waits for a lookup. The system resolver gives each name server 5 s, so this
+/// How long to wait for a first lookup. The system resolver gives each name server 5 s, so this
 /// leaves time to reach the second server.
 pub const LOOKUP_TIMEOUT: Duration = Duration::from_secs(6);
 

@@ -182,7 +182,7 @@ impl<'a> Identity<'a> {
             Needs::AllOf(permissions) => (permissions, permissions.len(), " and "),
             Needs::Node | Needs::Nothing | Needs::Encryption | Needs::OnKeys(_) => {
                 return Err(Problem::forbidden("Not allowed")
-                    .detail(format!("`{name}` is no node; only nodes make this call")));
+                    .detail(format!("`{name}` is not a node; only nodes make this call")));
             }
         };
         let is_enough = |may: &[Right]| {
