@@ -1,5 +1,8 @@
-//! The URLs at which callers reach each machine. With `callers.separate`, only a machine's own file
-//! may have them, so gossip spreads them. A file keeps them for the time when a machine is down.
+//! Tracks the client URLs at which callers reach each machine.
+//!
+//! With `callers.separate`, a machine's URLs may appear only in its own configuration file, so
+//! gossip spreads them to the other machines. Each node also caches them in a file, so that it can
+//! still list a machine that is down.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -16,15 +19,17 @@ use super::Shared;
 use super::clock::next_second;
 use super::gossip::{Call, GossipHandle};
 
-/// The keys in gossip, one for each URL.
+/// The gossip keys under which a client node publishes its URLs, one key for each URL.
 const KEYS: [&str; 4] = ["url1", "url2", "url3", "url4"];
 
+/// The file in the data directory that caches the URLs.
 const FILE: &str = "client-urls.json";
 
-/// The URLs that each machine had when this one last heard of it, by its name.
+/// The last known client URLs of each machine, by machine name.
 pub type LastUrls = BTreeMap<String, Vec<String>>;
 
-/// Keeps these URLs across restarts. `etcdctl --cluster` skips a member that has none.
+/// Starts a task that keeps the URLs of all machines across restarts, and returns a receiver for
+/// them. The URLs are kept because `etcdctl --cluster` skips a member that has none.
 pub fn remember(shared: &Arc<Shared>, gossip: GossipHandle) -> watch::Receiver<LastUrls> {
     let (last, receiver) = watch::channel(LastUrls::new());
     if shared.config().callers.separate {
@@ -35,6 +40,8 @@ pub fn remember(shared: &Arc<Shared>, gossip: GossipHandle) -> watch::Receiver<L
     receiver
 }
 
+/// Once a second, publishes the current URLs in `last`, and saves them if they have changed.
+/// Returns only when the node stops.
 async fn follow(
     shared: Arc<Shared>,
     gossip: GossipHandle,
@@ -45,7 +52,8 @@ async fn follow(
     let read = move || serde_json::from_slice(&fs::read(path).ok()?).ok();
     let mut stored: LastUrls = spawn_blocking(read).await.ok()?.unwrap_or_default();
     loop {
-        let (view, config) = (gossip.ask(Call::View).await?, shared.config());
+        let view = gossip.ask(Call::View).await?;
+        let config = shared.config();
         let urls_of = |machine: &MachineConfig| {
             let urls = listed_urls((&config, &shared.me), &view, machine, &stored);
             (machine.name.clone(), urls)
@@ -53,7 +61,8 @@ async fn follow(
         let known: LastUrls = config.machines.iter().map(urls_of).collect();
         last.send_replace(known.clone());
         if known != stored {
-            let (path, text) = (file.clone(), serde_json::to_vec(&known).ok()?);
+            let path = file.clone();
+            let text = serde_json::to_vec(&known).ok()?;
             let write = move || replace_file(&path, &text);
             if spawn_blocking(write).await.ok()?.is_ok() {
                 stored = known;
@@ -63,22 +72,27 @@ async fn follow(
     }
 }
 
-/// What the node `me` tells the others.
+/// Returns the gossip entries with which the node `me` advertises its URLs. Unused keys get an
+/// empty value.
 pub(super) fn facts(config: &Config, me: &NodeConfig) -> Vec<(&'static str, String)> {
     if !config.callers.separate || me.role != Role::Client {
         return Vec::new();
     }
-    let mut urls = config.machine_of(&me.name).into_iter().flat_map(|it| in_file(config, it));
+    let mut urls =
+        config.machine_of(&me.name).into_iter().flat_map(|machine| in_file(config, machine));
     KEYS.map(|key| (key, urls.next().unwrap_or_default())).into()
 }
 
-/// The ports at which callers reach `machine` now.
+/// Returns the current client URLs of `machine` in parsed form, without using the cached ones.
 #[must_use]
 pub fn client_urls(me: (&Config, &NodeConfig), view: &View, machine: &MachineConfig) -> Vec<Url> {
     Url::all_in(&listed_urls(me, view, machine, &LastUrls::new())).collect()
 }
 
-/// The URLs of `machine`, as the node `me` knows them. There are none until it has heard of them.
+/// Returns the client URLs of `machine`, as the node `me` knows them.
+///
+/// They come from the configuration if possible, otherwise from gossip, and otherwise from the
+/// cache `last`. The result is empty if none of these has them.
 #[must_use]
 pub fn listed_urls(
     (config, me): (&Config, &NodeConfig),
@@ -93,12 +107,13 @@ pub fn listed_urls(
         return in_file(config, machine);
     }
     let id = config.named(&machine.node_name(Role::Client)).map(|client| client.id);
-    let told = view.nodes.iter().find(|node| Some(node.member.id) == id);
-    let urls = KEYS.iter().filter_map(|key| told?.metadata.get(*key));
+    let gossiped = view.nodes.iter().find(|node| Some(node.member.id) == id);
+    let urls = KEYS.iter().filter_map(|key| gossiped?.metadata.get(*key));
     let urls: Vec<String> = urls.filter(|url| !url.is_empty()).cloned().collect();
     last.get(&machine.name).filter(|_| urls.is_empty()).cloned().unwrap_or(urls)
 }
 
+/// Returns the client URLs of `machine` according to this node's configuration file.
 fn in_file(config: &Config, machine: &MachineConfig) -> Vec<String> {
     let sockets = &config.callers.sockets;
     if !sockets.is_empty() && machine.client_urls.is_empty() && machine.listen_urls.is_empty() {

@@ -1,5 +1,7 @@
-//! Spreads the newest report of any archiver among the learners. So the cluster still misses a dead
-//! archiver when the learner that has heard it last is gone.
+//! Spreads the newest archiver report among the learners, through gossip.
+//!
+//! An archiver reports to one learner. Spreading the report lets the cluster notice a dead archiver
+//! even if the learner that received its last report is gone.
 
 use std::sync::Arc;
 
@@ -10,7 +12,8 @@ use super::Shared;
 use super::clock::next_second;
 use super::gossip::{Call, GossipHandle};
 
-/// The key in gossip. Its value names the cluster, because a restored one has no archive yet.
+/// The gossip key of the report. The value includes the cluster's identity, because a restored
+/// cluster has no archive yet and must ignore the reports of its predecessor.
 const KEY: &str = "archive";
 
 pub(super) fn start(shared: &Arc<Shared>, gossip: &GossipHandle) {
@@ -21,20 +24,24 @@ pub(super) fn start(shared: &Arc<Shared>, gossip: &GossipHandle) {
     }
 }
 
+/// Once a second, merges the reports that other learners have gossiped. Publishes and saves the
+/// merged summary when it changes. Returns only when the node stops.
 async fn spread(shared: Arc<Shared>, gossip: GossipHandle) -> Option<()> {
-    let (reports, mut told) = (shared.metrics.archive(), [0; 3]);
+    let reports = shared.metrics.archive();
+    let mut published = [0; 3];
     loop {
         next_second().await;
         let Some(cluster) = shared.cluster.founded() else { continue };
         for node in gossip.ask(Call::View).await?.nodes {
-            let heard = node.metadata.get(KEY).and_then(|it| serde_json::from_str(it).ok());
-            if let Some((_, summary)) = heard.filter(|it: &(u64, _)| it.0 == cluster.0) {
+            let gossiped =
+                node.metadata.get(KEY).and_then(|entry| serde_json::from_str(entry).ok());
+            if let Some((_, summary)) = gossiped.filter(|entry: &(u64, _)| entry.0 == cluster.0) {
                 reports.on_summary(summary, shared.clock.unix_ms());
             }
         }
-        if reports.summary() != told {
-            told = reports.summary();
-            let text = serde_json::to_string(&(cluster.0, told)).ok()?;
+        if reports.summary() != published {
+            published = reports.summary();
+            let text = serde_json::to_string(&(cluster.0, published)).ok()?;
             gossip.0.send(Call::Publish(vec![(KEY, text)])).await.ok()?;
             let reports = reports.clone();
             spawn_blocking(move || reports.save());

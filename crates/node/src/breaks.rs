@@ -1,18 +1,21 @@
-//! Whether this node reaches a leader, and who waits for how long while it does not.
+//! Tracks whether this node is cut off from the leader, and lets calls wait for it to reconnect.
+//!
+//! A *break* is a period in which the node's gateway reaches no leader.
 
 use paxosd_core::paxos::gateway::Gateway;
 
 use crate::Shared;
 
-/// For how long a gateway has been cut off.
+/// How long a gateway has been cut off from the leader. The variants are ordered by length.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Break {
-    /// It reaches a leader, or did a moment ago.
+    /// The gateway reaches a leader, or did a moment ago.
     #[default]
     None,
-    /// Calls of etcd's API wait, unless they demand a leader. All others are refused.
+    /// The gateway was cut off recently. Calls of etcd's API wait for a leader, unless they set the
+    /// require-leader option. All other calls are refused.
     Short,
-    /// No call waits.
+    /// The gateway has been cut off for so long that all calls are refused without waiting.
     Long,
 }
 
@@ -28,22 +31,26 @@ impl Break {
 
 #[doc(hidden)]
 impl Shared {
-    /// Whether this node is in a break of at least this `length`.
+    /// Returns whether this node has been cut off from the leader for at least `length`.
     #[must_use]
     pub fn is_in_break(&self, length: Break) -> bool {
         *self.cut_off.borrow() >= length
     }
 
-    /// Returns as soon as that is so. Cancel-safe.
+    /// Waits until this node has been cut off from the leader for at least `length`. Cancel-safe.
     pub async fn until_break(&self, length: Break) {
         // The sender is part of `self`, so the channel stays open.
-        drop(self.cut_off.subscribe().wait_for(|it| *it >= length).await);
+        drop(self.cut_off.subscribe().wait_for(|current| *current >= length).await);
     }
 
-    /// Waits until a short break ends or becomes long. Returns whether one has ended.
+    /// Waits until a short break either ends or becomes long. Returns `true` if the node was cut
+    /// off and now reaches a leader again.
     pub async fn wait_out_break(&self) -> bool {
         let mut breaks = self.cut_off.subscribe();
         self.is_cut_off()
-            && breaks.wait_for(|it| *it != Break::Short).await.is_ok_and(|it| *it == Break::None)
+            && breaks
+                .wait_for(|current| *current != Break::Short)
+                .await
+                .is_ok_and(|current| *current == Break::None)
     }
 }

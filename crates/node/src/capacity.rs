@@ -1,4 +1,4 @@
-//! Measures the disk and the memory of an acceptor or a learner, and logs what it is short of.
+//! Measures the disk space and memory of an acceptor or a learner, and logs shortages.
 
 use std::fs;
 use std::path::Path;
@@ -15,33 +15,38 @@ use super::clock::next_second;
 use super::disk::DeletionCheck;
 use super::{Roles, Shared};
 
-/// The kind of its events.
+/// The event kind under which shortages are logged.
 const SHORTAGE: &str = "shortage";
 
 /// How often the memory limit is read.
 const MEMORY_PERIOD: Duration = Duration::from_secs(10);
 
-/// Where Linux shows the control groups.
+/// The mount point of Linux's control groups.
 const CGROUPS: &str = "/sys/fs/cgroup";
 
-/// Starts the task, if the node has a directory.
+/// Starts the measuring task if the node is an acceptor or a learner, which are the roles that have
+/// a data directory.
 pub(super) fn start(shared: &Arc<Shared>, roles: &Roles) {
     if roles.acceptor.is_none() && roles.learner.is_none() {
         return;
     }
-    let (shared, stop, roles) = (shared.clone(), shared.stop.clone(), roles.clone());
+    let stop = shared.stop.clone();
+    let shared = shared.clone();
+    let roles = roles.clone();
     shared.clone().tracker.spawn(async move {
         stop.run_until_cancelled(watch(&shared, &roles)).await;
     });
 }
 
-/// What the node has room for: its store as it is now, and the last measurement of its machine.
+/// Returns the node's capacity: the current size of its key-value store, and the last measurement
+/// of its disk and memory.
 pub async fn capacity(shared: &Shared, roles: &Roles) -> Capacity {
     let keys = roles.learner_status().await.as_ref().and_then(key_store);
     Capacity { keys, ..shared.metrics.capacity().machine() }
 }
 
-/// The size of a learner's store. Absent until it knows the cluster.
+/// Returns the size and limits of a learner's key-value store, or `None` until the learner knows
+/// the cluster's epoch.
 #[must_use]
 pub fn key_store(status: &LearnerStatus) -> Option<KeyStore> {
     status.keys_usage.map(|usage| KeyStore {
@@ -57,8 +62,10 @@ pub fn key_store(status: &LearnerStatus) -> Option<KeyStore> {
     })
 }
 
+/// Measures disk and memory once a second, and logs each new shortage once.
 async fn watch(shared: &Shared, roles: &Roles) {
-    let (mut before, mut logged) = (Vec::<Kind>::new(), Vec::new());
+    let mut previous_kinds = Vec::<Kind>::new();
+    let mut logged = Vec::new();
     let mut last_segments = DeletionCheck::default();
     loop {
         let directory = shared.config().node_dir(&shared.me);
@@ -76,34 +83,37 @@ async fn watch(shared: &Shared, roles: &Roles) {
         last_segments = segments;
         shared.metrics.capacity().set_machine(disk.unwrap_or_default(), memory_bytes);
         shared.disk.report().outvoted =
-            outvoted.iter().flatten().map(|it| it.display().to_string()).collect();
+            outvoted.iter().flatten().map(|folder| folder.display().to_string()).collect();
         let capacity = capacity(shared, roles).await;
-        let of_store = capacity.keys.and_then(|keys| keys.shortage());
-        let all: Vec<_> = capacity.machine_shortages(&shared.me.name).chain(of_store).collect();
-        // A shortage must be seen twice. A new cluster has the default limit for a moment.
+        let store_shortage = capacity.keys.and_then(|keys| keys.shortage());
+        let all: Vec<_> =
+            capacity.machine_shortages(&shared.me.name).chain(store_shortage).collect();
+        // Log a shortage only if two measurements in a row find it, because a new cluster has the
+        // default store limit for a moment.
         for Shortage { kind, text, advice, .. } in &all {
-            if before.contains(kind) && !logged.contains(kind) {
+            if previous_kinds.contains(kind) && !logged.contains(kind) {
                 logged.push(*kind);
                 warn!(kind = SHORTAGE, "{text} {advice}");
                 shared.ring.note(SHORTAGE, None, text.clone());
             }
         }
-        before = all.iter().map(|shortage| shortage.kind).collect();
-        logged.retain(|kind| before.contains(kind));
+        previous_kinds = all.iter().map(|shortage| shortage.kind).collect();
+        logged.retain(|kind| previous_kinds.contains(kind));
         next_second().await;
     }
 }
 
-/// The file system of `directory`, counted as `df` does.
+/// Returns the size and free space of the file system of `directory`, counted as `df` does.
 fn disk_of(directory: &Path) -> Option<Disk> {
     let found = rustix::fs::statvfs(directory).ok()?;
     let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
-    let (used, free_bytes) =
-        (bytes(found.f_blocks.saturating_sub(found.f_bfree)), bytes(found.f_bavail));
+    let used = bytes(found.f_blocks.saturating_sub(found.f_bfree));
+    let free_bytes = bytes(found.f_bavail);
     Some(Disk { free_bytes, size_bytes: used.saturating_add(free_bytes) })
 }
 
-/// The memory of the machine, or less if a container or a unit of systemd has a limit.
+/// Returns the machine's memory in bytes, or the limit of the container or systemd unit if that is
+/// lower.
 fn memory_bytes() -> u64 {
     let info = rustix::system::sysinfo();
     let machine = u64::from(info.mem_unit).saturating_mul(info.totalram);
@@ -111,7 +121,8 @@ fn memory_bytes() -> u64 {
     group_limit(Path::new(CGROUPS), &groups).map_or(machine, |limit| limit.min(machine))
 }
 
-/// The lowest memory limit of the control `groups` of this process, and of those above them.
+/// Returns the lowest memory limit, in bytes, of this process's control groups and their ancestors.
+/// `groups` is the content of `/proc/self/cgroup`.
 fn group_limit(root: &Path, groups: &str) -> Option<u64> {
     let places =
         groups.lines().filter_map(|line| match line.split_once(':')?.1.split_once(":/")? {
@@ -141,7 +152,7 @@ mod tests {
         assert_eq!(group_limit(root.path(), "0::/pods/one\n"), None);
         write("pods/memory.max", "4096\n");
         assert_eq!(group_limit(root.path(), "0::/pods/one\n"), Some(4096));
-        // In a container, the own group is the root.
+        // In a container, the process's own group is mounted at the root.
         write("memory/memory.limit_in_bytes", "8192\n");
         assert_eq!(group_limit(root.path(), "5:cpu:/pods\n4:memory:/docker/a\n"), Some(8192));
     }

@@ -1,4 +1,4 @@
-//! The clocks of a node: monotonic time for the protocol, and the time of day for people.
+//! The clocks of a node: monotonic time for the protocol, and wall-clock time for display.
 
 use std::sync::LazyLock;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -23,30 +23,33 @@ impl Clock {
         Self { start: std::time::Instant::now() }
     }
 
-    /// Now, on the monotonic clock.
+    /// Returns the current time of the monotonic clock.
     #[must_use]
     pub fn now(self) -> Instant {
         let nanos = self.start.elapsed().as_nanos();
         Instant::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
     }
 
-    /// `at` as a time for tokio's timers.
+    /// Converts `at` into a deadline for tokio's timers.
     #[must_use]
     pub fn to_tokio(self, at: Instant) -> tokio::time::Instant {
-        // A deadline of "never" is outside of the timer's range. A year from now does the same.
+        // A deadline of "never" is outside the timer's range, so cap it at a year from now.
         let nanos = at.as_nanos().min(self.now().as_nanos().saturating_add(YEAR_NANOS));
         tokio::time::Instant::from_std(self.start + Duration::from_nanos(nanos))
     }
 
-    /// What the clock for ticks shows, in microseconds. Nobody changes its speed, and it stands
-    /// still while the machine sleeps.
+    /// Returns the reading, in microseconds, of the clock that drives lease ticks
+    /// (`CLOCK_MONOTONIC_RAW`). NTP does not adjust its rate, and it stops while the machine is
+    /// suspended.
     #[must_use]
     pub fn steady_us(self) -> u64 {
         micros(ClockId::MonotonicRaw)
     }
 
-    /// How long the machine has been up, also counting the time that it slept. What a caller may
-    /// believe is measured with it. It runs as steadily as the clock for ticks.
+    /// Returns how long the machine has been up, including time in suspend.
+    ///
+    /// The remaining lease time that is reported to a caller is measured with this clock. It runs
+    /// at the same rate as [`steady_us`](Self::steady_us).
     #[must_use]
     pub fn uptime(self) -> Duration {
         paxosd_client::internal::uptime()
@@ -65,8 +68,10 @@ impl Clock {
     }
 }
 
-/// Waits for about a second: until the next one of this process that is not very near. All tasks
-/// that look at something each second then wake an idle process only once.
+/// Sleeps until the process's next whole second that is at least half a second away.
+///
+/// All tasks that poll once a second use this function, so together they wake an idle process only
+/// once a second.
 pub(super) async fn next_second() {
     static FIRST: LazyLock<tokio::time::Instant> = LazyLock::new(tokio::time::Instant::now);
     let passed = (FIRST.elapsed() + Duration::from_millis(500)).as_secs();
@@ -75,40 +80,46 @@ pub(super) async fn next_second() {
 
 fn micros(clock: ClockId) -> u64 {
     let Timespec { tv_sec: seconds, tv_nsec: nanos } = clock_gettime(clock);
-    let (seconds, nanos) = (u64::try_from(seconds), u64::try_from(nanos));
+    let seconds = u64::try_from(seconds);
+    let nanos = u64::try_from(nanos);
     seconds.unwrap_or_default() * 1_000_000 + nanos.unwrap_or_default() / 1_000
 }
 
-/// A difference between the two clocks that grows by this much is a jump, in milliseconds.
+/// If the offset between the wall clock and the monotonic clock changes by this many milliseconds,
+/// the wall clock has jumped.
 const JUMP_MS: u64 = 60_000;
 
-/// How long the time of day must go on without a jump before it is trusted.
+/// How long the wall clock must run without a jump before it is trusted.
 const STEADY: Duration = Duration::from_secs(600);
 
-/// Notices when the time of day jumps, so that one wrong reading deletes nothing.
+/// Detects jumps of the wall clock, so that a single wrong reading cannot cause data to be deleted
+/// as too old.
 #[derive(Debug, Default)]
 pub struct Jumps {
-    /// The time of day at which the monotonic clock was 0, and since when that has been so.
+    /// The wall-clock time, in milliseconds since 1970, at which the monotonic clock was 0, and the
+    /// moment since which this offset has been stable.
     zero: Option<(u64, Instant)>,
 }
 
 impl Jumps {
-    /// Whether the time of day has gone on like the monotonic clock for a while.
+    /// Records a reading of both clocks. Returns whether the wall clock has kept pace with the
+    /// monotonic clock for the last ten minutes.
     pub fn is_steady(&mut self, now: Instant, unix_ms: u64) -> bool {
         let zero_ms = unix_ms.saturating_sub(now.as_nanos() / 1_000_000);
-        let same = self.zero.filter(|(before, _)| before.abs_diff(zero_ms) < JUMP_MS);
-        let (_, since) = *self.zero.insert(same.unwrap_or((zero_ms, now)));
+        let unchanged = self.zero.filter(|(before, _)| before.abs_diff(zero_ms) < JUMP_MS);
+        let (_, since) = *self.zero.insert(unchanged.unwrap_or((zero_ms, now)));
         now.since(since) >= STEADY
     }
 }
 
-/// Milliseconds since 1970 as RFC 3339, in UTC.
+/// Formats milliseconds since 1970 as RFC 3339, in UTC.
 #[must_use]
 pub fn rfc3339(unix_ms: u64) -> String {
     utc(unix_ms).to_rfc3339_opts(SecondsFormat::Millis, true)
 }
 
-/// Milliseconds since 1970 as `YYYY-MM-DD HH:MM:SS` in UTC, as fields like `learned_at` have it.
+/// Formats milliseconds since 1970 as `YYYY-MM-DD HH:MM:SS` in UTC, the format of fields such as
+/// `learned_at`.
 #[must_use]
 pub fn date_time(unix_ms: u64) -> String {
     utc(unix_ms).naive_utc().trunc_subsecs(0).to_string()

@@ -1,9 +1,9 @@
-//! Failures that end the process: reported errors, and panics of parts that the node needs.
+//! Fatal failures: errors and panics in essential tasks, which make the process exit.
 
 use tokio::sync::mpsc;
 use tracing::debug;
 
-/// Reports a failure that must end the process. Only the first one counts.
+/// Reports a failure that must make the process exit. Only the first failure is reported.
 #[derive(Debug, Clone)]
 pub struct Failure {
     #[doc(hidden)]
@@ -14,7 +14,7 @@ pub struct Failure {
 }
 
 impl Failure {
-    /// Ends the process with `error`.
+    /// Makes the process exit with `error`.
     pub fn fail(&self, error: anyhow::Error) {
         let error = self.named(error);
         if self.to.try_send(error).is_err() {
@@ -32,8 +32,11 @@ impl Failure {
         }
     }
 
-    /// Ends the process if the holder of this guard panics; `what` names the holder. Otherwise the
-    /// node would look alive without its role. The next start replays what is on disk.
+    /// Returns a guard that makes the process exit if its holder panics. `what` names the holder in
+    /// the error message.
+    ///
+    /// Without the guard, the node would look alive although its role has died. Exiting is safe,
+    /// because the next start replays what is on disk.
     #[must_use]
     pub fn on_panic(&self, what: &'static str) -> PanicGuard {
         PanicGuard { failure: self.clone(), what }

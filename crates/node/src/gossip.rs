@@ -1,4 +1,5 @@
-//! The task that owns gossip; it keeps the directory of peers and the addresses of the links.
+//! The task that runs gossip. From what gossip learns, the task updates the directory of peers and
+//! the addresses that the links dial.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU16;
@@ -23,47 +24,53 @@ use super::peers::{Directory, Peer};
 use super::twins::TwinWatch;
 use super::{Roles, Shared, gateway, learner, names};
 
-/// What the rest of the node asks of gossip.
+/// A request to the gossip task from the rest of the node.
 #[derive(Debug)]
 pub enum Call {
-    /// A peer's `POST /gossip`.
+    /// A peer has sent `POST /gossip`, and waits for the reply.
     Asked(GossipMessage, oneshot::Sender<Result<GossipReply, Refusal>>),
-    /// An exchange has ended.
+    /// An exchange that this node began has ended, with the peer's reply or with `None` if it
+    /// failed.
     Ended(Address, Option<GossipReply>),
-    /// An exchange has ended, for a node of another cluster is there: why it is none of ours.
+    /// An exchange has failed because the node at this address belongs to another cluster. The
+    /// second field says how that cluster differs.
     Stranger(Address, OtherCluster),
-    /// What does the table look like?
+    /// Requests the current view of all nodes.
     View(oneshot::Sender<View>),
-    /// Facts about this node, for display.
+    /// Publishes key-value pairs about this node, for display.
     Publish(Vec<(&'static str, String)>),
 }
 
-/// Gossip, as the rest of the node sees it.
+/// A handle for sending calls to the gossip task.
 #[derive(Debug, Clone)]
 pub struct GossipHandle(pub mpsc::Sender<Call>);
 
 impl GossipHandle {
-    /// Asks the task; `None` while the node stops.
+    /// Sends a call to the task and waits for the result. Returns `None` if the node is stopping.
     pub async fn ask<T>(&self, call: impl FnOnce(oneshot::Sender<T>) -> Call) -> Option<T> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, result) = oneshot::channel();
         self.0.send(call(reply)).await.ok()?;
-        answer.await.ok()
+        result.await.ok()
     }
 }
 
 /// How long an exchange may take.
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Addresses of other clusters' nodes that are remembered: as many as a cluster can have.
+/// The maximum number of remembered addresses of foreign nodes, which belong to other clusters. It
+/// equals the maximum number of nodes in a cluster.
 const STRANGERS_MAX: usize = 99;
 
-/// How many restarts of one node are logged in [`RESTARTS_WINDOW`]. If an older node passes on
-/// the gossip of two processes with one id, they seem to restart in each round.
+/// The maximum number of restarts of one node that are logged per [`RESTARTS_WINDOW`].
+///
+/// If a node with an older binary forwards the gossip of two processes that use the same id, that
+/// id appears to restart in every round, which would flood the log.
 const RESTARTS_LOGGED_MAX: u32 = 5;
 
 const RESTARTS_WINDOW: Duration = Duration::from_secs(60);
 
-/// Gossip before it runs: made first, so that links have addresses from the start.
+/// The gossip state before its task starts. It is created first, so that the links have addresses
+/// from the beginning.
 pub struct Prepared {
     gossip: Gossip,
     inbox: mpsc::Receiver<Call>,
@@ -73,7 +80,7 @@ pub struct Prepared {
 }
 
 impl Prepared {
-    /// The nodes that may take part, and every change of them.
+    /// Returns a receiver for the set of nodes that are admitted to the cluster.
     pub(super) fn admitted(&self) -> watch::Receiver<Admitted> {
         self.admitted.subscribe()
     }
@@ -85,10 +92,10 @@ impl std::fmt::Debug for Prepared {
     }
 }
 
-/// Makes gossip from the configuration.
+/// Creates the gossip state from the configuration, with its handle and the directory of peers.
 ///
 /// # Errors
-/// When a host of the configuration is none, or a seed contradicts it.
+/// When a host in the configuration is invalid, or a seed contradicts the configuration.
 pub fn prepare(
     config: &Config,
     me: &NodeConfig,
@@ -103,9 +110,10 @@ pub fn prepare(
         monitor_port: NonZeroU16::new(me.monitor_port)
             .filter(|_| config.sharing_machine(&me.name).is_none()),
     };
-    let low = u8::try_from(random & 0xff).unwrap_or(0);
-    let incarnation = incarnation_at(clock.unix_ms(), low);
-    let (now, seeds) = (clock.now(), seeds(config)?);
+    let random_byte = u8::try_from(random & 0xff).unwrap_or(0);
+    let incarnation = incarnation_at(clock.unix_ms(), random_byte);
+    let now = clock.now();
+    let seeds = seeds(config)?;
     let mut gossip = Gossip::new(now, settings_of(config), member, incarnation, &seeds, seed)
         .context("start gossip")?;
     gossip.set_closed(!config.machines.is_empty());
@@ -127,15 +135,16 @@ fn settings_of(config: &Config) -> GossipConfig {
     gossip_config.suspect_after = ms(settings.suspect_ms);
     gossip_config.dead_after = ms(settings.dead_ms);
     gossip_config.forget_after = ms(settings.forget_ms);
-    // A call may wait as long again for a connection.
+    // An exchange may first wait up to `EXCHANGE_TIMEOUT` for a connection.
     gossip_config.exchange_timeout = 2 * EXCHANGE_TIMEOUT;
     gossip_config
 }
 
-/// The nodes that `config` lists, and where else gossip may begin.
+/// Returns the addresses that gossip contacts first: the nodes that `config` lists, and its
+/// additional seeds.
 ///
 /// # Errors
-/// When a host is none.
+/// When a host is invalid.
 pub(super) fn seeds(config: &Config) -> anyhow::Result<Vec<Seed>> {
     let mut seeds = Vec::new();
     for node in &config.nodes {
@@ -157,7 +166,7 @@ fn address(host: &str, port: u16) -> anyhow::Result<Address> {
     Ok(Address { host, port })
 }
 
-/// Every other node that is configured, or not known to be dead.
+/// Returns a directory of all other nodes that are configured or not known to be dead.
 fn directory_of(gossip: &Gossip) -> Directory {
     let mut peers = BTreeMap::new();
     for (member, _) in gossip.members() {
@@ -168,9 +177,10 @@ fn directory_of(gossip: &Gossip) -> Directory {
     Directory(peers)
 }
 
-/// Starts the task.
+/// Starts the gossip task.
 pub fn start(shared: &Arc<Shared>, prepared: Prepared) {
-    let (me, neighbours) = (shared.me.id, &shared.neighbours);
+    let me = shared.me.id;
+    let neighbours = &shared.neighbours;
     neighbours.add_gossip(me, GossipHandle(prepared.sender.clone()), shared.cluster.clone());
     let gossip = prepared.gossip.with_neighbours(neighbours.others(me));
     let task = Task {
@@ -186,9 +196,12 @@ pub fn start(shared: &Arc<Shared>, prepared: Prepared) {
     shared.tracker.spawn(task.run());
 }
 
-/// Starts the task that tells the others of this node's watermarks, for display.
+/// Starts the task that gossips this node's progress, such as its ballots and slots, once a second.
+/// The values are only for display.
 pub fn start_publishing(shared: &Arc<Shared>, roles: &Roles, gossip: &GossipHandle) {
-    let (stop, roles, gossip) = (shared.stop.clone(), roles.clone(), gossip.clone());
+    let stop = shared.stop.clone();
+    let roles = roles.clone();
+    let gossip = gossip.clone();
     let node = shared.clone();
     shared.tracker.spawn(async move {
         let publish = async {
@@ -205,6 +218,7 @@ pub fn start_publishing(shared: &Arc<Shared>, roles: &Roles, gossip: &GossipHand
     });
 }
 
+/// Collects the key-value pairs that this node publishes about its roles.
 async fn facts(roles: &Roles) -> Vec<(&'static str, String)> {
     let number = |ballot: Option<Ballot>| ballot.map_or(0, Ballot::proposal_number).to_string();
     let mut facts = Vec::new();
@@ -242,13 +256,16 @@ struct Task {
     shared: Arc<Shared>,
     prepared: Prepared,
     out: Vec<Effect>,
+    /// The peers' requests that wait for an `Effect::Reply`.
     tickets: BTreeMap<Ticket, oneshot::Sender<Result<GossipReply, Refusal>>>,
-    /// Where nodes of other clusters are: each is told of once, until one of ours answers there.
+    /// The addresses at which nodes of other clusters have responded. Each address is logged once,
+    /// and forgotten when a node of this cluster responds there.
     strangers: BTreeMap<Address, OtherCluster>,
-    /// The epoch that the cluster was formed with again while this node ran.
+    /// The new epoch, if the cluster was formed again while this node was running. Kept so that the
+    /// event is logged only once.
     formed_again: Option<EpochDigest>,
     twins: TwinWatch,
-    /// For each node, since when its restarts are counted, and how many there were.
+    /// For each node, the start of the current counting window, and its restarts in that window.
     restarts: BTreeMap<NodeId, (Instant, u32)>,
 }
 
@@ -329,7 +346,7 @@ impl Task {
     }
 
     fn set_config(&mut self, config: &Config) {
-        // Its hosts were read before it came into force.
+        // This cannot fail: the hosts were validated before the configuration was applied.
         let Ok(seeds) = seeds(config) else { return };
         let (now, settings) = (self.shared.clock.now(), settings_of(config));
         self.prepared.gossip.set_closed(!config.machines.is_empty());
@@ -338,7 +355,7 @@ impl Task {
         self.spread();
     }
 
-    /// Tells the others who the members are, if this node has that on disk.
+    /// Gossips the epoch, and with it the members, if this node stores the epoch on disk.
     fn publish_epoch(&mut self) {
         let has_disk = matches!(self.shared.me.role, Role::Acceptor | Role::Learner);
         if let Some(epoch) = self.shared.epoch.borrow().as_ref().filter(|_| has_disk) {
@@ -346,7 +363,8 @@ impl Task {
         }
     }
 
-    /// Keeps the names that gossip and `config` have now, for the time when they have them no more.
+    /// Remembers the node names in gossip and in `config`, so that a node can still be named after
+    /// it has disappeared from both.
     fn remember_names(&self, config: &Config) {
         let view = self.prepared.gossip.view(self.shared.clock.now());
         let listed = config.nodes.iter().map(|node| (node.id, node.name.as_str()));
@@ -354,6 +372,7 @@ impl Task {
         self.shared.ring.set_names(self.shared.names.remember(names));
     }
 
+    /// Publishes any change of the admitted nodes, and carries out the effects in `self.out`.
     fn perform(&mut self) {
         let admitted = self.prepared.gossip.admitted();
         if *self.prepared.admitted.borrow() != admitted {
@@ -375,24 +394,27 @@ impl Task {
         }
     }
 
+    /// Sends `request` to the node at `to`. The outcome comes back later as a [`Call`].
     fn exchange(&self, to: Address, request: GossipMessage) {
         let twins = self.shared.links.twins();
         if twins.is_twin_itself() {
-            // An older node would believe it. Gossip treats this as an exchange that timed out.
+            // This process duplicates another node's id, and a node with an older binary would
+            // believe its gossip. Send nothing; gossip treats that as an exchange that timed out.
             return;
         }
         let request = GossipMessage { process: Some(twins.incarnation().0), ..request };
         if let Some(neighbour) = self.neighbour_at(&to).cloned() {
             return self.await_end(async move {
-                let answer = neighbour.ask(|reply| Call::Asked(request, reply)).await;
-                Call::Ended(to, answer.and_then(Result::ok))
+                let result = neighbour.ask(|reply| Call::Asked(request, reply)).await;
+                Call::Ended(to, result.and_then(Result::ok))
             });
         }
         let Ok(json) = serde_json::to_vec(&request) else { return };
         let shared = self.shared.clone();
         self.await_end(async move {
             let address = paxosd_http::Address::new(to.host.as_str(), to.port.get());
-            let (pool, json) = (&shared.neighbours.gossip_pool, Bytes::from(json));
+            let pool = &shared.neighbours.gossip_pool;
+            let json = Bytes::from(json);
             match pool.post_json(&shared.http, (&address, "/gossip"), json, EXCHANGE_TIMEOUT).await
             {
                 Ok(reply) => Call::Ended(to, GossipReply::parse(&reply.body).ok()),
@@ -402,14 +424,17 @@ impl Task {
         });
     }
 
-    /// The gossip at `address`, if it runs in this process. A node with another epoch gets a call
-    /// over HTTP instead, which finds out what is wrong.
+    /// Returns the gossip handle of the node at `address`, if that node runs in this process.
+    ///
+    /// Returns `None` for a neighbour with another epoch, so that it is called over HTTP, which
+    /// detects and reports the mismatch.
     fn neighbour_at(&self, address: &Address) -> Option<&GossipHandle> {
-        let (member, _) = self.prepared.gossip.members().find(|(it, _)| it.address == *address)?;
+        let (member, _) =
+            self.prepared.gossip.members().find(|(node, _)| node.address == *address)?;
         self.shared.neighbours.gossip(member.id, &self.shared.cluster)
     }
 
-    /// Runs `exchange` in a task of its own, and takes its end as a call.
+    /// Runs `exchange` in its own task, and sends the resulting call to the gossip task's inbox.
     fn await_end(&self, exchange: impl Future<Output = Call> + Send + 'static) {
         let (stop, sender) = (self.shared.stop.clone(), self.prepared.sender.clone());
         self.shared.tracker.spawn(async move {
@@ -420,7 +445,8 @@ impl Task {
         });
     }
 
-    /// Tells of a node of another cluster. Links say nothing of one whose cluster has our name.
+    /// Logs, once, that the node at `at` belongs to another cluster. The links do not report such a
+    /// node if its cluster has the same name as this one.
     fn on_stranger(&mut self, at: &Address, other: OtherCluster) {
         if self.strangers.get(at) == Some(&other) {
             return;
@@ -436,13 +462,17 @@ impl Task {
         self.strangers.insert(at.clone(), other);
     }
 
-    /// Notices that the cluster was formed again from nothing. A client goes on with the new one:
-    /// it has nothing on disk that belongs to the old one. The new leader calls the clients of its
-    /// file, but to any other this is the only sign, because nobody takes gossip of another epoch.
-    /// A proposer still knows slots and ballots of the old one, so it asks for a restart.
+    /// Detects that the cluster was formed again from scratch, with a new epoch.
     ///
-    /// A second cluster of the same name may have some of the addresses by mistake. So this waits
-    /// until all acceptors of this node's file name the same new epoch, and the old leader is gone.
+    /// A client node continues with the new cluster, because it stores nothing that belongs to the
+    /// old one. The new leader contacts the client nodes in its own configuration file. For any
+    /// other client node, refused gossip is the only sign, because no node accepts gossip from
+    /// another epoch. A proposer still holds slots and ballots of the old cluster, so it asks the
+    /// operator for a restart.
+    ///
+    /// A second cluster with the same name may occupy some of the addresses by mistake. So this
+    /// function acts only if the old leader is gone, and all acceptors in this node's configuration
+    /// report the same new epoch.
     fn follow_cluster(&mut self) {
         if self.shared.leader().is_some() {
             return;
@@ -457,7 +487,7 @@ impl Task {
             return;
         }
         drop(epochs);
-        let what = match self.shared.me.role {
+        let consequence = match self.shared.me.role {
             Role::Client => {
                 self.shared.cluster.set_epoch(epoch);
                 self.strangers.clear();
@@ -467,7 +497,7 @@ impl Task {
             Role::Acceptor | Role::Learner => return,
         };
         self.formed_again = Some(epoch);
-        let text = format!("the cluster was formed again, with epoch {epoch}: {what}");
+        let text = format!("the cluster was formed again, with epoch {epoch}: {consequence}");
         warn!("{text}");
         self.shared.ring.note("epoch", None, text);
     }
@@ -481,7 +511,8 @@ impl Task {
         let now = self.shared.clock.now();
         let (since, count) = self.restarts.entry(node).or_insert((now, 0));
         if now.since(*since) >= RESTARTS_WINDOW {
-            (*since, *count) = (now, 0);
+            *since = now;
+            *count = 0;
         }
         *count += 1;
         *count > RESTARTS_LOGGED_MAX
@@ -491,7 +522,8 @@ impl Task {
         let name = |id: &NodeId| self.shared.name_of(*id);
         let (kind, peer, text) = match event {
             Event::Joined { member } => {
-                let (name, at) = (name(&member.id), self.called_at(&member.address));
+                let name = name(&member.id);
+                let at = self.called_at(&member.address);
                 ("joined", member.id, format!("{name} ({}) is at {at}", member.role))
             }
             Event::Restarted { member, .. } => {
@@ -537,7 +569,7 @@ impl Task {
         self.spread();
     }
 
-    /// Tells the links and the roles who is there now.
+    /// Passes the current set of peers to the links, the roles and the metrics.
     fn spread(&self) {
         let directory = directory_of(&self.prepared.gossip);
         let known = self.prepared.directory.borrow().clone();
@@ -552,11 +584,12 @@ impl Task {
             self.prepared.directory.send_replace(directory);
         }
         let members = || self.prepared.gossip.members();
-        let alive = members().filter(|(_, it)| *it == State::Alive).count();
+        let alive = members().filter(|(_, state)| *state == State::Alive).count();
         self.shared.metrics.members(alive, members().count());
         let config = self.shared.config();
-        // A node that is not in the file may leave for good, so it is not missed.
-        let listed = members().filter_map(|(it, state)| Some((config.node(it.id)?, state)));
+        // Report liveness only for configured nodes. Any other node may leave permanently, which is
+        // no fault.
+        let listed = members().filter_map(|(member, state)| Some((config.node(member.id)?, state)));
         let listed = listed.map(|(node, state)| (node.name.clone(), state == State::Alive));
         self.shared.metrics.nodes_alive(listed);
     }

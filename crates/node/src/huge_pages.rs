@@ -1,6 +1,7 @@
-//! Puts off transparent huge pages until the process has work that gains from them.
+//! Disables transparent huge pages until the process is large enough to benefit from them.
 //!
-//! The allocator asks for them from the start. They add half to the memory of an empty machine.
+//! The allocator requests huge pages from the start, which increases the memory use of an empty
+//! machine by half.
 
 use std::time::Duration;
 
@@ -8,13 +9,14 @@ use rustix::thread::{disable_transparent_huge_pages, transparent_huge_pages_are_
 
 use super::clock::next_second;
 
-/// A process with so much memory of its own gets huge pages.
+/// Huge pages are enabled once the process has this much anonymous memory.
 const OWN_BYTES_MIN: usize = 24 << 20;
 
-/// A learner loads its keys right after the start, so the first looks come quickly.
+/// The pauses between the first memory checks. They are short because a learner loads its keys
+/// right after it starts.
 const FIRST_WAITS_MS: [u64; 6] = [10, 20, 40, 80, 160, 320];
 
-/// Whether this process has put off huge pages.
+/// Records whether this process has disabled huge pages, and so must enable them again later.
 #[derive(Debug)]
 #[must_use]
 pub struct HugePages {
@@ -29,7 +31,8 @@ impl HugePages {
         Self { is_put_off }
     }
 
-    /// Switches them on again when the process has grown, unless they were off before.
+    /// Enables huge pages again once the process has grown. Does nothing if they were already
+    /// disabled when the process started.
     pub async fn allow_when_useful(self) {
         if !self.is_put_off {
             return;
@@ -45,10 +48,12 @@ impl HugePages {
     }
 }
 
-/// The resident memory without the pages of files. The kernel answers without a disk.
+/// Returns the resident memory in bytes, excluding file-backed pages. Reading `/proc` never waits
+/// for a disk, so an async task may call this.
 fn own_bytes() -> Option<usize> {
     let text = std::fs::read_to_string("/proc/self/statm").ok()?;
     let mut pages = text.split(' ').skip(1).map(str::parse::<usize>);
-    let (resident, shared) = (pages.next()?.ok()?, pages.next()?.ok()?);
+    let resident = pages.next()?.ok()?;
+    let shared = pages.next()?.ok()?;
     Some(resident.saturating_sub(shared) * rustix::param::page_size())
 }

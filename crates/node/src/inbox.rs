@@ -22,16 +22,17 @@ use super::neighbours::value_bytes;
 pub struct Received<T> {
     /// The sender.
     pub from: NodeId,
-    /// The epoch that the sender knows.
+    /// The sender's epoch, if it knows one.
     pub epoch: Option<EpochId>,
     /// The message itself.
     pub message: T,
 }
 
-/// Memory that a message takes besides its frame.
+/// The estimated memory of one queued message, in addition to its frame.
 const MESSAGE_BYTES: usize = 128;
 
-/// Messages from one peer, in order. Their memory counts as used until the last one is taken.
+/// A sequence of messages from one peer, in order. Their memory is charged to the inbox budget
+/// until this iterator is dropped.
 #[derive(Debug)]
 pub struct Messages<T> {
     messages: std::vec::IntoIter<Received<T>>,
@@ -39,7 +40,7 @@ pub struct Messages<T> {
 }
 
 impl<T> Messages<T> {
-    /// The messages that are not taken yet.
+    /// Returns the messages that the iterator has not yielded yet.
     pub(super) fn waiting(&self) -> &[Received<T>] {
         self.messages.as_slice()
     }
@@ -54,7 +55,7 @@ impl<T> Iterator for Messages<T> {
 }
 
 impl<T> From<Received<T>> for Messages<T> {
-    /// A message from this node to itself.
+    /// Wraps a message that this node sends to itself. It is not charged to any budget.
     fn from(message: Received<T>) -> Self {
         Self { messages: vec![message].into_iter(), _permit: None }
     }
@@ -65,25 +66,26 @@ impl<T> From<Received<T>> for Messages<T> {
 pub enum Input<T, C> {
     /// Messages from one peer.
     Messages(Messages<T>),
-    /// The link to this node is up.
+    /// The link to the given node is up.
     LinkUp(NodeId),
-    /// The link to or from this node broke.
+    /// The link to or from the given node has broken.
     LinkDown(NodeId),
     /// A call from an HTTP handler, or from the node itself.
     Call(C),
 }
 
-/// The inboxes of the roles of this node. Roles that it does not have are `None`.
+/// The inboxes of this node's roles. The inbox of a role that the node does not have is `None`.
 #[derive(Debug)]
 pub struct Inboxes {
-    /// The budget for messages that wait in them. While it is used up, the links wait, and so do
-    /// the senders.
+    /// The memory budget for queued messages. While it is exhausted, the links stop reading, which
+    /// slows down the senders.
     budget: &'static MemoryBudget,
-    /// The node, whose detours see messages before the roles do. It owns these inboxes.
+    /// The node, whose relay sees each message before the roles do. The reference is weak because
+    /// the node owns these inboxes.
     node: Weak<Shared>,
     /// The acceptor's thread.
     pub acceptor: Option<AcceptorInbox>,
-    /// The witness beside it.
+    /// The acceptor's pre-vote responder.
     pub witness: Option<mpsc::Sender<Input<ToWitness, ()>>>,
     /// The proposer.
     pub proposer: Option<mpsc::Sender<Input<ToProposer, super::proposer::Call>>>,
@@ -113,7 +115,9 @@ impl Inboxes {
         Self { node: Arc::downgrade(shared), ..Self::of(shared.me.role) }
     }
 
-    /// The message for a role that `envelope` is or carries, if there is one.
+    /// Passes `envelope` through the relay. Returns the message that a role must handle, which is
+    /// either `envelope` itself or the message that it carries. Returns `None` if the relay has
+    /// consumed it.
     fn past_detours(&self, envelope: Envelope) -> Option<Envelope> {
         if !Detours::concerns(&envelope.message) {
             return Some(envelope);
@@ -124,20 +128,23 @@ impl Inboxes {
             .with_detours(|detours, now, out| detours.receive(now, envelope, out))
     }
 
-    /// Passes messages of one neighbour to their roles, without waiting. Returns how many did not
-    /// fit. Those are dropped; their senders repeat them if they matter.
+    /// Passes the messages of a node in this process to their roles, without waiting.
+    ///
+    /// Returns the number of messages that were dropped because an inbox was full or missing. The
+    /// protocol resends those that matter.
     #[must_use]
     pub fn take(&self, messages: Vec<Envelope>) -> usize {
         let mut sorted = Sorted::default();
-        for envelope in messages.into_iter().filter_map(|it| self.past_detours(it)) {
+        for envelope in messages.into_iter().filter_map(|envelope| self.past_detours(envelope)) {
             let bytes = value_bytes(&envelope.message);
             sorted.add(envelope, bytes);
         }
         let mut dropped = 0;
         if !sorted.acceptor.is_empty() {
             let count = sorted.acceptor.len();
-            let taken = self.acceptor.as_ref().is_some_and(|it| it.offer(sorted.acceptor).is_ok());
-            dropped += if taken { 0 } else { count };
+            let is_queued =
+                self.acceptor.as_ref().is_some_and(|inbox| inbox.offer(sorted.acceptor).is_ok());
+            dropped += if is_queued { 0 } else { count };
         }
         dropped += sorted.witness.offer(self.witness.as_ref(), self.budget);
         dropped += sorted.proposer.offer(self.proposer.as_ref(), self.budget);
@@ -145,7 +152,7 @@ impl Inboxes {
         dropped + sorted.gateway.offer(self.gateway.as_ref(), self.budget)
     }
 
-    /// Tells every role that a link is up or down.
+    /// Notifies the relay and every role that the link to `node` has come up or gone down.
     pub async fn link(&self, node: NodeId, is_up: bool) {
         fn input<T, C>(node: NodeId, is_up: bool) -> Input<T, C> {
             if is_up { Input::LinkUp(node) } else { Input::LinkDown(node) }
@@ -168,7 +175,7 @@ impl Inboxes {
     }
 }
 
-/// Tells the roles which nodes can be reached.
+/// Forwards link events to the roles, until the node stops.
 pub async fn watch_links(
     shared: Arc<Shared>,
     inboxes: Arc<Inboxes>,
@@ -181,9 +188,9 @@ pub async fn watch_links(
             LinkEvent::OutboundUp(node) => inboxes.link(node, true).await,
             LinkEvent::InboundUp { node, .. } => shared.links.call_back(node),
             LinkEvent::OutboundDown(node) | LinkEvent::InboundDown { node, .. } => {
-                // In any case, answers of that node may be lost. But messages to it may still get
-                // through: the other direction may work, or a newer link may have replaced this
-                // one.
+                // Replies from that node may have been lost, so always report the break. Then
+                // report the link as up again if sending still works: only the inbound direction
+                // may have broken, or a newer link may have replaced the broken one.
                 inboxes.link(node, false).await;
                 if shared.peers.is_up(node) {
                     inboxes.link(node, true).await;
@@ -213,7 +220,7 @@ impl Deliver for Inboxes {
             && let Some(traffic) = node.neighbours.traffic.get()
         {
             let bytes: usize = frames.iter().map(Parts::bytes).sum();
-            traffic.count(from, |it| it.received_bytes += bytes);
+            traffic.count(from, |counts| counts.received_bytes += bytes);
         }
         let mut sorted = Sorted::default();
         for frame in frames {
@@ -230,8 +237,8 @@ impl Deliver for Inboxes {
         }
         if !sorted.acceptor.is_empty() {
             let inbox = self.acceptor.as_ref().ok_or_else(|| missing("acceptor"))?;
-            // A slow disk must not delay the heartbeats behind these requests. Dropped requests are
-            // repeated by their senders.
+            // Drop instead of waiting: a slow disk must not delay the heartbeats that follow on
+            // this link. The senders repeat dropped requests.
             if inbox.offer(sorted.acceptor).is_err() {
                 debug!(%from, "the acceptor's queue is full; the requests are dropped");
             }
@@ -260,6 +267,7 @@ async fn forward<T>(inbox: &mpsc::Sender<T>, input: T) {
     }
 }
 
+/// Messages from one peer, grouped by the role that must handle them.
 #[derive(Default)]
 struct Sorted {
     acceptor: Turn,
@@ -269,7 +277,7 @@ struct Sorted {
     gateway: Sort<ToGateway>,
 }
 
-/// The messages to one role.
+/// The messages for one role, with their estimated memory in bytes.
 struct Sort<T> {
     messages: Vec<Received<T>>,
     bytes: usize,
@@ -291,7 +299,8 @@ impl<T> Sort<T> {
         self.messages.push(message);
     }
 
-    /// Passes the messages to a role if they fit now. Returns how many were dropped.
+    /// Passes the messages to a role if its inbox and the budget have capacity now. Returns the
+    /// number of dropped messages.
     fn offer<C>(
         self,
         inbox: Option<&mpsc::Sender<Input<T, C>>>,
@@ -308,18 +317,19 @@ impl<T> Sort<T> {
         if is_taken { 0 } else { count }
     }
 
-    /// The input for the role, as soon as there is memory for it.
+    /// Waits until `budget` has memory for the messages, and returns them as an input for the role.
     async fn input<C>(self, budget: &'static MemoryBudget) -> Input<T, C> {
         let permit = budget.take(self.bytes).await;
         Input::Messages(Messages { messages: self.messages.into_iter(), _permit: Some(permit) })
     }
 }
 
-/// Frames up to this length are copied out of the read buffer, which has 64 KiB. An acceptor keeps
-/// thousands of values, and one of a few hundred bytes must not keep a whole buffer in memory.
+/// Frames up to this length are copied out of the 64 KiB read buffer. An acceptor keeps thousands
+/// of values, and a value of a few hundred bytes must not pin an entire buffer in memory.
 const COPY_BYTES_MAX: usize = 32 << 10;
 
-/// Decodes a frame that came over the link of this node.
+/// Decodes a frame that arrived on the link from the node `link`. Fails if the frame names another
+/// sender.
 fn decode(link: NodeId, frame: Parts) -> Result<Envelope, BadFrame> {
     let frame = if frame.bytes() <= COPY_BYTES_MAX { frame.copied().into() } else { frame };
     let envelope = frame.decode().map_err(|error| BadFrame(error.to_string()))?;

@@ -1,8 +1,10 @@
-//! Tells the commands beside a node which configuration it runs with.
+//! Lets commands on the same machine ask a running node which configuration it uses.
 //!
-//! A node keeps its last good file when the new one has a mistake, and so must its health check.
-//! A pod may have no writable directory, and without the file no command knows a port. So each node
-//! listens at an abstract Unix socket, whose name follows from the place of the file.
+//! A node keeps its last valid configuration when the file is changed to an invalid one. Its health
+//! check must then use that same configuration. The node cannot publish it in a file, because a pod
+//! may have no writable directory, nor at a TCP port, because a command needs the configuration to
+//! know the port. So each node listens on an abstract Unix socket, whose name is derived from the
+//! location of the configuration file.
 
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
@@ -25,7 +27,7 @@ use tokio::time::{sleep, timeout};
 /// How long either side waits for the other.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// On an installed machine, this belongs to the user of the nodes.
+/// The data directory of an installed machine. Its owner is the user that runs the nodes.
 const INSTALLED_DATA: &str = "/var/lib/paxosd";
 
 /// The configuration of a running node.
@@ -33,13 +35,14 @@ const INSTALLED_DATA: &str = "/var/lib/paxosd";
 pub struct LastGood {
     /// The text of the last file that the node has accepted.
     pub text: String,
-    /// Why it refuses the present file, if it does.
+    /// Why the node has rejected the current file, or `None` if it has accepted the file.
     pub refusal: Option<String>,
-    /// The node's name, API port and monitor port. It keeps the ports until it restarts.
+    /// The node's name, API port and monitor port. The ports do not change until the node restarts.
     pub ports: Option<(String, u16, u16)>,
 }
 
-/// Answers the commands that use `file`, for as long as it is polled.
+/// Sends the node's configuration to each command that connects to the socket for `file`. Runs
+/// until the future is dropped.
 ///
 /// # Errors
 /// When the socket cannot be opened.
@@ -52,12 +55,13 @@ pub(super) async fn serve(
     let listener = UnixListener::bind(format!("{}{}", socket_prefix(file)?, me.id))?;
     loop {
         let Ok((mut stream, _)) = listener.accept().await else {
-            // The process has run out of descriptors.
+            // Probably the process has run out of file descriptors, so pause before retrying.
             sleep(TIMEOUT).await;
             continue;
         };
         if stream.peer_cred().is_ok_and(|peer| is_trusted(peer.uid(), file) || is_public(file)) {
-            let (text, refusal) = (config.borrow().text().to_owned(), refusal.borrow().clone());
+            let text = config.borrow().text().to_owned();
+            let refusal = refusal.borrow().clone();
             let ports = Some((me.name.clone(), me.api_port, me.monitor_port));
             let json = serde_json::to_vec(&LastGood { text, refusal, ports })?;
             // The command reports a failure itself.
@@ -66,7 +70,7 @@ pub(super) async fn serve(
     }
 }
 
-/// Asks the nodes on this machine that follow `file`.
+/// Returns the configurations of all running nodes on this machine that were started with `file`.
 #[must_use]
 pub fn ask(file: &Path) -> Vec<LastGood> {
     let Ok(prefix) = socket_prefix(file) else { return Vec::new() };
@@ -82,28 +86,34 @@ fn ask_at(name: &str, file: &Path) -> io::Result<LastGood> {
     socket.set_write_timeout(Some(TIMEOUT))?;
     socket.set_read_timeout(Some(TIMEOUT))?;
     socket.connect(&SockAddr::unix(name)?)?;
-    // Any user can open such a socket, and a command sends its token where the answer says.
+    // Any local user could listen under this name, and the command will send its token to the
+    // addresses in the response. So check who is listening.
     if !is_trusted(socket_peercred(&socket)?.uid.as_raw(), file) {
         return Err(io::ErrorKind::PermissionDenied.into());
     }
     Ok(serde_json::from_str(&io::read_to_string(socket)?)?)
 }
 
-/// Names the directory by its inode: containers that share a network have other files at one path.
+/// Returns the socket name for `file`, without the node id at its end.
+///
+/// The directory is identified by its inode, not its path: containers that share a network
+/// namespace also share abstract sockets, but have different files at the same path.
 fn socket_prefix(file: &Path) -> io::Result<String> {
     let directory = file.with_file_name(".").metadata()?;
     let name = xxh3_64(file.file_name().unwrap_or_default().as_encoded_bytes());
     Ok(format!("\0paxosd/{:x}/{:x}/{name:x}/", directory.dev(), directory.ino()))
 }
 
+/// Returns whether `user` is root, this process's user, or the owner of `file` or of the installed
+/// data directory.
 fn is_trusted(user: u32, file: &Path) -> bool {
-    let owns = |path: &Path| path.metadata().is_ok_and(|it| it.uid() == user);
+    let owns = |path: &Path| path.metadata().is_ok_and(|entry| entry.uid() == user);
     user == 0 || user == geteuid().as_raw() || owns(file) || owns(Path::new(INSTALLED_DATA))
 }
 
 /// Whether all users can read `file`.
 fn is_public(file: &Path) -> bool {
-    let allows = |path: &Path, bit| path.metadata().is_ok_and(|it| it.mode() & bit != 0);
-    let is_reachable = |path: &Path| path.ancestors().skip(1).all(|it| allows(it, 0o001));
+    let allows = |path: &Path, bit| path.metadata().is_ok_and(|entry| entry.mode() & bit != 0);
+    let is_reachable = |path: &Path| path.ancestors().skip(1).all(|entry| allows(entry, 0o001));
     allows(file, 0o004) && file.canonicalize().is_ok_and(|path| is_reachable(&path))
 }

@@ -1,7 +1,11 @@
-//! Runs a node: the task of its role, gossip and links.
+//! Runs a node: the task of its role, gossip, and the links to other nodes.
 //!
-//! Each role has a folder with its task. `start` starts and stops a node, and [`shared`] has what
-//! all its parts use. [`client`] has what the API may call; this crate knows no routes.
+//! The pure core (`paxosd_core`) makes the protocol's decisions. This crate feeds the core with
+//! messages and time, and carries out its effects on the network and the disk.
+//!
+//! Each role has a folder with its task. The module `start` starts and stops a node, and [`shared`]
+//! holds the state that all parts of a node use. [`client`] contains the calls that the API may
+//! make; this crate knows nothing about HTTP routes.
 
 pub mod acceptor;
 pub mod access;
@@ -72,11 +76,11 @@ pub use self::shared::Shared;
 #[doc(hidden)]
 pub use self::views::{Settings, Streams};
 
-/// An acceptor trims its log again when the learners have stored this many more slots than it has
-/// trimmed.
+/// An acceptor trims its journal once the learners have stored this many slots beyond its last
+/// trimmed slot.
 pub const TRIM_SLOTS: u64 = 1000;
 
-/// Sends the reply. A caller that has disconnected is not an error.
+/// Sends `value` to a caller that waits on `reply`. A caller that has disconnected is not an error.
 pub(crate) fn answer<T>(reply: oneshot::Sender<T>, value: T) {
     if reply.send(value).is_err() {
         debug!("the caller has disconnected");

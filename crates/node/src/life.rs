@@ -1,4 +1,7 @@
-//! The [`Life`] that the nodes of a machine share. Its ports follow it.
+//! Tracks whether this machine is still a member of the cluster.
+//!
+//! The nodes of a machine share one [`Life`]. When it says that the machine was removed or has
+//! formed a second cluster, the machine's ports refuse callers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,16 +15,19 @@ use tracing::warn;
 
 use super::Shared;
 
-/// How long callers stay connected while the call that has removed their machine lacks its answer.
+/// How long the ports wait for the response to the call that removed this machine, before they
+/// disconnect the callers.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
-/// The kind of its events.
+/// The event kind under which membership changes of this machine are logged.
 const KIND: &str = "machines";
 
+/// A machine's [`Life`], shared by its nodes and ports.
 #[derive(Debug, Clone, Default)]
 pub struct SharedLife {
     life: watch::Sender<Life>,
-    /// Each call that changes the members holds it for reading.
+    /// Each call that changes the members holds a read lock until it has responded. `changed_from`
+    /// takes the write lock to wait for these calls.
     calls: Arc<RwLock<()>>,
 }
 
@@ -39,28 +45,30 @@ impl SharedLife {
         self.life.borrow()
     }
 
-    /// Why the machine refuses its callers, if it does.
+    /// Returns why the machine refuses its callers, or `None` if it serves them.
     #[must_use]
     pub fn refusal(&self) -> Option<ServiceRefusal> {
         self.get().refusal()
     }
 
-    /// Waits until the refusal is no longer the `known` one, and the call that caused this has its
-    /// answer.
+    /// Waits until the reason for refusing callers differs from `known`, and until the member call
+    /// that caused the change has sent its response.
     pub async fn changed_from(&self, known: Option<ServiceRefusal>) {
         // The sender is part of `self`, so the channel stays open.
         drop(self.life.subscribe().wait_for(|life| life.refusal() != known).await);
         drop(timeout(ANSWER_MAX, self.calls.write()).await);
     }
 
-    /// A call that may remove this machine keeps the result until it has its answer.
+    /// Returns a guard that delays the disconnection of callers. A call that may remove this
+    /// machine holds the guard until it has sent its response.
     pub async fn member_call(&self) -> RwLockReadGuard<'_, ()> {
         self.calls.read().await
     }
 }
 
 impl Shared {
-    /// Tells the life of this node's machine something, if it runs on one.
+    /// Applies `change` to the [`Life`] of this node's machine, and logs if the machine begins or
+    /// ceases to refuse callers. Does nothing for a node with ports of its own.
     pub(super) fn change_life(&self, change: impl FnOnce(&mut Life, &Machine)) {
         let config = self.config();
         let Some(own) = config.sharing_machine(&self.me.name).and_then(MachineConfig::line) else {

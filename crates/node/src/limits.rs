@@ -1,4 +1,4 @@
-//! How much callers use of the limits that they share.
+//! Reports the usage of the limits that all callers share: connections, and memory for watches.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -22,7 +22,7 @@ struct OpenPort {
 }
 
 impl Ports {
-    /// Adds a port. Its server keeps the limit in the returned number.
+    /// Registers a port. The port's server must store its connection limit in the returned counter.
     pub fn add(&self, number: u16, slots: ConnectionSlots) -> Arc<AtomicUsize> {
         let connections_max = Arc::<AtomicUsize>::default();
         let port = OpenPort { number, slots, connections_max: connections_max.clone() };
@@ -30,7 +30,7 @@ impl Ports {
         connections_max
     }
 
-    /// The use of each port.
+    /// Returns the connection usage of each port.
     pub fn used(&self) -> Vec<Used> {
         let ports = self.0.lock();
         let used = |port: &OpenPort| Used {
@@ -43,7 +43,7 @@ impl Ports {
     }
 }
 
-/// The use of the memory for watches and for callers that wait for locks.
+/// Returns the usage of the memory budget for watches and lock waiters.
 #[must_use]
 pub fn watches_used() -> Used {
     let budget = &Budgets::of_process().watches;

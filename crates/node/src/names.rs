@@ -1,6 +1,7 @@
-//! The names of nodes, also of those that the configuration does not list.
+//! Finds a display name for each node, including nodes that the configuration does not list.
 //!
-//! An id misleads people: `acceptor 2` may be acceptor1, while acceptor2 votes.
+//! Showing the id instead would mislead people: the acceptor with id 2 may be named `acceptor1`,
+//! while `acceptor2` is another node.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -16,25 +17,28 @@ use super::peers::Directory;
 /// The key under which each node publishes its name in gossip.
 pub(super) const GOSSIP_KEY: &str = "name";
 
-/// The last name of each id, from earlier configurations and from gossip. Clones share them.
+/// The last known name of each node id, from earlier configurations and from gossip. Clones share
+/// the map.
 #[derive(Debug, Clone, Default)]
 pub(super) struct KnownNames(Arc<Mutex<BTreeMap<NodeId, String>>>);
 
 impl KnownNames {
-    /// Keeps `names`, as far as they are valid. Returns all that are known.
+    /// Stores the valid names among `names`, and returns all known names. A name that moves to
+    /// another id is removed from its old id.
     pub(super) fn remember<'n>(
         &self,
         names: impl Iterator<Item = (NodeId, &'n str)>,
     ) -> BTreeMap<NodeId, String> {
         let mut known = self.0.lock();
         for (node, name) in names.filter(|(_, name)| is_name(name)) {
-            known.retain(|_, its| its != name);
+            known.retain(|_, known_name| known_name != name);
             known.insert(node, name.to_owned());
         }
         known.clone()
     }
 
-    /// The name of `node`, for people. Only if none is known, it is called by its role and id.
+    /// Returns the display name of `node`. Falls back to its role and id if no name is known, or if
+    /// a configured node now has that name.
     pub(super) fn of(&self, config: &Config, directory: &Directory, node: NodeId) -> String {
         if let Some(node) = config.node(node) {
             return node.name.clone();
@@ -49,13 +53,14 @@ impl KnownNames {
     }
 }
 
-/// The host name of `node`, if it is the only node there, as on Kubernetes.
+/// Returns the host name of `node` if no other node runs on that host, as on Kubernetes.
 fn own_host(config: &Config, directory: &Directory, node: NodeId) -> Option<String> {
     let host = directory.0.get(&node)?.address.host.as_str();
     let is_name = host.parse::<IpAddr>().is_err() && host != "localhost";
-    let here = config.nodes.iter().map(|it| (it.id, it.host.as_str()));
-    let mut here = here.chain(directory.0.values().map(|it| (it.id, it.address.host.as_str())));
-    (is_name && !here.any(|(id, other)| other == host && id != node)).then(|| host.to_owned())
+    let hosts = config.nodes.iter().map(|peer| (peer.id, peer.host.as_str()));
+    let mut hosts =
+        hosts.chain(directory.0.values().map(|peer| (peer.id, peer.address.host.as_str())));
+    (is_name && !hosts.any(|(id, other)| other == host && id != node)).then(|| host.to_owned())
 }
 
 #[cfg(test)]
@@ -66,11 +71,11 @@ mod tests {
 
     #[test]
     fn an_unlisted_node_has_its_last_name_unless_a_listed_one_has_that() {
-        let (names, nobody) = (KnownNames::default(), Directory(BTreeMap::new()));
+        let (names, no_peers) = (KnownNames::default(), Directory(BTreeMap::new()));
         let id = |id| NodeId::new(id).unwrap();
         let of = |machine: &str, node| {
             let text = format!("machines: [{{name: m, host: h, {machine}}}]");
-            names.of(&Config::parse(String::new(), text, &Env::new()).unwrap(), &nobody, id(node))
+            names.of(&Config::parse(String::new(), text, &Env::new()).unwrap(), &no_peers, id(node))
         };
         assert_eq!(of("number: 2", 2), "acceptor1");
         assert_eq!(of("ids: [5, 7, 9, 11]", 2), "node 2");

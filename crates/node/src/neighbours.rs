@@ -1,5 +1,5 @@
-//! Passes messages in memory between nodes that run in the same process. Nothing is encoded, and
-//! a value is not copied.
+//! Passes messages in memory between *neighbours*, the nodes that run in the same process. Messages
+//! are not encoded, and values are not copied.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -25,25 +25,29 @@ use super::polled::Polled;
 use super::reload::FileText;
 use super::roster::{self, SharedRoster};
 
-/// Who runs in this process, and how to reach those that have started.
+/// The nodes of this process, the handles of those that have started, and the resources that they
+/// share.
 #[derive(Debug)]
 pub struct Neighbours {
     nodes: BTreeSet<NodeId>,
-    /// Locked only to look something up, never while waiting.
+    /// The nodes that can receive messages. The lock is never held while waiting.
     started: RwLock<BTreeMap<NodeId, Neighbour>>,
     learner: OnceLock<(LearnerId, LearnerHandle)>,
     /// The acceptor that started first, with its metrics.
     pub(super) acceptor: OnceLock<(AcceptorHandle, Metrics)>,
     /// The metrics of the learner that started first.
     pub(super) learner_metrics: OnceLock<Metrics>,
-    /// Counted from the first scrape on, so that other clusters do not pay for it.
+    /// The traffic counters. They are created by the first scrape of the metrics, so a cluster that
+    /// is never scraped does not pay for counting.
     pub(super) traffic: OnceLock<Traffic>,
     gossips: BTreeMap<NodeId, OnceLock<(GossipHandle, ClusterId)>>,
-    /// By the numbers of the machines.
+    /// The local member table and the membership state of each machine, by machine number.
     machines: Mutex<BTreeMap<u64, (SharedRoster, SharedLife)>>,
     pub(super) trunks: Arc<Trunks>,
     pub(super) gossip_pool: SharedPool,
+    /// The configuration file's text, read once for all nodes of the process.
     pub(super) file: Polled<FileText>,
+    /// The process's memory limit, read once for all nodes of the process.
     pub(super) memory_bytes: Polled<u64>,
 }
 
@@ -54,7 +58,7 @@ struct Neighbour {
 }
 
 impl Neighbours {
-    /// The nodes that this process runs. None has started.
+    /// Creates the registry for a process that runs `nodes`. None of them has started yet.
     #[must_use]
     pub fn new(nodes: BTreeSet<NodeId>) -> Self {
         let gossips = nodes.iter().map(|node| (*node, OnceLock::new())).collect();
@@ -74,13 +78,15 @@ impl Neighbours {
         }
     }
 
-    /// See [`ClusterId::is_wanted_by_namesake`].
+    /// Returns whether, within the last `time`, another cluster with the same name has contacted
+    /// any node of this process as its member. See [`ClusterId::is_wanted_by_namesake`].
     pub(super) fn is_wanted_by_namesake(&self, time: std::time::Duration) -> bool {
         let mut started = self.gossips.values().filter_map(OnceLock::get);
         started.any(|(_, cluster)| cluster.is_wanted_by_namesake(time))
     }
 
-    /// What the nodes on the machine of `node` share. The first call reads it from the disk.
+    /// Returns the local member table and the membership state that the nodes on the machine of
+    /// `node` share. The first call for a machine reads the table from disk.
     pub(super) fn machine(&self, config: &Config, node: &NodeConfig) -> (SharedRoster, SharedLife) {
         let Some(machine) = config.sharing_machine(&node.name) else { return Default::default() };
         let load = || {
@@ -101,7 +107,7 @@ impl Neighbours {
     /// All nodes of this process except `node`.
     #[must_use]
     pub fn others(&self, node: NodeId) -> BTreeSet<NodeId> {
-        self.nodes.iter().copied().filter(|it| *it != node).collect()
+        self.nodes.iter().copied().filter(|other| *other != node).collect()
     }
 
     /// Whether this process runs `node`, so that no link is needed.
@@ -110,38 +116,38 @@ impl Neighbours {
         self.nodes.contains(&node)
     }
 
-    /// Whether `node` takes messages.
+    /// Whether `node` runs in this process and has started, so that it can receive messages.
     #[must_use]
     pub fn is_up(&self, node: NodeId) -> bool {
         self.started.read().contains_key(&node)
     }
 
-    /// The learner of this process that started first. Gateways beside it read long answers from
-    /// it.
+    /// Returns the learner of this process that started first. Gateways in this process read long
+    /// responses directly from it.
     pub(super) fn learner(&self) -> Option<&(LearnerId, LearnerHandle)> {
         self.learner.get()
     }
 
-    /// Notes that a learner has started.
+    /// Registers a learner that has started. Only the first one is kept.
     pub(super) fn add_learner(&self, id: LearnerId, handle: &LearnerHandle) {
         self.learner.get_or_init(|| (id, handle.clone()));
     }
 
-    /// The gossip of `node`, if it runs in this process and belongs to `cluster`.
+    /// Returns the gossip handle of `node`, if it runs in this process and belongs to `cluster`.
     pub(super) fn gossip(&self, node: NodeId, cluster: &ClusterId) -> Option<&GossipHandle> {
-        let (gossip, its) = self.gossips.get(&node)?.get()?;
-        (its == cluster).then_some(gossip)
+        let (gossip, its_cluster) = self.gossips.get(&node)?.get()?;
+        (its_cluster == cluster).then_some(gossip)
     }
 
-    /// Notes that the gossip of `node` has started.
+    /// Registers the gossip handle of `node`, whose gossip task has started.
     pub(super) fn add_gossip(&self, node: NodeId, gossip: GossipHandle, cluster: ClusterId) {
-        if let Some(place) = self.gossips.get(&node) {
-            place.get_or_init(|| (gossip, cluster));
+        if let Some(cell) = self.gossips.get(&node) {
+            cell.get_or_init(|| (gossip, cluster));
         }
     }
 
-    /// Lets `node` take messages from now on. It and those that have started before get the events
-    /// of new links between them.
+    /// Lets `node` receive messages from now on. Sends a link-up event in both directions between
+    /// `node` and each neighbour that started earlier.
     pub async fn start(
         &self,
         node: NodeId,
@@ -171,32 +177,32 @@ impl Neighbours {
         let started = self.started.read();
         let Some(neighbour) = started.get(&node) else { return messages.len() };
         let inboxes = neighbour.inboxes.clone();
-        // An acceptor may answer at once, which leads here again.
+        // Release the lock first: an idle acceptor may reply at once, which calls `send` again.
         drop(started);
         inboxes.take(messages)
     }
 }
 
-/// How many bytes of values a message holds.
+/// Returns the total size, in bytes, of the values in `message`.
 pub(super) fn value_bytes(message: &Message) -> usize {
-    let all = |accepted: &[Accepted]| accepted.iter().map(|it| it.batch.len()).sum();
+    let batch_bytes = |accepted: &[Accepted]| accepted.iter().map(|vote| vote.batch.len()).sum();
     match message {
         Message::Acceptor(ToAcceptor::Accept { batch, .. })
         | Message::Learner(
             ToLearner::Proposed(Accepted { batch, .. }) | ToLearner::Chosen(Accepted { batch, .. }),
         ) => batch.len(),
-        Message::Proposer(ToProposer::Promise { accepted, .. }) => all(accepted),
+        Message::Proposer(ToProposer::Promise { accepted, .. }) => batch_bytes(accepted),
         Message::Proposer(ToProposer::Submit { commands, .. }) => {
             commands.iter().map(|it| it.command.len()).sum()
         }
-        Message::Learner(ToLearner::Votes { votes, .. }) => all(votes),
-        Message::Learner(ToLearner::Entries { entries, .. }) => all(entries),
+        Message::Learner(ToLearner::Votes { votes, .. }) => batch_bytes(votes),
+        Message::Learner(ToLearner::Entries { entries, .. }) => batch_bytes(entries),
         Message::Learner(ToLearner::Snapshot { bytes, .. }) => bytes.len(),
         Message::Gateway(ToGateway::Notices { notices, .. }) => {
             notices.iter().map(|it| it.keys.len()).sum()
         }
         Message::Gateway(ToGateway::Pages { pages, .. }) => {
-            pages.iter().filter_map(|it| it.body.as_ref()).map(bytes::Bytes::len).sum()
+            pages.iter().filter_map(|page| page.body.as_ref()).map(bytes::Bytes::len).sum()
         }
         Message::Relay(ToRelay::Carry { envelope, .. }) => value_bytes(&envelope.message),
         Message::Relay(_)
@@ -222,7 +228,7 @@ mod tests {
         NodeId::new(id).unwrap()
     }
 
-    /// An acceptor whose witness can queue `inputs_max` inputs.
+    /// Creates the inboxes of an acceptor whose pre-vote responder can queue `inputs_max` inputs.
     fn acceptor(inputs_max: usize) -> (Arc<Inboxes>, Inbox) {
         let (witness, inbox) = mpsc::channel(inputs_max);
         let mut inboxes = Inboxes::of(Role::Acceptor);
@@ -230,7 +236,7 @@ mod tests {
         (Arc::new(inboxes), inbox)
     }
 
-    fn question(nonce: u64) -> Envelope {
+    fn pre_vote_request(nonce: u64) -> Envelope {
         let message = Message::Witness(ToWitness::IsLeaderAlive { nonce });
         Envelope { from: node(1), epoch: None, message }
     }
@@ -238,7 +244,7 @@ mod tests {
     fn nonces(inbox: &mut Inbox) -> Vec<u64> {
         let mut nonces = Vec::new();
         while let Ok(Input::Messages(messages)) = inbox.try_recv() {
-            nonces.extend(messages.map(|it| match it.message {
+            nonces.extend(messages.map(|received| match received.message {
                 ToWitness::IsLeaderAlive { nonce } => nonce,
                 ToWitness::Heartbeat { .. } | ToWitness::Resign { .. } => panic!("not sent"),
             }));
@@ -253,7 +259,7 @@ mod tests {
         let (second, mut second_hears) = mpsc::channel(4);
         neighbours.start(node(1), acceptor(1).0, first).await;
         assert!(neighbours.has(node(2)) && !neighbours.is_up(node(2)));
-        assert_eq!(neighbours.send(node(2), vec![question(1)]), 1, "it has not started");
+        assert_eq!(neighbours.send(node(2), vec![pre_vote_request(1)]), 1, "it has not started");
         assert!(first_hears.try_recv().is_err());
         neighbours.start(node(2), acceptor(1).0, second).await;
         assert_eq!(first_hears.try_recv(), Ok(LinkEvent::OutboundUp(node(2))));
@@ -266,13 +272,17 @@ mod tests {
         let neighbours = Neighbours::new(BTreeSet::from([node(1), node(2)]));
         let (inboxes, mut inbox) = acceptor(2);
         neighbours.start(node(2), inboxes, mpsc::channel(1).0).await;
-        assert_eq!(neighbours.send(node(2), vec![question(1), question(2)]), 0);
-        assert_eq!(neighbours.send(node(2), vec![question(3)]), 0);
-        assert_eq!(neighbours.send(node(2), vec![question(4), question(5)]), 2);
+        assert_eq!(neighbours.send(node(2), vec![pre_vote_request(1), pre_vote_request(2)]), 0);
+        assert_eq!(neighbours.send(node(2), vec![pre_vote_request(3)]), 0);
+        assert_eq!(neighbours.send(node(2), vec![pre_vote_request(4), pre_vote_request(5)]), 2);
         assert_eq!(nonces(&mut inbox), [1, 2, 3]);
         let other = Message::Learner(ToLearner::AskEpoch);
-        let other = Envelope { message: other, ..question(0) };
-        assert_eq!(neighbours.send(node(2), vec![other, question(6)]), 1, "it is no learner");
+        let other = Envelope { message: other, ..pre_vote_request(0) };
+        assert_eq!(
+            neighbours.send(node(2), vec![other, pre_vote_request(6)]),
+            1,
+            "it is no learner"
+        );
         assert_eq!(nonces(&mut inbox), [6]);
     }
 }

@@ -3,7 +3,8 @@
 use paxosd_config::{Config, NodeConfig, Url};
 use paxosd_http::Address;
 
-/// The address at which a node reaches itself. `host` is where it listens; `None` means everywhere.
+/// Returns the address at which a node reaches itself. `host` is the address that it listens on,
+/// and `None` means all interfaces.
 #[must_use]
 pub fn own_host(host: Option<&str>) -> String {
     let is_any = |host: &&str| {
@@ -12,8 +13,10 @@ pub fn own_host(host: Option<&str>) -> String {
     host.filter(|host| !is_any(host)).unwrap_or("127.0.0.1").to_owned()
 }
 
-/// Where the machine of `me` listens, if `address` is its own name and peer port. The name may come
-/// into DNS only when the machine is ready.
+/// If `address` is the host name and peer port of this node's own machine, returns the local
+/// address at which that port listens.
+///
+/// This avoids a DNS lookup, because the name may appear in DNS only once the machine is ready.
 pub(super) fn own_listener(config: &Config, me: &NodeConfig, address: &Address) -> Option<Address> {
     let own = config.sharing_machine(&me.name)?;
     let is_own =
@@ -27,12 +30,15 @@ pub(super) fn own_listener(config: &Config, me: &NodeConfig, address: &Address) 
     })
 }
 
-/// The `listen_address` and the host of `node`, if only that node calls this address. It then
-/// expects the certificate of its host there, so no certificate needs to name the address.
+/// Returns the configured `listen_address` and the host name of `node`, if no node is listed at
+/// that address, so that only the node itself connects to it.
+///
+/// The node then expects its host's certificate at that address, so no certificate needs to name
+/// the address.
 #[must_use]
 pub fn own_alias(config: &Config, node: &NodeConfig) -> Option<(String, String)> {
-    let address = config.listen_address.as_deref().filter(|it| own_host(Some(it)) == *it)?;
-    let is_listed = config.nodes.iter().any(|it| it.host.eq_ignore_ascii_case(address));
+    let address = config.listen_address.as_deref().filter(|host| own_host(Some(host)) == *host)?;
+    let is_listed = config.nodes.iter().any(|listed| listed.host.eq_ignore_ascii_case(address));
     (!is_listed).then(|| (address.to_owned(), config.node(node.id).unwrap_or(node).host.clone()))
 }
 

@@ -1,11 +1,11 @@
-//! Lets the nodes of a process share one reading of something that each of them polls.
+//! Caches a value that every node of a process polls, so that it is read only once for all of them.
 
 use std::time::Duration;
 
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-/// The last reading, and when it began.
+/// The last value that was read, and the time at which the read began.
 #[derive(Debug)]
 pub(super) struct Polled<T>(Mutex<Option<(Instant, T)>>);
 
@@ -14,8 +14,8 @@ impl<T: Clone + Send + 'static> Polled<T> {
         Self(Mutex::const_new(None))
     }
 
-    /// A reading that is younger than `age_max`. `read` runs on a thread that may block. Returns
-    /// `None` when the runtime is shutting down.
+    /// Returns the cached value if it is younger than `age_max`, and otherwise calls `read` on a
+    /// thread that may block. Returns `None` when the runtime is shutting down.
     pub(super) async fn get(
         &self,
         age_max: Duration,

@@ -1,4 +1,4 @@
-//! Finds out whether a client node can serve keys, and tells those who wait for it as for etcd.
+//! Checks whether a client node can serve keys, and announces its readiness as etcd does.
 
 use std::ffi::OsStr;
 use std::io;
@@ -25,18 +25,20 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 /// The pause between two probes at the start.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Why a machine of a second cluster is not healthy.
+/// The health failure of a machine that has formed a second cluster by mistake.
 pub const SECOND_CLUSTER: &str = ServiceRefusal::SecondCluster.reason();
 
-/// Why a node that works by itself is no help to the cluster.
+/// The health failure of a node that runs, but that the leader does not reach directly.
 const NOT_REACHED: &str = "no leader reaches this node directly; check its address and the network";
 
-/// How long old keys stay hidden after a start without a quorum.
+/// The longest time after a start for which stale reads wait for a quorum.
 const FIRST_READ_MAX: Duration = Duration::from_secs(30);
 
-/// Members call a missing one again within a few seconds.
+/// A machine counts as a second cluster for this long after another cluster's member has called it.
+/// Members retry a missing member within a few seconds.
 const CALLED_WITHIN: Duration = Duration::from_secs(15);
 
+/// A health check that passes only if this machine is part of a working quorum.
 #[derive(Debug)]
 pub struct QuorumProbe {
     shared: Arc<Shared>,
@@ -44,7 +46,7 @@ pub struct QuorumProbe {
 }
 
 impl QuorumProbe {
-    /// `None` unless this is a client node with `etcd.quorum_health`.
+    /// Creates the probe. Returns `None` unless this is a client node with `etcd.quorum_health`.
     pub fn of(shared: &Arc<Shared>, roles: &Roles) -> Option<Self> {
         let is_wanted = shared.config().etcd.quorum_health && shared.me.role == Role::Client;
         let gateway = roles.gateway.clone().filter(|_| is_wanted)?;
@@ -52,8 +54,10 @@ impl QuorumProbe {
         Some(Self { shared: shared.clone(), kv })
     }
 
-    /// Why the machine is no part of a working quorum. Whoever waits for its health may stop the
-    /// next machine then, so it is not enough that the others serve its reads.
+    /// Returns why this machine is not part of a working quorum, or `None` if it is healthy.
+    ///
+    /// A rolling restart stops the next machine as soon as this one is healthy. So a successful
+    /// read is not enough, because the other machines could have served it.
     pub async fn fault(&self) -> Option<&'static str> {
         let shared = &self.shared;
         let can_read = shared.leader().is_some()
@@ -67,15 +71,19 @@ impl QuorumProbe {
     }
 }
 
-/// Why this node could not stand in for another one. Heartbeats show that the leader reaches it. A
-/// detour does not count, because it may lead through the machine that stops next.
+/// Returns why the cluster could not rely on this node if another node stopped, or `None` if it
+/// could.
+///
+/// The leader's heartbeats must reach this node directly. A relay is not enough, because it may run
+/// on the machine that stops next.
 pub fn voter_fault(shared: &Shared) -> Option<&'static str> {
     let is_direct = |leader| shared.peers.leader_by_detour() != Some(leader);
     let is_reached = shared.leader_node().is_some_and(is_direct) && !shared.is_cut_off();
     machine_fault(shared).or((!is_reached).then_some(NOT_REACHED))
 }
 
-/// The same, but it gives an election some time.
+/// Like [`voter_fault`], but waits up to three seconds for a leader, so that an election in
+/// progress is not reported as a fault.
 pub async fn lasting_voter_fault(shared: &Shared) -> Option<&'static str> {
     let reached = async {
         while voter_fault(shared) == Some(NOT_REACHED) {
@@ -85,15 +93,19 @@ pub async fn lasting_voter_fault(shared: &Shared) -> Option<&'static str> {
     timeout(TIMEOUT, reached).await.map_or(Some(NOT_REACHED), |()| machine_fault(shared))
 }
 
-/// Is cancelled when stale reads may be served. A member of etcd serves only once it has
-/// joined, so its callers expect no value that was replaced while it was down.
+/// Returns a token that is cancelled once stale reads may be served.
+///
+/// An etcd member serves only after it has joined its cluster, so its callers never see a value
+/// that was overwritten while the member was down. A node that was started with etcd's flags
+/// therefore waits for one linearizable read, for at most 30 s. For any other node, the token is
+/// cancelled at once.
 pub fn first_read(shared: &Shared) -> CancellationToken {
     let done = CancellationToken::new();
-    let ends = done.clone().drop_guard();
+    let cancel_on_drop = done.clone().drop_guard();
     if shared.config().is_from_flags() {
         let neighbours = shared.neighbours.clone();
         let read = timeout(FIRST_READ_MAX, async move {
-            let _ends = ends;
+            let _cancel_on_drop = cancel_on_drop;
             while !matches!(timeout(TIMEOUT, read_here(&neighbours)).await, Ok(Some(()))) {
                 sleep(POLL_INTERVAL).await;
             }
@@ -104,13 +116,15 @@ pub fn first_read(shared: &Shared) -> CancellationToken {
     done
 }
 
-/// A linearizable read at the learner of this process, which serves the stale ones.
+/// Performs a linearizable read at this process's learner, which is the learner that serves stale
+/// reads. Returns `None` if the read fails.
 async fn read_here(neighbours: &Neighbours) -> Option<()> {
     let (_, learner) = neighbours.learner()?;
     learner.ask(|reply| Call::Keys(true, reply)).await?.ok().map(drop)
 }
 
-/// Why the machine of this node could not stand in for another one.
+/// Returns why the cluster could not rely on this machine's acceptor and learner if another machine
+/// stopped, or `None` if it could.
 fn machine_fault(shared: &Shared) -> Option<&'static str> {
     let neighbours = &shared.neighbours;
     let state = neighbours.acceptor.get().map(|(acceptor, _)| acceptor.status().state);
@@ -130,16 +144,19 @@ fn machine_fault(shared: &Shared) -> Option<&'static str> {
     }
 }
 
-/// Whether this machine has formed a cluster alone, while the cluster that it belongs to runs. That
-/// happens to the first member of a grown cluster if it loses its disk, and keeps its flags. Calls
-/// that prove nothing count here too, so only its health may depend on this.
+/// Returns whether this machine has formed a cluster by itself, while its real cluster is running.
+///
+/// That happens when the first member of a cluster that has since grown loses its disk, and
+/// restarts with its original flags. Unauthenticated calls can also make the result true, so only
+/// the health check may depend on it.
 pub fn is_second_cluster(shared: &Shared) -> bool {
     let life = shared.life.get();
     life.refusal() == Some(ServiceRefusal::SecondCluster)
         || life.may_be_second_cluster() && shared.neighbours.is_wanted_by_namesake(CALLED_WITHIN)
 }
 
-/// When the probe first passes, logs the line that scripts wait for, and tells systemd.
+/// Starts a task that waits until the quorum probe first passes. The task then logs the line that
+/// etcd's scripts wait for, and notifies systemd.
 pub fn announce(shared: &Arc<Shared>, roles: &Roles) {
     let Some(probe) = QuorumProbe::of(shared, roles) else { return };
     let announced = shared.closing.clone().run_until_cancelled_owned(async move {
@@ -147,14 +164,14 @@ pub fn announce(shared: &Arc<Shared>, roles: &Roles) {
             sleep(POLL_INTERVAL).await;
         }
         info!("ready to serve client requests");
-        if let Some(Err(error)) = std::env::var_os("NOTIFY_SOCKET").map(|it| notify(&it)) {
+        if let Some(Err(error)) = std::env::var_os("NOTIFY_SOCKET").map(|socket| notify(&socket)) {
             warn!(%error, "cannot tell systemd that this node is ready");
         }
     });
     shared.tracker.spawn(async { announced.await.unwrap_or(()) });
 }
 
-/// Sends what a unit with `Type=notify` waits for.
+/// Sends `READY=1` to systemd's `socket`, for a unit with `Type=notify`.
 fn notify(socket: &OsStr) -> io::Result<()> {
     let address = match socket.as_encoded_bytes().strip_prefix(b"@") {
         Some(name) => SocketAddr::from_abstract_name(name)?,

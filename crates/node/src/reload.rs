@@ -1,8 +1,8 @@
-//! Watches the configuration file and applies the changes that a running node can take.
+//! Watches the configuration file, and applies the changes that need no restart.
 //!
-//! It reads the file every second, and at once on SIGHUP. inotify would not be reliable: it reports
-//! nothing for changes on another machine's disk, in a mounted directory or on a network file
-//! system. It also reports different events for a file that is written in place, replaced by a
+//! The watcher reads the file every second, and at once on SIGHUP. inotify would not be reliable:
+//! it reports nothing for changes on another machine's disk, in a mounted directory or on a network
+//! file system. It also reports different events for a file that is written in place, replaced by a
 //! rename, or swapped by the symbolic link of Kubernetes. Comparing the text works everywhere.
 
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use super::clock::next_second;
 use super::telemetry::LogControl;
 use super::{Shared, access, gossip, last_good, roster};
 
-/// What a node needs to follow its configuration file.
+/// What a node needs to reload its configuration file.
 #[derive(Debug)]
 #[doc(hidden)]
 pub struct Reloads {
@@ -31,7 +31,7 @@ pub struct Reloads {
     pub hangup: Signal,
 }
 
-/// A changed file must stay the same for this long before it counts. An editor may still be
+/// A changed file must stay the same for this long before it is applied. An editor may still be
 /// writing, and half a file can be valid, with defaults for everything that is missing.
 pub(super) const SETTLE: Duration = Duration::from_millis(200);
 
@@ -41,25 +41,26 @@ pub(super) type FileText = Result<String, ConfigErrors>;
 struct Watcher {
     shared: Arc<Shared>,
     reloads: Reloads,
-    /// The file as it was when it was last applied or refused.
+    /// The content of the file when it was last applied or rejected.
     judged: FileText,
-    /// The file is good, but one that it names cannot be used, for this reason. Then it is tried
-    /// again at each look.
+    /// Why a token, key or certificate that an otherwise valid configuration names cannot be used.
+    /// While this is set, every poll tries the configuration again.
     waits_for: Option<String>,
-    /// The machines of the roster at the last look.
+    /// The machines in the local member table when it was last applied.
     machines: Option<Vec<Machine>>,
-    /// Why the node refuses the file, if it does.
+    /// Why the node has rejected the file, or `None` if it has accepted the file.
     refusal: watch::Sender<Option<String>>,
 }
 
-/// Starts the task.
+/// Starts the task that watches the configuration file and serves the last valid configuration.
 #[doc(hidden)]
 pub fn start(shared: &Arc<Shared>, reloads: Reloads) {
     shared.metrics.config_runs(shared.config().digest());
     let judged = Ok(shared.config().text().to_owned());
     let (refusal, refusals) = watch::channel(None);
-    let (origin, me, config) =
-        (reloads.origin.clone(), shared.me.clone(), shared.settings.subscribe());
+    let origin = reloads.origin.clone();
+    let me = shared.me.clone();
+    let config = shared.settings.subscribe();
     let serving = async move {
         if let Err(error) = last_good::serve(origin.path(), me, config, refusals).await {
             warn!(%error, "commands beside this node will fail if its file gets a mistake");
@@ -94,10 +95,11 @@ impl Watcher {
         }
     }
 
-    /// Applies the last good file again, if it has other machines now. A mistake in the present
-    /// file must not keep the node from them.
+    /// Applies the last valid file again if the machines in the local member table have changed. An
+    /// error in the current file must not keep the node from learning of new machines.
     async fn follow_roster(&mut self) {
-        let (running, roster) = (self.shared.config(), self.shared.roster());
+        let running = self.shared.config();
+        let roster = self.shared.roster();
         let machines = roster.as_ref().map(Roster::machines);
         if machines == self.machines {
             return;
@@ -106,7 +108,8 @@ impl Watcher {
         let new = roster::applied(&file, roster.as_ref());
         if new.lines() != running.lines() {
             self.judged = Ok(running.text().to_owned());
-            // If a certificate cannot be read now, the next look tries again.
+            // If a certificate cannot be read now, leave `self.machines` unchanged, so that the
+            // next poll tries again.
             if !self.follow(&new, self.waits_for.clone()).await && self.waits_for.is_some() {
                 return;
             }
@@ -114,9 +117,11 @@ impl Watcher {
         self.machines = machines;
     }
 
+    /// Reads the file, and applies it if it has changed and then stayed the same for [`SETTLE`].
     async fn look(&mut self) {
         self.follow_roster().await;
-        let (origin, file) = (self.reloads.origin.clone(), &self.shared.neighbours.file);
+        let origin = self.reloads.origin.clone();
+        let file = &self.shared.neighbours.file;
         let Some(found) = file.get(SETTLE, move || origin.read()).await else { return };
         if found == self.judged {
             if let Some(why) = self.waits_for.clone() {
@@ -130,7 +135,7 @@ impl Watcher {
         }
     }
 
-    /// The file as it is now; `None` when the runtime is shutting down.
+    /// Reads the file, bypassing the cache. Returns `None` when the runtime is shutting down.
     async fn read(&self) -> Option<FileText> {
         let origin = self.reloads.origin.clone();
         tokio::task::spawn_blocking(move || origin.read()).await.ok()
@@ -140,7 +145,8 @@ impl Watcher {
         self.judge_again(found, None).await;
     }
 
-    /// A refusal for the `known` reason is not reported again.
+    /// Parses `found`, and applies or rejects it. A rejection for the reason `known` has been
+    /// reported already, and is not reported again.
     async fn judge_again(&mut self, found: FileText, known: Option<String>) {
         self.judged.clone_from(&found);
         self.waits_for = None;
@@ -149,9 +155,10 @@ impl Watcher {
         self.shared.removing_file.send_replace(removing.map(Config::listing));
         match parsed {
             Ok(new) => {
-                let whole = roster::applied(&new, self.shared.roster_with(&new).as_ref());
-                // A refused file is no edit, unless its only fault is that it removes this machine.
-                if self.follow(&whole, known).await
+                let with_members = roster::applied(&new, self.shared.roster_with(&new).as_ref());
+                // A rejected file does not count as an edit of the members, unless its only fault
+                // is that it removes this machine.
+                if self.follow(&with_members, known).await
                     || self.is_removed_by(&new) && gossip::seeds(&new).is_ok()
                 {
                     self.shared.note_file(&new);
@@ -167,14 +174,15 @@ impl Watcher {
             && new.nodes.iter().all(|node| node.id != self.shared.me.id)
     }
 
-    /// Returns whether the node has accepted `new`.
+    /// Validates `new`, and applies it if possible. Returns whether the node has accepted it. A
+    /// rejection for the reason `known` is not reported again.
     async fn follow(&mut self, new: &Config, known: Option<String>) -> bool {
         let running = self.shared.config();
         let followed = self
             .reloads
             .origin
             .identify(new)
-            .and_then(|its| running.follow(new, &self.shared.me, &its));
+            .and_then(|identity| running.follow(new, &self.shared.me, &identity));
         let followed = match followed {
             Ok(followed) => followed,
             Err(errors) => {
@@ -182,7 +190,7 @@ impl Watcher {
                 return false;
             }
         };
-        // The file's own checks do not cover the rule about hosts, and other files.
+        // Parsing validates neither the host names for gossip nor the credential files.
         if let Err(error) = gossip::seeds(&followed.config) {
             self.refuse("invalid", &error.to_string());
             return false;
@@ -207,7 +215,8 @@ impl Watcher {
         let Followed { config, taken, waiting, conflict } = followed;
         self.shared.metrics.config_applied(config.digest(), waiting.len());
         self.refusal.send_replace(None);
-        let (shared, log) = (&self.shared, &self.reloads.log);
+        let shared = &self.shared;
+        let log = &self.reloads.log;
         if config.log.level != shared.config().log.level && !log.set_level(config.log.level) {
             self.warn(WAITS, "log.level has no effect while RUST_LOG is set".to_owned());
         }
@@ -237,19 +246,21 @@ impl Watcher {
     }
 }
 
-/// Why a node cannot use the tokens, keys or certificates that `config` names, if it cannot.
+/// Returns why the node cannot use the tokens, keys or certificates that `config` names, or `None`
+/// if it can.
 async fn unusable(config: &Config, me: &NodeConfig) -> Option<String> {
-    let (config, me) = (config.clone(), me.clone());
+    let config = config.clone();
+    let me = me.clone();
     tokio::task::spawn_blocking(move || access::read(&config, Some(&me))).await.ok()?.err()
 }
 
-/// Kinds of events.
+/// The kinds of the events that a reload logs.
 const APPLIED: &str = "config-applied";
 const WAITS: &str = "config-waits";
 const REFUSED: &str = "config-refused";
 const INVALID: &str = "config-invalid";
 
-/// All errors in one line.
+/// Joins all errors into one line.
 fn lines(errors: &ConfigErrors) -> String {
     let lines: Vec<String> = errors.iter().map(ToString::to_string).collect();
     lines.join("; ")

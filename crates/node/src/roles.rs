@@ -17,13 +17,13 @@ use super::learner::{self, LearnerHandle};
 use super::proposer::{self, ProposerHandle};
 use super::shared::Local;
 
-/// Inputs that may wait for a role.
+/// The maximum number of inputs that may wait in a role's inbox.
 const INPUTS_WAITING_MAX: usize = 4096;
 
 /// How long a role may take to report its state. After that, its event loop counts as stuck.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The roles of this node. Those that it does not have are `None`.
+/// The handles of this node's roles. The handle of a role that the node does not have is `None`.
 #[derive(Debug, Clone, Default)]
 pub struct Roles {
     /// Present in an acceptor.
@@ -37,34 +37,38 @@ pub struct Roles {
 }
 
 impl Roles {
-    /// The proposer's state. `None` if there is none, or it does not answer in time.
+    /// Returns the proposer's state, or `None` if this node has no proposer or it does not respond
+    /// in time.
     pub async fn proposer_status(&self) -> Option<ProposerStatus> {
         proposer_status(self.proposer.as_ref()).await
     }
 
-    /// The learner's state. `None` if there is none, or it does not answer in time.
+    /// Returns the learner's state, or `None` if this node has no learner or it does not respond in
+    /// time.
     pub async fn learner_status(&self) -> Option<LearnerStatus> {
         timeout(ASK_TIMEOUT, self.learner.as_ref()?.ask(learner::Call::Status)).await.ok()?
     }
 
-    /// The gateway's state. `None` if there is none, or it does not answer in time.
+    /// Returns the gateway's state, or `None` if this node has no gateway or it does not respond in
+    /// time.
     pub async fn gateway_status(&self) -> Option<gateway::TaskStatus> {
         timeout(ASK_TIMEOUT, self.gateway.as_ref()?.ask(gateway::Call::Status)).await.ok()?
     }
 }
 
-/// The state of `proposer`. `None` if there is none, or it does not answer in time.
+/// Returns the state of `proposer`, or `None` if it is absent or does not respond in time.
 pub async fn proposer_status(proposer: Option<&ProposerHandle>) -> Option<ProposerStatus> {
     timeout(ASK_TIMEOUT, proposer?.status()).await.ok()?
 }
 
-/// Starts the roles of this node. It reads their logs, so it may block for long.
+/// Starts the roles of this node. Replays their logs, so it may block for a long time.
 pub(super) fn start_roles(shared: &Arc<Shared>) -> anyhow::Result<(Roles, Inboxes)> {
     let mut roles = Roles::default();
     let mut inboxes = Inboxes::of_node(shared);
     let inputs_max = match shared.neighbours.count() {
         1 => INPUTS_WAITING_MAX,
-        // What a link would hold back waits here.
+        // Neighbours have no link with a send queue between them, so the inbox must also hold what
+        // that queue would.
         _ => INPUTS_WAITING_MAX + shared.config().limits.peer_queue_frames,
     };
     match shared.me.role {

@@ -1,5 +1,7 @@
-//! The [`Roster`] that the nodes of a machine share. Their configuration has its machines in place
-//! of those of the file, so dialling, certificates and admission all follow it.
+//! The local member table ([`Roster`]), which the nodes of a machine share.
+//!
+//! The nodes' configuration lists the machines of this table instead of those in the file. So
+//! dialling, certificate checks and admission all follow the table.
 
 use paxosd_config::{Config, MachineConfig};
 use paxosd_core::paxos::machines::{File, Roster};
@@ -9,13 +11,15 @@ use tokio::sync::watch;
 
 use super::Shared;
 
-/// Empty until a call has made the cluster's table of machines.
+/// A machine's local member table. It is `None` until the first member call has created the
+/// cluster's table of machines.
 pub(crate) type SharedRoster = watch::Sender<Option<Roster>>;
 
-/// Reads the roster of `machine`. Its file may have changed while it was down. Blocks.
+/// Reads the local member table of `machine` from disk, and applies any edits that were made to the
+/// configuration file while the machine was down. Blocks.
 pub(super) fn load(config: &Config, machine: &MachineConfig) -> SharedRoster {
-    let mut stored = roster::load(&config.roster_file(&machine.name)).filter(|it| {
-        it.epoch().cluster == config.cluster.name && it.own().number == machine.number()
+    let mut stored = roster::load(&config.roster_file(&machine.name)).filter(|roster| {
+        roster.epoch().cluster == config.cluster.name && roster.own().number == machine.number()
     });
     if let Some(roster) = &mut stored {
         note_file(roster, config);
@@ -23,16 +27,20 @@ pub(super) fn load(config: &Config, machine: &MachineConfig) -> SharedRoster {
     watch::Sender::new(stored)
 }
 
-/// `file` with the machines of `roster`, unless it lacks this machine.
+/// Returns the configuration `file` with its machines replaced by those of `roster`. Returns `file`
+/// unchanged if there is no table, or if `file` does not list this machine.
 #[must_use]
 pub fn applied(file: &Config, roster: Option<&Roster>) -> Config {
-    let is_listed = |it: &&Roster| {
-        file.lines().into_iter().flatten().any(|line| line.number == it.own().number)
+    let is_listed = |table: &&Roster| {
+        file.lines().into_iter().flatten().any(|line| line.number == table.own().number)
     };
-    roster.filter(is_listed).map_or_else(|| file.clone(), |it| file.with_machines(&it.machines()))
+    roster
+        .filter(is_listed)
+        .map_or_else(|| file.clone(), |table| file.with_machines(&table.machines()))
 }
 
-/// `paxosd etcd` writes its file from the roster, so that file has no edits.
+/// Records the machines that `file` lists in `roster`, as the operator's edits. Skips the file of
+/// `paxosd etcd`, which is generated from the table and so contains no edits.
 fn note_file(roster: &mut Roster, file: &Config) {
     let is_ours = file.cluster.name == roster.epoch().cluster && !file.is_from_flags();
     if let Some(lines) = file.lines().filter(|_| is_ours) {
@@ -41,22 +49,24 @@ fn note_file(roster: &mut Roster, file: &Config) {
 }
 
 impl Shared {
-    /// A copy of the roster, if the cluster has a table.
+    /// Returns a copy of the local member table, or `None` if the cluster has no table of machines.
     #[doc(hidden)]
     pub fn roster(&self) -> Option<Roster> {
         self.roster.borrow().clone()
     }
 
-    /// Whether the leader with `ballot`, or a later one, has sealed the newest table.
+    /// Returns whether the newest table of machines was sealed by the leader with `ballot`, or by a
+    /// later leader.
     pub(super) fn has_sealed(&self, ballot: Ballot) -> bool {
         self.roster
             .borrow()
             .as_ref()
-            .and_then(|it| it.epoch().succession)
-            .is_some_and(|it| it.ballot >= ballot)
+            .and_then(|roster| roster.epoch().succession)
+            .is_some_and(|succession| succession.ballot >= ballot)
     }
 
-    /// Takes the table of `epoch`, if it is news. The epoch must have begun in this cluster.
+    /// Updates the local member table from `epoch`, if that is newer. `epoch` must have begun in
+    /// this cluster.
     #[doc(hidden)]
     pub fn take_table(&self, epoch: &Epoch) {
         let config = self.config();
@@ -67,26 +77,30 @@ impl Shared {
             Some(roster) if roster.epoch().id().shares_cluster(&epoch.id()) => {
                 roster.on_epoch(epoch);
             }
-            // A restored cluster begins with its file.
+            // There is no table yet, or it belongs to the cluster from before a restore. Begin
+            // again from the configuration file.
             Some(_) | None => *roster = first(),
         });
         self.change_life(|life, own| life.on_epoch(own, epoch));
     }
 
-    /// The roster as it will be if the node accepts `file`.
+    /// Returns the local member table as it will be if the node accepts `file`.
     pub(super) fn roster_with(&self, file: &Config) -> Option<Roster> {
         let mut roster = self.roster()?;
         note_file(&mut roster, file);
         Some(roster)
     }
 
-    /// The file has changed. Only one node tells the roster, so versions keep their order.
+    /// Records a changed configuration file in the local member table. Only the machine's proposer
+    /// does so, because several nodes could record the file's versions out of order.
     pub(super) fn note_file(&self, file: &Config) {
         if self.me.role == Role::Proposer {
-            self.change_roster(|roster| roster.iter_mut().for_each(|it| note_file(it, file)));
+            self.change_roster(|roster| roster.iter_mut().for_each(|table| note_file(table, file)));
         }
     }
 
+    /// Applies `change` to the local member table, and notifies subscribers if the table has
+    /// changed.
     pub(super) fn change_roster(&self, change: impl FnOnce(&mut Option<Roster>)) {
         self.roster.send_if_modified(|roster| {
             let before = roster.clone();

@@ -34,14 +34,17 @@ use super::roster::SharedRoster;
 use super::tasks::Tasks;
 use super::{Failure, gateway, proposer};
 
-/// A leader is no longer shown after this many election timeouts without a sign of it.
+/// A leader is no longer reported after this many election timeouts without a message from it.
 const LEADER_TIMEOUTS: u32 = 4;
 
 /// How long a read may still take on a node that is cut off. Reads need no leader, so they work if
 /// only the proposers are gone.
 const CUT_OFF_READ_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// What all parts of a node share.
+/// The state that all tasks of one node share.
+///
+/// The node creates it once at its start, and each task holds it in an `Arc`. It contains handles,
+/// settings and hints, but not the protocol state of any role, which belongs to that role's task.
 #[derive(Debug)]
 pub struct Shared {
     /// The current configuration. The watcher of the file replaces it as a whole.
@@ -62,40 +65,43 @@ pub struct Shared {
     pub metrics: Metrics,
     /// The other nodes.
     pub peers: Peers,
-    /// The links to them.
+    /// The links to the other nodes.
     pub links: Arc<Links>,
-    /// For calls to other nodes of this cluster: gossip, and questions to learners.
+    /// The HTTP client for calls to other nodes of this cluster: gossip, and queries to learners.
     pub http: HttpClient,
-    /// Cancelled when the node takes no more requests. Streams to callers end then.
+    /// Cancelled when the node stops accepting requests. Streams to callers are closed then.
     pub closing: CancellationToken,
     /// Cancelled when the node stops.
     pub stop: CancellationToken,
     /// The tasks that the node waits for when it stops.
     pub tracker: Tasks,
-    /// Reports a failure that ends the process.
+    /// Reports a failure that makes the process exit.
     pub failed: Failure,
-    /// What is known about the files of an acceptor or a learner.
+    /// The health of an acceptor's or learner's files.
     #[doc(hidden)]
     pub disk: Disk,
-    /// The connections of its callers.
+    /// The node's ports, with their connection usage.
     #[doc(hidden)]
     pub ports: Ports,
-    /// The file that has told a learner to join a cluster, and to form no empty one.
+    /// The path of the marker file that tells a learner to join an existing cluster, instead of
+    /// helping to form an empty one.
     #[doc(hidden)]
     pub join_marker: OnceLock<PathBuf>,
-    /// What the file on disk lists, if this node has refused it because it removes the node.
+    /// The members that the configuration file lists, if this node has rejected the file because it
+    /// removes this node.
     pub(super) removing_file: watch::Sender<Option<paxosd_core::types::Listing>>,
-    /// Its machine's copy of the table of machines.
+    /// The local member table: this machine's copy of the cluster's table of machines.
     pub(super) roster: SharedRoster,
-    /// Whether its machine serves callers.
+    /// Whether this node's machine is still a member, and so serves callers.
     #[doc(hidden)]
     pub life: SharedLife,
     /// The names of nodes that the configuration may not list.
     pub(super) names: KnownNames,
     /// Delivers messages from this node to itself.
     pub(super) local: OnceLock<Local>,
+    /// The highest ballot that this node has seen leading.
     pub(super) leader: watch::Sender<Option<SeenLeader>>,
-    /// Whether the gateway is cut off.
+    /// Whether the gateway is cut off from the leader, and for how long.
     pub(super) cut_off: watch::Sender<Break>,
     /// The terms that learners have announced to this client node.
     #[doc(hidden)]
@@ -107,13 +113,14 @@ pub struct Shared {
     pub(super) rng: Mutex<ChaCha20Rng>,
 }
 
-/// A ballot that was seen leading, and when.
+/// A leader's ballot, and when this node last heard from that leader.
 #[derive(Debug, Clone, Copy)]
 #[doc(hidden)]
 pub struct SeenLeader {
     pub(super) ballot: Ballot,
     at: Instant,
-    /// Whether the leader has only gone on after its own change of the table of machines.
+    /// Whether the previous leader merely continues under this new ballot, after it changed the
+    /// table of machines. That does not count as a change of leader.
     pub is_continued: bool,
 }
 
@@ -125,7 +132,7 @@ pub(super) struct Local {
 }
 
 impl Shared {
-    /// The current configuration. It can change, so ask again instead of keeping it.
+    /// Returns the current configuration. It can change at any time, so do not keep the result.
     #[must_use]
     pub fn config(&self) -> Arc<Config> {
         self.settings.borrow().clone()
@@ -137,21 +144,21 @@ impl Shared {
         Duration::from_millis(self.settings.borrow().client.timeout_ms)
     }
 
-    /// The name of a node, for people.
+    /// Returns the display name of `node`.
     #[must_use]
     pub fn name_of(&self, node: NodeId) -> String {
         self.names.of(&self.config(), &self.peers.known(), node)
     }
 
-    /// The id in etcd's API of the member with the client node `client`.
+    /// Returns the member id, in etcd's API, of the machine that runs the client node `client`.
     #[doc(hidden)]
     #[must_use]
     pub fn member_id(&self, client: NodeId) -> u64 {
-        let listed = self.roster().and_then(|it| Some(it.table().of_node(client)?.id.0));
+        let listed = self.roster().and_then(|roster| Some(roster.table().of_node(client)?.id.0));
         listed.unwrap_or(client.get().into())
     }
 
-    /// The ids of those `nodes` that the configuration does not list, by their names. Other nodes
+    /// Returns the names and ids of those `nodes` that the configuration does not list. Other nodes
     /// may not know these names.
     #[doc(hidden)]
     pub fn unlisted(&self, nodes: impl Iterator<Item = NodeId>) -> BTreeMap<String, u8> {
@@ -160,16 +167,17 @@ impl Shared {
         unlisted.map(|node| (self.name_of(node), node.get())).collect()
     }
 
-    /// Where this node calls the node that gossip and links know at `host` and `port`. Nothing
-    /// listens at that port if its machine shares one.
+    /// Returns the address that this node really dials for the node that gossip and links identify
+    /// by `host` and `port`. If the nodes of that machine share one peer port, nothing listens at
+    /// `port` itself.
     #[doc(hidden)]
     pub fn called_at(&self, host: &str, port: u16) -> Address {
         let shared = self.config().peer_entrance(&self.me.host, host, port);
-        Address::new(host, shared.map_or(port, |entrance| entrance.port))
+        Address::new(host, shared.map_or(port, |endpoint| endpoint.port))
     }
 
-    /// Signals changes of the configuration. The first signal comes at once, because the
-    /// configuration may have changed since the caller read it.
+    /// Returns a receiver for changes of the configuration. It reports a change at once, because
+    /// the configuration may have changed since the caller read it.
     #[must_use]
     pub(super) fn config_changes(&self) -> watch::Receiver<Arc<Config>> {
         let mut changes = self.settings.subscribe();
@@ -177,8 +185,9 @@ impl Shared {
         changes
     }
 
-    /// Sends the messages of a turn. If possible, it writes them before it returns, so that no
-    /// other task has to wake up. Messages to the same node are sent together.
+    /// Sends the messages that a role has produced in one round of inputs. If possible, writes them
+    /// to the sockets before returning, so that no other task has to wake up. Messages to the same
+    /// node are sent together.
     pub fn send_now(&self, epoch: Option<EpochId>, mut outbounds: Vec<Outbound>) {
         if outbounds.is_empty() {
             return;
@@ -216,24 +225,25 @@ impl Shared {
         }
     }
 
-    /// Keeps the epoch of the cluster, and warns if this node's configuration file disagrees with
-    /// it.
+    /// Records `epoch` as the cluster's current epoch, and warns if this node's configuration file
+    /// disagrees with it.
     pub(super) fn compare_with_file(&self, epoch: &Epoch) {
         self.cluster.set_epoch(epoch.id().founded);
         self.epoch.send_replace(Some(epoch.clone()));
         self.take_table(epoch);
-        let Err(unlike) = self.config().agrees_with(epoch) else { return };
-        for difference in unlike.iter() {
+        let Err(differences) = self.config().agrees_with(epoch) else { return };
+        for difference in differences.iter() {
             warn!("{difference}");
             self.ring.note("config-ignored", None, difference.to_string());
         }
     }
 
-    /// Notes that a ballot leads. This is only a hint, for gossip and for people.
+    /// Records that the proposer with `ballot` is leading. This is only a hint, for gossip and for
+    /// display.
     pub fn see_leader(&self, ballot: Ballot) {
         let at = self.clock.now();
         let mut is_continued = false;
-        let is_news = self.leader.send_if_modified(|leader| {
+        let is_higher = self.leader.send_if_modified(|leader| {
             let known = leader.map(|seen| seen.ballot);
             if Some(ballot) >= known {
                 is_continued = leader.is_some_and(|seen| {
@@ -247,7 +257,7 @@ impl Shared {
             }
             Some(ballot) > known
         });
-        if is_news && !is_continued {
+        if is_higher && !is_continued {
             self.metrics.leader_change();
         }
     }
@@ -258,8 +268,8 @@ impl Shared {
         self.leader.borrow().map(|seen| seen.ballot)
     }
 
-    /// The ballot that leads, as far as this node can tell: its leader was active recently and can
-    /// be reached.
+    /// Returns the current leader's ballot, or `None` unless that leader was active recently and
+    /// can be reached.
     #[must_use]
     pub fn leader(&self) -> Option<Ballot> {
         let SeenLeader { ballot, at, .. } = (*self.leader.borrow())?;
@@ -291,13 +301,14 @@ impl Shared {
         self.is_in_break(Break::Short)
     }
 
-    /// Returns as soon as this node is cut off, and at once if it is already. Cancel-safe.
+    /// Waits until this node is cut off from the leader. Returns at once if it already is.
+    /// Cancel-safe.
     pub async fn until_cut_off(&self) {
         self.until_break(Break::Short).await;
     }
 
-    /// The result of a linearizable read, or `None` if this node is cut off and the read does not
-    /// end soon.
+    /// Awaits the linearizable `read`. Returns `None` if this node is cut off from the leader and
+    /// the read does not finish within another half second.
     pub async fn unless_cut_off<T>(&self, read: impl Future<Output = T>) -> Option<T> {
         let too_long = async {
             loop {
@@ -315,7 +326,8 @@ impl Shared {
         }
     }
 
-    /// Publishes a change of what the gateway has decided.
+    /// Publishes that the gateway's break has changed to `length`, and logs when a break begins or
+    /// ends. Call this only when the value has changed.
     pub(super) fn set_cut_off(&self, length: Break) {
         if self.cut_off.send_replace(length) == Break::None {
             let text = "this node reaches no leader, and refuses writes until it does";
@@ -333,7 +345,7 @@ impl Shared {
         }
     }
 
-    /// The learners that this node has a link to. They are asked first.
+    /// Returns the learners that this node has a link to. Reads try these learners first.
     #[must_use]
     pub fn reachable_learners(&self) -> BTreeSet<LearnerId> {
         let learners = self.peers.known().learners();

@@ -61,8 +61,9 @@ pub struct RunningNode {
     pub inbound: Arc<InboundLinks<Arc<Inboxes>>>,
     /// The tasks that serve its ports.
     pub serving: TaskTracker,
-    /// What its log lines carry.
+    /// The tracing span that the node's log lines carry.
     pub span: Span,
+    /// The task that forwards link events to the roles.
     watcher: JoinHandle<()>,
 }
 
@@ -78,6 +79,7 @@ impl PreparedNode {
         let (roster, life) = neighbours.machine(config, &me);
         let in_file = config.node(me.id).cloned();
         let config = roster::applied(config, roster.borrow().as_ref());
+        // If the local member table has changed this node's entry, use the table's version.
         let me =
             config.node(me.id).filter(|it| Some(*it) != in_file.as_ref()).cloned().unwrap_or(me);
         let clock = Clock::start();
@@ -155,7 +157,8 @@ impl PreparedNode {
             rng: Mutex::new(rng),
         });
         shared.ring.name_nodes(&shared.config());
-        let (tls, frame_bytes_max) = (shared.access.tls(), config.limits.frame_bytes_max);
+        let tls = shared.access.tls();
+        let frame_bytes_max = config.limits.frame_bytes_max;
         let inbound = InboundConfig { me: identity, names, listed, tls, frame_bytes_max };
         Ok(Self { shared, gossip: (prepared, gossip), inbound, link_events: (link_events, events) })
     }
@@ -168,8 +171,8 @@ impl PreparedNode {
             inbound,
             link_events: (link_events, events),
         } = self;
-        // This reads the whole log. It runs on a thread of its own, so that signals are still
-        // handled.
+        // Starting the roles replays their entire log. Do that on another thread, so that signals
+        // are still handled.
         let starting = shared.clone();
         let starting = shared.tracker.spawn_blocking(move || start_roles(&starting));
         let (roles, inboxes) = starting.await.context("start the roles")??;
@@ -194,15 +197,18 @@ impl PreparedNode {
         machines::start(&shared, &gossip);
         super::archive_reports::start(&shared, &gossip);
         super::capacity::start(&shared, &roles);
-        let (serving, span) = (TaskTracker::new(), Span::current());
+        let serving = TaskTracker::new();
+        let span = Span::current();
         Ok(RunningNode { shared, roles, gossip, inbound, serving, span, watcher })
     }
 }
 
 impl RunningNode {
-    /// Hands over leadership, lets running requests finish, and then ends all tasks. The nodes of a
-    /// process take these steps `together`: a leader that hands over still needs the acceptor
-    /// beside it, and the last requests need the learner.
+    /// Hands over leadership, lets running requests finish, and then stops all tasks.
+    ///
+    /// The nodes of a process wait for each other at the barrier `together` after each step: a
+    /// leader that hands over still needs the acceptor in its process, and the last requests need
+    /// the learner.
     pub async fn stop(self, together: Arc<Barrier>) {
         if let Some(proposer) = &self.roles.proposer {
             let drain = Duration::from_millis(self.shared.config().proposer.drain_ms);
@@ -222,7 +228,8 @@ impl RunningNode {
         if timeout(STOP_TIMEOUT, self.shared.tracker.wait()).await.is_err() {
             info!("some tasks did not end in time");
         }
-        // Links wait until their last events are received, so the receiver ends after them.
+        // A link waits until its last events are received, so stop their receiver only after the
+        // links have stopped.
         self.watcher.abort();
         if self.watcher.await.is_err_and(|error| error.is_panic()) {
             info!("the watcher of links had panicked");
@@ -230,7 +237,7 @@ impl RunningNode {
     }
 }
 
-/// What `me` says about itself to other nodes.
+/// Returns the identity that `me` presents to other nodes when a link opens.
 fn identity(config: &Config, me: &NodeConfig, incarnation: Incarnation) -> Identity {
     Identity {
         cluster: config.cluster.name.clone(),
@@ -242,7 +249,7 @@ fn identity(config: &Config, me: &NodeConfig, incarnation: Incarnation) -> Ident
     }
 }
 
-/// The names of all nodes, for people.
+/// Returns a lookup for the display names of all nodes.
 fn names(
     names: KnownNames,
     current: watch::Receiver<Arc<Config>>,
@@ -251,7 +258,8 @@ fn names(
     NodeNames::new(move |node| names.of(&current.borrow(), &known.borrow(), node))
 }
 
-/// The nodes that the current configuration lists, with the names that their certificates have.
+/// Returns a lookup for the nodes that the current configuration lists, each with the name that its
+/// certificate must contain.
 fn listed(current: watch::Receiver<Arc<Config>>) -> Listed {
     Listed::new(move || {
         let config = current.borrow();
@@ -261,15 +269,17 @@ fn listed(current: watch::Receiver<Arc<Config>>) -> Listed {
     })
 }
 
-/// The peer ports of the current configuration, for a node on `own_host`.
+/// Returns a lookup from a node's address to its machine's shared peer port and path prefix, as
+/// seen from `own_host` under the current configuration.
 fn shared_ports(current: watch::Receiver<Arc<Config>>, own_host: String) -> SharedPorts {
     SharedPorts::new(move |address| {
-        let entrance = current.borrow().peer_entrance(&own_host, &address.host, address.port)?;
-        Some((entrance.port, entrance.prefix))
+        let endpoint = current.borrow().peer_entrance(&own_host, &address.host, address.port)?;
+        Some((endpoint.port, endpoint.prefix))
     })
 }
 
-/// The client with which `me` calls nodes. Those of its own machine need no DNS.
+/// Creates the HTTP client with which `me` calls other nodes. It reaches the nodes of its own
+/// machine without DNS.
 fn http_client(
     current: watch::Receiver<Arc<Config>>,
     me: NodeConfig,

@@ -9,7 +9,7 @@ use tokio::task::JoinHandle;
 use tokio_util::task::TaskTracker;
 use tracing::{Instrument as _, Span};
 
-/// Starts tasks in the span of their node, and waits for them.
+/// Spawns tasks in their node's tracing span, and tracks them so that the node can wait for them.
 #[derive(Debug, Clone)]
 pub struct Tasks {
     tracker: TaskTracker,
@@ -17,7 +17,7 @@ pub struct Tasks {
 }
 
 impl Tasks {
-    /// Tasks that log as the caller does.
+    /// Creates a tracker whose tasks log in the caller's current span.
     #[must_use]
     pub fn new() -> Self {
         Self { tracker: TaskTracker::new(), span: Span::current() }
@@ -28,7 +28,8 @@ impl Tasks {
     where
         F: Future<Output: Send + 'static> + Send + 'static,
     {
-        // Tokio compiles dozens of functions for each type of task.
+        // Box the future, because the compiler generates dozens of tokio functions for each type of
+        // task.
         let task: BoxFuture<'static, F::Output> = Box::pin(task);
         self.tracker.spawn(task.instrument(self.span.clone()))
     }

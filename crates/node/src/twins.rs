@@ -1,6 +1,6 @@
-//! Keeps the gossip of twins out, and reports them in the log and the metrics.
+//! Rejects the gossip of duplicate processes, and reports them in the log and the metrics.
 //!
-//! A twin is a second process with the id of a node. The links find it (`http/link/twins.rs`).
+//! A duplicate is a second process that uses the id of an existing node. The links detect it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,15 +13,16 @@ use tracing::warn;
 
 use super::Shared;
 
-/// What the gossip task knows about twins.
+/// The gossip task's guard against duplicate processes.
 pub(super) struct TwinWatch {
     shared: Arc<Shared>,
-    /// The nodes whose twins are in the log already.
+    /// The nodes whose duplicates have been logged already.
     reported: BTreeSet<NodeId>,
 }
 
 impl TwinWatch {
-    /// Tells the links which nodes run in this process.
+    /// Creates the guard, and registers the nodes of this process with the links as the genuine
+    /// ones.
     pub(super) fn new(shared: &Arc<Shared>) -> Self {
         let config = shared.config();
         let others = shared.neighbours.others(shared.me.id);
@@ -31,46 +32,52 @@ impl TwinWatch {
         Self { shared: shared.clone(), reported: BTreeSet::new() }
     }
 
-    /// Checks that `message` does not come from a twin.
+    /// Checks that `message` does not come from a duplicate process.
     pub(super) fn admit(&self, message: &GossipMessage) -> Result<(), Refusal> {
-        // Gossip refuses such a message itself, with a better reason.
+        // Let a message without a valid sender pass: gossip rejects it with a more precise reason.
         let Some(node) = message.sender_id.and_then(|id| NodeId::new(id).ok()) else {
             return Ok(());
         };
-        let own = message.nodes.get(&node.to_string());
-        let address = own.map(|own| Address::new(&own.address, own.port));
+        let sender_record = message.nodes.get(&node.to_string());
+        let address = sender_record
+            .map(|sender_record| Address::new(&sender_record.address, sender_record.port));
         let twins = self.shared.links.twins();
         let is_admitted = match message.process.map(Incarnation) {
             Some(incarnation) => {
                 twins.admit(Claimant { node, incarnation, address, from: None }).is_ok()
             }
-            // A message without records changes nothing.
+            // Older binaries send no incarnation. A message without records is harmless, because it
+            // changes nothing.
             None => message.nodes.is_empty() || twins.admits_unknown(node, address.as_ref()),
         };
         if is_admitted { Ok(()) } else { Err(Refusal::Twin(node)) }
     }
 
+    /// Returns the address that this node really dials for `address`, for a log message.
     fn called_at(&self, address: String) -> String {
         let parsed = address.parse::<Address>();
-        parsed.map_or(address, |it| self.shared.called_at(&it.host, it.port).to_string())
+        parsed.map_or(address, |node| self.shared.called_at(&node.host, node.port).to_string())
     }
 
-    /// Logs each new twin once, and sets the metric.
+    /// Logs each new duplicate process once, and updates their metric.
     pub(super) fn report(&mut self) {
         let twins = self.shared.links.twins().all();
         self.shared.metrics.twins(twins.len());
-        let before = std::mem::take(&mut self.reported);
-        for twin in twins {
-            let Ok(node) = NodeId::new(twin.id.into()) else { continue };
-            if !self.reported.insert(node) || before.contains(&node) {
+        let reported_before = std::mem::take(&mut self.reported);
+        for duplicate in twins {
+            let Ok(node) = NodeId::new(duplicate.id.into()) else { continue };
+            if !self.reported.insert(node) || reported_before.contains(&node) {
                 continue;
             }
-            let from = twin.from.map(|from| format!(", which calls from {from}"));
+            let from = duplicate.from.map(|from| format!(", which calls from {from}"));
             let text = format!(
                 "{} is at {}, so this node ignores a second process with its id{}{}",
                 self.shared.name_of(node),
-                self.called_at(twin.node_address),
-                twin.address.map(|it| format!(" at {}", self.called_at(it))).unwrap_or_default(),
+                self.called_at(duplicate.node_address),
+                duplicate
+                    .address
+                    .map(|address| format!(" at {}", self.called_at(address)))
+                    .unwrap_or_default(),
                 from.unwrap_or_default(),
             );
             warn!(kind = "contested", peer = %node, "{text}");

@@ -19,9 +19,9 @@ pub struct Settings(Arc<Shared>);
 pub struct Streams {
     /// The node waits for these tasks when it stops.
     pub tracker: Tasks,
-    /// Cancelled when the node takes no more requests. Streams to callers end then.
+    /// Cancelled when the node stops accepting requests. Streams to callers are closed then.
     pub closing: CancellationToken,
-    /// Cancelled when the node stops. Streams to other nodes end then.
+    /// Cancelled when the node stops. Streams to other nodes are closed then.
     pub stop: CancellationToken,
 }
 
@@ -31,7 +31,7 @@ impl Settings {
         Self(shared.clone())
     }
 
-    /// The configuration can change, so ask again instead of keeping it.
+    /// Returns the current configuration. It can change at any time, so do not keep the result.
     #[must_use]
     pub fn config(&self) -> Arc<Config> {
         self.0.config()
@@ -49,7 +49,7 @@ impl Settings {
         self.0.me.id
     }
 
-    /// The name of a node, for people.
+    /// Returns the display name of `node`.
     #[must_use]
     pub fn name_of(&self, node: NodeId) -> String {
         self.0.name_of(node)
@@ -57,9 +57,10 @@ impl Settings {
 }
 
 impl Streams {
-    /// What the streams of this node need.
+    /// Takes the task tracker and the cancellation tokens from `shared`.
     pub fn of(shared: &Shared) -> Self {
-        let (closing, stop) = (shared.closing.clone(), shared.stop.clone());
+        let closing = shared.closing.clone();
+        let stop = shared.stop.clone();
         Self { tracker: shared.tracker.clone(), closing, stop }
     }
 }

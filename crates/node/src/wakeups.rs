@@ -1,4 +1,5 @@
-//! What the task of a role waits for: its inbox, its deadline, and changes of the node.
+//! Waits for the next reason to run a role: an input, its deadline, or a change of the peers or the
+//! configuration.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use super::clock::Clock;
 
 const NEVER: Instant = Instant::from_nanos(u64::MAX);
 
-/// Why a role must take a turn.
+/// Why a role's task has woken up.
 #[derive(Debug)]
 pub(super) enum Wakeup {
     /// The node stops.
@@ -24,28 +25,29 @@ pub(super) enum Wakeup {
     Settings(Arc<Config>),
     /// Inputs have arrived.
     Inputs,
-    /// The deadline may have come.
+    /// The timer has fired. The role's deadline may not have passed yet.
     Time,
 }
 
-/// The wakeups of one role. A busy role takes thousands of turns a second, so nothing here is set
-/// up again for each turn.
+/// The source of one role's wakeups. A busy role wakes thousands of times a second, so the timer
+/// and the subscriptions are created once and reused.
 #[derive(Debug)]
 pub(super) struct Wakeups {
     changes: mpsc::Receiver<Wakeup>,
     clock: Clock,
     timer: Pin<Box<Sleep>>,
-    /// When the timer rings. `None` if it has rung.
+    /// When the timer will fire, or `None` if it has fired and must be set again.
     rings_at: Option<Instant>,
 }
 
 impl Wakeups {
     pub(super) fn new(shared: &Shared) -> Self {
         let (to, changes) = mpsc::channel(1);
-        let (mut directory, mut config) = (shared.peers.directory(), shared.config_changes());
+        let mut directory = shared.peers.directory();
+        let mut config = shared.config_changes();
         shared.tracker.spawn(shared.stop.clone().run_until_cancelled_owned(async move {
-            while let Ok(place) = to.reserve().await {
-                place.send(tokio::select! {
+            while let Ok(permit) = to.reserve().await {
+                permit.send(tokio::select! {
                     Ok(()) = directory.changed() => Wakeup::Peers,
                     Ok(()) = config.changed() => Wakeup::Settings(config.borrow().clone()),
                     else => return,
@@ -56,8 +58,10 @@ impl Wakeups {
         Self { changes, clock, timer: Box::pin(sleep_until(clock.to_tokio(NEVER))), rings_at: None }
     }
 
-    /// Waits for a change or for `inputs`, at most until `deadline`. The timer may ring earlier:
-    /// one needless turn costs less than setting it for each turn.
+    /// Waits for a change or for `inputs`, at most until `deadline`.
+    ///
+    /// The timer may fire before `deadline`, because it is reset only when the deadline moves
+    /// earlier. One needless wakeup costs less than resetting the timer every time.
     pub(super) async fn next(&mut self, inputs: impl Future, deadline: Option<Instant>) -> Wakeup {
         let deadline = deadline.unwrap_or(NEVER);
         if self.rings_at.is_none_or(|at| deadline < at) {
@@ -67,7 +71,8 @@ impl Wakeups {
         tokio::select! {
             biased;
             change = self.changes.recv() => change.unwrap_or(Wakeup::Stop),
-            // Before the timer: after a pause, answers may wait here that prevent a timeout.
+            // Poll the inputs before the timer: if the process was paused, replies may be waiting
+            // that prevent a timeout.
             _ = inputs => Wakeup::Inputs,
             () = self.timer.as_mut() => {
                 self.rings_at = None;

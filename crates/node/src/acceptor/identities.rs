@@ -1,5 +1,9 @@
-//! Opens an acceptor's journal, or that of its standby identity while the own one is unreadable.
-//! `paxos/standby.rs` decides when it switches between them.
+//! Opens an acceptor's journal, and falls back to a standby identity if the journal is unreadable.
+//!
+//! An acceptor that has lost its votes must not vote again under its old storage identity. So it
+//! runs as a *standby*, with a new identity and an empty journal, until an epoch names that
+//! identity or the original journal becomes readable. `paxos/standby.rs` decides when to switch
+//! (ADR 0056).
 
 use anyhow::Context as _;
 use paxosd_core::paxos::acceptor::{AcceptorConfig, Request};
@@ -16,17 +20,20 @@ use tracing::{info, warn};
 use super::{Caller, Turn};
 use crate::{Shared, TRIM_SLOTS, disk};
 
+/// Appended to the description of a damaged journal.
 const KEPT: &str = "the files stay until this acceptor can read them, or is readmitted";
 
 type Opened = Result<(Durable<Segments>, Recovery), JournalError>;
 
-/// Belongs to the acceptor's thread, and keeps its directory locked.
+/// An acceptor's original storage identity and its standby. The acceptor's thread owns this value,
+/// which keeps the data directory locked.
 pub(super) struct Identities {
     pub(super) directory: Directory,
     standby: Option<Standby>,
-    /// Present while the acceptor runs as its standby.
+    /// The schedule for retrying the original journal. `Some` while the acceptor runs as its
+    /// standby.
     rereads: Option<Rereads>,
-    /// Why a journal is not in use, while one is not.
+    /// Describes the damaged journal, for as long as it is kept on disk.
     pub(super) damage: Option<String>,
 }
 
@@ -35,7 +42,8 @@ impl Identities {
     pub(super) fn open(shared: &Shared, directory: Directory) -> anyhow::Result<(Self, Opened)> {
         let mut this = Self { directory, standby: None, rereads: None, damage: None };
         let mut opened = this.replay(shared)?;
-        let (directory, storage) = (&this.directory, this.directory.storage_id());
+        let directory = &this.directory;
+        let storage = this.directory.storage_id();
         if let Err(error) = &opened
             && error.is_damage()
             && may_repair(&directory.reader(), &directory.inventory()?.segments, storage)?
@@ -52,7 +60,11 @@ impl Identities {
         Ok((this, opened))
     }
 
-    /// Returns the acceptor that must take `turn`.
+    /// Prepares for the requests in `turn`, and returns the acceptor that must handle them.
+    ///
+    /// Deletes a damaged journal that is no longer needed, retries the original journal when that
+    /// is due, and switches identity if a request calls for it. Removes the requests that the
+    /// standby rules forbid from `turn`.
     pub(super) fn before_turn(
         &mut self,
         shared: &Shared,
@@ -64,20 +76,23 @@ impl Identities {
                 warn!(%error, "cannot delete the damaged journal");
             }
             disk::note_repaired(shared, 1);
-            (self.damage, shared.disk.report().has_aside) = (None, false);
+            self.damage = None;
+            shared.disk.report().has_aside = false;
         }
         let Some(standby) = self.standby else { return Ok(durable) };
-        if self.rereads.as_mut().is_some_and(|it| it.begins(shared.clock.now()))
+        if self.rereads.as_mut().is_some_and(|rereads| rereads.begins(shared.clock.now()))
             && let Some(own) = self.resume(shared, turn)?
         {
             durable = own;
             self.directory.close_standby(standby)?;
         }
-        let (me, requests) = (AcceptorId(shared.me.id), turn.iter().map(|(_, request)| request));
+        let me = AcceptorId(shared.me.id);
+        let requests = turn.iter().map(|(_, request)| request);
         match standby.switch((me, self.directory.storage_id()), durable.acceptor(), requests) {
             None => {}
             Some(Switch::Stay(own_epoch)) => {
-                // The standby's journal must not be open while its folder gets another name.
+                // Close the standby's journal, if that is the open one, before its folder is
+                // renamed.
                 let own = self.rereads.is_none().then_some(durable);
                 disk::until_space(|| self.directory.stay(standby, own_epoch))?;
                 self.standby = Some(Standby { own_epoch, ..standby });
@@ -86,7 +101,8 @@ impl Identities {
             Some(Switch::Adopt) => {
                 drop(durable);
                 disk::until_space(|| self.directory.adopt(standby))?;
-                (self.standby, self.rereads) = (None, None);
+                self.standby = None;
+                self.rereads = None;
                 return Ok(self.replay(shared)??.0);
             }
         }
@@ -94,7 +110,10 @@ impl Identities {
         Ok(durable)
     }
 
-    /// The acceptor with its own journal, if that is readable. It tells the proposers in `turn`.
+    /// Tries to read the original journal again, and returns its acceptor on success.
+    ///
+    /// In that case, adds an `Identify` request from each proposer to `turn`, so that the replies
+    /// tell the proposers that the original identity is back.
     fn resume(
         &mut self,
         shared: &Shared,
@@ -113,7 +132,8 @@ impl Identities {
         Ok(Some(own))
     }
 
-    /// Opens the journal of the identity that runs.
+    /// Opens the journal of the active identity: the standby's while `rereads` is set, and
+    /// otherwise the original one.
     fn replay(&mut self, shared: &Shared) -> anyhow::Result<Opened> {
         let standby = self.rereads.map(|_| disk::until_space(|| self.directory.open_standby()));
         let standby = standby.transpose().context("make a standby identity")?;
@@ -123,8 +143,9 @@ impl Identities {
         {
             durable.after_damage();
             shared.disk.report().has_aside = true;
-            let aside = "the journal was damaged, and stays until this acceptor is readmitted";
-            self.damage.get_or_insert_with(|| aside.to_owned());
+            let description =
+                "the journal was damaged, and stays until this acceptor is readmitted";
+            self.damage.get_or_insert_with(|| description.to_owned());
         }
         Ok(opened)
     }

@@ -8,7 +8,8 @@ use tokio::sync::watch;
 use super::{AcceptorStatus, Caller, Turn};
 use crate::Shared;
 
-/// Stands in for the thread while no request waits for it.
+/// Replies on behalf of the acceptor's thread while no request is queued. The published status then
+/// covers every vote, so a linearizable read can rely on it.
 #[derive(Debug, Clone)]
 pub(super) struct Idle {
     shared: Weak<Shared>,
@@ -20,15 +21,16 @@ impl Idle {
         Self { shared: Arc::downgrade(shared), status }
     }
 
-    /// Answers `turn`, if it only asks for the highest vote. Returns whether it did.
+    /// Replies to `turn` if it is a single request for the highest vote. Returns whether it
+    /// replied.
     pub(super) fn answers(&self, turn: &Turn) -> bool {
         let [(Caller::Peer, request)] = &turn[..] else { return false };
         let Some(reply) = self.status.borrow().idle.answer(request) else { return false };
         let Some(shared) = self.shared.upgrade() else { return false };
         let role = shared.peers.known().0.get(&request.from).map(|peer| peer.role);
-        let answer =
+        let outbound =
             role.and_then(|role| reply.to_sender(AcceptorId(shared.me.id), request.from, role));
-        shared.send_now(request.epoch, answer.into_iter().collect());
+        shared.send_now(request.epoch, outbound.into_iter().collect());
         true
     }
 }

@@ -9,27 +9,27 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::idle::Idle;
 
-/// Who waits for a reply.
+/// Where the reply to a request must go.
 #[derive(Debug)]
 pub enum Caller {
-    /// The node that asked, over its link.
+    /// To the node that sent the request, over its link.
     Peer,
-    /// An HTTP handler.
+    /// To an HTTP handler in this process.
     Http(oneshot::Sender<Reply>),
 }
 
 /// Requests that arrived together.
 pub type Turn = Vec<(Caller, Request)>;
 
-/// Turns that may wait for the disk.
+/// The maximum number of request groups that may wait for the acceptor's thread.
 const TURNS_WAITING_MAX: usize = 1024;
 
 /// The queue of requests for an acceptor.
 #[derive(Debug, Clone)]
 pub struct AcceptorInbox {
     pub(super) turns: mpsc::Sender<(Turn, OwnedPermit)>,
-    /// Each request holds a permit until the status covers it, so an unused budget means that the
-    /// acceptor is idle.
+    /// Limits the memory of queued requests. A request holds its permit until the published status
+    /// includes its effect, so an unused budget means that the acceptor is idle.
     pub(super) budget: Arc<MemoryBudget>,
     pub(super) idle: Option<Idle>,
 }
@@ -58,13 +58,16 @@ impl AcceptorInbox {
         self.turns.try_send((turn, permit)).map_err(|_| Overloaded)
     }
 
-    /// Whether the status covers all requests so far. A thread that fails drops its permits too,
-    /// but only after it has closed the queue.
+    /// Returns whether the published status includes the effects of all requests so far.
+    ///
+    /// A thread that fails also drops its permits, but only after it has closed the queue, so a
+    /// failed acceptor never looks idle.
     pub(super) fn is_idle(&self) -> bool {
         self.budget.used_bytes() == 0 && !self.turns.is_closed()
     }
 }
 
+/// Estimates the memory, in bytes, that the requests in `turn` occupy.
 pub(super) fn turn_bytes(turn: &Turn) -> usize {
     turn.iter()
         .map(|(_, request)| match &request.message {

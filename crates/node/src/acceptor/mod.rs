@@ -1,5 +1,8 @@
-//! Starts an acceptor, and tells its state. Requests wait in the `inbox` for the `worker`, a thread
-//! that saves the votes. The `witness` answers heartbeats.
+//! Runs an acceptor, and reports its state.
+//!
+//! Requests wait in the `inbox` for the `worker`, a thread that handles them in *turns*: it takes
+//! all waiting requests, syncs the journal once, and then replies. The pre-vote responder is a
+//! separate task, so it replies to heartbeats even while the disk is slow.
 
 mod identities;
 mod idle;
@@ -31,28 +34,28 @@ use self::worker::Worker;
 use super::inbox::Input;
 use super::{Shared, disk};
 
-/// The state of an acceptor after its last turn.
+/// The state of an acceptor after the last requests that it has handled and synced.
 #[derive(Debug, Clone)]
 pub struct AcceptorStatus {
-    /// Whether it votes, and if not, why.
+    /// Whether the acceptor votes, and if not, why.
     pub state: AcceptorState,
     /// The highest ballot promised.
     pub promised: Option<Ballot>,
-    /// The highest slot it voted in.
+    /// The highest slot in which the acceptor has voted.
     pub highest_voted: Slot,
     /// All slots through this one are trimmed.
     pub trimmed_slot: Slot,
-    /// The format version in force, as far as learners have said.
+    /// The format version in force, as last reported by the learners.
     pub format: FormatVersion,
-    /// Its newest vote.
+    /// The acceptor's most recent vote.
     pub newest_vote: Option<Accepted>,
-    /// Bytes of its journal.
+    /// The size of the journal in bytes.
     pub journal_bytes: u64,
     /// Learners that are behind, so that the acceptor cannot trim.
     pub lagging: BTreeSet<LearnerId>,
-    /// What it tells a linearizable read.
+    /// The state that is needed to reply to a linearizable read without waking the thread.
     idle: IdleAcceptor,
-    /// What the witness needs.
+    /// The state that the pre-vote responder needs.
     voter: Voter,
 }
 
@@ -61,18 +64,20 @@ pub struct AcceptorStatus {
 pub enum AcceptorState {
     /// The cluster is not formed yet.
     Unformed,
-    /// It votes under this epoch.
+    /// The acceptor votes in this epoch.
     Voting(EpochId),
-    /// It does not vote, because this epoch has another directory of it, or none.
+    /// The acceptor does not vote, because this epoch does not include it, or includes it with
+    /// another data directory.
     Stranger(EpochId),
-    /// It does not vote in this epoch, because its directory is an old copy.
+    /// The acceptor does not vote in this epoch, because its data directory is an old copy.
     Outdated(EpochId),
-    /// Its journal is damaged.
+    /// The acceptor does not vote, because its journal is damaged. The text describes the damage.
     Damaged(String),
 }
 
 impl AcceptorState {
-    /// Why it does not vote; `None` when it does, or the cluster is still being formed.
+    /// Returns why the acceptor does not vote, or `None` if it votes or the cluster is still being
+    /// formed.
     #[must_use]
     pub fn fault(&self) -> Option<String> {
         match self {
@@ -103,13 +108,13 @@ pub struct AcceptorHandle {
 }
 
 impl AcceptorHandle {
-    /// Its state after the last turn.
+    /// Returns the acceptor's state after the last requests that it has synced.
     #[must_use]
     pub fn status(&self) -> AcceptorStatus {
         self.status.borrow().clone()
     }
 
-    /// The queue for its requests.
+    /// Returns the acceptor's request queue.
     #[must_use]
     pub fn inbox(&self) -> AcceptorInbox {
         self.inbox.clone()
@@ -124,8 +129,10 @@ impl AcceptorHandle {
     }
 }
 
-/// Opens the directory and starts the thread and the witness. A node with a damaged journal starts
-/// too. It does not vote until it can read the journal or a seal lets it, and says why.
+/// Opens the data directory, and starts the acceptor's thread and its pre-vote responder.
+///
+/// A node with a damaged journal starts too, and reports the damage. It does not vote until it can
+/// read the journal again, or a new epoch readmits it.
 ///
 /// # Errors
 /// When the directory cannot be used: it is locked, belongs to another node, or cannot be read.
@@ -140,11 +147,12 @@ pub fn start(
     }
     let (inbox, turns) = AcceptorInbox::new();
     let (identities, opened) = Identities::open(shared, directory)?;
-    let mut kept = None;
+    let mut locked_directory = None;
     let status = match opened {
         Ok((durable, recovery)) => {
             if let Some(torn) = recovery.torn {
-                let (segment, offset) = (torn.position.generation, torn.position.offset);
+                let segment = torn.position.generation;
+                let offset = torn.position.offset;
                 let text = format!(
                     "cut off an incomplete write at segment {segment} offset {offset} ({}): \
                      a crash has probably interrupted it",
@@ -162,22 +170,22 @@ pub fn start(
                 shared.config().journal.max_bytes,
                 identities.damage.as_ref(),
             ));
-            let (permits, upkeep) =
-                (Vec::new(), Upkeep::start(shared, &identities.directory, &inbox));
+            let upkeep = Upkeep::start(shared, &identities.directory, &inbox);
             let worker = Worker {
                 shared: shared.clone(),
                 me,
                 turns,
-                permits,
+                permits: Vec::new(),
                 status: sender,
                 upkeep,
                 identities,
             };
-            let (failed, span) = (shared.failed.clone(), Span::current());
+            let failed = shared.failed.clone();
+            let span = Span::current();
             std::thread::Builder::new()
                 .name("acceptor".to_owned())
                 .spawn(move || {
-                    let _speaker = span.entered();
+                    let _span = span.entered();
                     let _guard = failed.on_panic("acceptor");
                     if let Err(error) = worker.run(durable) {
                         error!(%error, "the acceptor's disk failed");
@@ -203,12 +211,12 @@ pub fn start(
             );
             error!(%error, "the journal is damaged: this acceptor does not vote");
             shared.ring.note("damaged", None, why.clone());
-            kept = Some(Arc::new(identities.directory));
+            locked_directory = Some(Arc::new(identities.directory));
             watch::channel(AcceptorStatus::damaged(why)).1
         }
     };
     let inbox = AcceptorInbox { idle: Some(Idle::new(shared, status.clone())), ..inbox };
-    let handle = AcceptorHandle { inbox, status, _directory: kept };
+    let handle = AcceptorHandle { inbox, status, _directory: locked_directory };
     let witness = WitnessTask::new(shared.clone(), me, handle.status.clone());
     shared.tracker.spawn(witness.run(witness_inbox));
     Ok(handle)

@@ -1,5 +1,5 @@
-//! What a running acceptor does with its disk besides voting: it repairs a damaged journal, and
-//! reports its space.
+//! The disk maintenance of a running acceptor: it repairs a damaged journal, and reports its free
+//! space.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use super::{AcceptorInbox, Turn};
 use crate::disk::{self, Order, Owner, SpaceReporter};
 use crate::{Shared, answer};
 
-/// Belongs to the acceptor's thread.
+/// The maintenance state, which the acceptor's thread owns.
 pub(super) struct Upkeep {
     orders: mpsc::Receiver<Order>,
     space: SpaceReporter,
@@ -30,7 +30,8 @@ impl Upkeep {
         Self { orders, space: SpaceReporter::new(directory.path().to_owned()) }
     }
 
-    /// Call this before each turn.
+    /// Handles the scrubber's requests, repairs damaged segments, and reports the free space when
+    /// that is due. Call this before each turn.
     pub(super) fn look(
         &mut self,
         shared: &Shared,
@@ -41,9 +42,9 @@ impl Upkeep {
             match order {
                 Order::Checks(reply) => answer(reply, durable.checks()),
                 Order::Damage(file, reply) => {
-                    let is_news = durable.on_damage(file);
+                    let is_new = durable.on_damage(file);
                     shared.disk.report().set_damaged(durable.damaged().iter());
-                    answer(reply, is_news);
+                    answer(reply, is_new);
                 }
             }
         }
@@ -61,7 +62,7 @@ impl Upkeep {
     }
 }
 
-/// Wakes the thread with a turn that has no request.
+/// Wakes the acceptor's thread for the scrubber, by queueing an empty list of requests.
 struct Waker(mpsc::WeakSender<(Turn, OwnedPermit)>, Arc<MemoryBudget>);
 
 impl Owner for Waker {

@@ -1,4 +1,5 @@
-//! Answers heartbeats and questions about the leader at once, even while the disk is slow.
+//! The task of an acceptor's pre-vote responder. It replies at once to heartbeats and to queries
+//! about the leader, even while the disk is slow.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,7 +51,7 @@ impl WitnessTask {
             match input {
                 Input::Messages(messages) => {
                     for message in messages {
-                        self.answer(&message);
+                        self.respond(&message);
                     }
                 }
                 Input::LinkDown(node) => self.witness.on_link_down(node),
@@ -59,22 +60,22 @@ impl WitnessTask {
         }
     }
 
-    fn answer(&mut self, received: &Received<ToWitness>) {
+    fn respond(&mut self, received: &Received<ToWitness>) {
         let now = self.shared.clock.now();
         let status = self.status.borrow();
         let epoch = status.voter.membership.as_ref().map(Membership::id);
-        let answer = self.witness.answer(
+        let reply = self.witness.answer(
             now,
             (self.me, &status.voter),
             (received.from, received.epoch),
             &received.message,
         );
         drop(status);
-        if let Some(answer) = answer {
-            if let Outbound::Proposer(_, ToProposer::HeartbeatAck { ballot, .. }) = &answer {
+        if let Some(reply) = reply {
+            if let Outbound::Proposer(_, ToProposer::HeartbeatAck { ballot, .. }) = &reply {
                 self.shared.see_leader(*ballot);
             }
-            self.shared.send(epoch, answer);
+            self.shared.send(epoch, reply);
         }
     }
 }

@@ -1,5 +1,5 @@
-//! The thread of an acceptor. It takes all requests that wait, handles them, syncs the journal
-//! once, and only then replies.
+//! The thread of an acceptor. In each *turn*, it takes all waiting requests, handles them, syncs
+//! the journal once, and only then replies.
 
 use std::sync::Arc;
 
@@ -18,15 +18,15 @@ use super::upkeep::Upkeep;
 use super::{AcceptorStatus, Caller, Turn, state_of, status_of};
 use crate::Shared;
 
-/// Bytes that a segment needs besides one batch: its summary, and the heads of the records.
+/// The bytes that a segment needs in addition to one batch, for its summary and the record headers.
 const AROUND_BATCH_BYTES: u64 = 4 << 10;
 
 pub(super) struct Worker {
     pub(super) shared: Arc<Shared>,
     pub(super) me: AcceptorId,
     pub(super) turns: mpsc::Receiver<(Turn, OwnedPermit)>,
-    /// The permits of the requests that `status` does not cover yet. This field must come after
-    /// `turns`, so that it is dropped later: see [`super::AcceptorInbox::is_idle`].
+    /// The permits of the requests whose effects `status` does not include yet. This field must
+    /// come after `turns`, so that it is dropped later: see [`super::AcceptorInbox::is_idle`].
     pub(super) permits: Vec<OwnedPermit>,
     pub(super) status: watch::Sender<AcceptorStatus>,
     pub(super) upkeep: Upkeep,
@@ -34,11 +34,12 @@ pub(super) struct Worker {
 }
 
 impl Worker {
+    /// Handles requests until the queue is closed. Returns an error if the disk fails.
     pub(super) fn run(mut self, mut durable: Durable<Segments>) -> anyhow::Result<()> {
         if let Some(epoch) = durable.acceptor().formed() {
             self.shared.change_life(|life, own| life.on_stored_epoch(own, epoch));
         }
-        let mut warned = None;
+        let mut warned_slot = None;
         while let Some((mut turn, permit)) = self.turns.blocking_recv() {
             let config = self.shared.config();
             let settings = &config.acceptor;
@@ -54,11 +55,11 @@ impl Worker {
                 turn.extend(more);
             }
             if let Some((slot, bytes)) = drop_too_large(&mut turn, config.journal.segment_bytes)
-                && warned.replace(slot) != Some(slot)
+                && warned_slot.replace(slot) != Some(slot)
             {
                 warn!(%slot, bytes, "{TOO_LARGE}");
             }
-            let was = durable.acceptor().standing();
+            let old_standing = durable.acceptor().standing();
             durable = self.identities.before_turn(&self.shared, durable, &mut turn)?;
             durable = self.upkeep.look(&self.shared, durable, config.journal.max_bytes)?;
             if turn.is_empty() {
@@ -70,16 +71,17 @@ impl Worker {
             }
             let started = std::time::Instant::now();
             self.shared.metrics.begin_journal_turn(started);
-            let answers;
-            (durable, answers) = durable.turn(
+            let replies;
+            (durable, replies) = durable.turn(
                 turn.into_iter().map(|(caller, request)| ((caller, request.from), request)),
             )?;
-            self.shared.metrics.journal_turn(started.elapsed(), answers.len());
-            let is = durable.acceptor().standing();
-            if was != is {
-                self.report_standing(is, durable.acceptor().formed());
+            self.shared.metrics.journal_turn(started.elapsed(), replies.len());
+            let new_standing = durable.acceptor().standing();
+            if old_standing != new_standing {
+                self.report_standing(new_standing, durable.acceptor().formed());
             }
-            // The witness must know of a promise before anybody can act on it.
+            // Publish the status before sending the replies: the pre-vote responder must know of a
+            // promise before any proposer can act on it.
             self.status.send_replace(status_of(
                 &durable,
                 config.journal.max_bytes,
@@ -88,14 +90,14 @@ impl Worker {
             self.permits.clear();
             let mut out = Vec::new();
             let mut epoch = durable.acceptor().epoch();
-            // Sent from this thread, which has just come from the disk. Waking the links' tasks
-            // would take about as long as sending.
-            for ((caller, from), answer) in answers {
-                if answer.epoch != epoch {
+            // Send from this thread, which is already running. Waking the links' tasks would take
+            // about as long as sending.
+            for ((caller, from), response) in replies {
+                if response.epoch != epoch {
                     self.shared.send_now(epoch, std::mem::take(&mut out));
-                    epoch = answer.epoch;
+                    epoch = response.epoch;
                 }
-                self.release(caller, from, answer.reply, &mut out);
+                self.release(caller, from, response.reply, &mut out);
             }
             self.shared.send_now(epoch, out);
         }
@@ -124,13 +126,16 @@ impl Worker {
         }
     }
 
+    /// Returns whether this machine is in the table of machines, but has not been promoted to a
+    /// voter yet.
     fn waits_for_promotion(&self) -> bool {
-        self.shared.roster().is_some_and(|it| {
-            it.table().numbered(it.own().number).is_some()
-                && !it.epoch().acceptors.contains_key(&self.me)
+        self.shared.roster().is_some_and(|roster| {
+            roster.table().numbered(roster.own().number).is_some()
+                && !roster.epoch().acceptors.contains_key(&self.me)
         })
     }
 
+    /// Routes a reply whose record is on disk: to its HTTP caller, or into `out` for the network.
     fn release(&self, caller: Caller, from: NodeId, reply: Reply, out: &mut Vec<Outbound>) {
         self.note(from, &reply);
         reply.tell_learners(|| self.shared.peers.known().learners(), out);
@@ -147,6 +152,7 @@ impl Worker {
         }
     }
 
+    /// Records the protocol event for `reply` in the event ring.
     fn note(&self, from: NodeId, reply: &Reply) {
         let event = match reply {
             Reply::Promise { ballot, .. } => {
@@ -172,18 +178,21 @@ impl Worker {
 const TOO_LARGE: &str = "no vote for a batch that does not fit into journal.segment_bytes; give \
                          all nodes the same limits and version, and restart the leader";
 
-/// Drops the proposals that would not fit into a segment, because the journal would fail. Only a
-/// leader with other limits or an older version sends one. Returns the slot and size of the last.
+/// Removes the `Accept` requests whose batch would not fit into a segment, because writing one
+/// would make the journal fail. Only a leader with other limits or an older binary sends such a
+/// batch.
+///
+/// Returns the slot and the size in bytes of the last removed batch.
 pub(super) fn drop_too_large(turn: &mut Turn, segment_bytes: u64) -> Option<(Slot, usize)> {
-    let most = segment_bytes.saturating_sub(AROUND_BATCH_BYTES);
-    let most = usize::try_from(most).unwrap_or(usize::MAX);
+    let batch_bytes_max = segment_bytes.saturating_sub(AROUND_BATCH_BYTES);
+    let batch_bytes_max = usize::try_from(batch_bytes_max).unwrap_or(usize::MAX);
     let mut dropped = None;
     turn.retain(|(_, request)| {
         let ToAcceptor::Accept { slot, batch, .. } = &request.message else { return true };
-        if batch.len() > most {
+        if batch.len() > batch_bytes_max {
             dropped = Some((*slot, batch.len()));
         }
-        batch.len() <= most
+        batch.len() <= batch_bytes_max
     });
     dropped
 }

@@ -1,7 +1,7 @@
-//! Keeps the released names of the log's targets.
+//! Keeps the log targets under the names that earlier releases used.
 //!
-//! A line's target is the path of its module, such as `paxosd_node::gossip`. Users know it as
-//! `paxosd::node::gossip`, in `RUST_LOG` and in a log in JSON.
+//! A log line's target is the path of its module, such as `paxosd_node::gossip`. Users know this
+//! target as `paxosd::node::gossip`, both in `RUST_LOG` and in JSON logs.
 
 use std::fmt;
 
@@ -10,12 +10,13 @@ use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::registry::LookupSpan;
 
-/// Repeats the `directives` of a filter with the names of the crates.
+/// Returns the filter `directives`, followed by a copy in which `paxosd::node` and the like are
+/// replaced by the real crate names.
 pub(super) fn with_crates(directives: &str) -> String {
     format!("{directives},{}", directives.replace("paxosd::", "paxosd_"))
 }
 
-/// A format for JSON, with the released names.
+/// Wraps a JSON log formatter, and rewrites each line's target to its released name.
 pub(super) struct ReleasedTargets<F>(pub(super) F);
 
 impl<S, N, F> FormatEvent<S, N> for ReleasedTargets<F>
@@ -32,7 +33,8 @@ where
     ) -> fmt::Result {
         let mut line = String::new();
         self.0.format_event(context, Writer::new(&mut line), event)?;
-        // The target follows the fields. Inside of them, these quotes would be escaped.
+        // The target follows the fields. The pattern cannot match inside a field's value, because
+        // its quotes would be escaped there.
         writer.write_str(&line.replacen(r#"},"target":"paxosd_"#, r#"},"target":"paxosd::"#, 1))
     }
 }
