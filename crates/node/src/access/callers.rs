@@ -10,7 +10,8 @@ use paxosd_http::{Certificates, TlsMode};
 
 use super::files::{NamedFile, TlsFiles};
 
-/// The files for the callers of `node`, if it serves such a port with TLS.
+/// Returns the TLS files of the separate port for callers, or `None` if `node` serves no such port
+/// with TLS.
 pub(super) fn files(config: &Config, node: &NodeConfig) -> Option<TlsFiles> {
     let callers = &config.callers;
     if node.role != Role::Client || callers.certificate_file.is_empty() {
@@ -23,13 +24,15 @@ pub(super) fn files(config: &Config, node: &NodeConfig) -> Option<TlsFiles> {
     let chain = file("callers.certificate_file", &callers.certificate_file, Content::Certificates);
     let client_authorities = (!callers.ca_file.is_empty())
         .then(|| file("callers.ca_file", &callers.ca_file, Content::Certificates));
-    // The port calls nobody. Without a CA, its own chain fills the place, and vouches for nothing.
+    // This port opens no connections, so it needs no CA to verify servers. Without a CA for
+    // callers, its own chain serves as a placeholder, which authenticates no caller.
     let authorities = client_authorities.as_ref().unwrap_or(&chain).clone();
     let key = file("callers.key_file", &callers.key_file, Content::Key);
     Some(TlsFiles { authorities, client_authorities, chain, key })
 }
 
-/// The certificates in these files. They are `known` if the files have not changed.
+/// Reads the certificates of the separate port for callers. Returns `known` if the files have not
+/// changed.
 pub(super) fn certificates(
     config: &Config,
     node: &NodeConfig,

@@ -7,35 +7,39 @@ use std::time::{Duration, Instant};
 use paxosd_core::types::locks::Mutex;
 use paxosd_survey::FailingLogins;
 
-/// A series ends after so long without a failure.
+/// A series of failed logins ends after this long without a failure.
 const GAP: Duration = Duration::from_secs(30);
 
-/// Fewer failures may be typing errors.
+/// A series is reported from this many failures on. Fewer may be typing errors.
 const SERIES_MIN: u64 = 10;
 
 /// The most series that a node reports.
 const REPORTED_MAX: usize = 10;
 
-/// The current series of each user, and when it last grew. All unknown names share one.
+/// Each user's current series of failed logins, with the time of its last failure. All unknown user
+/// names share the entry `None`.
 #[derive(Debug, Default)]
 pub struct LoginFailures(Mutex<BTreeMap<Option<String>, (FailingLogins, Instant)>>);
 
 impl LoginFailures {
     /// Counts a wrong password.
     pub fn add(&self, user: Option<String>, address: Option<IpAddr>, now: Instant) {
-        let mut all = self.0.lock();
-        let before = all.get(&user).filter(|(_, last)| now - *last < GAP).map(|it| it.0.count);
-        if before.is_none() {
-            all.retain(|_, (_, last)| now - *last < GAP);
+        let mut series = self.0.lock();
+        let previous_count =
+            series.get(&user).filter(|(_, last)| now - *last < GAP).map(|it| it.0.count);
+        if previous_count.is_none() {
+            series.retain(|_, (_, last)| now - *last < GAP);
         }
-        let count = before.unwrap_or(0) + 1;
-        all.insert(user.clone(), (FailingLogins { user, count, address }, now));
+        let count = previous_count.unwrap_or(0) + 1;
+        series.insert(user.clone(), (FailingLogins { user, count, address }, now));
     }
 
+    /// Returns the long series of failures that are still going on at `now`.
     pub(super) fn report(&self, now: Instant) -> Vec<FailingLogins> {
-        let all = self.0.lock();
-        let long = all.values().filter(|(it, last)| it.count >= SERIES_MIN && now - *last < GAP);
-        long.take(REPORTED_MAX).map(|it| it.0.clone()).collect()
+        let series = self.0.lock();
+        let long =
+            all.values().filter(|(logins, last)| logins.count >= SERIES_MIN && now - *last < GAP);
+        long.take(REPORTED_MAX).map(|entry| entry.0.clone()).collect()
     }
 }
 
@@ -45,12 +49,13 @@ mod tests {
 
     #[test]
     fn only_a_long_series_that_goes_on_is_reported() {
-        let (failures, now) = (LoginFailures::default(), Instant::now());
+        let failures = LoginFailures::default();
+        let now = Instant::now();
         for _ in 0..SERIES_MIN {
             assert!(failures.report(now).is_empty());
             failures.add(None, None, now);
         }
-        assert_eq!([now, now + GAP].map(|it| failures.report(it).len()), [1, 0]);
+        assert_eq!([now, now + GAP].map(|time| failures.report(time).len()), [1, 0]);
         failures.add(None, None, now + GAP);
         assert!(failures.report(now + GAP).is_empty());
     }

@@ -1,4 +1,4 @@
-//! Reads the files of tokens, keys and certificates, and says what is wrong with them.
+//! Reads the files of tokens, keys and certificates, and explains their errors.
 
 use std::fs;
 use std::io;
@@ -18,17 +18,17 @@ use crate::{own_alias, own_host};
 pub struct NamedFile {
     setting: &'static str,
     pub(super) path: String,
-    /// What it must contain, if it is for TLS.
+    /// What the file must contain, if it is a TLS file.
     content: Option<Content>,
 }
 
-/// Why there is no text of a file. The message names the setting and the file.
+/// Why a file cannot be read as text. The message names the setting and the file.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
-    /// It cannot be opened. It may be good on another machine, or for another user.
+    /// The file cannot be opened here. It may be readable on another machine, or by another user.
     #[error("{1}")]
     Closed(io::ErrorKind, String),
-    /// It is wrong for everybody.
+    /// The file is unusable for everybody: it is a directory, or not a text.
     #[error("{0}")]
     Wrong(String),
 }
@@ -42,43 +42,47 @@ pub(super) struct TlsFiles {
 }
 
 impl NamedFile {
-    /// The file `path`. `setting` names it in messages, unless it is empty.
+    /// Describes the file at `path`. Error messages begin with `setting`, unless that is empty.
     #[must_use]
     pub fn new(setting: &'static str, path: &str, content: Option<Content>) -> Self {
         Self { setting, path: path.to_owned(), content }
     }
 
-    /// The text of the file. As for the configuration, the encodings of Windows are understood.
+    /// Reads the file as text. Like the configuration file, it may use one of Windows's encodings.
     ///
     /// # Errors
     /// When the file cannot be read, or is not a text.
     pub fn text(&self) -> Result<String, ReadError> {
         let bytes = fs::read(&self.path).map_err(|error| {
-            let (kind, path) = (error.kind(), &self.path);
+            let kind = error.kind();
+            let path = &self.path;
             if kind == io::ErrorKind::IsADirectory {
                 return ReadError::Wrong(self.fault("it is a directory; name a file"));
             }
             ReadError::Closed(kind, self.about(&format!("cannot read {path}: {error}")))
         })?;
-        if let Some(why) = self.content.and_then(|it| it.binary_fault(&self.path, &bytes)) {
+        if let Some(why) = self.content.and_then(|content| content.binary_fault(&self.path, &bytes))
+        {
             return Err(ReadError::Wrong(self.fault(&why)));
         }
-        let encoding = Encoding::marked(&bytes).map_or(Encoding::guessed(&bytes), |(it, _)| it);
+        let encoding =
+            Encoding::marked(&bytes).map_or(Encoding::guessed(&bytes), |(marked, _)| marked);
         let text = encoding.decode(&bytes).map_err(|error| {
             let why = format!("{error}; name the right file, or save this one as UTF-8");
             ReadError::Wrong(self.fault(&why))
         })?;
-        // Files that were joined have a byte order mark in the middle too.
+        // A file that was concatenated from several files can have byte order marks in the middle
+        // too.
         Ok(text.replace('\u{feff}', ""))
     }
 
-    /// Why `text` is not what this file must contain; `None` if it is.
+    /// Returns an error message if `text` is not the kind of content that this file must have.
     #[must_use]
     pub fn content_fault(&self, text: &str) -> Option<String> {
         Some(self.fault(&self.content?.fault(&self.path, text)?))
     }
 
-    /// The message that this file is wrong because of `why`.
+    /// Formats an error message that names the setting and the file, and gives the reason `why`.
     pub(super) fn fault(&self, why: &str) -> String {
         self.about(&format!("{}: {why}", self.path))
     }
@@ -129,7 +133,8 @@ impl TlsFiles {
         })
     }
 
-    /// The texts of the files. Only a node has a certificate and a key, and checks callers.
+    /// Reads the files. The certificate, the key and the callers' CA are read only if `is_node`,
+    /// because a command that only calls nodes needs none of them.
     pub(super) fn pem(&self, config: &Config, is_node: bool) -> Result<Pem, String> {
         let own = if is_node { Some((self.chain.text()?, self.key.text()?)) } else { None };
         let mode = match config.tls.mode {
@@ -141,7 +146,8 @@ impl TlsFiles {
         Ok(Pem { mode, authorities: self.authorities.text()?, client_authorities, own })
     }
 
-    /// Says in the user's words why the texts `pem` of these files were refused with `error`.
+    /// Turns `error`, with which the TLS library rejected `pem`, into a message that names the
+    /// faulty file and the cause.
     pub(super) fn explain(&self, pem: &Pem, error: &TlsError) -> String {
         if let Some(fault) = self.authorities.content_fault(&pem.authorities) {
             return fault;
@@ -167,32 +173,36 @@ impl TlsFiles {
     }
 }
 
-/// Reads the files that `config` names. `node` is this node; a program that only calls nodes is
-/// none, and needs no certificate.
+/// Reads the credential files that `config` names.
+///
+/// `node` is the node that will use them, or `None` for a process that only calls nodes and so
+/// needs no certificate of its own.
 ///
 /// # Errors
-/// When one cannot be read, or has a mistake. The text names the setting and the file.
+/// When a file cannot be read, or is invalid. The message names the setting and the file.
 pub fn read(config: &Config, node: Option<&NodeConfig>) -> Result<Credentials, String> {
     read_again(config, node, [None, None])
 }
 
-/// As [`read`]. Certificates that are `known` need not be checked again.
+/// Like [`read`], but skips validating certificates that equal the already known ones.
 pub(super) fn read_again(
     config: &Config,
     node: Option<&NodeConfig>,
     [known, known_to_callers]: [Option<Arc<Certificates>>; 2],
 ) -> Result<Credentials, String> {
     let callers =
-        node.map_or(Ok(None), |it| callers::certificates(config, it, known_to_callers))?;
+        node.map_or(Ok(None), |node| callers::certificates(config, node, known_to_callers))?;
     let certificates = certificates_of(config, node, known)?;
-    let must_encrypt = |it: &Arc<Certificates>| it.mode() == TlsMode::Required && node.is_some();
+    let must_encrypt = |certificates: &Arc<Certificates>| {
+        certificates.mode() == TlsMode::Required && node.is_some()
+    };
     let machines = config.machines.iter().filter(|_| config.knows_machines_by_host());
     let guard = Guard {
-        tokens: NamedFile::tokens(config).map(|it| it.parsed(Tokens::parse)).transpose()?,
-        keys: NamedFile::node_keys(config).map(|it| it.parsed(NodeKeys::parse)).transpose()?,
+        tokens: NamedFile::tokens(config).map(|file| file.parsed(Tokens::parse)).transpose()?,
+        keys: NamedFile::node_keys(config).map(|file| file.parsed(NodeKeys::parse)).transpose()?,
         needs_tls: certificates.as_ref().is_some_and(must_encrypt),
         needs_certificate: !config.tls.client_ca_file.is_empty(),
-        issuers: certificates.as_ref().and_then(|it| it.issuers().cloned()),
+        issuers: certificates.as_ref().and_then(|certificates| certificates.issuers().cloned()),
         nodes: config.nodes.iter().map(|node| listed(config, node)).collect(),
         hosts: machines.map(|machine| machine.host.clone()).collect(),
         peers: allowed_peers(config),
@@ -206,7 +216,8 @@ pub(super) fn read_again(
     Ok(Credentials { guard, certificates, callers })
 }
 
-/// What a program that only calls nodes needs for TLS, if `config` has TLS.
+/// Returns the CA certificates that a process needs to call nodes, or `None` if `config` has no
+/// TLS.
 ///
 /// # Errors
 /// When the CA file cannot be read, or has a mistake.
@@ -214,7 +225,7 @@ pub fn certificates(config: &Config) -> Result<Option<Arc<Certificates>>, String
     certificates_of(config, None, None)
 }
 
-/// The same with the CA certificates in `file`.
+/// Reads the CA certificates in `file`, for a process that only calls nodes.
 ///
 /// # Errors
 /// When the file cannot be read, or has a mistake.
@@ -232,7 +243,8 @@ pub fn authorities(mode: TlsMode, file: &str) -> Result<Arc<Certificates>, Strin
     })
 }
 
-/// The CAs of `trusted`, for a caller that shows the certificate in `chain`.
+/// Combines the CAs of `trusted` with the client certificate in `chain` and its `key`, for a caller
+/// that authenticates with a certificate.
 ///
 /// # Errors
 /// When a file cannot be read, or has a mistake.
@@ -241,7 +253,8 @@ pub fn showing(
     chain: &NamedFile,
     key: &NamedFile,
 ) -> Result<Arc<Certificates>, String> {
-    let (chain_text, key_text) = (chain.text()?, key.text()?);
+    let chain_text = chain.text()?;
+    let key_text = key.text()?;
     if let Some(fault) = chain.content_fault(&chain_text).or_else(|| key.content_fault(&key_text)) {
         return Err(fault);
     }
@@ -252,7 +265,7 @@ pub fn showing(
     Certificates::read(pem).map(Arc::new).map_err(|error| chain.fault(&error.to_string()))
 }
 
-/// The message that `key` has the key of another certificate than that in `chain`.
+/// Formats the error message for a `key` that does not belong to the certificate in `chain`.
 fn other_key(key: &NamedFile, chain: &NamedFile) -> String {
     key.fault(&format!(
         "the key does not belong to the certificate in {}; copy the two files that were made \
@@ -268,7 +281,7 @@ fn allowed_peers(Config { tls, .. }: &Config) -> AllowedPeers {
     }
 }
 
-/// The names that [`checked`] demands of the certificate of `node`.
+/// Returns the names that the certificate of `node` must contain; see [`checked`].
 fn listed(config: &Config, node: &NodeConfig) -> ListedNode {
     ListedNode { name: node.name.clone(), hosts: [node.host.clone(), own_name(config, node)] }
 }
@@ -278,7 +291,8 @@ fn own_name(config: &Config, node: &NodeConfig) -> String {
     own_alias(config, node).map_or_else(|| own_host(config.listen_host(node)), |(_, host)| host)
 }
 
-/// The certificates of `node`, if `config` has TLS. They are `known` if the files have not changed.
+/// Reads and validates the certificates of `node`, or returns `None` if `config` has no TLS.
+/// Returns `known` if the files have not changed.
 pub(super) fn certificates_of(
     config: &Config,
     node: Option<&NodeConfig>,
@@ -291,15 +305,18 @@ pub(super) fn certificates_of(
     if let Some(known) = known.filter(|known| *known.pem() == pem) {
         return Ok(Some(known));
     }
-    let checked =
+    let certificates =
         checked(config, node, pem.clone()).map_err(|error| files.explain(&pem, &error))?;
-    Ok(Some(Arc::new(checked)))
+    Ok(Some(Arc::new(certificates)))
 }
 
-/// The certificates of `node`. Its own must be valid for its name and its host, by which other
-/// nodes call it, and for the name by which it calls itself. If the configuration does not
-/// list the node, its name does not count, but the certificate must not be that of another node.
-/// That of a machine needs only its host, if callers have another CA or a separate port.
+/// Parses `pem`, and checks that its certificate is valid for `node`.
+///
+/// - Normally, the certificate must contain the node's name, the host at which other nodes call it,
+///   and the name at which it calls itself.
+/// - If the configuration does not list the node, its name is not required, but the certificate
+///   must not belong to another node.
+/// - A machine's certificate needs only the host, if callers have their own CA or their own port.
 fn checked(config: &Config, node: Option<&NodeConfig>, pem: Pem) -> Result<Certificates, TlsError> {
     let certificates = Certificates::read_with(pem, &config.tls.cipher_suites)?;
     if let Some(own) = certificates.own().filter(|own| !allowed_peers(config).include(own)) {
@@ -310,11 +327,12 @@ fn checked(config: &Config, node: Option<&NodeConfig>, pem: Pem) -> Result<Certi
         )));
     }
     if let Some(node) = node {
-        // Its host may have changed in the file since it started.
+        // Prefer the current configuration's entry, because the node's host may have changed since
+        // it started.
         let listed = config.node(node.id);
         let node = listed.unwrap_or(node);
-        let is_apart = || config.callers.separate || !is_of_callers(&certificates);
-        if listed.is_some() && config.knows_machines_by_host() && is_apart() {
+        let are_callers_separate = || config.callers.separate || !is_of_callers(&certificates);
+        if listed.is_some() && config.knows_machines_by_host() && are_callers_separate() {
             certificates.check_own(&[&node.host])?;
             if !certificates.own().is_some_and(|own| own.is_of(&node.host)) {
                 return Err(TlsError::Refused(format!(
@@ -328,15 +346,15 @@ fn checked(config: &Config, node: Option<&NodeConfig>, pem: Pem) -> Result<Certi
         let names = listed.map(|node| &*node.name).into_iter();
         let names: Vec<&str> = names.chain([&*node.host, &*reached_at]).collect();
         certificates.check_own(&names)?;
-        let is_its = |other: &&NodeConfig| {
+        let owns_certificate = |other: &&NodeConfig| {
             certificates.own().is_some_and(|certificate| certificate.is_of(&other.name))
         };
         if listed.is_none()
-            && let Some(other) = config.nodes.iter().find(is_its)
+            && let Some(other) = config.nodes.iter().find(owns_certificate)
         {
             return Err(TlsError::Refused(format!("is that of {}", other.name)));
         }
-        if listed.is_none() && !certificates.own().is_some_and(|it| it.has_names_of_a_node(&[])) {
+        if listed.is_none() && !certificates.own().is_some_and(|own| own.has_names_of_a_node(&[])) {
             let why = "needs a name, localhost and 127.0.0.1, because the node is not listed";
             return Err(TlsError::Refused(why.to_owned()));
         }
@@ -344,7 +362,8 @@ fn checked(config: &Config, node: Option<&NodeConfig>, pem: Pem) -> Result<Certi
     Ok(certificates)
 }
 
-/// Whether the CA of the callers vouches for the node's own certificate.
+/// Returns whether the callers' CA has issued the node's own certificate. Also `true` if either is
+/// missing.
 fn is_of_callers(certificates: &Certificates) -> bool {
     certificates.issuers().zip(certificates.own()).is_none_or(|(ca, own)| ca.issued(own))
 }

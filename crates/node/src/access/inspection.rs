@@ -10,12 +10,13 @@ use paxosd_http::tls::{Position, Renewal, is_not_valid_yet};
 use super::files::{NamedFile, ReadError, TlsFiles, certificates_of};
 use super::{NOT_VALID_YET, callers, expiry_warning};
 
-/// What is wrong with the files. Each text is there once, even if many nodes share the file.
+/// The problems found in the credential files. Each message appears once, even if many nodes share
+/// the file.
 #[derive(Debug, Default)]
 pub struct Inspection {
     /// Why a node would not start, or would be refused by the others.
     pub errors: Vec<String>,
-    /// What will be wrong soon.
+    /// Problems that do not stop a node yet, such as a certificate that expires soon.
     pub warnings: Vec<String>,
     /// The files that do not exist. They may be on another machine.
     pub absent: Vec<String>,
@@ -24,7 +25,7 @@ pub struct Inspection {
 }
 
 impl Inspection {
-    /// Checks the files of `me`, or else those of all nodes of `config`.
+    /// Checks the files of `me`, or those of all nodes in `config` if `me` is `None`.
     #[must_use]
     pub fn of(config: &Config, me: Option<&NodeConfig>) -> Self {
         let mut found = Self::default();
@@ -49,6 +50,8 @@ impl Inspection {
         }
     }
 
+    /// Checks one set of TLS files. If all of them are readable, `refusal` runs the check that a
+    /// node runs at its start. Otherwise only the certificate chain is checked.
     fn tls(&mut self, files: &TlsFiles, refusal: impl FnOnce() -> Option<String>) {
         let [authorities, chain, key] =
             [&files.authorities, &files.chain, &files.key].map(|file| self.text(file));
@@ -74,7 +77,8 @@ impl Inspection {
         }
     }
 
-    /// The text of `file`, if it can be read and has the right kind of content.
+    /// Returns the text of `file` if it is readable and has the right kind of content. Otherwise
+    /// records the problem, and returns `None`.
     fn text(&mut self, file: &NamedFile) -> Option<String> {
         match file.text().map(|text| (file.content_fault(&text), text)) {
             Ok((None, text)) => return Some(text),
@@ -91,16 +95,19 @@ impl Inspection {
     }
 }
 
-/// The nodes whose certificates may be on this machine. If all nodes use the same path, as in
-/// containers, the file here is only for those that it names. If it names none, the first node
-/// shows what is wrong.
+/// Returns the nodes whose certificates should be checked on this machine.
+///
+/// If all nodes use the same path, as in containers, the local file belongs only to the nodes that
+/// its certificate names. If it names no node, the first node is returned, so that the check
+/// reports the mismatch.
 fn owners(config: &Config) -> Vec<&NodeConfig> {
-    let (all, path) = (config.nodes.iter(), &config.tls.certificate_file);
+    let all = config.nodes.iter();
+    let path = &config.tls.certificate_file;
     if path.is_empty() || path.contains("{name}") || path.contains("{machine}") {
         return all.collect();
     }
     let names = alternative_names(&NamedFile::new("", path, None).text().unwrap_or_default());
-    let has = |name: &str| names.iter().any(|it| it.eq_ignore_ascii_case(name));
+    let has = |name: &str| names.iter().any(|known| known.eq_ignore_ascii_case(name));
     let is_named =
         |node: &&NodeConfig| has(&node.name) || config.knows_machines_by_host() && has(&node.host);
     let owners: Vec<&NodeConfig> = all.clone().filter(is_named).collect();

@@ -1,11 +1,12 @@
-//! Keeps the tokens, keys and certificates of a node, and follows their files.
+//! Holds a node's tokens, keys and certificates, and reloads them when their files change.
 //!
 //! The files are read every second, like the configuration (see `reload.rs`).
 //!
-//! - `files` reads them, and says what is wrong with them; `callers` those of a separate port.
-//! - `inspection` does that for all nodes, for `paxosd check`.
-//! - `users` keeps the copy of the users in the log, and `passwords` checks theirs.
-//! - `failures` counts wrong passwords, and `openings` finds ways around the users.
+//! - `files` reads and validates the files, and `callers` those of a separate port for callers.
+//! - `inspection` validates the files of all nodes, for `paxosd check`.
+//! - `users` holds the node's copy of the user table, and `passwords` verifies passwords.
+//! - `failures` counts wrong passwords.
+//! - `openings` warns of ways in which a caller could bypass the users' permissions.
 
 mod callers;
 mod failures;
@@ -45,7 +46,7 @@ use super::{Shared, own_alias};
 
 const NOT_VALID_YET: &str = "the certificate of this node is not valid yet; compare the clocks";
 
-/// Who may call this node now, and what it shows to others.
+/// A node's current credentials: who may call the node, and what the node presents to others.
 #[derive(Debug, Default)]
 pub struct Access {
     guard: watch::Sender<Arc<Guard>>,
@@ -56,37 +57,38 @@ pub struct Access {
     pub callers_tls: Tls,
     refusals: RwLock<RefusedFiles>,
     refused_calls: Mutex<audit::Refusals>,
-    /// Whether the node has started with `api.users`.
+    /// Whether the node was started with `api.users`, and so enforces the user table.
     #[doc(hidden)]
     pub obeys_users: bool,
     pub(super) confirmations: Confirmations,
     #[doc(hidden)]
     pub login_failures: LoginFailures,
+    /// The known ways in which a caller could pass for a node, for surveys.
     openings: watch::Sender<Vec<Opening>>,
 }
 
-/// Why the node does not use files as they are.
+/// Why the node has rejected its credential files.
 #[derive(Debug, Default)]
 struct RefusedFiles {
-    /// Of the files that the configuration in use names.
+    /// The error in the files that the running configuration names.
     current: Option<String>,
-    /// Of those that a changed configuration names.
+    /// The error in the files that a changed configuration names, which is not applied yet.
     next: Option<String>,
 }
 
-/// What the files say.
+/// The content of a node's credential files.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Credentials {
     /// Who may call this node.
     pub guard: Guard,
-    /// Its certificates, if there is TLS.
+    /// The node's certificates, if TLS is configured.
     pub certificates: Option<Arc<Certificates>>,
     /// The certificates of a separate port for callers.
     pub callers: Option<Arc<Certificates>>,
 }
 
 impl Access {
-    /// Starts with what was `found`.
+    /// Creates the access state from the credentials that were read at the start.
     #[must_use]
     pub fn new(found: Credentials) -> Self {
         let users = found.guard.users.clone();
@@ -100,57 +102,66 @@ impl Access {
         access
     }
 
-    /// Who may call this node now.
+    /// Returns the current guard, which decides who may call this node.
     #[must_use]
     pub fn guard(&self) -> Arc<Guard> {
         self.guard.borrow().clone()
     }
 
-    /// The same, and each change of it.
+    /// Returns a receiver for the current guard and each later one.
     #[must_use]
     pub fn guards(&self) -> watch::Receiver<Arc<Guard>> {
         self.guard.subscribe()
     }
 
-    /// What this node shows in its own calls. It follows the file of keys.
+    /// Returns the bearer token that this node presents to other nodes. The handle is updated when
+    /// the key file changes.
     #[must_use]
     pub fn bearer(&self) -> Bearer {
         self.bearer.clone()
     }
 
-    /// The certificates. They follow their files.
+    /// Returns the node's certificates. The handle is updated when their files change.
     #[must_use]
     pub fn tls(&self) -> Tls {
         self.tls.clone()
     }
 
-    /// When the first certificate of this node's chain expires, if there is TLS.
+    /// Returns the earliest expiry among this node's certificates, or `None` without TLS.
     fn expiry(&self) -> Option<Expiry> {
         self.renewals().into_iter().map(|it| it.expiry).min_by_key(|expiry| expiry.at_s)
     }
 
-    /// The same in seconds since 1970; 0 without TLS.
+    /// Returns the earliest expiry among this node's certificates in seconds since 1970, or 0
+    /// without TLS.
     #[must_use]
     pub fn certificate_ends_s(&self) -> i64 {
         self.expiry().map_or(0, |expiry| i64::try_from(expiry.at_s).unwrap_or(i64::MAX))
     }
 
     fn renewals(&self) -> Vec<Renewal> {
-        self.certificates().iter().flatten().flat_map(|it| it.renewals().to_vec()).collect()
+        self.certificates()
+            .iter()
+            .flatten()
+            .flat_map(|certificates| certificates.renewals().to_vec())
+            .collect()
     }
 
+    /// Returns the certificates of the node's own port, and those of a separate port for callers.
     fn certificates(&self) -> [Option<Arc<Certificates>>; 2] {
         [self.tls.now(), self.callers_tls.now()]
     }
 
-    /// From when a certificate of the chain is due, in seconds since 1970; 0 without TLS.
+    /// Returns the earliest time at which one of this node's certificates is due for renewal, in
+    /// seconds since 1970, or 0 without TLS.
     #[doc(hidden)]
     pub fn certificate_due_s(&self) -> i64 {
         let first = self.renewals().iter().map(|it| it.due_s).min();
         first.map_or(0, |due_s| i64::try_from(due_s).unwrap_or(i64::MAX))
     }
 
-    /// What surveys need to know about the files.
+    /// Returns the state of the credentials and the users as JSON, for surveys such as
+    /// `paxosd why`.
     #[must_use]
     pub fn report(&self) -> Value {
         json!({
@@ -165,7 +176,8 @@ impl Access {
         })
     }
 
-    /// Puts a refused `action` into the audit trail.
+    /// Records a refused `action` in the audit log, unless its caller has been refused too often in
+    /// the current period.
     #[doc(hidden)]
     pub fn audit_refusal(&self, origin: Option<Origin>, action: &'static str, why: &str) {
         if let Some(origin) = origin.filter(|origin| self.refused_calls().add(origin)) {
@@ -177,7 +189,8 @@ impl Access {
         self.refused_calls.lock()
     }
 
-    /// Notes why the files that a changed configuration names cannot be used, or that they can.
+    /// Records why the credential files of a changed configuration cannot be used. `None` clears
+    /// the error.
     pub(super) fn refuse_next(&self, why: Option<String>) {
         self.refusals.write().next = why;
     }
@@ -191,57 +204,71 @@ impl Access {
         refusals.current.clone().or_else(|| refusals.next.clone())
     }
 
-    /// Gives unlisted nodes these rights, whatever the files say.
+    /// Sets the permissions of nodes that the configuration does not list. They depend on gossip,
+    /// not on the credential files.
     fn set_unlisted(&self, unlisted: UnlistedRights) {
         if self.guard().unlisted != unlisted {
             self.guard.send_modify(|guard| Arc::make_mut(guard).unlisted = unlisted);
         }
     }
 
-    /// Uses what was `found` from now on. Returns whether it differs from before.
+    /// Replaces the credentials with `found`. Returns whether a token, key or certificate has
+    /// changed.
     fn replace(&self, found: Credentials) -> bool {
         let Credentials { guard, certificates, callers } = found;
-        let mut is_certified_anew = false;
+        let mut certificates_changed = false;
         for (tls, found) in [(&self.tls, certificates), (&self.callers_tls, callers)] {
             if tls.now() != found {
                 tls.set(found);
-                is_certified_anew = true;
+                certificates_changed = true;
             }
         }
         let before = self.guard();
         let guard = Guard { users: before.users.clone(), ..guard };
         if *before == guard {
-            return is_certified_anew;
+            return certificates_changed;
         }
-        // The list of nodes comes from the configuration, which reports its own changes.
-        let (nodes, hosts) = (guard.nodes.clone(), guard.hosts.clone());
-        let has_other_files = Guard { nodes, hosts, ..(*before).clone() } != guard;
+        // Ignore changes of the node list here. It comes from the configuration, whose watcher logs
+        // them.
+        let nodes = guard.nodes.clone();
+        let hosts = guard.hosts.clone();
+        let files_changed = Guard { nodes, hosts, ..(*before).clone() } != guard;
         self.bearer.set(guard.keys.as_ref());
-        // Another task may just have fetched newer users.
+        // Take the users from `old`, not from `before`: another task may just have fetched a newer
+        // user table.
         self.guard.send_modify(|old| *old = Arc::new(Guard { users: old.users.clone(), ..guard }));
-        is_certified_anew || has_other_files
+        certificates_changed || files_changed
     }
 }
 
-/// Follows the files until the node stops.
+/// Starts the task that reloads the credential files until the node stops.
 pub(super) fn start(shared: &Arc<Shared>, admitted: watch::Receiver<Admitted>) {
-    let (its, stop) = (shared.clone(), shared.stop.clone());
+    let node = shared.clone();
+    let stop = shared.stop.clone();
     shared.tracker.spawn(async move {
-        let _guard = its.failed.on_panic("watcher of the tokens");
-        stop.run_until_cancelled(follow(&its, admitted)).await;
-        its.access.refused_calls().flush();
+        let _guard = node.failed.on_panic("watcher of the tokens");
+        stop.run_until_cancelled(follow(&node, admitted)).await;
+        node.access.refused_calls().flush();
     });
 }
 
+/// Reads the credential files every second, applies changes, and logs errors and certificates that
+/// expire soon.
 async fn follow(shared: &Shared, mut admitted: watch::Receiver<Admitted>) {
     let mut changes = shared.config_changes();
-    let (mut wrong, mut complaint, mut told, mut unsettled) = (None, None, None, None);
+    let mut last_error = None;
+    let mut logged_error = None;
+    let mut logged_warning = None;
+    // Changed tokens or keys, which are applied once a second read finds them again.
+    let mut unsettled = None;
     loop {
         if shared.access.refused_calls().is_due() {
             shared.access.refused_calls().flush();
         }
-        let (in_use, last_read) = (shared.access.guard(), unsettled.take());
-        let (config, me) = (changes.borrow_and_update().clone(), shared.me.clone());
+        let in_use = shared.access.guard();
+        let last_read = unsettled.take();
+        let config = changes.borrow_and_update().clone();
+        let me = shared.me.clone();
         let has_only_listed = admitted.borrow_and_update().has_only_listed();
         let unlisted = if config.machines.is_empty() {
             UnlistedRights::All
@@ -254,7 +281,7 @@ async fn follow(shared: &Shared, mut admitted: watch::Receiver<Admitted>) {
         shared.access.tls.set_alias(own_alias(&config, &me));
         let known = shared.access.certificates();
         match tokio::task::spawn_blocking(move || read_again(&config, Some(&me), known)).await {
-            // Half of a token file or keys is a valid file too.
+            // A half-written token or key file can be valid too, so read a changed file twice.
             Ok(Ok(found))
                 if is_edited(&in_use, &found.guard) && last_read.as_ref() != Some(&found.guard) =>
             {
@@ -265,37 +292,44 @@ async fn follow(shared: &Shared, mut admitted: watch::Receiver<Admitted>) {
             Ok(Ok(mut found)) => {
                 let none = Tokens::default();
                 let [old, new] =
-                    [&*in_use, &found.guard].map(|it| it.tokens.as_ref().unwrap_or(&none));
+                    [&*in_use, &found.guard].map(|guard| guard.tokens.as_ref().unwrap_or(&none));
                 for (name, how) in new.changes_since(old) {
                     audit::rights_changed(name, how);
                 }
                 found.guard.unlisted = unlisted;
-                (wrong, complaint) = (None, None);
+                last_error = None;
+                logged_error = None;
                 if shared.access.replace(found) {
                     note(shared, "the tokens, keys and certificates of the files are valid now");
                 }
             }
             Ok(Err(why)) => {
-                // Somebody may be writing the files. Then the next look finds them complete.
-                if wrong.as_ref() == Some(&why) && complaint.as_ref() != Some(&why) {
+                // Log an error only when two reads in a row find it, because the files may be in
+                // the middle of being written.
+                if last_error.as_ref() == Some(&why) && logged_error.as_ref() != Some(&why) {
                     warn!("the tokens, keys and certificates stay as they were: {why}");
                     shared.ring.note("access-invalid", None, why.clone());
-                    complaint = Some(why.clone());
+                    logged_error = Some(why.clone());
                 }
-                wrong = Some(why);
+                last_error = Some(why);
             }
             // The runtime is shutting down.
             Err(_) => return,
         }
-        shared.access.refuse_current(complaint.clone());
+        shared.access.refuse_current(logged_error.clone());
         let is_refused = shared.access.refusal().is_some();
         shared.metrics.gauges().credentials_refused.set(i64::from(is_refused));
-        // The text changes once a day.
-        let warning = shared.access.certificates().iter().flatten().find_map(|it| date_warning(it));
-        if let Some(text) = warning.as_ref().filter(|_| warning != told) {
+        // The text changes only once a day, so the warning is logged once a day.
+        let warning = shared
+            .access
+            .certificates()
+            .iter()
+            .flatten()
+            .find_map(|certificates| date_warning(certificates));
+        if let Some(text) = warning.as_ref().filter(|_| warning != logged_warning) {
             warn!("{text}");
         }
-        told = warning;
+        logged_warning = warning;
         openings::update(shared).await;
         tokio::select! {
             () = next_second() => {}
@@ -310,13 +344,14 @@ async fn until_enabled(mut guards: watch::Receiver<Arc<Guard>>) {
     guards.wait_for(|guard| guard.are_users_enabled()).await.ok();
 }
 
-/// Whether a token file or keys that both guards use has changed.
+/// Returns whether the tokens or the node keys differ between `old` and `new`. A file that only one
+/// of the guards has does not count.
 fn is_edited(old: &Guard, new: &Guard) -> bool {
     matches!((&old.tokens, &new.tokens), (Some(old), Some(new)) if old != new)
         || matches!((&old.keys, &new.keys), (Some(old), Some(new)) if old != new)
 }
 
-/// What is wrong with the dates of this node's chain, or soon will be.
+/// Returns a warning if one of this node's certificates is not valid yet, or is due for renewal.
 fn date_warning(certificates: &Certificates) -> Option<String> {
     let (chain, _) = certificates.pem().own.as_ref()?;
     if is_not_valid_yet(chain) {

@@ -1,5 +1,7 @@
-//! Finds the ways in which a caller could pass for a node at a separate peer port, where users do
-//! not count. This only warns: users never decide who is a node.
+//! Finds *openings*: ways in which a caller could pass for a node at a separate peer port, where
+//! the users' permissions do not apply.
+//!
+//! Openings only cause warnings, because the user table never decides who is a node.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,38 +17,43 @@ use tracing::warn;
 
 use crate::Shared;
 
-/// The file in which `paxosd etcd` notes a key that follows from a weak cluster token.
+/// Returns the path of the marker file in which `paxosd etcd` records that the key in `key_file`
+/// was derived from a weak cluster token.
 #[must_use]
 pub fn guessable_key_file(key_file: &Path) -> PathBuf {
     key_file.with_extension("guessable")
 }
 
-/// Keeps the openings for surveys, and logs the new ones. The client speaks for its machine.
+/// Looks for openings, stores them for surveys, and logs the new ones. Only the client node checks,
+/// on behalf of its machine.
 pub(super) async fn update(shared: &Shared) {
-    let (config, guard) = (shared.config(), shared.access.guard());
+    let config = shared.config();
+    let guard = shared.access.guard();
     let mut found = Vec::new();
     if shared.me.role == Role::Client && config.callers.separate && guard.are_users_enabled() {
-        // Without a CA for callers, their authorities are the certificates of their port.
+        // Without a CA for callers, `authorities` holds the certificate chain of the callers' port.
         if let [Some(peers), Some(callers)] = shared.access.certificates()
             && descends_from(&callers.pem().authorities, &peers.pem().authorities)
         {
             found.extend(by_certificate(&guard, &peers));
         }
-        let exposed = shared.roster().and_then(|it| it.table().exposed_key);
+        let exposed = shared.roster().and_then(|roster| roster.table().exposed_key);
         found.extend(
             spawn_blocking(move || by_key(&config, &guard, exposed)).await.unwrap_or_default(),
         );
     }
     let before = shared.access.openings.send_replace(found.clone());
-    for Opening { text, advice } in found.iter().filter(|it| !before.contains(it)) {
+    for Opening { text, advice } in found.iter().filter(|opening| !before.contains(opening)) {
         warn!("{text} {advice}");
     }
 }
 
+/// Returns an opening if a caller's certificate could also satisfy the peer port. Call this only if
+/// both ports trust the same CA.
 fn by_certificate(guard: &Guard, peers: &Certificates) -> Option<Opening> {
     let allowed = &guard.peers;
     let hosts = || guard.hosts.iter().map(String::as_str).chain(["localhost", "127.0.0.1"]);
-    let is_of_machine = |name: &String| hosts().any(|it| it.eq_ignore_ascii_case(name));
+    let is_of_machine = |name: &String| hosts().any(|host| host.eq_ignore_ascii_case(name));
     if !allowed.hostnames.is_empty() && !allowed.hostnames.iter().any(is_of_machine) {
         return None;
     }
@@ -57,7 +64,7 @@ fn by_certificate(guard: &Guard, peers: &Certificates) -> Option<Opening> {
             guard.table()?.users.iter().filter(|(_, user)| !user.roles.contains(ROOT));
         let (name, _) = limited.find(|(name, user)| {
             let common_name = user.credential.common_name(name);
-            allowed.common_names.iter().any(|it| Some(&**it) == common_name)
+            allowed.common_names.iter().any(|allowed_name| Some(&**allowed_name) == common_name)
         })?;
         format!("the user `{}`", name.escape_debug())
     };
@@ -75,20 +82,23 @@ fn by_certificate(guard: &Guard, peers: &Certificates) -> Option<Opening> {
     })
 }
 
+/// Returns an opening if the nodes' key is easy to guess, or may be known outside the cluster.
+/// `exposed` is the fingerprint of a key that may have leaked.
 fn by_key(config: &Config, guard: &Guard, exposed: Option<u32>) -> Option<Opening> {
-    let noted =
+    let read_marker =
         |file: &str| fs::read_to_string(guessable_key_file(file.as_ref())).unwrap_or_default();
-    let whom = if !noted(&config.tls.ca_file).is_empty()
-        || guard.knows(&noted(&config.api.node_key_file))
+    let whom = if !read_marker(&config.tls.ca_file).is_empty()
+        || guard.knows(&read_marker(&config.api.node_key_file))
     {
         "whoever knows --initial-cluster-token, and this one is easy to guess"
-    } else if guard.keys.as_ref()?.fingerprints().any(|it| Some(it) == exposed) {
+    } else if guard.keys.as_ref()?.fingerprints().any(|fingerprint| Some(fingerprint) == exposed) {
         "whoever has the key of the nodes. A removed member may have it, or whoever has added one \
          before `auth enable`"
     } else {
         return None;
     };
-    // With --peer-auto-tls, the certificates follow from the key at each start.
+    // With `--peer-auto-tls`, the certificates are derived from the key at each start, so a new key
+    // needs a restart.
     let then = if config.tls.ca_file.is_empty() {
         "wait five seconds"
     } else {

@@ -14,53 +14,57 @@ use tokio::sync::{Mutex, Semaphore};
 use tokio::task::spawn_blocking;
 use uuid::Uuid;
 
-/// bcrypt ignores the rest of a longer password.
+/// The maximum length of a password. bcrypt ignores any further bytes.
 pub const PASSWORD_BYTES_MAX: usize = 72;
 
-/// As in etcd.
+/// The bcrypt cost of new hashes. etcd uses the same default.
 const COST: u32 = 10;
 
-/// No password fits a hash with a higher cost. One attempt would hold up all logins for too long.
+/// A stored hash with a higher bcrypt cost matches no password, because checking it would delay all
+/// other logins for too long.
 const COST_MAX: u32 = 15;
 
-/// Logins wait in one of these queues, by their user's name, and the queues take turns. So a flood
-/// under one name hardly delays other users.
+/// The number of login queues. A login waits in the queue that its user name hashes to, and the
+/// queues take turns. So a flood of logins under one name hardly delays other users.
 const QUEUES: usize = 16;
 
-/// The most logins in one queue.
+/// The maximum number of logins in one queue.
 const WAITING_MAX: usize = 256;
 
-/// With more correct passwords, a queue forgets all.
+/// The maximum number of correct logins that a queue caches. A full cache is cleared.
 const REMEMBERED_MAX: usize = 1024;
 
-/// With more refused logins, the node forgets all. bcrypt needs an hour for so many.
+/// The maximum number of refused logins that the node caches. A full cache is cleared. bcrypt needs
+/// an hour to refuse this many.
 const REFUSED_MAX: usize = 16_384;
 
-/// After a wrong password, bcrypt rests for so many times as long as it has worked, up to a limit.
+/// After a wrong password, the next check is delayed by this multiple of the time that the check
+/// took, but at most by [`REST_MAX`]. This slows down guessing.
 const REST_FACTOR: u32 = 4;
 const REST_MAX: Duration = Duration::from_millis(300);
 
-/// Too many logins wait, or the node stops.
+/// The error when too many logins are waiting, or the node is stopping.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Busy;
 
 /// Hashes and checks passwords, one at a time.
 #[derive(Debug, Default)]
 pub struct Passwords {
-    /// Held while bcrypt runs. After a wrong password, it says when the next check may begin.
+    /// Held while bcrypt runs. After a wrong password, the value is the time at which the next
+    /// check may begin.
     turn: Arc<Mutex<Option<Instant>>>,
     queues: [Queue; QUEUES],
     /// The digests of the logins that bcrypt has refused. Only these skip the queue, so a new guess
-    /// always waits. The name is part of a digest: otherwise all unknown users would share one, and
-    /// a quick refusal would reveal that a name does not exist.
+    /// always waits. The user name is part of the digest: otherwise all unknown users would share
+    /// one digest, and a quick refusal would reveal that a name does not exist.
     refused: Arc<locks::Mutex<BTreeSet<TokenHash>>>,
 }
 
 #[derive(Debug)]
 struct Queue {
     places: Semaphore,
-    /// The digests of correct logins. Only the first login of the queue may
-    /// look, so they do not make guessing faster.
+    /// The digests of correct logins. Only the login at the head of the queue may consult them, so
+    /// the cache does not make guessing faster.
     correct: Arc<Mutex<BTreeSet<TokenHash>>>,
 }
 
@@ -71,7 +75,7 @@ impl Default for Queue {
 }
 
 impl Passwords {
-    /// The hash of a new password.
+    /// Returns the bcrypt hash of a new password.
     ///
     /// # Errors
     /// When the node stops.
@@ -84,8 +88,10 @@ impl Passwords {
         hashed.await.map_err(|_| Busy)
     }
 
-    /// Whether `password` has the hash that is `stored` for the user `name`. Without a valid hash,
-    /// it takes as long as for a wrong password.
+    /// Returns whether `password` matches the hash that is `stored` for the user `name`.
+    ///
+    /// If `stored` is not a valid hash, as for an unknown user, the check takes as long as for a
+    /// wrong password, so its duration does not reveal which users exist.
     ///
     /// # Errors
     /// When too many logins wait, or the node stops.
@@ -103,15 +109,17 @@ impl Passwords {
             return Ok(false);
         }
         let queue = self.queues.get(usize::from(number) % QUEUES).ok_or(Busy)?;
-        let _place = queue.places.try_acquire().map_err(|_| Busy)?;
-        let (mut correct, turn) = (queue.correct.clone().lock_owned().await, self.turn.clone());
+        let _permit = queue.places.try_acquire().map_err(|_| Busy)?;
+        let mut correct = queue.correct.clone().lock_owned().await;
+        let turn = self.turn.clone();
         if correct.contains(&digest) || refused.lock().contains(&digest) {
             return Ok(correct.contains(&digest));
         }
-        // It holds up the queue even if its caller goes.
+        // The closure owns the queue's lock, so the check blocks the queue even if its caller
+        // disconnects.
         let checked = spawn_blocking(move || {
-            let mut rests_until = turn.blocking_lock();
-            if let Some(end) = *rests_until {
+            let mut paused_until = turn.blocking_lock();
+            if let Some(end) = *paused_until {
                 thread::sleep(end.saturating_duration_since(Instant::now()));
             }
             let begun = Instant::now();
@@ -119,8 +127,8 @@ impl Passwords {
                 std::hint::black_box(bcrypt_of(&password));
                 false
             });
-            let rest = (begun.elapsed() * REST_FACTOR).min(REST_MAX);
-            *rests_until = (!is_correct).then(|| Instant::now() + rest);
+            let pause = (begun.elapsed() * REST_FACTOR).min(REST_MAX);
+            *paused_until = (!is_correct).then(|| Instant::now() + pause);
             if is_correct {
                 remember(&mut correct, digest, REMEMBERED_MAX);
             } else {
@@ -132,15 +140,16 @@ impl Passwords {
     }
 }
 
-/// `None` if `stored` is not a hash that this node checks.
+/// Returns whether `password` matches `stored`, or `None` if `stored` is no bcrypt hash or its cost
+/// is too high.
 fn verify(password: &[u8], stored: &[u8]) -> Option<bool> {
     let stored = str::from_utf8(stored).ok()?;
     stored.parse::<HashParts>().ok().filter(|parts| parts.get_cost() <= COST_MAX)?;
     bcrypt::verify(password, stored).ok()
 }
 
-fn remember(digests: &mut BTreeSet<TokenHash>, digest: TokenHash, most: usize) {
-    if digests.len() == most {
+fn remember(digests: &mut BTreeSet<TokenHash>, digest: TokenHash, capacity: usize) {
+    if digests.len() == capacity {
         digests.clear();
     }
     digests.insert(digest);
@@ -171,7 +180,8 @@ mod tests {
 
     #[tokio::test]
     async fn only_a_wrong_password_delays_the_next_check() {
-        let (passwords, stored) = (Passwords::default(), bcrypt_of(b"right"));
+        let passwords = Passwords::default();
+        let stored = bcrypt_of(b"right");
         assert_eq!(passwords.is_correct("ann", "wrong", stored.clone()).await, Ok(false));
         let end = passwords.turn.lock().await.unwrap();
         assert_eq!(passwords.is_correct("ann", "right", stored).await, Ok(true));
@@ -190,8 +200,8 @@ mod tests {
         let _turn = passwords.turn.lock().await;
         let login = |name| Box::pin(passwords.is_correct(name, "", Bytes::new()));
         let mut flood: Vec<_> = (0..WAITING_MAX).map(|_| login("ann")).collect();
-        assert!(flood.iter_mut().all(|it| it.now_or_never().is_none()));
-        assert_eq!(["ann", "bob"].map(|it| login(it).now_or_never()), [Some(Err(Busy)), None]);
+        assert!(flood.iter_mut().all(|attempt| attempt.now_or_never().is_none()));
+        assert_eq!(["ann", "bob"].map(|name| login(name).now_or_never()), [Some(Err(Busy)), None]);
     }
 
     #[tokio::test]

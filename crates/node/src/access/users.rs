@@ -1,4 +1,7 @@
-//! Keeps a node's copy of the users, and the calls that wait until it is confirmed.
+//! Holds a node's copy of the user table, and the calls that wait for it to be confirmed.
+//!
+//! The copy may be stale. A call that must be sure of it waits for a linearizable lookup that
+//! begins after the call has arrived. All waiting calls share that lookup.
 
 use std::sync::Arc;
 
@@ -13,18 +16,21 @@ use super::Access;
 /// The most calls that wait for one lookup.
 const WAITING_MAX: usize = 16_384;
 
-/// A call that waits, perhaps with a login to look up. Its reply is dropped if the lookup fails.
+/// A waiting call: the hash of a login token that the lookup must also fetch, if any, and the
+/// channel for the reply. The sender is dropped if the lookup fails.
 type Waiting = (Option<TokenHash>, oneshot::Sender<()>);
 
 /// The calls that share the next linearizable lookup of the users.
 #[derive(Debug, Default)]
 pub(crate) struct Confirmations {
     waiting: Mutex<Vec<Waiting>>,
+    /// Wakes the task that performs the lookups.
     pub(crate) wanted: Notify,
 }
 
 impl Confirmations {
-    /// Waits for a lookup that has not begun yet. Returns whether it has succeeded.
+    /// Waits for the next lookup that has not begun yet, which also fetches `login`. Returns
+    /// `false` if the lookup fails, or too many calls are waiting.
     pub(crate) async fn next(&self, login: Option<TokenHash>) -> bool {
         let (reply, confirmed) = oneshot::channel();
         {
@@ -38,7 +44,8 @@ impl Confirmations {
         confirmed.await.is_ok()
     }
 
-    /// Lets the next lookup fetch `login` too, unless many calls wait.
+    /// Adds `login` to the next lookup without waiting for it. Does nothing if many calls are
+    /// already waiting.
     fn look_up_later(&self, login: TokenHash) {
         let mut waiting = self.waiting.lock();
         if waiting.len() < WAITING_MAX / 16 {
@@ -52,13 +59,14 @@ impl Confirmations {
 }
 
 impl Access {
-    /// Whether a change of the users can change what this call may do.
+    /// Returns whether a change of the user table can change the permissions of this caller.
     #[doc(hidden)]
     pub const fn depends_on_users(&self, admission: &Admission) -> bool {
         self.obeys_users && !admission.is_of_files && !admission.is_lasting()
     }
 
-    /// The pass that the requests of this call carry.
+    /// Returns the *pass* that this caller's requests must carry: the number by which learners
+    /// verify that the caller's permissions have not been revoked (ADR 0052).
     pub(crate) fn pass_of(&self, admission: &Admission) -> Option<Pass> {
         if self.obeys_users && admission.is_of_files {
             return self.guard.borrow().users.as_ref()?.replica().file_pass();
@@ -66,21 +74,23 @@ impl Access {
         admission.user_pass
     }
 
-    /// A further request on a stream counts as a use of its login.
+    /// Records a use of the caller's login, so that the login is prolonged. Call this for each
+    /// further request on a stream.
     #[doc(hidden)]
     pub fn use_login_of(&self, admission: &Admission) {
         if let Some(token) = admission.login()
             && let Some(users) = &self.guard.borrow().users
             && users.use_login(&token).is_none()
         {
-            // Another node may have prolonged it.
+            // The login has expired in this node's copy, but another node may have prolonged it.
             self.confirmations.look_up_later(token);
         }
     }
 
-    /// Uses a learner's answer from now on.
+    /// Updates this node's copy of the user table with the result of a lookup.
     pub(crate) fn take_users(&self, fetched: &Fetched, is_linearizable: bool) {
-        let next = self.guard().users.as_ref().and_then(|it| it.take(fetched, is_linearizable));
+        let next =
+            self.guard().users.as_ref().and_then(|users| users.take(fetched, is_linearizable));
         if next.is_some() {
             self.guard.send_modify(|guard| Arc::make_mut(guard).users = next);
         }

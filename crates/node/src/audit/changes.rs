@@ -1,4 +1,4 @@
-//! Decides which changes of keys the audit trail has, and describes them.
+//! Decides which changes of keys and users appear in the audit log, and describes them.
 
 use paxosd_core::kv::users::{Edit, Permission, Role};
 use paxosd_core::kv::{Answer, Extras, KeyRange, Op, Request, Txn};
@@ -6,32 +6,35 @@ use paxosd_core::types::Revision;
 
 use super::{Line, Origin};
 
-/// A longer key is cut.
+/// Longer keys are truncated in the audit log.
 const KEY_BYTES_MAX: usize = 200;
 
 impl Line {
-    /// The line about a checked `request` of the current call, if the trail needs one.
+    /// Creates the audit line for an authorized `request` of the current call, or returns `None` if
+    /// the request is not audited. Ordinary writes are audited only with `audits_writes`.
     pub(crate) fn of_change(
         request: &Request,
         extras: Option<&Extras>,
-        has_all: bool,
+        audits_writes: bool,
     ) -> Option<Box<Self>> {
-        let (action, mut detail) = describe(request, has_all)?;
-        if let Some(Extras { then, or_else, .. }) = extras.filter(|it| it.appends()) {
+        let (action, mut detail) = describe(request, audits_writes)?;
+        if let Some(Extras { then, or_else, .. }) = extras.filter(|extras| extras.appends()) {
             let appends = format!("append {} or else {} values", then.len(), or_else.len());
             detail = if detail.is_empty() { appends } else { format!("{detail}; {appends}") };
         }
         Some(Origin::current()?.line(action, Some(detail)))
     }
 
-    /// The request was applied. It has `written` this revision, or none.
+    /// Records the outcome of an applied request. `written` is the revision that it created, if
+    /// any, and `else_appends` says whether its else branch appends to the list.
     pub(crate) fn on_applied(
         &mut self,
         answer: Option<&Answer>,
         written: Option<Revision>,
         else_appends: bool,
     ) {
-        let receipt = if let Some(Answer::WithReceipt(it, _)) = answer { Some(it) } else { None };
+        let receipt =
+            if let Some(Answer::WithReceipt(receipt, _)) = answer { Some(receipt) } else { None };
         let is_else = matches!(answer, Some(Answer::Txn(txn)) if !txn.succeeded)
             || receipt.is_some_and(|it| !it.succeeded);
         self.outcome = if receipt.is_some_and(|it| it.is_repeat) {
@@ -41,19 +44,27 @@ impl Line {
         } else {
             "done"
         };
-        (self.branch, self.revision) = (is_else.then_some("else"), written.map(Revision::get));
+        self.branch = is_else.then_some("else");
+        self.revision = written.map(Revision::get);
     }
 }
 
-fn describe(request: &Request, has_all: bool) -> Option<(&'static str, String)> {
-    // The id of a lease is all that protects it while it has no keys.
-    let write = |what: &str| has_all.then(|| ("write", what.to_owned()));
+/// Returns the action and the detail of the audit line for `request`, or `None` if it is not
+/// audited.
+fn describe(request: &Request, audits_writes: bool) -> Option<(&'static str, String)> {
+    // Never log the id of a lease: while the lease has no keys, only the secrecy of its id protects
+    // it.
+    let write = |what: &str| audits_writes.then(|| ("write", what.to_owned()));
     match request {
-        Request::Within(_, request) | Request::WithExtras(_, request) => describe(request, has_all),
+        Request::Within(_, request) | Request::WithExtras(_, request) => {
+            describe(request, audits_writes)
+        }
         Request::Txn(txn) | Request::LargeTxn(_, txn) if deletes_range(txn) => {
             Some(("delete_range", writes_of(txn)))
         }
-        Request::Txn(txn) | Request::LargeTxn(_, txn) => has_all.then(|| ("write", writes_of(txn))),
+        Request::Txn(txn) | Request::LargeTxn(_, txn) => {
+            audits_writes.then(|| ("write", writes_of(txn)))
+        }
         Request::Compact(to) => Some(("compact", format!("before revision {to}"))),
         Request::Raise(above) => Some(("compact", format!("all, to go on above revision {above}"))),
         Request::Users(edit) => Some(("change_rights", edit_of(edit)?)),
@@ -91,7 +102,7 @@ fn write_of(op: &Op) -> Option<String> {
     })
 }
 
-/// Logins are left out.
+/// Describes an edit of the users or roles. Returns `None` for logins, which are not audited here.
 fn edit_of(edit: &Edit) -> Option<String> {
     let user = |name: &String| format!("user {}", quoted(name.as_bytes()));
     let role = |name: &String| format!("role {}", quoted(name.as_bytes()));
@@ -108,7 +119,9 @@ fn edit_of(edit: &Edit) -> Option<String> {
         Edit::RevokeRole(from, name) => format!("revoke {} from {}", role(name), user(from)),
         Edit::AddRole(name) => format!("add {}", role(name)),
         Edit::DeleteRole(name) => format!("delete {}", role(name)),
-        Edit::Permit(name, it) => format!("let {} {}", role(name), permission_of(it)),
+        Edit::Permit(name, permission) => {
+            format!("let {} {}", role(name), permission_of(permission))
+        }
         Edit::Forbid(name, keys) => format!("take {} from {}", range_of(keys), role(name)),
         Edit::LogIn { .. } | Edit::ForgetLogins | _ => return None,
     })
@@ -121,18 +134,19 @@ fn rights_of(Role { permissions, powers, .. }: &Role) -> String {
         (powers.backup, "back up"),
         (powers.monitor, "monitor"),
     ];
-    let powers = powers.into_iter().filter(|it| it.0).map(|it| it.1.to_owned());
+    let powers = powers.into_iter().filter(|(has, _)| *has).map(|(_, name)| name.to_owned());
     let more = (permissions.len() > SHOWN).then(|| "and more".to_owned());
     let keys = permissions.iter().take(SHOWN).map(permission_of);
     powers.chain(keys).chain(more).collect::<Vec<_>>().join(", ")
 }
 
 fn permission_of(permission: &Permission) -> String {
-    let verbs = [permission.may_read.then_some("read"), permission.may_write.then_some("write")];
-    let verbs = verbs.into_iter().flatten().collect::<Vec<_>>().join(" and ");
-    format!("{verbs} {}", range_of(&permission.keys))
+    let actions = [permission.may_read.then_some("read"), permission.may_write.then_some("write")];
+    let actions = actions.into_iter().flatten().collect::<Vec<_>>().join(" and ");
+    format!("{actions} {}", range_of(&permission.keys))
 }
 
+/// Describes `keys` for the audit log.
 pub fn range_of(keys: &KeyRange) -> String {
     match keys {
         KeyRange::One(key) => quoted(key),
@@ -144,6 +158,7 @@ pub fn range_of(keys: &KeyRange) -> String {
     }
 }
 
+/// Returns `key` in single quotes, escaped, and truncated if it is long.
 #[must_use]
 pub fn quoted(key: &[u8]) -> String {
     let (shown, rest) = key.split_at(key.len().min(KEY_BYTES_MAX));

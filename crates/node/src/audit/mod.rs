@@ -1,9 +1,9 @@
-//! The audit trail: log lines that say who did what, from where, and how it ended. They name keys,
-//! but no values and no secrets.
+//! The audit log: lines that record who did what, from where, and with what outcome. They contain
+//! keys, but never values or secrets.
 //!
-//! The port runs each call [within](Origin::within) its origin, so no handler can change keys
-//! without a trace. `changes` describes these changes, and `refusals` keeps a flood out of the log.
-//! `objects` finds the key for which a request was refused.
+//! The port runs each call [within](Origin::within) its [`Origin`], so no handler can change keys
+//! without a trace. `changes` describes these changes, `refusals` rate-limits the lines about
+//! refused calls, and `objects` finds the key for which a request was refused.
 
 mod changes;
 mod objects;
@@ -22,21 +22,22 @@ pub use self::changes::{quoted, range_of};
 pub(super) use self::objects::{refused_by_change, refused_by_lookup};
 pub(super) use self::refusals::Refusals;
 
-/// The target of all lines, for `RUST_LOG` and for logs in JSON.
+/// The tracing target of all audit lines, as `RUST_LOG` and JSON logs show it.
 pub(super) const TARGET: &str = "paxosd::audit";
 
 tokio::task_local! {
     static ORIGIN: Option<Origin>;
 }
 
-/// A call, and who makes it.
+/// The caller, address and route of the call that a task serves.
 #[derive(Debug, Clone)]
 pub struct Origin {
     pub caller: Caller,
     pub address: Option<IpAddr>,
     pub method: Method,
     pub route: &'static str,
-    /// What the call is about, once a handler has said so. Absent if no line could need it.
+    /// The key or other object that the call concerns, once a handler has named it. The outer
+    /// `Option` is `None` if no audit line could need the object.
     pub object: Option<Arc<Mutex<Option<String>>>>,
 }
 
@@ -51,20 +52,20 @@ impl Origin {
         ORIGIN.scope(origin, call)
     }
 
-    /// Says what the current call is about, for its next line.
+    /// Names the object that the current call concerns, for its next audit line.
     pub fn name_object(object: Option<String>) {
         if let Some(origin) = Self::current() {
             origin.replace_object(object);
         }
     }
 
-    /// The same call, about `object` unless a handler has named one.
+    /// Returns this origin with `object` as its object, unless a handler has already named one.
     #[must_use]
     pub fn or_about(self, object: Option<String>) -> Self {
         Self { object: Some(Arc::new(Mutex::new(self.replace_object(None).or(object)))), ..self }
     }
 
-    /// Begins the line about an action of this call.
+    /// Creates the audit line for an `action` of this call. The line is logged when it is dropped.
     #[must_use]
     pub fn line(self, action: &'static str, detail: Option<String>) -> Box<Line> {
         Box::new(Line {
@@ -91,7 +92,8 @@ impl Origin {
     }
 }
 
-/// It is logged when it is dropped, so also if the caller does not wait for the outcome.
+/// A pending audit line. It is logged on drop, so it appears even if the caller disconnects before
+/// the outcome is known.
 #[derive(Debug)]
 pub struct Line {
     origin: Origin,
@@ -100,14 +102,15 @@ pub struct Line {
     pub outcome: &'static str,
     /// The revision that the action has written.
     revision: Option<u64>,
-    /// Present if the condition of a transaction did not hold.
+    /// `Some("else")` if the action was a transaction whose condition did not hold.
     branch: Option<&'static str>,
 }
 
 impl Drop for Line {
     fn drop(&mut self) {
         let Self { origin, action, detail, outcome, revision, branch } = &*self;
-        let (caller, address) = (origin.name(), origin.address.map(field::display));
+        let caller = origin.name();
+        let address = origin.address.map(field::display);
         let call = format!("{} {}", origin.method, origin.route);
         let object = origin.replace_object(None);
         info!(
@@ -117,8 +120,9 @@ impl Drop for Line {
     }
 }
 
-/// Logs that the token file has changed the rights of the caller `name`.
+/// Logs that an edit of the token file has changed the permissions of the caller `name`.
 pub(super) fn rights_changed(name: &str, how: &str) {
-    let (caller, detail) = ("(the file of tokens)", format!("{how} {name}"));
+    let caller = "(the file of tokens)";
+    let detail = format!("{how} {name}");
     info!(target: TARGET, caller, action = "change_rights", outcome = "done", detail, "audit");
 }

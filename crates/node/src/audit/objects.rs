@@ -1,4 +1,4 @@
-//! Finds the first keys of a refused request that its caller does not reach.
+//! Finds the first key range of a refused request that lies outside its caller's permissions.
 
 use paxosd_core::kv::{Lookup, Request, Scope};
 

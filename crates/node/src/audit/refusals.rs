@@ -1,4 +1,5 @@
-//! Logs the first refusals of each caller, and counts the others.
+//! Rate-limits the audit lines about refused calls: logs the first few of each caller, and only
+//! counts the rest.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -8,13 +9,13 @@ use tracing::{field, info};
 
 use super::{Origin, TARGET};
 
-/// The counts are logged so long after the first refusal.
+/// The length of a counting period, which begins with the first refusal.
 const PERIOD: Duration = Duration::from_secs(10);
 
 /// How many refusals of one caller at one address are logged in a period.
 const LINES_MAX: u64 = 5;
 
-/// How many callers are counted apart in a period.
+/// The maximum number of callers that are counted separately in a period.
 const CALLERS_MAX: usize = 50;
 
 /// The refusals of the current period.
@@ -22,6 +23,7 @@ const CALLERS_MAX: usize = 50;
 pub(crate) struct Refusals {
     since: Option<Instant>,
     counts: BTreeMap<(String, Option<IpAddr>), u64>,
+    /// The refusals of all callers beyond the first [`CALLERS_MAX`].
     of_others: u64,
 }
 
@@ -44,13 +46,14 @@ impl Refusals {
         self.since.is_some_and(|since| since.elapsed() >= PERIOD)
     }
 
-    /// Logs how many refusals had no line, and ends the period.
+    /// Logs how many refusals were not logged individually, and ends the period.
     pub(crate) fn flush(&mut self) {
         let Self { counts, of_others, .. } = std::mem::take(self);
         let unlogged = counts.into_iter().map(|(who, all)| (who, all.saturating_sub(LINES_MAX)));
         let others = (("(others)".to_owned(), None), of_others);
         for ((caller, address), more) in unlogged.chain([others]).filter(|(_, more)| *more > 0) {
-            let (address, action) = (address.map(field::display), "call");
+            let address = address.map(field::display);
+            let action = "call";
             info!(target: TARGET, caller, address, action, outcome = "refused", more, "audit");
         }
     }
@@ -67,7 +70,8 @@ mod tests {
     fn a_flood_from_many_addresses_takes_few_lines_and_little_memory() {
         let mut refusals = Refusals::default();
         let logged = (0..=255).cycle().take(10_000).filter(|host| {
-            let (caller, address) = (Caller::Anybody, Some([127, 0, 0, *host].into()));
+            let caller = Caller::Anybody;
+            let address = Some([127, 0, 0, *host].into());
             refusals.add(&Origin { object: None, caller, address, method: Method::GET, route: "/" })
         });
         assert_eq!((logged.count(), refusals.counts.len()), (250, CALLERS_MAX));

@@ -1,4 +1,4 @@
-//! Sends changes of keys to the leader, and waits for their answers.
+//! Sends changes of keys to the leader, and waits for their results.
 
 use std::time::Duration;
 
@@ -18,27 +18,29 @@ use crate::Break;
 use crate::audit::{Line, refused_by_change};
 use crate::gateway::{Call, WriteReply};
 
-/// No break is waited out for longer, so any timeout fits the clock.
+/// Caps the time that a write waits for a leader, so that computing the deadline cannot overflow.
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// A change that was applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Changed {
-    /// The store's answer. `None` if it was lost: the change was applied, but its details are
-    /// unknown.
+    /// The store's result. `None` if the result was lost: the change was applied, but its details
+    /// are unknown.
     pub answer: Option<Answer>,
-    /// The revision before it.
+    /// The store's revision before the change.
     pub before: Revision,
-    /// The revision after it. The same as before if it changed no key.
+    /// The store's revision after the change. It equals `before` if no key was changed.
     pub after: Revision,
 }
 
-/// The extras of a transaction.
+/// The *extras* that a caller requests for a transaction: appends to the list, or an idempotency
+/// key.
 #[derive(Debug)]
 pub struct WantedExtras {
-    /// What the transaction does beside changing keys.
+    /// What the transaction does in addition to changing keys.
     pub extras: Extras,
-    /// Whether to apply the transaction without them, while their format version is not in force.
+    /// Whether to apply the transaction without the extras if the cluster's format version does not
+    /// support them yet.
     pub is_optional: bool,
 }
 
@@ -51,7 +53,7 @@ impl KvClient {
         self.change_for(&Admission::of_node(), change, timeout).await
     }
 
-    /// The same for a caller, if it has the right.
+    /// Like [`change`](Self::change), but checks the permissions of `caller`.
     #[doc(hidden)]
     pub fn change_for(
         &self,
@@ -62,7 +64,10 @@ impl KvClient {
         self.change_with(caller, change, None, timeout)
     }
 
-    /// The same for a transaction that may have extras.
+    /// Like `change_for`, for a transaction that may have extras.
+    ///
+    /// A refused transaction is sent again if that can help: as a large transaction, without
+    /// optional extras, or with the caller's refreshed permissions.
     #[doc(hidden)]
     pub async fn change_with(
         &self,
@@ -71,44 +76,49 @@ impl KvClient {
         mut wanted: Option<Box<WantedExtras>>,
         timeout: Duration,
     ) -> Result<Changed, CallError> {
-        let mut rights = self.rights(caller);
-        check_rights(&mut rights, &change, wanted.as_deref()).await?;
+        let mut permissions = self.rights(caller);
+        check_rights(&mut permissions, &change, wanted.as_deref()).await?;
         let config = self.shared.config();
         let limits = config.txn_limits();
         change = within(limits, change).map_err(CallError::Refused)?;
         let extras = wanted.as_ref().map(|it| &it.extras);
         let line = Line::of_change(&change, extras, config.api.audit_writes);
-        let else_appends = extras.is_some_and(|it| !it.or_else.is_empty());
+        let else_appends = extras.is_some_and(|extras| !extras.or_else.is_empty());
         let changed = async move {
             loop {
                 let is_large = matches!(change, Change::LargeTxn(..));
-                let mut sent = rights.scope().with_lease_check(change);
+                let mut sent = permissions.scope().with_lease_check(change);
                 if let Some(wanted) = &wanted {
                     sent = wanted.extras.clone().around(sent);
                 }
-                let (if_unknown, request) = (why_unknown(&sent), encoded(sent));
+                let if_unknown = why_unknown(&sent);
+                let request = encoded(sent);
                 let changed =
-                    self.submit(request.clone(), rights.pass(), if_unknown, timeout).await;
-                // A refused transaction has changed nothing.
-                let grows = !is_large && may_lift(limits, changed.as_ref().err());
-                let is_early = lacks_format(changed.as_ref().err());
-                let sheds = wanted.take_if(|it| is_early && it.is_optional).is_some();
-                if !grows && !sheds && !rights.retries(changed.as_ref().err()).await? {
+                    self.submit(request.clone(), permissions.pass(), if_unknown, timeout).await;
+                // A refused transaction has changed nothing, so it is safe to send it again.
+                let needs_large_txn = !is_large && may_lift(limits, changed.as_ref().err());
+                let format_too_old = lacks_format(changed.as_ref().err());
+                let drops_extras =
+                    wanted.take_if(|wanted| format_too_old && wanted.is_optional).is_some();
+                if !needs_large_txn
+                    && !drops_extras
+                    && !permissions.retries(changed.as_ref().err()).await?
+                {
                     return changed;
                 }
                 change = unwrapped(decoded(request));
-                if grows && let Change::Txn(txn) = change {
+                if needs_large_txn && let Change::Txn(txn) = change {
                     change = Change::LargeTxn(limits, txn);
                 }
-                check_rights(&mut rights, &change, wanted.as_deref()).await?;
+                check_rights(&mut permissions, &change, wanted.as_deref()).await?;
             }
         }
         .await;
         if let Some(mut line) = line {
             match &changed {
-                Ok(it) => {
-                    let written = (it.after > it.before).then_some(it.after);
-                    line.on_applied(it.answer.as_ref(), written, else_appends);
+                Ok(applied) => {
+                    let written = (applied.after > applied.before).then_some(applied.after);
+                    line.on_applied(applied.answer.as_ref(), written, else_appends);
                 }
                 Err(CallError::Unknown { .. } | CallError::Stopping) => {}
                 Err(_) => line.outcome = "failed",
@@ -117,8 +127,9 @@ impl KvClient {
         changed
     }
 
-    /// What the first write with an idempotency key has done, after [`CallError::KeyReused`].
-    /// Older learners do not tell it.
+    /// Returns the outcome of the first write that used an idempotency key, after the write
+    /// `refused` has failed with [`CallError::KeyReused`]. Returns `None` with older learners,
+    /// which do not report it.
     #[doc(hidden)]
     pub async fn first_outcome(&self, refused: CommandId) -> Option<Receipt> {
         let result = self.gateway.ask(|reply| Call::Request(refused, reply)).await?.ok()??;
@@ -126,7 +137,10 @@ impl KvClient {
         Some(*first)
     }
 
-    /// `if_unknown` says why the learners may not know this kind of request.
+    /// Submits an encoded request through the gateway, and waits for its result.
+    ///
+    /// `if_unknown` is the error to report if the learners refuse the request as malformed, which
+    /// means that the format version in force does not include it.
     async fn submit(
         &self,
         request: Bytes,
@@ -135,17 +149,19 @@ impl KvClient {
         timeout: Duration,
     ) -> Result<Changed, CallError> {
         check_change(&self.shared.config(), &request)?;
-        let (mut left, deadline) = (timeout, Instant::now() + timeout.min(DAY));
+        let mut remaining = timeout;
+        let deadline = Instant::now() + timeout.min(DAY);
         let WriteReply { id, answer } = loop {
             if self.waits() {
                 Box::pin(timeout_at(deadline, self.shared.wait_out_break())).await.ok();
-                left = deadline - Instant::now();
+                remaining = deadline - Instant::now();
             }
             let call = |reply| {
-                Call::Keys { request: request.clone(), timeout: left, reply }.with_pass(pass)
+                Call::Keys { request: request.clone(), timeout: remaining, reply }.with_pass(pass)
             };
             let reply = self.gateway.ask(call).await.ok_or(CallError::Stopping)??;
-            // The break may have begun on the way to the gateway.
+            // Retry if the gateway refused the write because the node was cut off just after the
+            // check above.
             if !is_not_applied(&reply) || !self.waits() || Instant::now() >= deadline {
                 break reply;
             }
@@ -161,7 +177,8 @@ impl KvClient {
         };
         self.feed.on_answer(after);
         let mut answer = Answer::decode(result.keys).ok();
-        // In boxes, so that other writes need not carry their memory.
+        // The futures of `fetch_answer` are boxed, so that they do not enlarge the future of every
+        // write.
         match &mut answer {
             None => answer = Box::pin(self.fetch_answer(request, before, timeout)).await,
             Some(Answer::WithReceipt(receipt, results)) => {
@@ -170,7 +187,8 @@ impl KvClient {
                 }
                 if results.is_none() {
                     let mut branch = decoded(request).branch(receipt.succeeded);
-                    // The first attempt may have grown to a large transaction, unlike this one.
+                    // The first attempt with this idempotency key may have been retried as a large
+                    // transaction, although this attempt was not.
                     let limits = self.shared.config().txn_limits();
                     if limits.may_lift(Refusal::AnswerTooLarge)
                         && let Change::Txn(txn) = branch
@@ -179,28 +197,30 @@ impl KvClient {
                     }
                     let branch = encoded(branch);
                     let fetched = Box::pin(self.fetch_answer(branch, before, timeout)).await;
-                    *results = fetched.and_then(|it| it.of_branch(receipt.succeeded));
+                    *results = fetched.and_then(|answer| answer.of_branch(receipt.succeeded));
                 }
             }
             Some(Answer::Done | Answer::Txn(_) | Answer::Lease(_)) => {}
         }
         if let Some(Answer::Lease(_)) = answer {
-            // A learner's deputy knows only the revision before its long slot.
+            // A renewal responder may have sent this result, and it knows only the revision before
+            // the slot that its learner is still applying. Report the newest revision that this
+            // node has returned instead.
             let newest = self.feed.answered();
             return Ok(Changed { answer, before: newest, after: newest });
         }
         Ok(Changed { answer, before, after })
     }
 
-    /// Whether the gateway would refuse a write now that should wait. Before its first leader, it
-    /// keeps writes itself.
+    /// Returns whether a write should wait for a leader now, because the gateway would refuse it
+    /// during a short break. Before the first leader is seen, the gateway queues writes itself.
     fn waits(&self) -> bool {
         let is_short = || self.is_cut_off() && !self.shared.is_in_break(Break::Long);
         self.is_patient && is_short() && self.shared.leader_seen().is_some()
     }
 
-    /// Asks a learner for the answer to an encoded request that was applied after the revision
-    /// `before`. The notice lacks the answer if it is too long for a message between nodes.
+    /// Fetches from a learner the result of an encoded request that was applied after the revision
+    /// `before`. This is needed when the result is too long for the learner's notice.
     async fn fetch_answer(
         &self,
         request: Bytes,
@@ -208,7 +228,8 @@ impl KvClient {
         timeout: Duration,
     ) -> Option<Answer> {
         let path = format!("/answers?before={before}&timeout_ms={}", timeout.as_millis());
-        let (path, request) = (&path, &request);
+        let path = &path;
+        let request = &request;
         let ask = |attempt| async move {
             Ok((post_to(&self.shared, attempt, path, request).await?, None))
         };
@@ -217,26 +238,30 @@ impl KvClient {
     }
 }
 
-/// Repeat this before each attempt.
+/// Checks that the caller may make `change` and its extras. Repeat this before each attempt.
 async fn check_rights(
-    rights: &mut Rights<'_>,
+    permissions: &mut Rights<'_>,
     change: &Change,
     wanted: Option<&WantedExtras>,
 ) -> Result<(), CallError> {
     loop {
-        rights.check(|it| it.check_request(change), |it| refused_by_change(it, change)).await?;
+        permissions
+            .check(|scope| scope.check_request(change), |scope| refused_by_change(scope, change))
+            .await?;
         let Some(WantedExtras { extras, .. }) = wanted else { return Ok(()) };
-        let pass = rights.pass();
-        Box::pin(rights.check_list(extras)).await?;
-        // Newer rights may allow the list, and forbid a key.
-        if rights.pass() == pass {
+        let pass = permissions.pass();
+        Box::pin(permissions.check_list(extras)).await?;
+        // If checking the list has refreshed the permissions, check the keys again: the newer
+        // permissions may forbid one.
+        if permissions.pass() == pass {
             return Ok(());
         }
     }
 }
 
-/// Checks `change`. A transaction carries the `limits` only if it needs them, because learners of
-/// older versions cannot read them.
+/// Validates `change` against `limits`. A transaction is turned into a `LargeTxn`, which carries
+/// the limits, only if it exceeds the default ones, because older learners cannot decode a
+/// `LargeTxn`.
 fn within(limits: TxnLimits, change: Change) -> Result<Change, Refusal> {
     let Change::Txn(txn) = change else { return change.check().map(|()| change) };
     txn.check_within(limits)?;
@@ -244,7 +269,8 @@ fn within(limits: TxnLimits, change: Change) -> Result<Change, Refusal> {
     Ok(if is_large { Change::LargeTxn(limits, txn) } else { Change::Txn(txn) })
 }
 
-/// Why learners may refuse `change` as malformed: they cannot read it yet.
+/// Returns the error to report if learners refuse `change` as malformed because it needs a newer
+/// format version. Returns `None` if every learner can decode it.
 fn why_unknown(change: &Change) -> Option<Rejection> {
     if let Change::Within(_, inner) = change {
         why_unknown(inner).or(Some(Rejection::NoPrefixes))
@@ -256,14 +282,15 @@ fn why_unknown(change: &Change) -> Option<Rejection> {
 }
 
 fn is_not_applied(reply: &WriteReply) -> bool {
-    reply.answer.as_ref().is_some_and(|it| it.outcome == Outcome::NotApplied)
+    reply.answer.as_ref().is_some_and(|result| result.outcome == Outcome::NotApplied)
 }
 
 const fn lacks_format(error: Option<&CallError>) -> bool {
     matches!(error, Some(CallError::NotApplied { why: Rejection::NoExtras, .. }))
 }
 
-/// Encodes a request. The memory of its values is freed now, because the outcome may take long.
+/// Encodes a request and drops it, so that its values are not held twice while the write waits for
+/// its outcome.
 fn encoded(request: Change) -> Bytes {
     let bytes = request.to_bytes();
     drop(request);
@@ -274,7 +301,7 @@ fn decoded(request: Bytes) -> Change {
     Change::decode(request).expect("this node has encoded it")
 }
 
-/// The caller's own request in one that this node has sent.
+/// Removes the wrappers that this node has added around the caller's request.
 fn unwrapped(sent: Change) -> Change {
     if let Change::Within(_, inner) | Change::WithExtras(_, inner) = sent {
         unwrapped(*inner)

@@ -28,7 +28,7 @@ pub enum CallError {
         "the request has {bytes} bytes after encoding; limits.frame_bytes_max allows {bytes_max}"
     )]
     TooLarge {
-        /// Its length.
+        /// The encoded length of the request.
         bytes: usize,
         /// The limit.
         bytes_max: usize,
@@ -36,50 +36,53 @@ pub enum CallError {
     /// The key-value store refuses the request.
     #[error("{0}")]
     Refused(Refusal),
-    /// The idempotency key of this write belongs to a write of other values.
+    /// This write's idempotency key was already used for a write of different values.
     #[error("Idempotency-Key used with another value")]
     KeyReused(CommandId),
-    /// No leader took the write.
+    /// No leader accepted the write.
     #[error("{why}")]
     NotApplied {
-        /// The write.
+        /// The id of the write.
         id: CommandId,
-        /// The last reason.
+        /// The reason for the last rejection.
         why: Rejection,
     },
-    /// The write may be applied, now or later.
+    /// The outcome is unknown: the write may have been applied, or may still be applied later.
     #[error("the timeout passed, but an attempt may have reached an acceptor")]
     Unknown {
-        /// The write.
+        /// The id of the write.
         id: CommandId,
-        /// The acceptors, if too few of them answer.
+        /// Which acceptors are missing, if the cause is that too few respond.
         quorum: Option<QuorumState>,
     },
-    /// The write repeats one that was applied at this index, and no learner tells its details.
+    /// The write repeats one that was applied at this index, but no learner could supply its
+    /// details.
     #[error("the first request under this key was applied at index {0}")]
     RepeatedWithoutDetails(Index),
-    /// This gateway has not given out this request id.
+    /// This gateway has never issued this request id.
     #[error("this gateway never gave this id to a request")]
     NeverSent(CommandId),
     /// No learner knows this request id.
     #[error("no learner remembers this request: it never existed, or it is too old")]
     NotRemembered(CommandId),
-    /// No learner answered a forwarded read.
+    /// No learner responded to a forwarded read.
     #[error("no learner answered")]
     NoLearners,
-    /// Nodes of another cluster answered at these addresses of learners.
+    /// Nodes of another cluster responded at the learners' addresses. Each string describes one of
+    /// them.
     #[error("{}", .0.join("; "))]
     OtherCluster(Vec<String>),
-    /// No learner could answer a lookup. The last one may have said why.
+    /// No learner could serve a lookup. The string is the last learner's reason, if it gave one.
     #[error("{}", .0.as_deref().unwrap_or("no learner answered"))]
     LookupFailed(Option<String>),
-    /// A learner's answer cannot be decoded.
+    /// A learner's response cannot be decoded.
     #[error("A learner's answer cannot be read")]
     UnreadableAnswer,
-    /// A learner failed in the middle of a long answer, or gave it up.
+    /// A learner failed or gave up in the middle of a long range response.
     #[error("the learner broke off a long answer; read it again, or in pages")]
     RangeAborted,
-    /// This node cannot serve a linearizable read. A learner may have described the quorum.
+    /// This node is cut off, so it cannot serve a linearizable read. The value is a learner's
+    /// description of the quorum, if one was obtained.
     #[error("this node is cut off from the leader and from a quorum of acceptors")]
     CutOff(Option<Value>),
     /// This learner has a fault, and must not serve.
@@ -97,7 +100,7 @@ pub enum CallError {
     /// The index that the read waits for was not delivered in time.
     #[error("index {after} is not delivered yet; the highest is {highest}")]
     NotDelivered {
-        /// The index that it waits for.
+        /// The index that the read waits for.
         after: Index,
         /// The highest delivered index.
         highest: Index,
@@ -107,31 +110,31 @@ pub enum CallError {
     /// The read begins at a deleted value.
     #[error("index {from} is deleted; the oldest index is {oldest}")]
     Deleted {
-        /// Where it begins.
+        /// The first index that the read requested.
         from: Index,
-        /// The next index that is kept.
+        /// The oldest index from there on that is still stored.
         oldest: Index,
     },
     /// This learner cannot read its own log.
     #[error("{0}")]
     LogUnreadable(String),
-    /// The caller may not do this.
+    /// The caller does not have permission for this call.
     #[error("{}", Problem::from(.denial.clone()))]
     Denied {
-        /// Why not.
+        /// The reason for the denial.
         denial: Denial,
-        /// Whether it has shown a token.
+        /// Whether the caller has presented a token.
         has_token: bool,
     },
 }
 
-/// Why no leader took a write.
+/// Why no leader accepted a write.
 #[derive(Debug, thiserror::Error)]
 pub enum Rejection {
     /// The leader's queue is full.
     #[error("The leader's queue is full")]
     Busy,
-    /// The format version in force has no keys.
+    /// The format version in force does not support keys.
     #[error("some nodes run an older version of paxosd, or have not joined the new cluster yet")]
     OldPrograms,
     /// The format version in force cannot check the lease of a caller with prefixes.
@@ -143,16 +146,18 @@ pub enum Rejection {
     /// Format version 9 is not in force yet.
     #[error("appends in a transaction and idempotency keys on keys need format version 9")]
     NoExtras,
-    /// The journals are full, because these learners lag.
+    /// The acceptors' journals are full, because the named learners lag and so prevent trimming.
     #[error("they wait for learners to catch up: {}", .0.join(", "))]
     JournalFull(Vec<String>),
     /// The leader reaches too few acceptors.
     #[error("too few acceptors can be reached to choose a value")]
     NoQuorum(QuorumState),
-    /// The proposer that was asked last does not lead. It may have named the leader.
+    /// The last proposer that was tried is not the leader. The value is the leader that it named,
+    /// if any.
     #[error("there was no leader in time; an election may be in progress")]
     NoLeader(Option<NodeId>),
-    /// The command fits this limit of this node, but not the leader's.
+    /// The command is within this node's size limit, which is the value in bytes, but exceeds the
+    /// leader's.
     #[error("after encoding, the request is longer than the leader's limit allows")]
     TooLarge(usize),
     /// No proposer could be reached.
@@ -170,7 +175,7 @@ impl CallError {
         matches!(self, Self::TooManyInFlight(_) | Self::NotApplied { why: Rejection::Busy, .. })
     }
 
-    /// The error of the write `id`, whose `outcome` is not the one that its caller wants.
+    /// Returns the error for the write `id`, which has ended with the unsuccessful `outcome`.
     pub(super) fn not_written(
         shared: &Shared,
         id: CommandId,
@@ -192,15 +197,15 @@ impl CallError {
 }
 
 impl Rejection {
-    /// A proposer's `reason`, with the names of the nodes in place of their ids.
+    /// Converts a proposer's `reason`, replacing node ids by names.
     fn of(shared: &Shared, reason: Option<RejectReason>) -> Self {
         match reason {
             Some(RejectReason::Busy) => Self::Busy,
             Some(RejectReason::NoSpace) => Self::NoSpace,
             Some(RejectReason::OldPrograms) => Self::OldPrograms,
-            Some(RejectReason::JournalFull { lagging }) => {
-                Self::JournalFull(lagging.iter().map(|it| shared.name_of(it.node())).collect())
-            }
+            Some(RejectReason::JournalFull { lagging }) => Self::JournalFull(
+                lagging.iter().map(|learner| shared.name_of(learner.node())).collect(),
+            ),
             Some(RejectReason::NoQuorum { need, have, missing }) => {
                 let name = |acceptor: &AcceptorId| shared.name_of(acceptor.node());
                 Self::NoQuorum(QuorumState {

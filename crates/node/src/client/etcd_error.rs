@@ -23,7 +23,7 @@ impl From<CallError> for Error {
             CallError::TooManyWatches | CallError::RangeAborted => {
                 Self::unavailable(error.to_string())
             }
-            // Clients retry by these texts.
+            // etcd's clients decide whether to retry by matching these exact texts.
             CallError::Stopping => Self::unavailable("etcdserver: server stopped"),
             CallError::NotApplied {
                 why: Rejection::NoLeader(_) | Rejection::NoQuorum(_) | Rejection::NoProposer,
@@ -42,10 +42,11 @@ impl From<CallError> for Error {
             | CallError::UnreadableAnswer
             | CallError::NotServing(_)
             | CallError::LogUnreadable(_) => {
-                // etcd has no text for these, and older versions begin theirs with this number.
+                // etcd has no text for these errors. Keep the prefix "503", with which older
+                // versions of paxosd begin theirs.
                 Self::unavailable(format!("503 {error}"))
             }
-            // Only the list has these.
+            // Only calls to the list produce these errors, never etcd's API.
             CallError::KeyReused(_)
             | CallError::NeverSent(_)
             | CallError::NotRemembered(_)
@@ -60,17 +61,17 @@ impl From<Busy> for Error {
     }
 }
 
-/// The error for a call that a limit on concurrent calls refuses.
+/// Returns the error for a call that exceeds a limit on concurrent calls.
 #[must_use]
 pub fn too_many_requests() -> Error {
     Error::new(Code::ResourceExhausted, "etcdserver: too many requests")
 }
 
-/// The error for a caller that may not make its call.
+/// Returns the error for a caller that does not have permission for its call.
 #[must_use]
 pub fn denied(denial: &Denial, has_token: bool) -> Error {
     match denial {
-        // As in etcd, for a common name that is no user.
+        // etcd returns the same error for a certificate whose common name is not a user.
         Denial::UnknownCertificate(_) => Error::permission_denied(),
         // No token would help, so etcd's text would mislead.
         Denial::NoTls => Error::new(
@@ -79,7 +80,7 @@ pub fn denied(denial: &Denial, has_token: bool) -> Error {
              of the CA",
         ),
         Denial::Other(problem) => match error_of(problem) {
-            // Clients log in then.
+            // This error makes etcd's clients log in.
             Error { code: Code::Unauthenticated, .. } if !has_token => {
                 Error::invalid("etcdserver: user name is empty")
             }
@@ -88,7 +89,8 @@ pub fn denied(denial: &Denial, has_token: bool) -> Error {
     }
 }
 
-/// The error for a request that HTTP itself refuses: for its token, or for its body.
+/// Returns the error for a request that the HTTP layer has refused, because of its token or its
+/// body.
 #[must_use]
 pub fn error_of(problem: &Problem) -> Error {
     let text = || problem.to_string();

@@ -1,5 +1,5 @@
-//! The client for keys, and its reads, which go to a learner. Both APIs for keys are built on it.
-//! `changes` has its writes.
+//! The client for the key-value store, on which both etcd's API and the native API are built. This
+//! file has its reads, which go to a learner, and `changes` has its writes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,13 +22,14 @@ use crate::Shared;
 use crate::audit::refused_by_lookup;
 use crate::gateway::GatewayHandle;
 
-/// How long a learner may take to begin a file of its keys. It reads all of them first.
+/// How long a learner may take to begin sending a snapshot file. It must read all keys first.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The longest message of a learner: 64 MiB of keys and values, and their encoding.
 pub(super) const MESSAGE_BYTES_MAX: usize = 96 << 20;
 
-/// How an attempt to read keys ends. An error of the store is an answer too.
+/// The outcome of one attempt to read keys. An error of the store counts as a result too, and ends
+/// the search for a learner.
 pub(super) type Found<T> = Tried<Result<T, CallError>, String>;
 
 /// Changes, reads and watches keys for the callers of a client node.
@@ -38,6 +39,7 @@ pub struct KvClient {
     pub(super) gateway: GatewayHandle,
     pub(super) learners: LearnerClient,
     pub(super) feed: Feed,
+    /// Whether calls wait for a leader during a short break, instead of failing at once.
     pub(super) is_patient: bool,
 }
 
@@ -49,14 +51,15 @@ impl KvClient {
         Self { shared, gateway, learners, feed, is_patient: false }
     }
 
-    /// The same client, whose calls wait out a short break.
+    /// Returns a client whose calls wait for a leader during a short break, instead of failing at
+    /// once.
     #[doc(hidden)]
     #[must_use]
     pub fn patient(self) -> Self {
         Self { is_patient: true, ..self }
     }
 
-    /// The rights of `caller` during one request.
+    /// Returns the permissions of `caller`, for use during one request.
     #[doc(hidden)]
     #[must_use]
     pub fn rights<'a>(&'a self, caller: &'a Admission) -> Rights<'a> {
@@ -68,8 +71,8 @@ impl KvClient {
     /// See [`confirm_users`](super::confirm_users).
     #[doc(hidden)]
     pub async fn confirm_users(&self) -> Result<(), CallError> {
-        let asked = (None, self.shared.client_timeout());
-        confirm_users_patiently(&self.shared, asked, self.is_patient).await
+        let options = (None, self.shared.client_timeout());
+        confirm_users_patiently(&self.shared, options, self.is_patient).await
     }
 
     /// See [`Shared::is_cut_off`].
@@ -98,12 +101,14 @@ impl KvClient {
         self.shared.random_u64()
     }
 
-    /// Asks a learner about the keys. A linearizable answer contains every change that was
-    /// confirmed before. Any other answer with keys contains those that this node has confirmed,
-    /// unless it is cut off.
+    /// Performs `lookup` at a learner.
+    ///
+    /// A linearizable result includes every change that was confirmed before the call. A stale
+    /// result that contains keys includes at least the changes that this node has confirmed, unless
+    /// the node is cut off.
     ///
     /// # Errors
-    /// When the store refuses the lookup, or no learner answers within `timeout`.
+    /// When the store refuses the lookup, or no learner responds within `timeout`.
     pub async fn look_up(
         &self,
         lookup: &Lookup,
@@ -113,7 +118,7 @@ impl KvClient {
         self.look_up_for(&Admission::of_node(), lookup, is_linearizable, timeout).await
     }
 
-    /// The same for a caller, if it has the right.
+    /// Like [`look_up`](Self::look_up), but checks the permissions of `caller`.
     #[doc(hidden)]
     pub async fn look_up_for(
         &self,
@@ -123,33 +128,37 @@ impl KvClient {
         timeout: Duration,
     ) -> Result<LookupResult, CallError> {
         let has_keys = matches!(lookup, Lookup::Range(_) | Lookup::Txn(_));
-        let mut rights = self.rights(caller);
+        let mut permissions = self.rights(caller);
         let limits = self.shared.config().txn_limits();
-        let mut asked = lookup.clone();
+        let mut request = lookup.clone();
         let found = loop {
-            rights.check(|it| it.check_lookup(lookup), |it| refused_by_lookup(it, lookup)).await?;
+            permissions
+                .check(|scope| scope.check_lookup(lookup), |scope| refused_by_lookup(scope, lookup))
+                .await?;
             if let Lookup::Txn(txn) = lookup {
                 txn.check_within(limits).map_err(CallError::Refused)?;
             }
-            let read = self.read(is_linearizable || rights.is_renewed(), has_keys, timeout);
-            let found = self.find(&asked.clone().with_pass(rights.pass()), read).await;
+            let read = self.read(is_linearizable || permissions.is_renewed(), has_keys, timeout);
+            let found = self.find(&request.clone().with_pass(permissions.pass()), read).await;
             if may_lift(limits, found.as_ref().err())
-                && let Lookup::Txn(txn) = asked
+                && let Lookup::Txn(txn) = request
             {
-                asked = Lookup::LargeTxn(limits, txn);
-            } else if !rights.retries(found.as_ref().err()).await? {
+                request = Lookup::LargeTxn(limits, txn);
+            } else if !permissions.retries(found.as_ref().err()).await? {
                 break found?;
             }
         };
-        rights.check(|scope| scope.check_found(&found.content), |_| None).await?;
+        permissions.check(|scope| scope.check_found(&found.content), |_| None).await?;
         Ok(found)
     }
 
-    /// The revision of the keys. A linearizable one covers every change that was confirmed before,
-    /// and any other one the earlier answers of this node.
+    /// Returns the store's revision.
+    ///
+    /// A linearizable revision includes every change that was confirmed before the call. A stale
+    /// one is at least as high as every revision that this node has returned.
     ///
     /// # Errors
-    /// When no learner answers within `timeout`.
+    /// When no learner responds within `timeout`.
     pub async fn revision(
         &self,
         is_linearizable: bool,
@@ -159,7 +168,8 @@ impl KvClient {
         Ok(if is_linearizable { found.revision } else { self.feed.answered() })
     }
 
-    /// A read by any route. One that `has_keys` must see what this node has answered.
+    /// Returns the options for a read that may use any route. A stale read that `has_keys` must see
+    /// at least the highest revision that this node has returned.
     pub(super) fn read(&self, is_linearizable: bool, has_keys: bool, timeout: Duration) -> Read {
         let mut read =
             Read::new(&[Route::Link, Route::Local, Route::Http], is_linearizable, timeout);
@@ -170,13 +180,15 @@ impl KvClient {
         read
     }
 
+    /// Searches for a learner that serves `lookup`, and records the result's revision as returned.
     async fn find(&self, lookup: &Lookup, read: Read) -> Result<LookupResult, CallError> {
         let body = &lookup.to_bytes();
         check_lookup(&self.shared.config(), body)?;
-        // In boxes, so that short lookups need not carry the memory of long ones.
+        // The futures of long lookups are boxed, so that they do not enlarge the future of every
+        // short lookup.
         let ask = |attempt: Attempt| async move {
             match attempt.route {
-                Route::Link => self.find_over_link(attempt, (lookup, body), read).await,
+                Route::Link => self.find_over_link(attempt, lookup, body, read).await,
                 Route::Local => Box::pin(self.find_here(attempt, lookup.clone(), read)).await,
                 Route::Http => Box::pin(self.find_over_http(attempt, body, read)).await,
             }
@@ -189,10 +201,14 @@ impl KvClient {
     pub(super) async fn find_over_link(
         &self,
         attempt: Attempt,
-        lookup: (&Lookup, &Bytes),
+        lookup: &Lookup,
+        encoded: &Bytes,
         read: Read,
     ) -> Found<LookupResult> {
-        self.learners.keys_over_link(attempt, lookup, read.is_linearizable).await.map(decoded)
+        self.learners
+            .keys_over_link(attempt, lookup, encoded, read.is_linearizable)
+            .await
+            .map(decoded)
     }
 
     async fn find_here(&self, attempt: Attempt, lookup: Lookup, read: Read) -> Found<LookupResult> {
@@ -211,7 +227,8 @@ impl KvClient {
         post_to(&self.shared, attempt, &path("/keys", read), lookup).await.map(decoded)
     }
 
-    /// The keys as a file that etcd can restore, with every change that was confirmed before.
+    /// Streams the keys as a snapshot file that etcd can restore. The file includes every change
+    /// that was confirmed before the call.
     ///
     /// # Errors
     /// When no learner begins the file in time.
@@ -219,7 +236,8 @@ impl KvClient {
         self.saved_keys_for(&Admission::of_node(), true).await
     }
 
-    /// The same for a caller, unless the file has hashes that are not for it.
+    /// Like [`saved_keys`](Self::saved_keys), but fails if the file would contain password hashes
+    /// that `caller` may not read.
     #[doc(hidden)]
     pub async fn saved_keys_for(
         &self,
@@ -229,14 +247,15 @@ impl KvClient {
         let stale = if is_linearizable { "" } else { "&consistency=stale" };
         let path = &format!("/saved-keys?hashes={}{stale}", caller.may_have_hashes);
         let ask = |Attempt { learner, .. }| async move {
-            let (to, request) = (address_of(&self.shared, learner)?, post(&Bytes::new()));
+            let to = address_of(&self.shared, learner)?;
+            let request = post(&Bytes::new());
             let response = self.shared.http.proxy(&to, path, request, STREAM).await?;
             let is_refused = response.status() == StatusCode::FORBIDDEN && !caller.may_have_hashes;
             served_if(response.status() == StatusCode::OK || is_refused, response)
         };
-        let asked =
+        let searching =
             Box::pin(search(&self.shared, Read::new(&[Route::Http], false, SAVE_TIMEOUT), ask));
-        match timeout(SAVE_TIMEOUT, asked).await {
+        match timeout(SAVE_TIMEOUT, searching).await {
             Ok(Ok(response)) if response.status() == StatusCode::OK => Ok(response),
             Ok(Ok(_)) => {
                 Err(CallError::Denied { denial: hashes_refused().into(), has_token: true })
@@ -246,7 +265,7 @@ impl KvClient {
     }
 }
 
-/// Posts `body` to a learner, and returns the body of its answer.
+/// Posts `body` to a learner, and returns the body of its response.
 pub(super) async fn post_to(
     shared: &Shared,
     attempt: Attempt,
@@ -266,19 +285,21 @@ pub(super) fn lookup_failed(Unanswered { error, last, .. }: Unanswered<String>) 
     error.unwrap_or(CallError::LookupFailed(last))
 }
 
+/// Returns whether `error` is a refusal that the higher `limits` would avoid, so that the request
+/// should be retried as a large transaction.
 pub(super) fn may_lift(limits: TxnLimits, error: Option<&CallError>) -> bool {
     matches!(error, Some(CallError::Refused(refusal)) if limits.may_lift(*refusal))
 }
 
-/// The path of a learner's `route`, with the options of a read.
+/// Appends the consistency and the timeout of a read to a learner's `route`.
 pub(super) fn path(route: &str, Read { is_linearizable, timeout, .. }: Read) -> String {
     let consistency = if is_linearizable { "linearizable" } else { "stale" };
     format!("{route}?consistency={consistency}&timeout_ms={}", timeout.as_millis())
 }
 
-/// Decodes what a learner has found, and at which revision.
-pub(super) fn decoded(answer: Bytes) -> (Result<LookupResult, CallError>, Option<Revision>) {
-    let found = LookupResult::decode(answer).map_err(|_| CallError::UnreadableAnswer);
+/// Decodes a learner's lookup result, and also returns its revision.
+pub(super) fn decoded(body: Bytes) -> (Result<LookupResult, CallError>, Option<Revision>) {
+    let found = LookupResult::decode(body).map_err(|_| CallError::UnreadableAnswer);
     let revision = found.as_ref().ok().map(|found| found.revision);
     (found.and_then(unless_refused), revision)
 }
@@ -290,7 +311,7 @@ fn unless_refused(found: LookupResult) -> Result<LookupResult, CallError> {
     Ok(found)
 }
 
-/// The reason that a learner gives in an error response.
+/// Extracts the reason from the JSON body of an error response.
 #[must_use]
 pub fn reason(body: &[u8]) -> Option<String> {
     let body: serde_json::Value = serde_json::from_slice(body).ok()?;

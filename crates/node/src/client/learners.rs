@@ -1,4 +1,5 @@
-//! The routes to the learners: their links, this process, and HTTP.
+//! Sends reads to the learners, by one of three routes: over a link, within this process, or over
+//! HTTP.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +20,8 @@ use super::{CallError, LocalLearner};
 use crate::Shared;
 use crate::gateway::{Call, GatewayHandle};
 
-/// How much longer than its own timeout a learner may take, so that its reason still arrives.
+/// The extra time that a learner gets beyond its own timeout, so that its error response can still
+/// arrive.
 pub(super) const GRACE: Duration = Duration::from_secs(1);
 
 /// Reads from the learners of the cluster, for the callers of a gateway.
@@ -29,13 +31,13 @@ pub struct LearnerClient {
     gateway: GatewayHandle,
 }
 
-/// The learner that has answered over its link, and its encoded answer.
+/// The result of a read over a link: the learner that replied, and its encoded reply.
 pub type OverLink = Result<(LearnerId, Bytes), UseHttp>;
 
-/// No answer came over a link, so the read must use HTTP.
+/// No reply arrived over a link, so the read must be repeated over HTTP.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct UseHttp {
-    /// A learner that was slow or could not answer. It is asked last.
+    /// A learner that was slow or could not serve the read. It will be tried last.
     pub slow: Option<LearnerId>,
 }
 
@@ -55,12 +57,13 @@ impl LearnerClient {
     /// Reads a few values over the link to the nearest learner.
     ///
     /// # Errors
-    /// When that learner does not answer soon, or answers this read only over HTTP.
+    /// When that learner does not reply soon, or serves this read only over HTTP.
     pub async fn read_over_link(&self, reading: Reading, timeout: Duration) -> OverLink {
         let ask = |attempt: Attempt| async move {
             match self.ask_over_link(attempt, Subject::Values(reading)).await {
-                // The newest values are in its memory, so without them it cannot serve reads now.
-                // Older ones are on its disk, which it reads for HTTP only.
+                // A learner keeps the newest values in memory, so if it declines to read them, it
+                // cannot serve reads at all now. Declining older values is normal: they are on
+                // disk, which it reads only for HTTP requests.
                 Err(Miss::<()>::Declined(_)) if reading.from.is_none() => Err(Miss::Failed),
                 body => Ok(((attempt.learner, body?), None)),
             }
@@ -69,10 +72,10 @@ impl LearnerClient {
         Ok(search(&self.shared, read, ask).await?)
     }
 
-    /// Sends `lookup`, which is `encoded` already, over the link to the nearest learner.
+    /// Sends `lookup`, whose encoding is `encoded`, over the link to the nearest learner.
     ///
     /// # Errors
-    /// When that learner does not answer soon, or answers this lookup only over HTTP.
+    /// When that learner does not reply soon, or serves this lookup only over HTTP.
     pub async fn look_up_over_link(
         &self,
         lookup: &Lookup,
@@ -80,16 +83,16 @@ impl LearnerClient {
         linearizable: bool,
         timeout: Duration,
     ) -> OverLink {
-        let lookup = (lookup, &encoded);
+        let encoded = &encoded;
         let ask = |attempt: Attempt| async move {
-            let body = self.keys_over_link::<()>(attempt, lookup, linearizable).await?;
+            let body = self.keys_over_link::<()>(attempt, lookup, encoded, linearizable).await?;
             Ok(((attempt.learner, body), None))
         };
         Ok(search(&self.shared, Read::new(&[Route::Link], linearizable, timeout), ask).await?)
     }
 
-    /// Forwards `GET path`. Returns the first final response, or else the last one, with its
-    /// learner.
+    /// Forwards `GET path` to the learners. Returns the first response that another learner could
+    /// not improve on, or else the last response, together with the learner that sent it.
     ///
     /// # Errors
     /// When no learner responds, or this node is cut off.
@@ -105,7 +108,7 @@ impl LearnerClient {
         self.relay(read, path, timeout + GRACE).await
     }
 
-    /// Forwards `GET path` for a response without an end. It must begin within `timeout`.
+    /// Forwards `GET path` for an endless streaming response, which must begin within `timeout`.
     ///
     /// # Errors
     /// When no learner responds.
@@ -120,16 +123,18 @@ impl LearnerClient {
         opened.map_err(|_| CallError::NoLearners)?
     }
 
-    /// The first final response to `GET path`, or else the last one. It is cut after `lasting`.
+    /// Sends `GET path` to one learner after another. Returns the first final response, or else the
+    /// last response. Its body is cut off after `duration_max`.
     async fn relay(
         &self,
         read: Read,
         path: &str,
-        lasting: Duration,
+        duration_max: Duration,
     ) -> Result<(LearnerId, Response<Body>), CallError> {
         let ask = |Attempt { learner, .. }| async move {
-            let (to, request) = (address_of(&self.shared, learner)?, Request::new(Full::default()));
-            let response = self.shared.http.proxy(&to, path, request, lasting).await?;
+            let to = address_of(&self.shared, learner)?;
+            let request = Request::new(Full::default());
+            let response = self.shared.http.proxy(&to, path, request, duration_max).await?;
             // Another learner may be less busy, be further ahead, or have deleted less.
             let is_final = !matches!(
                 response.status(),
@@ -145,7 +150,7 @@ impl LearnerClient {
         }
     }
 
-    /// The format version in force at a healthy learner, if one answers soon.
+    /// Returns the format version in force at a healthy learner, if one responds soon.
     #[doc(hidden)]
     pub async fn format_version(&self) -> Option<u32> {
         let reply = tokio::time::timeout(2 * HEDGE, self.get("/health", 2 * HEDGE)).await;
@@ -161,7 +166,8 @@ impl LearnerClient {
         Some((*id, LocalLearner::new(self.shared.clone(), handle.clone())))
     }
 
-    /// The learner of this process, and a copy of its store.
+    /// Returns the learner of this process, and a copy of its store. Fails if the store's revision
+    /// is below the minimum that `attempt` requires.
     pub(super) async fn local_store<R>(
         &self,
         attempt: Attempt,
@@ -190,14 +196,16 @@ impl LearnerClient {
         Box::pin(search(&self.shared, Read::new(&[Route::Http], false, timeout), get)).await
     }
 
-    /// Sends a lookup, which is encoded already, over a link. Returns the encoded answer.
+    /// Sends `lookup`, whose encoding is `encoded`, over a link. Returns the encoded result.
     pub(super) async fn keys_over_link<R>(
         &self,
         attempt: Attempt,
-        (lookup, encoded): (&Lookup, &Bytes),
+        lookup: &Lookup,
+        encoded: &Bytes,
         linearizable: bool,
     ) -> Result<Bytes, Miss<R>> {
-        // An older learner would answer a long lookup too, and stop delivering meanwhile.
+        // Send a long lookup only to a learner that can decline it. An older learner would run it
+        // in its own task, and stop delivering slots meanwhile.
         let needs =
             || if lookup.is_quick() { FormatVersion::MANY_KEYS } else { FormatVersion::HUBS };
         if self.shared.peers.is_too_old(attempt.learner.node(), needs) {
@@ -207,9 +215,9 @@ impl LearnerClient {
     }
 
     async fn ask_over_link<R>(&self, attempt: Attempt, subject: Subject) -> Result<Bytes, Miss<R>> {
-        let asked = self.gateway.ask(|reply| Call::Read(attempt.learner, subject, reply));
-        let answer = tokio::time::timeout(attempt.timeout, asked).await;
-        answer.map_err(|_| Miss::Failed)?.flatten().ok_or(Miss::Declined(None))
+        let call = self.gateway.ask(|reply| Call::Read(attempt.learner, subject, reply));
+        let result = tokio::time::timeout(attempt.timeout, call).await;
+        result.map_err(|_| Miss::Failed)?.flatten().ok_or(Miss::Declined(None))
     }
 }
 

@@ -1,4 +1,4 @@
-//! Writes values to the list, and finds out what became of a write.
+//! Appends values to the list, and finds out the outcome of a write.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,26 +37,27 @@ pub struct ListClient {
 #[derive(Debug)]
 pub struct Submitted(oneshot::Receiver<Result<WriteReply, TooManyInFlight>>);
 
-/// A write that did not fail.
+/// The outcome of a write that did not fail.
 #[derive(Debug)]
 pub enum Settled {
-    /// It is under way, and its caller does not wait for it.
+    /// The write is in progress, and its caller chose not to wait for it.
     Accepted(CommandId),
-    /// Its values are delivered.
+    /// The write's values are delivered.
     Delivered(Delivery),
 }
 
 /// Where the values of a write were delivered.
 #[derive(Debug)]
 pub struct Delivery {
-    /// The id of the request that wrote them. For a repeated write, that of the first one.
+    /// The id of the request that wrote the values. For a repeated write, this is the id of the
+    /// original request.
     pub request_id: String,
     /// The index of the first value.
     pub first: Index,
     /// The index of the last value.
     pub last: Index,
-    /// Their slot, and the proposal number that chose it. Unknown for a repeated write whose values
-    /// are deleted.
+    /// The values' slot, and the proposal number at which it was chosen. `None` for a repeated
+    /// write whose values have been deleted.
     pub chosen: Option<(u64, u64)>,
 }
 
@@ -76,22 +77,22 @@ impl ListClient {
         Self { shared, gateway, learners }
     }
 
-    /// The rights of `caller` during one request.
+    /// Returns the permissions of `caller`, for use during one request.
     #[doc(hidden)]
     #[must_use]
     pub fn rights<'a>(&'a self, caller: &'a Admission) -> Rights<'a> {
         Rights::of(&self.shared, caller)
     }
 
-    /// Whether the users are enabled, by this node's copy of them.
+    /// Returns whether authentication is enabled, according to this node's copy of the user table.
     #[doc(hidden)]
     #[must_use]
     pub fn are_users_enabled(&self) -> bool {
         self.shared.access.guard().are_users_enabled()
     }
 
-    /// Waits until a node that has just started knows whether writes need a pass. This is for
-    /// writes that nobody sends again.
+    /// If this node has just started, waits until it has fetched the user table, which says whether
+    /// writes need a pass. Call this before a write that would not be retried if it were refused.
     #[doc(hidden)]
     pub async fn await_users(&self) {
         if self.shared.access.obeys_users && self.shared.access.guard().table().is_none() {
@@ -115,7 +116,8 @@ impl ListClient {
         self.submit_with(pass, values, key, timeout, wait).await
     }
 
-    /// The same for a caller that has `pass`.
+    /// Like [`submit`](Self::submit), but the write carries the caller's `pass`, by which the
+    /// learners verify its permissions.
     #[doc(hidden)]
     pub async fn submit_with(
         &self,
@@ -142,8 +144,8 @@ impl ListClient {
     /// # Errors
     /// When the write was not applied, or its outcome is unknown.
     pub async fn settled(&self, Submitted(reply): Submitted) -> Result<Settled, CallError> {
-        // The channel closes without a reply only if the gateway did not take the write. It answers
-        // every write that it took, at the latest when it stops.
+        // The channel closes without a reply only if the gateway did not accept the write. The
+        // gateway replies to every write that it accepted, at the latest when it stops.
         let WriteReply { id, answer } = reply.await.map_err(|_| CallError::Stopping)??;
         let Some(WriteResult { outcome, chosen, reason, .. }) = answer else {
             return Ok(Settled::Accepted(id));
@@ -161,11 +163,11 @@ impl ListClient {
         Ok(Settled::Delivered(Delivery { request_id, first, last, chosen }))
     }
 
-    /// What became of a request, with its slot and ballot if they are known. The gateway answers
-    /// from memory if it sent the request. Otherwise a learner answers.
+    /// Returns the outcome of the request `id`, with its slot and ballot if they are known. The
+    /// gateway knows the outcome if it sent the request. Otherwise a learner is queried.
     ///
     /// # Errors
-    /// When nobody knows the request, or the node stops.
+    /// When neither the gateway nor a learner knows the request, or the node stops.
     pub async fn outcome(
         &self,
         id: CommandId,
@@ -185,9 +187,11 @@ impl ListClient {
             }
             Err(_) => None,
         };
-        // A gateway that has returned to a snapshot has forgotten what it sent after it. So its
-        // word counts only if the log does not know the request either.
-        if known.is_err() && described.as_ref().is_some_and(|it| it.outcome() == Outcome::Pending) {
+        // A gateway whose virtual machine was reverted to a snapshot has forgotten what it sent
+        // afterwards. So trust its "never sent" only if the log does not know the request either.
+        if known.is_err()
+            && described.as_ref().is_some_and(|described| described.outcome() == Outcome::Pending)
+        {
             return Err(CallError::NeverSent(id));
         }
         let Some(described) = described else { return Ok((Outcome::Unknown, None)) };
@@ -215,7 +219,8 @@ impl ListClient {
         self.shared.tracker.spawn(async move { stop.run_until_cancelled(restore).await });
     }
 
-    /// The details of the value at `index`, from a learner. `None` if the value is deleted.
+    /// Fetches the details of the value at `index` from a learner. Returns `None` if the value has
+    /// been deleted.
     async fn value_at(&self, index: Index) -> Result<Option<ValueBody>, CallError> {
         let failed = CallError::RepeatedWithoutDetails(index);
         match self.learners.get(&format!("/values/{index}"), VALUE_TIMEOUT).await {
@@ -227,12 +232,12 @@ impl ListClient {
         }
     }
 
-    /// Cancels the command `target`, which nobody retries any more because its gateway has
-    /// restarted. Afterwards its outcome is final.
+    /// Cancels the command `target`, which is no longer retried because its gateway has restarted.
+    /// Returns its outcome, which is final after the cancellation.
     async fn cancel(&self, target: CommandId) -> Result<Outcome, CallError> {
         let timeout = self.shared.client_timeout();
-        let asked = self.gateway.ask(|done| Call::Cancel { target, timeout, done }).await;
-        let outcome = asked.ok_or(CallError::Stopping)?.outcome;
+        let result = self.gateway.ask(|done| Call::Cancel { target, timeout, done }).await;
+        let outcome = result.ok_or(CallError::Stopping)?.outcome;
         Ok(if outcome.is_of_target() { outcome } else { Outcome::Unknown })
     }
 }
@@ -241,14 +246,14 @@ impl ListClient {
 #[derive(Debug, Deserialize)]
 pub struct Described {
     state: String,
-    /// The command to cancel, if nobody retries it any more.
+    /// The command to cancel, if no gateway retries it any more.
     #[serde(default)]
     cancel: Option<String>,
     #[serde(default)]
     first_index: Option<u64>,
     #[serde(default)]
     last_index: Option<u64>,
-    /// In place of the indices, if the request wrote a key.
+    /// The revision, which replaces the indices if the request wrote a key.
     #[serde(default)]
     revision: Option<u64>,
     #[serde(default)]

@@ -1,4 +1,4 @@
-//! Reads from the learner of this node, as long as it may serve.
+//! Reads from the learner of this node, and refuses reads while that learner must not serve.
 
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
@@ -24,7 +24,7 @@ use crate::learner::{
 pub const NOT_CAUGHT_UP: &str = "it began with an empty directory or a damaged one, and has not \
                                  caught up with a majority of the acceptors yet";
 
-/// Why a learner does not serve for a while.
+/// Why a learner does not serve while it installs a snapshot.
 pub const LOADING: &str = "it loads the snapshot of another learner";
 
 /// Reads values and keys for the callers of a learner.
@@ -41,13 +41,13 @@ impl LocalLearner {
         Self { shared, handle }
     }
 
-    /// What is known about the learner's files.
+    /// Locks the report on the health of the learner's files.
     #[doc(hidden)]
     pub fn disk_report(&self) -> MutexGuard<'_, FileReport> {
         self.shared.disk.report()
     }
 
-    /// The learner's handle.
+    /// Returns the learner's handle, if the learner may serve linearizable reads.
     ///
     /// # Errors
     /// When the learner has a fault.
@@ -55,7 +55,7 @@ impl LocalLearner {
         self.serving_for(true)
     }
 
-    /// The learner's handle, if it may answer this kind of read.
+    /// Returns the learner's handle, if the learner may serve this kind of read.
     ///
     /// # Errors
     /// When the learner has a fault, or has never caught up and the read is stale.
@@ -64,7 +64,7 @@ impl LocalLearner {
         let readiness = Readiness {
             is_faulty: fault.is_some(),
             has_caught_up: self.handle.has_caught_up(),
-            // This matters only for reads over a link.
+            // Being far behind matters only for reads over a link.
             is_far_behind: false,
         };
         let kind = if is_linearizable { ReadKind::Linearizable } else { ReadKind::Stale };
@@ -75,34 +75,37 @@ impl LocalLearner {
         }
     }
 
-    /// Waits until `reading` may be served, and says where its values are.
+    /// Waits until `reading` may be served, and returns where its values are stored.
     ///
     /// # Errors
     /// When the learner does not serve it within `timeout`, or its first value is deleted.
     pub async fn plan(&self, reading: Reading, timeout: Duration) -> Result<Plan, CallError> {
-        let (learner, after) = (self.serving_for(reading.linearizable)?, reading.after);
-        let asked = learner.ask(|reply| Call::Read(reading, Asker::Handler(reply)));
-        let planned = self.within(timeout, asked).await;
+        let learner = self.serving_for(reading.linearizable)?;
+        let after = reading.after;
+        let call = learner.ask(|reply| Call::Read(reading, Asker::Handler(reply)));
+        let planned = self.within(timeout, call).await;
         let highest = *learner.delivered.borrow();
         let plan = match planned {
             Err(CallError::ReadTimedOut(quorum)) if highest < after => {
                 return Err(CallError::NotDelivered { after, highest, quorum });
             }
-            planned => planned?.map_err(|it| self.declined(it))?,
+            planned => planned?.map_err(|error| self.declined(error))?,
         };
         // The learner may have found a fault while the read waited.
         self.serving()?;
         unless_deleted(plan)
     }
 
-    /// The name of the list's history.
+    /// Returns the digest of the cluster's first epoch. It identifies the list's history, and
+    /// changes when the cluster is restored.
     #[doc(hidden)]
     #[must_use]
     pub fn history(&self) -> Option<paxosd_core::types::EpochDigest> {
         self.shared.cluster.founded()
     }
 
-    /// The skipped indices around `index`.
+    /// Returns the range of indices around `index` that a restore has skipped, or `None` if `index`
+    /// was not skipped.
     #[doc(hidden)]
     #[must_use]
     pub fn gap_around(&self, index: Index) -> Option<paxosd_core::paxos::state_machine::Gap> {
@@ -130,7 +133,7 @@ impl LocalLearner {
         }
     }
 
-    /// The next piece of `text`.
+    /// Returns the next piece of the response body that `text` produces.
     ///
     /// # Errors
     /// When the learner has a fault by now, or the next value is deleted or cannot be read.
@@ -151,15 +154,16 @@ impl LocalLearner {
         values.map_err(|error| unreadable(&error))
     }
 
-    /// What became of a command, after every write that was confirmed before. `None` if the learner
-    /// knows no session of it.
+    /// Returns the outcome of the command `id`, as a linearizable read. Returns `None` if the
+    /// learner does not know the command's session.
     ///
     /// # Errors
     /// When the learner does not serve in time, or cannot read its log.
     pub async fn verdict(&self, id: CommandId) -> Result<Option<Verdict>, CallError> {
         let timeout = self.shared.client_timeout();
-        let asked = self.serving()?.ask(|reply| Call::LookUp(id, reply));
-        match Inquiry::of(self.within(timeout, asked).await?.map_err(|it| self.declined(it))?) {
+        let call = self.serving()?.ask(|reply| Call::LookUp(id, reply));
+        match Inquiry::of(self.within(timeout, call).await?.map_err(|error| self.declined(error))?)
+        {
             Inquiry::NotFound => Ok(None),
             Inquiry::Decided(verdict) => Ok(Some(verdict)),
             Inquiry::NeedsSearch(undecided) => {
@@ -169,8 +173,8 @@ impl LocalLearner {
         }
     }
 
-    /// A copy of the key-value store, which shares its memory. A linearizable copy has every change
-    /// that was confirmed before.
+    /// Returns a copy-on-write copy of the key-value store. A linearizable copy includes every
+    /// change that was confirmed before the call.
     ///
     /// # Errors
     /// When the learner does not serve it within `timeout`.
@@ -180,8 +184,8 @@ impl LocalLearner {
         timeout: Duration,
     ) -> Result<Store, CallError> {
         let learner = self.serving_for(is_linearizable)?;
-        let asked = learner.ask(|reply| Call::Keys(is_linearizable, reply));
-        self.within(timeout, asked).await?.map_err(|it| self.declined(it))
+        let call = learner.ask(|reply| Call::Keys(is_linearizable, reply));
+        self.within(timeout, call).await?.map_err(|error| self.declined(error))
     }
 
     /// Runs `read`, which looks at many keys, on a thread that may block.
@@ -197,7 +201,7 @@ impl LocalLearner {
         let read = async {
             let permit = reading.acquire_owned().await.ok()?;
             let read = tokio::task::spawn_blocking(move || {
-                // Held to the end, even if the caller has gone.
+                // Hold the permit until the read ends, even if the caller has disconnected.
                 let _permit = permit;
                 read()
             });
@@ -206,7 +210,8 @@ impl LocalLearner {
         self.within(timeout, read).await
     }
 
-    /// Why the learner's task has declined a read.
+    /// Returns the error for a read that the learner's task has declined. The task also declines
+    /// reads with `TooManyReads` while it loads a snapshot.
     fn declined(&self, full: TooManyReads) -> CallError {
         if self.handle.is_loading() {
             CallError::NotServing(LOADING.to_owned())
@@ -215,17 +220,17 @@ impl LocalLearner {
         }
     }
 
-    /// Waits for an answer of the learner's task. It gives `None` when the node stops.
+    /// Awaits `call` for at most `timeout`. If `call` yields `None`, the node is stopping.
     async fn within<T>(
         &self,
         timeout: Duration,
-        asked: impl Future<Output = Option<T>>,
+        call: impl Future<Output = Option<T>>,
     ) -> Result<T, CallError> {
-        let answer = tokio::time::timeout(timeout, asked).await;
-        answer.map_err(|_| CallError::ReadTimedOut(self.quorum()))?.ok_or(CallError::Stopping)
+        let result = tokio::time::timeout(timeout, call).await;
+        result.map_err(|_| CallError::ReadTimedOut(self.quorum()))?.ok_or(CallError::Stopping)
     }
 
-    /// Which acceptors this node reaches.
+    /// Returns which acceptors this node can reach, for an error response.
     fn quorum(&self) -> QuorumState {
         let shared = &self.shared;
         let acceptors = shared.config().acceptors();

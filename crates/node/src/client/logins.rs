@@ -1,4 +1,4 @@
-//! Writes logins into the log, and prolongs those that are in use.
+//! Writes logins into the replicated log, and extends the lifetime of logins that are in use.
 
 use std::time::Duration;
 
@@ -10,7 +10,8 @@ use tokio::time::sleep;
 use super::{CallError, KvClient};
 
 impl KvClient {
-    /// Adds a login for the user with this `generation`.
+    /// Writes a new login with `token` into the log, for the user whose credentials have this
+    /// `generation`.
     #[doc(hidden)]
     pub async fn add_login(&self, token: TokenHash, generation: u64) -> Result<Login, CallError> {
         let now_ms = self.shared.clock.unix_ms();
@@ -19,7 +20,7 @@ impl KvClient {
         Ok(login)
     }
 
-    /// Prolongs logins until the node stops.
+    /// Starts the task that prolongs logins until the node stops.
     #[doc(hidden)]
     pub fn start_prolonging(self) {
         let shared = self.shared.clone();
@@ -29,10 +30,12 @@ impl KvClient {
         }));
     }
 
+    /// Writes recent uses of logins into the log in batches, which extends their lifetimes.
     async fn prolong(&self) -> Option<()> {
         let mut changes = self.shared.config_changes();
         loop {
-            let (users, lifetime) = (self.shared.access.guard().users.clone()?, self.lifetime());
+            let users = self.shared.access.guard().users.clone()?;
+            let lifetime = self.lifetime();
             users.logins().lifetime = lifetime;
             let now_ms = self.shared.clock.unix_ms();
             let edits: Vec<_> = std::iter::from_fn(|| users.logins().take_uses(now_ms)).collect();
@@ -46,12 +49,15 @@ impl KvClient {
             for (edit, tokens) in edits {
                 match self.edit_logins(edit).await {
                     Ok(()) => {
+                        // Fetch the new expiry times into this node's copy of the user table.
                         let confirmations = &self.shared.access.confirmations;
-                        join_all(tokens.into_iter().map(|it| confirmations.next(Some(it)))).await;
+                        join_all(tokens.into_iter().map(|token| confirmations.next(Some(token))))
+                            .await;
                     }
-                    // Format version 9 is not in force yet.
+                    // Prolonging needs format version 9, which is not in force yet.
                     Err(CallError::Refused(_)) => {}
                     Err(_) => {
+                        // Mark the logins as used again, so that the next round retries.
                         for token in &tokens {
                             users.use_login(token);
                         }

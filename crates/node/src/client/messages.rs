@@ -1,4 +1,4 @@
-//! Messages in the body of a learner's response. Each has its length before it.
+//! Sends and reads length-prefixed messages in the body of a learner's streaming response.
 
 use std::time::Duration;
 
@@ -11,15 +11,17 @@ use tokio::time::timeout;
 
 use super::kv::MESSAGE_BYTES_MAX;
 
-/// A learner that says nothing for this long is replaced by another one.
+/// If a learner sends nothing for this long, the reader gives up and tries another learner.
 pub(super) const SILENCE: Duration = Duration::from_secs(4);
 
-/// The longest time that such a response lasts.
+/// The maximum duration of a streaming response.
 pub(super) const STREAM: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// A message of up to this size needs no permit, so it never waits for other readers.
+/// A message of up to this size is not charged to the memory budget, so it never waits for other
+/// readers.
 const UNCOUNTED_BYTES_MAX: usize = 16 << 10;
 
+/// The size of the length prefix, a little-endian `u32`.
 const LENGTH_BYTES: usize = 4;
 
 /// Reads the messages of one response.
@@ -29,7 +31,7 @@ pub(super) struct Messages {
     budget: &'static MemoryBudget,
 
     unread: BytesMut,
-    /// The permit of the message that is arriving.
+    /// The memory permit for the message that is currently arriving.
     permit: Option<Permit>,
 }
 
@@ -38,8 +40,8 @@ impl Messages {
         Self { body, budget, unread: BytesMut::new(), permit: None }
     }
 
-    /// The next message, with its permit. `None` if the body ends, or the learner is silent.
-    /// Cancel-safe.
+    /// Returns the next message with its memory permit, or `None` if the body ends or the learner
+    /// falls silent. Cancel-safe.
     pub(super) async fn next(&mut self) -> Option<(Bytes, Option<Permit>)> {
         loop {
             if let Some(length) = self.next_length() {
@@ -53,7 +55,8 @@ impl Messages {
                     self.unread.advance(LENGTH_BYTES);
                     let message = self.unread.split_to(length).freeze();
                     if self.unread.is_empty() {
-                        // The buffer would keep the memory of its longest message.
+                        // Replace the empty buffer, which would otherwise keep the capacity of its
+                        // longest message.
                         self.unread = BytesMut::new();
                     }
                     return Some((message, self.permit.take()));
@@ -77,7 +80,8 @@ impl Messages {
         }
     }
 
-    /// The next bytes of a message that has begun, at most `bytes_max`.
+    /// Returns up to `bytes_max` further bytes of the message that [`begin`](Self::begin) has
+    /// started.
     pub(super) async fn chunk(&mut self, bytes_max: usize) -> Option<Bytes> {
         if !self.unread.is_empty() {
             return Some(self.unread.split_to(bytes_max.min(self.unread.len())).freeze());
@@ -103,12 +107,13 @@ pub async fn permit_for(budget: &'static MemoryBudget, bytes: usize) -> Option<P
     if bytes > UNCOUNTED_BYTES_MAX { Some(budget.take(bytes).await) } else { None }
 }
 
-/// What stands before a message of so many bytes.
+/// Returns the length prefix for a message of `bytes` bytes.
 pub(super) fn length_of(bytes: usize) -> [u8; LENGTH_BYTES] {
     u32::try_from(bytes).expect("messages are far below 4 GiB").to_le_bytes()
 }
 
-/// Sends a message, and keeps `permit` until the socket has it. `None` if the reader has gone.
+/// Sends a message, and holds `permit` until the message is written to the socket. Returns `None`
+/// if the reader has disconnected.
 pub async fn send_message(
     to: &mut BodySender,
     message: Bytes,
@@ -116,7 +121,7 @@ pub async fn send_message(
 ) -> Option<()> {
     let length = length_of(message.len());
     if message.len() <= UNCOUNTED_BYTES_MAX {
-        // In one chunk, it wakes the reader only once.
+        // Send a short message in one chunk with its prefix, so that the reader wakes only once.
         return to.send_data([&length, &message[..]].concat().into()).await.ok();
     }
     to.send_data(Bytes::copy_from_slice(&length)).await.ok()?;

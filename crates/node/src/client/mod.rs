@@ -1,10 +1,11 @@
-//! What the API may ask of a node: a small client for each purpose, with one error, [`CallError`].
+//! The calls that the API may make on a node: a small client for each purpose, all with the same
+//! error type, [`CallError`].
 //!
-//! - [`ListClient`] writes values to the list, and finds out what became of a write.
+//! - [`ListClient`] appends values to the list, and finds out the outcome of a write.
 //! - [`KvClient`] changes, reads and watches keys.
-//! - [`LearnerClient`] finds a learner that answers. The first two read through it.
+//! - [`LearnerClient`] finds a learner that responds. The first two clients read through it.
 //! - [`LocalLearner`] reads from the learner of this node.
-//! - `rights` checks a caller for them, by the table that `users` fetches.
+//! - `rights` checks a caller's permissions against the user table, which `users` fetches.
 //! - `problem` and `etcd_error` render the error for each API.
 
 mod changes;

@@ -13,7 +13,7 @@ use super::{CallError, Rejection};
 /// How long a caller should wait before it retries.
 pub const RETRY: Duration = Duration::from_secs(1);
 
-/// The same if a person must repair the node first.
+/// How long a caller should wait before it retries, if an operator must repair the node first.
 pub const FAULT_RETRY: Duration = Duration::from_secs(60);
 
 impl From<CallError> for Problem {
@@ -23,7 +23,7 @@ impl From<CallError> for Problem {
     }
 }
 
-/// The problem without its detail.
+/// Builds the problem document for `error`, without its `detail` field.
 fn problem(error: CallError) -> Problem {
     match error {
         CallError::Stopping => stopping(),
@@ -126,7 +126,7 @@ fn rejected(why: Rejection) -> Problem {
             .quorum(quorum)
             .hint("start the missing acceptors; writes then continue by themselves"),
         Rejection::NoLeader(leader) => {
-            Problem::unavailable("No leader", RETRY).leader(leader.map(|it| it.get().into()))
+            Problem::unavailable("No leader", RETRY).leader(leader.map(|node| node.get().into()))
         }
         Rejection::TooLarge(bytes_max) => too_large("limits.frame_bytes_max", bytes_max, None)
             .hint("send less, or give all nodes the same limits.frame_bytes_max"),
@@ -140,7 +140,7 @@ fn read_too_late() -> Problem {
     Problem::unavailable("The read was not served in time", RETRY)
 }
 
-/// The error for a request that the store refuses.
+/// Returns the error for a request that the store refuses.
 #[must_use]
 pub fn refused(refusal: Refusal) -> Problem {
     match refusal {
@@ -184,17 +184,18 @@ pub fn refused(refusal: Refusal) -> Problem {
     }
 }
 
-/// The error of a call while the node stops.
+/// Returns the error for a call that arrives while the node is stopping.
 #[must_use]
 pub fn stopping() -> Problem {
     Problem::unavailable(CallError::Stopping.to_string(), RETRY)
 }
 
-/// The error for a `size` above `most`, which the setting `limit` allows.
+/// Returns the error for a request of `size` bytes, when the setting named `limit` allows only
+/// `bytes_max`.
 #[must_use]
-pub fn too_large(limit: &'static str, most: usize, size: Option<usize>) -> Problem {
-    let wide = |number: usize| u64::try_from(number).unwrap_or(u64::MAX);
-    Problem::payload_too_large(limit, wide(most), size.map(wide))
+pub fn too_large(limit: &'static str, bytes_max: usize, size: Option<usize>) -> Problem {
+    let to_u64 = |number: usize| u64::try_from(number).unwrap_or(u64::MAX);
+    Problem::payload_too_large(limit, to_u64(bytes_max), size.map(to_u64))
 }
 
 /// Marks the error of a write that was certainly not applied.

@@ -1,8 +1,9 @@
-//! The client node's side of a range of any size. Its parts come from the scan of a learner:
-//! directly inside a process, and over HTTP between processes. If that learner fails, another one
-//! continues at the same revision.
+//! The client node's side of a range read of any size.
 //!
-//! Parts pass through in chunks, so a reader holds little memory. Only readers that decode long
+//! A learner scans the range and sends it in *parts*: directly within a process, and over HTTP
+//! between processes. If that learner fails, another one continues at the same revision.
+//!
+//! Parts are passed on in chunks, so a reader holds little memory. Only readers that decode long
 //! values wait for each other.
 
 use std::time::Duration;
@@ -31,31 +32,34 @@ use crate::audit;
 /// The longest error response of a learner that is read.
 const REASON_BYTES_MAX: usize = 64 << 10;
 
-/// A part of up to this size needs no permit to be decoded. Only a long value makes it longer.
+/// A part of up to this size is decoded without charging the memory budget. A part is only longer
+/// if it contains a long value.
 const UNCOUNTED_BYTES_MAX: usize = 64 << 10;
 
-/// The answer to a range.
+/// The result of a range read.
 #[derive(Debug)]
 pub enum RangeRead {
-    /// All of it, with the newest revision. It is short, or comes from an older learner.
+    /// The complete result, with the newest revision. This form is used if the result is short, or
+    /// comes from an older learner.
     Whole(Revision, RangeAnswer),
-    /// Its keys follow.
+    /// The result arrives in parts.
     Parts(Box<Parts>),
 }
 
 /// The keys of a range, as [parts](paxosd_etcd::ranges).
 #[derive(Debug)]
 pub struct Parts {
-    /// What is known about the whole answer.
+    /// The revision, the number of keys and the size of the entire result.
     pub extent: Extent,
     cursor: Cursor,
     source: ChunkSource,
     client: KvClient,
     pass: Option<Pass>,
-    /// The time to find another learner.
+    /// How long the search for another learner may take, if the current one fails.
     timeout: Duration,
 }
 
+/// Where the chunks of a range's parts come from.
 #[derive(Debug)]
 enum ChunkSource {
     /// The task that scans in this process, and the unread chunks of its last part.
@@ -64,15 +68,15 @@ enum ChunkSource {
     Learner(LearnerId, Messages),
 }
 
-/// The beginning of a learner's answer.
+/// The beginning of a learner's response.
 enum Opened {
     Whole(LookupResult),
     Parts(Extent, ChunkSource),
 }
 
 impl Parts {
-    /// Begins the next part, and returns its length. `None` after the last one. Read the part with
-    /// [`chunk`](Self::chunk).
+    /// Begins the next part, and returns its length in bytes, or `None` after the last part. Read
+    /// the part with [`chunk`](Self::chunk).
     ///
     /// # Errors
     /// When the learner has failed, and no other one can continue.
@@ -86,13 +90,13 @@ impl Parts {
         Ok(Some(self.cursor.left_in_part()))
     }
 
-    /// Whether no further part begins.
+    /// Returns whether the last part has been begun.
     #[doc(hidden)]
     pub const fn has_begun_all(&self) -> bool {
         self.cursor.has_begun_all()
     }
 
-    /// The next bytes of the part that has begun. `None` at its end.
+    /// Returns the next bytes of the current part, or `None` at its end.
     ///
     /// # Errors
     /// As [`begin`](Self::begin).
@@ -106,14 +110,15 @@ impl Parts {
         Ok(None)
     }
 
-    /// The next part in one piece, for those who decode it. A long one waits for a permit, and
-    /// holds it.
+    /// Returns the next part in one buffer, for callers that decode it. A long part first waits for
+    /// memory in the budget, which the returned buffer holds until it is dropped.
     ///
     /// # Errors
     /// As [`begin`](Self::begin).
     pub async fn next_whole(&mut self) -> Result<Option<Bytes>, CallError> {
         let Some(length) = self.begin().await? else { return Ok(None) };
-        // Its text needs as much again.
+        // Charge twice the length, because the text that is rendered from the part needs as much
+        // memory again.
         let counted = if length > UNCOUNTED_BYTES_MAX { 2 * length } else { 0 };
         let permit = permit_for(&Budgets::of_process().range_texts, counted).await;
         let mut part = Vec::with_capacity(length);
@@ -123,10 +128,11 @@ impl Parts {
         Ok(Some(hold(part.into(), permit)))
     }
 
-    /// Reads what the cursor needs. Returns the bytes that are new to the caller, if any.
+    /// Reads the length or the chunk that the cursor needs next, and switches to another learner on
+    /// failure. Returns the bytes that the caller has not seen yet, which may be none.
     async fn advance(&mut self) -> Result<Bytes, Aborted> {
-        if let Need::Bytes(most) = self.cursor.need() {
-            if let Some(chunk) = self.source.chunk(most).await {
+        if let Need::Bytes(bytes_max) = self.cursor.need() {
+            if let Some(chunk) = self.source.chunk(bytes_max).await {
                 return Ok(self.cursor.on_chunk(chunk));
             }
         } else if let Some(length) = self.source.begin().await {
@@ -135,10 +141,11 @@ impl Parts {
         Box::pin(self.resume()).await.map(|()| Bytes::new())
     }
 
-    /// Lets another learner continue.
+    /// Continues the range at another learner, after the parts that have been read already.
     async fn resume(&mut self) -> Result<(), Aborted> {
         let (range, skipped) = self.cursor.on_failure()?;
-        let (client, lookup) = (&self.client, Lookup::Range(range).with_pass(self.pass).to_bytes());
+        let client = &self.client;
+        let lookup = Lookup::Range(range).with_pass(self.pass).to_bytes();
         let mut read = Read::new(&[Route::Http], true, self.timeout);
         if let ChunkSource::Learner(failed, _) = self.source {
             read.slow = Some(failed);
@@ -153,7 +160,8 @@ impl Parts {
 }
 
 impl ChunkSource {
-    /// `None` if the learner has failed or given up.
+    /// Begins the next part, and returns its length. Returns `None` if the learner has failed or
+    /// given up.
     async fn begin(&mut self) -> Option<usize> {
         match self {
             Self::Scan(parts, chunks) => {
@@ -164,7 +172,7 @@ impl ChunkSource {
         }
     }
 
-    /// `None` as for [`begin`](Self::begin).
+    /// Returns the next chunk of the current part, or `None` if the learner has failed or given up.
     async fn chunk(&mut self, bytes_max: usize) -> Option<Bytes> {
         match self {
             Self::Scan(_, chunks) => chunks.next(),
@@ -174,10 +182,10 @@ impl ChunkSource {
 }
 
 impl KvClient {
-    /// Reads a range of any size. Its answer is as new as that of [`KvClient::look_up`].
+    /// Reads a range of any size, with the same consistency as [`KvClient::look_up`].
     ///
     /// # Errors
-    /// When the store refuses the range, or no learner begins its answer within `timeout`.
+    /// When the store refuses the range, or no learner begins its response within `timeout`.
     pub async fn range(
         &self,
         range: Range,
@@ -187,7 +195,7 @@ impl KvClient {
         self.range_for(&Admission::of_node(), range, is_linearizable, timeout).await
     }
 
-    /// The same for a caller, if it has the right.
+    /// Like [`range`](Self::range), but checks the permissions of `caller`.
     #[doc(hidden)]
     pub async fn range_for(
         &self,
@@ -196,16 +204,19 @@ impl KvClient {
         is_linearizable: bool,
         timeout: Duration,
     ) -> Result<RangeRead, CallError> {
-        let mut rights = self.rights(caller);
+        let mut permissions = self.rights(caller);
         loop {
-            rights
-                .check(|it| it.check_read(&range.keys), |_| Some(audit::range_of(&range.keys)))
+            permissions
+                .check(
+                    |scope| scope.check_read(&range.keys),
+                    |_| Some(audit::range_of(&range.keys)),
+                )
                 .await?;
-            let lookup = Lookup::Range(range.clone()).with_pass(rights.pass());
-            let read = self.read(is_linearizable || rights.is_renewed(), true, timeout);
+            let lookup = Lookup::Range(range.clone()).with_pass(permissions.pass());
+            let read = self.read(is_linearizable || permissions.is_renewed(), true, timeout);
             let opened = self.open(&lookup, read).await;
             let error = opened.as_ref().err();
-            if !rights.retries(error).await? {
+            if !permissions.retries(error).await? {
                 return opened;
             }
         }
@@ -214,10 +225,11 @@ impl KvClient {
     async fn open(&self, lookup: &Lookup, read: Read) -> Result<RangeRead, CallError> {
         let body = &lookup.to_bytes();
         check_lookup(&self.shared.config(), body)?;
-        // In boxes, so that short reads need not carry the memory of long ones.
+        // The futures of long reads are boxed, so that they do not enlarge the future of every
+        // short read.
         let ask = |attempt: Attempt| async move {
             match attempt.route {
-                Route::Link => whole(self.find_over_link(attempt, (lookup, body), read).await),
+                Route::Link => whole(self.find_over_link(attempt, lookup, body, read).await),
                 Route::Local => Box::pin(self.open_here(attempt, body, read)).await,
                 Route::Http => Box::pin(self.open_over_http(attempt, body, None, read)).await,
             }
@@ -229,10 +241,12 @@ impl KvClient {
             }
             Opened::Parts(extent, source) => {
                 self.feed.on_answer(extent.revision);
-                // The encoded range shares no memory with the caller's request.
+                // Decode the range from `body`, so that a long read does not pin the buffer of the
+                // caller's request.
                 let (pass, range) = range_of(body.clone())?;
-                let (cursor, client, timeout) =
-                    (Cursor::new(range, extent), self.clone(), read.timeout);
+                let cursor = Cursor::new(range, extent);
+                let client = self.clone();
+                let timeout = read.timeout;
                 let parts = Parts { extent, cursor, source, client, pass, timeout };
                 Ok(RangeRead::Parts(Box::new(parts)))
             }
@@ -243,8 +257,8 @@ impl KvClient {
         let (learner, store) = self.learners.local_store(attempt, read.is_linearizable).await?;
         let revision = store.revision();
         let opened = async {
-            let range = range_of(lookup.clone())?;
-            let (extent, scanned) = learner.scan(store, range, 0, read.timeout).await?;
+            let (pass, range) = range_of(lookup.clone())?;
+            let (extent, scanned) = learner.scan(store, pass, range, 0, read.timeout).await?;
             Ok(Opened::Parts(extent, ChunkSource::Scan(scanned, vec::IntoIter::default())))
         };
         match opened.await {
@@ -253,8 +267,8 @@ impl KvClient {
         }
     }
 
-    /// Posts `lookup` to a learner, and reads the beginning of its response. A range that is
-    /// resumed has `skipped` parts.
+    /// Posts `lookup` to a learner, and reads the beginning of its response. `skipped` is `Some`
+    /// for a resumed range, and counts the parts that were read already.
     async fn open_over_http(
         &self,
         attempt: Attempt,
@@ -268,14 +282,17 @@ impl KvClient {
         let response =
             timeout(attempt.timeout + GRACE, opened).await.map_err(|_| Miss::Failed)??;
         if response.status() == StatusCode::NOT_FOUND && skipped.is_none() {
-            // A learner of format 6 or older gives only whole answers, up to 64 MiB.
+            // A learner of format 6 or older lacks this route. It can only send a complete result,
+            // of up to 64 MiB.
             return whole(self.find_over_http(attempt, lookup, read).await);
         }
         if response.status() != StatusCode::OK {
             return Err(Miss::Declined(reason_in(response).await));
         }
-        let bytes =
-            response.headers().get(PARTS_BYTES).and_then(|it| it.to_str().ok()?.parse().ok());
+        let bytes = response
+            .headers()
+            .get(PARTS_BYTES)
+            .and_then(|header| header.to_str().ok()?.parse().ok());
         let mut messages = Messages::new(response.into_body(), &Budgets::of_process().range_texts);
         let (first, revision) = decoded(messages.next().await.ok_or(Miss::Failed)?.0);
         let opened = first.and_then(range_in).and_then(|(revision, totals)| {
@@ -287,10 +304,10 @@ impl KvClient {
     }
 }
 
-/// The pass and the range in an encoded lookup.
+/// Decodes an encoded range lookup into the caller's pass and the range.
 ///
 /// # Errors
-/// When it is something else.
+/// When `lookup` is malformed, or is not a range.
 pub fn range_of(lookup: Bytes) -> Result<(Option<Pass>, Range), CallError> {
     match Lookup::decode(lookup).as_ref().map(Lookup::split) {
         Ok((pass, Lookup::Range(range))) => Ok((pass, range.clone())),

@@ -1,4 +1,5 @@
-//! Gets a gateway's newest values from the learners, after its node has restarted.
+//! Restores a gateway's list of recently written values from the learners, after its node has
+//! restarted.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,11 +39,14 @@ struct DeliveryBody<'a> {
 /// still has them after a restart.
 pub(super) async fn restore_responses(shared: Arc<Shared>, gateway: GatewayHandle) {
     for attempt in 0..60_u32 {
-        // Some learners may lag, but at least one has delivered every value that was acknowledged.
+        // Query all learners and keep the most advanced result. Some may lag, but at least one has
+        // delivered every acknowledged value.
         let mut furthest: Option<Vec<gateway::Response>> = None;
         for (_, address) in learners(&shared) {
             let Some(older) = deliveries(&shared, &address).await else { continue };
-            let newest = |it: &Vec<gateway::Response>| it.last().map(|response| response.index);
+            let newest = |responses: &Vec<gateway::Response>| {
+                responses.last().map(|response| response.index)
+            };
             if furthest.as_ref().is_none_or(|known| newest(&older) > newest(known)) {
                 furthest = Some(older);
             }
@@ -60,7 +64,7 @@ pub(super) async fn restore_responses(shared: Arc<Shared>, gateway: GatewayHandl
     }
 }
 
-/// This gateway's newest values, from the learner at `address`.
+/// Fetches the newest values that were written through this gateway from the learner at `address`.
 async fn deliveries(shared: &Shared, address: &Address) -> Option<Vec<gateway::Response>> {
     let mut limit = shared.config().client.responses_kept;
     loop {
@@ -69,7 +73,8 @@ async fn deliveries(shared: &Shared, address: &Address) -> Option<Vec<gateway::R
             Ok(reply) if reply.status == StatusCode::OK => {
                 return read_deliveries(&reply.body, shared.clock.unix_ms());
             }
-            // An older version returns as many values as it is asked for, however long they are.
+            // An older learner returns all requested values, however large the response becomes.
+            // Retry with a lower limit.
             Err(ClientError::TooLarge { .. }) if limit > 1 => limit /= 4,
             Ok(_) | Err(_) => return None,
         }

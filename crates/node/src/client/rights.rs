@@ -1,5 +1,7 @@
-//! The rights of a caller during one request. After a refusal, the node confirms its copy of the
-//! users, and decides again.
+//! Checks a caller's permissions during one request.
+//!
+//! The node checks against its copy of the user table, which may be stale. So after a refusal, it
+//! refreshes the copy with a linearizable lookup, and decides again (ADR 0052).
 
 use paxosd_core::kv::users::{Attempts, Setback};
 use paxosd_core::kv::{Extras, OutOfScope, Refusal, Scope};
@@ -11,14 +13,18 @@ use crate::Shared;
 use crate::audit::Origin;
 
 /// A caller's permissions during one call.
+///
+/// Call [`check`](Self::check) before each attempt, send [`pass`](Self::pass) with the attempt, and
+/// give its error to [`retries`](Self::retries), which says whether to try again.
 #[derive(Debug)]
 pub struct Rights<'a> {
     shared: &'a Shared,
+    /// The guard's decision when the call arrived.
     first: &'a Admission,
-    /// What the guard has decided since.
+    /// The guard's decision after the user table was last refreshed for this call.
     renewed: Option<Box<Admission>>,
     attempts: Attempts,
-    /// Whether the call waits out a short break.
+    /// Whether the call waits for a leader during a short break, instead of failing.
     pub(super) is_patient: bool,
 }
 
@@ -37,14 +43,15 @@ impl<'a> Rights<'a> {
         &self.admission().scope
     }
 
-    /// The pass that belongs to the scope which was checked last.
+    /// Returns the pass that a request must carry, so that the learners can verify that the
+    /// permissions which were checked last are still valid.
     #[must_use]
     pub fn pass(&self) -> Option<Pass> {
         self.shared.access.pass_of(self.admission())
     }
 
-    /// Checks the keys of a request. Repeat this before each attempt. `object` names the refused
-    /// ones for the audit trail.
+    /// Checks that the caller may use the keys of a request. Repeat this before each attempt. On a
+    /// refusal, `object` names the refused keys for the audit log.
     ///
     /// # Errors
     /// When the caller may not use a key, or its permissions cannot be confirmed.
@@ -63,7 +70,7 @@ impl<'a> Rights<'a> {
         Ok(())
     }
 
-    /// The same for what a transaction does with the list.
+    /// Like [`check`](Self::check), for the values that a transaction appends to the list.
     pub(super) async fn check_list(&mut self, extras: &Extras) -> Result<(), CallError> {
         while let Err(problem) = self.admission().check_list(extras) {
             if !self.confirms_after(Setback::Denied) {
@@ -75,16 +82,18 @@ impl<'a> Rights<'a> {
         Ok(())
     }
 
-    /// Whether to make another attempt, after one has ended with `error` or without.
+    /// Returns whether to make another attempt after one has ended with `error`, which is `None` on
+    /// success. Refreshes the permissions before it returns `true`.
     ///
     /// # Errors
-    /// When the caller's permissions have ended, or cannot be confirmed.
+    /// When the caller's permissions have been revoked, or cannot be confirmed.
     pub async fn retries(&mut self, error: Option<&CallError>) -> Result<bool, CallError> {
         let retries = match error {
             Some(CallError::Refused(Refusal::NotAdmitted)) => {
                 self.confirms_after(Setback::NotAdmitted)
             }
-            // The learners have checked the lease against the scope that this node has named.
+            // The learners checked the lease against the key ranges that this node sent, which may
+            // be stale.
             Some(CallError::Refused(Refusal::SharedLease)) => self.confirms_after(Setback::Denied),
             Some(_) | None => false,
         };
@@ -94,15 +103,17 @@ impl<'a> Rights<'a> {
         Ok(retries)
     }
 
-    /// Makes sure of the rights, for a read without a pass, or a write that nobody sends again.
+    /// Confirms the permissions with a linearizable lookup. Call this before a read that carries no
+    /// pass, or a write that would not be retried.
     ///
     /// # Errors
-    /// When they have ended, or cannot be confirmed.
+    /// When the permissions have been revoked, or cannot be confirmed.
     pub async fn confirm(&mut self) -> Result<(), CallError> {
         if self.depends_on_users() && self.renewed.is_none() { self.renew().await } else { Ok(()) }
     }
 
-    /// Whether the pass is so new that a learner which lags would refuse it.
+    /// Returns whether the permissions were refreshed during this call. The pass may then be so new
+    /// that a lagging learner would refuse it, so reads must be linearizable.
     pub(super) const fn is_renewed(&self) -> bool {
         self.renewed.is_some()
     }
@@ -115,15 +126,18 @@ impl<'a> Rights<'a> {
         self.shared.access.depends_on_users(self.first)
     }
 
+    /// Records a failed attempt, and returns whether to refresh the permissions and try again.
     fn confirms_after(&mut self, setback: Setback) -> bool {
-        // A caller of the file lacks its pass until the node has heard of the first user.
+        // A caller from the token file has no pass until this node has seen the first user, so a
+        // refresh can help it too.
         let lacks_pass = self.shared.access.obeys_users && setback == Setback::NotAdmitted;
         (lacks_pass || self.depends_on_users()) && self.attempts.confirms_after(setback)
     }
 
+    /// Refreshes the node's copy of the user table, and lets the guard decide again.
     async fn renew(&mut self) -> Result<(), CallError> {
-        let asked = (self.first.unknown_login(), self.shared.client_timeout());
-        Box::pin(confirm_users_patiently(self.shared, asked, self.is_patient)).await?;
+        let options = (self.first.unknown_login(), self.shared.client_timeout());
+        Box::pin(confirm_users_patiently(self.shared, options, self.is_patient)).await?;
         if self.depends_on_users() {
             let renewed = self.shared.access.guard().readmit(self.first);
             self.renewed = Some(Box::new(renewed.map_err(|denial| self.denied(denial))?));

@@ -1,4 +1,5 @@
-//! The learner's side of a long range: a task scans a copy of the store, and encodes its parts.
+//! The learner's side of a long range read: a task scans a copy of the store, and encodes the
+//! entries in parts.
 
 use std::time::Duration;
 
@@ -19,22 +20,24 @@ use tracing::warn;
 use super::messages::{length_of, send_message};
 use super::{CallError, LocalLearner};
 
-/// The bytes of keys and values in one part, without its last key. A client node that resumes a
-/// range counts parts, so all learners must cut them alike: see [`Scan::next_part`].
+/// A part ends with the entry that brings its keys and values to this many bytes.
+///
+/// A client node resumes a range at another learner by counting parts, so all learners must split a
+/// range identically: see [`Scan::next_part`].
 const PART_BYTES: usize = 32 << 10;
 
 /// How often a scan checks how much memory its copy of the store keeps.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The header in which a learner tells the total size of the parts.
+/// The response header in which a learner reports the total size of the parts.
 pub(super) const PARTS_BYTES: HeaderName = HeaderName::from_static("paxos-parts-bytes");
 
-/// The parts of a scan, each in its chunks.
+/// Receives the encoded parts of a scan, each as a list of chunks.
 pub(super) type Scanned = mpsc::Receiver<Vec<Bytes>>;
 
 impl LocalLearner {
-    /// Answers a client node's range, without its first `skipped` parts. The first message has the
-    /// totals or a refusal, and each further one a part.
+    /// Serves a client node's range read, omitting the first `skipped` parts. The first message of
+    /// the body contains the totals or a refusal, and each further message one part.
     ///
     /// # Errors
     /// When the learner does not serve it within `timeout`.
@@ -48,7 +51,8 @@ impl LocalLearner {
         self.serve_range_for((None, range), skipped, is_linearizable, timeout).await
     }
 
-    /// The same for a caller with a pass.
+    /// Like [`serve_range`](Self::serve_range), but the range comes with the caller's pass, which
+    /// the store verifies.
     #[doc(hidden)]
     pub async fn serve_range_for(
         &self,
@@ -58,10 +62,12 @@ impl LocalLearner {
         timeout: Duration,
     ) -> Result<Response<Body>, CallError> {
         let store = self.store(is_linearizable, timeout).await?;
-        let (revision, compacted) = (store.revision(), store.compacted());
+        let revision = store.revision();
+        let compacted = store.compacted();
         let (mut to, gone, body) = Body::channel(2);
         let mut response = Response::new(body);
-        let (content, parts) = match self.scan(store, range, skipped, timeout).await {
+        let (pass, range) = range;
+        let (content, parts) = match self.scan(store, pass, range, skipped, timeout).await {
             Ok((Extent { has_more, count, bytes, .. }, parts)) => {
                 response.headers_mut().insert(PARTS_BYTES, bytes.into());
                 (
@@ -73,7 +79,8 @@ impl LocalLearner {
             Err(error) => return Err(error),
         };
         let first = LookupResult { revision, compacted, content }.to_bytes();
-        // The client node counts the bytes, so it notices a body that ends early.
+        // The task may simply stop on failure: the client node counts the bytes, so it notices a
+        // truncated body.
         let send = async move {
             send_message(&mut to, first, None).await?;
             send_parts(parts?, &mut to).await
@@ -82,11 +89,13 @@ impl LocalLearner {
         Ok(response)
     }
 
-    /// Makes the first pass over `range`, and starts the task that encodes its parts.
+    /// Counts the entries and bytes of `range`, and starts the task that encodes its parts after
+    /// the first `skipped`.
     pub(super) async fn scan(
         &self,
         store: Store,
-        (pass, range): (Option<Pass>, Range),
+        pass: Option<Pass>,
+        range: Range,
         skipped: u64,
         timeout: Duration,
     ) -> Result<(Extent, Scanned), CallError> {
@@ -98,10 +107,11 @@ impl LocalLearner {
         let with_values = range.content == Content::Whole;
         let is_quick = skipped == 0 && Scan::begins_quickly(&range, known);
         let begin = move || {
-            let mut begun = Scan::begin(store, range, known, |it| part_bytes(it, with_values))?;
+            let mut begun =
+                Scan::begin(store, range, known, |entry| part_bytes(entry, with_values))?;
             let parts = std::iter::from_fn(|| begun.0.next_part(PART_BYTES));
             parts
-                .filter(|it| !it.is_empty())
+                .filter(|entries| !entries.is_empty())
                 .take(usize::try_from(skipped).unwrap_or(usize::MAX))
                 .for_each(drop);
             Ok(begun)
@@ -113,7 +123,8 @@ impl LocalLearner {
             counts().insert(next);
         }
         let (to, parts) = mpsc::channel(1);
-        let (learner, age) = (self.clone(), scan.age());
+        let learner = self.clone();
+        let age = scan.age();
         self.shared.tracker.spawn(async move {
             tokio::select! {
                 biased;
@@ -125,7 +136,8 @@ impl LocalLearner {
         Ok((extent, parts))
     }
 
-    /// Returns when a scan must end: its copy keeps too much memory, or the learner has a fault.
+    /// Waits until a scan must be aborted: either later writes have made its copy of the store pin
+    /// too much memory, or the learner has a fault.
     async fn until_too_old(&self, copy: CopyAge) {
         loop {
             sleep(CHECK_INTERVAL).await;
@@ -142,7 +154,7 @@ impl LocalLearner {
     }
 }
 
-/// Encodes the next part whenever the reader has taken the last one.
+/// Encodes the next part whenever the reader has taken the previous one.
 async fn encode(mut scan: Scan, to: &mpsc::Sender<Vec<Bytes>>) {
     while let Ok(next) = to.reserve().await
         && let Some(entries) = scan.next_part(PART_BYTES)
@@ -155,7 +167,7 @@ async fn encode(mut scan: Scan, to: &mpsc::Sender<Vec<Bytes>>) {
     }
 }
 
-/// Sends each part as a message. `None` if the client node has gone.
+/// Sends each part as a message. Returns `None` if the client node has disconnected.
 async fn send_parts(mut parts: Scanned, to: &mut BodySender) -> Option<()> {
     while let Some(chunks) = parts.recv().await {
         let length = length_of(chunks.iter().map(Bytes::len).sum());

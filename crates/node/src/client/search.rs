@@ -1,4 +1,4 @@
-//! Runs the core's [`Search`] for a learner that answers a read.
+//! Finds a learner that serves a read, by carrying out the steps of the core's [`Search`].
 
 use std::future::pending;
 use std::sync::OnceLock;
@@ -17,22 +17,24 @@ use super::CallError;
 use crate::peers::learners::candidates;
 use crate::{Break, Shared};
 
-/// A linearizable read of an index that no list reaches. Its timeout lets a learner name the
-/// missing acceptors before this node gives up.
+/// A linearizable read that returns no values, because no list reaches that index. Its timeout is
+/// short, so that a learner names the missing acceptors before this node gives up.
 const EMPTY_READ: &str = "/get-values?limit=1&from=9000000000000000000&timeout_ms=350";
 
 const LAGGING: &str = "no learner that answers has the writes that this node has confirmed";
 
-/// The answer of one learner, with its revision if it has one.
+/// The outcome of one attempt: the learner's result with its revision, if it has one, or why there
+/// is no result.
 pub(super) type Tried<T, R> = Result<(T, Option<Revision>), Miss<R>>;
 
-/// Why an attempt has no answer.
+/// Why an attempt has produced no result.
 pub(super) enum Miss<R> {
-    /// The learner does not answer this read by this route. It may have said why.
+    /// The learner does not serve this read by this route. The value is its refusal, if it sent
+    /// one.
     Declined(Option<R>),
     /// The learner was slow, or has failed.
     Failed,
-    /// The learner is at this revision, below the floor.
+    /// The learner is only at this revision, below the minimum that the read requires.
     Lags(Revision),
     /// A node of another cluster has the learner's address.
     Stranger(String),
@@ -45,19 +47,22 @@ impl<R> From<ClientError> for Miss<R> {
     }
 }
 
-/// What is known when no learner has answered.
+/// What is known when no learner has served the read.
 pub(super) struct Unanswered<R> {
     /// Why the search has ended early, if it has.
     pub(super) error: Option<CallError>,
     /// The last refusal of a learner.
     pub(super) last: Option<R>,
-    /// Learner addresses where a node of another cluster answered, in words.
+    /// Descriptions of the learner addresses at which a node of another cluster responded.
     pub(super) strangers: Vec<String>,
     /// A learner that was slow or has failed.
     pub(super) slow: Option<LearnerId>,
 }
 
-/// Makes the attempts that the core asks for, until one has an answer that counts.
+/// Calls `attempt` for each learner and route that the core's [`Search`] chooses, until the search
+/// accepts a result.
+///
+/// HTTP attempts run concurrently, so that a second learner can be tried while the first is slow.
 pub(super) async fn search<T, R, F: Future<Output = Tried<T, R>>>(
     shared: &Shared,
     read: Read,
@@ -65,11 +70,14 @@ pub(super) async fn search<T, R, F: Future<Output = Tried<T, R>>>(
 ) -> Result<T, Unanswered<R>> {
     let mut now = shared.clock.now();
     let mut search = Search::new(now, read, candidates(shared));
-    let (mut last, mut strangers, quorum) = (None, Vec::new(), OnceLock::new());
-    let (mut running, mut probe) = (None::<FuturesUnordered<_>>, None);
-    let fatal = if read.is_patient { Break::Long } else { Break::Short };
+    let mut last = None;
+    let mut strangers = Vec::new();
+    let quorum = OnceLock::new();
+    let mut running = None::<FuturesUnordered<_>>;
+    let mut probe = None;
+    let fatal_break = if read.is_patient { Break::Long } else { Break::Short };
     let error = loop {
-        let is_cut_off = shared.is_in_break(fatal);
+        let is_cut_off = shared.is_in_break(fatal_break);
         let ended = match search.step(now, is_cut_off) {
             Step::Ask(asked) if asked.route != Route::Http => Some((asked, attempt(asked).await)),
             Step::Ask(asked) => {
@@ -90,7 +98,7 @@ pub(super) async fn search<T, R, F: Future<Output = Tried<T, R>>>(
                     None
                 }
                 () = or_never(until.map(|at| sleep_until(shared.clock.to_tokio(at)))) => None,
-                () = shared.until_break(fatal), if !is_cut_off => None,
+                () = shared.until_break(fatal_break), if !is_cut_off => None,
             },
             Step::Unanswered => break None,
             Step::Lagging => break Some(CallError::LookupFailed(Some(LAGGING.to_owned()))),
@@ -98,8 +106,8 @@ pub(super) async fn search<T, R, F: Future<Output = Tried<T, R>>>(
         };
         now = shared.clock.now();
         let Some((asked, tried)) = ended else { continue };
-        let (reply, answer) = match tried {
-            Ok((answer, revision)) => (Reply::Served(revision), Some(answer)),
+        let (reply, result) = match tried {
+            Ok((result, revision)) => (Reply::Served(revision), Some(result)),
             Err(Miss::Declined(refusal)) => {
                 last = refusal.or(last);
                 (Reply::Declined, None)
@@ -112,15 +120,15 @@ pub(super) async fn search<T, R, F: Future<Output = Tried<T, R>>>(
             }
         };
         if search.on_reply(now, asked, reply)
-            && let Some(answer) = answer
+            && let Some(result) = result
         {
-            return Ok(answer);
+            return Ok(result);
         }
     };
     Err(Unanswered { error, last, strangers, slow: search.slow() })
 }
 
-/// `response` as the answer if it `is_final`, or else as a refusal.
+/// Treats `response` as the read's result if it `is_final`, and otherwise as a refusal.
 pub(super) fn served_if<T>(is_final: bool, response: T) -> Tried<T, T> {
     if is_final { Ok((response, None)) } else { Err(Miss::Declined(Some(response))) }
 }
@@ -132,29 +140,31 @@ pub(super) fn address_of<R>(shared: &Shared, learner: LearnerId) -> Result<Addre
     peer.map(|peer| peer.address.clone()).ok_or(Miss::Failed)
 }
 
-/// The learners in the order to ask them.
+/// Returns the learners with their addresses, in the order in which to try them.
 pub(super) fn learners(shared: &Shared) -> Vec<(LearnerId, Address)> {
     let ids = candidates(shared).into_iter().map(Candidate::id);
     ids.filter_map(|id| Some((id, address_of::<()>(shared, id).ok()?))).collect()
 }
 
-/// Makes an empty linearizable read. `quorum` gets what a learner says about the acceptors.
+/// Makes an empty linearizable read, and returns whether it failed because the learners reach no
+/// quorum. Stores a learner's description of the acceptors in `quorum`.
 fn lacks_quorum<'a>(shared: &'a Shared, quorum: &'a OnceLock<Value>) -> BoxFuture<'a, bool> {
     Box::pin(async move {
-        let told = &OnceLock::new();
+        let reported = &OnceLock::new();
         let probe = move |Attempt { learner, timeout, .. }| async move {
             let reply = shared.http.get(&address_of(shared, learner)?, EMPTY_READ, timeout).await?;
             let body: Value = serde_json::from_slice(&reply.body).unwrap_or_default();
             if let Some(state) = body.get("quorum") {
-                told.get_or_init(|| quorum.get_or_init(|| state.clone()));
+                reported.get_or_init(|| quorum.get_or_init(|| state.clone()));
             }
             served_if(reply.status == StatusCode::OK, ())
         };
         let read = Read::new(&[Route::Http], false, PROBE_INTERVAL);
-        search(shared, read, probe).await.is_err() && told.get().is_some()
+        search(shared, read, probe).await.is_err() && reported.get().is_some()
     })
 }
 
+/// Awaits `future`, or waits forever if there is none.
 async fn or_never<F: Future>(future: Option<F>) -> F::Output {
     match future {
         Some(future) => future.await,

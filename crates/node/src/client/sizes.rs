@@ -1,25 +1,26 @@
 //! Measures requests after encoding, and refuses those that are too large.
 //!
-//! The length of a body says little about its command. A key stands in the URL, or a transaction
-//! names it once and compares it five times.
+//! The length of an HTTP body says little about the length of its command. A key may be in the URL
+//! instead, or a transaction may name it once and compare it five times.
 
 use bytes::Bytes;
 use paxosd_config::Config;
 
 use super::CallError;
 
-/// The most bytes that a command needs besides its values or its request to the keys.
+/// An upper bound on the bytes that a command needs in addition to its values or its key-value
+/// request.
 const HEAD_BYTES: usize = 64;
 
 /// Bytes that a command needs for the length of each value.
 const LENGTH_BYTES: usize = 4;
 
-/// Calls between nodes may always be this long. They use HTTP, so they need not fit into a frame,
-/// and every gossip message and every watch is shorter.
+/// The size limit for calls between nodes is never lower than this. These calls use HTTP, so they
+/// need not fit into a frame. Every gossip message and every watch request is shorter than this.
 const NODE_CALL_BYTES_MIN: usize = 4 << 20;
 
-/// The longest body of a call from another node. The limit for callers does not apply: an encoded
-/// read can be longer than the request that it came from.
+/// Returns the maximum body size of a call from another node. The limit for callers does not apply,
+/// because an encoded read can be longer than the request that it came from.
 #[must_use]
 pub fn node_call_bytes_max(config: &Config) -> usize {
     config.command_bytes_max().max(NODE_CALL_BYTES_MIN)
@@ -31,12 +32,12 @@ pub(super) fn check_values(config: &Config, values: &[Bytes]) -> Result<(), Call
     check(HEAD_BYTES + bytes, config.command_bytes_max())
 }
 
-/// The same for an encoded request to the keys.
+/// Checks that the command for this encoded key-value request fits into a message and a segment.
 pub(super) fn check_change(config: &Config, request: &[u8]) -> Result<(), CallError> {
     check(HEAD_BYTES + request.len(), config.command_bytes_max())
 }
 
-/// Checks that a learner takes this encoded read.
+/// Checks that this encoded lookup is short enough for a learner to accept.
 pub(super) fn check_lookup(config: &Config, lookup: &[u8]) -> Result<(), CallError> {
     check(lookup.len(), node_call_bytes_max(config))
 }

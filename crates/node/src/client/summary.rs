@@ -1,4 +1,5 @@
-//! What a learner tells client nodes for etcd's `Status`, and for the headers of its answers.
+//! The facts that a client node fetches from a learner for etcd's `Status` call and for response
+//! headers.
 
 use std::time::Duration;
 
@@ -11,24 +12,24 @@ use super::search::Unanswered;
 use super::{KvClient, LocalLearner};
 use crate::learner::Call;
 
-/// How long the learners may take.
+/// How long a client node waits for a summary.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What a learner says about its store.
+/// A learner's summary of its store.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub struct StoreSummary {
     /// The cluster's id in etcd's API.
     pub cluster_id: u64,
     /// The highest slot that the learner has heard of.
     pub seen_slot: u64,
-    /// The last slot that it has delivered.
+    /// The last slot that the learner has delivered.
     pub delivered_slot: u64,
     /// How large the store may become.
     pub quota_bytes: u64,
 }
 
 impl LocalLearner {
-    /// `None` until the learner has a store of keys.
+    /// Returns this learner's summary, or `None` until it has a key-value store.
     #[doc(hidden)]
     pub async fn summary(&self) -> Option<StoreSummary> {
         let status = self.handle.ask(Call::Status).await?;
@@ -42,7 +43,7 @@ impl LocalLearner {
 }
 
 impl KvClient {
-    /// The summary of the nearest learner that has one soon.
+    /// Returns the summary of the nearest learner that responds in time.
     #[doc(hidden)]
     pub async fn summary(&self) -> Option<StoreSummary> {
         if let Some((_, learner)) = self.learners.local()
@@ -52,7 +53,8 @@ impl KvClient {
         }
         match timeout(TIMEOUT, self.learners.get("/peer/store", TIMEOUT)).await.ok()? {
             Ok(reply) => serde_json::from_slice(&reply.body).ok(),
-            // A learner without the route cannot read format version 8, so the store is older.
+            // A learner without this route cannot read format version 8. So the store has an older
+            // format, in which the cluster id is the hash of the cluster's name.
             Err(Unanswered { last: Some(reply), .. }) if reply.status == StatusCode::NOT_FOUND => {
                 let cluster_id = xxh3_64(self.shared.config().cluster.name.as_bytes());
                 Some(StoreSummary { cluster_id, ..StoreSummary::default() })

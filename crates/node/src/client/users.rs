@@ -1,4 +1,5 @@
-//! Fetches the users for a node of any role: every second, and whenever a call must be sure.
+//! Keeps a node's copy of the user table current, whatever the node's role. The table is fetched
+//! every second, and whenever a call must confirm its permissions.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -18,13 +19,14 @@ use crate::{Shared, answer};
 /// How long a learner may take for one lookup.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Between two lookups for one call.
+/// The pause before a call retries a failed lookup.
 const RETRY: Duration = Duration::from_millis(100);
 
 const UNCONFIRMED: &str =
     "no learner with a quorum answers, so this node cannot look up the users, if there are any";
 
-/// Follows the users until the node stops, if it obeys them.
+/// Starts the task that fetches the user table until the node stops. Does nothing unless the node
+/// enforces users.
 pub(crate) fn follow_users(shared: &Arc<Shared>) {
     if !shared.access.obeys_users {
         return;
@@ -36,46 +38,50 @@ pub(crate) fn follow_users(shared: &Arc<Shared>) {
     });
 }
 
-/// Waits until this node has every change of the users that was answered before, and `login`.
+/// Waits until this node's copy of the user table includes every change that was confirmed before
+/// the call, and the current state of `login`.
 ///
 /// # Errors
-/// When that takes longer than `patience`, or fails on a node that is cut off.
+/// When that takes longer than `time_limit`, or fails on a node that is cut off.
 pub async fn confirm_users(
     shared: &Shared,
     login: Option<TokenHash>,
-    patience: Duration,
+    time_limit: Duration,
 ) -> Result<(), CallError> {
     let confirmed = shared.unless_cut_off(async {
         while !shared.access.confirmations.next(login).await {
             sleep(RETRY).await;
         }
     });
-    // In a box, so that other calls need not carry its memory.
-    let confirmed = Box::pin(timeout(patience, confirmed)).await.ok().flatten();
+    // The future is boxed, so that it does not enlarge the future of every call.
+    let confirmed = Box::pin(timeout(time_limit, confirmed)).await.ok().flatten();
     confirmed.ok_or_else(|| CallError::LookupFailed(Some(UNCONFIRMED.to_owned())))
 }
 
-/// The same for a caller that may wait out a short break.
+/// Like [`confirm_users`], but with `waits_for_leader`, a failure during a short break is retried
+/// once the node reaches a leader again.
 #[doc(hidden)]
 pub async fn confirm_users_patiently(
     shared: &Shared,
-    (login, patience): (Option<TokenHash>, Duration),
-    waits: bool,
+    (login, time_limit): (Option<TokenHash>, Duration),
+    waits_for_leader: bool,
 ) -> Result<(), CallError> {
-    let confirmed = confirm_users(shared, login, patience).await;
-    if confirmed.is_err() && waits && Box::pin(shared.wait_out_break()).await {
-        return confirm_users(shared, login, patience).await;
+    let confirmed = confirm_users(shared, login, time_limit).await;
+    if confirmed.is_err() && waits_for_leader && Box::pin(shared.wait_out_break()).await {
+        return confirm_users(shared, login, time_limit).await;
     }
     confirmed
 }
 
-/// Whether this process has a learner by whose log the users are enabled.
+/// Returns whether this process has a learner whose log says that authentication is enabled.
 pub fn log_demands_users(shared: &Shared) -> bool {
     shared.neighbours.learner().is_some_and(|(_, learner)| *learner.demands_users.borrow())
 }
 
-/// A stream ends about a second after a revocation. The nodes of a process look in the same moment,
-/// so they share the messages to the acceptors.
+/// Fetches the user table once a second, and whenever a call waits for it.
+///
+/// The periodic fetch closes a caller's streams about a second after its permissions are revoked.
+/// All nodes of a process fetch at the same moment, so they share one quorum round.
 async fn follow(shared: &Arc<Shared>) {
     let confirmations = &shared.access.confirmations;
     let mut second = pin!(next_second());
@@ -87,7 +93,8 @@ async fn follow(shared: &Arc<Shared>) {
                 answer(reply, ());
             }
         } else {
-            // Stale reads and the status work without a quorum.
+            // Fall back to a stale copy, so that stale reads and the status work without a quorum.
+            // Dropping the replies tells the waiting calls that nothing was confirmed.
             fetch(shared, logins, false).await;
             drop(replies);
         }
@@ -114,7 +121,7 @@ async fn look_up_here(
     lookup: &Lookup,
     is_linearizable: bool,
 ) -> Option<LookupResult> {
-    let (_, handle) = shared.neighbours.learner().filter(|(_, it)| it.has_caught_up())?;
+    let (_, handle) = shared.neighbours.learner().filter(|(_, learner)| learner.has_caught_up())?;
     let learner = LocalLearner::new(shared.clone(), handle.clone());
     Some(learner.store(is_linearizable, LOOKUP_TIMEOUT).await.ok()?.look_up(lookup))
 }
@@ -125,7 +132,8 @@ async fn look_up_over_http(
     is_linearizable: bool,
 ) -> Option<LookupResult> {
     let read = Read::new(&[Route::Http], is_linearizable, LOOKUP_TIMEOUT);
-    let (path, body) = (&path("/keys", read), &lookup.to_bytes());
+    let path = &path("/keys", read);
+    let body = &lookup.to_bytes();
     let ask = |attempt| async move { Ok((post_to(shared, attempt, path, body).await?, None)) };
     LookupResult::decode(search(shared, read, ask).await.ok()?).ok()
 }

@@ -1,8 +1,8 @@
-//! What acceptors and learners share for a disk that is damaged or full.
+//! The handling of damaged and full disks, which acceptors and learners share.
 //!
-//! The core decides what to check and how to repair it. `scrub` runs the checks, and `space` tells
-//! the leader what the disk can take. `deletion_check` notices deleted segments, and `probe` a disk
-//! that takes no writes.
+//! The core decides what to check and how to repair it. `scrub` runs the checks, and `space`
+//! reports a shortage of space to the proposers. `deletion_check` detects deleted segments, and
+//! `probe` detects a disk that hangs or rejects writes.
 
 mod deletion_check;
 mod probe;
@@ -24,25 +24,25 @@ pub(super) use self::scrub::{Order, Owner, start_scrubber};
 pub(super) use self::space::SpaceReporter;
 use super::Shared;
 
-/// How often the owner of the files looks at its disk while nobody writes.
+/// How often the thread that owns the files checks its disk while there are no writes.
 pub(super) const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// What a node knows about its files.
+/// The health of a node's files, and the trigger for a scrub.
 #[derive(Debug, Default)]
 pub struct Disk {
     /// Locked only to read or change it, never across an await.
     report: Mutex<FileReport>,
-    /// Wakes the scrubber when somebody wants a pass.
+    /// Wakes the scrubber when a scrub is requested.
     asked: Notify,
 }
 
 impl Disk {
-    /// Locks what is known about the node's files.
+    /// Locks and returns the report on the node's files.
     pub fn report(&self) -> MutexGuard<'_, FileReport> {
         self.report.lock()
     }
 
-    /// Asks for a pass over all files that begins after this call, and makes no pauses.
+    /// Requests a scrub of all files that begins after this call, and runs at full speed.
     pub fn scrub_now(&self) {
         let scrub = &mut self.report().scrub;
         scrub.wanted = scrub.begun + 1;
@@ -50,9 +50,10 @@ impl Disk {
     }
 }
 
-/// Locks the directory of this node. Blocks while its disk is too full for that.
+/// Opens and locks this node's data directory. Blocks while the disk is too full for that.
 pub(super) fn open_directory(shared: &Shared) -> anyhow::Result<Directory> {
-    let (config, me) = (shared.config(), &shared.me);
+    let config = shared.config();
+    let me = &shared.me;
     let identity = Identity { cluster: config.cluster.name.clone(), node: me.id, role: me.role };
     let opened = until_space(|| Directory::open_repairing(&config.node_dir(me), &identity));
     let (directory, was_damaged) =
@@ -63,7 +64,8 @@ pub(super) fn open_directory(shared: &Shared) -> anyhow::Result<Directory> {
     Ok(directory)
 }
 
-/// Repeats a step of the start while it fails because the disk is full.
+/// Runs `step`, and retries it every second for as long as it fails because the disk is full.
+/// Blocks.
 pub(super) fn until_space<T, E: std::error::Error + 'static>(
     mut step: impl FnMut() -> Result<T, E>,
 ) -> Result<T, E> {
@@ -81,13 +83,13 @@ pub(super) fn until_space<T, E: std::error::Error + 'static>(
     }
 }
 
-/// Logs damage, and shows it among the events.
+/// Logs a description of damage, and adds it to the event ring.
 pub(super) fn note_damage(shared: &Shared, text: String) {
     warn!("{text}");
     shared.ring.note("damaged", None, text);
 }
 
-/// Counts so many replaced files.
+/// Records in the report, the metrics and the log that `files` damaged files were replaced.
 pub(super) fn note_repaired(shared: &Shared, files: u64) {
     if files > 0 {
         shared.disk.report().repaired += files;

@@ -1,5 +1,5 @@
-//! Gathers evidence that a node's disk works, also while nobody writes: it makes a small file, and
-//! syncs it.
+//! Checks that a node's disk works, even while there are no writes, by periodically creating and
+//! syncing a small file.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -17,13 +17,15 @@ use crate::{Shared, answer};
 /// The time between two probes, and the time that one may take.
 const PERIOD: Duration = Duration::from_secs(10);
 
-/// Probes the disk of the node's directory `dir` for ever, and reports a failure.
+/// Probes the disk of the data directory `dir` forever, and reports each failure and recovery.
 pub(super) async fn watch(shared: &Shared, dir: &Path) {
     loop {
         let has_failed = shared.disk.report().failure.is_some();
         sleep(if has_failed { LOOK_EVERY } else { PERIOD }).await;
-        let ((reply, mut result), dir) = (oneshot::channel(), dir.to_owned());
-        // The runtime would wait for a hung thread of its own when the node stops.
+        let (reply, mut result) = oneshot::channel();
+        let dir = dir.to_owned();
+        // Use a plain thread instead of `spawn_blocking`: if the sync hangs, the runtime would wait
+        // for its blocking thread when the node stops.
         let thread = std::thread::Builder::new().name("probe".to_owned());
         if let Err(error) = thread.spawn(move || answer(reply, probe(&dir))) {
             warn!(%error, "cannot probe the disk");
@@ -36,13 +38,14 @@ pub(super) async fn watch(shared: &Shared, dir: &Path) {
     }
 }
 
-/// What is wrong with the disk, as the end of a sentence about it.
+/// Writes and syncs a file in `dir`. On failure, returns words that complete the sentence "the disk
+/// ...".
 fn probe(dir: &Path) -> Option<String> {
     let error = write_file(dir).err()?;
-    if rustix::fs::statvfs(dir).is_ok_and(|it| it.f_files > 0 && it.f_favail == 0) {
+    if rustix::fs::statvfs(dir).is_ok_and(|stats| stats.f_files > 0 && stats.f_favail == 0) {
         return Some("has no free inodes".to_owned());
     }
-    // A lack of bytes has its own report.
+    // Do not report a disk without free bytes here, because `space` reports that already.
     let is_reported = is_full(&error) && paxosd_storage::free_bytes(dir) == 0;
     (!is_reported).then(|| format!("cannot store a file: {error}"))
 }

@@ -1,5 +1,8 @@
-//! The task that checks a node's files: all of them after a start, once a day and on request, and
-//! at once those in which a read has failed. It reports damage to the thread that owns the files.
+//! The scrubber: the task that checks a node's files for damage.
+//!
+//! A *pass* over all files runs after each start, once a day, and on request. A file in which a
+//! read has failed is checked at once. The scrubber reports damage to the thread that owns the
+//! files, which repairs them.
 
 use std::collections::BTreeSet;
 use std::future::ready;
@@ -19,27 +22,29 @@ use crate::Shared;
 /// The default of `journal.scrub_hours`.
 const SCRUB_HOURS: u64 = 24;
 
-/// A pass that nobody waits for pauses after each file for this many times as long as it took.
+/// A background pass pauses after each file for this multiple of the time that the file took.
 const PAUSE_FACTOR: u32 = 9;
 
-/// The least time between two checks because of failed reads.
+/// The minimum time between two checks that failed reads have triggered.
 const SUSPECT_PAUSE: Duration = Duration::from_millis(100);
 
-/// What the scrubber asks of the thread that owns the files.
+/// A request from the scrubber to the thread that owns the files.
 #[derive(Debug)]
 pub(crate) enum Order {
-    /// List the checks of all files.
+    /// Requests one check for each file that is currently in use.
     Checks(oneshot::Sender<Vec<Check>>),
-    /// This file is damaged. The answer says whether that is news, once the report shows it.
+    /// Reports a damaged file. The owner updates the file report, and then replies whether the
+    /// damage was unknown before.
     Damage(FileId, oneshot::Sender<bool>),
 }
 
-/// The way to that thread.
+/// The scrubber's handle to the thread that owns the files.
 pub(crate) trait Owner: Send + Sync + 'static {
-    /// Lets it take a turn, in which it handles the orders and looks at its disk.
+    /// Wakes the thread, so that it handles the scrubber's requests and checks its free space.
     fn wake(&self);
 
-    /// Whether the state in memory passes its own check. If not, the owner repairs it.
+    /// Returns whether the state in memory passes its consistency check. If not, the owner repairs
+    /// it.
     fn check_memory(&self) -> impl Future<Output = bool> + Send {
         ready(true)
     }
@@ -53,14 +58,16 @@ struct Scrubber<O, R> {
     repair_identity: R,
 }
 
-/// Starts the task, which also wakes `owner` every second. Returns the orders for `owner`.
+/// Starts the scrubber, which also wakes `owner` every second. Returns the queue of requests that
+/// `owner` must handle.
 pub(crate) fn start_scrubber(
     shared: &Arc<Shared>,
     directory: &Directory,
     owner: impl Owner,
 ) -> mpsc::Receiver<Order> {
     let (orders, inbox) = mpsc::channel(1);
-    let (reader, repair_identity) = (directory.reader(), directory.identity_repair());
+    let reader = directory.reader();
+    let repair_identity = directory.identity_repair();
     let scrubber = Scrubber { shared: shared.clone(), owner, orders, reader, repair_identity };
     let last_pass = directory.is_new().then(Instant::now);
     let path = directory.path().to_owned();
@@ -77,7 +84,7 @@ pub(crate) fn start_scrubber(
     inbox
 }
 
-// These return `None` when the owner has stopped.
+// The methods that return an `Option` return `None` when the owner has stopped.
 impl<O: Owner, R: Fn() -> Result<bool, DiskError> + Clone + Send + Sync + 'static> Scrubber<O, R> {
     async fn wake_owner(&self) {
         loop {
@@ -86,6 +93,7 @@ impl<O: Owner, R: Fn() -> Result<bool, DiskError> + Clone + Send + Sync + 'stati
         }
     }
 
+    /// Checks each file in which a read fails, unless it is already known to be damaged.
     async fn check_suspects(&self) -> Option<()> {
         loop {
             let mut files = self.reader.suspects().await;
@@ -95,8 +103,10 @@ impl<O: Owner, R: Fn() -> Result<bool, DiskError> + Clone + Send + Sync + 'stati
         }
     }
 
+    /// Runs a pass whenever one is due or requested. `last` is when the previous pass began.
     async fn make_passes(&self, mut last: Option<Instant>) -> Option<()> {
-        let (mut config, first) = (self.shared.config_changes(), Instant::now() + LOOK_EVERY);
+        let mut config = self.shared.config_changes();
+        let first = Instant::now() + LOOK_EVERY;
         loop {
             let hours = config.borrow_and_update().journal.scrub_hours.unwrap_or(SCRUB_HOURS);
             let due = last.map_or(first, |last| last + Duration::from_secs(hours * 3600));
@@ -110,24 +120,29 @@ impl<O: Owner, R: Fn() -> Result<bool, DiskError> + Clone + Send + Sync + 'stati
         }
     }
 
-    /// Checks all files. A pass with pauses gives way to one that somebody waits for.
+    /// Checks all files once. A background pass pauses between files, and is abandoned when a pass
+    /// is requested.
     async fn pass(&self) -> Option<()> {
-        let is_wanted = self.progress(|it| {
-            (it.begun, it.checked, it.found, it.error) = (it.begun + 1, 0, Vec::new(), None);
-            it.wanted == it.begun
+        let is_requested = self.progress(|report| {
+            report.begun += 1;
+            report.checked = 0;
+            report.found = Vec::new();
+            report.error = None;
+            report.wanted == report.begun
         });
         if !self.owner.check_memory().await {
             self.found(&"the keys in memory");
         }
         let checks = self.ask(Order::Checks).await?;
-        self.progress(|it| it.files = checks.len());
+        self.progress(|report| report.files = checks.len());
         for check in checks {
-            let (file, begun) = (check.file(), Instant::now());
+            let file = check.file();
+            let begun = Instant::now();
             if self.fails(check).await? && self.examine(&[file].into()).await? {
                 self.found(&file);
             }
-            self.progress(|it| it.checked += 1);
-            if !is_wanted {
+            self.progress(|report| report.checked += 1);
+            if !is_requested {
                 tokio::select! {
                     () = sleep(begun.elapsed() * PAUSE_FACTOR) => {}
                     () = self.until_wanted() => return Some(()),
@@ -139,26 +154,29 @@ impl<O: Owner, R: Fn() -> Result<bool, DiskError> + Clone + Send + Sync + 'stati
             self.found(&"identity.json");
         }
         let now_s = self.shared.clock.unix_ms() / 1000;
-        self.progress(|it| {
-            it.ended = it.begun;
-            it.ended_s = if it.error.is_none() { now_s } else { it.ended_s };
+        self.progress(|report| {
+            report.ended = report.begun;
+            report.ended_s = if report.error.is_none() { now_s } else { report.ended_s };
         });
         Some(())
     }
 
-    /// Checks those of `files` that the owner needs now, and reports the damaged ones. Returns
-    /// whether there are any.
+    /// Checks those of `files` that the owner still uses, and reports the damaged ones to it.
+    /// Returns whether any is damaged.
+    ///
+    /// The list of checks is fetched anew, because a file may have been deleted or rewritten since
+    /// it first failed.
     async fn examine(&self, files: &BTreeSet<FileId>) -> Option<bool> {
         let mut is_damaged = false;
         for check in self.ask(Order::Checks).await? {
             let file = check.file();
             if files.contains(&file) && self.fails(check).await? {
-                let is_news = self.ask(|reply| Order::Damage(file, reply)).await?;
-                if is_news {
+                let is_new = self.ask(|reply| Order::Damage(file, reply)).await?;
+                if is_new {
                     note_damage(&self.shared, format!("{file} is damaged or missing"));
                 }
                 is_damaged |=
-                    is_news || self.shared.disk.report().damaged.contains(&file.to_string());
+                    is_new || self.shared.disk.report().damaged.contains(&file.to_string());
             }
         }
         Some(is_damaged)
@@ -169,7 +187,8 @@ impl<O: Owner, R: Fn() -> Result<bool, DiskError> + Clone + Send + Sync + 'stati
         self.finds_damage(move || check.passes(&reader).map(|passes| !passes)).await
     }
 
-    /// Runs `check` on a thread that may block. An error, such as a lack of rights, is no damage.
+    /// Runs `check` on a thread that may block, and returns whether it found damage. An error, such
+    /// as a missing permission, is logged but does not count as damage.
     async fn finds_damage<E: Into<anyhow::Error> + Send + 'static>(
         &self,
         check: impl FnOnce() -> Result<bool, E> + Send + 'static,
@@ -178,27 +197,31 @@ impl<O: Owner, R: Fn() -> Result<bool, DiskError> + Clone + Send + Sync + 'stati
         let found = found.and_then(|found| found.map_err(Into::into)).unwrap_or_else(|error| {
             let error = format!("{error:#}");
             warn!(error, "cannot check a file");
-            self.progress(|it| it.error = Some(error));
+            self.progress(|report| report.error = Some(error));
             false
         });
         (!self.orders.is_closed()).then_some(found)
     }
 
+    /// Waits until a pass is requested that has not begun yet.
     async fn until_wanted(&self) {
-        while self.progress(|it| it.wanted <= it.begun) {
+        while self.progress(|report| report.wanted <= report.begun) {
             self.shared.disk.asked.notified().await;
         }
     }
 
     async fn ask<T>(&self, order: impl FnOnce(oneshot::Sender<T>) -> Order) -> Option<T> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, result) = oneshot::channel();
         self.orders.send(order(reply)).await.ok()?;
         self.owner.wake();
-        answer.await.ok()
+        result.await.ok()
     }
 
+    /// Adds `file` to the damaged files that the current pass reports, up to a maximum.
     fn found(&self, file: &impl ToString) {
-        self.progress(|it| it.found.extend((it.found.len() < NAMED_MAX).then(|| file.to_string())));
+        self.progress(|report| {
+            report.found.extend((report.found.len() < NAMED_MAX).then(|| file.to_string()))
+        });
     }
 
     fn progress<T>(&self, with: impl FnOnce(&mut ScrubReport) -> T) -> T {

@@ -1,4 +1,4 @@
-//! Measures the free space of a node's disk, and tells the proposers while it is short.
+//! Measures the free space of a node's disk, and notifies the proposers while space is short.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -10,10 +10,11 @@ use tracing::{info, warn};
 
 use crate::Shared;
 
-/// How long a measurement counts while there is enough space, and how often a report is repeated.
+/// How long a measurement stays valid while there is enough space, and how often a shortage is
+/// reported again.
 const PERIOD: Duration = Duration::from_millis(250);
 
-/// Belongs to the thread that writes the files.
+/// Tracks the free space of one data directory. The thread that writes the files owns this value.
 #[derive(Debug)]
 pub(crate) struct SpaceReporter {
     path: PathBuf,
@@ -33,19 +34,25 @@ impl SpaceReporter {
         matches!(self.space, Space::Short | Space::Exhausted)
     }
 
-    /// Lets `judge` see the free bytes, unless little can have changed, and reports its answer.
+    /// Measures the free bytes, lets `classify` turn them into a [`Space`], and reports that to the
+    /// proposers if it is not `Enough` or has just become so.
+    ///
+    /// Skips the measurement if there was enough space a moment ago and `used_bytes` is unchanged.
     pub(crate) fn look(
         &mut self,
         shared: &Shared,
         used_bytes: u64,
-        judge: impl FnOnce(u64) -> Space,
+        classify: impl FnOnce(u64) -> Space,
     ) {
-        let (now, before, was_full) = (shared.clock.now(), self.space, self.is_full());
+        let now = shared.clock.now();
+        let before = self.space;
+        let was_full = self.is_full();
         if before == Space::Enough && used_bytes == self.used_bytes && now < self.due_at {
             return;
         }
         let free_bytes = free_bytes(&self.path);
-        (self.space, self.used_bytes) = (judge(free_bytes), used_bytes);
+        self.space = classify(free_bytes);
+        self.used_bytes = used_bytes;
         if self.space == before && now < self.due_at {
             return;
         }

@@ -1,5 +1,5 @@
-//! The channel from a client node to a hub: a queue inside one process, and a connection between
-//! two. It closes rather than lose a message.
+//! The channel from a client node to a learner's hub: a queue within one process, or a connection
+//! between two. A channel closes instead of losing a message.
 
 use std::mem;
 
@@ -15,23 +15,23 @@ use tracing::debug;
 use super::{KvClient, has_hub, without_hub};
 use crate::learner::{Call, HubChannel, LearnerHandle, TURNS_WAITING_MAX};
 
-/// What a channel tells the task of the watches.
+/// A report from a channel to the watch task.
 #[derive(Debug)]
 pub(super) enum Arrival {
     Messages(ChannelId, Vec<FromHub>),
     Closed(ChannelId),
 }
 
-/// A channel, as the task of the watches holds it. Dropping it closes the channel.
+/// The watch task's end of a channel. Dropping it closes the channel.
 #[derive(Debug)]
 pub(super) struct Channel {
     to_hub: mpsc::Sender<Vec<ToHub>>,
-    /// The messages of this turn.
-    turn: Vec<ToHub>,
+    /// The messages that were pushed since the last flush.
+    pending: Vec<ToHub>,
     _carrier: AbortOnDropHandle<()>,
 }
 
-/// The way back to the task of the watches.
+/// Sends the hub's messages from a channel to the watch task.
 #[derive(Debug)]
 pub(super) struct ToTask {
     id: ChannelId,
@@ -39,7 +39,7 @@ pub(super) struct ToTask {
 }
 
 impl Channel {
-    /// Begins to connect. Messages can be sent at once.
+    /// Starts connecting to the hub of `learner`. Messages can be queued at once.
     pub(super) fn open(
         kv: &KvClient,
         id: ChannelId,
@@ -47,23 +47,24 @@ impl Channel {
         arrivals: mpsc::Sender<Arrival>,
     ) -> Self {
         let (to_hub, requests) = mpsc::channel(TURNS_WAITING_MAX);
-        let (client, to_task) = (kv.clone(), ToTask { id, arrivals });
+        let client = kv.clone();
+        let to_task = ToTask { id, arrivals };
         let carrier = kv.shared.tracker.spawn(async move {
             if let Err(error) = carry(&client, learner, requests, &to_task).await {
                 debug!(%learner, "the channel for watches has ended: {error:#}");
             }
             drop(to_task.arrivals.send(Arrival::Closed(id)).await);
         });
-        Self { to_hub, turn: Vec::new(), _carrier: AbortOnDropHandle::new(carrier) }
+        Self { to_hub, pending: Vec::new(), _carrier: AbortOnDropHandle::new(carrier) }
     }
 
     pub(super) fn push(&mut self, message: ToHub) {
-        self.turn.push(message);
+        self.pending.push(message);
     }
 
-    /// Sends the messages of this turn. Returns whether the channel has taken them.
+    /// Sends the pending messages. Returns `false` if the channel is full or closed.
     pub(super) fn flush(&mut self) -> bool {
-        self.turn.is_empty() || self.to_hub.try_send(mem::take(&mut self.turn)).is_ok()
+        self.pending.is_empty() || self.to_hub.try_send(mem::take(&mut self.pending)).is_ok()
     }
 }
 
@@ -101,21 +102,21 @@ async fn in_process(
 ) -> anyhow::Result<()> {
     let opened = learner.ask(Call::OpenChannel).await.flatten();
     let HubChannel { id, mut messages } = opened.context("the learner takes no channel")?;
-    let forth = async {
-        while let Some(turn) = requests.recv().await {
-            learner.tell_hub(id, turn).await.context("the learner stops")?;
+    let outbound = async {
+        while let Some(batch) = requests.recv().await {
+            learner.tell_hub(id, batch).await.context("the learner stops")?;
         }
         Ok(())
     };
-    let back = async {
-        while let Some(turn) = messages.recv().await {
-            to_task.send(turn).await?;
+    let inbound = async {
+        while let Some(batch) = messages.recv().await {
+            to_task.send(batch).await?;
         }
         Ok(())
     };
     tokio::select! {
-        ended = forth => ended,
-        ended = back => ended,
+        ended = outbound => ended,
+        ended = inbound => ended,
     }
 }
 
@@ -124,23 +125,24 @@ async fn over_connection(
     mut requests: mpsc::Receiver<Vec<ToHub>>,
     to_task: &ToTask,
 ) -> anyhow::Result<()> {
-    let back = async {
+    let inbound = async {
         loop {
-            // The credit that this node has given limits their length.
+            // No limit is needed here: the credit that this node has granted limits the frames'
+            // length.
             let frames = reader.next(usize::MAX).await?;
             to_task.send(frames.into_iter().map(decoded).collect::<Result<_, _>>()?).await?;
         }
     };
     tokio::select! {
         ended = writer.write_all(&mut requests, ToHub::to_bytes) => Ok(ended?),
-        ended = back => ended,
+        ended = inbound => ended,
     }
 }
 
 fn decoded(frame: Bytes) -> anyhow::Result<FromHub> {
     let mut message = FromHub::decode(frame).context("decode a message of the hub")?;
     if let FromHub::Piece { piece: Piece::Value(part), .. } = &mut message {
-        // A slow caller must not keep the whole buffer of the connection.
+        // Copy the value, so that a slow caller does not pin the connection's entire buffer.
         *part = Bytes::copy_from_slice(part);
     }
     Ok(message)

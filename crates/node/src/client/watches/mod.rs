@@ -1,8 +1,8 @@
-//! The watches of a client node. One task drives the pure [`Client`], which decides everything.
+//! The watches of a client node. One task drives the core's [`Client`], which makes all decisions.
 //!
-//! `stream` is what the API holds for each caller. `channel` carries the task's messages to a hub,
-//! and `without_hub` stands in for the hub of a learner that has none. `shares` divides the
-//! memory among the callers.
+//! `stream` is what the API holds for each caller. `channel` carries the task's messages to a
+//! *hub*, the part of a learner that matches changes against watches. `without_hub` emulates the
+//! hub for an older learner that has none. `shares` divides the memory among the callers.
 
 mod channel;
 mod shares;
@@ -36,30 +36,34 @@ use crate::wakeups::{Wakeup, Wakeups};
 /// The most requests that are handled before their effects are carried out.
 const REQUESTS_PER_TURN: usize = 1024;
 
-/// The requests that may wait for the task. A stream has at most four, a watch two, and their
-/// permits of [`Budgets::watches`] outlive them. So this queue is never full.
+/// The capacity of the task's request queue.
+///
+/// A stream has at most four requests queued and a watch two, and both hold their permits of
+/// [`Budgets::watches`] until these requests are handled. So the queue is never full.
 const REQUESTS_WAITING_MAX: usize = 1 << 20;
 
-/// Reads of the channels that may wait for the task.
+/// The maximum number of message batches from hubs that may wait for the task.
 const ARRIVALS_WAITING_MAX: usize = 64;
 
-/// Streams that need a leader end when no learner has served for this many election timeouts.
+/// A stream that requires a leader is closed when no learner has served for this many election
+/// timeouts.
 const LEADER_TIMEOUTS: u32 = 3;
 
-/// The way to the task that serves the watches of a client node.
+/// A handle to the task that serves a client node's watches. It also tracks the highest revision
+/// that the node has returned to any caller.
 #[derive(Debug, Clone, Default)]
 pub struct Feed(Arc<Inner>);
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// The task starts with the first stream.
+    /// The task's request queue. The task is started when the first stream opens.
     requests: OnceLock<mpsc::Sender<Request>>,
     last_stream: AtomicU64,
-    /// The highest revision in any answer of this node.
+    /// The highest revision in any response of this node.
     answered: AtomicU64,
 }
 
-/// What a stream asks of the task.
+/// A request from a stream to the task.
 #[derive(Debug)]
 enum Request {
     Open {
@@ -68,24 +72,26 @@ enum Request {
         queue: Arc<Queue>,
     },
     AskProgress(StreamId),
-    /// Its [`Queue`] knows how much its caller has read.
+    /// The stream's caller has read some events. The stream's [`Queue`] holds the number of bytes.
     Read(StreamId),
+    /// The stream is closed. Its memory permits are released when the task handles this request.
     Close(StreamId, Vec<Share>),
     Input(Input),
 }
 
 impl Feed {
-    /// This node tells a caller of `revision`. No later watch or request for progress gets a lower
-    /// one.
+    /// Records that this node is returning `revision` to a caller. No later watch or progress
+    /// request will report a lower revision.
     pub(super) fn on_answer(&self, revision: Revision) {
         self.0.answered.fetch_max(revision.get(), Ordering::Relaxed);
     }
 
-    /// The highest revision that this node has told a caller.
+    /// Returns the highest revision that this node has returned to any caller.
     pub(super) fn answered(&self) -> Revision {
         Revision::new(self.0.answered.load(Ordering::Relaxed))
     }
 
+    /// Returns the task's request queue, and starts the task on the first call.
     fn requests(&self, kv: &KvClient) -> &mpsc::Sender<Request> {
         self.0.requests.get_or_init(|| {
             let (to, requests) = mpsc::channel(REQUESTS_WAITING_MAX);
@@ -117,12 +123,13 @@ async fn run(kv: KvClient, mut requests: mpsc::Receiver<Request>) {
         arrivals: to_task,
     };
     let mut wakeups = Wakeups::new(&shared);
-    let (mut asked, mut arrived) = (Vec::new(), Vec::new());
+    let mut new_requests = Vec::new();
+    let mut arrived = Vec::new();
     loop {
         let inputs = async {
             tokio::select! {
                 _ = arrivals.recv_many(&mut arrived, ARRIVALS_WAITING_MAX) => {}
-                _ = requests.recv_many(&mut asked, REQUESTS_PER_TURN) => {}
+                _ = requests.recv_many(&mut new_requests, REQUESTS_PER_TURN) => {}
             }
         };
         if matches!(wakeups.next(inputs, task.client.deadline()).await, Wakeup::Stop) {
@@ -130,7 +137,7 @@ async fn run(kv: KvClient, mut requests: mpsc::Receiver<Request>) {
         }
         let now = shared.clock.now();
         task.client.on_answer(task.kv.feed.answered());
-        asked.drain(..).for_each(|request| task.on_request(now, request));
+        new_requests.drain(..).for_each(|request| task.on_request(now, request));
         arrived.drain(..).for_each(|arrival| task.on_arrival(now, arrival));
         task.end_turn(now);
     }
@@ -173,8 +180,10 @@ impl Task {
         }
     }
 
+    /// Runs the client's timers, and carries out its effects. Closes any channel whose queue is
+    /// full, because a channel must not lose a message.
     fn end_turn(&mut self, now: Instant) {
-        // The client looks for a hub only at its deadline.
+        // The client chooses a hub only in `tick`, so it needs the list of learners only here.
         if self.client.deadline().is_some_and(|deadline| deadline <= now) {
             let learners = Input::Learners(best_first(&self.kv.shared));
             self.client.step(now, learners, &mut self.out);
@@ -184,7 +193,10 @@ impl Task {
         loop {
             self.client.flush(now, &mut self.out);
             self.perform();
-            let full = self.channels.iter_mut().find_map(|(id, it)| (!it.flush()).then_some(*id));
+            let full = self
+                .channels
+                .iter_mut()
+                .find_map(|(id, channel)| (!channel.flush()).then_some(*id));
             let Some(id) = full else { return };
             self.on_arrival(now, Arrival::Closed(id));
         }
@@ -217,17 +229,18 @@ impl Task {
 }
 
 fn settings(shared: &Shared) -> Settings {
-    let usual = Settings::new(encoded_len);
+    let defaults = Settings::new(encoded_len);
     let election = Duration::from_millis(shared.config().election.timeout_ms);
     let budget = Budgets::of_process().watch_events.bytes_max();
     Settings {
         budget_bytes: u64::try_from(budget).unwrap_or(u64::MAX),
-        leader_timeout: usual.leader_timeout.max(election * LEADER_TIMEOUTS),
-        ..usual
+        leader_timeout: defaults.leader_timeout.max(election * LEADER_TIMEOUTS),
+        ..defaults
     }
 }
 
-/// The learners in the order to try them: as for reads, but those with a hub first.
+/// Returns the learners in the order in which to try them: reachable ones first, among those the
+/// ones with a hub first, and otherwise as for reads.
 fn best_first(shared: &Shared) -> Vec<LearnerId> {
     let mut learners: Vec<_> = learners(shared).into_iter().map(|(id, _)| id).collect();
     learners
@@ -239,7 +252,8 @@ fn has_hub(shared: &Shared, learner: LearnerId) -> bool {
     !shared.peers.is_too_old(learner.node(), || FormatVersion::HUBS)
 }
 
-/// The label in the metrics, if the notice ends something against its caller's will.
+/// Returns the reason, as a metric label, if `notice` ends a watch or stream that its caller did
+/// not cancel.
 const fn why_ended(notice: &Notice) -> Option<&'static str> {
     match notice {
         Notice::Compacted { .. } => Some("compacted"),

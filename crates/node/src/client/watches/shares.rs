@@ -1,4 +1,4 @@
-//! Shares the memory for watches among the callers, so that none can shut the others out.
+//! Divides the memory for watches among the callers, so that no caller can starve the others.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -7,8 +7,8 @@ use paxosd_core::types::locks::Mutex;
 use paxosd_http::Holder;
 use paxosd_http::budget::{Budgets, MemoryBudget, Permit};
 
-/// A caller leaves one byte free for so many that it holds. So it takes at most eight ninths of
-/// what the others have left.
+/// A caller may hold at most this many bytes for each byte that remains free. So it can take at
+/// most eight ninths of what the other callers have left.
 const HELD_PER_FREE: usize = 8;
 
 /// How many bytes of a budget each caller holds.
@@ -18,7 +18,7 @@ pub(crate) struct Shares {
     held: Mutex<BTreeMap<Holder, usize>>,
 }
 
-/// Bytes that count for a caller until this is dropped.
+/// Bytes that are charged to a caller until this value is dropped.
 #[derive(Debug)]
 pub(super) struct Share {
     shares: &'static Shares,
@@ -40,33 +40,33 @@ impl Shares {
 
     /// Takes `bytes` for `holder`, unless that leaves too little for the others.
     pub(super) fn try_take(&'static self, holder: &Holder, bytes: usize) -> Option<Share> {
-        let mut all = self.held.lock();
+        let mut held_by_caller = self.held.lock();
         let permit = self.budget.try_take(bytes)?;
-        let held = all.get(holder).unwrap_or(&0) + permit.bytes();
+        let held = held_by_caller.get(holder).unwrap_or(&0) + permit.bytes();
         if held > HELD_PER_FREE * self.budget.free_bytes() {
             return None;
         }
-        all.insert(holder.clone(), held);
+        held_by_caller.insert(holder.clone(), held);
         Some(Share { shares: self, holder: holder.clone(), permit })
     }
 
-    /// The caller that holds the most, and its bytes.
+    /// Returns the caller that holds the most bytes, and that number of bytes.
     pub(crate) fn largest(&self) -> Option<(String, usize)> {
         self.held
             .lock()
             .iter()
-            .max_by_key(|it| it.1)
+            .max_by_key(|(_, held)| *held)
             .map(|(holder, held)| (holder.to_string(), *held))
     }
 }
 
 impl Drop for Share {
     fn drop(&mut self) {
-        let mut all = self.shares.held.lock();
-        let Some(held) = all.get_mut(&self.holder) else { return };
+        let mut held_by_caller = self.shares.held.lock();
+        let Some(held) = held_by_caller.get_mut(&self.holder) else { return };
         *held -= self.permit.bytes();
         if *held == 0 {
-            all.remove(&self.holder);
+            held_by_caller.remove(&self.holder);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The stream of one caller: its requests to the task, and the notices that wait for it.
+//! One caller's stream of watches: its requests to the watch task, and its queue of notices.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
@@ -21,22 +21,23 @@ use super::{KvClient, Request};
 use crate::audit::Origin;
 use crate::client::CallError;
 
-/// What a stream and a watch count in [`Shares`], besides the keys.
+/// The memory that a stream and a watch are charged in [`Shares`], in addition to the watched keys.
 const STREAM_BYTES: usize = 1024;
 const WATCH_BYTES: usize = 256;
 
-/// A batch ends after so many bytes of events, or so many notices.
+/// A batch of notices ends once it has this many bytes of events, or this many notices.
 const BATCH_BYTES: u64 = 64 << 10;
 const BATCH_NOTICES: usize = 512;
 
-/// The watches of one caller. Dropping it ends them.
+/// The watches of one caller. Dropping the stream cancels them.
 #[derive(Debug)]
 pub struct WatchStream {
     id: StreamId,
     requests: mpsc::Sender<Request>,
     queue: Arc<Queue>,
     holder: Holder,
-    /// The permit of each watch, until its last notice is taken.
+    /// The memory permit of each watch, by watch number. It is held until the caller takes the
+    /// watch's last notice.
     watches: BTreeMap<u64, Share>,
     last_number: u64,
     permit: Option<Share>,
@@ -45,13 +46,14 @@ pub struct WatchStream {
 /// The next notices of a stream.
 #[derive(Debug)]
 pub struct Batch {
-    /// At least one.
+    /// The notices, of which there is at least one.
     pub notices: Vec<Notice>,
-    /// Keep it until the caller has them. Dropping it lets the stream get more.
+    /// Keep the receipt until the notices have been sent to the caller. Dropping it returns their
+    /// credit, so that the stream receives more events.
     pub receipt: Receipt,
 }
 
-/// Tells the task that a caller has read a [`Batch`].
+/// On drop, tells the watch task that the caller has read a [`Batch`].
 #[derive(Debug)]
 pub struct Receipt {
     requests: mpsc::Sender<Request>,
@@ -60,7 +62,7 @@ pub struct Receipt {
     bytes: u64,
 }
 
-/// The notices that wait for a caller. Credit limits the events among them.
+/// The notices that wait for a caller. The stream's credit limits the size of the queued events.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     /// Locked only to add or take notices.
@@ -73,13 +75,14 @@ struct QueueState {
     notices: VecDeque<Notice>,
     /// How many watches the stream has.
     watches: usize,
-    /// Whether a request for progress is on its way to the task.
+    /// Whether a progress request is already queued for the task.
     asks_progress: bool,
-    /// What the caller has read, and the task does not know yet.
+    /// The bytes that the caller has read since the task last collected this number.
     read_bytes: u64,
 }
 
-/// A single watch that gives whole revisions, and continues when its stream ends.
+/// A single watch that yields all events of one revision at a time. It reopens its stream if that
+/// is closed.
 #[derive(Debug)]
 pub struct Revisions {
     kv: KvClient,
@@ -91,14 +94,15 @@ pub struct Revisions {
 }
 
 impl KvClient {
-    /// Opens a stream without watches. One that `needs_leader` ends when no learner serves.
+    /// Opens a stream that has no watches yet. With `needs_leader`, the stream is closed when no
+    /// learner serves.
     ///
     /// # Errors
     /// When the caller's share of the memory is used up.
     #[doc(hidden)]
     pub fn open_watches(&self, needs_leader: bool) -> Result<WatchStream, CallError> {
-        let holder =
-            Origin::current().map_or(Holder::Nodes, |it| Holder::of(&it.caller, it.address));
+        let holder = Origin::current()
+            .map_or(Holder::Nodes, |origin| Holder::of(&origin.caller, origin.address));
         let permit = permit(&holder, STREAM_BYTES)?;
         let id = StreamId(self.feed.0.last_stream.fetch_add(1, Ordering::Relaxed));
         let stream = WatchStream {
@@ -114,17 +118,26 @@ impl KvClient {
         Ok(stream)
     }
 
-    /// The revisions from `from` on in which `watch` has events.
+    /// Returns an iterator-like watch over the revisions, from `from` on, in which `watch` has
+    /// events.
     #[doc(hidden)]
     pub fn revisions(&self, watch: Watch, from: Revision) -> Revisions {
-        let (kv, unread) = (self.clone(), VecDeque::new());
-        Revisions { kv, watch, next: from, stream: None, unread, receipt: None }
+        Revisions {
+            kv: self.clone(),
+            watch,
+            next: from,
+            stream: None,
+            unread: VecDeque::new(),
+            receipt: None,
+        }
     }
 }
 
 impl WatchStream {
-    /// Asks for a watch, and returns its number. Without `from`, it begins after every change that
-    /// was answered before. After `quiet` without an event, it gets a [`Notice::Quiet`].
+    /// Creates a watch, and returns its number within this stream.
+    ///
+    /// Without `from`, the watch begins after every change that was confirmed before the call. If
+    /// `quiet` passes without an event, the watch gets a [`Notice::Quiet`].
     ///
     /// # Errors
     /// When the caller's share of the memory is used up.
@@ -134,7 +147,7 @@ impl WatchStream {
         from: Option<Revision>,
         quiet: Option<Duration>,
     ) -> Result<u64, CallError> {
-        // Copies, so that the watch does not keep the buffer of its request.
+        // Copy the keys, so that the watch does not pin the buffer of its request.
         let copy = |key: &Bytes| Bytes::copy_from_slice(key);
         let (keys, bytes) = match &watch.keys {
             KeyRange::One(key) => (KeyRange::One(copy(key)), key.len()),
@@ -153,12 +166,12 @@ impl WatchStream {
         Ok(id.number)
     }
 
-    /// Ends a watch. Call this once for each at most.
+    /// Cancels the watch `number`. Call this at most once for each watch.
     pub fn cancel(&self, number: u64) {
         self.send(Request::Input(Input::Cancel(WatchId { stream: self.id, number })));
     }
 
-    /// Asks for a [`Notice::Progress`].
+    /// Requests a [`Notice::Progress`], unless such a request is already queued.
     pub fn ask_progress(&self) {
         if !mem::replace(&mut self.queue.state.lock().asks_progress, true) {
             self.send(Request::AskProgress(self.id));
@@ -178,7 +191,8 @@ impl WatchStream {
                     self.watches.remove(&id.number);
                 }
             }
-            let (requests, queue) = (self.requests.clone(), self.queue.clone());
+            let requests = self.requests.clone();
+            let queue = self.queue.clone();
             let receipt = Receipt { requests, stream: self.id, queue, bytes };
             return Batch { notices, receipt };
         }
@@ -207,10 +221,12 @@ impl Receipt {
 impl Drop for Receipt {
     fn drop(&mut self) {
         let mut state = self.queue.state.lock();
-        let is_news = state.read_bytes == 0 && self.bytes > 0;
+        // If `read_bytes` is not zero, a `Request::Read` is already queued, and will collect these
+        // bytes too.
+        let must_notify = state.read_bytes == 0 && self.bytes > 0;
         state.read_bytes += self.bytes;
         drop(state);
-        if is_news {
+        if must_notify {
             send(&self.requests, Request::Read(self.stream));
         }
     }
@@ -219,6 +235,7 @@ impl Drop for Receipt {
 impl Queue {
     pub(super) fn push(&self, notice: Notice) {
         let mut state = self.state.lock();
+        // No credit limits `Quiet` notices, so drop them when the caller is not reading.
         if matches!(notice, Notice::Quiet(..)) && state.notices.len() >= state.watches {
             return;
         }
@@ -238,9 +255,11 @@ impl Queue {
         mem::take(&mut self.state.lock().read_bytes)
     }
 
-    /// Takes a batch, and also returns its bytes.
+    /// Removes the next batch of notices from the queue, and returns it with its size in bytes.
     fn take(&self) -> (Vec<Notice>, u64) {
-        let (mut state, mut notices, mut bytes) = (self.state.lock(), Vec::new(), 0);
+        let mut state = self.state.lock();
+        let mut notices = Vec::new();
+        let mut bytes = 0;
         while bytes < BATCH_BYTES
             && notices.len() < BATCH_NOTICES
             && let Some(notice) = state.notices.pop_front()
@@ -253,12 +272,13 @@ impl Queue {
 }
 
 impl Revisions {
-    /// All events of the next revision that has any. Not cancel-safe.
+    /// Waits for the next revision that has events, and returns all of them. Not cancel-safe.
     ///
     /// # Errors
     /// When that revision is compacted, or the caller's share of the memory is used up.
     pub async fn next(&mut self) -> Result<Vec<Event>, CallError> {
-        let (mut assembler, mut events) = (Assembler::default(), Vec::new());
+        let mut assembler = Assembler::default();
+        let mut events = Vec::new();
         loop {
             match self.next_notice().await? {
                 Notice::Events(_, whole) => events = whole,
@@ -296,12 +316,14 @@ impl Revisions {
                 continue;
             };
             let Batch { notices, receipt } = stream.next().await;
-            (self.unread, self.receipt) = (notices.into(), Some(receipt));
+            self.unread = notices.into();
+            self.receipt = Some(receipt);
         }
     }
 }
 
-/// Without the task, the node stops, and nobody needs the request.
+/// Queues `request` for the watch task. If the task has exited, the node is stopping, and the
+/// request is dropped.
 fn send(to: &mpsc::Sender<Request>, request: Request) {
     let is_full = matches!(to.try_send(request), Err(TrySendError::Full(_)));
     assert!(!is_full, "the budget for watches limits their requests");

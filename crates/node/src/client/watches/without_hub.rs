@@ -1,8 +1,8 @@
-//! Stands in for the hub of an older learner, during an upgrade.
+//! Emulates the hub for an older learner that has none, during an upgrade.
 //!
 //! Such a learner streams the events of one watch over HTTP. So the client node watches all keys
-//! there, keeps the newest changes in a [`Mirror`], and runs a hub on it. For a watch that begins
-//! before the mirror, it first fetches what is missing.
+//! there, keeps the newest changes in a [`Mirror`], and runs a hub of its own on that mirror. For a
+//! watch that begins before the mirror's oldest revision, it first fetches the missing changes.
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -31,23 +31,25 @@ use crate::client::messages::{Messages, SILENCE, STREAM};
 /// The hub's only channel.
 const CHANNEL: ChannelId = ChannelId(0);
 
-/// Something that goes on while the hub takes its turns.
+/// An optional future that runs concurrently with the hub's loop.
 type Job<'a, T> = Option<Pin<Box<dyn Future<Output = T> + Send + 'a>>>;
 
-/// The hub, with what it reads.
+/// The emulated hub, with the mirror that it reads.
 struct StandIn {
     hub: Hub,
     mirror: Mirror,
     out: Vec<Effect>,
-    /// The messages of the streams that wait for earlier changes.
+    /// The held-back messages of the streams that wait for earlier changes to be fetched.
     held: BTreeMap<StreamId, Vec<ToHub>>,
-    /// Whether earlier changes were gone, or did not fit. They need not be fetched again.
+    /// Whether the last fetch found earlier changes compacted, or too large for the mirror.
+    /// Fetching again would then be pointless.
     has_all: bool,
-    /// The round of the hub ends when the mirror has this revision.
+    /// The result of the hub's quorum round. The round is complete once the mirror has reached this
+    /// revision.
     confirmed: Option<Revision>,
 }
 
-/// The changes of all keys at one learner.
+/// A stream of the changes of all keys at one learner.
 struct Changes(Messages);
 
 /// Serves the channel until the learner's stream ends.
@@ -60,7 +62,8 @@ pub(super) async fn carry(
     let clock = kv.shared.clock;
     let mut changes = Changes::open(kv, address, None).await?;
     let mut stand_in = StandIn::after(changes.next().await?.0.next.previous());
-    let (mut round, mut backfill): (Job<_>, Job<_>) = (None, None);
+    let mut round: Job<_> = None;
+    let mut backfill: Job<_> = None;
     loop {
         let (messages, wants_round) = stand_in.end_turn(clock.now());
         if wants_round {
@@ -76,9 +79,15 @@ pub(super) async fn carry(
         }
         let deadline = stand_in.hub.deadline().context("the hub has its channel")?;
         tokio::select! {
-            next = changes.next() => stand_in.on_changes(next?),
+            next = changes.next() => {
+                let (events, compacted) = next?;
+                stand_in.on_changes(&events, compacted);
+            }
             newest = finish(&mut round) => stand_in.confirmed = Some(newest),
-            earlier = finish(&mut backfill) => stand_in.on_earlier(earlier?),
+            earlier = finish(&mut backfill) => {
+                let (wanted, earlier) = earlier?;
+                stand_in.on_earlier(wanted, earlier);
+            }
             turn = requests.recv() => {
                 let Some(turn) = turn else { return Ok(()) };
                 for message in turn { stand_in.on_request(message); }
@@ -89,8 +98,10 @@ pub(super) async fn carry(
 }
 
 impl StandIn {
+    /// Creates a hub whose mirror begins after `revision`.
     fn after(revision: Revision) -> Self {
-        let (mut hub, mut out) = (Hub::new(Settings::new(encoded_len)), Vec::new());
+        let mut hub = Hub::new(Settings::new(encoded_len));
+        let mut out = Vec::new();
         hub.step(Input::Connected(CHANNEL), &mut out);
         Self {
             hub,
@@ -102,7 +113,7 @@ impl StandIn {
         }
     }
 
-    fn on_changes(&mut self, (events, compacted): (Events, Revision)) {
+    fn on_changes(&mut self, events: &Events, compacted: Revision) {
         for changes in self.mirror.extend(&events.events, events.next.previous()) {
             self.hub.step(Input::Applied(changes), &mut self.out);
         }
@@ -113,27 +124,31 @@ impl StandIn {
         if let ToHub::Create { from: Some(from), .. } = &mut message {
             *from = Revision::FIRST.max(*from);
         }
-        let waits =
+        // Once a message of a stream is held back, hold its later ones too, to keep their order.
+        // Credit may overtake them.
+        let must_wait =
             !matches!(message, ToHub::Credit(..)) && self.held.contains_key(&message.stream());
-        if waits || self.missing_start(&message).is_some() {
+        if must_wait || self.missing_start(&message).is_some() {
             self.held.entry(message.stream()).or_default().push(message);
         } else {
             self.hub.step(Input::Received(CHANNEL, message), &mut self.out);
         }
     }
 
-    /// The revision from which changes must be fetched.
+    /// Returns the earliest revision that a held-back watch needs and the mirror does not have.
     fn missing(&self) -> Option<Revision> {
         self.held.values().flatten().filter_map(|message| self.missing_start(message)).min()
     }
 
+    /// If `message` creates a watch that begins before the mirror, returns its start revision.
     fn missing_start(&self, message: &ToHub) -> Option<Revision> {
         let ToHub::Create { from, .. } = message else { return None };
         from.filter(|from| *from < self.mirror.compacted() && !self.has_all)
     }
 
-    /// The changes from the revision `wanted` on were fetched, as far as possible.
-    fn on_earlier(&mut self, (wanted, earlier): (Revision, Mirror)) {
+    /// Prepends the fetched changes to the mirror, and retries the held-back messages. The fetch
+    /// was meant to begin at `wanted`, but `earlier` may begin later.
+    fn on_earlier(&mut self, wanted: Revision, earlier: Mirror) {
         self.mirror.prepend(earlier);
         self.has_all = self.mirror.compacted() > wanted;
         for message in std::mem::take(&mut self.held).into_values().flatten() {
@@ -141,7 +156,7 @@ impl StandIn {
         }
     }
 
-    /// Returns the messages for the client, and whether the hub wants a quorum round.
+    /// Runs the hub. Returns its messages for the client, and whether it requests a quorum round.
     fn end_turn(&mut self, now: Instant) -> (Vec<FromHub>, bool) {
         if self.confirmed.take_if(|newest| *newest <= self.mirror.revision()).is_some() {
             self.hub.step(Input::Confirmed, &mut self.out);
@@ -158,7 +173,8 @@ impl StandIn {
 }
 
 impl Changes {
-    /// Without `from`, they begin after every change that was answered before.
+    /// Opens the stream at the learner with the address `at`. Without `from`, the stream begins
+    /// after every change that was confirmed before the call.
     async fn open(kv: &KvClient, at: &Address, from: Option<Revision>) -> anyhow::Result<Self> {
         let all = Watch { with_previous: true, ..Watch::of(KeyRange::prefix(Bytes::new())) };
         let from = from.map_or_else(String::new, |from| format!("&from={from}"));
@@ -169,7 +185,7 @@ impl Changes {
         Ok(Self(Messages::new(response.into_body(), &Budgets::of_process().peer_responses)))
     }
 
-    /// The next events, and the first revision that the learner keeps. Cancel-safe.
+    /// Returns the next events, and the oldest revision that the learner still stores. Cancel-safe.
     async fn next(&mut self) -> anyhow::Result<(Events, Revision)> {
         let (events, compacted) = self.next_unless_compacted().await?;
         Ok((events.context("the next revision is compacted")?, compacted))
@@ -186,8 +202,8 @@ impl Changes {
     }
 }
 
-/// The changes from `wanted` until before `until`, as far as the learner still has them. Also
-/// returns `wanted`.
+/// Fetches the changes from `wanted` up to but excluding `until`, as far as the learner still has
+/// them. Returns them together with `wanted`.
 async fn fetch(
     kv: &KvClient,
     at: &Address,
@@ -211,13 +227,14 @@ async fn fetch(
     }
 }
 
-/// The revision after every change that was answered before. It tries until a quorum answers.
+/// Returns a revision that includes every change confirmed before the call. Retries until a quorum
+/// responds.
 async fn newest_revision(kv: &KvClient) -> Revision {
     loop {
-        let again = tokio::time::sleep(SILENCE / 16);
+        let pause = tokio::time::sleep(SILENCE / 16);
         match kv.revision(true, SILENCE).await {
             Ok(revision) => return revision,
-            Err(_) => again.await,
+            Err(_) => pause.await,
         }
     }
 }
