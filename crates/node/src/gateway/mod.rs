@@ -1,5 +1,8 @@
-//! Runs the gateway, the part of a client or proposer that passes writes to the leader and finds
-//! out their outcome.
+//! The task that runs the gateway: the part of a client node or proposer that submits writes to the
+//! leader and finds out their outcome.
+//!
+//! The core's `Gateway` decides where and when to send each command. This task adds the callers
+//! that wait for outcomes, a memory limit, and the short reads that travel over links.
 
 mod other_cluster;
 mod questions;
@@ -31,12 +34,12 @@ use super::inbox::{Input, Received};
 use super::peers::learners::first_learner;
 use super::wakeups::{Wakeup, Wakeups};
 
-/// What the rest of the node asks of the gateway's task.
+/// A request to the gateway's task from the rest of the node.
 #[derive(Debug)]
 pub enum Call {
-    /// Write these values.
+    /// Appends these values to the list.
     Send {
-        /// Each a JSON text.
+        /// The values, each as JSON text.
         values: Vec<Bytes>,
         /// The caller's idempotency key.
         key: Option<IdempotencyKey>,
@@ -44,37 +47,38 @@ pub enum Call {
         timeout: Duration,
         /// Whether the caller waits for the outcome. Otherwise it gets the request id at once.
         wait: bool,
-        /// The answer.
+        /// Receives the result.
         reply: oneshot::Sender<Result<WriteReply, TooManyInFlight>>,
     },
-    /// Send this request to the keys.
+    /// Submits this request to the key-value store.
     Keys {
         /// The encoded request.
         request: Bytes,
         /// How long the caller waits.
         timeout: Duration,
-        /// The answer.
+        /// Receives the result.
         reply: oneshot::Sender<Result<WriteReply, TooManyInFlight>>,
     },
-    /// Ask this learner. The reply is the body of a
-    /// [`ReadPage`], or `None` if the read must use HTTP.
+    /// Sends a short read to this learner over its link. The reply is the body of a [`ReadPage`],
+    /// or `None` if the read must use HTTP.
     Read(LearnerId, Subject, oneshot::Sender<Option<Bytes>>),
-    /// What became of this request?
+    /// Requests the outcome of this request. The reply is `Ok(None)` if the gateway does not
+    /// remember it.
     Request(CommandId, oneshot::Sender<Result<Option<WriteResult>, NeverSent>>),
-    /// Cancel a command of another session, so that its outcome is final.
+    /// Cancels a command of another session, so that its outcome becomes final.
     Cancel {
-        /// The command.
+        /// The command to cancel.
         target: CommandId,
         /// How long the caller waits.
         timeout: Duration,
-        /// The answer.
+        /// Receives the final outcome of `target`.
         done: oneshot::Sender<WriteResult>,
     },
-    /// The newest delivered values of this gateway.
+    /// Requests the newest delivered values that were written through this gateway.
     Responses(oneshot::Sender<Vec<Response>>),
-    /// Values of this gateway from before its start, oldest first.
+    /// Adds values that were written through this gateway before it restarted, oldest first.
     Restore(Vec<Response>),
-    /// Report the state.
+    /// Requests the task's status.
     Status(oneshot::Sender<TaskStatus>),
     /// [`Call::Send`] or [`Call::Keys`] for a caller that has this pass.
     WithPass(Pass, Box<Call>),
@@ -94,11 +98,11 @@ impl Call {
 pub struct WriteReply {
     /// The id of the request.
     pub id: CommandId,
-    /// Its outcome; `None` if the caller does not wait.
+    /// The request's outcome, or `None` if the caller does not wait for it.
     pub answer: Option<WriteResult>,
 }
 
-/// Why the gateway did not take a command. The command was certainly not applied.
+/// Why the gateway did not accept a command. The command was certainly not applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum TooManyInFlight {
     /// Too many commands are in flight.
@@ -109,26 +113,26 @@ pub enum TooManyInFlight {
     Bytes(usize),
 }
 
-/// No request of this gateway has had this id yet.
+/// The error for a request id that this gateway has not issued yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NeverSent;
 
 /// A delivered value that was written through this gateway.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Response {
-    /// The learner that reported it first.
+    /// The learner that first reported the value as delivered.
     pub learner: LearnerId,
-    /// The ballot under which it was chosen, as a proposal number.
+    /// The ballot at which the value was chosen, as a proposal number.
     pub proposal_number: u64,
     /// The value, a JSON text.
     pub value: Bytes,
-    /// When the learner delivered it, in milliseconds since 1970.
+    /// When the learner delivered the value, in milliseconds since 1970.
     pub learned_at_ms: u64,
-    /// When this gateway received the report.
+    /// When this gateway received the report, in milliseconds since 1970.
     pub received_at_ms: u64,
-    /// Its index.
+    /// The value's index in the list.
     pub index: Index,
-    /// Its request.
+    /// The id of the request that wrote the value.
     pub request: CommandId,
 }
 
@@ -146,11 +150,11 @@ pub struct TaskStatus {
 pub struct GatewayHandle(pub mpsc::Sender<Input<ToGateway, Call>>);
 
 impl GatewayHandle {
-    /// Asks the task; `None` while the node stops.
+    /// Sends a call to the task and waits for the result. Returns `None` if the node is stopping.
     pub async fn ask<T>(&self, call: impl FnOnce(oneshot::Sender<T>) -> Call) -> Option<T> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, result) = oneshot::channel();
         self.0.send(Input::Call(call(reply))).await.ok()?;
-        answer.await.ok()
+        result.await.ok()
     }
 
     /// Sends a call that needs no reply. Returns whether the task still runs.
@@ -166,11 +170,13 @@ const INPUTS_PER_TURN: usize = 1024;
 #[derive(Debug)]
 struct Open {
     waiter: Option<Waiter>,
+    /// The values of a write to the list, or the one encoded key-value request. Empty for a
+    /// cancellation.
     values: Vec<Bytes>,
     since: Instant,
 }
 
-/// Who waits for an outcome.
+/// The caller that waits for a request's outcome.
 #[derive(Debug)]
 enum Waiter {
     Write(oneshot::Sender<Result<WriteReply, TooManyInFlight>>),
@@ -178,12 +184,12 @@ enum Waiter {
 }
 
 impl Waiter {
-    fn answer(self, id: CommandId, answer: WriteResult) {
+    fn reply(self, id: CommandId, result: WriteResult) {
         match self {
             Self::Write(reply) => {
-                super::answer(reply, Ok(WriteReply { id, answer: Some(answer) }));
+                super::answer(reply, Ok(WriteReply { id, answer: Some(result) }));
             }
-            Self::Cancel(done) => super::answer(done, answer),
+            Self::Cancel(done) => super::answer(done, result),
         }
     }
 }
@@ -196,30 +202,31 @@ struct Task {
     open: BTreeMap<CommandId, Open>,
     /// Bytes that the values in `open` take.
     open_bytes: usize,
-    /// The newest outcomes, oldest first. Each write adds one, and few callers ask for one.
+    /// The newest outcomes, oldest first. This is a queue instead of a map because every write adds
+    /// an entry, while lookups are rare.
     settled: VecDeque<(CommandId, WriteResult)>,
     responses: Responses,
-    /// The id that was given out last.
+    /// The request id that was issued last.
     newest: Option<CommandId>,
     /// The learner whose message is being handled.
     reporter: Option<LearnerId>,
     questions: Questions,
-    /// Messages to send at the end of the turn.
+    /// The messages to send after the current round of inputs.
     sends: Vec<Outbound>,
-    /// What the rest of the node was told last.
+    /// The break state that was last published to the rest of the node.
     cut_off: Break,
 }
 
-/// Memory that a value takes besides its bytes. It counts because one request can have ten thousand
-/// short values.
+/// The estimated memory of a value in addition to its bytes. This overhead matters because one
+/// request can have ten thousand short values.
 const VALUE_BYTES: usize = 128;
 
-/// Memory that `values` take.
+/// Estimates the memory, in bytes, that `values` occupy.
 fn bytes_of(values: &[Bytes]) -> usize {
     values.iter().map(|value| value.len() + VALUE_BYTES).sum()
 }
 
-/// Starts the task.
+/// Starts the gateway's task.
 pub fn start(shared: &Arc<Shared>, inbox: mpsc::Receiver<Input<ToGateway, Call>>) {
     let config = GatewayConfig { me: shared.me.id, settings: settings_of(&shared.config()) };
     let now = shared.clock.now();
@@ -293,6 +300,7 @@ impl Task {
         self.gateway.step(now, gateway::Input::ElectionTimeout(timeout), &mut self.out);
     }
 
+    /// Moves the unsent reads into `self.sends`.
     fn ask_questions(&mut self) {
         let gateway = self.shared.me.id;
         for (learner, questions) in self.questions.take() {
@@ -336,11 +344,13 @@ impl Task {
                     };
                     if let ToGateway::Leading { ballot } = &message {
                         self.shared.see_leader(*ballot);
-                        let detour = gateway::Input::Detour(self.shared.peers.leader_by_detour());
-                        self.gateway.step(now, detour, &mut self.out);
+                        let relay = gateway::Input::Detour(self.shared.peers.leader_by_detour());
+                        self.gateway.step(now, relay, &mut self.out);
                     }
                     let input = gateway::Input::Received { from, epoch, message };
                     self.gateway.step(now, input, &mut self.out);
+                    // Carry out the effects now, while `self.reporter` still names this message's
+                    // learner.
                     self.perform();
                 }
             }
@@ -355,6 +365,8 @@ impl Task {
         }
     }
 
+    /// Handles a learner's page, which is either the reply to a read or an announcement of the
+    /// term.
     fn on_page(&mut self, learner: NodeId, page: ReadPage) {
         let Some(term) = KnownTerms::announced(&page) else { return self.questions.on_page(page) };
         let serves_reads = first_learner(&self.shared) == Some(LearnerId(learner));
@@ -368,6 +380,8 @@ impl Task {
                 let write = Operation::Write { key, values: values.clone() }.with_pass(pass);
                 match self.submit(now, write, bytes_of(&values), timeout) {
                     Ok(id) => {
+                        // While the gateway refuses writes, let even a caller without `wait`
+                        // receive the refusal.
                         let waiter = if wait || self.gateway.refuses_writes() {
                             Some(Waiter::Write(reply))
                         } else {
@@ -386,7 +400,8 @@ impl Task {
                 match self.submit(now, change, request.len(), timeout) {
                     Ok(id) => {
                         self.newest = Some(id);
-                        let (waiter, values) = (Some(Waiter::Write(reply)), vec![request]);
+                        let waiter = Some(Waiter::Write(reply));
+                        let values = vec![request];
                         self.open_bytes += bytes_of(&values);
                         self.open.insert(id, Open { waiter, values, since: now });
                     }
@@ -404,11 +419,15 @@ impl Task {
             }
             Call::Read(learner, subject, reply) => self.questions.ask(learner, subject, reply),
             Call::Request(id, reply) => {
-                let settled = self.settled.iter().rfind(|(it, _)| *it == id).map(|it| it.1.clone());
+                let settled = self
+                    .settled
+                    .iter()
+                    .rfind(|(settled_id, _)| *settled_id == id)
+                    .map(|(_, result)| result.clone());
                 let pending = self.open.get(&id).map(|_| WriteResult::of(Outcome::Pending));
-                let is_ahead = self
-                    .newest
-                    .is_some_and(|it| it.session == id.session && it.sequence < id.sequence);
+                let is_ahead = self.newest.is_some_and(|newest| {
+                    newest.session == id.session && newest.sequence < id.sequence
+                });
                 let known = settled.or(pending);
                 let is_never_sent = known.is_none() && is_ahead;
                 super::answer(reply, if is_never_sent { Err(NeverSent) } else { Ok(known) });
@@ -429,6 +448,10 @@ impl Task {
         }
     }
 
+    /// Passes `operation` to the core, unless its `bytes` would exceed the memory limit.
+    ///
+    /// The limit does not apply to the only open request, to a lease renewal, or while the gateway
+    /// refuses writes anyway.
     fn submit(
         &mut self,
         now: Instant,
@@ -436,8 +459,8 @@ impl Task {
         bytes: usize,
         timeout: Duration,
     ) -> Result<CommandId, TooManyInFlight> {
-        let most = self.config.client.in_flight_bytes_max;
-        let is_full = self.open_bytes > 0 && self.open_bytes + bytes > most;
+        let bytes_max = self.config.client.in_flight_bytes_max;
+        let is_full = self.open_bytes > 0 && self.open_bytes + bytes > bytes_max;
         if is_full && !operation.is_renewal() && !self.gateway.refuses_writes() {
             return Err(TooManyInFlight::Bytes(self.open_bytes));
         }
@@ -445,49 +468,52 @@ impl Task {
     }
 
     fn perform(&mut self) {
-        // A message that cannot be sent has effects of its own.
+        // Loop, because `send` may refuse a message and so produce further effects.
         while !self.out.is_empty() {
             for effect in std::mem::take(&mut self.out) {
                 match effect {
                     Effect::Send(outbound) => self.send(outbound),
                     Effect::Event(event) => self.shared.ring.event(event),
-                    Effect::Done { id, answer } => self.done(id, answer),
+                    Effect::Done { id, answer } => self.on_done(id, answer),
                 }
             }
         }
     }
 
-    fn done(&mut self, id: CommandId, answer: WriteResult) {
+    /// Passes the outcome of the request `id` to its caller, and remembers it for later queries.
+    fn on_done(&mut self, id: CommandId, result: WriteResult) {
         let now = self.shared.clock.now();
         if let Some(open) = self.open.get_mut(&id) {
             if let Some(waiter) = open.waiter.take() {
-                waiter.answer(id, answer.clone());
-                self.shared.metrics.commit(now.since(open.since), answer.outcome);
+                waiter.reply(id, result.clone());
+                self.shared.metrics.commit(now.since(open.since), result.outcome);
             }
             // An unknown outcome may be corrected later, so the values are kept until then. A
             // cancellation has no values, and its outcome is never corrected.
-            if (answer.outcome != Outcome::Unknown || open.values.is_empty())
+            if (result.outcome != Outcome::Unknown || open.values.is_empty())
                 && let Some(open) = self.open.remove(&id)
             {
                 self.open_bytes -= bytes_of(&open.values);
-                self.respond(id, &answer, open.values);
+                self.respond(id, &result, open.values);
             }
         }
-        // The caller has the answer of the keys by now, and it may be long. For a reused
-        // idempotency key, it is only the first outcome.
-        let is_kept = matches!(answer.outcome, Outcome::KeyReused);
-        let keys = if is_kept { Bytes::copy_from_slice(&answer.keys) } else { Bytes::new() };
-        let answer = WriteResult { keys, ..answer };
-        self.settled.push_back((id, answer));
+        // Do not keep the store's result: the caller has received it by now, and it may be long.
+        // The exception is a reused idempotency key, for which it is only the short outcome of the
+        // first write.
+        let is_kept = matches!(result.outcome, Outcome::KeyReused);
+        let keys = if is_kept { Bytes::copy_from_slice(&result.keys) } else { Bytes::new() };
+        let result = WriteResult { keys, ..result };
+        self.settled.push_back((id, result));
         while self.settled.len() > self.config.client.requests_kept {
             self.settled.pop_front();
         }
     }
 
-    /// Remembers the values of a delivered command, once, even if several learners report it.
-    fn respond(&mut self, request: CommandId, answer: &WriteResult, values: Vec<Bytes>) {
-        let Some((first, values)) = appended(answer, values) else { return };
-        let Some((_, ballot)) = answer.chosen else { return };
+    /// Remembers the values that a delivered command has appended, for `/get-responses`. This
+    /// happens once per command, even if several learners report it.
+    fn respond(&mut self, request: CommandId, result: &WriteResult, values: Vec<Bytes>) {
+        let Some((first, values)) = appended(result, values) else { return };
+        let Some((_, ballot)) = result.chosen else { return };
         let Some(learner) = self.reporter.or_else(|| self.any_learner()) else { return };
         let at_ms = self.shared.clock.unix_ms();
         let kept = self.config.client.responses_kept;
@@ -513,11 +539,12 @@ impl Task {
 }
 
 impl Drop for Task {
-    /// The outcome of an open request is unknown: an attempt may still be under way.
+    /// Replies "unknown" to every waiting caller, because an attempt of its request may still
+    /// succeed.
     fn drop(&mut self) {
         for (id, open) in std::mem::take(&mut self.open) {
             if let Some(waiter) = open.waiter {
-                waiter.answer(id, WriteResult::of(Outcome::Unknown));
+                waiter.reply(id, WriteResult::of(Outcome::Unknown));
             }
         }
     }

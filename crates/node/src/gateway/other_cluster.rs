@@ -1,5 +1,5 @@
-//! Ignores messages from another cluster that has the same name. Links compare only names, so they
-//! accept them.
+//! Ignores messages from another cluster that has the same name. The links compare only cluster
+//! names, so they let such messages through.
 
 use paxosd_core::paxos::message::ToGateway;
 use paxosd_core::paxos::terms::KnownTerms;
@@ -8,11 +8,14 @@ use paxosd_core::types::{EpochId, Role};
 use super::Task;
 
 impl Task {
-    /// Whether to handle a message that was sent under `epoch`. Pages from another cluster are
-    /// emptied, so that whoever asked for them asks elsewhere at once.
+    /// Returns whether to handle a `message` that was sent in `epoch`.
+    ///
+    /// Read replies from another cluster are kept but emptied, so that the reader tries another
+    /// learner at once.
     pub(super) fn admits(&self, epoch: Option<EpochId>, message: &mut ToGateway) -> bool {
         let ours = self.gateway.epoch();
-        let is_foreign = ours.is_some_and(|ours| !epoch.is_some_and(|it| it.shares_cluster(&ours)));
+        let is_foreign =
+            ours.is_some_and(|ours| !epoch.is_some_and(|theirs| theirs.shares_cluster(&ours)));
         match message {
             ToGateway::Pages { pages, .. } if is_foreign => {
                 for page in pages {
@@ -20,10 +23,12 @@ impl Task {
                 }
             }
             ToGateway::Leading { .. } => {
-                // If our leader is silent, the cluster may have been formed again from scratch. A
-                // client goes on with the new one. A proposer cannot, and must be restarted.
-                let follows = self.shared.me.role == Role::Client && self.shared.leader().is_none();
-                if is_foreign && !follows {
+                // If this node's leader is silent, the cluster may have been formed again from
+                // scratch. A client node then continues with the new cluster. A proposer cannot,
+                // and must be restarted.
+                let may_switch =
+                    self.shared.me.role == Role::Client && self.shared.leader().is_none();
+                if is_foreign && !may_switch {
                     return false;
                 } else if is_foreign {
                     self.shared.terms.send_replace(KnownTerms::default());
@@ -34,7 +39,8 @@ impl Task {
                     self.shared.cluster.set_epoch(epoch.founded);
                 }
             }
-            // These contain command ids, which no other cluster knows.
+            // Notices and refusals refer to this gateway's command ids, which no other cluster
+            // knows.
             ToGateway::Notices { .. }
             | ToGateway::Refused { .. }
             | ToGateway::Abandoned { .. }

@@ -1,6 +1,7 @@
-//! Sends a gateway's reads to the learners, and matches their answers to the reads.
+//! Sends a gateway's short reads to the learners over their links, and matches the replies to the
+//! reads.
 //!
-//! Reads that wait for the same learner share a message.
+//! On the wire, such a read is a numbered `Question`. Reads for the same learner share a message.
 
 use std::collections::BTreeMap;
 
@@ -9,32 +10,36 @@ use paxosd_core::paxos::message::{Question, ReadPage, Subject};
 use paxosd_core::types::LearnerId;
 use tokio::sync::oneshot;
 
-/// Reads that may wait for answers. Further ones use HTTP.
+/// The maximum number of reads that may wait for replies. Further reads use HTTP.
 const WAITING_MAX: usize = 8192;
 
-/// Bytes of the questions in one message. The smallest allowed frame is twice as long. A read with
-/// a longer key uses HTTP.
+/// The maximum size of the reads in one message, which is half of the smallest allowed frame. A
+/// single read that is larger uses HTTP.
 const MESSAGE_BYTES_MAX: usize = 32 << 10;
 
-/// The most bytes that a question needs in a message besides its lookup.
+/// An upper bound on the bytes that a read needs in a message, in addition to its lookup.
 const QUESTION_BYTES: usize = 64;
 
-/// The reads that a gateway has sent or will send at the end of the turn.
+/// The reads that a gateway has sent over links, or will send after the current round of inputs.
 #[derive(Debug)]
 pub(super) struct Questions {
+    /// The number that was given to the most recent read.
     newest: u64,
     waiting: BTreeMap<u64, (LearnerId, oneshot::Sender<Option<Bytes>>)>,
     unsent: BTreeMap<LearnerId, Vec<Question>>,
 }
 
 impl Questions {
-    /// The first number is random. After a restart of the gateway, a learner that was stopped for a
-    /// while may still answer an old question, and its number must not match a new one.
+    /// Creates an empty table whose read numbers begin after `first`, which must be random.
+    ///
+    /// A learner that was paused may still reply to a read from before the gateway's restart. The
+    /// number of that reply must not match a new read.
     pub(super) fn new(first: u64) -> Self {
         Self { newest: first, waiting: BTreeMap::new(), unsent: BTreeMap::new() }
     }
 
-    /// Asks `learner`. The question is sent at the end of the turn.
+    /// Queues a read for `learner`. Replies `None` at once if the read is too large or too many
+    /// reads are waiting, so that the caller uses HTTP.
     pub(super) fn ask(
         &mut self,
         learner: LearnerId,
@@ -54,7 +59,7 @@ impl Questions {
         self.unsent.entry(learner).or_default().push(Question { number, subject });
     }
 
-    /// The messages to send now, each with its learner.
+    /// Removes the unsent reads, and returns them grouped into messages, each with its learner.
     pub(super) fn take(&mut self) -> Vec<(LearnerId, Vec<Question>)> {
         let mut messages = Vec::new();
         for (learner, mut questions) in std::mem::take(&mut self.unsent) {
@@ -71,13 +76,13 @@ impl Questions {
         messages
     }
 
-    /// Passes an answer to the caller that asked.
+    /// Passes a learner's reply to the caller of the matching read.
     pub(super) fn on_page(&mut self, ReadPage { number, body }: ReadPage) {
         let Some((_, reply)) = self.waiting.remove(&number) else { return };
         crate::answer(reply, body);
     }
 
-    /// The link to `learner` is down, so it will not answer.
+    /// Fails all reads that wait for `learner`, whose link has broken.
     pub(super) fn on_down(&mut self, learner: LearnerId) {
         self.unsent.remove(&learner);
         let (gone, rest) = std::mem::take(&mut self.waiting)
@@ -109,16 +114,16 @@ mod tests {
     }
 
     fn ask(questions: &mut Questions, of: LearnerId) -> oneshot::Receiver<Option<Bytes>> {
-        let (reply, told) = oneshot::channel();
+        let (reply, result) = oneshot::channel();
         let reading = Reading { linearizable: true, after: Index::ZERO, from: None, limit: 1 };
         questions.ask(of, Subject::Values(reading), reply);
-        told
+        result
     }
 
     #[test]
     fn a_question_is_sent_once_and_answered_by_its_number() {
         let mut questions = Questions::new(0);
-        let mut told = [ask(&mut questions, learner(7)), ask(&mut questions, learner(7))];
+        let mut result = [ask(&mut questions, learner(7)), ask(&mut questions, learner(7))];
         let [(to, sent)] = &questions.take()[..] else { panic!("not one message") };
         assert_eq!(*to, learner(7));
         let numbers: Vec<u64> = sent.iter().map(|it| it.number).collect();
@@ -128,10 +133,10 @@ mod tests {
         questions.on_page(ReadPage { number: 2, body: Some(body.clone()) });
         questions.on_page(ReadPage { number: 2, body: None });
         questions.on_page(ReadPage { number: 9, body: None });
-        assert!(told[0].try_recv().is_err());
-        assert_eq!(told[1].try_recv().unwrap(), Some(body));
+        assert!(result[0].try_recv().is_err());
+        assert_eq!(result[1].try_recv().unwrap(), Some(body));
         questions.on_page(ReadPage { number: 1, body: None });
-        assert_eq!(told[0].try_recv().unwrap(), None);
+        assert_eq!(result[0].try_recv().unwrap(), None);
     }
 
     #[test]
@@ -140,23 +145,23 @@ mod tests {
         ask(&mut earlier, learner(7));
         let asked: Vec<Question> = earlier.take().into_iter().flat_map(|it| it.1).collect();
         let mut questions = Questions::new(1 << 40);
-        let mut told = ask(&mut questions, learner(7));
+        let mut result = ask(&mut questions, learner(7));
         for Question { number, .. } in asked {
             questions.on_page(ReadPage { number, body: Some(Bytes::from_static(b"{}")) });
         }
-        assert!(told.try_recv().is_err());
+        assert!(result.try_recv().is_err());
     }
 
     #[test]
     fn questions_with_long_keys_take_several_messages_or_http() {
         let mut questions = Questions::new(0);
-        let mut told = [10_000, 10_000, MESSAGE_BYTES_MAX, 20_000, 1].map(|length| {
-            let (reply, told) = oneshot::channel();
+        let mut result = [10_000, 10_000, MESSAGE_BYTES_MAX, 20_000, 1].map(|length| {
+            let (reply, result) = oneshot::channel();
             let lookup = Bytes::from(vec![0; length]);
             questions.ask(learner(7), Subject::Keys { linearizable: true, lookup }, reply);
-            told
+            result
         });
-        assert_eq!(told[2].try_recv().unwrap(), None);
+        assert_eq!(result[2].try_recv().unwrap(), None);
         assert_eq!(questions.take().iter().map(|it| it.1.len()).collect::<Vec<_>>(), [2, 2]);
     }
 
@@ -174,9 +179,10 @@ mod tests {
     #[test]
     fn waiting_questions_are_limited_and_abandoned_ones_do_not_count() {
         let mut questions = Questions::new(0);
-        let mut told: Vec<_> = (0..WAITING_MAX).map(|_| ask(&mut questions, learner(7))).collect();
+        let mut result: Vec<_> =
+            (0..WAITING_MAX).map(|_| ask(&mut questions, learner(7))).collect();
         assert_eq!(ask(&mut questions, learner(7)).try_recv().unwrap(), None);
-        told.truncate(WAITING_MAX / 2);
+        result.truncate(WAITING_MAX / 2);
         assert!(ask(&mut questions, learner(7)).try_recv().is_err());
         assert_eq!(questions.waiting.len(), WAITING_MAX / 2 + 1);
     }

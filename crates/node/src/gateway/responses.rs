@@ -10,12 +10,12 @@ use paxosd_core::types::Index;
 
 use super::Response;
 
-/// Bytes of the values that are kept. The newest value is always kept. After a restart, a learner
-/// returns as many.
+/// The maximum total size of the kept values. The newest value is kept whatever its size. A learner
+/// applies the same limit when it restores the values after a restart.
 const BYTES_MAX: usize = 4 << 20;
 
-/// The values that a command has appended, with the index of the first. `sent` has the values of a
-/// write to the list, or the one encoded request to the keys.
+/// Returns the index of the first value that a command has appended, and these values. `sent`
+/// contains either the values of a write to the list, or one encoded key-value request.
 pub(super) fn appended(result: &WriteResult, sent: Vec<Bytes>) -> Option<(Index, Vec<Bytes>)> {
     if let Outcome::Applied { first, .. } = result.outcome {
         return Some((first, sent));
@@ -27,16 +27,16 @@ pub(super) fn appended(result: &WriteResult, sent: Vec<Bytes>) -> Option<(Index,
     };
     let values = extras.values(receipt.succeeded);
     let first = values.iter().fold(receipt.last_index.next(), |index, _| index.previous());
-    // Copies, because a slice would hold the whole request.
-    let copies = values.iter().map(|it| Bytes::copy_from_slice(&Named::json_of(it.clone())));
+    // Copy the values, because a slice would pin the entire request.
+    let copies = values.iter().map(|value| Bytes::copy_from_slice(&Named::json_of(value.clone())));
     (!receipt.is_repeat).then(|| (first, copies.collect()))
 }
 
-/// The responses, oldest first.
+/// The newest delivered values of this gateway, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct Responses {
     kept: VecDeque<Response>,
-    /// Bytes of their values.
+    /// The total size of the kept values.
     bytes: usize,
 }
 

@@ -7,7 +7,8 @@ use paxosd_core::types::{FormatVersion, NodeId};
 use super::Task;
 
 impl Task {
-    /// Sends a message at the end of the turn, or returns its commands at once.
+    /// Queues a message for sending. If its receiver is too old to decode the commands in it,
+    /// passes a refusal to the core instead.
     pub(super) fn send(&mut self, outbound: Outbound) {
         let peers = &self.shared.peers;
         let refusal = refusal(&outbound, |node, format| peers.is_too_old(node, || format));
@@ -17,8 +18,9 @@ impl Task {
     }
 }
 
-/// The refusal of requests to the keys whose receiver is too old for them. The link would only drop
-/// the message, and the callers would wait for nothing.
+/// Returns the refusal that stands in for the proposer's reply, if `outbound` submits commands that
+/// the proposer is too old to decode. Otherwise the link would silently drop the message, and the
+/// callers would wait until their timeout.
 fn refusal(
     outbound: &Outbound,
     is_too_old: impl FnOnce(NodeId, FormatVersion) -> bool,
@@ -45,7 +47,8 @@ mod tests {
 
     #[test]
     fn only_requests_to_the_keys_are_refused_for_an_old_proposer() {
-        let (old, session) = (NodeId::new(1).unwrap(), SessionId(Uuid::from_u128(7)));
+        let old = NodeId::new(1).unwrap();
+        let session = SessionId(Uuid::from_u128(7));
         let refused = |operation| {
             let id = CommandId { session, sequence: Sequence(3) };
             let command = Command { id, lowest_open: Sequence(1), origin: old, operation };
@@ -59,7 +62,8 @@ mod tests {
         let write = Operation::Write { key: None, values: vec![Bytes::from_static(b"1")] };
         assert_eq!(refused(write), None);
         let (id, refusal) = refused(Operation::Keys { request: Bytes::new() }).unwrap();
-        let (proposer, reason) = (ProposerId(old), RejectReason::OldPrograms);
+        let proposer = ProposerId(old);
+        let reason = RejectReason::OldPrograms;
         assert_eq!(refusal, ToGateway::Refused { proposer, number: 5, ids: vec![id], reason });
     }
 }

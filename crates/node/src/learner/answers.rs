@@ -1,5 +1,5 @@
-//! The part of the learner's task that serves reads. The core decides which reads to let in, and
-//! when each may be answered.
+//! The part of the learner's task that serves reads. The core decides which reads to admit, and
+//! when each one may be served.
 
 use std::time::Duration;
 
@@ -14,12 +14,12 @@ use super::read::{SHORT_BYTES_MAX, short};
 use super::{Asker, Task, TooManyReads};
 use crate::answer;
 
-/// How long a read from a gateway is kept. The gateway itself gives up much earlier.
+/// How long a gateway's read is kept waiting. The gateway itself gives up much earlier.
 const GATEWAY_TIMEOUT: Duration = Duration::from_secs(5);
 
 type Reply<T> = oneshot::Sender<Result<T, TooManyReads>>;
 
-/// A read that waits for its answer.
+/// A read that waits for a quorum round, or for an index to be delivered.
 pub(super) struct Waiting {
     read: Read,
     since: Instant,
@@ -28,16 +28,18 @@ pub(super) struct Waiting {
 /// What is read, and for whom.
 enum Read {
     Values(Reading, Asker),
-    /// Some keys for a gateway, with the number of its question.
+    /// A key lookup for a gateway, with the number that the gateway gave the read.
     Lookup(Lookup, NodeId, u64),
+    /// The outcome of a command, for an HTTP handler.
     Outcome(CommandId, Reply<Known>),
+    /// A copy of the key-value store, for an HTTP handler.
     Store(Reply<Store>),
-    /// The hub wants to know that the learner is up to date.
+    /// The hub's check that the learner is up to date.
     Confirmation,
 }
 
 impl Task {
-    /// A gateway asks over its link.
+    /// Handles a read that a gateway has sent over its link.
     pub(super) fn on_question(&mut self, now: Instant, gateway: NodeId, question: Question) {
         let Question { number, subject } = question;
         let asker = Asker::Gateway { gateway, number };
@@ -47,13 +49,14 @@ impl Task {
         };
         match lookup {
             Ok(lookup) if !self.is_long(&lookup) => {
-                self.on_ask(now, linearizable, lookup, (gateway, number));
+                self.on_ask(now, linearizable, lookup, gateway, number);
             }
             Ok(_) | Err(_) => self.decline(asker),
         }
     }
 
-    /// Somebody reads values. An HTTP handler has checked already that the learner admits its read.
+    /// Handles a read of list values. An HTTP handler has already checked that the learner may
+    /// serve, so only a gateway's read is checked here.
     pub(super) fn on_read(&mut self, now: Instant, reading: Reading, asker: Asker) {
         let is_refused = matches!(asker, Asker::Gateway { .. }) && !self.admits_questions();
         if is_refused || self.is_full() {
@@ -67,13 +70,14 @@ impl Task {
         }
     }
 
-    /// A gateway looks up keys.
+    /// Handles a gateway's key lookup.
     pub(super) fn on_ask(
         &mut self,
         now: Instant,
         linearizable: bool,
         lookup: Lookup,
-        (gateway, number): (NodeId, u64),
+        gateway: NodeId,
+        number: u64,
     ) {
         let read = Read::Lookup(lookup, gateway, number);
         if !self.admits_questions() || self.is_full() {
@@ -85,7 +89,7 @@ impl Task {
         }
     }
 
-    /// A handler asks what became of a command.
+    /// Handles an HTTP handler's query for the outcome of the command `request`.
     pub(super) fn on_look_up(&mut self, now: Instant, request: CommandId, reply: Reply<Known>) {
         if self.is_full() {
             answer(reply, Err(TooManyReads));
@@ -94,7 +98,7 @@ impl Task {
         }
     }
 
-    /// A handler asks for a copy of the keys.
+    /// Handles an HTTP handler's request for a copy of the key-value store.
     pub(super) fn on_keys(&mut self, now: Instant, linearizable: bool, reply: Reply<Store>) {
         if !linearizable {
             answer(reply, Ok(self.keys()));
@@ -105,27 +109,32 @@ impl Task {
         }
     }
 
-    /// The hub begins a round. It has one at a time, so the limit on waiting reads does not count.
+    /// Begins a quorum round for the hub. The hub has only one round at a time, so it is exempt
+    /// from the limit on waiting reads.
     pub(super) fn confirm_for_hub(&mut self, now: Instant) {
         self.await_round(now, Index::ZERO, Read::Confirmation);
     }
 
-    /// The learner has every write that was answered before this read arrived.
+    /// Handles the end of a quorum round: the learner now has every write that was confirmed before
+    /// the read `token` arrived.
     pub(super) fn on_ready(&mut self, token: ReadToken, index: Index) {
         if let Some(waiting) = self.reads.on_ready(token, index) {
             self.answer_waiting(waiting);
         }
     }
 
-    /// Answers the reads whose index has been delivered.
+    /// Serves the reads that wait for an index that has now been delivered.
     pub(super) fn answer_delivered(&mut self) {
         while let Some(waiting) = self.reads.pop_delivered(self.tail.delivered()) {
             self.answer_waiting(waiting);
         }
     }
 
-    /// Whether the learner may serve is checked here, and not when the question arrives: it may
-    /// find a fault in this very turn. The gateway then asks over HTTP and gets the reason.
+    /// Sends the collected replies to the gateways.
+    ///
+    /// Faults are checked here instead of when a read arrives, because the learner may have found
+    /// one since then. The reply is then emptied, so the gateway retries over HTTP and gets the
+    /// reason.
     pub(super) fn send_pages(&mut self) {
         let learner = LearnerId(self.shared.me.id);
         let epoch = self.learner.epoch();
@@ -148,14 +157,15 @@ impl Task {
         }
     }
 
-    /// Drops all reads that wait. Their callers turn to other learners.
+    /// Drops all waiting reads. Their callers then try other learners.
     pub(super) fn decline_waiting(&mut self) {
         self.reads = ReadQueue::default();
     }
 
-    /// Whether the learner takes reads that gateways send over their links.
+    /// Returns whether the learner accepts reads that gateways send over their links.
     fn admits_questions(&self) -> bool {
-        // The learner may have caught up in this turn, but readers see its values only afterwards.
+        // Use the published state: the learner may have caught up just now, but readers see its
+        // values only after they are published.
         let has_caught_up = *self.published.caught_up.borrow();
         Readiness { has_caught_up, ..self.learner.readiness() }.admit(ReadKind::OverLink).is_ok()
     }
@@ -163,20 +173,22 @@ impl Task {
     /// Whether the limit on waiting reads is reached. Reads whose callers have disconnected do not
     /// count.
     fn is_full(&mut self) -> bool {
-        let most = self.shared.config().learner.read_waiters_max;
-        if self.reads.waiting() >= most {
+        let waiting_max = self.shared.config().learner.read_waiters_max;
+        if self.reads.waiting() >= waiting_max {
             self.forget_abandoned();
         }
-        self.reads.waiting() >= most
+        self.reads.waiting() >= waiting_max
     }
 
-    /// Whether the lookup would take too long for this task, or its answer be too long for a link.
-    /// This is checked before the quorum round too, so that the gateway need not wait for two.
+    /// Returns whether `lookup` would block this task for too long, or its result would be too long
+    /// for a link. This is also checked before the quorum round, so that a gateway that must retry
+    /// over HTTP does not wait for two rounds.
     fn is_long(&self, lookup: &Lookup) -> bool {
         self.learner.log().is_some_and(|log| !log.store().is_short(lookup, SHORT_BYTES_MAX))
     }
 
-    /// Answers `read` when the acceptors have confirmed it, and the index `after` is delivered.
+    /// Starts a quorum round for `read`, which is served once the round has ended and the index
+    /// `after` is delivered.
     fn await_round(&mut self, now: Instant, after: Index, read: Read) {
         let input = self.reads.push_linearizable(after, Waiting { read, since: now });
         self.learner.step(now, input, &mut self.out);
@@ -192,7 +204,8 @@ impl Task {
                 let plan = self.tail.plan(self.marks.all(), &reading);
                 match asker {
                     Asker::Handler(reply) => answer(reply, Ok(plan)),
-                    // Only over HTTP does a gateway say whether it checks users.
+                    // A gateway can state that it enforces users only over HTTP, so decline reads
+                    // over links.
                     Asker::Gateway { .. } if self.are_users_enabled() => self.decline(asker),
                     Asker::Gateway { gateway, number } => {
                         self.pages
@@ -203,7 +216,7 @@ impl Task {
             Read::Lookup(lookup, gateway, number) => {
                 let log = self.learner.log().filter(|_| !self.is_long(&lookup));
                 let found = log.map(|log| log.store().look_up(&lookup).to_bytes());
-                // A long answer needs a memory budget, and only HTTP has one.
+                // A long result needs a memory budget, which only HTTP responses have.
                 let body = found.filter(|found| found.len() <= SHORT_BYTES_MAX);
                 self.pages.push(gateway, ReadPage { number, body });
             }
@@ -212,6 +225,7 @@ impl Task {
         }
     }
 
+    /// Refuses a read. A gateway gets an empty reply, which makes it retry over HTTP.
     pub(super) fn decline(&mut self, asker: Asker) {
         match asker {
             Asker::Handler(reply) => answer(reply, Err(TooManyReads)),
@@ -221,14 +235,14 @@ impl Task {
         }
     }
 
-    /// A copy of the keys. It shares the memory.
+    /// Returns a copy-on-write copy of the key-value store.
     fn keys(&self) -> Store {
         self.learner.log().map(|log| log.store().clone()).unwrap_or_default()
     }
 }
 
 impl Waiting {
-    /// Whether nobody waits for the answer any more.
+    /// Returns whether the read's caller has stopped waiting.
     fn is_abandoned(&self, now: Instant) -> bool {
         match &self.read {
             Read::Values(_, Asker::Handler(reply)) => reply.is_closed(),

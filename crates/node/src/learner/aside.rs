@@ -1,6 +1,9 @@
-//! Takes long turns on another thread. The learner may share its thread with a leader, whose
-//! heartbeats must go on while a million keys are deleted. A deputy answers renewals meanwhile,
-//! and probes get the status from before the turn.
+//! Runs the learner's long turns on another thread.
+//!
+//! The learner may share its runtime thread with a leader, whose heartbeats must continue while the
+//! learner deletes a million keys. During such a turn, a *renewal responder* replies to lease
+//! renewals, and status requests get the status from before the turn. All other inputs are held
+//! back.
 
 use std::collections::VecDeque;
 use std::future::pending;
@@ -19,19 +22,22 @@ use crate::Shared;
 use crate::inbox::{Input, Received};
 use crate::wakeups::Wakeup;
 
-/// The most inputs that wait for the end of a long turn. Messages also keep their memory permits.
+/// The maximum number of inputs that are held back during a long turn. Held messages also keep
+/// their memory permits.
 const HELD_MAX: usize = 1 << 16;
 
-/// Within a shorter turn, a question for the status waits for the new one.
+/// For this long after a long turn begins, a status request waits for the turn to end. After that,
+/// it gets the status from before the turn.
 const OLD_STATUS_AFTER: Duration = Duration::from_millis(50);
 
-/// How long the old status then answers. A longer turn hangs, and probes must notice that.
+/// How long the status from before the turn is served. A turn that takes even longer is stuck, and
+/// health probes must notice that.
 const OLD_STATUS_FOR: Duration = Duration::from_secs(60);
 
-/// Where the inputs of the turns come from.
+/// The source of the learner's inputs: its inbox, and the inputs that were held back.
 pub(super) struct Turns {
     pub(super) inbox: mpsc::Receiver<Input<ToLearner, Call>>,
-    /// The inputs that arrived during a long turn. They come before the inbox.
+    /// The inputs that arrived during a long turn. They are handled before those in the inbox.
     held: VecDeque<Input<ToLearner, Call>>,
     /// The inputs of the next turn.
     pub(super) inputs: Vec<Input<ToLearner, Call>>,
@@ -42,8 +48,10 @@ impl Turns {
         Self { inbox, held: VecDeque::new(), inputs: Vec::new() }
     }
 
-    /// Lets other tasks run between turns of held inputs. Inside [`Turns::receive`], this would let
-    /// a deadline in the past win each time.
+    /// Yields to other tasks between two turns of held inputs.
+    ///
+    /// This must not happen inside [`Turns::receive`]: a deadline in the past would then win the
+    /// race against the inputs every time.
     pub(super) async fn give_way(&mut self) {
         if !self.held.is_empty() {
             tokio::task::yield_now().await;
@@ -60,16 +68,19 @@ impl Turns {
         self.held.shrink_to(2 * self.held.len());
     }
 
-    /// Shows new inputs to `deputy`, and holds them for the learner. Answers with `status`, if
-    /// there is one. Cancel-safe.
+    /// Receives inputs during a long turn, passes them to `responder`, and holds them for the
+    /// learner. Replies to status requests if `status` is `Some`. Returns when no more inputs can
+    /// be held, or the inbox is closed. Cancel-safe.
     async fn serve(
         &mut self,
         mut deputy: Option<&mut Deputy>,
         status: Option<&LearnerStatus>,
         shared: &Shared,
     ) {
-        self.held =
-            mem::take(&mut self.held).into_iter().filter_map(|it| unanswered(it, status)).collect();
+        self.held = mem::take(&mut self.held)
+            .into_iter()
+            .filter_map(|input| unanswered(input, status))
+            .collect();
         loop {
             if let Some(deputy) = &mut deputy {
                 let mut out = Vec::new();
@@ -78,9 +89,9 @@ impl Turns {
                 let sent = |effect| if let Effect::Send(sent) = effect { Some(sent) } else { None };
                 shared.send_now(Some(deputy.epoch()), out.into_iter().filter_map(sent).collect());
             }
-            self.held.extend(self.inputs.drain(..).filter_map(|it| unanswered(it, status)));
-            let most = INPUTS_PER_TURN.min(HELD_MAX - self.held.len());
-            if self.inbox.recv_many(&mut self.inputs, most).await == 0 {
+            self.held.extend(self.inputs.drain(..).filter_map(|input| unanswered(input, status)));
+            let limit = INPUTS_PER_TURN.min(HELD_MAX - self.held.len());
+            if self.inbox.recv_many(&mut self.inputs, limit).await == 0 {
                 return;
             }
         }
@@ -88,18 +99,23 @@ impl Turns {
 }
 
 impl Task {
-    /// Whether the turn with these `inputs` may deliver a slot or read a revision that takes long.
+    /// Returns whether the turn with these `inputs` may take long, because it delivers an expensive
+    /// slot or reads a large revision for a watch.
     pub(super) fn expects_long_turn(&mut self, inputs: &[Input<ToLearner, Call>]) -> bool {
-        let long = messages(inputs).filter_map(|it| self.learner.long_slot_in(&it.message));
-        self.long_slot = long.fold(self.long_slot, Ord::max);
+        let long_slots =
+            messages(inputs).filter_map(|input| self.learner.long_slot_in(&input.message));
+        self.long_slot = long_slots.fold(self.long_slot, Ord::max);
         self.watches.needs_long_turn
             || self.learner.log().is_some_and(|log| log.slot() < self.long_slot)
     }
 
-    /// Like [`Task::begin_turn`], and delivers what is chosen. Returns `None` if the node stops.
+    /// Like [`Task::begin_turn`], but runs on another thread, and also delivers the chosen slots
+    /// there. Returns `None` if the node is stopping.
     pub(super) async fn begin_aside(mut self, wakeup: Wakeup, turns: &mut Turns) -> Option<Self> {
-        let (runtime, shared) = (Handle::current(), self.shared.clone());
-        let (mut inputs, (appoint, appointed)) = (mem::take(&mut turns.inputs), oneshot::channel());
+        let runtime = Handle::current();
+        let shared = self.shared.clone();
+        let mut inputs = mem::take(&mut turns.inputs);
+        let (responder_sender, responder_receiver) = oneshot::channel();
         let status = self.learner.status();
         let turn = async move {
             let _guard = self.shared.failed.on_panic("learner");
@@ -107,7 +123,7 @@ impl Task {
             if let Some(deputy) = &mut deputy {
                 show(deputy, &inputs);
             }
-            crate::answer(appoint, deputy);
+            crate::answer(responder_sender, deputy);
             let now = self.begin_turn(wakeup, &mut inputs)?;
             self.learner.flush(now, &mut self.out);
             self.perform().await;
@@ -117,11 +133,13 @@ impl Task {
         let turn = Box::pin(turn.in_current_span());
         let mut deputy = None;
         let meanwhile = async {
-            if let Ok(Some(appointed)) = appointed.await {
-                show(deputy.insert(appointed), &turns.held);
+            if let Ok(Some(created)) = responder_receiver.await {
+                show(deputy.insert(created), &turns.held);
             }
-            for (length, status) in [(OLD_STATUS_AFTER, None), (OLD_STATUS_FOR, Some(&status))] {
-                timeout(length, turns.serve(deputy.as_mut(), status, &shared)).await.unwrap_or(());
+            for (duration, status) in [(OLD_STATUS_AFTER, None), (OLD_STATUS_FOR, Some(&status))] {
+                timeout(duration, turns.serve(deputy.as_mut(), status, &shared))
+                    .await
+                    .unwrap_or(());
             }
             turns.serve(deputy.as_mut(), None, &shared).await;
             pending().await
@@ -132,14 +150,16 @@ impl Task {
             never = meanwhile => never,
         };
         if deputy.is_some() {
-            // It may be the last owner of the keys of a large lease.
+            // Drop the responder on another thread: it may be the last owner of a large lease's
+            // keys, and freeing them takes long.
             shared.tracker.spawn_blocking(move || drop(deputy));
         }
         task
     }
 }
 
-/// Answers `input` with `status` if it asks for that, and returns it otherwise.
+/// Replies with `status` if `input` is a status request and `status` is `Some`. Otherwise returns
+/// `input`.
 fn unanswered(
     input: Input<ToLearner, Call>,
     status: Option<&LearnerStatus>,
@@ -154,7 +174,7 @@ fn unanswered(
 }
 
 fn show<'a>(deputy: &mut Deputy, inputs: impl IntoIterator<Item = &'a Input<ToLearner, Call>>) {
-    messages(inputs).for_each(|it| deputy.step(it.epoch, &it.message));
+    messages(inputs).for_each(|received| deputy.step(received.epoch, &received.message));
 }
 
 fn messages<'a>(
@@ -162,7 +182,7 @@ fn messages<'a>(
 ) -> impl Iterator<Item = &'a Received<ToLearner>> {
     inputs
         .into_iter()
-        .flat_map(|it| if let Input::Messages(all) = it { all.waiting() } else { &[] })
+        .flat_map(|input| if let Input::Messages(all) = input { all.waiting() } else { &[] })
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
-//! The file that marks a learner's directory until the learner has caught up once.
+//! The marker file that stays in a learner's directory until the learner has caught up once.
 //!
-//! Without it, a new learner that restarts halfway would look like one that was only away.
+//! Without the marker, a new learner that restarts halfway would look like a complete learner that
+//! was only offline, and would serve stale reads too early.
 
 use std::fs::{self, File};
 use std::io;
@@ -9,16 +10,16 @@ use std::path::{Path, PathBuf};
 use paxosd_core::paxos::learner::Learner;
 use tracing::warn;
 
-/// The name of the file. It is empty, and older programs ignore it.
+/// The name of the marker file. The file is empty, and older binaries ignore it.
 const NAME: &str = "catching-up";
 
-/// The file, while it exists.
+/// A marker file that exists on disk.
 #[derive(Debug)]
 pub(super) struct Marker(PathBuf);
 
 impl Marker {
-    /// Tells `learner` whether its directory is marked, and marks it if the learner must catch up.
-    /// Call this before the learner writes to its log.
+    /// Tells `learner` whether its directory is marked, and creates the marker if the learner must
+    /// catch up. Returns the marker in that case. Call this before the learner writes to its log.
     pub(super) fn restore(
         directory: &Path,
         learner: &mut Learner,
@@ -34,8 +35,10 @@ impl Marker {
         Ok(Some(Self(path)))
     }
 
-    /// Removes the file. Blocks. If the file stays, or a crash brings it back, the learner only
-    /// needs a quorum of acceptors again after its next start.
+    /// Removes the file. Blocks.
+    ///
+    /// A failure is harmless, and so is a crash that brings the file back: after its next start,
+    /// the learner only has to catch up with a quorum of acceptors again.
     pub(super) fn remove(self) {
         if let Err(error) = fs::remove_file(&self.0) {
             warn!(%error, path = %self.0.display(), "cannot remove the file");

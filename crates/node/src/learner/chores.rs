@@ -1,5 +1,5 @@
-//! Runs the chores of a learner's log on a thread of their own, so that the log never waits for a
-//! checkpoint.
+//! Runs the background jobs of a learner's log, such as checkpoints and deletions, on a separate
+//! thread, so that appending never waits for them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,27 +11,28 @@ use paxosd_core::paxos::journal::StorageError;
 use paxosd_core::paxos::log_file::Chore;
 use paxosd_storage::{Directory, Reader};
 
-/// After a chore has failed, there is a pause of so many times as long as it took, and at least
-/// this long. Each attempt on a full disk takes the last space from others.
+/// After a job has failed, the next one waits for this multiple of the time that the failed job
+/// took, but at least [`PAUSE_MIN`]. Each attempt on a full disk takes the last free space away
+/// from other writers.
 const PAUSE_FACTOR: u32 = 9;
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 
-/// The learner's directory, which one chore at a time borrows.
+/// Runs one background job at a time, and lends it the learner's directory.
 #[derive(Debug)]
 pub(super) struct Chores {
-    /// Absent while a chore runs.
+    /// `None` while a job is running and has borrowed the directory.
     directory: Option<Directory>,
     reader: Reader,
     running: Option<Running>,
-    /// After a chore has failed, the next one waits until then.
+    /// After a job has failed, the time until which the next one must wait.
     pause_until: Option<Instant>,
 }
 
 #[derive(Debug)]
 struct Running {
-    /// It returns the chore if no step is left.
+    /// The thread returns the directory, and the job if all its steps are done.
     thread: JoinHandle<(Directory, Result<Option<Chore>, StorageError>)>,
-    /// The thread sets it when it is done. The owner sets it to cancel the chore.
+    /// Set by the thread when it is done, or by the owner to cancel the job.
     is_over: Arc<AtomicBool>,
     begun: Instant,
 }
@@ -45,28 +46,30 @@ impl Chores {
         self.running.is_none()
     }
 
-    /// Whether the next chore may begin.
+    /// Returns whether no job is running, and the pause after a failure is over.
     pub(super) fn is_ready(&self) -> bool {
         self.is_idle() && self.pause_until.is_none_or(|until| until <= Instant::now())
     }
 
-    /// Begins `chore`, and calls `wake` when it is done. No other one may be running.
+    /// Starts `job` on a new thread, which calls `wake` when it is done. No other job may be
+    /// running.
     pub(super) fn begin(
         &mut self,
         mut chore: Chore,
         wake: impl FnOnce() + Send + 'static,
     ) -> anyhow::Result<()> {
         let mut directory = self.directory.take().expect("there is one chore at a time");
-        let (reader, is_over) = (self.reader.clone(), Arc::new(AtomicBool::new(false)));
+        let reader = self.reader.clone();
+        let is_over = Arc::new(AtomicBool::new(false));
         let flag = Arc::clone(&is_over);
         let work = move || {
-            let mut is_left = Ok(true);
-            while matches!(is_left, Ok(true)) && !flag.load(Ordering::Acquire) {
-                is_left = chore.step(&mut directory, &reader);
+            let mut has_more_steps = Ok(true);
+            while matches!(has_more_steps, Ok(true)) && !flag.load(Ordering::Acquire) {
+                has_more_steps = chore.step(&mut directory, &reader);
             }
             flag.store(true, Ordering::Release);
             wake();
-            (directory, is_left.map(|is_left| (!is_left).then_some(chore)))
+            (directory, has_more_steps.map(|has_more_steps| (!has_more_steps).then_some(chore)))
         };
         let thread = thread::Builder::new().name("chores".to_owned()).spawn(work);
         self.running = Some(Running {
@@ -77,21 +80,23 @@ impl Chores {
         Ok(())
     }
 
-    /// The chore that is done, if one is.
+    /// Returns the job that has finished, if there is one, without waiting.
     pub(super) fn take_done(&mut self) -> Result<Option<Chore>, StorageError> {
-        let is_over =
-            |it: &mut Running| it.is_over.load(Ordering::Acquire) || it.thread.is_finished();
+        let is_over = |running: &mut Running| {
+            running.is_over.load(Ordering::Acquire) || running.thread.is_finished()
+        };
         self.running.take_if(is_over).map_or(Ok(None), |running| self.join(running))
     }
 
-    /// Cancels the chore that runs. Returns it if it was done already: its files count then.
+    /// Cancels the running job, and waits for its thread. Returns the job if it had already
+    /// finished, because its files are then valid and the log must take them over.
     pub(super) fn cancel(&mut self) -> Result<Option<Chore>, StorageError> {
         let Some(running) = self.running.take() else { return Ok(None) };
         running.is_over.store(true, Ordering::Release);
         self.join(running)
     }
 
-    /// The directory, while no chore runs.
+    /// Returns the directory. Panics if a job is running.
     pub(super) const fn directory(&mut self) -> &mut Directory {
         self.directory.as_mut().expect("no chore runs")
     }
@@ -108,7 +113,8 @@ impl Chores {
 
 impl Drop for Chores {
     fn drop(&mut self) {
-        // The directory must be free when the learner has stopped. An error does not matter now.
+        // Wait for the job, so that the directory is unlocked once the learner has stopped. An
+        // error no longer matters.
         drop(self.cancel());
     }
 }
@@ -132,7 +138,8 @@ mod tests {
         let segments = directory.segments(1 << 20).unwrap();
         let reader = segments.reader();
         let (mut log, _) = LogFile::open(directory.storage_id(), segments, None).unwrap();
-        let (mut chores, (wake, woken)) = (Chores::new(directory, reader), mpsc::sync_channel(1));
+        let mut chores = Chores::new(directory, reader);
+        let (wake, woken) = mpsc::sync_channel(1);
         let tidying = log.next_chore(Retention::default(), 0).unwrap();
         chores.begin(tidying, move || wake.send(()).unwrap()).unwrap();
         woken.recv().unwrap();

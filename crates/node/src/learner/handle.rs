@@ -21,48 +21,53 @@ use super::log_writer::Progress;
 use super::read::{PieceBudget, Plan};
 use crate::inbox::Input;
 
-/// The most watches of older client nodes at one learner. Each takes a connection, and reads
-/// need some too.
+/// The maximum number of watches that older client nodes may have at one learner. Each such watch
+/// takes a connection, and some connections must remain for reads.
 pub const WATCHES_MAX: usize = 2000;
 
-/// What the rest of the node asks of the learner's task.
+/// A request to the learner's task from the rest of the node.
 #[derive(Debug)]
 pub enum Call {
-    /// Read values. The answer comes as soon as the read may be served.
+    /// Reads list values. The reply is sent as soon as the read may be served.
     Read(Reading, Asker),
-    /// Look up a key for a gateway, which gave the question this number. If the flag is set, with
-    /// every change that was answered before.
+    /// Looks up keys for a gateway. The fields are whether the read is linearizable, the lookup,
+    /// the gateway, and the number that it gave the read.
     Ask(bool, Lookup, NodeId, u64),
-    /// What became of a command. The answer comes when everything that was acknowledged before is
-    /// delivered.
+    /// Requests the outcome of a command. This is a linearizable read.
     LookUp(CommandId, oneshot::Sender<Result<Known, TooManyReads>>),
-    /// The keys, as they are now. If the flag is set, with every write that was answered before.
+    /// Requests a copy of the key-value store. If the flag is set, the read is linearizable.
     Keys(bool, oneshot::Sender<Result<Store, TooManyReads>>),
-    /// Open a channel to the hub, unless it has too many.
+    /// Opens a channel to the hub. The reply is `None` if the hub has too many channels.
     OpenChannel(oneshot::Sender<Option<HubChannel>>),
-    /// Messages of a client node on its channel.
+    /// Passes a client node's messages to the hub.
     ToHub(ChannelId, Vec<ToHub>),
-    /// Where these values are. The caller already knows that it may read them.
+    /// Requests the location of the values from the first index up to but excluding the second. The
+    /// caller must already know that it may read them.
     Find(Index, Index, oneshot::Sender<Plan>),
-    /// Where everything is that was delivered from this index on.
+    /// Requests the location, on disk and in memory, of all values from this index on.
     Search(Index, oneshot::Sender<Search>),
-    /// A hint that an acceptor voted: ask that acceptor.
+    /// A hint that this acceptor has voted. The learner asks it for its votes.
     Hint(AcceptorId),
-    /// Report the state.
+    /// Requests the learner's status.
     Status(oneshot::Sender<LearnerStatus>),
-    /// Delivered slots for another learner, read from disk.
+    /// A background thread has read these delivered slots from disk for another learner.
     Entries(LearnerId, Vec<Accepted>),
-    /// A part of a snapshot for another learner, read from disk, with the length of the whole.
+    /// A background thread has read a part of a snapshot for another learner. The number is the
+    /// length of the entire snapshot.
     Part(LearnerId, SnapshotPart, u64, Bytes),
-    /// Marks that a scan of the disk has found. Later scans can start there.
+    /// The marks (positions of slots in the files) that a scan of the log has passed. Later scans
+    /// can start there.
     Passed(Vec<Mark>),
-    /// What is delivered, for a backup. Absent while the learner does not know the cluster.
+    /// Requests a description of what is delivered, for a backup. The reply is `None` while the
+    /// learner does not know the cluster.
     Contents(oneshot::Sender<Option<Contents>>),
-    /// The same with a copy of the state. Absent if the backup should have the slots instead.
+    /// Like [`Call::Contents`], with a snapshot of the state. The reply is `None` if the backup
+    /// should contain the slots instead.
     Copy(oneshot::Sender<Option<(Contents, Snapshot)>>),
-    /// Where the log begins on disk, for a backup.
+    /// Requests where the log begins on disk, for a backup.
     Start(oneshot::Sender<Start>),
-    /// What is delivered, for an archive. If the flag is set, with the state of [`Call::Copy`].
+    /// Requests a description of what is delivered, for an archive. If the flag is set, the reply
+    /// includes the snapshot of [`Call::Copy`].
     Head(bool, oneshot::Sender<Option<(Head, Contents, Option<Snapshot>)>>),
 }
 
@@ -72,32 +77,32 @@ pub struct Start {
     /// Everything before this cut is deleted.
     #[doc(hidden)]
     pub deleted: Cut,
-    /// Where the slots are.
+    /// The positions of the slots in the files.
     #[doc(hidden)]
     pub marks: Marks,
-    /// The snapshots, with the one at the cut.
+    /// The snapshots on disk, including the one at the cut.
     #[doc(hidden)]
     pub snapshots: Snapshots,
-    /// The volumes with the values before the cut.
+    /// The value files, which hold the list's values from before the cut.
     #[doc(hidden)]
     pub volumes: Arc<[Volume]>,
 }
 
-/// Who waits for values.
+/// The caller of a read of list values.
 #[derive(Debug)]
 pub enum Asker {
-    /// An HTTP handler. It is told where the values are, and reads them itself.
+    /// An HTTP handler. It receives the location of the values, and reads them itself.
     Handler(oneshot::Sender<Result<Plan, TooManyReads>>),
     /// A gateway, over its link.
     Gateway {
         /// The gateway.
         gateway: NodeId,
-        /// The number that it gave the question.
+        /// The number that the gateway gave the read.
         number: u64,
     },
 }
 
-/// Too many reads wait already. Nothing was done.
+/// The read was refused because too many reads are already waiting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TooManyReads;
 
@@ -112,39 +117,42 @@ pub struct LearnerHandle {
     pub oldest: watch::Receiver<Index>,
     /// The indices that restores have skipped.
     pub(crate) gaps: watch::Receiver<Gaps>,
-    /// The last slot that is deleted; 0 if the log is whole. Slots without values are deleted too.
+    /// The last deleted slot, or 0 if the log is complete. Slots without values are deleted too.
     pub deleted: watch::Receiver<Slot>,
-    /// The keys, for the watches of older client nodes. Absent while there are none.
+    /// A copy of the store for the watches of older client nodes. `None` while there are no such
+    /// watches.
     pub keys: watch::Sender<Option<Store>>,
-    /// Reads what is on disk.
+    /// Reads the learner's files.
     pub reader: Reader,
     /// Why the learner must not serve reads; `None` while it may.
     pub fault: watch::Receiver<Option<String>>,
-    /// Limits the memory of answers that callers have not read yet.
+    /// Limits the memory of responses that their callers have not read yet.
     pub room: PieceBudget,
-    /// Whether the learner has caught up once. Only a rebuild makes it false again.
+    /// Whether the learner has caught up once. Only a rebuild resets this to `false`.
     pub(super) caught_up: watch::Receiver<bool>,
-    /// Whether it lacks slots that only other learners have, and none sends them.
+    /// Whether the learner is missing slots that only other learners have, and none of them sends
+    /// these slots.
     #[doc(hidden)]
     pub stranded: watch::Receiver<bool>,
-    /// Whether `auth enable` is in force, by its log.
+    /// Whether authentication is enabled, according to the learner's log.
     #[doc(hidden)]
     pub demands_users: watch::Receiver<bool>,
-    /// Whether the learner loads a snapshot now.
+    /// Whether the learner is loading a snapshot or reloading its own state.
     pub(super) loading: watch::Receiver<bool>,
     /// What the log's thread has written and deleted.
     pub(super) progress: Arc<Progress>,
     /// Allows one search of the log at a time.
     pub(super) searching: Arc<Semaphore>,
-    /// Limits how many answers read the log at the same time, because each needs megabytes.
+    /// Limits how many responses read the log at the same time, because each needs megabytes.
     #[doc(hidden)]
     pub reading: Arc<Semaphore>,
     /// Limits the watches of older client nodes.
     #[doc(hidden)]
     pub watches: Arc<Semaphore>,
-    /// How many keys follow the pages that were read last. Locked only to get or add one.
+    /// Caches how many keys follow the most recently read pages, so that the next page of a range
+    /// need not count them again. Locked only to get or insert one entry.
     pub(crate) page_counts: Arc<Mutex<PageCounts>>,
-    /// The backup that is being made.
+    /// Allows one backup at a time.
     #[doc(hidden)]
     pub backups: Arc<Semaphore>,
 }
@@ -162,16 +170,16 @@ impl LearnerHandle {
         *self.loading.borrow()
     }
 
-    /// Passes messages of a client node to the hub; `None` while the node stops.
+    /// Passes a client node's messages to the hub. Returns `None` if the node is stopping.
     #[doc(hidden)]
     pub async fn tell_hub(&self, channel: ChannelId, messages: Vec<ToHub>) -> Option<()> {
         self.inbox.send(Input::Call(Call::ToHub(channel, messages))).await.ok()
     }
 
-    /// Asks the task; `None` while the node stops.
+    /// Sends a call to the task and waits for the result. Returns `None` if the node is stopping.
     pub async fn ask<T>(&self, call: impl FnOnce(oneshot::Sender<T>) -> Call) -> Option<T> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, result) = oneshot::channel();
         self.inbox.send(Input::Call(call(reply))).await.ok()?;
-        answer.await.ok()
+        result.await.ok()
     }
 }

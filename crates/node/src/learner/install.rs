@@ -1,7 +1,7 @@
-//! The part of the learner's task that continues after the snapshot of another learner.
+//! The part of the learner's task that installs a snapshot from another learner.
 //!
-//! With many keys this takes a while, and the learner must not be used meanwhile. So the task
-//! refuses reads, which then go to other learners, and still answers health checks.
+//! With many keys this takes a while, and the learner's state must not be used meanwhile. So the
+//! task refuses reads, which then go to other learners, but still responds to health checks.
 
 use std::pin::pin;
 
@@ -30,7 +30,8 @@ impl Task {
     }
 
     async fn load(&mut self, arrived: Arrived, inbox: &mut Inbox) -> Option<()> {
-        let (Arrived { from, slot }, status) = (arrived, self.learner.status());
+        let Arrived { from, slot } = arrived;
+        let status = self.learner.status();
         let learner = self.shared.name_of(from.node());
         let check = self.log_writer.clone().ask(|reply| LogWrite::Check(slot, reply));
         let transfer = match self.meanwhile(check, status, inbox).await? {
@@ -63,16 +64,17 @@ impl Task {
         };
         self.learner.finish_install(self.shared.clock.now(), from, unpacked, &mut self.out);
         self.perform().await;
-        // No entry can be written before the snapshot is.
+        // Wait until the snapshot is on disk, because no later entry can be written before that.
         let written = self.log_writer.clone().ask(LogWrite::Tell);
         self.meanwhile(written, self.learner.status(), inbox).await?;
         self.on_kept();
         Some(())
     }
 
-    /// The learner continues after `snapshot`.
+    /// Resets the task to continue after `snapshot`, and passes the snapshot to the log writer.
     pub(super) async fn restore(&mut self, snapshot: Snapshot) {
-        let (slot, index) = (snapshot.slot(), snapshot.index());
+        let slot = snapshot.slot();
+        let index = snapshot.index();
         self.tail = Tail::after(index);
         self.tail.set_gaps(snapshot.gaps());
         self.published.gaps.send_replace(snapshot.gaps());
@@ -84,19 +86,21 @@ impl Task {
         self.answer_delivered();
     }
 
-    /// Waits for `work`, and empties the inbox meanwhile.
+    /// Waits for `work` while the learner's state is unusable, and drains the inbox meanwhile.
+    /// Status requests get `status`. Returns `None` if the node is stopping.
     pub(super) async fn meanwhile<T>(
         &mut self,
         work: impl Future<Output = Option<T>>,
         status: LearnerStatus,
         inbox: &mut Inbox,
     ) -> Option<T> {
-        let (mut work, stopping) = (pin!(work), self.shared.stop.clone());
+        let mut work = pin!(work);
+        let stopping = self.shared.stop.clone();
         loop {
             tokio::select! {
                 done = &mut work => return done,
                 () = stopping.cancelled() => return None,
-                // The learner asks again for what it misses.
+                // Messages are dropped. The learner later requests what it has missed.
                 input = inbox.recv() => if let Input::Call(call) = input? {
                     self.on_call_meanwhile(call, status);
                     self.send_pages();
@@ -105,6 +109,7 @@ impl Task {
         }
     }
 
+    /// Handles a call while the learner's state is unusable: declines the calls that need it.
     fn on_call_meanwhile(&mut self, call: Call, status: LearnerStatus) {
         match call {
             Call::Status(reply) => answer(reply, LearnerStatus { is_far_behind: true, ..status }),

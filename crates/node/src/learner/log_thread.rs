@@ -1,4 +1,5 @@
-//! The thread that owns a learner's log: it writes what arrives, and starts the chores.
+//! The thread that owns a learner's log. It appends the entries that the learner's task sends,
+//! loads snapshots from other learners, and starts the background jobs.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -30,7 +31,8 @@ use crate::{Shared, answer};
 
 type Log = LogFile<Segments>;
 
-/// All that the thread has besides the log, which a failed write consumes.
+/// The state of the log's thread, except for the log itself. The log is passed by value, because a
+/// failed write consumes it.
 pub(super) struct LogThread {
     shared: Arc<Shared>,
     progress: Arc<Progress>,
@@ -40,20 +42,23 @@ pub(super) struct LogThread {
     space: SpaceReporter,
     chores: Chores,
     unwritten: Unwritten,
-    /// The permits for the memory of this turn's writes.
+    /// The memory permits of the writes in the current turn.
     permits: Vec<OwnedPermit>,
-    /// A checkpoint that waits for another chore, or for its slots.
+    /// A checkpoint that waits for the running job to end, or for its slots to be written.
     checkpoint: Option<Snapshot>,
-    /// How many checkpoints were asked for, and how many of them are written or dropped.
-    checkpoints: (u64, u64),
-    /// Absent during a transfer if the disk has no space for it.
+    /// How many checkpoints the learner has requested.
+    checkpoints_requested: u64,
+    /// How many of the requested checkpoints were written or dropped.
+    checkpoints_handled: u64,
+    /// The file that receives another learner's snapshot. It is `None` during a transfer if the
+    /// disk has no space for it.
     incoming: Option<Incoming>,
-    /// Present from the first part of that transfer until its check.
+    /// Tracks that transfer, from its first part until it is checked.
     reception: Option<Reception>,
-    /// The state of the files that the node has reported.
+    /// The condition of the files that was last reported.
     reported: Condition,
     jumps: Jumps,
-    /// How often a state that is set aside was found readable.
+    /// How many times a quarantined state was found to be readable.
     found_readable: u32,
 }
 
@@ -64,7 +69,8 @@ impl LogThread {
         progress: Arc<Progress>,
         waker: Waker,
     ) -> Self {
-        let (path, reader) = (directory.path().to_owned(), directory.reader());
+        let path = directory.path().to_owned();
+        let reader = directory.reader();
         Self {
             orders: disk::start_scrubber(&shared, &directory, waker.clone()),
             shared,
@@ -76,7 +82,8 @@ impl LogThread {
             unwritten: Unwritten::default(),
             permits: Vec::new(),
             checkpoint: None,
-            checkpoints: (0, 0),
+            checkpoints_requested: 0,
+            checkpoints_handled: 0,
             incoming: None,
             reception: None,
             reported: Condition::default(),
@@ -85,15 +92,22 @@ impl LogThread {
         }
     }
 
-    /// Writes what arrives, with one sync for each turn, until the learner's task has ended.
+    /// Handles the queued writes in turns, with one sync per turn, until the learner's task has
+    /// exited.
     pub(super) fn run(mut self, mut log: Log, mut backlog: Backlog) -> anyhow::Result<()> {
         self.report(&log);
         while let Some(first) = backlog.first() {
-            let (mut next, mut bytes) = (Some(first), 0);
+            let mut next = Some(first);
+            let mut bytes = 0;
             while let Some(write) = next {
-                let known = self.permits.len();
+                let earlier_permits = self.permits.len();
                 log = self.take(log, write, &mut backlog)?;
-                bytes += self.permits.iter().skip(known).map(OwnedPermit::bytes).sum::<usize>();
+                bytes += self
+                    .permits
+                    .iter()
+                    .skip(earlier_permits)
+                    .map(OwnedPermit::bytes)
+                    .sum::<usize>();
                 next = backlog.next(bytes);
             }
             let done = self.chores.take_done();
@@ -121,9 +135,12 @@ impl LogThread {
                 log = self.unwritten.write_epoch(log)?;
             }
             LogWrite::Checkpoint(snapshot) => {
-                let (asked, done) = self.checkpoints;
-                assert!(asked == done, "the learner waits until a checkpoint is written");
-                (self.checkpoint, self.checkpoints) = (Some(snapshot), (asked + 1, done));
+                assert!(
+                    self.checkpoints_requested == self.checkpoints_handled,
+                    "the learner waits until a checkpoint is written"
+                );
+                self.checkpoint = Some(snapshot);
+                self.checkpoints_requested += 1;
             }
             LogWrite::Part(offset, bytes, permit) => {
                 match self.keep_part(&log, offset, &bytes) {
@@ -144,7 +161,7 @@ impl LogThread {
                 if supply == Supply::Stuck
                     && let Some(why) = self.should_take_back(&log)
                 {
-                    self.progress.update(|kept| kept.reopening = Some(why));
+                    self.progress.update(|progress| progress.reopening = Some(why));
                 }
                 log.supply(supply);
                 self.permits.push(permit);
@@ -160,26 +177,30 @@ impl LogThread {
         Ok(log)
     }
 
-    /// Whether to open the log again for a state that it has set aside. That may be of no use, so
-    /// the attempts get rarer.
+    /// Returns a reason to reopen the log if a quarantined state can be read again.
+    ///
+    /// Reopening may not help, so it is tried only on the first, second, fourth, eighth, ...
+    /// occasion.
     fn should_take_back(&mut self, log: &Log) -> Option<Reopening> {
         let why = if has_state_aside(&self.path) {
             Reopening::Readable
         } else {
-            let aside = snapshot_aside(&self.path, log.slot())?;
-            log.is_outdated_by(&aside).then_some(Reopening::Outdated)?
+            let quarantined = snapshot_aside(&self.path, log.slot())?;
+            log.is_outdated_by(&quarantined).then_some(Reopening::Outdated)?
         };
         self.found_readable += 1;
         self.found_readable.is_power_of_two().then_some(why)
     }
 
+    /// Appends a part of another learner's snapshot to the incoming file. Offset 0 begins a new
+    /// transfer.
     fn keep_part(&mut self, log: &Log, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
         if offset == 0 {
             self.incoming = Some(Incoming::begin(&self.path)?);
             self.reception = Some(Reception::beside(self.progress.needs().1));
         }
         let Some(incoming) = &mut self.incoming else { return Ok(()) };
-        if self.reception.as_mut().is_some_and(|it| it.add(bytes)) {
+        if self.reception.as_mut().is_some_and(|reception| reception.add(bytes)) {
             incoming.add(bytes)?;
         }
         if offset == 0 {
@@ -190,18 +211,23 @@ impl LogThread {
     }
 
     fn drop_parts(&mut self) {
-        (self.incoming, self.reception) = (None, None);
+        self.incoming = None;
+        self.reception = None;
     }
 
-    /// Checks the transfer with the snapshot at `slot`, and drops it unless it can be loaded.
+    /// Checks the received transfer, which should contain the snapshot at `slot`. Drops the
+    /// transfer unless it is intact and there is space to load it.
     fn check(&mut self, log: &mut Log, slot: Slot) -> Checked {
         let Some(reception) = self.reception.take() else { return Checked::NoSpace };
-        let has_log = self.unwritten.epoch.is_none() && log.has_space_to_restore();
+        let can_write_log = self.unwritten.epoch.is_none() && log.has_space_to_restore();
         let fits = |incoming: &Incoming| {
-            let piece = 2 * self.shared.config().journal.segment_bytes;
-            let twice = if incoming.can_shrink() { piece } else { u64::MAX };
+            // While it is unpacked, the incoming data exists twice. If its file can be freed step
+            // by step, that overlap is at most two segments.
+            let freed_in_steps = 2 * self.shared.config().journal.segment_bytes;
+            let stored_twice_max = if incoming.can_shrink() { freed_in_steps } else { u64::MAX };
             let unwritten = reception.bytes() - incoming.bytes();
-            has_log && unwritten + incoming.bytes().min(twice) < free_bytes(&self.path)
+            can_write_log
+                && unwritten + incoming.bytes().min(stored_twice_max) < free_bytes(&self.path)
         };
         let Some(incoming) = self.incoming.take().filter(fits) else { return Checked::NoSpace };
         let Some(transfer) = reception.check(slot, &read(&incoming), &incoming.needless) else {
@@ -221,25 +247,28 @@ impl LogThread {
         let unpacked =
             unpacked.inspect_err(|error| warn!(%error, "cannot load the snapshot")).ok()?;
         self.report(log);
-        self.progress.update(|kept| kept.begin_at(&unpacked.start));
+        self.progress.update(|progress| progress.begin_at(&unpacked.start));
         Some(unpacked)
     }
 
+    /// Makes the log continue after another learner's `snapshot`.
     fn restore(
         &mut self,
         log: Log,
         snapshot: Snapshot,
         backlog: &mut Backlog,
     ) -> anyhow::Result<Log> {
-        // It covers all entries before it.
+        // The snapshot covers all entries that are still unwritten.
         self.unwritten.entries.clear();
-        let (directory, now_ms) = (self.chores.directory(), self.shared.clock.unix_ms());
-        // The sender has the second copy.
+        let directory = self.chores.directory();
+        let now_ms = self.shared.clock.unix_ms();
+        // Write only one copy of the snapshot, because the sending learner has a second one.
         let restored = directory.with_one_copy(|files| log.restore(files, &snapshot, now_ms));
         drop(snapshot);
         if matches!(&restored, Err(JournalError::Storage { source, .. }) if is_full(source)) {
-            // The files have the old state, and the learner must go back to it.
-            self.progress.update(|kept| kept.reopening = Some(Reopening::FailedTransfer));
+            // The files still hold the old state, so the learner must return to it. Discard all
+            // writes until the learner asks to reopen the log.
+            self.progress.update(|progress| progress.reopening = Some(Reopening::FailedTransfer));
             while let Some(write) = backlog.first() {
                 if let LogWrite::Tell(reply) = write {
                     answer(reply, ());
@@ -250,22 +279,26 @@ impl LogThread {
             }
         }
         let log = restored?;
-        // The learner must know of holes before it reports the slot as stored.
+        // Report the holes first: the learner must know of them before it reports the slot as
+        // stored.
         self.report(&log);
-        self.progress.update(|kept| {
-            kept.slot = log.slot();
-            kept.marks.clear();
-            kept.begin_at(log.start());
+        self.progress.update(|progress| {
+            progress.slot = log.slot();
+            progress.marks.clear();
+            progress.begin_at(log.start());
         });
         Ok(log)
     }
 
+    /// Opens the log again, after preparing the directory as `why` requires, and sends the loaded
+    /// state to the learner's task.
     fn reopen(
         &mut self,
         why: Reopening,
         reply: oneshot::Sender<Box<Loaded>>,
     ) -> anyhow::Result<Log> {
-        let (shared, directory) = (&self.shared, self.chores.directory());
+        let shared = &self.shared;
+        let directory = self.chores.directory();
         match why {
             Reopening::FailedTransfer | Reopening::Readable => {}
             Reopening::Outdated => directory.drop_state()?,
@@ -287,23 +320,27 @@ impl LogThread {
         let (log, loaded) = open(shared, directory)?;
         self.unwritten = Unwritten::default();
         self.drop_parts();
-        (self.checkpoints, self.reported.repaired) = ((0, 0), 0);
-        self.progress.update(|kept| *kept = Kept::of(&log));
+        self.checkpoints_requested = 0;
+        self.checkpoints_handled = 0;
+        self.reported.repaired = 0;
+        self.progress.update(|progress| *progress = Kept::of(&log));
         answer(reply, Box::new(loaded));
         Ok(log)
     }
 
+    /// Writes and syncs as many unwritten entries as fit, and releases this turn's memory permits.
     fn append(&mut self, mut log: Log) -> Result<Log, JournalError> {
-        // The reserve belongs to the chore that runs.
+        // On a full disk, leave the reserved space to the running job.
         if self.chores.is_idle() || !self.space.is_full() {
-            let (started, waiting) = (Instant::now(), self.unwritten.entries.len());
+            let started = Instant::now();
+            let waiting = self.unwritten.entries.len();
             let marks;
             (log, marks) = self.unwritten.write(log)?;
             if let written @ 1.. = waiting - self.unwritten.entries.len() {
                 self.shared.metrics.journal_turn(started.elapsed(), written);
-                self.progress.update(|kept| {
-                    kept.slot = log.slot();
-                    kept.marks.extend(marks);
+                self.progress.update(|progress| {
+                    progress.slot = log.slot();
+                    progress.marks.extend(marks);
                 });
             }
         }
@@ -316,15 +353,15 @@ impl LogThread {
             match order {
                 Order::Checks(reply) => answer(reply, log.checks()),
                 Order::Damage(file, reply) => {
-                    let is_news = log.on_damage(file);
+                    let is_new = log.on_damage(file);
                     self.report(log);
-                    answer(reply, is_news);
+                    answer(reply, is_new);
                 }
             }
         }
     }
 
-    /// Shows the state of the files to the learner and to operators, if it has changed.
+    /// Reports the condition of the files to the learner and to operators, if it has changed.
     fn report(&mut self, log: &Log) {
         let condition = log.condition();
         if condition == self.reported {
@@ -334,7 +371,7 @@ impl LogThread {
             &self.shared,
             condition.repaired.saturating_sub(self.reported.repaired),
         );
-        self.progress.update(|kept| kept.condition = condition.clone());
+        self.progress.update(|progress| progress.condition = condition.clone());
         let holes = condition.holes.iter().map(|hole| [hole.start().get(), hole.end().get()]);
         let mut report = self.shared.disk.report();
         report.set_damaged(condition.damaged.iter());
@@ -344,35 +381,37 @@ impl LogThread {
         self.reported = condition;
     }
 
-    /// Ends all chores. A checkpoint would keep the old keys in memory.
+    /// Cancels the running job and drops a waiting checkpoint, either of which could keep the old
+    /// keys in memory.
     fn cancel_chore(&mut self, log: &mut Log) -> anyhow::Result<()> {
         let done = self.chores.cancel();
         self.checkpoint = None;
         self.end_chore(log, done)
     }
 
-    /// Takes over the result of a chore, if one has ended.
+    /// Applies the result of a background job to the log, if a job has ended.
     fn end_chore(
         &mut self,
         log: &mut Log,
         done: Result<Option<Chore>, StorageError>,
     ) -> anyhow::Result<()> {
         if self.chores.is_idle() && self.checkpoint.is_none() {
-            self.checkpoints.1 = self.checkpoints.0;
+            self.checkpoints_handled = self.checkpoints_requested;
         }
         match done.inspect_err(|_| log.abandon_chore()) {
             Ok(None) => {}
             Ok(Some(chore)) => {
                 log.finish_chore(chore);
-                // The next write or chore deletes files, and readers must know why before that.
-                self.progress.update(|kept| {
-                    kept.begin_at(log.start());
-                    kept.salvaged.extend(log.take_salvaged());
+                // Publish the new start now: the next write or job deletes files, and a reader that
+                // then misses a file must be able to tell that from damage.
+                self.progress.update(|progress| {
+                    progress.begin_at(log.start());
+                    progress.salvaged.extend(log.take_salvaged());
                 });
             }
             Err(error) if is_full(&error) => debug!(%error, "a chore waits for space"),
             Err(error) if error.cause::<WrongMemory>().is_some() => {
-                self.progress.update(|kept| kept.reopening = Some(Reopening::WrongMemory));
+                self.progress.update(|progress| progress.reopening = Some(Reopening::WrongMemory));
             }
             Err(error) if error.cause::<JournalError>().is_some() => {
                 warn!(%error, "cannot move old values; checking all files");
@@ -383,7 +422,8 @@ impl LogThread {
         Ok(())
     }
 
-    /// Begins the next chore, if one is due.
+    /// Reports the free space and the log's condition, and starts the next background job if one is
+    /// due.
     fn begin_chore(&mut self, log: &mut Log) -> anyhow::Result<()> {
         let (held, keys_bytes) = self.progress.needs();
         log.hold(held);
@@ -392,31 +432,32 @@ impl LogThread {
         let (retention, now_ms) = self.retention_now();
         let mut next = None;
         if self.chores.is_ready() {
-            // Files that can go should go before a checkpoint needs the space.
+            // Run deletions first, so that they free space before a checkpoint needs it.
             next = log.next_chore(retention, now_ms);
             if let Some(snapshot) =
-                self.checkpoint.take_if(|it| next.is_none() && it.slot() <= log.slot())
+                self.checkpoint.take_if(|snapshot| next.is_none() && snapshot.slot() <= log.slot())
             {
                 next = log.checkpoint_chore(&snapshot, retention, now_ms);
-                self.checkpoints.1 += u64::from(next.is_none());
+                self.checkpoints_handled += u64::from(next.is_none());
             }
         } else if self.chores.is_idle() {
             next = log.tidy_chore();
         }
         self.report(log);
-        self.progress.update(|kept| {
-            kept.is_save_due = log.is_save_due(retention, now_ms);
-            kept.is_paused = self.unwritten.is_too_much();
-            kept.checkpoints = self.checkpoints.1;
+        self.progress.update(|progress| {
+            progress.is_save_due = log.is_save_due(retention, now_ms);
+            progress.is_paused = self.unwritten.is_too_much();
+            progress.checkpoints = self.checkpoints_handled;
         });
         let waker = self.waker.clone();
         next.map_or(Ok(()), |chore| self.chores.begin(chore, move || waker.wake()))
     }
 
-    /// How much this learner keeps, and the time of day. Nothing is too old while that time may be
-    /// wrong.
+    /// Returns the retention limits, and the wall-clock time in milliseconds since 1970. The age
+    /// limit is suspended after the clock has jumped, because the time may be wrong.
     fn retention_now(&mut self) -> (Retention, u64) {
-        let (config, now_ms) = (self.shared.config(), self.shared.clock.unix_ms());
+        let config = self.shared.config();
+        let now_ms = self.shared.clock.unix_ms();
         let is_steady = self.jumps.is_steady(self.shared.clock.now(), now_ms);
         let limit = |setting: u64| (setting > 0).then_some(setting);
         let hours = limit(config.learner.retain_hours).filter(|_| is_steady);
@@ -429,7 +470,8 @@ impl LogThread {
     }
 }
 
-/// Whether a new file did not fit. After any other error, nobody knows what is on the disk.
+/// Returns whether `error` only means that a new file did not fit. That is recoverable, while after
+/// any other error the content of the disk is unknown.
 fn is_full(error: &StorageError) -> bool {
     matches!(error.cause(), Some(DiskError::Full { .. }))
 }

@@ -1,4 +1,5 @@
-//! Passes what a learner delivers to the thread of its log, and hears how far that has written.
+//! The learner task's side of the log: passes delivered entries to the log's thread, and tracks how
+//! far that thread has written.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,52 +26,58 @@ use crate::Shared;
 use crate::disk::Owner;
 use crate::inbox::Input;
 
-/// Writes that may wait for the disk. Their bytes reach their limit first.
+/// The capacity of the write queue. In practice, the queue's memory budget is exhausted first.
 const KEEPS_WAITING_MAX: usize = 1 << 20;
 
-/// How long the learner waits for room in a full queue. Then it takes no more slots until the disk
-/// works again, and answers reads meanwhile.
+/// How long the learner waits for memory in a full write queue. After that, it overdraws the budget
+/// and delivers no more slots until the disk has caught up, but continues to serve reads.
 const STALL_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// Bytes that are enough for one sync. The entries of one turn of the learner stay together. Data
-/// that is written together has one checksum, so a reader of a part must read all of it.
+/// The log's thread stops collecting writes for one sync at this many bytes. The entries of one
+/// turn of the learner are never split.
+///
+/// The limit is small because data that is written together has one checksum, so a reader of any
+/// part must read all of it.
 const TURN_BYTES: usize = 512 << 10;
 
-/// Memory that an entry takes besides its batch and its deliveries.
+/// The memory of an entry, in addition to its batch and its deliveries.
 const ENTRY_BYTES: usize = size_of::<Entry>();
 
-/// How long delivered entries are collected before they are written, unless there are enough
-/// earlier. If a crash loses them, this learner fetches them from the acceptors. No answer waits
+/// How long delivered entries are collected before they are written, unless [`TURN_BYTES`] are
+/// already waiting.
+///
+/// If a crash loses these entries, the learner fetches them from the acceptors. No response waits
 /// for this sync, but it competes with the acceptors' syncs on a shared disk, so it should be rare.
 const GATHER: Duration = Duration::from_millis(20);
 
-/// What the thread is asked to write.
+/// A request to the log's thread. Requests are handled in order.
 #[derive(Debug)]
 pub(super) enum LogWrite {
     Epoch(Epoch),
-    /// With the permit for their memory.
+    /// Delivered entries to append, with the permit for their memory.
     Entries(Vec<Entry>, OwnedPermit),
     Checkpoint(Snapshot),
-    /// A part of another learner's transfer, with its offset.
+    /// A part of another learner's snapshot transfer, with its offset and the permit for its
+    /// memory.
     Part(u64, Bytes, OwnedPermit),
     DropParts,
-    /// Check the parts, which should have the snapshot at this slot.
+    /// Checks the received parts, which should contain the snapshot at this slot.
     Check(Slot, oneshot::Sender<Checked>),
-    /// Free these keys, and then load the parts.
+    /// Frees the old store, and then loads the received parts.
     Unpack(Transfer, Option<Store>, oneshot::Sender<Option<Unpacked>>),
-    /// The snapshot that was loaded, after which the log continues.
+    /// Makes the log continue after this snapshot, which was just loaded.
     Restore(Snapshot),
-    /// Tell when the thread has got so far.
+    /// Replies once all earlier requests have been handled.
     Tell(oneshot::Sender<()>),
-    /// Some time has passed or a chore is done, so there may be something to do.
+    /// Only wakes the thread, because a second has passed or a background job is done.
     Look,
-    /// Something for the repair of the log, with the permit for its memory.
+    /// Input for the repair of the log, such as lost values, with the permit for its memory.
     Supply(Supply, OwnedPermit),
-    /// Free these keys, close the log, and open it again.
+    /// Frees the old store, closes the log, and opens it again.
     Reopen(Reopening, Option<Store>, oneshot::Sender<Box<Loaded>>),
 }
 
-/// What became of the parts of a transfer.
+/// The result of checking the parts of a snapshot transfer.
 #[derive(Debug)]
 pub(super) enum Checked {
     Sound(Transfer),
@@ -78,54 +85,57 @@ pub(super) enum Checked {
     NoSpace,
 }
 
-/// Why a learner drops the state in its memory.
+/// Why a learner discards its state in memory, and loads it from disk again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reopening {
-    /// It has dropped its keys for those of another learner, and could not load these.
+    /// The learner dropped its keys to install another learner's snapshot, and the installation
+    /// failed.
     FailedTransfer,
-    /// The keys do not match their checksum. The files are right.
+    /// The keys in memory do not match their checksum. The files are intact.
     WrongMemory,
     /// Most learners have another state, so the files are wrong too.
     Outvoted,
-    /// It can read the state again that it has set aside.
+    /// A state that the learner has quarantined can be read again.
     Readable,
-    /// The same, after it has taken an older state from another learner.
+    /// A quarantined state can be read again, and is newer than the state that the learner has
+    /// since received from another learner.
     Outdated,
 }
 
-/// How far the thread has written.
+/// The state that the log's thread and the learner's task share.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
-    /// Locked only to add or take marks, never across an await.
+    /// Locked only briefly, never across an await.
     kept: Mutex<Kept>,
     changed: Notify,
-    /// The slot after which other learners need the log, and the size of a checkpoint.
+    /// What the learner requires of the log: the slot after which other learners still need it, and
+    /// the size of a checkpoint in bytes.
     needs: Mutex<(Option<Slot>, u64)>,
 }
 
-/// What is on disk.
+/// The state of the log on disk, as the log's thread reports it.
 #[derive(Debug, Default)]
 pub(super) struct Kept {
-    /// All slots through this one.
+    /// All slots through this one are on disk.
     pub(super) slot: Slot,
-    /// Where the entries are that were written since the last [`Progress::take`].
+    /// The positions of the entries that were written since the last [`Progress::take`].
     pub(super) marks: Vec<Mark>,
     pub(super) start: LogStart,
-    /// How many checkpoints were handled.
+    /// How many requested checkpoints were written or dropped.
     pub(super) checkpoints: u64,
-    /// Whether another checkpoint is needed now, because there is something to delete.
+    /// Whether a new checkpoint is needed now, so that old files can be deleted.
     pub(super) is_save_due: bool,
     pub(super) condition: Condition,
     /// The slots that were found in damaged files since the last [`Progress::take`].
     pub(super) salvaged: Vec<StoredEntry>,
-    /// Whether so many entries wait for space that the learner must deliver no more.
+    /// Whether so many entries are waiting for disk space that the learner must stop delivering.
     pub(super) is_paused: bool,
-    /// Why the learner must drop its state, if it must.
+    /// `Some` if the learner must discard its state and load it again, with the reason.
     pub(super) reopening: Option<Reopening>,
 }
 
 impl Kept {
-    /// What a log has that was just opened.
+    /// Returns the state of a log that was just opened.
     pub(super) fn of(log: &LogFile<Segments>) -> Self {
         Self {
             slot: log.slot(),
@@ -135,7 +145,7 @@ impl Kept {
         }
     }
 
-    /// The log begins at `start`, unless a later start is known.
+    /// Records that the log begins at `start`, unless a later start is already known.
     pub(super) fn begin_at(&mut self, start: &LogStart) {
         if !start.is_before(&self.start) {
             self.start = start.clone();
@@ -144,9 +154,9 @@ impl Kept {
 }
 
 impl Progress {
-    /// The progress of a thread that has written nothing yet: what the disk had before.
-    fn of(store: &LogFile<Segments>) -> Self {
-        Self { kept: Mutex::new(Kept::of(store)), ..Self::default() }
+    /// Returns the initial progress, which is the state of `log` when it was opened.
+    fn of(log: &LogFile<Segments>) -> Self {
+        Self { kept: Mutex::new(Kept::of(log)), ..Self::default() }
     }
 
     /// Completes when more was written since the last [`Progress::take`].
@@ -154,7 +164,8 @@ impl Progress {
         self.changed.notified().await;
     }
 
-    /// What is on disk, with the new marks.
+    /// Returns the state on disk, and drains the marks and salvaged slots that were added since the
+    /// last call.
     pub(super) fn take(&self) -> Kept {
         let mut kept = self.kept.lock();
         Kept {
@@ -166,8 +177,8 @@ impl Progress {
         }
     }
 
-    /// Whether the log is deleted at `mark`. This is true before the files disappear, so an error
-    /// of a reader at another mark is a real one.
+    /// Returns whether the log has been deleted at `mark`. This becomes true before the files
+    /// disappear, so a read error at a mark that is not deleted is real damage.
     pub(super) fn is_deleted(&self, mark: Mark) -> bool {
         !self.kept.lock().start.has(mark)
     }
@@ -177,7 +188,7 @@ impl Progress {
         self.kept.lock().start.cut.slot
     }
 
-    /// Changes what is on disk, and wakes the learner's task.
+    /// Updates the reported state, and wakes the learner's task.
     pub(super) fn update(&self, change: impl FnOnce(&mut Kept)) {
         change(&mut self.kept.lock());
         self.changed.notify_one();
@@ -188,8 +199,10 @@ impl Progress {
     }
 }
 
-/// Writes what the learner delivers. Each call waits while the disk is behind, so the learner takes
-/// no more input meanwhile.
+/// The learner task's handle to the log's thread.
+///
+/// Calls wait while the write queue is full, so a slow disk stops the learner from taking more
+/// input.
 #[derive(Debug, Clone)]
 pub(super) struct LogWriter {
     keeps: mpsc::Sender<LogWrite>,
@@ -199,24 +212,25 @@ pub(super) struct LogWriter {
 }
 
 impl LogWriter {
-    /// Starts the thread. It owns the directory and the log in it.
+    /// Starts the log's thread, which takes ownership of the directory and its log.
     pub(super) fn start(
         shared: &Arc<Shared>,
         directory: Directory,
-        store: LogFile<Segments>,
+        log: LogFile<Segments>,
         task: mpsc::WeakSender<Input<ToLearner, Call>>,
     ) -> anyhow::Result<Self> {
         let (sender, keeps) = mpsc::channel(KEEPS_WAITING_MAX);
         let budget = Budgets::of_process().log_queue.create();
         let backlog = Backlog { keeps, budget: budget.clone() };
-        let progress = Arc::new(Progress::of(&store));
+        let progress = Arc::new(Progress::of(&log));
         let waker = Waker { keeps: sender.downgrade(), task, progress: progress.clone() };
         let thread = LogThread::new(shared.clone(), directory, progress.clone(), waker);
-        let (shared, span) = (shared.clone(), Span::current());
+        let shared = shared.clone();
+        let span = Span::current();
         let spawned = std::thread::Builder::new().name("log".to_owned()).spawn(move || {
-            let _speaker = span.entered();
+            let _span = span.entered();
             let _guard = shared.failed.on_panic("log");
-            if let Err(error) = thread.run(store, backlog) {
+            if let Err(error) = thread.run(log, backlog) {
                 error!(%error, "the learner's disk failed");
                 shared.failed.fail(error.context("keep what was delivered"));
             }
@@ -229,7 +243,8 @@ impl LogWriter {
         self.progress.clone()
     }
 
-    /// Keeps the slots after `slot` for other learners, and the space for a checkpoint.
+    /// Tells the log's thread to keep the slots after `slot` for other learners, and to reserve
+    /// `keys_bytes` of space for a checkpoint.
     pub(super) fn set_needs(&self, slot: Option<Slot>, keys_bytes: u64) {
         *self.progress.needs.lock() = (slot, keys_bytes);
     }
@@ -239,22 +254,26 @@ impl LogWriter {
         self.keep(LogWrite::Part(offset, bytes, permit)).await;
     }
 
-    /// Asks the thread; `None` if it has stopped.
+    /// Sends a request to the log's thread and waits for the result. Returns `None` if the thread
+    /// has stopped.
     pub(super) async fn ask<T>(
         self,
         write: impl FnOnce(oneshot::Sender<T>) -> LogWrite,
     ) -> Option<T> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, result) = oneshot::channel();
         self.keep(write(reply)).await;
-        answer.await.ok()
+        result.await.ok()
     }
 
     pub(super) async fn supply(&self, supply: Supply) {
         let entries = if let Supply::Values(entries) = &supply { &entries[..] } else { &[] };
-        let permit = self.budget.take_owned(entries.iter().map(|it| it.batch.len()).sum()).await;
+        let permit =
+            self.budget.take_owned(entries.iter().map(|entry| entry.batch.len()).sum()).await;
         self.keep(LogWrite::Supply(supply, permit)).await;
     }
 
+    /// Queues delivered entries. Waits at most [`STALL_TIMEOUT`] for memory, and then overdraws the
+    /// budget.
     pub(super) async fn entries(&self, entries: Vec<Entry>) {
         let bytes = bytes_of(&entries);
         let taken = tokio::time::timeout(STALL_TIMEOUT, self.budget.take_owned(bytes)).await;
@@ -266,7 +285,7 @@ impl LogWriter {
         self.keep(LogWrite::Entries(entries, permit)).await;
     }
 
-    /// Whether the queue has taken entries for which it had no room.
+    /// Returns whether the queue's memory budget is exhausted, so that the learner must pause.
     pub(super) fn is_overdrawn(&self) -> bool {
         self.budget.free_bytes() == 0
     }
@@ -278,7 +297,8 @@ impl LogWriter {
     }
 }
 
-/// How the scrubber and the chores reach the learner. It does not keep the learner running.
+/// Lets the scrubber and the background jobs wake the log's thread. Its references are weak, so it
+/// does not keep the learner running.
 #[derive(Debug, Clone)]
 pub(super) struct Waker {
     keeps: mpsc::WeakSender<LogWrite>,
@@ -309,7 +329,7 @@ impl Owner for Waker {
     }
 }
 
-/// The memory that `entries` take.
+/// Estimates the memory, in bytes, that `entries` occupy.
 pub(super) fn bytes_of(entries: &[Entry]) -> usize {
     let bytes = |Entry { delivered, .. }: &Entry| {
         ENTRY_BYTES + delivered.batch.len() + size_of_val(&delivered.deliveries[..])
@@ -317,7 +337,7 @@ pub(super) fn bytes_of(entries: &[Entry]) -> usize {
     entries.iter().map(bytes).sum()
 }
 
-/// The writes that wait for the disk.
+/// The receiving end of the write queue, which the log's thread owns.
 #[derive(Debug)]
 pub(super) struct Backlog {
     keeps: mpsc::Receiver<LogWrite>,
@@ -325,8 +345,8 @@ pub(super) struct Backlog {
 }
 
 impl Backlog {
-    /// The first write of a turn. It waits a moment for more: no answer depends on these writes,
-    /// but the acceptors' syncs, on which answers do depend, may use the same disk.
+    /// Blocks until the first write of a turn arrives, and then waits for [`GATHER`] so that more
+    /// writes share its sync. Returns `None` when the learner's task has exited.
     pub(super) fn first(&mut self) -> Option<LogWrite> {
         let first = self.keeps.blocking_recv()?;
         if !self.has_enough() {
@@ -335,12 +355,12 @@ impl Backlog {
         Some(first)
     }
 
-    /// Whether enough for one turn is waiting.
+    /// Returns whether enough bytes for a full turn are queued.
     fn has_enough(&self) -> bool {
         self.budget.bytes_max() - self.budget.free_bytes() >= TURN_BYTES
     }
 
-    /// The next write of a turn that has `bytes` so far.
+    /// Returns the next queued write, unless the turn is full with the `bytes` that it has so far.
     pub(super) fn next(&mut self, bytes: usize) -> Option<LogWrite> {
         if bytes < TURN_BYTES { self.keeps.try_recv().ok() } else { None }
     }
@@ -389,7 +409,8 @@ mod tests {
             put(&sender, &backlog, bytes);
         }
         let first = permit(backlog.first().unwrap());
-        let (mut bytes, mut turn) = (first.bytes(), vec![first]);
+        let mut bytes = first.bytes();
+        let mut turn = vec![first];
         while let Some(keep) = backlog.next(bytes) {
             turn.push(permit(keep));
             bytes += turn.last().unwrap().bytes();

@@ -1,9 +1,17 @@
-//! The task that runs the learner. It delivers values, and passes new entries to the log writer.
+//! The task that runs the learner. It delivers values, serves reads and watches, and passes new
+//! entries to the log writer.
 //!
-//! `start` creates the task. `answers` is its part that serves reads, `watches` serves watches,
-//! `transfer` serves other learners, and `install` takes their snapshots. `repair` does its part
-//! in the repair of damage. `aside` takes long turns on another thread. Readers see what is
-//! `published`.
+//! The task works in *turns*: it handles a batch of inputs, and then carries out the core's
+//! effects. It never writes to the disk itself. The log's thread does that, and reports its
+//! progress.
+//!
+//! - `start` creates the task, and `handle` has the calls that it accepts.
+//! - `reads` serves reads, and `watches` serves watches. `published` has the state that readers see
+//!   without a call.
+//! - `transfer` serves other learners, and `install` installs their snapshots.
+//! - `repair` carries out the learner's repair actions.
+//! - `long_turns` moves turns that take long to another thread.
+//! - `log_writer`, `log_thread` and `background_jobs` write the log.
 
 mod answers;
 mod aside;
@@ -71,10 +79,11 @@ use super::wakeups::{Wakeup, Wakeups};
 /// The most inputs that are handled before their effects are carried out.
 const INPUTS_PER_TURN: usize = 1024;
 
-/// How many answers may read the log at the same time. Each holds one batch in memory, a few MiB.
+/// How many responses may read the log at the same time. Each holds one batch in memory, a few MiB.
 const READING_MAX: usize = 4;
 
-/// Bytes of delivered slots in one message to another learner, if frames may be that long.
+/// The maximum bytes of delivered slots in one message to another learner, if the frame limit
+/// allows that many.
 const ENTRIES_BYTES_MAX: usize = 1 << 20;
 
 struct Task {
@@ -84,27 +93,32 @@ struct Task {
     /// The epoch of the messages that are sent now.
     epoch: Option<EpochId>,
     log_writer: LogWriter,
+    /// The known positions of slots in the log's files.
     marks: Marks,
+    /// The newest delivered entries, in memory.
     tail: Tail,
+    /// The last slot that is on disk.
     durable: Slot,
     reads: ReadQueue<Waiting>,
+    /// The replies to gateways' reads, which are sent at the end of the turn.
     pages: Pages,
     watches: Watches,
     /// The most bytes of notices in one message.
     notices_bytes_max: usize,
     published: Published,
-    /// Present until what the learner has caught up with is on disk.
+    /// The marker file of a new learner. It is removed once the learner has caught up and stored
+    /// those slots.
     marker: Option<Marker>,
     reader: Reader,
     snapshots: Snapshots,
     inbox: mpsc::WeakSender<Input<ToLearner, Call>>,
     checkpoints: CheckpointSchedule,
-    /// Why the state must be loaded again, if it must.
+    /// `Some` if the learner must discard its state and load it from disk again, with the reason.
     reopening: Option<Reopening>,
     /// Limits the reads of the log that run at the same time.
     reading: Arc<Semaphore>,
     transfers: Transfers,
-    /// The highest slot that is expected to take long.
+    /// The highest slot whose delivery is expected to take long.
     long_slot: Slot,
     announcer: Announcer,
 }
@@ -137,7 +151,8 @@ impl Task {
         }
     }
 
-    /// Handles a wakeup. Returns the time after it, or `None` if the node stops.
+    /// Handles a wakeup: passes its inputs to the core, and runs the core's timers. Returns the
+    /// time after that, or `None` if the node is stopping.
     fn begin_turn(
         &mut self,
         wakeup: Wakeup,
@@ -166,7 +181,8 @@ impl Task {
         Some(now)
     }
 
-    /// Does all that follows from a wakeup. Returns `None` if the node stops.
+    /// Carries out everything that follows from a wakeup, until the core has no more effects.
+    /// Returns `None` if the node is stopping.
     async fn end_turn(
         &mut self,
         mut now: Instant,
@@ -204,7 +220,8 @@ impl Task {
         let directory = self.shared.peers.directory();
         let directory = directory.borrow();
         let learners: BTreeSet<LearnerId> = directory.learners();
-        let (proposers, acceptors) = (directory.proposers(), directory.acceptors());
+        let proposers = directory.proposers();
+        let acceptors = directory.acceptors();
         drop(directory);
         self.announcer = Announcer::default();
         let input = learner::Input::Peers { learners, proposers, acceptors };
@@ -241,7 +258,7 @@ impl Task {
         match call {
             Call::Read(reading, asker) => self.on_read(now, reading, asker),
             Call::Ask(linearizable, lookup, gateway, number) => {
-                self.on_ask(now, linearizable, lookup, (gateway, number));
+                self.on_ask(now, linearizable, lookup, gateway, number);
             }
             Call::LookUp(request, reply) => self.on_look_up(now, request, reply),
             Call::Keys(linearizable, reply) => self.on_keys(now, linearizable, reply),
@@ -252,7 +269,8 @@ impl Task {
                 }
             }
             Call::Hint(acceptor) => {
-                // The hint itself does not count. The acceptor is asked for its votes.
+                // The hint is not trusted as a vote. It only makes the learner ask that acceptor
+                // for its votes.
                 let input = learner::Input::LinkUp(acceptor.node());
                 self.learner.step(now, input, &mut self.out);
             }
@@ -270,39 +288,47 @@ impl Task {
                 let message = self.learner.snapshot_message(part, length, bytes);
                 self.shared.send(self.learner.epoch(), Outbound::Learner(to, message));
             }
-            // They may be those of the log before a rebuild.
+            // Ignore marks while catching up: they may belong to the log from before a rebuild.
             Call::Passed(_) if !self.learner.has_caught_up() => {}
             Call::Passed(marks) => self.add_marks(marks),
             Call::Contents(reply) => super::answer(reply, self.contents()),
             Call::Copy(reply) => super::answer(reply, self.copy()),
             Call::Head(with_copy, reply) => super::answer(reply, self.head(with_copy)),
             Call::Start(reply) => {
-                let (deleted, snapshots) = (self.marks.start().cut, self.snapshots.clone());
-                let (marks, volumes) = (self.marks.clone(), self.marks.start().volumes.clone());
+                let deleted = self.marks.start().cut;
+                let snapshots = self.snapshots.clone();
+                let marks = self.marks.clone();
+                let volumes = self.marks.start().volumes.clone();
                 super::answer(reply, Start { deleted, marks, snapshots, volumes });
             }
         }
     }
 
-    /// Where everything is that was delivered from this index on.
+    /// Returns where to find all values from the index `from` on, on disk and in memory.
     fn search(&self, from: Index) -> Search {
         let tail = self.tail.from(from).cloned().collect();
         Search { marks: self.marks.from(from).to_vec(), durable: self.durable, tail }
     }
 
-    /// What a backup contains that is made now. Absent until the cluster is formed.
+    /// Describes what a backup made now would contain. Returns `None` until the cluster is formed.
     fn contents(&self) -> Option<Contents> {
         Some(Contents::of(self.learner.formed()?.clone(), self.learner.log()?))
     }
 
+    /// Describes the end of the log for an archiver. With `with_copy`, includes a snapshot of the
+    /// state.
     fn head(&self, with_copy: bool) -> Option<(Head, Contents, Option<Snapshot>)> {
         let contents = self.contents()?;
         let head = Head::of(&contents.epoch, self.learner.log()?, self.shared.clock.unix_ms());
         Some((head, contents, with_copy.then(|| self.copy()).flatten().map(|(_, state)| state)))
     }
 
-    /// The contents with a copy of the state, unless a backup should have the slots instead. Older
-    /// programs need them, and without keys they have nothing that is gone.
+    /// Returns the contents of a backup with a snapshot of the state, or `None` if the backup
+    /// should contain the slots instead.
+    ///
+    /// Slots are preferred when no key was ever written, because they then contain no deleted data.
+    /// They are also needed while the format version is too old for a snapshot, so that older
+    /// binaries can read the backup.
     fn copy(&self) -> Option<(Contents, Snapshot)> {
         // A disk that is full or damaged may not have all slots.
         let has_slots = |files: &FileReport| !files.is_full && files.damaged_count == 0;
@@ -310,12 +336,14 @@ impl Task {
             .learner
             .log()
             .filter(|log| log.has_requests() || !has_slots(&self.shared.disk.report()))?;
-        let contents = self.contents().filter(|it| it.format >= FormatVersion::VOLUMES)?;
+        let contents =
+            self.contents().filter(|contents| contents.format >= FormatVersion::VOLUMES)?;
         Some((contents, log.snapshot()))
     }
 
-    /// Lets stale reads in once the learner has caught up. Call this after [`Task::perform`], when
-    /// readers see all that is delivered.
+    /// Admits stale reads once the learner has caught up, and removes the marker file once those
+    /// slots are on disk. Call this after [`Task::perform`], so that readers see every delivered
+    /// value.
     fn show_caught_up(&mut self) {
         if self.marker.is_none() || !self.learner.has_caught_up() {
             return;
@@ -328,39 +356,41 @@ impl Task {
         }
     }
 
-    /// Shows the keys to the watches of older client nodes.
+    /// Publishes a copy of the store for the watches of older client nodes, if there are any.
     fn show_keys(&self) {
         if self.published.keys.receiver_count() == 0 {
-            // A copy would keep old values in memory.
-            self.published.keys.send_if_modified(|shown| shown.take().is_some());
+            // Without such watches, drop the copy, which would only keep old values in memory.
+            self.published.keys.send_if_modified(|published| published.take().is_some());
             return;
         }
         let Some(store) = self.learner.log().map(StateMachine::store) else { return };
-        let is_shown = |it: &Store| it.revision() == store.revision();
-        if !self.published.keys.borrow().as_ref().is_some_and(is_shown) {
+        let is_current = |published: &Store| published.revision() == store.revision();
+        if !self.published.keys.borrow().as_ref().is_some_and(is_current) {
             self.published.keys.send_replace(Some(store.clone()));
         }
     }
 
+    /// Passes the progress of the log's thread to the core, and frees entries that are now on disk.
     fn on_kept(&mut self) {
-        let kept = self.log_writer.progress().take();
-        self.durable = kept.slot;
-        self.add_marks(kept.marks);
-        self.begin_at(&kept.start);
-        self.checkpoints.on_written(kept.checkpoints, kept.is_save_due);
+        let progress = self.log_writer.progress().take();
+        self.durable = progress.slot;
+        self.add_marks(progress.marks);
+        self.begin_at(&progress.start);
+        self.checkpoints.on_written(progress.checkpoints, progress.is_save_due);
         self.tail.trim(self.durable);
         let now = self.shared.clock.now();
-        self.learner.on_condition(kept.condition);
-        self.learner.pause(kept.is_paused || self.log_writer.is_overdrawn());
-        self.learner.step(now, learner::Input::Durable(kept.slot), &mut self.out);
-        self.learner.on_salvaged(now, kept.salvaged, &mut self.out);
-        self.reopening = self.reopening.or(kept.reopening);
+        self.learner.on_condition(progress.condition);
+        self.learner.pause(progress.is_paused || self.log_writer.is_overdrawn());
+        self.learner.step(now, learner::Input::Durable(progress.slot), &mut self.out);
+        self.learner.on_salvaged(now, progress.salvaged, &mut self.out);
+        self.reopening = self.reopening.or(progress.reopening);
     }
 
-    /// The log begins at `start`.
+    /// Records that the log on disk now begins at `start`, because earlier slots were deleted.
     fn begin_at(&mut self, start: &LogStart) {
         if self.marks.begin_at(start, self.durable) {
-            let (slot, index) = (start.cut.slot, start.deleted_index());
+            let slot = start.cut.slot;
+            let index = start.deleted_index();
             self.reader.expect_volumes(start.volumes.clone());
             self.tail.delete_through(index);
             self.published.oldest.send_replace(self.tail.oldest());
@@ -376,15 +406,19 @@ impl Task {
         }
     }
 
+    /// Carries out the core's effects: sends messages, and passes delivered entries to the log
+    /// writer.
     async fn perform(&mut self) {
-        let (mut sends, mut entries) = (Vec::new(), Vec::new());
+        let mut sends = Vec::new();
+        let mut entries = Vec::new();
         for effect in std::mem::take(&mut self.out) {
             match effect {
                 Effect::Send(outbound) => {
                     notices::push_fitting(outbound, self.notices_bytes_max, &mut sends);
                 }
                 Effect::Tick(tick) => sends.push(tick.read_at(self.shared.clock.steady_us())),
-                // The ring makes these of the delivery, which also tells what was written.
+                // The event ring derives these events from the delivery, which also says what was
+                // written.
                 Effect::Event(Event::Learned { .. } | Event::Delivered { .. }) => {}
                 Effect::Event(event) => self.shared.ring.event(event),
                 Effect::Epoch(epoch) => {
@@ -411,7 +445,7 @@ impl Task {
                 Effect::KeepPart { offset, bytes } => self.log_writer.part(offset, bytes).await,
                 Effect::DropParts => self.log_writer.keep(LogWrite::DropParts).await,
                 Effect::Restore(snapshot) => {
-                    // It covers what was delivered before.
+                    // The snapshot covers all entries that were delivered before it.
                     entries.clear();
                     self.restore(*snapshot).await;
                 }
@@ -455,7 +489,7 @@ impl Task {
         self.tail.trim(self.durable);
     }
 
-    /// Tells the readers how far the log goes, and whether it is only for users.
+    /// Publishes the highest delivered index, and whether authentication is enabled.
     fn show_delivered(&self) {
         if *self.published.demands_users.borrow() != self.are_users_enabled() {
             self.published.demands_users.send_replace(self.are_users_enabled());
@@ -467,7 +501,7 @@ impl Task {
         self.learner.log().is_some_and(|log| log.store().users().is_enabled)
     }
 
-    /// Gives a checkpoint to the log writer, if it is time for one.
+    /// Passes a checkpoint to the log writer, if one is due.
     async fn write_checkpoint(&mut self) {
         let Some(log) = self.learner.log() else { return };
         let every = self.shared.config().learner.checkpoint_slots;
@@ -478,7 +512,8 @@ impl Task {
         }
     }
 
-    /// The size of a checkpoint. It has the history too, which can be far larger than the keys.
+    /// Returns the size of a checkpoint in bytes. It includes the history, which can be far larger
+    /// than the current keys.
     fn keys_bytes(&self) -> u64 {
         let Some(log) = self.learner.log() else { return 0 };
         log.store().bytes() + log.store().history_bytes() + log.receipt_bytes()
@@ -491,7 +526,7 @@ impl Task {
 }
 
 /// The former name of [`ValueSource`].
-#[deprecated = "use `Location`"]
+#[deprecated = "use `ValueSource`"]
 pub type Place = ValueSource;
 
 /// The former name of [`PieceBudget`].

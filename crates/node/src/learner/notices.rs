@@ -1,17 +1,18 @@
 //! Splits the notices for a gateway into messages that fit into a frame.
 //!
-//! A link drops a message that is too long. The gateway would repeat its commands, and get the
-//! same message again.
+//! A link drops a message that is too long. The gateway would then repeat its commands, and the
+//! learner would produce the same oversized message again.
 
 use bytes::Bytes;
 use paxosd_core::kv::Answer;
 use paxosd_core::paxos::message::{Notice, Outbound, ToGateway};
 
-/// The most bytes that a notice needs in a message besides the answer of the keys.
+/// An upper bound on the bytes that a notice needs in a message, in addition to the store's result.
 const NOTICE_BYTES: usize = 160;
 
-/// Appends `outbound` to `sends`; notices in messages of at most `bytes_max` bytes. An answer of
-/// the keys that is too long for any message is left out. The gateway fetches it over HTTP.
+/// Appends `outbound` to `sends`, splitting notices into messages of at most `bytes_max` bytes.
+///
+/// A store result that is too long for any message is omitted. The gateway fetches it over HTTP.
 pub(super) fn push_fitting(outbound: Outbound, bytes_max: usize, sends: &mut Vec<Outbound>) {
     match outbound {
         Outbound::Gateway(gateway, ToGateway::Notices { learner, notices })
@@ -30,7 +31,9 @@ pub(super) fn push_fitting(outbound: Outbound, bytes_max: usize, sends: &mut Vec
 }
 
 fn split(notices: Vec<Notice>, bytes_max: usize) -> Vec<Vec<Notice>> {
-    let (mut parts, mut part, mut bytes) = (Vec::new(), Vec::new(), 0);
+    let mut parts = Vec::new();
+    let mut part = Vec::new();
+    let mut bytes = 0;
     for mut notice in notices {
         if bytes_of(&notice) > bytes_max {
             let short = Answer::decode(notice.keys).ok().and_then(|it| it.shortened());
@@ -86,14 +89,14 @@ mod tests {
         assert_eq!(arrived, [vec![0; 2000], vec![30_000, 30_000, 0, 7]].concat());
     }
 
-    fn longest_notice(answer_bytes: usize) -> Notice {
+    fn longest_notice(result_bytes: usize) -> Notice {
         let revision = Revision::new(u64::MAX);
         Notice {
             id: CommandId { session: SessionId::by_hand(u128::MAX), sequence: Sequence(u64::MAX) },
             outcome: Outcome::Keys { before: revision, after: revision },
             slot: Slot::new(u64::MAX),
             ballot: Ballot { round: u64::MAX, ..Ballot::from_proposal_number(199).unwrap() },
-            keys: Bytes::from(vec![0; answer_bytes]),
+            keys: Bytes::from(vec![0; result_bytes]),
         }
     }
 }

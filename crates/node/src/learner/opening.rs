@@ -1,4 +1,4 @@
-//! Opens a learner's log, at its start and when it has lost trust in its state.
+//! Opens a learner's log: at the start, and whenever the learner must discard its state in memory.
 
 use anyhow::Context as _;
 use paxosd_core::paxos::learner::{Learner, LearnerConfig};
@@ -11,7 +11,7 @@ use super::catching_up::Marker;
 use super::start::settings_of;
 use crate::{Shared, disk};
 
-/// What the learner's task gets from a log that was opened.
+/// The state that the learner's task receives from a newly opened log.
 #[derive(Debug)]
 pub(super) struct Loaded {
     pub(super) learner: Learner,
@@ -20,12 +20,14 @@ pub(super) struct Loaded {
     pub(super) checkpoints: CheckpointSchedule,
 }
 
-/// Replays the log in `directory`, or as much of it as is sound. Blocks.
+/// Replays the log in `directory`, or as much of it as is intact. Blocks.
 pub(super) fn open(
     shared: &Shared,
     directory: &mut Directory,
 ) -> anyhow::Result<(LogFile<Segments>, Loaded)> {
-    let (config, reader, storage) = (shared.config(), directory.reader(), directory.storage_id());
+    let config = shared.config();
+    let reader = directory.reader();
+    let storage = directory.storage_id();
     let segments = |directory: &Directory| {
         Ok(directory
             .segments(config.journal.segment_bytes)?
@@ -43,9 +45,9 @@ pub(super) fn open(
     let Opened { log, kept, damage, .. } = opened.context("replay the learner's log")?;
     info!(slot = %log.slot(), records = kept.recovery.records, "log replayed");
     if let Some(damage) = damage {
-        let next = "a new log begins with all that is intact, and other nodes must send the rest; \
+        let consequence = "a new log begins with all that is intact, and other nodes must send the rest; \
                     if this learner does not serve, see `paxosd why`";
-        disk::note_damage(shared, format!("{damage}; {next}"));
+        disk::note_damage(shared, format!("{damage}; {consequence}"));
         disk::note_repaired(shared, 1);
     }
     for file in log.condition().damaged {

@@ -1,11 +1,12 @@
-//! What the learner's task shows to the readers, who need no call for it.
+//! The state that the learner's task publishes, so that readers can see it without a call.
 
 use paxosd_core::kv::Store;
 use paxosd_core::paxos::state_machine::Gaps;
 use paxosd_core::types::{Index, Slot};
 use tokio::sync::watch::Sender;
 
-/// The other ends are in [`LearnerHandle`](super::LearnerHandle), which says what each means.
+/// The senders of the published state. The receivers are in
+/// [`LearnerHandle`](super::LearnerHandle), which documents each field.
 #[derive(Default)]
 pub(super) struct Published {
     pub(super) delivered: Sender<Index>,

@@ -1,5 +1,5 @@
-//! The part of the learner's task that helps with repairs: it sends lost values to other learners,
-//! and begins again when its own state is wrong.
+//! The part of the learner's task that carries out repairs: it sends lost values to other learners,
+//! and reloads the learner when its own state is wrong.
 
 use paxosd_core::paxos::learner::Duty;
 use paxosd_core::paxos::message::{Outbound, Repair, ToLearner};
@@ -11,10 +11,11 @@ use super::log_writer::{LogWrite, Reopening};
 use super::opening::Loaded;
 
 impl Task {
-    /// Does what the learner asks for, and shows whether it is in trouble.
+    /// Carries out the repair actions that the core has requested, and publishes whether the
+    /// learner is faulty or stranded.
     pub(super) async fn do_duties(&mut self) {
-        for duty in self.learner.take_duties() {
-            match duty {
+        for action in self.learner.take_duties() {
+            match action {
                 Duty::SendValues(to, from, last) => self.send_values(to, from, last),
                 Duty::Supply(supply) => self.log_writer.supply(supply).await,
                 Duty::Scrub => self.shared.disk.scrub_now(),
@@ -29,17 +30,21 @@ impl Task {
         }
     }
 
-    /// Drops the state, and continues as after a restart. Returns `None` if the node must stop.
+    /// Discards the state in memory, and loads it from disk as after a restart. Returns `None` if
+    /// the node must stop.
     pub(super) async fn reopen(&mut self, why: Reopening, inbox: &mut Inbox) -> Option<()> {
         self.published.loading.send_replace(true);
         self.published.keys.send_replace(None);
         self.decline_waiting();
         self.watches.close_all();
-        let (status, old_keys) = (self.learner.status(), self.learner.begin_install());
-        let asked = self.log_writer.clone().ask(|reply| LogWrite::Reopen(why, old_keys, reply));
+        let status = self.learner.status();
+        let old_keys = self.learner.begin_install();
+        let reopened = self.log_writer.clone().ask(|reply| LogWrite::Reopen(why, old_keys, reply));
         let Loaded { learner, marker, marks, checkpoints } =
-            *self.meanwhile(asked, status, inbox).await?;
-        (self.learner, self.marker, self.checkpoints) = (learner, marker, checkpoints);
+            *self.meanwhile(reopened, status, inbox).await?;
+        self.learner = learner;
+        self.marker = marker;
+        self.checkpoints = checkpoints;
         self.out.clear();
         self.begin(marks);
         self.set_peers();
@@ -47,12 +52,16 @@ impl Task {
         Some(())
     }
 
-    /// Reads values for another learner, with a thread that may block. It asks again if none come.
+    /// Reads the values from `from` through `last` on a blocking thread, and sends them to the
+    /// learner `to`. Does nothing if too many reads are running, because that learner repeats its
+    /// request.
     fn send_values(&self, to: LearnerId, from: Index, last: Index) {
         let Ok(permit) = self.reading.clone().try_acquire_owned() else { return };
-        let (shared, reader, search) =
-            (self.shared.clone(), self.reader.clone(), self.search(from));
-        let (epoch, deleted) = (self.epoch, self.marks.start().deleted_index());
+        let shared = self.shared.clone();
+        let reader = self.reader.clone();
+        let search = self.search(from);
+        let epoch = self.epoch;
+        let deleted = self.marks.start().deleted_index();
         let bytes_max = self.message_bytes_max();
         let is_lacking = self.learner.lacks_value(from);
         self.shared.tracker.spawn_blocking(move || {

@@ -18,8 +18,8 @@ use super::{Call, LearnerHandle, Published, READING_MAX, Task, Transfers, WATCHE
 use crate::inbox::Input;
 use crate::{Shared, disk};
 
-/// Bytes of another learner's log that are fetched without a pause. A busy cluster writes that much
-/// in seconds, and it takes some tenths of a second to fetch.
+/// How many bytes of another learner's log are fetched without a pause. A busy cluster writes this
+/// much in seconds, and fetching it takes a few tenths of a second.
 const PROMPT_BYTES: usize = 32 << 20;
 
 /// Opens the directory, and starts the task and the thread that writes the log.
@@ -34,7 +34,8 @@ pub fn start(
     let config = shared.config();
     let mut directory = disk::open_directory(shared)?;
     shared.metrics.archive().keep_in(directory.path());
-    let (snapshots, reader) = (directory.snapshots(), directory.reader());
+    let snapshots = directory.snapshots();
+    let reader = directory.reader();
     let (log, Loaded { learner, marker, marks, checkpoints }) = open(shared, &mut directory)?;
     let log_writer = LogWriter::start(shared, directory, log, sender.downgrade())?;
     let mut task = Task {
@@ -83,13 +84,14 @@ pub(super) fn settings_of(config: &Config) -> LearnerSettings {
 }
 
 impl Task {
-    /// Shows the readers a learner that was just loaded, and whose log has these `marks`.
+    /// Initializes the task and the published state for a learner that was just loaded from a log
+    /// with these `marks`.
     pub(super) fn begin(&mut self, marks: Vec<Mark>) {
         self.learner.offer_current_state(self.message_bytes_max());
         self.learner.keep_revisions(self.shared.config().etcd.history_revisions.unwrap_or(0));
         self.epoch = self.learner.epoch();
-        (self.marks, self.tail) =
-            (Marks::default(), Tail::after(self.learner.status().delivered_index));
+        self.marks = Marks::default();
+        self.tail = Tail::after(self.learner.status().delivered_index);
         let gaps = self.learner.log().map(|log| log.gaps().clone()).unwrap_or_default();
         self.tail.set_gaps(gaps.clone());
         self.published.gaps.send_replace(gaps);

@@ -1,4 +1,4 @@
-//! Announces the term to the client nodes.
+//! Announces the current term, the count of leaders that etcd's API reports, to the client nodes.
 
 use paxosd_core::paxos::message::{Outbound, ToGateway};
 use paxosd_core::paxos::state_machine::{StateMachine, Term};
@@ -8,13 +8,15 @@ use paxosd_core::types::{Instant, LearnerId, Role};
 use super::Task;
 
 impl Task {
-    /// Call this before the answers of a turn are sent, so that none overtakes its term.
+    /// Sends the term to all client nodes if an announcement is due. Call this before the replies
+    /// of a turn are sent, so that no reply arrives before its term.
     pub(super) fn announce_term(&mut self, now: Instant) {
         let term = self.learner.log().map_or(Term::FIRST, StateMachine::term);
         if !self.announcer.announces(now, term) {
             return;
         }
-        let (learner, peers) = (LearnerId(self.shared.me.id), &self.shared.peers);
+        let learner = LearnerId(self.shared.me.id);
+        let peers = &self.shared.peers;
         let message = ToGateway::Pages { learner, pages: vec![KnownTerms::announcement(term)] };
         let clients: Vec<_> = peers.known().with_role(Role::Client).map(|it| it.id).collect();
         let sends = clients.into_iter().map(|to| Outbound::Gateway(to, message.clone()));

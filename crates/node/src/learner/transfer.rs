@@ -12,18 +12,19 @@ use tracing::{debug, error};
 use super::{Call, Task};
 use crate::inbox::Input;
 
-/// The reads for other learners that are under way.
+/// The disk reads for other learners that are in progress.
 #[derive(Default)]
 pub(super) struct Transfers {
-    /// A learner that asks again meanwhile gets no second answer.
+    /// The learners for which a read is running. A repeated request from one of them is ignored.
     reading_for: BTreeSet<LearnerId>,
-    /// Where the streams come back that those reads use.
+    /// For each running read of the current state, the channel on which its thread returns the
+    /// borrowed stream.
     lent_streams: BTreeMap<LearnerId, oneshot::Receiver<Box<StateStream>>>,
 }
 
 impl Task {
-    /// Finds delivered slots for another learner: in memory, or on disk with a thread that may
-    /// block.
+    /// Sends delivered slots from `from_slot` on to the learner `to`. Slots that are not in memory
+    /// are read on a blocking thread.
     pub(super) fn read_entries(&mut self, to: LearnerId, from_slot: Slot) {
         let bytes_max = self.message_bytes_max();
         let tail = self.tail.entries();
@@ -35,10 +36,11 @@ impl Task {
         if !self.transfers.reading_for.insert(to) {
             return;
         }
-        let (reader, inbox) = (self.reader.clone(), self.inbox.clone());
+        let reader = self.reader.clone();
+        let inbox = self.inbox.clone();
         let progress = self.log_writer.progress();
         self.shared.tracker.spawn_blocking(move || {
-            // After an error the other learner gets an empty answer, and asks again.
+            // After an error, the other learner gets an empty reply, and repeats its request.
             let (entries, passed) = page.read(&reader).unwrap_or_else(|error| {
                 if !progress.is_deleted(page.mark) {
                     error!(%error, "cannot read the log");
@@ -53,21 +55,25 @@ impl Task {
         });
     }
 
-    /// Reads a part of a snapshot for another learner, with a thread that may block.
+    /// Reads a part of a snapshot on a blocking thread, and sends it to the learner `to`. The part
+    /// comes from a stream of the current state, or from the snapshot at the start of the log.
     pub(super) fn read_snapshot(&mut self, to: LearnerId, part: SnapshotPart) {
         if !self.transfers.reading_for.insert(to) {
             return;
         }
-        let (snapshots, inbox) = (self.snapshots.clone(), self.inbox.clone());
-        let (start, reader) = (self.marks.start().clone(), self.reader.clone());
+        let snapshots = self.snapshots.clone();
+        let inbox = self.inbox.clone();
+        let start = self.marks.start().clone();
+        let reader = self.reader.clone();
         let shared = self.shared.clone();
-        let (bytes_max, stream) = (self.message_bytes_max(), self.borrow_stream(to, part));
+        let bytes_max = self.message_bytes_max();
+        let stream = self.borrow_stream(to, part);
         self.shared.tracker.spawn_blocking(move || {
-            let found = if let Some((mut stream, back)) = stream {
-                let read = |volume, offset, most| Ok(reader.bytes(volume, offset, most)?);
+            let found = if let Some((mut stream, give_back)) = stream {
+                let read = |file, offset, limit| Ok(reader.bytes(file, offset, limit)?);
                 let found = stream.part(part.offset, &reader, read);
                 match &found {
-                    Ok(_) => crate::answer(back, stream),
+                    Ok(_) => crate::answer(give_back, stream),
                     Err(error) if error.cause::<WrongMemory>().is_some() => shared.disk.scrub_now(),
                     Err(error) => debug!(%error, "cannot send the current state"),
                 }
@@ -78,14 +84,14 @@ impl Task {
                     error!(%error, "cannot read the snapshot");
                     None
                 });
-                if found.as_ref().is_none_or(|(_, it)| it.is_empty()) {
+                if found.as_ref().is_none_or(|(_, bytes)| bytes.is_empty()) {
                     start.files_at(part.offset).for_each(|file| reader.suspect(file));
                 }
                 found
             } else {
                 None
             };
-            // The other learner asks again if it gets nothing.
+            // If there is no part, send an empty reply. The other learner then repeats its request.
             let call = match found {
                 Some((length, bytes)) => Call::Part(to, part, length, bytes),
                 None => Call::Entries(to, Vec::new()),
@@ -98,7 +104,7 @@ impl Task {
         });
     }
 
-    /// A thread has finished reading for the learner `to`.
+    /// Records that the read for the learner `to` has finished, and returns its stream to the core.
     pub(super) fn on_read_for(&mut self, to: LearnerId) {
         self.transfers.reading_for.remove(&to);
         if let Some(mut lent) = self.transfers.lent_streams.remove(&to) {
@@ -106,7 +112,8 @@ impl Task {
         }
     }
 
-    /// The stream with `part` if that belongs to the current state, and the way to give it back.
+    /// If `part` belongs to a transfer of the current state, borrows that transfer's stream from
+    /// the core. Also returns the channel on which to give it back.
     fn borrow_stream(
         &mut self,
         to: LearnerId,
@@ -115,9 +122,9 @@ impl Task {
         let start = self.marks.start();
         let log = (start.clone(), self.search(start.cut.index.next()));
         let stream = self.learner.lend_stream(self.shared.clock.now(), (to, part), log)?;
-        let (back, lent) = oneshot::channel();
+        let (give_back, lent) = oneshot::channel();
         self.transfers.lent_streams.insert(to, lent);
-        Some((stream, back))
+        Some((stream, give_back))
     }
 
     pub(super) fn send_entries(&self, to: LearnerId, entries: Vec<Accepted>) {

@@ -1,4 +1,4 @@
-//! What a learner has delivered and its log does not have yet. On a full disk, it waits here.
+//! The delivered entries that are not in the log yet. On a full disk, they wait here.
 
 use paxosd_core::paxos::journal::JournalError;
 use paxosd_core::paxos::log_file::{Entry, LogFile, Mark};
@@ -7,12 +7,12 @@ use paxosd_storage::Segments;
 
 use super::log_writer::bytes_of;
 
-/// When so many bytes wait, the learner takes no more slots.
+/// When this many bytes are unwritten, the learner stops delivering slots.
 const BYTES_MAX: usize = 16 << 20;
 
 #[derive(Debug, Default)]
 pub(super) struct Unwritten {
-    /// It goes before the entries.
+    /// A new epoch, which must be written before the entries.
     pub(super) epoch: Option<Epoch>,
     pub(super) entries: Vec<Entry>,
 }
@@ -33,7 +33,7 @@ impl Unwritten {
         }
     }
 
-    /// Writes as much as the disk has space for, and returns where.
+    /// Writes as many entries as the disk has space for, and returns their positions.
     pub(super) fn write(
         &mut self,
         log: LogFile<Segments>,
@@ -60,7 +60,8 @@ mod tests {
 
     #[test]
     fn a_backlog_of_many_segments_leaves_no_pile_of_spare_files() {
-        let (dir, node) = (tempfile::tempdir().unwrap(), NodeId::new(1).unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let node = NodeId::new(1).unwrap();
         let identity = Identity { cluster: "a".to_owned(), node, role: Role::Learner };
         let directory = Directory::open(dir.path(), &identity).unwrap();
         let segments = directory.segments(SEGMENT_BYTES).unwrap();

@@ -15,20 +15,21 @@ use super::Task;
 /// The most channels of a hub. Each client node has at most two.
 const CHANNELS_MAX: usize = 512;
 
-/// The turns whose messages may wait for a channel. Above it, the channel is closed. Credit limits
-/// the bytes of their events.
+/// The maximum number of message batches that may wait in a channel. A channel that exceeds it is
+/// closed. The bytes of the events are limited separately, by credit.
 pub(crate) const TURNS_WAITING_MAX: usize = 1 << 16;
 
-/// The most changes of the history that a turn reads, unless it runs on another thread.
+/// The maximum number of changes that one turn reads from the history, unless it runs on another
+/// thread.
 pub(super) const CHANGES_PER_TURN: usize = 10_000;
 
 /// A channel to a hub. Dropping `messages` closes it.
 #[derive(Debug)]
 pub struct HubChannel {
-    /// Its number, for [`Call::ToHub`](super::Call::ToHub).
+    /// The channel's id, for [`Call::ToHub`](super::Call::ToHub).
     #[doc(hidden)]
     pub id: ChannelId,
-    /// What the hub sends in each turn.
+    /// The hub's messages, in one batch per turn.
     #[doc(hidden)]
     pub messages: mpsc::Receiver<Vec<FromHub>>,
 }
@@ -43,6 +44,7 @@ pub(super) struct Watches {
     pub(super) needs_long_turn: bool,
 }
 
+/// The hub's end of a channel to a client node.
 struct Outlet {
     to: mpsc::Sender<Vec<FromHub>>,
     /// The messages of this turn.
@@ -71,7 +73,8 @@ impl Watches {
             return None;
         }
         self.last_id.0 += 1;
-        let (id, (to, messages)) = (self.last_id, mpsc::channel(TURNS_WAITING_MAX));
+        let id = self.last_id;
+        let (to, messages) = mpsc::channel(TURNS_WAITING_MAX);
         self.channels.insert(id, Outlet { to, turn: Vec::new() });
         self.step(Input::Connected(id));
         Some(HubChannel { id, messages })
@@ -86,7 +89,8 @@ impl Watches {
         self.hub.deadline()
     }
 
-    /// Sends the messages of this turn. Returns whether the hub wants a quorum round.
+    /// Sends the messages of this turn, and closes channels that are full. Returns whether the hub
+    /// requests a quorum round.
     fn send(&mut self) -> bool {
         let mut wants_round = false;
         for effect in self.out.drain(..) {
@@ -115,12 +119,15 @@ impl Watches {
 }
 
 impl Task {
-    /// Ends the hub's turn. Call this after [`Task::perform`], when the hub knows all that the
-    /// store has. Returns whether the learner has got a read, and must take another turn.
+    /// Lets the hub send its events, reading at most `changes_max` changes from the history.
+    ///
+    /// Call this after [`Task::perform`], so that the hub has seen every change in the store.
+    /// Returns `true` if the hub has started a quorum round, whose effects the caller must carry
+    /// out.
     pub(super) fn serve_watches(&mut self, now: Instant, changes_max: usize) -> bool {
         let watches = &mut self.watches;
         if self.published.fault.borrow().is_some() {
-            // Its events may be wrong. The client nodes continue at another learner.
+            // A faulty learner's events may be wrong. The client nodes continue at another learner.
             watches.close_all();
             return false;
         }

@@ -1,4 +1,4 @@
-//! Reads the entries with some values of the list, for a backup.
+//! Reads the log entries that contain a range of the list's values, for a backup.
 
 use paxosd_core::paxos::log_file::StoredEntry;
 use paxosd_core::types::Index;
@@ -6,13 +6,16 @@ use paxosd_core::types::Index;
 use super::{Missing, ValueSource, lacking};
 use crate::learner::{Call, LearnerHandle};
 
-/// Bytes of the log after which no more entries are read at once, if some have values.
+/// One call stops reading after this many bytes of the log, counted from the first entry that has
+/// values.
 const READ_BYTES: usize = 4 << 20;
 
 impl LearnerHandle {
-    /// The next entries with values from `from` through `last`, without their other commands, and
-    /// the index of their last value. An entry must begin at `from`, and one must end at `last`.
-    /// `None` while the node stops.
+    /// Returns the next entries that contain values from `from` through `last`, stripped of their
+    /// other commands, and the index of the last returned value. Returns `None` if the node is
+    /// stopping.
+    ///
+    /// `from` must be the first index of an entry, and `last` the last index of an entry.
     #[doc(hidden)]
     pub async fn list_entries(
         &self,
@@ -43,7 +46,7 @@ impl LearnerHandle {
                     };
                 }
             }
-            // Without progress nobody may ask for ever.
+            // An empty result would make the caller loop forever, so return `None` instead.
             return (!found.entries.is_empty()).then_some(Ok((found.entries, found.last)));
         }
     }

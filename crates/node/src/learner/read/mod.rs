@@ -1,8 +1,8 @@
-//! How a learner answers reads: it plans where the values are, and writes the answer in pieces.
+//! Serves reads of the list: plans where the values are, and writes the response in pieces.
 //!
-//! [`tail`] holds the newest values, and marks say where older ones are on disk. [`text`]
-//! writes them, and [`pieces`] bounds the memory of answers that their callers read slowly. Short
-//! answers to gateways leave over links ([`pages`]), all others over HTTP.
+//! [`tail`] holds the newest values in memory, and *marks* give the positions of older ones on
+//! disk. [`text`] formats the values, and [`pieces`] bounds the memory of responses that are read
+//! slowly. Short replies to gateways are sent over links ([`pages`]), and all others over HTTP.
 
 mod entries;
 mod newest;
@@ -31,44 +31,45 @@ pub use self::text::{Origin, Selection, Text};
 use super::{Call, LearnerHandle};
 use crate::inbox::Input;
 
-/// A longer answer needs a permit of the [`PieceBudget`]. It never goes over a link, where it would
-/// delay the protocol, but over HTTP.
+/// The maximum size of a short response. A longer response needs a permit of the [`PieceBudget`],
+/// and is sent over HTTP, because on a link it would delay the protocol.
 pub(super) const SHORT_BYTES_MAX: usize = 16 << 10;
 
-/// Where the values of an answer are.
+/// The range of values that a read returns, and where they are stored.
 #[derive(Debug, Clone)]
 pub struct Plan {
-    /// Whether every write is seen that was answered before the read.
+    /// Whether the read includes every write that was confirmed before it.
     pub linearizable: bool,
-    /// The first index wanted; one beyond the last delivered when there is none.
+    /// The first index to return. If there are no values to return, this may be beyond the last
+    /// delivered index.
     pub from: Index,
-    /// The index after the last one wanted.
+    /// The index after the last one to return.
     pub until: Index,
     /// The highest index delivered.
     pub delivered: Index,
-    /// Where the first of them are.
+    /// Where the first values of the range are stored.
     pub place: ValueSource,
 }
 
-/// Where the first values of an answer are.
+/// Where the first values of a response are stored.
 #[derive(Debug, Clone)]
 pub enum ValueSource {
-    /// In memory. Who holds this holds the values, so it is for those who read them at once.
+    /// In these entries in memory. Holding them pins the values, so use them at once.
     Memory(Vec<Arc<StoredEntry>>),
-    /// On disk, from this mark on, up to an index that memory holds.
+    /// On disk, from this mark up to but excluding this index.
     Disk(Mark, Index),
-    /// Nowhere any more. This is the next index that is kept.
+    /// The values are deleted. The index is the next one that is still stored.
     Deleted(Index),
 }
 
-/// Why an answer cannot go on.
+/// Why a response cannot continue.
 #[derive(Debug)]
 pub enum Missing {
     /// The next value was deleted.
     Deleted {
-        /// Its index.
+        /// The index of the deleted value.
         from: Index,
-        /// The next index that is kept.
+        /// The next index that is still stored.
         oldest: Index,
     },
     /// The log cannot be read back as it was written.
@@ -76,13 +77,14 @@ pub enum Missing {
 }
 
 impl Plan {
-    /// The values, if they make a short `text` and memory holds them all.
+    /// Returns all values of the plan, if they are all in memory and make a short `text`.
     #[must_use]
     pub fn short(&self, text: &Text) -> Option<Vec<ValueAt>> {
         let (ValueSource::Memory(entries), false) = (&self.place, text.has_filter()) else {
             return None;
         };
-        let (mut values, mut bytes) = (Vec::new(), 0);
+        let mut values = Vec::new();
+        let mut bytes = 0;
         for value in entries.iter().flat_map(|entry| entry.values_in(self.from, self.until)) {
             bytes += text.bytes_of(value.value.len());
             if bytes > SHORT_BYTES_MAX {
@@ -96,21 +98,23 @@ impl Plan {
 }
 
 impl LearnerHandle {
-    /// The next piece of `text`, whose values are delivered. Waits until the caller has taken the
-    /// last piece, and until there is memory for this one. `None` while the node stops.
+    /// Returns the next piece of `text`, whose values must be delivered, or `None` if the node is
+    /// stopping. Waits until `caller` has consumed the previous piece, and until there is memory
+    /// for this one.
     ///
     /// # Errors
     /// When the next value was deleted, or the log cannot be read.
     pub async fn piece(&self, caller: &Caller, text: &mut Text) -> Option<Result<Bytes, Missing>> {
         loop {
-            // The values may have moved into a volume after they were found.
+            // Retry if the values moved into a value file between being located and being read.
             if let Some(piece) = self.try_piece(caller, text).await? {
                 return Some(piece);
             }
         }
     }
 
-    /// The same, but it gives no result if the log was deleted where it began to read.
+    /// One attempt of [`piece`](Self::piece). Returns `Some(None)` if the log was deleted at the
+    /// position where the read began, so that the caller must retry.
     async fn try_piece(
         &self,
         caller: &Caller,
@@ -125,7 +129,7 @@ impl LearnerHandle {
             text.write(values, &mut piece, usize::MAX);
             return Some(Some(Ok(share.hold(piece))));
         }
-        // The plan holds values, so it must not live through the wait for memory.
+        // The plan pins values in memory, so drop it before waiting for memory.
         drop(plan);
         let share = caller.reserve(share).await;
         match self.ask(find).await?.place {
@@ -137,7 +141,7 @@ impl LearnerHandle {
                     }
                 }
                 text.end_piece(from, &mut piece);
-                // Without progress nobody may ask for ever.
+                // An empty piece would make the caller loop forever, so end the response instead.
                 (!piece.is_empty()).then(|| Some(Ok(share.hold(piece))))
             }
             ValueSource::Deleted(oldest) => Some(Some(Err(Missing::Deleted { from, oldest }))),
@@ -163,17 +167,18 @@ impl LearnerHandle {
         }
     }
 
-    /// Runs `read` on a thread that may block. It has no result if the log was deleted at `mark`.
-    /// `None` while the node stops.
+    /// Runs `read` on a thread that may block. Returns `Some(Ok(None))` if it failed because the
+    /// log was deleted at `mark`, and `None` if the node is stopping.
     async fn on_disk<T: Send + 'static>(
         &self,
         mark: Mark,
         read: impl FnOnce(&Self) -> Result<T, JournalError> + Send + 'static,
     ) -> Option<Result<Option<T>, JournalError>> {
-        let (turn, learner) = (self.reading.clone().acquire_owned().await.ok()?, self.clone());
+        let permit = self.reading.clone().acquire_owned().await.ok()?;
+        let learner = self.clone();
         let read = tokio::task::spawn_blocking(move || {
-            // Held to the end, even if the caller has gone.
-            let _turn = turn;
+            // Hold the permit until the read ends, even if the caller has disconnected.
+            let _permit = permit;
             read(&learner)
         });
         Some(match read.await.ok()? {
@@ -187,7 +192,8 @@ impl LearnerHandle {
         self.progress.is_deleted(mark)
     }
 
-    /// Scans the log from `mark` on, and lets the learner know the marks on the way. Blocks.
+    /// Calls `visit` for each entry from `mark` on until it returns `false`, and reports the marks
+    /// that the scan passes to the learner. Blocks.
     fn scan_values(
         &self,
         mark: Mark,
@@ -197,27 +203,30 @@ impl LearnerHandle {
         Ok(())
     }
 
-    /// Without this the next scan begins where this one did.
+    /// Sends the marks that a scan has passed to the learner's task, so that the next scan can
+    /// begin closer to its target.
     fn tell_passed(&self, passed: Vec<Mark>) {
         if passed.len() > 1 && self.inbox.try_send(Input::Call(Call::Passed(passed))).is_err() {
             tracing::debug!("the learner has no time to hear what a scan came by");
         }
     }
 
-    /// The newest values of those that are `wanted`, in order. `None` while the node stops.
+    /// Returns the newest values that match `wanted`, oldest first, or `None` if the node is
+    /// stopping.
     ///
     /// # Errors
     /// When the log cannot be read back as it was written.
     pub async fn newest(&self, wanted: Wanted) -> Option<Result<Vec<ValueAt>, JournalError>> {
         loop {
-            // Some values may have moved into a volume meanwhile, or may have been deleted.
+            // Retry if values were deleted or moved into a value file during the attempt.
             if let Some(values) = self.try_newest(wanted).await?.transpose() {
                 return Some(values);
             }
         }
     }
 
-    /// The same, but it has no result if the log was deleted where it had to read.
+    /// One attempt of [`newest`](Self::newest). Returns `Some(Ok(None))` if the log was deleted at
+    /// a position that it had to read.
     async fn try_newest(
         &self,
         wanted: Wanted,
@@ -233,8 +242,9 @@ impl LearnerHandle {
             }
             newest.add(|section| section.visit(entry));
         }
-        // No earlier slot has a wanted value. Those just before the tail may not be on disk yet.
-        newest.is_full |= search.tail.first().is_some_and(|it| it.first_index <= wanted.from);
+        // If the tail begins at or before the first wanted index, do not read the disk: no earlier
+        // slot has a wanted value, and the slots just before the tail may not be written yet.
+        newest.is_full |= search.tail.first().is_some_and(|entry| entry.first_index <= wanted.from);
         let Search { marks, tail, .. } = search;
         drop(tail);
         for mark in marks.into_iter().rev().filter(|mark| mark.slot < disk_end) {
@@ -260,7 +270,7 @@ impl LearnerHandle {
     }
 }
 
-/// The error for a log that lacks the values that should follow `mark`.
+/// Returns the error for a log in which the values that should follow `mark` are missing.
 fn lacking(Mark { position, index, .. }: Mark) -> JournalError {
     let reason = format!("values after index {index} are missing");
     JournalError::Damaged { segment: position.generation, offset: position.offset, reason }
@@ -365,7 +375,9 @@ mod tests {
         let (learner, _kept) = learner(&values, 20);
         let plan = learner.ask(|reply| Call::Find(Index::FIRST, Index::new(51), reply));
         let mut text = Text::page(&plan.await.unwrap());
-        let (caller, mut all, mut pieces) = (learner.room.caller(), Vec::new(), 0);
+        let caller = learner.room.caller();
+        let mut all = Vec::new();
+        let mut pieces = 0;
         while !text.is_whole() {
             let piece = learner.piece(&caller, &mut text).await.unwrap().unwrap();
             assert!(piece.len() < 1_100_000, "{} bytes at once", piece.len());

@@ -1,4 +1,5 @@
-//! Finds the newest values that match, for example those of one client, as many as fit.
+//! Finds the newest values that match a filter, such as those written through one gateway, within
+//! limits on their number and size.
 
 use std::collections::VecDeque;
 
@@ -6,35 +7,36 @@ use bytes::Bytes;
 use paxosd_core::paxos::log_file::{StoredEntry, ValueAt};
 use paxosd_core::types::{Index, NodeId};
 
-/// Bytes of the log that are looked through for one answer.
+/// The maximum number of log bytes that one search reads.
 const READ_BYTES_MAX: usize = 256 << 20;
 
-/// Which values are wanted. Of those the newest are found.
+/// Selects the values whose newest ones are searched for.
 #[derive(Debug, Clone, Copy)]
 pub struct Wanted {
-    /// None before this index.
+    /// The lowest index to consider.
     pub from: Index,
-    /// Only those that this gateway sent.
+    /// If set, only values that this gateway submitted match.
     pub origin: Option<NodeId>,
-    /// How many.
+    /// The maximum number of values to return.
     pub count_max: usize,
-    /// Bytes of them together. The newest one comes in any case.
+    /// The maximum total size of the values. The newest value is returned whatever its size.
     pub bytes_max: usize,
 }
 
-/// The values that are found.
+/// The state of a search, which moves backwards through the log one section at a time.
 #[derive(Debug)]
 pub(super) struct Newest {
     wanted: Wanted,
-    /// In order.
+    /// The values found so far, oldest first.
     pub(super) values: VecDeque<ValueAt>,
     bytes: usize,
     read_bytes: usize,
-    /// No older one is wanted.
+    /// Whether a limit is reached, so that no older value can be added.
     pub(super) is_full: bool,
 }
 
-/// Values in order, all of which come before those that are found.
+/// The matching values of one section of the log, oldest first. They are all older than the values
+/// found so far.
 #[derive(Debug)]
 pub(super) struct Section<'a> {
     newest: &'a mut Newest,
@@ -48,7 +50,7 @@ impl Newest {
         Self { wanted, values: VecDeque::new(), bytes: 0, read_bytes: 0, is_full }
     }
 
-    /// Adds a section that `read` fills.
+    /// Lets `read` fill the next older section, and prepends its values to those found so far.
     pub(super) fn add<T>(&mut self, read: impl FnOnce(&mut Section<'_>) -> T) -> T {
         let mut section = Section { newest: self, values: VecDeque::new(), bytes: 0 };
         let done = read(&mut section);
@@ -63,7 +65,7 @@ impl Newest {
 }
 
 impl Section<'_> {
-    /// Takes the values of `entry`, and drops the oldest ones beyond the limits.
+    /// Adds the matching values of `entry`, and drops the oldest values that exceed the limits.
     pub(super) fn visit(&mut self, entry: &StoredEntry) {
         let Wanted { from, origin, count_max, bytes_max } = self.newest.wanted;
         self.newest.read_bytes += entry.batch.len();
@@ -72,7 +74,7 @@ impl Section<'_> {
                 continue;
             }
             self.bytes += value.value.len();
-            // A part of a batch would keep all of it in memory.
+            // Copy the value, because a slice would pin its entire batch.
             self.values.push_back(ValueAt { value: Bytes::copy_from_slice(&value.value), ..value });
             while self.newest.values.len() + self.values.len() > count_max
                 || (self.newest.bytes + self.bytes > bytes_max
@@ -91,7 +93,7 @@ mod tests {
     use super::super::entry_of;
     use super::*;
 
-    /// The newest values of ten, of these lengths, in sections of three.
+    /// Searches ten values of these lengths in sections of three, and returns the indices found.
     fn newest(lengths: [usize; 10], count_max: usize, bytes_max: usize) -> Vec<u64> {
         let wanted = Wanted { from: Index::new(2), origin: None, count_max, bytes_max };
         let mut newest = Newest::new(wanted);

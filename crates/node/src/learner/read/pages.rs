@@ -1,4 +1,4 @@
-//! Collects short answers to reads, and sends each gateway several in one message.
+//! Collects the replies to short reads, so that each gateway gets several in one message.
 
 use std::collections::BTreeMap;
 
@@ -9,10 +9,11 @@ use paxosd_core::types::{EpochDigest, NodeId};
 use super::Plan;
 use super::text::Text;
 
-/// Bytes that a page takes in a message beside its values.
+/// The bytes that a page needs in a message, in addition to its body.
 const PAGE_BYTES: usize = 32;
 
-/// The answer to a question; one without values where they are on disk, or long.
+/// Returns the reply to the gateway's read `number`. Its body is `None` if the values are on disk
+/// or too long, so that the gateway retries over HTTP.
 pub(in crate::learner) fn short(
     number: u64,
     plan: &Plan,
@@ -22,7 +23,7 @@ pub(in crate::learner) fn short(
     ReadPage { number, body: plan.short(&text).map(|values| text.whole(values)) }
 }
 
-/// Pages that leave at the end of the turn.
+/// The replies that will be sent at the end of the turn, by gateway.
 #[derive(Debug, Default)]
 pub(in crate::learner) struct Pages(BTreeMap<NodeId, Vec<ReadPage>>);
 
@@ -32,18 +33,20 @@ impl Pages {
         self.0.entry(gateway).or_default().push(page);
     }
 
-    /// Takes them all, in messages of about `bytes_max` bytes at most.
+    /// Removes all pages, and returns them grouped into messages of at most about `bytes_max`
+    /// bytes.
     pub(in crate::learner) fn take(&mut self, bytes_max: usize) -> Vec<(NodeId, Vec<ReadPage>)> {
         let mut messages = Vec::new();
         for (gateway, pages) in std::mem::take(&mut self.0) {
-            let (mut message, mut bytes) = (Vec::new(), 0);
+            let mut message = Vec::new();
+            let mut bytes = 0;
             for page in pages {
-                let more = page.body.as_ref().map_or(0, Bytes::len) + PAGE_BYTES;
-                if bytes + more > bytes_max && !message.is_empty() {
+                let page_bytes = page.body.as_ref().map_or(0, Bytes::len) + PAGE_BYTES;
+                if bytes + page_bytes > bytes_max && !message.is_empty() {
                     messages.push((gateway, std::mem::take(&mut message)));
                     bytes = 0;
                 }
-                bytes += more;
+                bytes += page_bytes;
                 message.push(page);
             }
             messages.push((gateway, message));

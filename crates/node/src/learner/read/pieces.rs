@@ -1,4 +1,4 @@
-//! Limits the memory for answers that slow callers have not read yet.
+//! Limits the memory of responses that slow callers have not read yet.
 
 use std::sync::Arc;
 
@@ -6,33 +6,35 @@ use bytes::Bytes;
 use paxosd_http::budget::{Budgets, MemoryBudget, OwnedPermit, hold};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The longest piece of an answer.
+/// The maximum size of one piece of a response.
 const PIECE_BYTES_MAX: usize = 1 << 20;
 
-/// The shortest piece, except for the last one of an answer. Each piece from the disk reads a whole
-/// batch of the log again.
+/// The minimum size of a piece, except for the last one of a response. Smaller pieces would be
+/// wasteful, because each piece from disk reads an entire batch of the log again.
 const PIECE_BYTES_MIN: usize = 64 << 10;
 
-/// A piece takes the free memory divided by this, so that hundreds of slow callers still leave some
-/// for the next one.
+/// A piece gets the free memory divided by this number, so that hundreds of slow callers still
+/// leave memory for the next one.
 const PARTS: usize = 64;
 
-/// The budget that all readers of a learner share for the pieces of long answers.
+/// The budget that all readers of a learner share for the pieces of long responses.
 #[derive(Debug, Clone)]
 pub struct PieceBudget(Arc<MemoryBudget>);
 
-/// One reader. It has one piece at a time: the next is made when the socket has taken the last.
+/// One reader of a response. It has one piece at a time: the next piece is produced only after the
+/// socket has taken the previous one.
 #[derive(Debug)]
 pub struct Caller {
     budget: Arc<MemoryBudget>,
     turn: Arc<Semaphore>,
 }
 
-/// The right to make one piece, and the memory for it.
+/// The permission to produce one piece, and the memory for it.
 #[derive(Debug)]
 pub(super) struct Share {
     _turn: OwnedSemaphorePermit,
-    /// `None` for a short piece: one for each connection is little.
+    /// The piece's memory permit. A short piece has none, because one short piece per connection is
+    /// negligible.
     permit: Option<OwnedPermit>,
 }
 
@@ -43,7 +45,7 @@ impl Default for PieceBudget {
 }
 
 impl PieceBudget {
-    /// A new reader.
+    /// Creates a reader that draws on this budget.
     #[must_use]
     pub fn caller(&self) -> Caller {
         Caller { budget: self.0.clone(), turn: Arc::new(Semaphore::new(1)) }
@@ -51,13 +53,14 @@ impl PieceBudget {
 }
 
 impl Caller {
-    /// Waits until the last piece is taken.
+    /// Waits until this reader's previous piece has been dropped.
     pub(super) async fn turn(&self) -> Share {
         let turn = self.turn.clone().acquire_owned().await;
         Share { _turn: turn.expect("it is never closed"), permit: None }
     }
 
-    /// Waits for the memory of a long piece, after earlier waiters.
+    /// Adds the memory for a long piece to `share`. Waits behind earlier readers if the budget is
+    /// exhausted.
     pub(super) async fn reserve(&self, share: Share) -> Share {
         let bytes = (self.budget.free_bytes() / PARTS).clamp(PIECE_BYTES_MIN, PIECE_BYTES_MAX);
         Share { permit: Some(self.budget.take_owned(bytes).await), ..share }
@@ -65,12 +68,12 @@ impl Caller {
 }
 
 impl Share {
-    /// Bytes of the piece.
+    /// Returns the number of bytes reserved for the piece.
     pub(super) fn bytes(&self) -> usize {
         self.permit.as_ref().map_or(0, OwnedPermit::bytes)
     }
 
-    /// The piece, which keeps its permit until the socket has taken it.
+    /// Turns `text` into a buffer that holds this share until the socket has taken it.
     pub(super) fn hold(mut self, mut text: Vec<u8>) -> Bytes {
         text.shrink_to_fit();
         if let Some(permit) = &mut self.permit {
@@ -87,7 +90,7 @@ mod tests {
 
     use super::*;
 
-    /// What `future` gives, if it does now.
+    /// Polls `future` once, and returns its output if it is ready.
     async fn now<F: Future>(future: Pin<&mut F>) -> Option<F::Output> {
         // Otherwise tokio makes a task yield after it has been busy for long.
         let mut future = tokio::task::unconstrained(future);

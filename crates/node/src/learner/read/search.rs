@@ -19,13 +19,16 @@ impl LearnerHandle {
         undecided: Undecided,
     ) -> Option<Result<Verdict, JournalError>> {
         let found = self.search(id).await?;
-        // The log's thread deletes slots before the task hears of it.
+        // Use the later of both values: the log's thread deletes slots before the learner's task
+        // publishes that.
         let deleted = self.progress.deleted().max(*self.deleted.borrow());
         Some(found.map(|found| undecided.decide(found, deleted)))
     }
 
-    /// Looks for the command with the request id `id`. One search reads at a time, and the others
-    /// wait without a thread. `None` while the node stops.
+    /// Searches the log for the command with the request id `id`. Returns `None` if the node is
+    /// stopping.
+    ///
+    /// Only one search reads at a time, and the others wait without occupying a thread.
     ///
     /// # Errors
     /// When the log cannot be read back as it was written.
@@ -37,7 +40,7 @@ impl LearnerHandle {
         let search = self.ask(|reply| Call::Search(Index::ZERO, reply)).await?;
         let learner = self.clone();
         let found = tokio::task::spawn_blocking(move || {
-            // Held to the end, even if the caller has gone.
+            // Hold the permit until the search ends, even if the caller has disconnected.
             let _permit = permit;
             search.find(id, &learner.reader, |mark| learner.is_deleted(mark))
         });

@@ -1,4 +1,5 @@
-//! Keeps the newest values in memory, and plans which part of an answer comes from the disk.
+//! Keeps the newest delivered entries in memory, and plans which part of a response must come from
+//! disk.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,21 +11,22 @@ use paxosd_core::types::{Index, Slot};
 
 use super::{Plan, ValueSource};
 
-/// Bytes of delivered batches kept in memory for readers.
+/// How many bytes of delivered batches are kept in memory for readers. Entries that are not on disk
+/// yet are kept beyond this limit.
 const TAIL_BYTES_MAX: usize = 8 << 20;
 
-/// Bytes of batches after which a plan holds no more, the first batch left out: about one piece of
-/// an answer.
+/// A plan holds about this many bytes of batches, not counting the first batch. That is enough for
+/// one piece of a response.
 const PLAN_BYTES_MAX: usize = 1 << 20;
 
-/// Bytes that an entry takes beside its batch.
+/// The estimated memory of an entry, in addition to its batch.
 const ENTRY_BYTES: usize = 128;
 
-/// The newest entries, oldest first.
+/// The newest delivered entries, oldest first.
 ///
-/// Within a turn the learner itself is ahead of it: what it has delivered comes here one entry at a
-/// time, and reads are answered in between. So an answer goes by what is here, never by what the
-/// learner says, or it would name indices whose values it does not have yet.
+/// During a turn, the core learner is ahead of the tail: its deliveries are added here one at a
+/// time, and reads are served in between. So a response must use the tail's delivered index, never
+/// the learner's. Otherwise it could name indices whose values are not available yet.
 #[derive(Debug)]
 pub(in crate::learner) struct Tail {
     entries: VecDeque<Arc<StoredEntry>>,
@@ -32,43 +34,50 @@ pub(in crate::learner) struct Tail {
     delivered: Index,
     /// The lowest index that is not deleted.
     oldest: Index,
-    /// The indices that never get a value.
+    /// The indices that restores have skipped, which never get a value.
     gaps: Gaps,
 }
 
 impl Tail {
-    /// Nothing yet, after what the disk holds through `delivered`.
+    /// Creates an empty tail that follows the values on disk, which end at the index `delivered`.
     pub(in crate::learner) fn after(delivered: Index) -> Self {
-        let (entries, gaps) = (VecDeque::new(), Gaps::default());
-        Self { entries, bytes: 0, delivered, oldest: Index::FIRST, gaps }
+        Self {
+            entries: VecDeque::new(),
+            bytes: 0,
+            delivered,
+            oldest: Index::FIRST,
+            gaps: Gaps::default(),
+        }
     }
 
-    /// What the disk holds has these gaps.
+    /// Sets the skipped indices among the values on disk.
     pub(in crate::learner) fn set_gaps(&mut self, gaps: Gaps) {
         self.gaps = gaps;
     }
 
-    /// The lowest index that can be answered with.
+    /// Returns the lowest index that can be read.
     pub(in crate::learner) const fn oldest(&self) -> Index {
         self.oldest
     }
 
-    /// Everything through `index` is deleted.
+    /// Records that all values through `index` are deleted.
     pub(in crate::learner) fn delete_through(&mut self, index: Index) {
         self.oldest = self.oldest.max(index.next());
     }
 
-    /// The highest index that can be answered with.
+    /// Returns the highest index that can be read.
     pub(in crate::learner) const fn delivered(&self) -> Index {
         self.delivered
     }
 
-    /// The entries with the values from `index` on; for `ZERO` all of them.
+    /// Returns the entries that contain the values from `index` on. `Index::ZERO` returns all
+    /// entries.
     pub(in crate::learner) fn from(&self, index: Index) -> impl Iterator<Item = &Arc<StoredEntry>> {
         self.entries.iter().skip(self.position(index))
     }
 
-    /// Where the last entry is that begins at `index` or before it; else 0.
+    /// Returns the position of the last entry that begins at or before `index`, or 0 if there is
+    /// none.
     fn position(&self, index: Index) -> usize {
         self.entries.partition_point(|entry| entry.first_index <= index).saturating_sub(1)
     }
@@ -78,7 +87,7 @@ impl Tail {
         &self.entries
     }
 
-    /// Takes what was delivered next.
+    /// Appends the next delivered entry.
     pub(in crate::learner) fn push(&mut self, entry: &Entry) {
         let stored = StoredEntry::from(entry);
         self.bytes += stored.batch.len() + ENTRY_BYTES;
@@ -87,7 +96,8 @@ impl Tail {
         self.gaps.extend(entry.delivered.gap());
     }
 
-    /// Keeps what is not durable yet, and a bounded part of the rest.
+    /// Drops the oldest entries while the tail exceeds its size limit, but never an entry after the
+    /// slot `durable`, which is not on disk yet.
     pub(in crate::learner) fn trim(&mut self, durable: Slot) {
         while self.bytes > TAIL_BYTES_MAX {
             match self.entries.front() {
@@ -100,41 +110,51 @@ impl Tail {
         }
     }
 
-    /// Where the values are that are wanted. What is not here is on disk, and `marks` say where.
+    /// Locates the values that `reading` requests. Values that are not in the tail are on disk, at
+    /// the positions that `marks` give.
     pub(in crate::learner) fn plan(&self, marks: &[Mark], reading: &Reading) -> Plan {
         let Reading { linearizable, from, limit, .. } = *reading;
-        let newest_first = Index::new(self.delivered.get().saturating_sub(u64::from(limit))).next();
-        let newest_first = newest_first.max(self.oldest).max(self.gaps.end());
-        let from = from.map_or(newest_first, |from| from.max(Index::FIRST));
+        let default_from = Index::new(self.delivered.get().saturating_sub(u64::from(limit))).next();
+        let default_from = default_from.max(self.oldest).max(self.gaps.end());
+        let from = from.map_or(default_from, |from| from.max(Index::FIRST));
         Plan { linearizable, ..self.find(marks, from, from.plus(u64::from(limit))) }
     }
 
-    /// Where the values from `from` on and before `until` are, as far as they are delivered.
+    /// Locates the delivered values from `from` up to but excluding `until`. The plan ends early at
+    /// a gap.
     pub(in crate::learner) fn find(&self, marks: &[Mark], from: Index, until: Index) -> Plan {
         let delivered = self.delivered;
         let until = until.min(delivered.next()).max(from);
-        let kept = self.gaps.next_value(from.max(self.oldest));
-        let until = self.gaps.next_gap(kept).map_or(until, |gap| until.min(gap));
-        let first = self.entries.get(self.position(from)).map(|entry| entry.first_index);
+        let first_stored = self.gaps.next_value(from.max(self.oldest));
+        let until = self.gaps.next_gap(first_stored).map_or(until, |gap| until.min(gap));
+        let first_in_memory = self.entries.get(self.position(from)).map(|entry| entry.first_index);
         let mark = marks.partition_point(|mark| mark.index <= from).checked_sub(1);
         let source = match mark.and_then(|mark| marks.get(mark)) {
-            _ if from < until && from < kept => ValueSource::Deleted(kept),
-            Some(&mark) if from < until && first.is_none_or(|first| first > from) => {
-                ValueSource::Disk(mark, first.map_or(until, |first| first.min(until)))
+            _ if from < until && from < first_stored => ValueSource::Deleted(first_stored),
+            Some(&mark)
+                if from < until
+                    && first_in_memory.is_none_or(|first_in_memory| first_in_memory > from) =>
+            {
+                ValueSource::Disk(
+                    mark,
+                    first_in_memory.map_or(until, |first_in_memory| first_in_memory.min(until)),
+                )
             }
             Some(_) | None => ValueSource::Memory(self.between(from, until)),
         };
         Plan { linearizable: false, from, until, delivered, place: source }
     }
 
-    /// The entries from `from` on and before `until`, as far as a plan may hold them.
+    /// Returns the entries with the values from `from` up to but excluding `until`, within the size
+    /// limit of a plan.
     fn between(&self, from: Index, until: Index) -> Vec<Arc<StoredEntry>> {
-        let (mut entries, mut bytes) = (Vec::new(), 0);
+        let mut entries = Vec::new();
+        let mut bytes = 0;
         for entry in self.from(from).take_while(|entry| entry.first_index < until) {
             if bytes >= PLAN_BYTES_MAX {
                 break;
             }
-            // Of the first one perhaps only the last value is wanted.
+            // Do not count the first entry, because perhaps only its last value is wanted.
             bytes += if entries.is_empty() { 0 } else { entry.batch.len() };
             entries.push(entry.clone());
         }
@@ -203,7 +223,7 @@ pub(super) mod tests {
         let mut tail = Tail::after(Index::ZERO);
         for number in 1..=5 {
             tail.push(&entry(number));
-            // A read may be answered here, while the rest of the turn is yet to come.
+            // A read may be served here, before the rest of the turn is delivered.
             let plan = tail.plan(&[], &two_from(None));
             assert_eq!(plan.delivered, Index::new(number));
             let newest: Vec<u64> = (number.saturating_sub(1).max(1)..=number).collect();
@@ -223,7 +243,7 @@ pub(super) mod tests {
         let source = |from| tail.plan(&[], &two_from(Some(Index::new(from)))).place;
         assert!(matches!(source(4), ValueSource::Deleted(oldest) if oldest == Index::new(5)));
         assert!(matches!(source(5), ValueSource::Memory(_)));
-        // The newest values are those that are left.
+        // A read of the newest values returns only those that are not deleted.
         assert_eq!(found(&tail.plan(&[], &two_from(None))), [5]);
         assert_eq!(found(&tail.plan(&[], &two_from(Some(Index::new(6))))), [0; 0]);
     }
@@ -240,7 +260,7 @@ pub(super) mod tests {
         let skipped = log.deliver(Slot::FIRST, ballot, Batch::of(&[skip])).unwrap();
         let mut tail = Tail::after(Index::ZERO);
         tail.push(&Entry { delivered: skipped, at_ms: 0 });
-        // A read may be answered here, before the next value.
+        // A read may be served here, before the next value.
         assert_eq!(found(&tail.plan(&[], &two_from(None))), [0; 0]);
         for number in 6..=7 {
             tail.push(&entry(number));

@@ -1,4 +1,5 @@
-//! Formats the values with certain names, and passes over the others.
+//! Formats *events*, which are list values that have a name. Values whose names were not selected
+//! are skipped.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -13,34 +14,36 @@ use super::{AROUND_BYTES, Form, Text};
 use crate::clock::rfc3339;
 use crate::learner::Plan;
 
-/// A piece ends after it has looked through so many bytes of the log, even without an event.
+/// A piece ends after scanning this many bytes of the log, even if it contains no event.
 const SCAN_BYTES_MAX: usize = 4 << 20;
 
 /// Which events a reader wants.
 #[derive(Debug, Clone)]
 pub struct Selection {
-    /// Their names.
+    /// The range of names to return.
     pub names: KeyRange,
-    /// How many a page has at most.
+    /// The maximum number of events in a page.
     pub limit: usize,
-    /// Whether they come with their values.
+    /// Whether to include each event's value.
     pub has_values: bool,
 }
 
-/// The state of a text of events.
+/// The state of a response that contains only selected events.
 #[derive(Debug, Clone)]
 pub(super) struct Filter {
     wanted: Selection,
-    /// For a page: where it has begun, and the end of the list.
+    /// For a page, the reader's starting position and the list's highest delivered index. `None`
+    /// for a stream.
     page: Option<(Bookmark, Index)>,
-    /// How many events are complete.
+    /// How many events have been written completely.
     found: usize,
     scanned_bytes: usize,
 }
 
 #[doc(hidden)]
 impl Text {
-    /// A page of the events in `plan`, for a reader that stands at `start`. It may end early.
+    /// Creates a page of the events in `plan`, for a reader whose position is `start`. The page may
+    /// end before the plan does.
     #[must_use]
     pub fn event_page(wanted: Selection, plan: &Plan, start: Bookmark) -> Self {
         let page = Some((start, plan.delivered));
@@ -52,20 +55,22 @@ impl Text {
         }
     }
 
-    /// Lets a stream have only these events.
+    /// Restricts a stream to the `wanted` events.
     #[must_use]
     pub fn selecting(self, wanted: Option<Selection>) -> Self {
         let filter = |wanted| Box::new(Filter { wanted, page: None, found: 0, scanned_bytes: 0 });
         Self { filter: wanted.map(filter), ..self }
     }
 
-    /// How many events are complete, if it has a selection, and does not end inside one.
+    /// Returns how many events have been written, or `None` if there is no selection or the text
+    /// currently ends inside an event.
     #[must_use]
     pub fn found(&self) -> Option<usize> {
         self.filter.as_ref().filter(|_| !self.is_inside_value()).map(|it| it.found)
     }
 
-    /// Where the reader of a page stands, after what is written.
+    /// Returns the reader's position after the part of the page that has been written, or `None` if
+    /// this is not a page of events.
     #[must_use]
     pub fn bookmark(&self) -> Option<Bookmark> {
         let (start, _) = self.filter.as_ref()?.page?;
@@ -79,28 +84,31 @@ impl Text {
         self.filter.is_some()
     }
 
-    /// Goes on with the events of `entry`. Returns whether the piece has room for more.
+    /// Appends the selected events of `entry` to `piece`. Returns whether the piece has capacity
+    /// for more.
     pub(super) fn write_events(
         &mut self,
         filter: &mut Filter,
         entry: &StoredEntry,
-        (piece, bytes_max): (&mut Vec<u8>, usize),
+        piece: &mut Vec<u8>,
+        bytes_max: usize,
     ) -> bool {
-        let (from, Selection { names, limit, has_values }) = (self.next, &filter.wanted);
+        let from = self.next;
+        let Selection { names, limit, has_values } = &filter.wanted;
         for (name, value) in entry.events_in(names, self.rest()) {
-            // Indices are missing. The next piece finds out why.
+            // Some indices are missing. End this piece; planning the next one will find out why.
             if value.index != self.next {
                 return false;
             }
             let was_split = self.is_inside_value();
             if let Some(name) = name {
                 if !was_split {
-                    let before = self.before_event(filter, &name, &value);
-                    if !piece.is_empty() && piece.len() + before.len() + AROUND_BYTES > bytes_max {
+                    let prefix = self.before_event(filter, &name, &value);
+                    if !piece.is_empty() && piece.len() + prefix.len() + AROUND_BYTES > bytes_max {
                         return false;
                     }
                     piece.extend_from_slice(self.head.take().unwrap_or_default().as_bytes());
-                    piece.extend_from_slice(before.as_bytes());
+                    piece.extend_from_slice(prefix.as_bytes());
                 }
                 if *has_values && !self.write_json(&value.value, piece, bytes_max) {
                     return false;
@@ -117,16 +125,20 @@ impl Text {
         self.next < self.until && (self.next == from || filter.scanned_bytes < SCAN_BYTES_MAX)
     }
 
-    /// Ends a piece of events that has begun at the index `from`. A page ends with it, and a stream
-    /// without an event tells its position. Without progress, the piece stays empty.
+    /// Finishes a piece of events that began at the index `from`.
+    ///
+    /// A page ends with this piece. A stream whose piece has no event reports its position instead.
+    /// If no value was scanned, the piece stays empty.
     pub(in crate::learner::read) fn end_piece(&mut self, from: Index, piece: &mut Vec<u8>) {
-        let (next, cursor) = (self.next, self.bookmark());
+        let next = self.next;
+        let cursor = self.bookmark();
         let may_end = !self.is_inside_value() && (next > from || next >= self.until);
         let Some(filter) = self.filter.as_mut().filter(|_| may_end) else { return };
         filter.scanned_bytes = 0;
         let end = match filter.page.zip(cursor) {
             Some(((_, delivered), cursor)) => {
-                (self.until, self.tail) = (next, None);
+                self.until = next;
+                self.tail = None;
                 format!(
                     "{}],\"next_index\":{next},\"delivered_index\":{delivered},\
                      \"cursor\":\"{cursor}\"}}\n",
@@ -139,8 +151,10 @@ impl Text {
         piece.extend_from_slice(end.as_bytes());
     }
 
+    /// Formats the part of an event that precedes its value.
     fn before_event(&self, filter: &Filter, name: &Bytes, value: &ValueAt) -> String {
-        let (index, time) = (self.next, rfc3339(value.at_ms));
+        let index = self.next;
+        let time = rfc3339(value.at_ms);
         let start = match (filter.page, filter.found) {
             (None, _) => format!("id: {index}\ndata: "),
             (Some(_), 0) => String::new(),

@@ -15,25 +15,29 @@ pub use self::events::Selection;
 use super::Plan;
 use crate::clock::date_time;
 
-/// More bytes than an answer writes around one value.
+/// An upper bound on the bytes that a response writes around one value.
 const AROUND_BYTES: usize = 512;
 
-/// An answer, and how much of it is written.
+/// The body of a response to a read of the list, and how much of it has been written.
+///
+/// Create it with [`page`](Self::page), [`object`](Self::object) or [`events`](Self::events). Then
+/// call `LearnerHandle::piece` until [`is_whole`](Self::is_whole) returns `true`.
 #[derive(Debug, Clone)]
 pub struct Text {
     form: Form,
-    /// What comes first, until it is written.
+    /// The text before the first value. `None` once it is written.
     head: Option<&'static str>,
-    /// What comes last, until it is written.
+    /// The text after the last value. `None` once it is written.
     tail: Option<String>,
-    /// The value to go on with.
+    /// The index of the next value to write.
     next: Index,
-    /// Bytes of that value that are written.
+    /// How many bytes of the next value have been written already.
     written: usize,
     /// The index after the last value.
     until: Index,
-    /// The cluster that a page names, and the write of its last value.
+    /// The digest of the cluster's first epoch, which a page reports as its `history`.
     history: Option<EpochDigest>,
+    /// The id of the write that appended the last written value.
     last: Option<CommandId>,
     /// Present if only values with certain names are wanted.
     filter: Option<Box<Filter>>,
@@ -42,15 +46,15 @@ pub struct Text {
 /// How each value is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Form {
-    /// An item of a list that begins at this index.
+    /// An element of a JSON array, whose first element has the index `first`.
     Item { first: Index },
-    /// An object with all that is known of the value.
+    /// A JSON object with the value and its metadata.
     Object,
-    /// A server-sent event with the same.
+    /// A server-sent event whose data is such an object.
     Event,
 }
 
-/// What is known of a value beside its index.
+/// The metadata of a value, apart from its index.
 #[derive(Debug, Serialize)]
 pub struct Origin {
     slot: u64,
@@ -61,7 +65,7 @@ pub struct Origin {
 }
 
 impl Origin {
-    /// Where `value` comes from.
+    /// Returns the metadata of `value`.
     #[must_use]
     pub fn of(value: &ValueAt) -> Self {
         Self {
@@ -75,7 +79,7 @@ impl Origin {
 }
 
 impl Text {
-    /// The values of `plan` in a list, and where they stand.
+    /// Creates a JSON page with the values of `plan` in an array, followed by their indices.
     #[must_use]
     pub fn page(plan: &Plan) -> Self {
         let Plan { linearizable, from, until, delivered, .. } = *plan;
@@ -92,14 +96,16 @@ impl Text {
         }
     }
 
-    /// Lets a page say which list it is a part of. Each restore begins another history.
+    /// Makes a page report the `history` that its list belongs to. Each restore begins a new
+    /// history.
     #[doc(hidden)]
     #[must_use]
     pub fn in_history(self, history: Option<EpochDigest>) -> Self {
         Self { history, ..self }
     }
 
-    /// The first value of `plan`, which has one, with all that is known of it.
+    /// Creates a JSON object with the first value of `plan` and its metadata. `plan` must not be
+    /// empty.
     #[must_use]
     pub fn object(plan: &Plan) -> Self {
         let tail = Some("\n".to_owned());
@@ -110,7 +116,8 @@ impl Text {
         }
     }
 
-    /// Values as events. None yet: see [`Text::extend`].
+    /// Creates an empty stream of server-sent events that begins at `from`. [`Text::extend`] adds
+    /// values to it.
     #[must_use]
     pub fn events(from: Index) -> Self {
         Self::of(Form::Event, from, from)
@@ -130,18 +137,18 @@ impl Text {
         }
     }
 
-    /// Has the text go on to the value before `until`.
+    /// Extends the text up to but excluding the index `until`.
     pub fn extend(&mut self, until: Index) {
         self.until = self.until.max(until);
     }
 
-    /// The indices of the values that are not written, or not to their end.
+    /// Returns the half-open range of the indices whose values are not completely written yet.
     #[must_use]
     pub const fn rest(&self) -> (Index, Index) {
         (self.next, self.until)
     }
 
-    /// Whether all of it is written.
+    /// Returns whether the entire text has been written.
     #[must_use]
     pub fn is_whole(&self) -> bool {
         self.next >= self.until && self.tail.is_none()
@@ -153,7 +160,8 @@ impl Text {
         self.written > 0
     }
 
-    /// Bytes of the text that a value of `bytes` makes, or a little less.
+    /// Estimates the length of the text for a value of `bytes` bytes. The estimate may be slightly
+    /// low.
     pub(super) const fn bytes_of(&self, bytes: usize) -> usize {
         match self.form {
             Form::Item { .. } => bytes + 1,
@@ -161,7 +169,7 @@ impl Text {
         }
     }
 
-    /// All of it, from all its values.
+    /// Writes the entire text at once. `values` must contain all its values.
     #[must_use]
     pub fn whole(mut self, values: Vec<ValueAt>) -> Bytes {
         let mut piece = Vec::new();
@@ -169,7 +177,7 @@ impl Text {
         Bytes::from(piece)
     }
 
-    /// Goes on with the values of `entry`, as [`Text::write`] does.
+    /// Appends the values of `entry` to `piece`, as [`Text::write`] does.
     pub(super) fn write_entry(
         &mut self,
         entry: &StoredEntry,
@@ -179,13 +187,13 @@ impl Text {
         let Some(mut filter) = self.filter.take() else {
             return self.write(entry.values_in(self.next, self.until), piece, bytes_max);
         };
-        let has_room = self.write_events(&mut filter, entry, (piece, bytes_max));
+        let has_capacity = self.write_events(&mut filter, entry, piece, bytes_max);
         self.filter = Some(filter);
-        has_room
+        has_capacity
     }
 
-    /// Goes on with `values`, which are in order, until `piece` has about `bytes_max` bytes.
-    /// Whether it wants more.
+    /// Appends `values`, which must be in order, until `piece` has about `bytes_max` bytes. Returns
+    /// `true` if the piece has capacity left and the text needs more values.
     pub(super) fn write(
         &mut self,
         values: impl IntoIterator<Item = ValueAt>,
@@ -220,7 +228,7 @@ impl Text {
         piece.write_all(b"}\n")
     }
 
-    /// Goes on with `value`. Whether it is written to its end.
+    /// Appends as much of `value` as fits. Returns whether the value is now completely written.
     fn write_value(&mut self, value: &ValueAt, piece: &mut Vec<u8>, bytes_max: usize) -> bool {
         if self.written == 0 {
             if !piece.is_empty() && piece.len() + AROUND_BYTES > bytes_max {
@@ -237,10 +245,13 @@ impl Text {
     }
 
     fn pass(&mut self, value: &ValueAt) {
-        (self.next, self.written, self.last) = (value.index.next(), 0, Some(value.id));
+        self.next = value.index.next();
+        self.written = 0;
+        self.last = Some(value.id);
     }
 
-    /// Goes on with the text of a value. Whether it is written to its end.
+    /// Appends as much of the unwritten rest of `json` as fits. Returns whether all of it is now
+    /// written.
     fn write_json(&mut self, json: &[u8], piece: &mut Vec<u8>, bytes_max: usize) -> bool {
         let rest = json.get(self.written..).unwrap_or_default();
         let bytes_left = bytes_max.saturating_sub(piece.len());
@@ -279,8 +290,8 @@ impl Text {
     }
 }
 
-/// Writes the beginning of `text` as data of an event, whose lines each need a name, into about
-/// `bytes_left` bytes. Returns how much of `text` that is.
+/// Appends a prefix of `text` as the data of a server-sent event, using about `bytes_left` bytes.
+/// Each line gets its own `data:` field. Returns how many bytes of `text` were consumed.
 fn write_lines(text: &[u8], piece: &mut Vec<u8>, bytes_left: usize) -> usize {
     let end = piece.len() + bytes_left;
     let mut written = 0;
@@ -288,7 +299,7 @@ fn write_lines(text: &[u8], piece: &mut Vec<u8>, bytes_left: usize) -> usize {
         let (part, _) = line.split_at(line.len().min(end.saturating_sub(piece.len())));
         written += part.len();
         match part.split_last() {
-            // A carriage return ends a line for readers too.
+            // In server-sent events, a carriage return also ends a line.
             Some((b'\n' | b'\r', part)) => {
                 piece.extend_from_slice(part);
                 piece.extend_from_slice(b"\ndata: ");
@@ -316,12 +327,13 @@ mod tests {
     }
 
     fn plan(from: u64, until: u64) -> Plan {
-        let (from, until) = (Index::new(from), Index::new(until));
+        let from = Index::new(from);
+        let until = Index::new(until);
         let source = ValueSource::Memory(Vec::new());
         Plan { linearizable: false, from, until, delivered: Index::new(9), place: source }
     }
 
-    /// The whole of `text`, in pieces of about `bytes_max` bytes.
+    /// Writes all of `text` in pieces of about `bytes_max` bytes, and joins them.
     fn joined(mut text: Text, bytes_max: usize) -> String {
         let mut all = Vec::new();
         while !text.is_whole() {
