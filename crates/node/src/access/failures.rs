@@ -37,8 +37,9 @@ impl LoginFailures {
     /// Returns the long series of failures that are still going on at `now`.
     pub(super) fn report(&self, now: Instant) -> Vec<FailingLogins> {
         let series = self.0.lock();
-        let long =
-            all.values().filter(|(logins, last)| logins.count >= SERIES_MIN && now - *last < GAP);
+        let long = series
+            .values()
+            .filter(|(logins, last)| logins.count >= SERIES_MIN && now - *last < GAP);
         long.take(REPORTED_MAX).map(|entry| entry.0.clone()).collect()
     }
 }

@@ -45,8 +45,8 @@ pub(super) fn open(
     let Opened { log, kept, damage, .. } = opened.context("replay the learner's log")?;
     info!(slot = %log.slot(), records = kept.recovery.records, "log replayed");
     if let Some(damage) = damage {
-        let consequence = "a new log begins with all that is intact, and other nodes must send the rest; \
-                    if this learner does not serve, see `paxosd why`";
+        let consequence = "a new log begins with all that is intact, and other nodes must \
+                           send the rest; if this learner does not serve, see `paxosd why`";
         disk::note_damage(shared, format!("{damage}; {consequence}"));
         disk::note_repaired(shared, 1);
     }

@@ -1,4 +1,5 @@
-//! Takes a call that changes the machines to the leader, and runs it there.
+//! Forwards a call that changes the machines, such as adding a member, to the leader, and runs it
+//! there.
 
 use std::task::Poll;
 use std::time::Duration;
@@ -20,27 +21,31 @@ use crate::Shared;
 use crate::gossip::{Call, GossipHandle};
 use crate::proposer::ProposerHandle;
 
-/// Where a proposer takes a [`CallRequest`].
+/// The path at which a proposer accepts a [`CallRequest`].
 pub const PATH: &str = "/members/machines";
 
-/// How often a call takes a step, and how often it looks for a leader.
+/// How often a running call is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// The pause between two attempts to find the leader.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// How long the leader's response may take after its deadline.
+/// How long to wait for the leader's response after the call's deadline has passed.
 const MARGIN: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct CallRequest {
     pub call: MemberCall,
-    /// Present if a node passes the call on to the leader: see [`Calling::has_begun`].
+    /// Whether an earlier leader may already have proposed the change; see [`Calling::has_begun`].
+    /// `Some` only if a node forwards the call to the leader.
     pub has_begun: Option<bool>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct CallResponse {
-    /// There is no epoch if the cluster has no table, and the call has changed nothing.
+    /// The epoch after the call. It is `None` if the cluster has no table of machines, and the call
+    /// has changed nothing.
     pub result: Result<Option<TableEpoch>, CallRefusal>,
+    /// Whether a leader may have proposed the change.
     pub has_begun: bool,
 }
 
@@ -52,9 +57,11 @@ impl CallResponse {
     }
 }
 
-/// Asks whoever leads, until a leader has decided or `timeout` has passed.
+/// Sends `call` to the current leader, and retries with each new leader, until one has decided it
+/// or `timeout` has passed.
 pub async fn ask_leader(shared: &Shared, call: MemberCall, timeout: Duration) -> CallResponse {
-    let (deadline, mut has_begun) = (Instant::now() + timeout, false);
+    let deadline = Instant::now() + timeout;
+    let mut has_begun = false;
     while Instant::now() < deadline {
         if let Some(leader) = shared.leader_node() {
             let request = CallRequest { call: call.clone(), has_begun: Some(has_begun) };
@@ -76,19 +83,24 @@ pub async fn ask_leader(shared: &Shared, call: MemberCall, timeout: Duration) ->
     no_leader(has_begun)
 }
 
+/// Sends `request` to `leader` once. A failure after which the leader may have received the request
+/// sets `has_begun`.
 async fn ask(
     shared: &Shared,
     leader: NodeId,
     request: &CallRequest,
     deadline: Instant,
 ) -> CallResponse {
-    let Some(to) = shared.config().node(leader).map(|it| Address::new(&it.host, it.api_port))
+    let Some(to) = shared.config().node(leader).map(|node| Address::new(&node.host, node.api_port))
     else {
         return no_leader(false);
     };
-    let left = deadline.saturating_duration_since(Instant::now());
-    let path = format!("{PATH}?timeout_ms={}", left.as_millis().max(1));
-    match shared.http.post_json(&to, &path, json!(request).to_string().into(), left + MARGIN).await
+    let remaining = deadline.saturating_duration_since(Instant::now());
+    let path = format!("{PATH}?timeout_ms={}", remaining.as_millis().max(1));
+    match shared
+        .http
+        .post_json(&to, &path, json!(request).to_string().into(), remaining + MARGIN)
+        .await
     {
         Ok(reply) if reply.status == StatusCode::NOT_FOUND => {
             CallResponse { result: Err(CallRefusal::Format), has_begun: false }
@@ -99,9 +111,10 @@ async fn ask(
     }
 }
 
-/// A leader that hangs sends no response.
+/// Waits until another node than `leader` leads. A leader that hangs never responds, so this ends
+/// the wait for it.
 async fn until_replaced(shared: &Shared, leader: NodeId) {
-    while shared.leader_node().is_none_or(|it| it == leader) {
+    while shared.leader_node().is_none_or(|current| current == leader) {
         sleep(RETRY_PAUSE).await;
     }
 }
@@ -110,7 +123,7 @@ const fn no_leader(has_begun: bool) -> CallResponse {
     CallResponse { result: Err(CallRefusal::NotLeader), has_begun }
 }
 
-/// Runs a call at this node's proposer. `None` while the node stops.
+/// Runs a call at this node's proposer until it is decided. Returns `None` if the node is stopping.
 pub async fn run_here(
     (shared, proposer, gossip): (&Shared, &ProposerHandle, &GossipHandle),
     CallRequest { call, has_begun }: CallRequest,
@@ -118,7 +131,8 @@ pub async fn run_here(
 ) -> Option<CallResponse> {
     let exposed_key = exposed_key(shared, &call);
     let mut calling = Box::new(Calling::new(call, shared.clock.now() + timeout));
-    (calling.has_begun, calling.exposed_key) = (has_begun.unwrap_or(false), exposed_key);
+    calling.has_begun = has_begun.unwrap_or(false);
+    calling.exposed_key = exposed_key;
     loop {
         calling.first = agreed_table(shared, gossip).await;
         let polled;
@@ -133,13 +147,20 @@ pub async fn run_here(
     }
 }
 
+/// If the epoch has no table of machines yet, returns the first table: the one in this node's file,
+/// provided that most voting machines have the same.
 async fn agreed_table(shared: &Shared, gossip: &GossipHandle) -> Option<Table> {
-    let epoch = shared.epoch.borrow().clone().filter(|it| it.machines.is_none())?;
-    let (file, view) = (shared.config().lines()?, gossip.ask(Call::View).await?);
+    let epoch = shared.epoch.borrow().clone().filter(|epoch| epoch.machines.is_none())?;
+    let file = shared.config().lines()?;
+    let view = gossip.ask(Call::View).await?;
     first_table(&epoch, (&file, MachineConfig::id_groups()), &view.published(MACHINES_KEY))
 }
 
-/// A removed machine keeps the key. And before `auth enable`, any caller can add or move one.
+/// Returns the fingerprint of the nodes' key if `call` may leave that key with somebody outside the
+/// cluster.
+///
+/// A removed machine keeps the key. And before `auth enable`, any caller can add or move a machine,
+/// and so obtain the key.
 fn exposed_key(shared: &Shared, call: &MemberCall) -> Option<u32> {
     let guard = shared.access.guard();
     let is_exposed = match call {
@@ -155,16 +176,21 @@ fn exposed_key(shared: &Shared, call: &MemberCall) -> Option<u32> {
     guard.keys.as_ref()?.fingerprints().next().filter(|_| is_exposed)
 }
 
-/// Why the machines could not run with the address in `call`. The leader refuses one that is taken.
+/// Returns why the machine address in `call` is unusable, or `None` if it is usable. An address
+/// that another member already has is left for the leader to refuse.
 pub fn address_fault(shared: &Shared, call: &MemberCall) -> Option<String> {
     let config = shared.config();
-    let of_file = || Some(Table::of_file(&config.lines()?, MachineConfig::id_groups()));
-    let table = shared.roster().map(|it| it.table().clone()).or_else(of_file)?;
-    let line = match call {
+    let from_file = || Some(Table::from_file(&config.lines()?, MachineConfig::id_groups()));
+    let table = shared.roster().map(|roster| roster.table().clone()).or_else(from_file)?;
+    let machine = match call {
         MemberCall::Add(new) => {
-            let (number, nodes) = (table.last_number + 1, *table.free.first()?);
-            let model =
-                new.replaces.map_or(table.entries.last(), |it| table.numbered(it))?.machine.clone();
+            let number = table.last_number + 1;
+            let nodes = *table.free.first()?;
+            let model = new
+                .replaces
+                .map_or(table.entries.last(), |replaced| table.numbered(replaced))?
+                .machine
+                .clone();
             let name = "the-new-machine".to_owned();
             Machine { number, nodes, name, address: new.address.clone(), ..model }
         }
@@ -178,21 +204,22 @@ pub fn address_fault(shared: &Shared, call: &MemberCall) -> Option<String> {
         | MemberCall::Remove(_)
         | MemberCall::Edit(..) => return None,
     };
-    fault_beside(&config, &table, &line).filter(|_| table.at(&line.address).is_none())
+    fault_beside(&config, &table, &machine).filter(|_| table.at(&machine.address).is_none())
 }
 
-fn fault_beside(config: &Config, table: &Table, line: &Machine) -> Option<String> {
-    if let Err(error) = line.address.host.parse::<Host>() {
+/// Returns why `machine` cannot run at its address alongside the other machines in `table`.
+fn fault_beside(config: &Config, table: &Table, machine: &Machine) -> Option<String> {
+    if let Err(error) = machine.address.host.parse::<Host>() {
         return Some(error.to_string());
     }
-    if line.address.port == 0 || config.peer_url(&line.address).is_everywhere() {
+    if machine.address.port == 0 || config.peer_url(&machine.address).is_everywhere() {
         return Some("other machines cannot call this address".to_owned());
     }
     let others = table.entries.iter().map(|it| &it.machine);
-    let is_local = |it: &&Machine| config.peer_url(&it.address).is_loopback();
-    if table.numbered(line.number).is_none()
-        && !is_local(&line)
-        && others.clone().all(|it| is_local(&it))
+    let is_local = |other: &&Machine| config.peer_url(&other.address).is_loopback();
+    if table.numbered(machine.number).is_none()
+        && !is_local(&machine)
+        && others.clone().all(|other| is_local(&other))
     {
         return Some(
             "the members have loopback addresses, which the new one cannot call; change them \
@@ -200,8 +227,9 @@ fn fault_beside(config: &Config, table: &Table, line: &Machine) -> Option<String
                 .to_owned(),
         );
     }
-    let beside = others.filter(|it| {
-        it.number != line.number && it.address.host.eq_ignore_ascii_case(&line.address.host)
+    let same_host = others.filter(|other| {
+        other.number != machine.number
+            && other.address.host.eq_ignore_ascii_case(&machine.address.host)
     });
-    config.fault_with(&beside.chain([line]).cloned().collect::<Vec<_>>())
+    config.fault_with(&same_host.chain([machine]).cloned().collect::<Vec<_>>())
 }

@@ -1,7 +1,8 @@
-//! Compares epochs with the machines to which there is no link.
+//! Exchanges epochs over HTTP with the machines to which there is no link.
 //!
-//! A removed machine gets no link, so it learns of its removal from the response. A machine that
-//! has begun a second cluster gives none, so it learns of the first from the request.
+//! The other machines refuse links from a removed machine, so it learns of its removal from the
+//! response. A machine that has formed a second cluster refuses their links, so it learns of the
+//! original cluster from the request.
 
 use futures_util::future::join_all;
 use paxosd_core::types::machines::Machine;
@@ -13,12 +14,12 @@ use super::{TIMEOUT, dialled, keyless_client};
 use crate::Shared;
 use crate::clock::next_second;
 
-/// Where a proposer takes and gives a [`KnownEpoch`].
+/// The path at which a proposer exchanges a [`KnownEpoch`].
 pub const PATH: &str = "/members/epoch";
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct KnownEpoch {
-    /// Absent while the machine knows no table.
+    /// The machine's newest epoch, or `None` while it knows no table of machines.
     pub epoch: Option<TableEpoch>,
 }
 
@@ -28,7 +29,8 @@ impl KnownEpoch {
     }
 }
 
-/// Answers a machine. `proven` is its epoch, if it has proved to be a node.
+/// Handles another machine's request, and returns this machine's epoch. `proven` is the sender's
+/// epoch, if the sender has authenticated as a node.
 pub fn answer(shared: &Shared, proven: Option<&TableEpoch>) -> KnownEpoch {
     if let Some(theirs) = proven {
         shared.change_life(|life, own| life.on_proven_peer(own, theirs.epoch()));
@@ -36,29 +38,35 @@ pub fn answer(shared: &Shared, proven: Option<&TableEpoch>) -> KnownEpoch {
     KnownEpoch::of(shared)
 }
 
-/// Ends at once unless the nodes share the ports of a machine.
+/// Once a second, exchanges epochs with the machines that have no link. Returns at once unless this
+/// node shares the ports of a machine.
 pub(super) async fn compare(shared: &Shared) -> Option<()> {
     let own = shared.config().sharing_machine(&shared.me.name)?.number();
     loop {
         next_second().await;
         let mut others = shared.config().lines().unwrap_or_default();
-        others.retain(|it| it.number != own);
-        let lacks_link = |it: &Machine| !shared.peers.is_up(it.proposer().node());
+        others.retain(|machine| machine.number != own);
+        let lacks_link = |machine: &Machine| !shared.peers.is_up(machine.proposer().node());
+        // If this node is cut off or has no link at all, it may have been removed, so ask every
+        // machine. Otherwise ask only those without a link, and only if there is a table.
         if !shared.is_cut_off() && !others.iter().all(lacks_link) {
             let has_table = shared.roster.borrow().is_some();
-            others.retain(|it| has_table && lacks_link(it));
+            others.retain(|machine| has_table && lacks_link(machine));
         }
-        join_all(others.iter().map(|it| ask(shared, it))).await;
+        join_all(others.iter().map(|machine| ask(shared, machine))).await;
     }
 }
 
+/// Sends this machine's epoch to `machine`, and adopts the epoch in the response if it is newer.
 async fn ask(shared: &Shared, machine: &Machine) -> Option<()> {
-    // The call names no node and no cluster, because that machine would refuse both.
+    // Name neither this node nor its cluster in the request, because that machine could refuse
+    // either.
     let client = keyless_client(shared).showing(shared.access.bearer());
-    let (path, body) = (format!("/proposer{PATH}"), json!(KnownEpoch::of(shared)).to_string());
+    let path = format!("/proposer{PATH}");
+    let body = json!(KnownEpoch::of(shared)).to_string();
     let reply =
         client.post_json(&dialled(&machine.address), &path, body.into(), TIMEOUT).await.ok()?;
-    let told = serde_json::from_slice::<KnownEpoch>(&reply.body).ok()?.epoch?;
-    let is_news = shared.life.get().is_news(told.epoch());
-    is_news.then(|| shared.take_table(told.epoch()))
+    let theirs = serde_json::from_slice::<KnownEpoch>(&reply.body).ok()?.epoch?;
+    let is_newer = shared.life.get().is_news(theirs.epoch());
+    is_newer.then(|| shared.take_table(theirs.epoch()))
 }

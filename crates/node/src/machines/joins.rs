@@ -1,4 +1,7 @@
-//! Lets a machine in that knows only its address and some peers.
+//! Admits a new machine that knows only its own address and some peers.
+//!
+//! The machine has no credentials yet. So a member calls it back at the address in its table entry,
+//! and checks that the process there knows the secret from the request.
 //!
 //! ```text
 //!  new machine                          any member                      leader
@@ -28,39 +31,40 @@ use crate::Shared;
 use crate::access::NamedFile;
 use crate::audit::Origin;
 
-/// Where a proposer takes a [`JoinRequest`].
+/// The path at which a proposer accepts a [`JoinRequest`].
 pub const PATH: &str = "/members/join";
 
-/// Where the new machine shows its [`proof`], and takes a [`KeyDelivery`].
+/// The path at which the new machine serves its [`proof`], and accepts a [`KeyDelivery`].
 pub const CHECK_PATH: &str = "/peer/joining";
 
 /// How long each of the two calls at the leader may take.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The longest name in etcd's API. Each epoch has all names.
+/// The maximum length of a member name in etcd's API. It is limited because every epoch contains
+/// all names.
 pub const NAME_BYTES_MAX: usize = 255;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct JoinRequest {
     pub address: PeerAddress,
-    /// Its number, if its file or its data allow no other.
+    /// The machine's number, if its configuration file or its data determine one.
     pub number: Option<u64>,
-    /// Its name in etcd's API.
+    /// The machine's member name in etcd's API.
     pub name: Option<String>,
-    /// A random text.
+    /// A random text, by which the member recognizes this process when it calls back.
     pub secret: String,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "verdict", content = "detail")]
 pub enum JoinResponse {
-    /// The table of this epoch has the machine, with this number.
+    /// The machine is admitted. It has this number in the table of this epoch.
     Welcome(TableEpoch, u64),
-    /// The member of the cluster with this name knows no table.
+    /// The member knows no table of machines. The string is the name of its cluster.
     NoTable(String),
-    /// Its table has no such machine.
+    /// The table has no entry for the machine.
     NotAdded,
-    /// It may work later.
+    /// The join has failed for this reason, but may succeed later.
     NotNow(String),
 }
 
@@ -78,13 +82,14 @@ impl JoinRequest {
     }
 }
 
-/// Shows that the listener knows `secret`, and does not give it away.
+/// Returns the hash of `secret`. It proves that the listener knows the secret, without revealing
+/// it.
 #[must_use]
 pub fn proof(secret: &str) -> String {
     STANDARD.encode(hash(secret.as_bytes()))
 }
 
-/// Answers a machine that has proved nothing yet.
+/// Handles the join request of a machine that is not authenticated yet.
 pub async fn answer(shared: &Shared, request: &JoinRequest) -> JoinResponse {
     let Some(roster) = shared.roster() else {
         return JoinResponse::NoTable(shared.config().cluster.name.clone());
@@ -93,23 +98,28 @@ pub async fn answer(shared: &Shared, request: &JoinRequest) -> JoinResponse {
     welcome(shared, request, entry).await.unwrap_or_else(JoinResponse::NotNow)
 }
 
+/// Verifies by a callback that the requester listens at the address of `entry`, and then admits it.
+/// The error says why the machine must try again.
 async fn welcome(
     shared: &Shared,
     request: &JoinRequest,
     entry: &Entry,
 ) -> Result<JoinResponse, String> {
     let to = dialled(&entry.machine.address);
-    let shown = keyless_client(shared).get(&to, CHECK_PATH, TIMEOUT).await;
-    let shown = shown.map_err(|error| format!("it cannot call this machine back: {error}"))?;
-    if serde_json::from_slice(&shown.body).ok() != Some(proof(&request.secret)) {
+    let callback = keyless_client(shared).get(&to, CHECK_PATH, TIMEOUT).await;
+    let callback =
+        callback.map_err(|error| format!("it cannot call this machine back: {error}"))?;
+    if serde_json::from_slice(&callback.body).ok() != Some(proof(&request.secret)) {
         return Err(format!("another process answers at {to}"));
     }
-    // A number is never ambiguous, and the quorum may need this very machine.
+    // Admit a returning machine that states its number without asking the leader. Numbers are never
+    // reused, and the quorum may need this very machine.
     if let Some(roster) = shared.roster().filter(|_| request.number.is_some() && entry.has_started)
     {
         return Ok(JoinResponse::Welcome(TableEpoch::of(&roster), entry.machine.number));
     }
-    // An older table may have a removed machine at this address.
+    // Confirm the entry with the leader: this node's table may be stale, and have a removed machine
+    // at this address.
     let mut epoch = confirmed(shared, MemberCall::Read).await?;
     if request.entry_in(epoch.table()) != Some(entry) {
         return Err("the members have just changed".to_owned());
@@ -121,25 +131,28 @@ async fn welcome(
     Ok(JoinResponse::Welcome(epoch, entry.machine.number))
 }
 
+/// Runs `call` at the leader, and returns the resulting epoch with its table.
 async fn confirmed(shared: &Shared, call: MemberCall) -> Result<TableEpoch, String> {
-    let epoch = ask_leader(shared, call, CALL_TIMEOUT).await.result.map_err(|it| it.to_string())?;
+    let epoch =
+        ask_leader(shared, call, CALL_TIMEOUT).await.result.map_err(|error| error.to_string())?;
     epoch.ok_or_else(|| "the leader has no table of machines".to_owned())
 }
 
-/// etcd's tools give a new member no token. With TLS, it has its credentials already.
+/// Sends the nodes' key to the new machine, if it needs it. A member that was added with etcd's
+/// tools has no token, and only with TLS does it have credentials already.
 async fn send_key(shared: &Shared, entry: &Entry, secret: &str) -> Result<(), String> {
     let config = shared.config();
     let is_needed = config.is_from_flags() && config.tls.ca_file.is_empty();
     let Some(file) = NamedFile::node_keys(&config).filter(|_| is_needed) else { return Ok(()) };
-    let keys = spawn_blocking(move || file.text()).await.map_err(|it| it.to_string())??;
-    let (to, body) =
-        (dialled(&entry.machine.address), json!(KeyDelivery { secret: secret.to_owned(), keys }));
+    let keys = spawn_blocking(move || file.text()).await.map_err(|error| error.to_string())??;
+    let to = dialled(&entry.machine.address);
+    let body = json!(KeyDelivery { secret: secret.to_owned(), keys });
     let detail = format!("send the key of the nodes to member {} at {to}", entry.id);
-    let mut line = Origin::current().map(|it| it.line("administer", Some(detail)));
+    let mut line = Origin::current().map(|origin| origin.line("administer", Some(detail)));
     let reply = keyless_client(shared)
         .post_json(&to, CHECK_PATH, body.to_string().into(), CALL_TIMEOUT)
         .await;
-    if !reply.map_err(|it| it.to_string())?.status.is_success() {
+    if !reply.map_err(|error| error.to_string())?.status.is_success() {
         return Err("this machine cannot store the key".to_owned());
     }
     if let Some(line) = &mut line {

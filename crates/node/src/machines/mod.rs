@@ -1,8 +1,12 @@
-//! The proposer's tasks for the table of machines. [`Roster`] decides; they store it, spread it,
-//! and try new addresses.
+//! The proposer's tasks for the cluster's table of machines.
 //!
-//! `calls` takes a call to the leader, `joins` lets a new machine in, and `report` tells people
-//! what waits. `epochs` reaches the machines that have no link.
+//! The core's [`Roster`], the local member table, makes the decisions. These tasks store the table,
+//! spread it to other machines, probe changed addresses, and apply edits of the configuration file.
+//!
+//! - `calls` forwards a call that changes the machines to the leader, and runs it there.
+//! - `joins` admits a new machine.
+//! - `epochs` exchanges epochs with the machines to which there is no link.
+//! - `report` describes the table and pending changes for operators.
 
 pub mod calls;
 pub mod epochs;
@@ -29,26 +33,27 @@ use super::clock::next_second;
 use super::gossip::{Call, GossipHandle};
 use super::start::client_limits;
 
-/// Where a learner takes an epoch from a machine that it may not know.
+/// The path at which a learner accepts an epoch from a machine that it may not know.
 pub const EPOCH_PATH: &str = "/peer/epoch";
 
 /// How long another machine may take for a short response.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long a machine that has answered is not told the same epoch again.
+/// After a machine has acknowledged an epoch, the same epoch is not sent to it again for this long.
 const TELL_PAUSE: Duration = Duration::from_secs(30);
 
 /// How long one attempt to apply an edit may take.
 const EDIT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The kind of its events.
+/// The event kind under which changes of the machines are logged.
 const KIND: &str = "machines";
 
 pub(super) fn start(shared: &Arc<Shared>, gossip: &GossipHandle) {
     if shared.me.role != Role::Proposer {
         return;
     }
-    let (node, gossip) = (shared.clone(), gossip.clone());
+    let node = shared.clone();
+    let gossip = gossip.clone();
     shared.tracker.spawn(async move {
         let _guard = node.failed.on_panic("keeper of the machines");
         let all = async {
@@ -64,29 +69,35 @@ pub(super) fn start(shared: &Arc<Shared>, gossip: &GossipHandle) {
     });
 }
 
-/// Tells the other proposers what this machine lists.
+/// Gossips which machines this machine lists, whenever its member table or configuration changes.
+/// The other proposers need this to confirm an edit.
 async fn publish(shared: &Shared, gossip: &GossipHandle) -> Option<()> {
-    let (mut rosters, mut configs) = (shared.roster.subscribe(), shared.config_changes());
+    let mut rosters = shared.roster.subscribe();
+    let mut configs = shared.config_changes();
     loop {
         tokio::select! {
             changed = rosters.changed() => changed.ok()?,
             changed = configs.changed() => changed.ok()?,
         }
-        let of_file = || Some(file_report(&shared.config().lines()?));
-        if let Some(report) = shared.roster().map(|it| it.report()).or_else(of_file) {
+        let from_file = || Some(file_report(&shared.config().lines()?));
+        if let Some(report) = shared.roster().map(|roster| roster.report()).or_else(from_file) {
             gossip.0.send(Call::Publish(vec![(MACHINES_KEY, report)])).await.ok()?;
         }
     }
 }
 
-/// Stores each change of the roster, and tells the other nodes of this machine its epoch.
+/// Saves each change of the local member table to disk, and announces each new epoch to this
+/// machine's nodes once they have all started.
 async fn keep(shared: &Shared) -> Option<()> {
-    let (mut rosters, mut announced, mut has_failed) = (shared.roster.subscribe(), None, false);
+    let mut rosters = shared.roster.subscribe();
+    let mut announced = None;
+    let mut has_failed = false;
     loop {
-        let (roster, config) = (rosters.borrow_and_update().clone(), shared.config());
-        let epoch = roster.as_ref().map(|it| it.epoch().id());
+        let roster = rosters.borrow_and_update().clone();
+        let config = shared.config();
+        let epoch = roster.as_ref().map(|roster| roster.epoch().id());
         let has_started =
-            |it: &&Roster| it.own().nodes.iter().all(|node| shared.neighbours.is_up(*node));
+            |roster: &&Roster| roster.own().nodes.iter().all(|node| shared.neighbours.is_up(*node));
         if let Some(roster) = roster.as_ref().filter(|_| announced != epoch).filter(has_started) {
             announced = epoch;
             shared.send_now(epoch, roster.announcements().into());
@@ -105,30 +116,36 @@ async fn keep(shared: &Shared) -> Option<()> {
     }
 }
 
-/// Tries the new addresses of machines, and tells the epoch to those that may have slept.
+/// Once a second, probes the new addresses of moving machines, and sends the current epoch to
+/// machines that report an older one. Such a machine may have been down for so long that it knows
+/// no current member to ask.
 async fn look_around(shared: &Shared, gossip: &GossipHandle) -> Option<()> {
-    let mut told = BTreeMap::<(u64, u64), Instant>::new();
+    // When each machine acknowledged an epoch, by machine number and epoch number.
+    let mut acknowledged = BTreeMap::<(u64, u64), Instant>::new();
     loop {
         let roster = next_roster(shared).await?;
         shared.metrics.members_pending(report::pending_nodes(&roster));
-        told.retain(|_, at| at.elapsed() < TELL_PAUSE);
+        acknowledged.retain(|_, at| at.elapsed() < TELL_PAUSE);
         let epoch = roster.epoch().number();
-        let mut sleepers = roster.sleepers(&gossip.ask(Call::View).await?.published(MACHINES_KEY));
-        sleepers.retain(|it| !told.contains_key(&(it.number, epoch)));
-        let (answered, _) = tokio::join!(
-            join_all(sleepers.iter().map(|it| tell(shared, &roster, it))),
-            join_all(roster.moving().map(|it| try_address(shared, &roster, it)))
+        let mut outdated = roster.sleepers(&gossip.ask(Call::View).await?.published(MACHINES_KEY));
+        outdated.retain(|machine| !acknowledged.contains_key(&(machine.number, epoch)));
+        let (responded, _) = tokio::join!(
+            join_all(outdated.iter().map(|machine| tell(shared, &roster, machine))),
+            join_all(roster.moving().map(|machine| try_address(shared, &roster, machine)))
         );
-        told.extend(answered.into_iter().flatten().map(|number| ((number, epoch), Instant::now())));
+        acknowledged.extend(
+            responded.into_iter().flatten().map(|number| ((number, epoch), Instant::now())),
+        );
     }
 }
 
-/// Returns the number of `machine` if it has answered.
+/// Sends the current epoch to `machine`. Returns the machine's number if it has responded.
 async fn tell(shared: &Shared, roster: &Roster, machine: &Machine) -> Option<u64> {
-    // The call names no node, because that machine would refuse one that it does not list.
+    // Do not name this node in the request, because that machine would refuse a node that it does
+    // not list.
     let client = keyless_client(shared).showing(shared.access.bearer());
-    let (path, body) =
-        (format!("/learner{EPOCH_PATH}"), json!({ "epoch": TableEpoch::of(roster) }));
+    let path = format!("/learner{EPOCH_PATH}");
+    let body = json!({ "epoch": TableEpoch::of(roster) });
     let reply = client
         .post_json(&dialled(&machine.address), &path, body.to_string().into(), TIMEOUT)
         .await
@@ -136,6 +153,7 @@ async fn tell(shared: &Shared, roster: &Roster, machine: &Machine) -> Option<u64
     (!reply.status.is_server_error()).then_some(machine.number)
 }
 
+/// Checks whether `machine` responds at its new address, and if so, records that it has arrived.
 async fn try_address(shared: &Shared, roster: &Roster, machine: &Machine) -> Option<()> {
     let cluster = ClusterId::new(&roster.epoch().cluster);
     cluster.set_epoch(roster.epoch().id().founded);
@@ -143,13 +161,15 @@ async fn try_address(shared: &Shared, roster: &Roster, machine: &Machine) -> Opt
     let reply = client.get(&dialled(&machine.address), "/proposer/health", TIMEOUT).await.ok()?;
     let health: Value = serde_json::from_slice(&reply.body).ok()?;
     if *health.get("name")? == format!("{}{}", Role::Proposer, machine.number) {
-        shared.change_roster(|roster| roster.iter_mut().for_each(|it| it.on_arrived(machine)));
+        shared
+            .change_roster(|roster| roster.iter_mut().for_each(|table| table.on_arrived(machine)));
     }
     Some(())
 }
 
-/// Asks the leader to apply the edit of this machine, once most machines have it. The leader also
-/// ends the moves whose machines have arrived.
+/// Asks the leader to apply the edit in this machine's configuration file, once most machines have
+/// the same edit. On the leader, also completes the moves of machines that have arrived at their
+/// new addresses.
 async fn apply_edits(shared: &Shared, gossip: &GossipHandle) -> Option<()> {
     let mut last_refusal = None;
     loop {
@@ -171,17 +191,20 @@ async fn apply_edits(shared: &Shared, gossip: &GossipHandle) -> Option<()> {
     }
 }
 
-/// The roster in about a second. A cluster without a table has no wake-ups.
+/// Waits about a second, and returns the local member table. If the cluster has no table yet, waits
+/// for one, so that the callers do not wake up needlessly.
 async fn next_roster(shared: &Shared) -> Option<Roster> {
     next_second().await;
     shared.roster.subscribe().wait_for(Option::is_some).await.ok()?.clone()
 }
 
-/// A client for an address at which anybody may listen.
+/// Creates an HTTP client that does not send the nodes' key, for an address at which any process
+/// may be listening.
 fn keyless_client(shared: &Shared) -> HttpClient {
     HttpClient::with_tls(&client_limits(&shared.config()), shared.access.tls()).reading(64 << 10)
 }
 
+/// Converts a machine's peer address into the address that the HTTP client dials.
 #[must_use]
 pub fn dialled(address: &PeerAddress) -> Address {
     Address::new(&address.host, address.port)

@@ -1,5 +1,6 @@
-//! What archivers have reported to a learner.
-//! A file keeps it across restarts; its loss does no harm.
+//! The progress reports that archivers have sent to a learner, and their metrics.
+//!
+//! A file keeps the reports across restarts. Losing that file does no harm.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -16,33 +17,37 @@ use prometheus_client::registry::Registry;
 
 const FILE: &str = "archives.json";
 
-/// It has the moment through which all reports are retired.
+/// The file that stores the time up to which all reports are retired.
 const RETIRED_FILE: &str = "archives-retired";
 
-/// The most places that a learner remembers, and the most characters of each.
+/// The maximum number of archive URLs that a learner remembers, and the maximum length of each.
 const PLACES_MAX: usize = 8;
 const URL_CHARS_MAX: usize = 1024;
 
-/// For each place, when it was complete in milliseconds since 1970, and its last slot.
+/// For each archive URL, the time up to which the archive is complete, in milliseconds since 1970,
+/// and its last slot.
 type Reports = BTreeMap<String, (u64, u64)>;
 
 /// The reports of archivers, and their gauges.
 #[derive(Debug, Clone, Default)]
 pub struct ArchiveMetrics {
     slot: Gauge<u64, AtomicU64>,
-    /// In seconds since 1970; 0 before the first report.
+    /// The time up to which the newest archive is complete, in seconds since 1970; 0 before the
+    /// first report.
     complete_s: Gauge<u64, AtomicU64>,
     /// The setting `backup.max_age_s`.
     pub max_age_s: Gauge<u64, AtomicU64>,
     reports: Arc<Mutex<Reports>>,
-    /// Reports up to this moment do not count, whoever repeats them.
+    /// Reports up to this time, in milliseconds since 1970, are retired: they are ignored even if
+    /// another learner gossips them again.
     retired_ms: Arc<AtomicU64>,
-    /// Locked while the file is written.
+    /// The path of the reports file. The lock is held while the file is written.
     file: Arc<Mutex<Option<PathBuf>>>,
 }
 
 impl ArchiveMetrics {
-    /// Takes the reports that were saved in the learner's directory, and saves later ones there.
+    /// Loads the reports that were saved in the learner's directory `dir`, and saves later ones
+    /// there.
     pub(crate) fn keep_in(&self, dir: &Path) {
         let saved = fs::read(dir.join(FILE)).unwrap_or_default();
         *self.reports.lock() = serde_json::from_slice(&saved).unwrap_or_default();
@@ -54,8 +59,9 @@ impl ArchiveMetrics {
         *self.file.lock() = Some(dir.join(FILE));
     }
 
-    /// The learner in `dir` was restored from an archive, which has all its writes so far.
-    /// Without this first report, nobody would miss an archiver that never starts.
+    /// Writes an initial report for a learner in `dir` that was restored from an archive, which
+    /// therefore contains all its writes so far. Without this report, an archiver that never starts
+    /// would go unnoticed.
     #[doc(hidden)]
     pub fn expect_archiver(dir: &Path, now_ms: u64) {
         let metrics = Self::default();
@@ -64,11 +70,13 @@ impl ArchiveMetrics {
         metrics.save();
     }
 
-    /// Writes the file, unless another thread does. This blocks.
+    /// Saves the reports to the file, unless another thread is already doing so. Blocks.
     pub fn save(&self) {
         let Ok(file) = self.file.try_lock() else { return };
-        // A directory that has vanished must not come back empty.
-        let Some(file) = file.as_ref().filter(|it| it.with_file_name("").is_dir()) else { return };
+        // Do not recreate a data directory that has been deleted.
+        let Some(file) = file.as_ref().filter(|path| path.with_file_name("").is_dir()) else {
+            return;
+        };
         let json = serde_json::to_vec(&*self.reports.lock()).unwrap_or_default();
         let retired = match self.retired_ms.load(Ordering::Relaxed) {
             0 => Ok(()),
@@ -79,11 +87,12 @@ impl ArchiveMetrics {
         }
     }
 
-    /// A report for the archive at `url`. Older archivers leave that empty.
+    /// Records that the archive at `url` ends at `slot`, and was complete `age_ms` before `now_ms`.
+    /// Older archivers send an empty `url`.
     pub fn on_report_of(&self, url: &str, slot: Slot, age_ms: u64, now_ms: u64) {
         self.on_report(slot, age_ms, now_ms);
         let mut reports = self.reports.lock();
-        // The clock was ahead at these.
+        // Drop reports from the future, which were recorded while the clock was ahead.
         reports.retain(|_, (complete_ms, _)| *complete_ms <= now_ms + 60_000);
         let known = reports.entry(url.chars().take(URL_CHARS_MAX).collect()).or_default();
         *known = (now_ms.saturating_sub(age_ms), slot.get()).max(*known);
@@ -91,20 +100,22 @@ impl ArchiveMetrics {
         reports.retain(|_, report| Some(*report) != oldest);
     }
 
-    /// Forgets all reports so far. An archiver that still runs reports again.
+    /// Retires all reports so far. An archiver that is still running will report again.
     #[doc(hidden)]
     pub fn retire(&self, now_ms: u64) {
         let [complete_ms, ..] = self.summary();
         self.retire_through(now_ms.max(complete_ms));
     }
 
-    /// For other learners: the time and the slot of the newest report, and the last retirement.
+    /// Returns the summary that is gossiped to other learners: the time and the slot of the newest
+    /// report, and the time of the last retirement.
     pub(crate) fn summary(&self) -> [u64; 3] {
         let (complete_ms, slot) = self.reports.lock().values().max().copied().unwrap_or_default();
         [complete_ms, slot, self.retired_ms.load(Ordering::Relaxed)]
     }
 
-    /// Takes the summary of another learner. A moment counts only when this clock has reached it.
+    /// Merges the summary of another learner. Times that are still in the future by this node's
+    /// clock are ignored.
     pub(crate) fn on_summary(&self, [complete_ms, slot, retired_ms]: [u64; 3], now_ms: u64) {
         if retired_ms <= now_ms {
             self.retire_through(retired_ms);
@@ -125,7 +136,7 @@ impl ArchiveMetrics {
         }
     }
 
-    /// Each named archive, with its newest report.
+    /// Returns each archive that has a URL, with its newest report.
     #[must_use]
     pub fn destinations(&self, now_ms: u64) -> Vec<Destination> {
         let named = |(url, &(complete_ms, slot)): (&String, &(u64, u64))| {
@@ -135,9 +146,10 @@ impl ArchiveMetrics {
         self.reports.lock().iter().filter_map(named).collect()
     }
 
-    /// A complete chain ends at `slot`, and has all that was confirmed `age_ms` before `now_ms`.
+    /// Updates the gauges for an archive that ends at `slot`, and contains every write that was
+    /// confirmed `age_ms` before `now_ms`.
     fn on_report(&self, slot: Slot, age_ms: u64, now_ms: u64) {
-        // The clock was ahead at an earlier report.
+        // Forget an earlier report that was recorded while the clock was ahead.
         if self.complete_s.get() > now_ms / 1000 {
             self.complete_s.set(0);
         }
@@ -173,8 +185,8 @@ mod tests {
 
     #[test]
     fn a_learner_that_has_slept_brings_no_retired_report_back() {
-        let (dir, [sleeper, other, restarted]) =
-            (tempfile::tempdir().unwrap(), <[ArchiveMetrics; 3]>::default());
+        let dir = tempfile::tempdir().unwrap();
+        let [sleeper, other, restarted] = <[ArchiveMetrics; 3]>::default();
         other.keep_in(dir.path());
         sleeper.on_report_of("/a", Slot::FIRST, 0, 10_000);
         other.on_summary(sleeper.summary(), 12_000);

@@ -25,7 +25,8 @@ impl Metrics {
         }
     }
 
-    /// The same in the format of [`Metrics::text`], for the surveys of released versions.
+    /// Returns the metrics of `measured` in the format of [`Metrics::text`], which the surveys of
+    /// older releases read.
     #[must_use]
     pub fn brief(&self) -> String {
         let mut registry = Registry::with_prefix("paxosd");
@@ -62,14 +63,16 @@ mod tests {
         let metrics = Metrics::new(&config.nodes[0]);
         metrics.read(Duration::from_millis(3));
         metrics.config_runs(7);
-        let (all, brief) = (metrics.text(), metrics.brief());
+        let all = metrics.text();
+        let brief = metrics.brief();
         let typed = serde_json::to_string(&metrics.measured()).unwrap();
         assert_eq!(serde_json::from_str::<Measured>(&typed).unwrap(), Measured::read(&all));
         let values = |text: &str| {
             let lines = text.lines().filter(|line| !line.starts_with('#'));
             lines.map(str::to_owned).collect::<Vec<_>>()
         };
-        let (all, brief) = (values(&all), values(&brief));
+        let all = values(&all);
+        let brief = values(&brief);
         assert!(
             brief.len() > 60 && brief.len() < all.len() / 2,
             "{} of {}",

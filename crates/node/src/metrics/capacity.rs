@@ -7,22 +7,23 @@ use prometheus_client::registry::Registry;
 
 type Gauge = prometheus_client::metrics::gauge::Gauge<u64, AtomicU64>;
 
-/// The name and the help of a gauge of the store, and its value.
+/// A gauge of the store: its name, its help text, and the function that computes its value.
 type OfStore = (&'static str, &'static str, fn(&KeyStore) -> u64);
 
 const OF_STORE: [OfStore; 9] = [
     ("keys", "Keys in the store", |it| it.count),
     ("leases", "Leases in the store", |it| it.leases),
     ("keys_revision", "The newest revision", |it| it.revision),
-    ("keys_compacted_revision", "The first revision of the history", |it| it.compacted_revision),
+    ("keys_compacted_revision", "The oldest revision in the history", |it| it.compacted_revision),
     ("keys_bytes", "Bytes of keys, values and leases", |it| it.bytes),
-    ("keys_bytes_max", "The most bytes of keys, values and leases", |it| it.bytes_max),
+    ("keys_bytes_max", "The limit on bytes of keys, values and leases", |it| it.bytes_max),
     ("keys_history_bytes", "Bytes of the history", |it| it.history_bytes),
     ("keys_total_bytes_max", "The setting keys.max_bytes in force", |it| it.total_bytes_max),
     ("keys_full", "Whether the store refuses large writes", |it| it.is_full.into()),
 ];
 
-/// The gauges. They show 0 on a node that has no store, or no disk.
+/// The gauges of the store, the disk and the memory. They show 0 on a node that has no store, or no
+/// disk.
 #[derive(Debug, Clone, Default)]
 pub struct CapacityGauges {
     store: [Gauge; OF_STORE.len()],
@@ -37,7 +38,11 @@ impl CapacityGauges {
             registry.register(name, help, gauge.clone());
         }
         registry.register("disk_free_bytes", "Free bytes of the disk", self.disk_free.clone());
-        registry.register("disk_size_bytes", "Used and free bytes of it", self.disk_size.clone());
+        registry.register(
+            "disk_size_bytes",
+            "Used plus free bytes of the disk",
+            self.disk_size.clone(),
+        );
         registry.register("memory_bytes_max", "Memory that the node may use", self.memory.clone());
     }
 
@@ -48,14 +53,14 @@ impl CapacityGauges {
         }
     }
 
-    /// Sets what was measured of the machine.
+    /// Sets the gauges of the disk and the memory.
     pub(crate) fn set_machine(&self, disk: Disk, memory_bytes: u64) {
         self.disk_free.set(disk.free_bytes);
         self.disk_size.set(disk.size_bytes);
         self.memory.set(memory_bytes);
     }
 
-    /// The last measurement of the machine.
+    /// Returns the last measurement of the disk and the memory.
     pub(crate) fn machine(&self) -> Capacity {
         let disk = Disk { free_bytes: self.disk_free.get(), size_bytes: self.disk_size.get() };
         Capacity {

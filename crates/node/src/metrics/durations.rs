@@ -1,4 +1,5 @@
-//! A histogram of durations. Unlike that of the library, surveys can read it.
+//! A histogram of durations whose buckets surveys can read, which the histogram of
+//! `prometheus_client` does not allow.
 
 use std::fmt;
 use std::sync::{Arc, MutexGuard};
@@ -9,14 +10,15 @@ use prometheus_client::encoding::{EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::histogram::exponential_buckets;
 
-/// Clones share their counts.
+/// A histogram of durations in seconds. Clones share their counts.
 #[derive(Debug, Clone)]
 pub(super) struct Durations(Arc<Mutex<Counts>>);
 
 #[derive(Debug)]
 struct Counts {
     sum: f64,
-    /// The upper bound of each bucket in seconds, and its own count. The last bound is infinite.
+    /// Each bucket's upper bound in seconds, and its non-cumulative count. The last bound is
+    /// infinite.
     buckets: Vec<(f64, u64)>,
 }
 
@@ -35,7 +37,8 @@ impl Durations {
         }
     }
 
-    /// Each bound with the count of all durations up to it. The last bucket has no bound.
+    /// Returns each bucket's upper bound with the number of all durations up to it. The last bucket
+    /// has no bound.
     pub(super) fn cumulative(&self) -> Vec<(Option<f64>, u64)> {
         let mut total = 0;
         let up_to = |&(bound, count): &(f64, u64)| {
@@ -62,7 +65,7 @@ impl EncodeMetric for Durations {
     }
 }
 
-/// The times of the last two syncs, and of one that hangs. Clones share them.
+/// The durations of the last two syncs, and the age of the running one. Clones share this state.
 #[derive(Debug, Clone, Default)]
 pub(super) struct LastSyncs(Arc<Mutex<Syncs>>);
 
@@ -70,30 +73,34 @@ pub(super) struct LastSyncs(Arc<Mutex<Syncs>>);
 struct Syncs {
     took: [Duration; 2],
     ended_at: Option<Instant>,
-    /// When the journal's turn began that has not ended yet.
+    /// When the running journal turn began, if there is one.
     running_since: Option<Instant>,
 }
 
 impl LastSyncs {
+    /// The last syncs are ignored once they are this old.
     const RECENT: Duration = Duration::from_secs(20);
 
-    /// A single sync that takes less may be an exception.
+    /// A running sync counts as hanging after this long. A shorter delay may be a single outlier.
     const HANGING: Duration = Duration::from_secs(2);
 
     pub(super) fn observe(&self, took: Duration) {
         let mut last = self.0.lock();
-        (last.took, last.ended_at) = ([last.took[1], took], Some(Instant::now()));
+        last.took = [last.took[1], took];
+        last.ended_at = Some(Instant::now());
     }
 
     pub(super) fn set_running(&self, since: Option<Instant>) {
         self.0.lock().running_since = since;
     }
 
-    /// The age of a sync that hangs, or else the quicker one of the last two, if they are recent.
+    /// Estimates the current duration of a sync: the faster of the last two if they are recent, or
+    /// the age of a hanging sync if that is longer.
     pub(super) fn time(&self) -> Duration {
         let last = self.0.lock();
-        let hanging = last.running_since.map(|it| it.elapsed()).filter(|it| *it >= Self::HANGING);
-        let recent = last.ended_at.filter(|it| it.elapsed() < Self::RECENT);
+        let hanging =
+            last.running_since.map(|since| since.elapsed()).filter(|age| *age >= Self::HANGING);
+        let recent = last.ended_at.filter(|ended_at| ended_at.elapsed() < Self::RECENT);
         hanging.max(recent.map(|_| last.took[0].min(last.took[1]))).unwrap_or_default()
     }
 }

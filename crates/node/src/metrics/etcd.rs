@@ -1,5 +1,5 @@
-//! The figures of a process under the names that etcd's alerts and dashboard use. A name whose
-//! meaning paxosd does not measure is left out.
+//! A process's metrics under the names that etcd's alerts and dashboard use. Names for which paxosd
+//! has no equivalent are omitted.
 
 use paxosd_core::paxos::state_machine::Outcome;
 use prometheus_client::encoding::text::encode_registry;
@@ -10,27 +10,30 @@ use prometheus_client::registry::Registry;
 use super::{ResultLabels, Traffic};
 use crate::{Roles, Shared};
 
-/// The outcomes of writes that the cluster has not decided for their callers.
+/// The outcomes that count as failed proposals: the write was not applied, or its caller did not
+/// learn the outcome.
 const FAILED: [Outcome; 3] = [Outcome::NotApplied, Outcome::Pending, Outcome::Unknown];
 
-/// The metrics in `OpenMetrics`, without its last line.
+/// Returns etcd's metrics in the `OpenMetrics` format, without the final `# EOF` line.
 pub async fn etcd_text(shared: &Shared, roles: &Roles) -> String {
-    let (metrics, mut registry) = (&shared.metrics, Registry::default());
+    let metrics = &shared.metrics;
+    let mut registry = Registry::default();
     for (name, help, value) in gauges(shared, roles).await {
         registry.register(name, help, ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX)));
     }
-    let count =
-        |it: &Outcome| Some(metrics.results.get(&ResultLabels { result: it.label() })?.get());
+    let count = |outcome: &Outcome| {
+        Some(metrics.results.get(&ResultLabels { result: outcome.label() })?.get())
+    };
     let failed = ConstCounter::new(FAILED.iter().filter_map(count).sum::<u64>());
     registry.register("etcd_server_proposals_failed", "Writes that failed or timed out", failed);
     let changes = metrics.leader_changes.clone();
-    registry.register("etcd_server_leader_changes_seen", "New leaders", changes);
-    if let Some((_, of_acceptor)) = shared.neighbours.acceptor.get() {
-        let syncs = of_acceptor.disk_sync.clone();
+    registry.register("etcd_server_leader_changes_seen", "Leader changes seen", changes);
+    if let Some((_, acceptor_metrics)) = shared.neighbours.acceptor.get() {
+        let syncs = acceptor_metrics.disk_sync.clone();
         registry.register("etcd_disk_wal_fsync_duration_seconds", "Syncs of the journal", syncs);
     }
-    if let Some(of_learner) = shared.neighbours.learner_metrics.get() {
-        let syncs = of_learner.disk_sync.clone();
+    if let Some(learner_metrics) = shared.neighbours.learner_metrics.get() {
+        let syncs = learner_metrics.disk_sync.clone();
         registry.register("etcd_disk_backend_commit_duration_seconds", "Syncs of the log", syncs);
     }
     shared.neighbours.traffic.get_or_init(Traffic::default).register(shared, &mut registry);
@@ -39,7 +42,7 @@ pub async fn etcd_text(shared: &Shared, roles: &Roles) -> String {
     if encode_registry(&mut text, &registry).is_ok() { text } else { String::new() }
 }
 
-/// Each with its name and its help.
+/// Returns the name, the help text and the current value of each gauge.
 async fn gauges(shared: &Shared, roles: &Roles) -> Vec<(&'static str, &'static str, u64)> {
     let leader = shared.leader_node().filter(|_| !shared.is_cut_off());
     let leads = leader.is_some_and(|leader| shared.neighbours.has(leader));
@@ -55,14 +58,17 @@ async fn gauges(shared: &Shared, roles: &Roles) -> Vec<(&'static str, &'static s
     if let Some(status) = (Roles { learner, ..Roles::default() }).learner_status().await
         && let Some(usage) = status.keys_usage
     {
-        // A learner applies a slot as soon as it knows it to be chosen, and memory has no gaps.
-        let (slot, bytes) = (status.delivered_slot.get(), usage.bytes + usage.history_bytes);
+        // Report committed and applied as equal, because a learner applies a slot as soon as it
+        // knows that it is chosen. Report both sizes as equal, because a store in memory has no
+        // fragmentation.
+        let slot = status.delivered_slot.get();
+        let bytes = usage.bytes + usage.history_bytes;
         gauges.extend([
             ("etcd_server_proposals_committed_total", "Chosen slots", slot),
             ("etcd_server_proposals_applied_total", "Delivered slots", slot),
-            ("etcd_mvcc_db_total_size_in_bytes", "Keys and history", bytes),
-            ("etcd_mvcc_db_total_size_in_use_in_bytes", "Keys and history", bytes),
-            ("etcd_server_quota_backend_bytes", "Their limit", usage.total_bytes_max),
+            ("etcd_mvcc_db_total_size_in_bytes", "Bytes of keys and history", bytes),
+            ("etcd_mvcc_db_total_size_in_use_in_bytes", "Bytes of keys and history", bytes),
+            ("etcd_server_quota_backend_bytes", "Limit on keys and history", usage.total_bytes_max),
         ]);
     }
     gauges

@@ -7,22 +7,22 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-/// The name and the help of a gauge, and its value.
+/// A gauge of the file report: its name, its help text, and the function that computes its value.
 type OfReport = (&'static str, &'static str, fn(&FileReport) -> u64);
 
 const OF_REPORT: [OfReport; 5] = [
-    ("files_damaged", "Damaged files that wait for a repair", |it| {
-        it.damaged_count.max((!it.is_sound()).into())
+    ("files_damaged", "Damaged files that wait for a repair", |report| {
+        report.damaged_count.max((!report.is_sound()).into())
     }),
-    ("values_missing", "Values that this learner has lost", |it| it.missing_count),
-    ("disk_full", "Whether only the reserve of the disk is left", |it| it.is_full.into()),
-    ("disk_failing", "Whether the last probe or scrub of the disk failed", |it| {
-        (it.failure.is_some() || it.scrub.error.is_some()).into()
+    ("values_missing", "Values that this learner has lost", |report| report.missing_count),
+    ("disk_full", "Whether the disk is full, apart from its reserve", |it| it.is_full.into()),
+    ("disk_failing", "Whether the last probe or scrub of the disk failed", |report| {
+        (report.failure.is_some() || report.scrub.error.is_some()).into()
     }),
     ("scrub_timestamp_seconds", "When all files were last checked", |it| it.scrub.ended_s),
 ];
 
-/// They show 0 on a node that has no files.
+/// The metrics of a node's files. They show 0 on a node that has no files.
 #[derive(Debug, Clone, Default)]
 pub struct FileMetrics {
     gauges: [Gauge<u64, AtomicU64>; OF_REPORT.len()],

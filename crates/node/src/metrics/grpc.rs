@@ -1,4 +1,4 @@
-//! Counts the calls of gRPC, with the names and labels that etcd's dashboard reads.
+//! Counts gRPC calls, with the metric names and labels that etcd's dashboard reads.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
@@ -19,14 +19,15 @@ const CODES: [&str; 17] = [
     "Unimplemented", "Internal", "Unavailable", "DataLoss", "Unauthenticated",
 ];
 
-/// These calls have series before their first use, so that no sum and no rate is empty.
+/// The calls whose series exist before their first use, so that the dashboard's sums and rates are
+/// never empty.
 const USUAL: [Rpc; 6] =
     [Rpc::Range, Rpc::Put, Rpc::DeleteRange, Rpc::Txn, Rpc::Watch, Rpc::LeaseKeepAlive];
 
-/// The messages that this process has received from callers.
+/// The bytes of the gRPC messages that this process has received from callers.
 pub static GRPC_RECEIVED: GrpcBytes = GrpcBytes(AtomicUsize::new(0));
 
-/// The messages that it has sent to them.
+/// The bytes of the gRPC messages that this process has sent to callers.
 pub static GRPC_SENT: GrpcBytes = GrpcBytes(AtomicUsize::new(0));
 
 /// Counts the bytes of messages.
@@ -34,7 +35,7 @@ pub static GRPC_SENT: GrpcBytes = GrpcBytes(AtomicUsize::new(0));
 pub struct GrpcBytes(AtomicUsize);
 
 impl GrpcBytes {
-    /// Counts so many more.
+    /// Adds `bytes` to the count.
     pub fn add(&self, bytes: usize) {
         self.0.fetch_add(bytes, Ordering::Relaxed);
     }
@@ -44,7 +45,7 @@ impl GrpcBytes {
     }
 }
 
-/// Counts the calls of gRPC, and their times.
+/// Counts gRPC calls, and measures their durations.
 #[derive(Debug, Clone)]
 pub struct GrpcMetrics {
     started: Family<Labels<3>, Counter>,
@@ -52,7 +53,8 @@ pub struct GrpcMetrics {
     seconds: Family<Labels<3>, Histogram>,
 }
 
-/// A call under way. If it is dropped, it counts as cancelled. The default counts nothing.
+/// A call in progress. Dropping it without [`end`](Self::end) counts it as cancelled. The default
+/// value counts nothing.
 #[derive(Debug, Default)]
 pub struct CountedCall(Option<(GrpcMetrics, Rpc, Instant)>);
 
@@ -80,11 +82,27 @@ impl GrpcMetrics {
             }
         }
         let network = registry.sub_registry_with_prefix("etcd_network_client_grpc");
-        network.register("received_bytes", "Messages from callers", GRPC_RECEIVED.counter());
-        network.register("sent_bytes", "Messages to callers", GRPC_SENT.counter());
-        registry.register("grpc_server_started", "Calls that were let in", self.started.clone());
-        registry.register("grpc_server_handled", "Calls by their end", self.handled.clone());
-        registry.register("grpc_server_handling_seconds", "Time of a call", self.seconds.clone());
+        network.register(
+            "received_bytes",
+            "Bytes of gRPC messages from callers",
+            GRPC_RECEIVED.counter(),
+        );
+        network.register("sent_bytes", "Bytes of gRPC messages to callers", GRPC_SENT.counter());
+        registry.register(
+            "grpc_server_started",
+            "gRPC calls that were admitted",
+            self.started.clone(),
+        );
+        registry.register(
+            "grpc_server_handled",
+            "Completed gRPC calls by status code",
+            self.handled.clone(),
+        );
+        registry.register(
+            "grpc_server_handling_seconds",
+            "Duration of gRPC calls",
+            self.seconds.clone(),
+        );
     }
 }
 

@@ -1,5 +1,5 @@
-//! The metrics of `/metrics`. Counters and histograms change when something happens. Gauges are set
-//! for each request.
+//! The metrics that `/metrics` serves. Counters and histograms are updated when something happens,
+//! and most gauges are set just before each scrape.
 
 mod archive;
 mod brief;
@@ -79,8 +79,9 @@ struct Following {
     pending_restart: Gauge,
     refused: Gauge,
     members: Gauge,
+    /// An info metric whose label is the digest of the configuration in use.
     runs: Family<DigestLabels, Gauge>,
-    /// The label of `runs`.
+    /// The same digest, in a form that surveys can read.
     digest: watch::Sender<Option<String>>,
 }
 
@@ -110,7 +111,7 @@ pub struct Metrics {
     grpc: GrpcMetrics,
 }
 
-/// The name of a metric for surveys too.
+/// The name of the certificate expiry metric, which surveys read too.
 const CERTIFICATE_ENDS: &str = "certificate_expiry_timestamp_seconds";
 
 /// Gauges that are set just before they are shown.
@@ -126,7 +127,8 @@ pub struct Gauges {
     pub ballot_round: Gauge<u64, AtomicU64>,
     /// All slots through this one are chosen.
     pub chosen_through_slot: Gauge<u64, AtomicU64>,
-    /// Deprecated: on a learner it rises with a single vote.
+    /// Deprecated, because on a learner a single vote raises it, although the slot is not chosen
+    /// yet.
     pub chosen_slot: Gauge<u64, AtomicU64>,
     /// The highest slot that a learner has seen a vote or proposal for.
     pub seen_slot: Gauge<u64, AtomicU64>,
@@ -144,33 +146,34 @@ pub struct Gauges {
     pub durable_slot: Gauge<u64, AtomicU64>,
     /// Whether this acceptor votes: 1 or 0.
     pub voting: Gauge,
-    /// Whether this learner answers reads: 1 or 0.
+    /// Whether this learner serves reads: 1 or 0.
     pub serving: Gauge,
     /// Bytes of the journal.
     pub journal_bytes: Gauge<u64, AtomicU64>,
     /// The setting `journal.max_bytes`.
     pub journal_bytes_max: Gauge<u64, AtomicU64>,
-    /// When the first certificate of this node's chain expires, in seconds since 1970; 0 without
-    /// TLS.
+    /// The earliest expiry in this node's certificate chain, in seconds since 1970; 0 without TLS.
     pub certificate_ends: Gauge,
-    /// From when a certificate of that chain should be replaced, likewise.
+    /// The earliest time at which one of this node's certificates is due for renewal, in seconds
+    /// since 1970; 0 without TLS.
     #[doc(hidden)]
     pub certificate_due: Gauge,
-    /// Whether this node refuses its files of tokens, keys or certificates: 1 or 0.
+    /// Whether this node has rejected its token, key or certificate files: 1 or 0.
     pub credentials_refused: Gauge,
     /// Whether this client or proposer reaches no working leader: 1 or 0.
     pub cut_off: Gauge,
-    /// Whether its machine was removed, or has begun a second cluster: 1 or 0.
+    /// Whether this node's machine was removed, or has formed a second cluster: 1 or 0.
     #[doc(hidden)]
     pub refuses_callers: Gauge,
-    /// How many nodes this one reaches only through another node.
+    /// How many nodes this node reaches only through a relay.
     pub detours: Gauge<u64, AtomicU64>,
     /// The highest share of a limit that callers use, in percent.
     #[doc(hidden)]
     pub limit_used: Gauge<u64, AtomicU64>,
-    /// How many users this node knows, and the version of its copy.
+    /// How many users this node's copy of the user table has.
     #[doc(hidden)]
     pub users: Gauge<u64, AtomicU64>,
+    /// The version of this node's copy of the user table.
     #[doc(hidden)]
     pub users_version: Gauge<u64, AtomicU64>,
     twins: Gauge,
@@ -252,7 +255,7 @@ impl Metrics {
         );
         registry.register(
             "messages_dropped",
-            "Messages dropped because no link took them",
+            "Messages to other nodes that were dropped because the link was down or full",
             metrics.dropped.clone(),
         );
         registry.register(
@@ -268,7 +271,7 @@ impl Metrics {
         let dropped = super::telemetry::LINES_DROPPED.clone();
         registry.register(
             "log_lines_dropped",
-            "Log lines dropped because nobody read them in time",
+            "Log lines dropped because standard error was not read in time",
             dropped,
         );
         metrics.watches.register(&mut registry);
@@ -287,7 +290,7 @@ impl Metrics {
         self.http.get_or_create(&HttpLabels { route, code }).inc();
     }
 
-    /// Counts a command that has an outcome.
+    /// Counts a command by its outcome, and records its latency if it was applied.
     pub fn commit(&self, took: Duration, outcome: Outcome) {
         self.results.get_or_create(&ResultLabels { result: outcome.label() }).inc();
         if matches!(outcome, Outcome::Applied { .. } | Outcome::Keys { .. }) {
@@ -295,7 +298,8 @@ impl Metrics {
         }
     }
 
-    /// Counts a write of keys that its idempotency key has kept from being applied again.
+    /// Counts a write of keys that was not applied again, because its idempotency key was already
+    /// used.
     pub(crate) fn repeated_change(&self) {
         self.repeated_changes.inc();
     }
@@ -305,11 +309,13 @@ impl Metrics {
         self.read.observe(took.as_secs_f64());
     }
 
+    /// Records when the current journal turn began, so that a hanging sync can be detected.
     pub(crate) fn begin_journal_turn(&self, at: std::time::Instant) {
         self.last_syncs.set_running(Some(at));
     }
 
-    /// Records a journal turn.
+    /// Records the duration of a journal turn, which handles `records` requests or entries with one
+    /// sync.
     pub fn journal_turn(&self, took: Duration, records: usize) {
         self.last_syncs.set_running(None);
         self.journal_turn.observe(took.as_secs_f64());
@@ -318,7 +324,8 @@ impl Metrics {
 
     /// Returns a function that records the time of each sync of a journal.
     pub fn sync_observer(&self) -> impl Fn(Duration) + Send + 'static {
-        let (all, last) = (self.disk_sync.clone(), self.last_syncs.clone());
+        let all = self.disk_sync.clone();
+        let last = self.last_syncs.clone();
         move |took| {
             all.observe(took.as_secs_f64());
             last.observe(took);
@@ -331,14 +338,15 @@ impl Metrics {
         &self.round_trips
     }
 
-    /// The time of the writes in flight, if others waited for them at the gateway's last status.
+    /// The time that the gateway's writes in flight will take, if further writes are held back
+    /// behind them. It is updated whenever the gateway reports its status.
     #[doc(hidden)]
     #[must_use]
     pub const fn backlog(&self) -> &watch::Sender<Option<Duration>> {
         &self.backlog
     }
 
-    /// How long a sync takes at present.
+    /// Returns how long a disk sync currently takes.
     #[doc(hidden)]
     #[must_use]
     pub fn sync_time(&self) -> Duration {
@@ -363,7 +371,7 @@ impl Metrics {
         &self.watches
     }
 
-    /// Counts a message that no link took.
+    /// Counts a message that was dropped because the link was down or full.
     pub fn dropped(&self) {
         self.dropped.inc();
     }
@@ -391,14 +399,14 @@ impl Metrics {
     }
 
     /// Counts a changed file that was not applied. `result` is "invalid", or "refused" if a running
-    /// node cannot take the change.
+    /// node cannot apply the change.
     pub fn config_refused(&self, result: &'static str) {
         self.config.reloads.get_or_create(&ResultLabels { result }).inc();
         self.config.refused.set(1);
     }
 
-    /// Sets how many acceptors and learners the file adds or removes that the cluster still has to
-    /// take or leave.
+    /// Sets how many acceptors and learners the configuration file adds or removes without the
+    /// cluster having applied that yet.
     pub fn members_pending(&self, count: usize) {
         set(&self.config.members, count);
     }
@@ -409,7 +417,7 @@ impl Metrics {
         set(&self.gauges.members, all);
     }
 
-    /// Whether each of the other nodes of the configuration lives, by name.
+    /// Sets, for each other configured node by name, whether it is up.
     pub fn nodes_alive(&self, nodes: impl Iterator<Item = (String, bool)>) {
         self.gauges.nodes_alive.clear();
         for (name, is_alive) in nodes {
@@ -418,13 +426,14 @@ impl Metrics {
         }
     }
 
-    /// How many acceptors the leader has, and how many of them it misses; 0 on every other node.
+    /// Sets how many acceptors the leader has, and how many of them are missing. Both are 0 on
+    /// every other node.
     pub fn acceptors(&self, all: usize, missing: usize) {
         set(&self.gauges.acceptors, all);
         set(&self.gauges.acceptors_missing, missing);
     }
 
-    /// Sets how many second processes call with the id of a node.
+    /// Sets how many duplicate processes use the id of an existing node.
     pub fn twins(&self, count: usize) {
         set(&self.gauges.twins, count);
     }
@@ -434,7 +443,7 @@ impl Metrics {
         set(&self.gauges.queues.get_or_create(&QueueLabels { queue }), depth);
     }
 
-    /// The gauges, to set them before they are shown.
+    /// Returns the gauges, so that the caller can set them before a scrape.
     #[must_use]
     pub fn gauges(&self) -> &Gauges {
         &self.gauges
@@ -458,10 +467,10 @@ impl Metrics {
     #[must_use]
     pub fn text(&self) -> String {
         let mut text = String::new();
-        let of_node = encode_registry(&mut text, &self.registry);
-        if of_node.and_then(|()| encode(&mut text, &process::measured())).is_err() {
-            // Writing to a string cannot fail. If a metric could not be encoded, the page would be
-            // empty.
+        let encoded = encode_registry(&mut text, &self.registry);
+        if encoded.and_then(|()| encode(&mut text, &process::measured())).is_err() {
+            // This should not happen, because writing to a string cannot fail. Return an empty but
+            // valid page.
             text.clear();
             let _infallible = text.write_str("# EOF\n");
         }
@@ -472,7 +481,7 @@ impl Metrics {
 impl Following {
     fn register(&self, registry: &mut Registry) {
         for result in ["applied", "refused", "invalid"] {
-            // Shown from the start: an alert on an increase needs a first value.
+            // Create the series at once, because an alert on an increase needs an initial value.
             drop(self.reloads.get_or_create(&ResultLabels { result }));
         }
         let reloads = self.reloads.clone();
@@ -489,7 +498,7 @@ impl Following {
         );
         registry.register(
             "config_pending_members",
-            "Acceptors and learners that the file adds or removes, and the cluster has not yet",
+            "Acceptors and learners whose addition or removal is still pending",
             self.members.clone(),
         );
         registry.register("config_info", "Digest of the file in use", self.runs.clone());
@@ -521,7 +530,7 @@ impl Gauges {
         let oldest = self.oldest_index.clone();
         registry.register("oldest_index", "Lowest index that is not deleted", oldest);
         registry.register("voting", "Whether this acceptor votes", self.voting.clone());
-        registry.register("serving", "Whether this learner answers reads", self.serving.clone());
+        registry.register("serving", "Whether this learner serves reads", self.serving.clone());
         registry.register("journal_bytes", "Bytes of the journal", self.journal_bytes.clone());
         registry.register(
             "journal_bytes_max",
@@ -530,38 +539,58 @@ impl Gauges {
         );
         registry.register(
             CERTIFICATE_ENDS,
-            "When the first certificate of the chain expires, in seconds since 1970; 0 without TLS",
+            "Earliest expiry in the certificate chain, in seconds since 1970; 0 without TLS",
             self.certificate_ends.clone(),
         );
         registry.register(
             "certificate_renewal_timestamp_seconds",
-            "From when a certificate of the chain is due, in seconds since 1970; 0 without TLS",
+            "When a certificate is due for renewal, in seconds since 1970; 0 without TLS",
             self.certificate_due.clone(),
         );
         registry.register(
             "credentials_refused",
-            "Whether the files of tokens, keys or certificates are refused",
+            "Whether the node has rejected its token, key or certificate files",
             self.credentials_refused.clone(),
         );
-        registry.register("cut_off", "Whether no working leader is in reach", self.cut_off.clone());
+        registry.register(
+            "cut_off",
+            "Whether this node reaches no working leader",
+            self.cut_off.clone(),
+        );
         registry.register(
             "refuses_callers",
-            "Whether the machine was removed, or has begun a second cluster",
+            "Whether this machine was removed, or has formed a second cluster",
             self.refuses_callers.clone(),
         );
-        registry.register("detours", "Nodes reached only through others", self.detours.clone());
+        registry.register("detours", "Nodes reached only through a relay", self.detours.clone());
         registry.register(
             "limit_used_percent",
-            "The highest share of connections or watches that callers use",
+            "Highest usage of the limits on connections and watches, in percent",
             self.limit_used.clone(),
         );
-        registry.register("users", "Users in the log", self.users.clone());
-        registry.register("users_version", "Changes of the users", self.users_version.clone());
-        registry.register("twins", "Refused processes with the id of a node", self.twins.clone());
-        registry.register("acceptors", "Acceptors of the leader", self.acceptors.clone());
+        registry.register(
+            "users",
+            "Users in this node's copy of the user table",
+            self.users.clone(),
+        );
+        registry.register(
+            "users_version",
+            "Version of this node's copy of the user table",
+            self.users_version.clone(),
+        );
+        registry.register(
+            "twins",
+            "Refused duplicate processes that use the id of a node",
+            self.twins.clone(),
+        );
+        registry.register(
+            "acceptors",
+            "Number of acceptors, reported only by the leader",
+            self.acceptors.clone(),
+        );
         registry.register(
             "acceptors_missing",
-            "Acceptors that do not vote or do not answer the leader",
+            "Acceptors that do not vote or do not respond to the leader",
             self.acceptors_missing.clone(),
         );
         registry.register("queue_depth", "Length of each queue", self.queues.clone());
@@ -603,7 +632,8 @@ mod tests {
         assert_same(PAGE, &in_code.collect(), &in_table.collect());
     }
 
-    /// A name without its labels, and without what the encoder adds to it.
+    /// Returns a metric's name without its labels, and without the prefix and suffixes that the
+    /// encoder adds.
     fn stem(name: &str) -> &str {
         let name = name.split('{').next().unwrap().trim_start_matches("process_");
         name.trim_end_matches("_total").trim_end_matches("_info")

@@ -1,4 +1,4 @@
-//! Metrics about the network between the nodes. They are read when somebody asks.
+//! Metrics about the network between the nodes. Their values are collected at each scrape.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,7 +15,7 @@ use tokio::sync::watch;
 #[derive(Debug)]
 pub(super) struct NetworkMetrics(pub(super) RoundTrips);
 
-/// The round trips from a proposer to the acceptors, by their names. Clones share them.
+/// The round-trip times from a proposer to the acceptors, by acceptor name. Clones share them.
 #[derive(Debug, Clone, Default)]
 pub struct RoundTrips(watch::Sender<BTreeMap<String, Duration>>);
 
@@ -24,7 +24,7 @@ impl RoundTrips {
         self.0.send_replace(all.collect());
     }
 
-    /// In microseconds.
+    /// Returns the round-trip times in microseconds, by acceptor name.
     #[must_use]
     pub fn micros(&self) -> BTreeMap<String, u64> {
         let micros = |time: &Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
@@ -41,7 +41,8 @@ impl Collector for NetworkMetrics {
         put("link_checksum_errors", "Damaged records that this process has received.", &damaged)?;
         let slow = ConstGauge::new(i64::try_from(RESOLVER.slow_names().len()).unwrap_or(i64::MAX));
         put("slow_names", "Host names whose lookups take seconds.", &slow)?;
-        let (name, help) = ("round_trip_seconds", "The least recent round trip to an acceptor.");
+        let name = "round_trip_seconds";
+        let help = "The shortest recent round trip to an acceptor.";
         let mut family = encoder.encode_descriptor(name, help, None, slow.metric_type())?;
         self.0.0.borrow().iter().try_for_each(|(to, time)| {
             ConstGauge::new(time.as_secs_f64())

@@ -1,4 +1,4 @@
-//! The `process_` metrics that programs for Prometheus usually have.
+//! The standard `process_` metrics of Prometheus exporters.
 
 use std::fs;
 use std::sync::LazyLock;
@@ -14,7 +14,7 @@ use rustix::time::{ClockId, clock_gettime};
 pub(super) static STARTED_S: LazyLock<i64> =
     LazyLock::new(|| clock_gettime(ClockId::Realtime).tv_sec);
 
-/// The metrics as they are now. What cannot be read is left out.
+/// Measures the process now. Metrics that cannot be read are omitted.
 pub(super) fn measured() -> Registry {
     let mut registry = Registry::with_prefix("process");
     let cpu = Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default();
@@ -25,14 +25,14 @@ pub(super) fn measured() -> Registry {
         value.split_whitespace().next()?.parse::<i64>().ok()
     };
     let open = fs::read_dir("/proc/self/fd").ok().and_then(|files| files.count().try_into().ok());
-    let most = getrlimit(Resource::Nofile).current.and_then(|most| most.try_into().ok());
+    let limit = getrlimit(Resource::Nofile).current.and_then(|limit| limit.try_into().ok());
     for (name, help, value) in [
         ("resident_memory_bytes", "Resident memory", number("VmRSS:").map(|kib| kib << 10)),
         ("virtual_memory_bytes", "Virtual memory", number("VmSize:").map(|kib| kib << 10)),
         ("threads", "Threads", number("Threads:")),
         ("open_fds", "Open files and sockets", open),
-        ("max_fds", "The limit on open files and sockets", most),
-        ("start_time_seconds", "When it started, in seconds since 1970", Some(*STARTED_S)),
+        ("max_fds", "The limit on open files and sockets", limit),
+        ("start_time_seconds", "Start of the process, in seconds since 1970", Some(*STARTED_S)),
     ] {
         if let Some(value) = value {
             registry.register(name, help, ConstGauge::new(value));

@@ -12,10 +12,10 @@ use prometheus_client::registry::Registry;
 
 use crate::Shared;
 
-/// By the id of a member.
+/// A metric family with one label, whose value is a member id.
 type ByMember<M> = Family<[(&'static str, String); 1], M>;
 
-/// What a process has exchanged with one node of another.
+/// The traffic between this process and one node of another process.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Counts {
     pub(crate) sent_bytes: usize,
@@ -23,7 +23,7 @@ pub(crate) struct Counts {
     pub(crate) failures: usize,
 }
 
-/// The messages of the protocol, without gossip and calls over HTTP.
+/// Counters for the protocol messages on the links. Gossip and HTTP calls are not included.
 #[derive(Debug)]
 pub(crate) struct Traffic {
     /// Locked only to count.
@@ -62,22 +62,23 @@ impl Traffic {
             }
             registry.register(name, help, family);
         };
-        add("sent_bytes", "Messages to a member", "To", |it| it.sent_bytes);
-        add("received_bytes", "Messages from a member", "From", |it| it.received_bytes);
-        add("sent_failures", "Messages that found no link", "To", |it| it.failures);
+        add("sent_bytes", "Bytes of messages to a member", "To", |it| it.sent_bytes);
+        add("received_bytes", "Bytes of messages from a member", "From", |it| it.received_bytes);
+        add("sent_failures", "Messages sent while the link was down", "To", |it| it.failures);
         registry.register(
             "round_trip_time_seconds",
-            "Probes of a member",
+            "Round-trip time of probes to a member",
             self.round_trips.clone(),
         );
     }
 }
 
-/// The id that `etcdctl member list` shows for the machine of `node`, unless that is this one.
+/// Returns the id that `etcdctl member list` shows for the machine of `node`, or `None` if `node`
+/// runs in this process.
 fn member_of(shared: &Shared, node: NodeId) -> Option<String> {
     let config = shared.config();
     let machine = config.machine_of(&config.node(node)?.name);
-    let client = machine.and_then(|it| config.named(&it.node_name(Role::Client)));
+    let client = machine.and_then(|machine| config.named(&machine.node_name(Role::Client)));
     let id = shared.member_id(client.map_or(node, |it| it.id));
     (!shared.neighbours.has(node)).then(|| format!("{id:x}"))
 }

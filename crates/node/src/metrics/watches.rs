@@ -26,7 +26,7 @@ impl WatchMetrics {
         self.catching_up.set(i64::try_from(catching_up).unwrap_or(i64::MAX));
     }
 
-    /// Counts a watch or a stream that has ended against its caller's will.
+    /// Counts a watch or stream that was closed without its caller cancelling it.
     pub fn on_ended(&self, reason: &'static str) {
         self.ended.get_or_create(&ReasonLabels { reason }).inc();
     }
@@ -35,12 +35,12 @@ impl WatchMetrics {
         registry.register("watches", "Watches of keys at this client node", self.all.clone());
         registry.register(
             "watches_catching_up",
-            "Watches that lack events: their callers are slow, or they began in the past",
+            "Watches that are behind, because their callers are slow or they began in the past",
             self.catching_up.clone(),
         );
         registry.register(
             "watches_ended",
-            "Watches and streams of watches that this node has ended, by reason",
+            "Watches and watch streams that this node has closed, by reason",
             self.ended.clone(),
         );
     }

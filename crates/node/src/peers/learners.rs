@@ -1,20 +1,20 @@
-//! The order in which this node asks the learners.
+//! The order in which this node tries the learners for a read.
 
 use paxosd_core::reads::{Candidate, in_order};
 use paxosd_core::types::{LearnerId, Role};
 
 use crate::Shared;
 
-/// The learner that this node asks first.
+/// Returns the learner that this node tries first.
 pub(crate) fn first_learner(shared: &Shared) -> Option<LearnerId> {
     let local = shared.neighbours.learner().map(|(id, _)| *id);
     local.or_else(|| Some(candidates(shared).first()?.id()))
 }
 
-/// The learners in the order to ask them.
+/// Returns the learners in the order in which to try them.
 pub(crate) fn candidates(shared: &Shared) -> Vec<Candidate> {
     let candidate =
         |id| Candidate::new(LearnerId(id), shared.peers.is_up(id), shared.neighbours.has(id));
     let known = shared.peers.known();
-    in_order(shared.me.id, known.with_role(Role::Learner).map(|it| candidate(it.id)).collect())
+    in_order(shared.me.id, known.with_role(Role::Learner).map(|peer| candidate(peer.id)).collect())
 }

@@ -23,11 +23,11 @@ use super::neighbours::Neighbours;
 /// Another node, as the configuration or gossip describes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Peer {
-    /// Its id.
+    /// The node's id.
     pub id: NodeId,
-    /// Its role.
+    /// The node's role.
     pub role: Role,
-    /// The address of its API port.
+    /// The address of the node's API port.
     pub address: Address,
 }
 
@@ -59,7 +59,8 @@ impl Directory {
         self.with_role(Role::Learner).map(|peer| LearnerId(peer.id)).collect()
     }
 
-    /// Nodes that take requests from callers: clients and proposers.
+    /// Returns the nodes that have a gateway, and so accept requests from callers: client nodes and
+    /// proposers.
     #[must_use]
     pub fn gateways(&self) -> BTreeSet<NodeId> {
         let is_gateway = |peer: &&Peer| matches!(peer.role, Role::Client | Role::Proposer);
@@ -90,13 +91,13 @@ impl Peers {
         Self { me, links, neighbours, directory, relay: None }
     }
 
-    /// Lets messages take the detours of `relay`.
+    /// Routes messages through `relay` when the direct link to the leader is cut.
     pub(super) fn with_relay(self, relay: Relay) -> Self {
         Self { relay: Some(Arc::new(relay)), ..self }
     }
 
-    /// Sends a message. Drops it if there is no link: the protocol repeats every message that
-    /// matters. Returns whether the link took it.
+    /// Sends a message, and returns whether a link accepted it. Without a link, the message is
+    /// dropped: the protocol repeats every message that matters.
     pub fn send(&self, epoch: Option<EpochId>, outbound: Outbound) -> bool {
         let mut is_taken = false;
         self.route(epoch, outbound, |to, envelope| is_taken |= self.send_hop(to, envelope));
@@ -107,12 +108,12 @@ impl Peers {
     /// returns how many were dropped.
     pub fn send_now(&self, epoch: Option<EpochId>, outbounds: Vec<Outbound>) -> usize {
         let mut by_node = Vec::<(NodeId, Vec<Parts>)>::new();
-        let mut near = Vec::<(NodeId, Vec<Envelope>)>::new();
+        let mut for_neighbours = Vec::<(NodeId, Vec<Envelope>)>::new();
         let mut dropped = 0;
         for outbound in outbounds {
             self.route(epoch, outbound, |to, envelope| {
                 if self.neighbours.has(to) {
-                    add(&mut near, to, envelope);
+                    add(&mut for_neighbours, to, envelope);
                 } else if let Some(frame) = self.frame(to, &envelope) {
                     add(&mut by_node, to, frame);
                 } else {
@@ -124,26 +125,28 @@ impl Peers {
             debug!(%error, "message dropped");
             dropped += 1;
         }
-        // Last, because their work can begin at once, on this thread.
-        for (to, messages) in near {
+        // Deliver to nodes in this process last, because they may begin their work at once, on this
+        // thread, and would delay the remote messages.
+        for (to, messages) in for_neighbours {
             dropped += self.neighbours.send(to, messages);
         }
         dropped
     }
 
-    /// The nodes that messages reach only through another node, each with that helper.
+    /// Returns the nodes that are reached only through a relay, each with the node that relays for
+    /// it.
     #[must_use]
     pub fn detours(&self) -> BTreeMap<NodeId, NodeId> {
         self.relay.as_ref().map(|relay| relay.routes()).unwrap_or_default()
     }
 
-    /// The leader, if messages reach it only through another node.
+    /// Returns the leader, if it is reached only through a relay.
     #[must_use]
     pub fn leader_by_detour(&self) -> Option<NodeId> {
         self.relay.as_ref()?.leader()
     }
 
-    /// Changes the detours, and sends the messages that follow from it.
+    /// Runs `step` on the relay state, and sends the messages that it produces.
     pub(super) fn with_detours<T: Default>(
         &self,
         step: impl FnOnce(&mut Detours, Instant, &mut Hops) -> T,
@@ -156,7 +159,7 @@ impl Peers {
         result
     }
 
-    /// Passes a message to `hop`, with the next node on its way.
+    /// Wraps `outbound` in an envelope, and calls `hop` with it and the next node on its route.
     fn route(
         &self,
         epoch: Option<EpochId>,
@@ -171,7 +174,7 @@ impl Peers {
         }
     }
 
-    /// Sends a message directly to `to`. Returns whether the link took it.
+    /// Sends a message directly to `to`. Returns whether the link accepted it.
     fn send_hop(&self, to: NodeId, envelope: Envelope) -> bool {
         if self.neighbours.has(to) {
             return self.neighbours.send(to, vec![envelope]) == 0;
@@ -184,7 +187,8 @@ impl Peers {
         sent.is_ok()
     }
 
-    /// `None` if the program of the receiver is too old to read the message: it could misread it.
+    /// Encodes `envelope` for the node `to`, and counts the traffic. Returns `None` if that node's
+    /// binary is too old for the message, because it could misread it.
     fn frame(&self, to: NodeId, envelope: &Envelope) -> Option<Parts> {
         if self.is_too_old(to, || envelope.format()) {
             debug!(%to, "message dropped: the node needs a newer version of paxosd to read it");
@@ -192,22 +196,26 @@ impl Peers {
         }
         let frame = Parts::of(envelope);
         match self.neighbours.traffic.get() {
-            Some(all) if self.links.is_up(to) => all.count(to, |it| it.sent_bytes += frame.bytes()),
-            Some(all) => all.count(to, |it| it.failures += 1),
+            Some(traffic) if self.links.is_up(to) => {
+                traffic.count(to, |counts| counts.sent_bytes += frame.bytes())
+            }
+            Some(traffic) => traffic.count(to, |counts| counts.failures += 1),
             None => {}
         }
         Some(frame)
     }
 
-    /// Whether the program of `node` is too old to read something of this format version.
+    /// Returns whether the binary of `node` is too old to read data of the version that `format`
+    /// returns.
     #[must_use]
     pub fn is_too_old(&self, node: NodeId, format: impl FnOnce() -> FormatVersion) -> bool {
-        // Without old programs, no message needs a closer look.
+        // Skip computing the format in the common case that no peer runs an older binary.
         self.links.has_old_peers()
             && self.readable_by(node).is_some_and(|readable| format() > readable)
     }
 
-    /// The highest format version that the program of `node` reads, if there is a link to it.
+    /// Returns the highest format version that the binary of `node` can read, or `None` if there is
+    /// no link to it.
     #[must_use]
     pub fn readable_by(&self, node: NodeId) -> Option<FormatVersion> {
         if self.neighbours.has(node) {
@@ -228,7 +236,7 @@ impl Peers {
         self.directory.borrow()
     }
 
-    /// The known nodes, and every change of them.
+    /// Returns a receiver for the known nodes and each change of them.
     #[must_use]
     pub fn directory(&self) -> watch::Receiver<Directory> {
         self.directory.clone()

@@ -1,4 +1,5 @@
-//! Runs the [`Detours`] of this node, between its roles and its links.
+//! Runs this node's relay logic ([`Detours`]), which sits between its roles and its links. When the
+//! link to the leader is cut, messages travel through another node instead.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,12 +17,13 @@ use crate::Shared;
 use crate::clock::Clock;
 use crate::wakeups::{Wakeup, Wakeups};
 
-/// The detours of a node. All its roles and links use them, so they are behind a lock. While there
-/// is no detour, only heartbeats take it.
+/// A node's relay state. All its roles and links use it, so it is behind a lock. While nothing is
+/// relayed, only heartbeats take that lock.
 #[derive(Debug)]
 pub(crate) struct Relay {
     clock: Clock,
     detours: Mutex<Detours>,
+    /// Whether any node is reached through a relay. It lets most messages skip the lock.
     has_routes: AtomicBool,
 }
 
@@ -31,7 +33,7 @@ impl Relay {
         Self { clock, detours: Mutex::new(detours), has_routes: AtomicBool::new(false) }
     }
 
-    /// Passes a message of this node to `hop`, with the next node on its way to `to`.
+    /// Calls `hop` with a message from this node, and with the next node on its route to `to`.
     pub(super) fn route(
         &self,
         to: NodeId,
@@ -47,7 +49,7 @@ impl Relay {
         }
     }
 
-    /// The nodes that are reached over a detour, each with its helper.
+    /// Returns the nodes that are reached through a relay, each with the node that relays for it.
     pub(super) fn routes(&self) -> BTreeMap<NodeId, NodeId> {
         if !self.has_routes.load(Ordering::Relaxed) {
             return BTreeMap::new();
@@ -55,13 +57,15 @@ impl Relay {
         self.detours.lock().routes().collect()
     }
 
-    /// The leader, if it is reached over a detour.
+    /// Returns the leader, if it is reached through a relay.
     pub(super) fn leader(&self) -> Option<NodeId> {
         self.has_routes.load(Ordering::Relaxed).then(|| self.detours.lock().leader())?
     }
 
-    /// Changes the detours. The messages are sent after the lock is released, because a node of
-    /// this process may answer at once.
+    /// Runs `step` on the relay state, and returns its result with the messages to send.
+    ///
+    /// The caller sends them after the lock is released, because a node in this process may reply
+    /// at once, which takes the lock again.
     pub(super) fn step<T>(
         &self,
         step: impl FnOnce(&mut Detours, Instant, &mut Hops) -> T,
@@ -74,7 +78,8 @@ impl Relay {
     }
 }
 
-/// Starts the task that gives the detours their time, their peers and their timeout.
+/// Starts the task that runs the relay's timers, and passes it changes of the peers and the
+/// timeout.
 pub(crate) fn start(shared: &Arc<Shared>) {
     shared.tracker.spawn(run(shared.clone()));
 }
@@ -89,7 +94,7 @@ async fn run(shared: Arc<Shared>) {
             Wakeup::Stop => return,
             Wakeup::Peers => {
                 let peers: Vec<_> =
-                    shared.peers.known().0.values().map(|it| (it.id, it.role)).collect();
+                    shared.peers.known().0.values().map(|peer| (peer.id, peer.role)).collect();
                 shared.peers.with_detours(|detours, _, _| detours.set_peers(peers));
             }
             Wakeup::Settings(config) => {
@@ -99,31 +104,33 @@ async fn run(shared: Arc<Shared>) {
             Wakeup::Inputs | Wakeup::Time => {}
         }
         let is_arriving = shared.neighbours.trunks.arriving_for().is_some();
-        let (deadline, own) = shared.peers.with_detours(|detours, now, out| {
+        let (deadline, leader_route) = shared.peers.with_detours(|detours, now, out| {
             if detours.deadline().is_some_and(|deadline| deadline <= now) {
                 if is_arriving {
                     detours.on_arriving(now);
                 }
                 detours.tick(now, out);
             }
-            let own = detours.routes().find(|&(node, _)| Some(node) == detours.leader());
-            (detours.deadline(), own)
+            let leader_route = detours.routes().find(|&(node, _)| Some(node) == detours.leader());
+            (detours.deadline(), leader_route)
         });
-        if std::mem::replace(&mut reported, own) != own {
-            report(&shared, own);
+        if std::mem::replace(&mut reported, leader_route) != leader_route {
+            report(&shared, leader_route);
         }
         wakeup = wakeups.next(std::future::pending::<()>(), deadline).await;
     }
 }
 
-/// Tells the operator that the way to the leader has changed.
-fn report(shared: &Shared, detour: Option<(NodeId, NodeId)>) {
-    let Some((node, helper)) = detour else {
+/// Logs that the route to the leader has changed. `route` is the leader and the node that relays
+/// for it, or `None` if the route is direct again.
+fn report(shared: &Shared, route: Option<(NodeId, NodeId)>) {
+    let Some((node, helper)) = route else {
         let text = "this node no longer uses a detour to the leader";
         info!("{text}");
         return shared.ring.note("detour-ended", None, text.to_owned());
     };
-    let (leader, helper) = (shared.name_of(node), shared.name_of(helper));
+    let leader = shared.name_of(node);
+    let helper = shared.name_of(helper);
     let text = format!(
         "this node reaches the leader {leader} only through {helper}; check the network between \
          this node and {leader}"

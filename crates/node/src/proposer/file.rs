@@ -1,7 +1,8 @@
-//! Changes the members when an edit of `nodes:` adds or removes acceptors or learners.
+//! Changes the members when an edit of `nodes:` in the configuration file adds or removes acceptors
+//! or learners.
 //!
-//! [`Edits`] and [`FilePlan`] decide. This task passes on the reports of the proposers, and
-//! tells people what the edit waits for.
+//! [`Edits`] and [`FilePlan`] make the decisions. This task gossips each proposer's view of the
+//! file, and logs what an edit is waiting for.
 
 use std::sync::Arc;
 
@@ -18,13 +19,14 @@ use crate::clock::next_second;
 use crate::gossip::{Call, GossipHandle};
 use crate::{Roles, Shared};
 
-/// The key under which a proposer publishes the ballot of a leader that its file removes.
+/// The gossip key under which a proposer publishes the leader's ballot, if the proposer's file
+/// removes that leader.
 const REMOVED_LEADER_KEY: &str = "file_removes";
 
-/// The kind of its events.
+/// The event kind under which the progress of an edit is logged.
 const FOLLOWS: &str = "file-members";
 
-/// The members that the file lists.
+/// Returns the acceptors and learners that the configuration file lists.
 pub(super) fn listed(config: &Config) -> Members {
     Members {
         acceptors: config.acceptors(),
@@ -32,7 +34,8 @@ pub(super) fn listed(config: &Config) -> Members {
     }
 }
 
-/// What the file asks for and the cluster does not have, by what this node knows now.
+/// Returns the plan for the member changes that the file requests and the cluster does not have
+/// yet, based on what this node currently knows.
 #[doc(hidden)]
 pub async fn plan(
     shared: &Shared,
@@ -41,17 +44,20 @@ pub async fn plan(
     epoch: &Epoch,
 ) -> Option<FilePlan> {
     let view = gossip.ask(Call::View).await?;
-    let (edits, file) = (proposer.edits().await?, proposer.file().await?);
+    let edits = proposer.edits().await?;
+    let file = proposer.file().await?;
     let leader = shared.leader().map(|ballot| ballot.proposer.node());
     let mut proposers = file.listed().with_role(Role::Proposer);
-    let unlisted_leader = leader.filter(|it| !proposers.contains(it));
+    let unlisted_leader = leader.filter(|node| !proposers.contains(node));
     proposers.remove(&shared.me.id);
-    let (reports, up) = (view.published(REPORT_KEY), view.alive());
+    let reports = view.published(REPORT_KEY);
+    let up = view.alive();
     let others = OtherNodes { proposers, reports, up, unlisted_leader };
     file.plan(epoch, edits.pending(epoch, &others), &others, &view.published(RECORD_KEY))
 }
 
-/// The `plan` as people and programs get it. `None` if it changes no member, and needs no person.
+/// Describes `plan` for operators and surveys. Returns `None` if it changes no member, and needs no
+/// confirmation.
 #[doc(hidden)]
 pub fn shown(shared: &Shared, plan: &FilePlan, epoch: &Epoch) -> Option<PendingEdit> {
     let (added, removed) = plan.edit.against(epoch);
@@ -65,7 +71,8 @@ pub fn shown(shared: &Shared, plan: &FilePlan, epoch: &Epoch) -> Option<PendingE
     })
 }
 
-/// The edit that the file of this node has and the members lack, if it is a proposer.
+/// Returns the edit that this node's file contains and the cluster has not applied yet. Returns
+/// `None` unless this node is a proposer.
 #[doc(hidden)]
 pub async fn pending(shared: &Shared, roles: &Roles, gossip: &GossipHandle) -> Option<PendingEdit> {
     let proposer = roles.proposer.as_ref()?;
@@ -73,18 +80,19 @@ pub async fn pending(shared: &Shared, roles: &Roles, gossip: &GossipHandle) -> O
     shown(shared, &plan(shared, proposer, gossip, &epoch).await?, &epoch)
 }
 
-/// Starts the task of a proposer that reports the members of the file and, on the leader, follows
-/// an edit.
+/// Starts a proposer's task that gossips the members in its file and, on the leader, applies edits.
 pub fn start(shared: &Arc<Shared>, roles: &Roles, gossip: &GossipHandle) {
     let Some(proposer) = roles.proposer.clone() else { return };
-    let (shared, stop, gossip) = (shared.clone(), shared.stop.clone(), gossip.clone());
+    let stop = shared.stop.clone();
+    let shared = shared.clone();
+    let gossip = gossip.clone();
     shared.clone().tracker.spawn(async move {
         stop.run_until_cancelled(follow(&shared, &proposer, &gossip)).await;
     });
 }
 
 async fn follow(shared: &Shared, proposer: &ProposerHandle, gossip: &GossipHandle) {
-    let mut told = None;
+    let mut last_logged = None;
     loop {
         next_second().await;
         let Some((epoch, status)) = proposer.members().await else { return };
@@ -95,7 +103,7 @@ async fn follow(shared: &Shared, proposer: &ProposerHandle, gossip: &GossipHandl
             plan.as_ref().is_some_and(|plan| plan.needs_successor_of(leader.proposer.node()))
         };
         let removed = status.leader.filter(is_removed).map_or(0, Ballot::proposal_number);
-        let file = shared.removing_file.borrow().map_or(file, |it| file.with_listing(it));
+        let file = shared.removing_file.borrow().map_or(file, |listing| file.with_listing(listing));
         let reports = vec![
             (REPORT_KEY, edits.report(&epoch)),
             (RECORD_KEY, file.report()),
@@ -110,21 +118,22 @@ async fn follow(shared: &Shared, proposer: &ProposerHandle, gossip: &GossipHandl
         let edit = plan.as_ref().and_then(|plan| shown(shared, plan, &epoch));
         shared
             .metrics
-            .members_pending(edit.as_ref().map_or(0, |it| it.adds.len() + it.removes.len()));
+            .members_pending(edit.as_ref().map_or(0, |edit| edit.adds.len() + edit.removes.len()));
         let begun = match plan.filter(|plan| status.is_leader && plan.is_ready()) {
             Some(plan) => proposer.follow_file(plan).await,
             None => None,
         };
         let text = edit.filter(|_| status.is_leader).map(|edit| progress(&edit, begun));
-        if let Some(text) = text.as_ref().filter(|_| text != told) {
+        if let Some(text) = text.as_ref().filter(|_| text != last_logged) {
             info!(kind = FOLLOWS, "{text}");
             shared.ring.note(FOLLOWS, None, text.clone());
         }
-        told = text;
+        last_logged = text;
     }
 }
 
-/// A leader cannot run with the file that removes it. So it gives way to a proposer that does.
+/// Hands over leadership to a proposer whose file removes this leader. A leader cannot apply a file
+/// that removes it, so its successor must.
 async fn hand_over_if_removed(
     shared: &Shared,
     proposer: &ProposerHandle,
@@ -143,7 +152,8 @@ async fn hand_over_if_removed(
     }
 }
 
-/// How far `edit` is. `begun` is the proposer's answer, if the edit waits for nobody.
+/// Describes the progress of `edit`. `begun` is the result of starting the change, or `None` if the
+/// edit is still waiting for other nodes.
 fn progress(edit: &PendingEdit, begun: Option<Result<(), ChangeRefusal>>) -> String {
     let change = edit.described();
     match begun {

@@ -1,4 +1,5 @@
-//! The task that runs the proposer.
+//! The task that runs the proposer. It feeds the core's `Proposer` with messages, time and
+//! settings, and sends the messages that it produces. A proposer stores nothing on disk.
 
 pub mod file;
 
@@ -25,30 +26,32 @@ use super::Shared;
 use super::inbox::{Input, Received};
 use super::wakeups::{Wakeup, Wakeups};
 
-/// What the rest of the node asks of the proposer's task.
+/// A request to the proposer's task from the rest of the node.
 #[derive(Debug)]
 pub enum Call {
-    /// Report the state.
+    /// Requests the proposer's status.
     Status(oneshot::Sender<ProposerStatus>),
-    /// Report the epoch, if it is known, and the state.
+    /// Requests the epoch, if it is known, and the proposer's status.
     Members(oneshot::Sender<(Option<Epoch>, ProposerStatus)>),
-    /// Report what the file lists, and listed before.
+    /// Requests the members that the configuration file lists now, and listed before.
     Edits(oneshot::Sender<Edits>),
-    /// Begin to change the members.
+    /// Begins to change the members.
     Change(ChangeMembers, oneshot::Sender<Result<(), ChangeRefusal>>),
-    /// Report the file and the recorded one, if the epoch is known.
+    /// Requests the node list of this proposer's configuration file, and the last list that the
+    /// cluster has recorded. The reply is `None` until the epoch is known.
     File(oneshot::Sender<Option<KnownFile>>),
-    /// Begin to apply the file.
+    /// Begins to apply the configuration file's changes of the members.
     FollowFile(Box<FilePlan>, oneshot::Sender<Result<(), ChangeRefusal>>),
-    /// Begin to hand over leadership to this proposer.
+    /// Begins to hand over leadership to the given proposer.
     HandOver(ProposerId, oneshot::Sender<Result<(), HandOverRefusal>>),
-    /// Hand over leadership and stop. The answer comes when that is done.
+    /// Hands over leadership before the node stops. The reply is sent when that is done.
     Leave(oneshot::Sender<()>),
-    /// Take the next step of a call that changes the machines.
+    /// Advances a call that changes the machines by one step.
     #[doc(hidden)]
     Machines(Box<Calling>, oneshot::Sender<PolledCall>),
 }
 
+/// The state of a member call after one step, and its result if it has ended.
 type PolledCall = (Box<Calling>, Poll<Result<Epoch, CallRefusal>>);
 
 /// A handle to the proposer's task.
@@ -56,21 +59,23 @@ type PolledCall = (Box<Calling>, Poll<Result<Epoch, CallRefusal>>);
 pub struct ProposerHandle(pub mpsc::Sender<Input<ToProposer, Call>>);
 
 impl ProposerHandle {
-    /// Its state; `None` while the node stops.
+    /// Returns the proposer's status, or `None` if the node is stopping.
     pub async fn status(&self) -> Option<ProposerStatus> {
         let (reply, status) = oneshot::channel();
         self.0.send(Input::Call(Call::Status(reply))).await.ok()?;
         status.await.ok()
     }
 
-    /// The epoch, if it is known, and the state; `None` while the node stops.
+    /// Returns the epoch, if it is known, and the proposer's status. Returns `None` if the node is
+    /// stopping.
     pub async fn members(&self) -> Option<(Option<Epoch>, ProposerStatus)> {
         let (reply, members) = oneshot::channel();
         self.0.send(Input::Call(Call::Members(reply))).await.ok()?;
         members.await.ok()
     }
 
-    /// What the file lists, and listed before; `None` while the node stops.
+    /// Returns the members that the configuration file lists now and listed before, or `None` if
+    /// the node is stopping.
     #[doc(hidden)]
     pub async fn edits(&self) -> Option<Edits> {
         let (reply, edits) = oneshot::channel();
@@ -78,21 +83,24 @@ impl ProposerHandle {
         edits.await.ok()
     }
 
-    /// Begins to change the members, or says why not; `None` while the node stops.
+    /// Begins to change the members, or returns why that is refused. Returns `None` if the node is
+    /// stopping.
     pub async fn change(&self, members: ChangeMembers) -> Option<Result<(), ChangeRefusal>> {
         let (reply, begun) = oneshot::channel();
         self.0.send(Input::Call(Call::Change(members, reply))).await.ok()?;
         begun.await.ok()
     }
 
-    /// The file and the recorded one; `None` until the epoch is known, and while the node stops.
+    /// Returns this proposer's configuration file and the one that the cluster last recorded.
+    /// Returns `None` until the epoch is known, or if the node is stopping.
     async fn file(&self) -> Option<KnownFile> {
         let (reply, file) = oneshot::channel();
         self.0.send(Input::Call(Call::File(reply))).await.ok()?;
         file.await.ok()?
     }
 
-    /// Begins to apply the file, or says why not; `None` while the node stops.
+    /// Begins to apply the configuration file's changes of the members, or returns why that is
+    /// refused. Returns `None` if the node is stopping.
     #[doc(hidden)]
     pub async fn follow_file(&self, plan: FilePlan) -> Option<Result<(), ChangeRefusal>> {
         let (reply, begun) = oneshot::channel();
@@ -100,14 +108,15 @@ impl ProposerHandle {
         begun.await.ok()
     }
 
-    /// Takes the next step of a call; `None` while the node stops.
+    /// Advances a member call by one step. Returns `None` if the node is stopping.
     pub(super) async fn poll_call(&self, calling: Box<Calling>) -> Option<PolledCall> {
         let (reply, polled) = oneshot::channel();
         self.0.send(Input::Call(Call::Machines(calling, reply))).await.ok()?;
         polled.await.ok()
     }
 
-    /// Begins to let `successor` lead, or says why not; `None` while the node stops.
+    /// Begins to hand over leadership to `successor`, or returns why that is refused. Returns
+    /// `None` if the node is stopping.
     #[doc(hidden)]
     pub async fn hand_over(&self, successor: ProposerId) -> Option<Result<(), HandOverRefusal>> {
         let (reply, begun) = oneshot::channel();
@@ -134,10 +143,11 @@ struct Task {
     /// The epoch of the messages that are sent now.
     epoch: Option<EpochId>,
     edits: Edits,
+    /// The callers that wait until leadership is handed over.
     leaving: Vec<oneshot::Sender<()>>,
 }
 
-/// Starts the task.
+/// Starts the proposer's task.
 pub fn start(shared: &Arc<Shared>, inbox: mpsc::Receiver<Input<ToProposer, Call>>) {
     let config = shared.config();
     let now = shared.clock.now();
@@ -247,7 +257,8 @@ impl Task {
                 self.proposer.step(now, proposer::Input::LinkDown(node), &mut self.out);
             }
             Input::Call(Call::Status(reply)) => {
-                // Whoever reports them asks for the status first.
+                // Refresh the round-trip metrics here, because every reader of them requests the
+                // status first.
                 let config = self.shared.config();
                 let named = |(id, time): (AcceptorId, _)| {
                     Some((config.node(id.node())?.name.clone(), time))
@@ -317,7 +328,8 @@ impl Task {
     }
 
     fn perform(&mut self) {
-        let (mut sends, mut has_left) = (Vec::new(), false);
+        let mut sends = Vec::new();
+        let mut has_left = false;
         for effect in &self.out {
             if let Effect::Send(Outbound::Acceptor(_, request)) = effect {
                 self.shared.ring.expect(request);

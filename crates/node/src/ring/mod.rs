@@ -1,4 +1,4 @@
-//! The newest protocol events of this node, for `/view-logs`.
+//! A ring buffer with this node's newest events, for `/view-logs`.
 
 mod sampled;
 mod ticks;
@@ -24,11 +24,11 @@ use super::clock::{Clock, rfc3339};
 /// An event with its number and time.
 #[derive(Debug, Clone)]
 pub struct Entry {
-    /// Its number. Each start of the node counts from 1.
+    /// The event's sequence number, which restarts at 1 with each start of the node.
     pub seq: u64,
-    /// Its id in an event stream. No event from an earlier start has the same one.
+    /// The event's id in an event stream. Unlike `seq`, it is unique across restarts.
     pub id: u64,
-    /// When, in milliseconds since 1970.
+    /// When the event happened, in milliseconds since 1970.
     pub at_ms: u64,
     what: What,
     names: Arc<Names>,
@@ -36,7 +36,7 @@ pub struct Entry {
 
 #[derive(Debug, Clone)]
 enum What {
-    /// Only a delivery tells what was written.
+    /// An event of the protocol. For a delivery, the second field says what the slot has written.
     Protocol(Event, Option<SlotWrites>),
     Note {
         kind: &'static str,
@@ -54,7 +54,7 @@ pub struct EventLine {
     ballot: Option<u64>,
     slot: Option<u64>,
     peer: Option<u8>,
-    /// The highest index that a learner has delivered.
+    /// For a delivery, the highest index that the learner has delivered.
     #[serde(skip_serializing_if = "Option::is_none")]
     index: Option<u64>,
     /// How many values a delivered slot has added to the list.
@@ -67,10 +67,11 @@ pub struct EventLine {
 }
 
 impl Entry {
-    /// As `/view-logs` shows it.
+    /// Formats the event as `/view-logs` shows it.
     #[must_use]
     pub fn line(&self) -> EventLine {
-        let (seq, at) = (self.seq, rfc3339(self.at_ms));
+        let seq = self.seq;
+        let at = rfc3339(self.at_ms);
         match &self.what {
             What::Protocol(event, written) => EventLine {
                 seq,
@@ -85,7 +86,9 @@ impl Entry {
                     None
                 },
                 values: written.as_ref().map(|it| it.values),
-                revision: written.as_ref().and_then(|it| Some(it.keys.as_ref()?.revision.get())),
+                revision: written
+                    .as_ref()
+                    .and_then(|writes| Some(writes.keys.as_ref()?.revision.get())),
                 text: self.text(event, written.as_ref()),
             },
             What::Note { kind, peer, text } => EventLine {
@@ -115,8 +118,10 @@ impl Entry {
     }
 }
 
-/// A ring buffer of events. At normal load it keeps every event of every slot. Above a rate it
-/// keeps only each 64th slot, with all its events, so that a slot it shows is complete.
+/// A ring buffer of events.
+///
+/// At normal load, it keeps every event of every slot. Above a configured rate, it keeps only every
+/// 64th slot, but with all its events, so that each slot that it shows is complete.
 #[derive(Debug, Clone)]
 pub struct Ring {
     clock: Clock,
@@ -128,29 +133,32 @@ struct Inner {
     /// Locked only to add or copy events, never across an await.
     state: Mutex<State>,
     newest: watch::Sender<u64>,
-    /// The difference between `id` and `seq`: the start time in microseconds since 1970. Earlier
-    /// starts had fewer events than microseconds, so all their ids are lower.
+    /// The difference between `id` and `seq`: the node's start time in microseconds since 1970. An
+    /// earlier run produced less than one event per microsecond, so all its ids are lower.
     run: u64,
 }
 
 #[derive(Debug)]
 struct State {
-    /// Each with its `seq` and its time.
+    /// The events, each with its `seq` and its time in milliseconds since 1970.
     entries: VecDeque<(u64, u64, What)>,
     names: Arc<Names>,
     size: usize,
     seq: u64,
     slots_per_s_max: u64,
+    /// The second, since 1970, in which `slots` is counted.
     second: u64,
     highest_slot: u64,
+    /// How many new slots were seen in that second.
     slots: u64,
     ticks: TickSlots,
 }
 
-/// Longer texts are cut. Texts of protocol events are always shorter.
+/// The maximum length of a note's text; longer texts are truncated. Texts of protocol events are
+/// always shorter.
 const TEXT_CHARS_MAX: usize = 1000;
 
-/// Above the rate, only slots that are a multiple of this are kept.
+/// Above `slots_per_s_max`, only the events of slots that are a multiple of this number are kept.
 const SAMPLE: u64 = 64;
 
 impl Ring {
@@ -178,7 +186,8 @@ impl Ring {
         self.set_names(config.nodes.iter().map(|node| (node.id, node.name.clone())).collect());
     }
 
-    /// The same with the names of further nodes.
+    /// Sets the node names that event texts use, including those of nodes that the configuration
+    /// does not list.
     pub(super) fn set_names(&self, names: Names) {
         self.inner.state.lock().names = Arc::new(names);
     }
@@ -216,7 +225,8 @@ impl Ring {
         self.push(What::Protocol(event, Some(SlotWrites::by(delivered))));
     }
 
-    /// Must see a proposal before its events. If it has only ticks, they are left out.
+    /// Call this for each request to an acceptor before adding its events. If the request proposes
+    /// only lease ticks, that slot's events are hidden.
     pub(super) fn expect(&self, request: &ToAcceptor) {
         if let ToAcceptor::Accept { slot, ballot, batch, .. } = request {
             self.hide_ticks(*slot, *ballot, batch);
@@ -253,8 +263,11 @@ impl Ring {
             .collect()
     }
 
-    /// Where to continue for a reader that has seen `last`, a `seq` or an `id`. If no event since
-    /// this start has that number, the reader saw it before the start and gets every event.
+    /// Returns the `seq` after which to continue for a reader whose last event was `last`, which
+    /// may be a `seq` or an `id`.
+    ///
+    /// If no event of this run has that number, the reader saw it before a restart. The result is
+    /// then 0, so that the reader gets every event.
     #[must_use]
     pub fn seen(&self, last: u64) -> u64 {
         let newest = self.inner.state.lock().seq;
@@ -293,7 +306,8 @@ impl Ring {
         }
         state.entries.push_back((seq, at_ms, what));
         drop(state);
-        // A signal costs more than the event, and usually nobody follows the ring.
+        // Notify only if there is a subscriber: a notification costs more than the event, and
+        // usually there is none.
         self.inner.newest.send_if_modified(|newest| {
             *newest = seq;
             self.inner.newest.receiver_count() > 0
@@ -307,6 +321,7 @@ impl State {
         Entry { seq: *seq, id: run + seq, at_ms: *at_ms, what: what.clone(), names }
     }
 
+    /// Counts `slot` towards the rate in `second`, and returns whether its events are kept.
     fn admits(&mut self, second: u64, slot: u64) -> bool {
         if second != self.second {
             self.second = second;

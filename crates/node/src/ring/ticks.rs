@@ -1,20 +1,23 @@
-//! Leaves out the events of slots that only advance the clock of the leases. While there is a
-//! lease, five such slots a second would push all other events out of sight.
+//! Hides the events of *tick slots*, which only advance the clock of the leases. While any lease
+//! exists, five such slots a second would push all other events out of the ring.
 
 use std::collections::VecDeque;
 
 use paxosd_core::paxos::event::Event;
 use paxosd_core::types::{Ballot, Slot};
 
-/// How many of these slots are remembered. The events of a slot follow each other closely.
+/// How many tick slots are remembered. A few suffice, because the events of a slot follow each
+/// other closely.
 const SLOTS_MAX: usize = 64;
 
-/// Knows the newest of these slots of one node.
+/// The newest tick slots that this node has seen.
 #[derive(Debug, Default)]
 pub(super) struct TickSlots {
-    /// With the ballot, because another leader may propose something else in the slot.
+    /// Each tick slot with its ballot, because another leader may propose something else in the
+    /// same slot.
     newest: VecDeque<(Slot, Ballot)>,
-    /// The highest vote that was shown, until an event says that it is trimmed.
+    /// The highest slot whose vote was shown, until a trim covers it. While this is `None`, a trim
+    /// concerns only tick slots.
     untrimmed: Option<Slot>,
 }
 
@@ -29,7 +32,7 @@ impl TickSlots {
         self.newest.push_back((slot, ballot));
     }
 
-    /// Whether `event` concerns only such slots.
+    /// Returns whether `event` concerns only tick slots, and so should be hidden.
     #[expect(clippy::wildcard_enum_match_arm, reason = "all other events are shown")]
     pub(super) fn hides(&mut self, event: &Event) -> bool {
         match *event {

@@ -5,13 +5,13 @@ use std::fmt;
 use paxosd_core::paxos::state_machine::Delivered;
 use paxosd_core::types::Revision;
 
-/// So many bytes of a key are kept.
+/// How many bytes of a key the event shows.
 const KEY_BYTES_MAX: usize = 48;
 
-/// The values and the keys of a slot.
+/// A summary of the list values and the keys that a slot has written.
 #[derive(Debug, Clone)]
 pub(super) struct SlotWrites {
-    /// How many values it has added to the list.
+    /// How many values the slot has appended to the list.
     pub(super) values: u64,
     pub(super) keys: Option<Box<ChangedKeys>>,
 }
@@ -22,7 +22,8 @@ pub(super) struct ChangedKeys {
     /// The revision after the slot.
     pub(super) revision: Revision,
     count: usize,
-    /// The beginning of the first key. It is a copy, so that the ring holds no value in memory.
+    /// The beginning of the first changed key. It is copied, so that the ring does not pin the
+    /// key's value in memory.
     first: Vec<u8>,
     is_deletion: bool,
 }
@@ -31,10 +32,10 @@ impl SlotWrites {
     pub(super) fn by(delivered: &Delivered) -> Self {
         let values = delivered.last_index.next().beyond(delivered.first_index);
         let keys = || {
-            let first = &delivered.changes.iter().find_map(|it| it.events.first())?.entry;
+            let first = &delivered.changes.iter().find_map(|changes| changes.events.first())?.entry;
             Some(Box::new(ChangedKeys {
                 revision: delivered.changes.last()?.revision,
-                count: delivered.changes.iter().map(|it| it.events.len()).sum(),
+                count: delivered.changes.iter().map(|changes| changes.events.len()).sum(),
                 first: first.key().as_bytes().iter().copied().take(KEY_BYTES_MAX + 1).collect(),
                 is_deletion: first.is_deletion(),
             }))

@@ -1,5 +1,5 @@
-//! The log on standard error. A thread of its own writes it, so that the node never waits for
-//! whoever reads the log.
+//! Sets up logging to standard error. A separate thread writes the lines, so that the node never
+//! waits for a slow reader of the log.
 
 mod queue;
 mod targets;
@@ -22,7 +22,7 @@ use self::queue::Queue;
 use self::targets::{ReleasedTargets, with_crates};
 use super::audit::TARGET;
 
-/// How long the process waits at its end until the last lines are written.
+/// How long the process waits, before it exits, for the last lines to be written.
 const LAST_LINES_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Replaces the filter of the log.
@@ -30,7 +30,8 @@ type SetFilter = Box<dyn Fn(EnvFilter) -> Result<(), Error> + Send + Sync>;
 
 /// Changes the level of the log.
 pub struct LogControl {
-    /// `None` if `RUST_LOG` sets the filter, or if another log was set up before.
+    /// Replaces the filter. `None` if `RUST_LOG` sets the filter, or if another subscriber was
+    /// installed first.
     set: Option<SetFilter>,
 }
 
@@ -49,8 +50,8 @@ impl fmt::Debug for LogControl {
     }
 }
 
-/// Makes sure that the last lines are not lost: dropping this waits for a short time until they are
-/// written.
+/// A guard that flushes the log when it is dropped, so that the last lines are not lost. It waits
+/// for at most a second.
 #[derive(Debug)]
 #[must_use = "keep it until the end: dropping it writes the last log lines"]
 pub struct LastLines(Arc<Queue>);
@@ -66,23 +67,25 @@ impl Drop for LastLines {
 /// # Errors
 /// When the log's thread cannot be started.
 pub fn init(log: &Log) -> io::Result<(LogControl, LastLines)> {
-    // Not `io::stderr()`, whose lock would be held while nobody reads.
+    // Use a duplicate of the descriptor instead of `io::stderr()`, whose lock would stay held while
+    // a write blocks.
     let queue = Queue::start(File::from(io::stderr().as_fd().try_clone_to_owned()?))?;
     log_panics(queue.clone());
     // An empty variable counts as unset, because Docker Compose passes unset variables that way.
-    let directives = std::env::var(EnvFilter::DEFAULT_ENV).ok().filter(|it| !it.trim().is_empty());
+    let directives =
+        std::env::var(EnvFilter::DEFAULT_ENV).ok().filter(|value| !value.trim().is_empty());
     let directives = directives
         .and_then(|directives| EnvFilter::try_new(with_audit(&with_crates(&directives))).ok());
-    let is_free = directives.is_none();
+    let is_level_adjustable = directives.is_none();
     let filter = directives.unwrap_or_else(|| EnvFilter::new(with_audit(log.level.as_str())));
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
         // Files and pipes are read later, where colour codes only disturb.
         .with_ansi(io::stderr().is_terminal())
-        // These errors would bypass the queue.
+        // The subscriber would write its own errors directly to standard error, which may block.
         .log_internal_errors(false)
         .with_writer(queue.clone());
-    let (set, done) = match log.format {
+    let (set, installed) = match log.format {
         LogFormat::Text => {
             let builder = builder.with_target(false).with_filter_reloading();
             (setter(builder.reload_handle()), builder.try_init())
@@ -92,13 +95,16 @@ pub fn init(log: &Log) -> io::Result<(LogControl, LastLines)> {
             (setter(builder.reload_handle()), builder.try_init())
         }
     };
-    if let Err(error) = &done {
+    if let Err(error) = &installed {
         tracing::debug!(%error, "another log is already set up");
     }
-    Ok((LogControl { set: (is_free && done.is_ok()).then_some(set) }, LastLines(queue)))
+    Ok((
+        LogControl { set: (is_level_adjustable && installed.is_ok()).then_some(set) },
+        LastLines(queue),
+    ))
 }
 
-/// Adds the audit trail to the `directives` of a filter, unless they name it.
+/// Enables the audit log in the `directives` of a filter, unless they already mention its target.
 fn with_audit(directives: &str) -> String {
     if directives.contains(TARGET) {
         directives.to_owned()
@@ -107,19 +113,19 @@ fn with_audit(directives: &str) -> String {
     }
 }
 
-/// Writes panics into `queue`, in the format that Rust uses. Standard error could block the thread
-/// that panics for ever, and then the node would not end.
+/// Installs a panic hook that writes into `queue`, in Rust's usual format. Writing to standard
+/// error could block the panicking thread forever, and the process would then never exit.
 fn log_panics(queue: Arc<Queue>) {
     std::panic::set_hook(Box::new(move |panic| {
         let thread = thread::current();
         let name = thread.name().unwrap_or("unnamed");
         let backtrace = Backtrace::capture();
-        let calls = if backtrace.status() == BacktraceStatus::Captured {
+        let backtrace_text = if backtrace.status() == BacktraceStatus::Captured {
             format!("stack backtrace:\n{backtrace}\n")
         } else {
             String::new()
         };
-        queue.push(format!("thread '{name}' {panic}\n{calls}").as_bytes());
+        queue.push(format!("thread '{name}' {panic}\n{backtrace_text}").as_bytes());
     }));
 }
 

@@ -9,19 +9,19 @@ use paxosd_core::types::locks::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use tracing::warn;
 
-/// Bytes that may wait. The thread may be writing as many again.
+/// The maximum number of queued bytes. The thread may be writing up to this many more.
 const BYTES_MAX: usize = 1 << 20;
 
 /// How long the thread waits after a write that would block.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// Lines that were dropped because nobody read them in time.
+/// Counts the lines that were dropped because the log was not read in time.
 pub static LINES_DROPPED: LazyLock<Counter> = LazyLock::new(Counter::default);
 
-/// Log lines for a thread of its own to write. Threads that log never wait.
+/// A queue of log lines that a separate thread writes, so that threads that log never wait.
 ///
-/// Once a line is dropped, all further ones are, until the earlier lines are written. Then the log
-/// says how many lines are missing there.
+/// Once a line has been dropped, all further lines are dropped until the earlier ones are written.
+/// The gap is thus contiguous, and the log then says how many lines are missing there.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     state: Mutex<State>,
@@ -33,11 +33,11 @@ pub(super) struct Queue {
 
 #[derive(Debug, Default)]
 struct State {
-    /// Whole lines.
+    /// The queued lines, each complete.
     text: Vec<u8>,
-    /// Lines that were dropped after these.
+    /// How many lines were dropped after those in `text`.
     dropped: u64,
-    /// Whether the thread has written all and waits.
+    /// Whether the thread has written everything and is waiting.
     is_idle: bool,
 }
 
@@ -104,7 +104,7 @@ impl Queue {
     }
 }
 
-/// One call is one line: the subscriber writes each event at once.
+/// Each call of `write` is one line, because the subscriber writes each event in one call.
 impl Write for &Queue {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         self.push(line);
@@ -116,7 +116,8 @@ impl Write for &Queue {
     }
 }
 
-/// Writes `text`. What cannot be written, on a full disk or into a pipe that is closed, is lost.
+/// Writes all of `text`. After an error, such as a full disk or a closed pipe, the rest is
+/// discarded.
 fn write_whole(to: &mut impl Write, mut text: &[u8]) {
     while !text.is_empty() {
         match to.write(text) {
