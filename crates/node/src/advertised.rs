@@ -20,7 +20,7 @@ use super::clock::next_second;
 use super::gossip::{Call, GossipHandle};
 
 /// The gossip keys under which a client node publishes its URLs, one key for each URL.
-const KEYS: [&str; 4] = ["url1", "url2", "url3", "url4"];
+const URL_KEYS: [&str; 4] = ["url1", "url2", "url3", "url4"];
 
 /// The file in the data directory that caches the URLs.
 const FILE: &str = "client-urls.json";
@@ -33,7 +33,7 @@ pub type LastUrls = BTreeMap<String, Vec<String>>;
 pub fn remember(shared: &Arc<Shared>, gossip: GossipHandle) -> watch::Receiver<LastUrls> {
     let (last, receiver) = watch::channel(LastUrls::new());
     if shared.config().callers.separate {
-        let following = follow(shared.clone(), gossip, last);
+        let following = track_urls(shared.clone(), gossip, last);
         let stopping = shared.stop.clone().run_until_cancelled_owned(following);
         shared.tracker.spawn(async { stopping.await.flatten().unwrap_or(()) });
     }
@@ -42,7 +42,7 @@ pub fn remember(shared: &Arc<Shared>, gossip: GossipHandle) -> watch::Receiver<L
 
 /// Once a second, publishes the current URLs in `last`, and saves them if they have changed.
 /// Returns only when the node stops.
-async fn follow(
+async fn track_urls(
     shared: Arc<Shared>,
     gossip: GossipHandle,
     last: watch::Sender<LastUrls>,
@@ -78,9 +78,11 @@ pub(super) fn facts(config: &Config, me: &NodeConfig) -> Vec<(&'static str, Stri
     if !config.callers.separate || me.role != Role::Client {
         return Vec::new();
     }
-    let mut urls =
-        config.machine_of(&me.name).into_iter().flat_map(|machine| in_file(config, machine));
-    KEYS.map(|key| (key, urls.next().unwrap_or_default())).into()
+    let mut urls = config
+        .machine_of(&me.name)
+        .into_iter()
+        .flat_map(|machine| configured_urls(config, machine));
+    URL_KEYS.map(|key| (key, urls.next().unwrap_or_default())).into()
 }
 
 /// Returns the current client URLs of `machine` in parsed form, without using the cached ones.
@@ -104,17 +106,17 @@ pub fn listed_urls(
         || !machine.client_urls.is_empty()
         || machine.node_names().contains(&me.name);
     if is_in_file {
-        return in_file(config, machine);
+        return configured_urls(config, machine);
     }
     let id = config.named(&machine.node_name(Role::Client)).map(|client| client.id);
     let gossiped = view.nodes.iter().find(|node| Some(node.member.id) == id);
-    let urls = KEYS.iter().filter_map(|key| gossiped?.metadata.get(*key));
+    let urls = URL_KEYS.iter().filter_map(|key| gossiped?.metadata.get(*key));
     let urls: Vec<String> = urls.filter(|url| !url.is_empty()).cloned().collect();
     last.get(&machine.name).filter(|_| urls.is_empty()).cloned().unwrap_or(urls)
 }
 
 /// Returns the client URLs of `machine` according to this node's configuration file.
-fn in_file(config: &Config, machine: &MachineConfig) -> Vec<String> {
+fn configured_urls(config: &Config, machine: &MachineConfig) -> Vec<String> {
     let sockets = &config.callers.sockets;
     if !sockets.is_empty() && machine.client_urls.is_empty() && machine.listen_urls.is_empty() {
         return sockets.iter().map(|path| format!("unix://{path}")).collect();

@@ -18,7 +18,7 @@ const KEY: &str = "archive";
 
 pub(super) fn start(shared: &Arc<Shared>, gossip: &GossipHandle) {
     if shared.me.role == Role::Learner {
-        let spreading = Box::pin(spread(shared.clone(), gossip.clone()));
+        let spreading = Box::pin(spread_reports(shared.clone(), gossip.clone()));
         let stopping = shared.stop.clone().run_until_cancelled_owned(spreading);
         shared.tracker.spawn(async { stopping.await.flatten().unwrap_or(()) });
     }
@@ -26,7 +26,7 @@ pub(super) fn start(shared: &Arc<Shared>, gossip: &GossipHandle) {
 
 /// Once a second, merges the reports that other learners have gossiped. Publishes and saves the
 /// merged summary when it changes. Returns only when the node stops.
-async fn spread(shared: Arc<Shared>, gossip: GossipHandle) -> Option<()> {
+async fn spread_reports(shared: Arc<Shared>, gossip: GossipHandle) -> Option<()> {
     let reports = shared.metrics.archive();
     let mut published = [0; 3];
     loop {

@@ -34,7 +34,7 @@ pub(super) fn start(shared: &Arc<Shared>, roles: &Roles) {
     let shared = shared.clone();
     let roles = roles.clone();
     shared.clone().tracker.spawn(async move {
-        stop.run_until_cancelled(watch(&shared, &roles)).await;
+        stop.run_until_cancelled(measure_periodically(&shared, &roles)).await;
     });
 }
 
@@ -63,7 +63,7 @@ pub fn key_store(status: &LearnerStatus) -> Option<KeyStore> {
 }
 
 /// Measures disk and memory once a second, and logs each new shortage once.
-async fn watch(shared: &Shared, roles: &Roles) {
+async fn measure_periodically(shared: &Shared, roles: &Roles) {
     let mut previous_kinds = Vec::<Kind>::new();
     let mut logged = Vec::new();
     let mut last_segments = DeletionCheck::default();

@@ -87,10 +87,10 @@ fn micros(clock: ClockId) -> u64 {
 
 /// If the offset between the wall clock and the monotonic clock changes by this many milliseconds,
 /// the wall clock has jumped.
-const JUMP_MS: u64 = 60_000;
+const JUMP_MS_MIN: u64 = 60_000;
 
 /// How long the wall clock must run without a jump before it is trusted.
-const STEADY: Duration = Duration::from_secs(600);
+const TRUSTED_AFTER: Duration = Duration::from_secs(600);
 
 /// Detects jumps of the wall clock, so that a single wrong reading cannot cause data to be deleted
 /// as too old.
@@ -106,9 +106,9 @@ impl Jumps {
     /// monotonic clock for the last ten minutes.
     pub fn is_steady(&mut self, now: Instant, unix_ms: u64) -> bool {
         let zero_ms = unix_ms.saturating_sub(now.as_nanos() / 1_000_000);
-        let unchanged = self.zero.filter(|(before, _)| before.abs_diff(zero_ms) < JUMP_MS);
+        let unchanged = self.zero.filter(|(before, _)| before.abs_diff(zero_ms) < JUMP_MS_MIN);
         let (_, since) = *self.zero.insert(unchanged.unwrap_or((zero_ms, now)));
-        now.since(since) >= STEADY
+        now.since(since) >= TRUSTED_AFTER
     }
 }
 

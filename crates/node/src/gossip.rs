@@ -20,8 +20,8 @@ use tracing::{debug, info, warn};
 
 use super::acceptor::AcceptorState;
 use super::clock::next_second;
+use super::duplicates::DuplicateGuard;
 use super::peers::{Directory, Peer};
-use super::twins::TwinWatch;
 use super::{Roles, Shared, gateway, learner, names};
 
 /// A request to the gossip task from the rest of the node.
@@ -59,7 +59,7 @@ const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The maximum number of remembered addresses of foreign nodes, which belong to other clusters. It
 /// equals the maximum number of nodes in a cluster.
-const STRANGERS_MAX: usize = 99;
+const FOREIGN_NODES_MAX: usize = 99;
 
 /// The maximum number of restarts of one node that are logged per [`RESTARTS_WINDOW`].
 ///
@@ -188,9 +188,9 @@ pub fn start(shared: &Arc<Shared>, prepared: Prepared) {
         prepared: Prepared { gossip, ..prepared },
         out: Vec::new(),
         tickets: BTreeMap::new(),
-        strangers: BTreeMap::new(),
+        foreign_nodes: BTreeMap::new(),
         formed_again: None,
-        twins: TwinWatch::new(shared),
+        duplicates: DuplicateGuard::new(shared),
         restarts: BTreeMap::new(),
     };
     shared.tracker.spawn(task.run());
@@ -260,11 +260,11 @@ struct Task {
     tickets: BTreeMap<Ticket, oneshot::Sender<Result<GossipReply, Refusal>>>,
     /// The addresses at which nodes of other clusters have responded. Each address is logged once,
     /// and forgotten when a node of this cluster responds there.
-    strangers: BTreeMap<Address, OtherCluster>,
+    foreign_nodes: BTreeMap<Address, OtherCluster>,
     /// The new epoch, if the cluster was formed again while this node was running. Kept so that the
     /// event is logged only once.
     formed_again: Option<EpochDigest>,
-    twins: TwinWatch,
+    duplicates: DuplicateGuard,
     /// For each node, the start of the current counting window, and its restarts in that window.
     restarts: BTreeMap<NodeId, (Instant, u32)>,
 }
@@ -278,15 +278,15 @@ impl Task {
         let mut epoch = self.shared.epoch.subscribe();
         let mut next_ticket = 0;
         self.publish_epoch();
-        self.perform();
-        self.spread();
+        self.perform_effects();
+        self.publish_peers();
         loop {
             let clock = self.shared.clock;
             let deadline = self.prepared.gossip.deadline().unwrap_or_default();
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
-                Some(call) = self.prepared.inbox.recv() => self.take(call, &mut next_ticket),
+                Some(call) = self.prepared.inbox.recv() => self.on_call(call, &mut next_ticket),
                 Ok(()) = epoch.changed() => self.publish_epoch(),
                 Ok(()) = config.changed() => {
                     let config = config.borrow_and_update().clone();
@@ -301,19 +301,19 @@ impl Task {
                 }
                 () = tokio::time::sleep_until(clock.to_tokio(deadline)) => {
                     self.prepared.gossip.tick(clock.now(), &mut self.out);
-                    self.twins.report();
+                    self.duplicates.report();
                 }
             }
-            self.perform();
+            self.perform_effects();
         }
     }
 
-    fn take(&mut self, call: Call, next_ticket: &mut u64) {
+    fn on_call(&mut self, call: Call, next_ticket: &mut u64) {
         let now = self.shared.clock.now();
         match call {
             Call::Asked(message, reply) => {
-                if let Err(refusal) = self.twins.admit(&message) {
-                    return super::answer(reply, Err(refusal));
+                if let Err(refusal) = self.duplicates.admit(&message) {
+                    return super::send_reply(reply, Err(refusal));
                 }
                 *next_ticket += 1;
                 let ticket = Ticket(*next_ticket);
@@ -322,7 +322,7 @@ impl Task {
                 self.prepared.gossip.step(now, input, &mut self.out);
             }
             Call::Ended(to, Some(reply)) => {
-                self.strangers.remove(&to);
+                self.foreign_nodes.remove(&to);
                 let input = Input::Answered { to, reply };
                 self.prepared.gossip.step(now, input, &mut self.out);
             }
@@ -330,11 +330,11 @@ impl Task {
                 self.prepared.gossip.step(now, Input::Failed { to }, &mut self.out);
             }
             Call::Stranger(to, other) => {
-                self.on_stranger(&to, other);
-                self.follow_cluster();
+                self.on_foreign_node(&to, other);
+                self.detect_new_cluster();
                 self.prepared.gossip.step(now, Input::Failed { to }, &mut self.out);
             }
-            Call::View(reply) => super::answer(reply, self.prepared.gossip.view(now)),
+            Call::View(reply) => super::send_reply(reply, self.prepared.gossip.view(now)),
             Call::Publish(facts) => {
                 for (key, value) in facts {
                     if let Err(error) = self.prepared.gossip.publish(key, &value) {
@@ -352,7 +352,7 @@ impl Task {
         self.prepared.gossip.set_closed(!config.machines.is_empty());
         self.prepared.gossip.reconfigure(now, settings, &seeds, &mut self.out);
         self.remember_names(config);
-        self.spread();
+        self.publish_peers();
     }
 
     /// Gossips the epoch, and with it the members, if this node stores the epoch on disk.
@@ -373,7 +373,7 @@ impl Task {
     }
 
     /// Publishes any change of the admitted nodes, and carries out the effects in `self.out`.
-    fn perform(&mut self) {
+    fn perform_effects(&mut self) {
         let admitted = self.prepared.gossip.admitted();
         if *self.prepared.admitted.borrow() != admitted {
             self.prepared.admitted.send_replace(admitted);
@@ -386,7 +386,7 @@ impl Task {
                 Effect::Exchange { to, request } => self.exchange(to, request),
                 Effect::Reply { ticket, answer } => {
                     if let Some(reply) = self.tickets.remove(&ticket) {
-                        super::answer(reply, answer);
+                        super::send_reply(reply, answer);
                     }
                 }
                 Effect::Changed(event) => self.on_event(&event),
@@ -404,14 +404,14 @@ impl Task {
         }
         let request = GossipMessage { process: Some(twins.incarnation().0), ..request };
         if let Some(neighbour) = self.neighbour_at(&to).cloned() {
-            return self.await_end(async move {
+            return self.spawn_exchange(async move {
                 let result = neighbour.ask(|reply| Call::Asked(request, reply)).await;
                 Call::Ended(to, result.and_then(Result::ok))
             });
         }
         let Ok(json) = serde_json::to_vec(&request) else { return };
         let shared = self.shared.clone();
-        self.await_end(async move {
+        self.spawn_exchange(async move {
             let address = paxosd_http::Address::new(to.host.as_str(), to.port.get());
             let pool = &shared.neighbours.gossip_pool;
             let json = Bytes::from(json);
@@ -435,7 +435,7 @@ impl Task {
     }
 
     /// Runs `exchange` in its own task, and sends the resulting call to the gossip task's inbox.
-    fn await_end(&self, exchange: impl Future<Output = Call> + Send + 'static) {
+    fn spawn_exchange(&self, exchange: impl Future<Output = Call> + Send + 'static) {
         let (stop, sender) = (self.shared.stop.clone(), self.prepared.sender.clone());
         self.shared.tracker.spawn(async move {
             let Some(call) = stop.run_until_cancelled(exchange).await else { return };
@@ -447,8 +447,8 @@ impl Task {
 
     /// Logs, once, that the node at `at` belongs to another cluster. The links do not report such a
     /// node if its cluster has the same name as this one.
-    fn on_stranger(&mut self, at: &Address, other: OtherCluster) {
-        if self.strangers.get(at) == Some(&other) {
+    fn on_foreign_node(&mut self, at: &Address, other: OtherCluster) {
+        if self.foreign_nodes.get(at) == Some(&other) {
             return;
         }
         let called = self.called_at(at);
@@ -456,10 +456,10 @@ impl Task {
             format!("the node at {called} {other}; correct its address in the configuration");
         warn!("{text}");
         self.shared.ring.note("other-cluster", None, text);
-        if self.strangers.len() >= STRANGERS_MAX {
-            self.strangers.clear();
+        if self.foreign_nodes.len() >= FOREIGN_NODES_MAX {
+            self.foreign_nodes.clear();
         }
-        self.strangers.insert(at.clone(), other);
+        self.foreign_nodes.insert(at.clone(), other);
     }
 
     /// Detects that the cluster was formed again from scratch, with a new epoch.
@@ -473,14 +473,14 @@ impl Task {
     /// A second cluster with the same name may occupy some of the addresses by mistake. So this
     /// function acts only if the old leader is gone, and all acceptors in this node's configuration
     /// report the same new epoch.
-    fn follow_cluster(&mut self) {
+    fn detect_new_cluster(&mut self) {
         if self.shared.leader().is_some() {
             return;
         }
         let config = self.shared.config();
         let mut epochs = config.with_role(Role::Acceptor).map(|acceptor| {
             let address = address(&acceptor.host, acceptor.api_port).ok()?;
-            self.strangers.get(&address).and_then(OtherCluster::epoch)
+            self.foreign_nodes.get(&address).and_then(OtherCluster::epoch)
         });
         let Some(Some(epoch)) = epochs.next() else { return };
         if !epochs.all(|other| other == Some(epoch)) || self.formed_again == Some(epoch) {
@@ -490,7 +490,7 @@ impl Task {
         let consequence = match self.shared.me.role {
             Role::Client => {
                 self.shared.cluster.set_epoch(epoch);
-                self.strangers.clear();
+                self.foreign_nodes.clear();
                 "this client goes on with it"
             }
             Role::Proposer => "restart this proposer, which takes no part in it",
@@ -553,7 +553,7 @@ impl Task {
         let is_restart = matches!(event, Event::Restarted { .. } | Event::Contested { .. });
         if is_restart && self.restarts_too_often(peer) {
             debug!(kind, %peer, "{text}");
-            return self.spread();
+            return self.publish_peers();
         }
         match event {
             Event::Contested { .. } | Event::Refused { .. } => warn!(kind, %peer, "{text}"),
@@ -566,11 +566,11 @@ impl Task {
             | Event::Leader(_) => info!(kind, %peer, "{text}"),
         }
         self.shared.ring.note(kind, Some(peer), text);
-        self.spread();
+        self.publish_peers();
     }
 
     /// Passes the current set of peers to the links, the roles and the metrics.
-    fn spread(&self) {
+    fn publish_peers(&self) {
         let directory = directory_of(&self.prepared.gossip);
         let known = self.prepared.directory.borrow().clone();
         let is_remote = |peer: &&Peer| !self.shared.neighbours.has(peer.id);

@@ -10,7 +10,7 @@ use rustix::thread::{disable_transparent_huge_pages, transparent_huge_pages_are_
 use super::clock::next_second;
 
 /// Huge pages are enabled once the process has this much anonymous memory.
-const OWN_BYTES_MIN: usize = 24 << 20;
+const ANONYMOUS_BYTES_MIN: usize = 24 << 20;
 
 /// The pauses between the first memory checks. They are short because a learner loads its keys
 /// right after it starts.
@@ -20,25 +20,25 @@ const FIRST_WAITS_MS: [u64; 6] = [10, 20, 40, 80, 160, 320];
 #[derive(Debug)]
 #[must_use]
 pub struct HugePages {
-    is_put_off: bool,
+    is_disabled: bool,
 }
 
 impl HugePages {
     /// Switches huge pages off.
     pub fn put_off() -> Self {
-        let is_put_off = transparent_huge_pages_are_disabled() == Ok(false)
+        let is_disabled = transparent_huge_pages_are_disabled() == Ok(false)
             && disable_transparent_huge_pages(true).is_ok();
-        Self { is_put_off }
+        Self { is_disabled }
     }
 
     /// Enables huge pages again once the process has grown. Does nothing if they were already
     /// disabled when the process started.
     pub async fn allow_when_useful(self) {
-        if !self.is_put_off {
+        if !self.is_disabled {
             return;
         }
         let mut waits = FIRST_WAITS_MS.into_iter().map(Duration::from_millis);
-        while own_bytes().is_some_and(|bytes| bytes < OWN_BYTES_MIN) {
+        while anonymous_bytes().is_some_and(|bytes| bytes < ANONYMOUS_BYTES_MIN) {
             match waits.next() {
                 Some(wait) => tokio::time::sleep(wait).await,
                 None => next_second().await,
@@ -50,7 +50,7 @@ impl HugePages {
 
 /// Returns the resident memory in bytes, excluding file-backed pages. Reading `/proc` never waits
 /// for a disk, so an async task may call this.
-fn own_bytes() -> Option<usize> {
+fn anonymous_bytes() -> Option<usize> {
     let text = std::fs::read_to_string("/proc/self/statm").ok()?;
     let mut pages = text.split(' ').skip(1).map(str::parse::<usize>);
     let resident = pages.next()?.ok()?;

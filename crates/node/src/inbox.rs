@@ -118,14 +118,14 @@ impl Inboxes {
     /// Passes `envelope` through the relay. Returns the message that a role must handle, which is
     /// either `envelope` itself or the message that it carries. Returns `None` if the relay has
     /// consumed it.
-    fn past_detours(&self, envelope: Envelope) -> Option<Envelope> {
+    fn through_relay(&self, envelope: Envelope) -> Option<Envelope> {
         if !Detours::concerns(&envelope.message) {
             return Some(envelope);
         }
         self.node
             .upgrade()?
             .peers
-            .with_detours(|detours, now, out| detours.receive(now, envelope, out))
+            .with_relay_state(|detours, now, out| detours.receive(now, envelope, out))
     }
 
     /// Passes the messages of a node in this process to their roles, without waiting.
@@ -134,8 +134,8 @@ impl Inboxes {
     /// protocol resends those that matter.
     #[must_use]
     pub fn take(&self, messages: Vec<Envelope>) -> usize {
-        let mut sorted = Sorted::default();
-        for envelope in messages.into_iter().filter_map(|envelope| self.past_detours(envelope)) {
+        let mut sorted = MessagesByRole::default();
+        for envelope in messages.into_iter().filter_map(|envelope| self.through_relay(envelope)) {
             let bytes = value_bytes(&envelope.message);
             sorted.add(envelope, bytes);
         }
@@ -158,7 +158,9 @@ impl Inboxes {
             if is_up { Input::LinkUp(node) } else { Input::LinkDown(node) }
         }
         if let Some(shared) = self.node.upgrade() {
-            shared.peers.with_detours(|detours, now, out| detours.on_link(now, node, is_up, out));
+            shared
+                .peers
+                .with_relay_state(|detours, now, out| detours.on_link(now, node, is_up, out));
         }
         if let Some(inbox) = &self.witness {
             forward(inbox, input(node, is_up)).await;
@@ -222,10 +224,10 @@ impl Deliver for Inboxes {
             let bytes: usize = frames.iter().map(Parts::bytes).sum();
             traffic.count(from, |counts| counts.received_bytes += bytes);
         }
-        let mut sorted = Sorted::default();
+        let mut sorted = MessagesByRole::default();
         for frame in frames {
             let bytes = frame.bytes();
-            if let Some(envelope) = self.past_detours(decode(from, frame)?) {
+            if let Some(envelope) = self.through_relay(decode(from, frame)?) {
                 sorted.add(envelope, bytes);
             }
         }
@@ -269,27 +271,27 @@ async fn forward<T>(inbox: &mpsc::Sender<T>, input: T) {
 
 /// Messages from one peer, grouped by the role that must handle them.
 #[derive(Default)]
-struct Sorted {
+struct MessagesByRole {
     acceptor: Turn,
-    witness: Sort<ToWitness>,
-    proposer: Sort<ToProposer>,
-    learner: Sort<ToLearner>,
-    gateway: Sort<ToGateway>,
+    witness: RoleMessages<ToWitness>,
+    proposer: RoleMessages<ToProposer>,
+    learner: RoleMessages<ToLearner>,
+    gateway: RoleMessages<ToGateway>,
 }
 
 /// The messages for one role, with their estimated memory in bytes.
-struct Sort<T> {
+struct RoleMessages<T> {
     messages: Vec<Received<T>>,
     bytes: usize,
 }
 
-impl<T> Default for Sort<T> {
+impl<T> Default for RoleMessages<T> {
     fn default() -> Self {
         Self { messages: Vec::new(), bytes: 0 }
     }
 }
 
-impl<T> Sort<T> {
+impl<T> RoleMessages<T> {
     fn is_empty(&self) -> bool {
         self.messages.is_empty()
     }
@@ -340,7 +342,7 @@ fn decode(link: NodeId, frame: Parts) -> Result<Envelope, BadFrame> {
     Ok(envelope)
 }
 
-impl Sorted {
+impl MessagesByRole {
     fn add(&mut self, Envelope { from, epoch, message }: Envelope, bytes: usize) {
         match message {
             Message::Acceptor(message) => {
@@ -396,7 +398,7 @@ mod tests {
     async fn messages_wait_for_memory_until_a_role_has_taken_earlier_ones() {
         let budget: &'static MemoryBudget = Box::leak(Box::new(MemoryBudget::new(1 << 20)));
         let sorted = |bytes| {
-            let mut sorted = Sort::default();
+            let mut sorted = RoleMessages::default();
             let message = ToWitness::IsLeaderAlive { nonce: 1 };
             sorted.push(Received { from: NodeId::new(1).unwrap(), epoch: None, message }, bytes);
             sorted

@@ -20,6 +20,7 @@ pub mod capacity;
 pub mod client;
 pub mod clock;
 mod disk;
+mod duplicates;
 pub mod failure;
 pub mod gateway;
 pub mod gossip;
@@ -34,6 +35,8 @@ pub mod life;
 pub mod limits;
 #[doc(hidden)]
 pub mod machines;
+#[doc(hidden)]
+pub mod member_table;
 pub mod metrics;
 mod names;
 pub mod neighbours;
@@ -46,14 +49,11 @@ pub mod readiness;
 pub mod reload;
 pub mod ring;
 mod roles;
-#[doc(hidden)]
-pub mod roster;
 pub mod shared;
 #[doc(hidden)]
 pub mod start;
 pub mod tasks;
 pub mod telemetry;
-mod twins;
 mod views;
 mod wakeups;
 
@@ -81,7 +81,7 @@ pub use self::views::{Settings, Streams};
 pub const TRIM_SLOTS: u64 = 1000;
 
 /// Sends `value` to a caller that waits on `reply`. A caller that has disconnected is not an error.
-pub(crate) fn answer<T>(reply: oneshot::Sender<T>, value: T) {
+pub(crate) fn send_reply<T>(reply: oneshot::Sender<T>, value: T) {
     if reply.send(value).is_err() {
         debug!("the caller has disconnected");
     }

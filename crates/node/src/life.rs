@@ -17,7 +17,7 @@ use super::Shared;
 
 /// How long the ports wait for the response to the call that removed this machine, before they
 /// disconnect the callers.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The event kind under which membership changes of this machine are logged.
 const KIND: &str = "machines";
@@ -32,10 +32,10 @@ pub struct SharedLife {
 }
 
 impl SharedLife {
-    pub(super) fn of(roster: Option<&Roster>) -> Self {
+    pub(super) fn of(member_table: Option<&Roster>) -> Self {
         let shared = Self::default();
-        if let Some(roster) = roster {
-            shared.life.send_modify(|life| life.on_epoch(roster.own(), roster.epoch()));
+        if let Some(member_table) = member_table {
+            shared.life.send_modify(|life| life.on_epoch(member_table.own(), member_table.epoch()));
         }
         shared
     }
@@ -56,7 +56,7 @@ impl SharedLife {
     pub async fn changed_from(&self, known: Option<ServiceRefusal>) {
         // The sender is part of `self`, so the channel stays open.
         drop(self.life.subscribe().wait_for(|life| life.refusal() != known).await);
-        drop(timeout(ANSWER_MAX, self.calls.write()).await);
+        drop(timeout(RESPONSE_TIMEOUT, self.calls.write()).await);
     }
 
     /// Returns a guard that delays the disconnection of callers. A call that may remove this
@@ -69,7 +69,7 @@ impl SharedLife {
 impl Shared {
     /// Applies `change` to the [`Life`] of this node's machine, and logs if the machine begins or
     /// ceases to refuse callers. Does nothing for a node with ports of its own.
-    pub(super) fn change_life(&self, change: impl FnOnce(&mut Life, &Machine)) {
+    pub(super) fn update_membership_state(&self, change: impl FnOnce(&mut Life, &Machine)) {
         let config = self.config();
         let Some(own) = config.sharing_machine(&self.me.name).and_then(MachineConfig::line) else {
             return;

@@ -45,7 +45,7 @@ impl KnownNames {
         }
         let known = self.0.lock().get(&node).cloned();
         let name = known.or_else(|| config.usual_name(node));
-        let name = name.or_else(|| own_host(config, directory, node));
+        let name = name.or_else(|| exclusive_host(config, directory, node));
         name.filter(|name| config.named(name).is_none()).unwrap_or_else(|| {
             let role = directory.0.get(&node).map_or("node", |peer| peer.role.as_str());
             format!("{role} {node}")
@@ -54,7 +54,7 @@ impl KnownNames {
 }
 
 /// Returns the host name of `node` if no other node runs on that host, as on Kubernetes.
-fn own_host(config: &Config, directory: &Directory, node: NodeId) -> Option<String> {
+fn exclusive_host(config: &Config, directory: &Directory, node: NodeId) -> Option<String> {
     let host = directory.0.get(&node)?.address.host.as_str();
     let is_name = host.parse::<IpAddr>().is_err() && host != "localhost";
     let hosts = config.nodes.iter().map(|peer| (peer.id, peer.host.as_str()));

@@ -20,10 +20,10 @@ use super::gossip::GossipHandle;
 use super::inbox::Inboxes;
 use super::learner::LearnerHandle;
 use super::life::SharedLife;
+use super::member_table::{self, SharedMemberTable};
 use super::metrics::{Metrics, Traffic};
 use super::polled::Polled;
 use super::reload::FileText;
-use super::roster::{self, SharedRoster};
 
 /// The nodes of this process, the handles of those that have started, and the resources that they
 /// share.
@@ -42,7 +42,7 @@ pub struct Neighbours {
     pub(super) traffic: OnceLock<Traffic>,
     gossips: BTreeMap<NodeId, OnceLock<(GossipHandle, ClusterId)>>,
     /// The local member table and the membership state of each machine, by machine number.
-    machines: Mutex<BTreeMap<u64, (SharedRoster, SharedLife)>>,
+    machines: Mutex<BTreeMap<u64, (SharedMemberTable, SharedLife)>>,
     pub(super) trunks: Arc<Trunks>,
     pub(super) gossip_pool: SharedPool,
     /// The configuration file's text, read once for all nodes of the process.
@@ -87,12 +87,16 @@ impl Neighbours {
 
     /// Returns the local member table and the membership state that the nodes on the machine of
     /// `node` share. The first call for a machine reads the table from disk.
-    pub(super) fn machine(&self, config: &Config, node: &NodeConfig) -> (SharedRoster, SharedLife) {
+    pub(super) fn machine(
+        &self,
+        config: &Config,
+        node: &NodeConfig,
+    ) -> (SharedMemberTable, SharedLife) {
         let Some(machine) = config.sharing_machine(&node.name) else { return Default::default() };
         let load = || {
-            let roster = roster::load(config, machine);
-            let life = SharedLife::of(roster.borrow().as_ref());
-            (roster, life)
+            let member_table = member_table::load(config, machine);
+            let life = SharedLife::of(member_table.borrow().as_ref());
+            (member_table, life)
         };
         let mut machines = self.machines.lock();
         machines.entry(machine.number()).or_insert_with(load).clone()
@@ -253,7 +257,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn neighbours_hear_of_each_other_once_both_have_started() {
+    async fn neighbours_get_link_events_once_both_have_started() {
         let neighbours = Neighbours::new(BTreeSet::from([node(1), node(2)]));
         let (first, mut first_hears) = mpsc::channel(4);
         let (second, mut second_hears) = mpsc::channel(4);

@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_reading_serves_until_it_is_too_old() {
+    async fn a_cached_value_is_used_until_it_is_too_old() {
         let polled = Polled::new();
         assert_eq!(polled.get(Duration::MAX, || 1).await, Some(1));
         assert_eq!(polled.get(Duration::MAX, || 2).await, Some(1));

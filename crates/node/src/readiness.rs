@@ -32,11 +32,11 @@ pub const SECOND_CLUSTER: &str = ServiceRefusal::SecondCluster.reason();
 const NOT_REACHED: &str = "no leader reaches this node directly; check its address and the network";
 
 /// The longest time after a start for which stale reads wait for a quorum.
-const FIRST_READ_MAX: Duration = Duration::from_secs(30);
+const FIRST_READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A machine counts as a second cluster for this long after another cluster's member has called it.
 /// Members retry a missing member within a few seconds.
-const CALLED_WITHIN: Duration = Duration::from_secs(15);
+const SECOND_CLUSTER_WINDOW: Duration = Duration::from_secs(15);
 
 /// A health check that passes only if this machine is part of a working quorum.
 #[derive(Debug)]
@@ -104,9 +104,12 @@ pub fn first_read(shared: &Shared) -> CancellationToken {
     let cancel_on_drop = done.clone().drop_guard();
     if shared.config().is_from_flags() {
         let neighbours = shared.neighbours.clone();
-        let read = timeout(FIRST_READ_MAX, async move {
+        let read = timeout(FIRST_READ_TIMEOUT, async move {
             let _cancel_on_drop = cancel_on_drop;
-            while !matches!(timeout(TIMEOUT, read_here(&neighbours)).await, Ok(Some(()))) {
+            while !matches!(
+                timeout(TIMEOUT, read_at_local_learner(&neighbours)).await,
+                Ok(Some(()))
+            ) {
                 sleep(POLL_INTERVAL).await;
             }
         });
@@ -118,7 +121,7 @@ pub fn first_read(shared: &Shared) -> CancellationToken {
 
 /// Performs a linearizable read at this process's learner, which is the learner that serves stale
 /// reads. Returns `None` if the read fails.
-async fn read_here(neighbours: &Neighbours) -> Option<()> {
+async fn read_at_local_learner(neighbours: &Neighbours) -> Option<()> {
     let (_, learner) = neighbours.learner()?;
     learner.ask(|reply| Call::Keys(true, reply)).await?.ok().map(drop)
 }
@@ -152,7 +155,8 @@ fn machine_fault(shared: &Shared) -> Option<&'static str> {
 pub fn is_second_cluster(shared: &Shared) -> bool {
     let life = shared.life.get();
     life.refusal() == Some(ServiceRefusal::SecondCluster)
-        || life.may_be_second_cluster() && shared.neighbours.is_wanted_by_namesake(CALLED_WITHIN)
+        || life.may_be_second_cluster()
+            && shared.neighbours.is_wanted_by_namesake(SECOND_CLUSTER_WINDOW)
 }
 
 /// Starts a task that waits until the quorum probe first passes. The task then logs the line that

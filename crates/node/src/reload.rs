@@ -17,7 +17,7 @@ use tracing::{info, warn};
 
 use super::clock::next_second;
 use super::telemetry::LogControl;
-use super::{Shared, access, gossip, last_good, roster};
+use super::{Shared, access, gossip, last_good, member_table};
 
 /// What a node needs to reload its configuration file.
 #[derive(Debug)]
@@ -33,7 +33,7 @@ pub struct Reloads {
 
 /// A changed file must stay the same for this long before it is applied. An editor may still be
 /// writing, and half a file can be valid, with defaults for everything that is missing.
-pub(super) const SETTLE: Duration = Duration::from_millis(200);
+pub(super) const SETTLE_TIME: Duration = Duration::from_millis(200);
 
 /// The text of the file, or why it cannot be read.
 pub(super) type FileText = Result<String, ConfigErrors>;
@@ -42,10 +42,10 @@ struct Watcher {
     shared: Arc<Shared>,
     reloads: Reloads,
     /// The content of the file when it was last applied or rejected.
-    judged: FileText,
+    last_text: FileText,
     /// Why a token, key or certificate that an otherwise valid configuration names cannot be used.
     /// While this is set, every poll tries the configuration again.
-    waits_for: Option<String>,
+    credential_error: Option<String>,
     /// The machines in the local member table when it was last applied.
     machines: Option<Vec<Machine>>,
     /// Why the node has rejected the file, or `None` if it has accepted the file.
@@ -56,7 +56,7 @@ struct Watcher {
 #[doc(hidden)]
 pub fn start(shared: &Arc<Shared>, reloads: Reloads) {
     shared.metrics.config_runs(shared.config().digest());
-    let judged = Ok(shared.config().text().to_owned());
+    let last_text = Ok(shared.config().text().to_owned());
     let (refusal, refusals) = watch::channel(None);
     let origin = reloads.origin.clone();
     let me = shared.me.clone();
@@ -67,8 +67,14 @@ pub fn start(shared: &Arc<Shared>, reloads: Reloads) {
         }
     };
     let machines = shared.config().lines();
-    let watcher =
-        Watcher { shared: shared.clone(), reloads, judged, machines, waits_for: None, refusal };
+    let watcher = Watcher {
+        shared: shared.clone(),
+        reloads,
+        last_text,
+        machines,
+        credential_error: None,
+        refusal,
+    };
     let stop = shared.stop.clone();
     shared.tracker.spawn(async move {
         Box::pin(stop.run_until_cancelled(async { tokio::join!(watcher.run(), serving) })).await;
@@ -78,60 +84,63 @@ pub fn start(shared: &Arc<Shared>, reloads: Reloads) {
 impl Watcher {
     async fn run(mut self) {
         let _guard = self.shared.failed.on_panic("watcher of the configuration");
-        let mut rosters = self.shared.roster.subscribe();
-        rosters.mark_changed();
+        let mut member_tables = self.shared.member_table.subscribe();
+        member_tables.mark_changed();
         loop {
             tokio::select! {
                 biased;
                 Some(()) = self.reloads.hangup.recv() => {
                     info!("SIGHUP: reading the configuration again");
                     if let Some(found) = self.read().await {
-                        self.judge(found).await;
+                        self.evaluate(found).await;
                     }
                 }
-                Ok(()) = rosters.changed() => self.follow_roster().await,
-                () = next_second() => self.look().await,
+                Ok(()) = member_tables.changed() => self.apply_member_table().await,
+                () = next_second() => self.poll().await,
             }
         }
     }
 
     /// Applies the last valid file again if the machines in the local member table have changed. An
     /// error in the current file must not keep the node from learning of new machines.
-    async fn follow_roster(&mut self) {
+    async fn apply_member_table(&mut self) {
         let running = self.shared.config();
-        let roster = self.shared.roster();
-        let machines = roster.as_ref().map(Roster::machines);
+        let member_table = self.shared.roster();
+        let machines = member_table.as_ref().map(Roster::machines);
         if machines == self.machines {
             return;
         }
         let Ok(file) = self.reloads.origin.parse(running.text().to_owned()) else { return };
-        let new = roster::applied(&file, roster.as_ref());
+        let new = member_table::applied(&file, member_table.as_ref());
         if new.lines() != running.lines() {
-            self.judged = Ok(running.text().to_owned());
+            self.last_text = Ok(running.text().to_owned());
             // If a certificate cannot be read now, leave `self.machines` unchanged, so that the
             // next poll tries again.
-            if !self.follow(&new, self.waits_for.clone()).await && self.waits_for.is_some() {
+            if !self.try_apply(&new, self.credential_error.clone()).await
+                && self.credential_error.is_some()
+            {
                 return;
             }
         }
         self.machines = machines;
     }
 
-    /// Reads the file, and applies it if it has changed and then stayed the same for [`SETTLE`].
-    async fn look(&mut self) {
-        self.follow_roster().await;
+    /// Reads the file, and applies it if it has changed and then stayed the same for
+    /// [`SETTLE_TIME`].
+    async fn poll(&mut self) {
+        self.apply_member_table().await;
         let origin = self.reloads.origin.clone();
         let file = &self.shared.neighbours.file;
-        let Some(found) = file.get(SETTLE, move || origin.read()).await else { return };
-        if found == self.judged {
-            if let Some(why) = self.waits_for.clone() {
-                self.judge_again(found, Some(why)).await;
+        let Some(found) = file.get(SETTLE_TIME, move || origin.read()).await else { return };
+        if found == self.last_text {
+            if let Some(why) = self.credential_error.clone() {
+                self.evaluate_unless_known(found, Some(why)).await;
             }
             return;
         }
-        tokio::time::sleep(SETTLE).await;
+        tokio::time::sleep(SETTLE_TIME).await;
         if self.read().await.as_ref() == Some(&found) {
-            self.judge(found).await;
+            self.evaluate(found).await;
         }
     }
 
@@ -141,32 +150,33 @@ impl Watcher {
         tokio::task::spawn_blocking(move || origin.read()).await.ok()
     }
 
-    async fn judge(&mut self, found: FileText) {
-        self.judge_again(found, None).await;
+    async fn evaluate(&mut self, found: FileText) {
+        self.evaluate_unless_known(found, None).await;
     }
 
     /// Parses `found`, and applies or rejects it. A rejection for the reason `known` has been
     /// reported already, and is not reported again.
-    async fn judge_again(&mut self, found: FileText, known: Option<String>) {
-        self.judged.clone_from(&found);
-        self.waits_for = None;
+    async fn evaluate_unless_known(&mut self, found: FileText, known: Option<String>) {
+        self.last_text.clone_from(&found);
+        self.credential_error = None;
         let parsed = found.and_then(|text| self.reloads.origin.parse(text));
         let removing = parsed.as_ref().ok().filter(|new| self.is_removed_by(new));
         self.shared.removing_file.send_replace(removing.map(Config::listing));
         match parsed {
             Ok(new) => {
-                let with_members = roster::applied(&new, self.shared.roster_with(&new).as_ref());
+                let with_members =
+                    member_table::applied(&new, self.shared.member_table_with(&new).as_ref());
                 // A rejected file does not count as an edit of the members, unless its only fault
                 // is that it removes this machine.
-                if self.follow(&with_members, known).await
+                if self.try_apply(&with_members, known).await
                     || self.is_removed_by(&new) && gossip::seeds(&new).is_ok()
                 {
-                    self.shared.note_file(&new);
+                    self.shared.record_file_edits(&new);
                 }
             }
-            Err(errors) => self.refuse("invalid", &lines(&errors)),
+            Err(errors) => self.refuse("invalid", &join_errors(&errors)),
         }
-        self.shared.access.refuse_next(self.waits_for.clone());
+        self.shared.access.set_next_error(self.credential_error.clone());
     }
 
     fn is_removed_by(&self, new: &Config) -> bool {
@@ -176,7 +186,7 @@ impl Watcher {
 
     /// Validates `new`, and applies it if possible. Returns whether the node has accepted it. A
     /// rejection for the reason `known` is not reported again.
-    async fn follow(&mut self, new: &Config, known: Option<String>) -> bool {
+    async fn try_apply(&mut self, new: &Config, known: Option<String>) -> bool {
         let running = self.shared.config();
         let followed = self
             .reloads
@@ -186,7 +196,7 @@ impl Watcher {
         let followed = match followed {
             Ok(followed) => followed,
             Err(errors) => {
-                self.refuse("refused", &lines(&errors));
+                self.refuse("refused", &join_errors(&errors));
                 return false;
             }
         };
@@ -195,13 +205,13 @@ impl Watcher {
             self.refuse("invalid", &error.to_string());
             return false;
         }
-        self.waits_for = unusable(&followed.config, &self.shared.me).await;
-        match &self.waits_for {
-            Some(_) if self.waits_for == known => {}
+        self.credential_error = check_credentials(&followed.config, &self.shared.me).await;
+        match &self.credential_error {
+            Some(_) if self.credential_error == known => {}
             Some(why) => self.refuse("invalid", why),
             None => self.apply(followed),
         }
-        self.waits_for.is_none()
+        self.credential_error.is_none()
     }
 
     fn refuse(&self, result: &'static str, why: &str) {
@@ -224,7 +234,7 @@ impl Watcher {
         // This notifies every task that depends on the configuration.
         shared.settings.send_replace(Arc::new(config));
         if let Some(conflict) = conflict {
-            let why = lines(&conflict);
+            let why = join_errors(&conflict);
             let text = "the settings that could change now conflict with those that wait";
             self.warn(WAITS, format!("{text} for the next start, so they wait too: {why}"));
         }
@@ -248,7 +258,7 @@ impl Watcher {
 
 /// Returns why the node cannot use the tokens, keys or certificates that `config` names, or `None`
 /// if it can.
-async fn unusable(config: &Config, me: &NodeConfig) -> Option<String> {
+async fn check_credentials(config: &Config, me: &NodeConfig) -> Option<String> {
     let config = config.clone();
     let me = me.clone();
     tokio::task::spawn_blocking(move || access::read(&config, Some(&me))).await.ok()?.err()
@@ -261,7 +271,7 @@ const REFUSED: &str = "config-refused";
 const INVALID: &str = "config-invalid";
 
 /// Joins all errors into one line.
-fn lines(errors: &ConfigErrors) -> String {
+fn join_errors(errors: &ConfigErrors) -> String {
     let lines: Vec<String> = errors.iter().map(ToString::to_string).collect();
     lines.join("; ")
 }

@@ -25,12 +25,12 @@ use super::disk::Disk;
 use super::inbox::{Input, Received};
 use super::life::SharedLife;
 use super::limits::Ports;
+use super::member_table::SharedMemberTable;
 use super::metrics::Metrics;
 use super::names::KnownNames;
 use super::neighbours::Neighbours;
 use super::peers::Peers;
 use super::ring::Ring;
-use super::roster::SharedRoster;
 use super::tasks::Tasks;
 use super::{Failure, gateway, proposer};
 
@@ -91,7 +91,7 @@ pub struct Shared {
     /// removes this node.
     pub(super) removing_file: watch::Sender<Option<paxosd_core::types::Listing>>,
     /// The local member table: this machine's copy of the cluster's table of machines.
-    pub(super) roster: SharedRoster,
+    pub(super) member_table: SharedMemberTable,
     /// Whether this node's machine is still a member, and so serves callers.
     #[doc(hidden)]
     pub life: SharedLife,
@@ -154,7 +154,8 @@ impl Shared {
     #[doc(hidden)]
     #[must_use]
     pub fn member_id(&self, client: NodeId) -> u64 {
-        let listed = self.roster().and_then(|roster| Some(roster.table().of_node(client)?.id.0));
+        let listed =
+            self.roster().and_then(|member_table| Some(member_table.table().of_node(client)?.id.0));
         listed.unwrap_or(client.get().into())
     }
 
@@ -227,7 +228,7 @@ impl Shared {
 
     /// Records `epoch` as the cluster's current epoch, and warns if this node's configuration file
     /// disagrees with it.
-    pub(super) fn compare_with_file(&self, epoch: &Epoch) {
+    pub(super) fn adopt_epoch(&self, epoch: &Epoch) {
         self.cluster.set_epoch(epoch.id().founded);
         self.epoch.send_replace(Some(epoch.clone()));
         self.take_table(epoch);
@@ -250,7 +251,8 @@ impl Shared {
                     if seen.ballot == ballot {
                         seen.is_continued
                     } else {
-                        seen.ballot.proposer == ballot.proposer && self.has_sealed(seen.ballot)
+                        seen.ballot.proposer == ballot.proposer
+                            && self.has_sealed_table(seen.ballot)
                     }
                 });
                 *leader = Some(SeenLeader { ballot, at, is_continued });

@@ -37,7 +37,7 @@ use super::proposer::{self};
 use super::ring::Ring;
 use super::roles::start_roles;
 use super::tasks::Tasks;
-use super::{Failure, Roles, Shared, gossip, machines, roster};
+use super::{Failure, Roles, Shared, gossip, machines, member_table};
 
 /// How long each step of stopping a node may take.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -76,9 +76,9 @@ impl PreparedNode {
         neighbours: Arc<Neighbours>,
         failed: Failure,
     ) -> anyhow::Result<Self> {
-        let (roster, life) = neighbours.machine(config, &me);
+        let (member_table, life) = neighbours.machine(config, &me);
         let in_file = config.node(me.id).cloned();
-        let config = roster::applied(config, roster.borrow().as_ref());
+        let config = member_table::applied(config, member_table.borrow().as_ref());
         // If the local member table has changed this node's entry, use the table's version.
         let me =
             config.node(me.id).filter(|it| Some(*it) != in_file.as_ref()).cloned().unwrap_or(me);
@@ -100,7 +100,7 @@ impl PreparedNode {
         let listed = listed(settings.subscribe()).through(shared_ports.clone());
         let listed = listed.admitting(prepared.admitted());
         let number = config.machine_of(&me.name).map(MachineConfig::number);
-        let listed = listed.on_machine(number, roster.subscribe());
+        let listed = listed.on_machine(number, member_table.subscribe());
         let listed = listed.sharing(neighbours.trunks.clone(), access.guards());
         let identity = identity(&config, &me, incarnation);
         let links = Arc::new(Links::new(
@@ -146,7 +146,7 @@ impl PreparedNode {
             ports: Ports::default(),
             join_marker: OnceLock::new(),
             removing_file: watch::Sender::new(None),
-            roster,
+            member_table,
             life,
             names: known_names,
             local: OnceLock::new(),

@@ -37,7 +37,7 @@ pub(super) struct Wakeups {
     clock: Clock,
     timer: Pin<Box<Sleep>>,
     /// When the timer will fire, or `None` if it has fired and must be set again.
-    rings_at: Option<Instant>,
+    fires_at: Option<Instant>,
 }
 
 impl Wakeups {
@@ -55,7 +55,7 @@ impl Wakeups {
             }
         }));
         let clock = shared.clock;
-        Self { changes, clock, timer: Box::pin(sleep_until(clock.to_tokio(NEVER))), rings_at: None }
+        Self { changes, clock, timer: Box::pin(sleep_until(clock.to_tokio(NEVER))), fires_at: None }
     }
 
     /// Waits for a change or for `inputs`, at most until `deadline`.
@@ -64,9 +64,9 @@ impl Wakeups {
     /// earlier. One needless wakeup costs less than resetting the timer every time.
     pub(super) async fn next(&mut self, inputs: impl Future, deadline: Option<Instant>) -> Wakeup {
         let deadline = deadline.unwrap_or(NEVER);
-        if self.rings_at.is_none_or(|at| deadline < at) {
+        if self.fires_at.is_none_or(|at| deadline < at) {
             self.timer.as_mut().reset(self.clock.to_tokio(deadline));
-            self.rings_at = Some(deadline);
+            self.fires_at = Some(deadline);
         }
         tokio::select! {
             biased;
@@ -75,7 +75,7 @@ impl Wakeups {
             // that prevent a timeout.
             _ = inputs => Wakeup::Inputs,
             () = self.timer.as_mut() => {
-                self.rings_at = None;
+                self.fires_at = None;
                 Wakeup::Time
             }
         }

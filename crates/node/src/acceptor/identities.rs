@@ -21,7 +21,7 @@ use super::{Caller, Turn};
 use crate::{Shared, TRIM_SLOTS, disk};
 
 /// Appended to the description of a damaged journal.
-const KEPT: &str = "the files stay until this acceptor can read them, or is readmitted";
+const FILES_KEPT_HINT: &str = "the files stay until this acceptor can read them, or is readmitted";
 
 type Opened = Result<(Durable<Segments>, Recovery), JournalError>;
 
@@ -48,7 +48,10 @@ impl Identities {
             && error.is_damage()
             && may_repair(&directory.reader(), &directory.inventory()?.segments, storage)?
         {
-            disk::note_damage(shared, this.damage.insert(format!("{error}; {KEPT}")).clone());
+            disk::note_damage(
+                shared,
+                this.damage.insert(format!("{error}; {FILES_KEPT_HINT}")).clone(),
+            );
             this.rereads = Some(Rereads::after(shared.clock.now()));
             opened = this.replay(shared)?;
         }
@@ -94,13 +97,13 @@ impl Identities {
                 // Close the standby's journal, if that is the open one, before its folder is
                 // renamed.
                 let own = self.rereads.is_none().then_some(durable);
-                disk::until_space(|| self.directory.stay(standby, own_epoch))?;
+                disk::retry_while_disk_full(|| self.directory.stay(standby, own_epoch))?;
                 self.standby = Some(Standby { own_epoch, ..standby });
                 durable = if let Some(own) = own { own } else { self.replay(shared)??.0 };
             }
             Some(Switch::Adopt) => {
                 drop(durable);
-                disk::until_space(|| self.directory.adopt(standby))?;
+                disk::retry_while_disk_full(|| self.directory.adopt(standby))?;
                 self.standby = None;
                 self.rereads = None;
                 return Ok(self.replay(shared)??.0);
@@ -135,7 +138,8 @@ impl Identities {
     /// Opens the journal of the active identity: the standby's while `rereads` is set, and
     /// otherwise the original one.
     fn replay(&mut self, shared: &Shared) -> anyhow::Result<Opened> {
-        let standby = self.rereads.map(|_| disk::until_space(|| self.directory.open_standby()));
+        let standby =
+            self.rereads.map(|_| disk::retry_while_disk_full(|| self.directory.open_standby()));
         let standby = standby.transpose().context("make a standby identity")?;
         let mut opened = replay(shared, standby.as_ref().unwrap_or(&self.directory))?;
         if let Ok((durable, _)) = &mut opened
@@ -162,7 +166,7 @@ fn replay(shared: &Shared, directory: &Directory) -> anyhow::Result<Opened> {
         trim_slots: TRIM_SLOTS,
         asks_to_vote: config.acceptor.replace_on_root_disk || !directory.is_on_root_disk(),
     };
-    let segments = disk::until_space(|| directory.segments(config.journal.segment_bytes));
+    let segments = disk::retry_while_disk_full(|| directory.segments(config.journal.segment_bytes));
     let segments = segments.context("open the acceptor's journal")?;
     Ok(Durable::open(settings, segments.observed_by(shared.metrics.sync_observer())))
 }

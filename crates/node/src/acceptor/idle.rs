@@ -23,7 +23,7 @@ impl Idle {
 
     /// Replies to `turn` if it is a single request for the highest vote. Returns whether it
     /// replied.
-    pub(super) fn answers(&self, turn: &Turn) -> bool {
+    pub(super) fn try_reply(&self, turn: &Turn) -> bool {
         let [(Caller::Peer, request)] = &turn[..] else { return false };
         let Some(reply) = self.status.borrow().idle.answer(request) else { return false };
         let Some(shared) = self.shared.upgrade() else { return false };

@@ -51,7 +51,7 @@ impl AcceptorInbox {
     /// When the queue is full, or the disk has failed.
     pub fn offer(&self, turn: Turn) -> Result<(), Overloaded> {
         let idle = self.idle.as_ref().filter(|_| self.is_idle());
-        if idle.is_some_and(|idle| idle.answers(&turn)) {
+        if idle.is_some_and(|idle| idle.try_reply(&turn)) {
             return Ok(());
         }
         let permit = self.budget.try_take_owned(turn_bytes(&turn)).ok_or(Overloaded)?;

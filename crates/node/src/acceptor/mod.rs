@@ -7,8 +7,8 @@
 mod identities;
 mod idle;
 mod inbox;
-mod upkeep;
-mod witness;
+mod maintenance;
+mod pre_vote;
 mod worker;
 
 use std::collections::BTreeSet;
@@ -28,8 +28,8 @@ use tracing::{Span, error, info, warn};
 use self::identities::Identities;
 use self::idle::Idle;
 pub use self::inbox::{AcceptorInbox, Caller, Overloaded, Turn};
-use self::upkeep::Upkeep;
-use self::witness::WitnessTask;
+use self::maintenance::Maintenance;
+use self::pre_vote::PreVoteTask;
 use self::worker::Worker;
 use super::inbox::Input;
 use super::{Shared, disk};
@@ -138,7 +138,7 @@ impl AcceptorHandle {
 /// When the directory cannot be used: it is locked, belongs to another node, or cannot be read.
 pub fn start(
     shared: &Arc<Shared>,
-    witness_inbox: mpsc::Receiver<Input<ToWitness, ()>>,
+    pre_vote_inbox: mpsc::Receiver<Input<ToWitness, ()>>,
 ) -> anyhow::Result<AcceptorHandle> {
     let me = AcceptorId(shared.me.id);
     let directory = disk::open_directory(shared)?;
@@ -163,21 +163,21 @@ pub fn start(
             }
             info!(records = recovery.records, segments = recovery.segments, "journal replayed");
             if let Some(epoch) = durable.acceptor().formed() {
-                shared.compare_with_file(epoch);
+                shared.adopt_epoch(epoch);
             }
             let (sender, status) = watch::channel(status_of(
                 &durable,
                 shared.config().journal.max_bytes,
                 identities.damage.as_ref(),
             ));
-            let upkeep = Upkeep::start(shared, &identities.directory, &inbox);
+            let maintenance = Maintenance::start(shared, &identities.directory, &inbox);
             let worker = Worker {
                 shared: shared.clone(),
                 me,
                 turns,
                 permits: Vec::new(),
                 status: sender,
-                upkeep,
+                maintenance,
                 identities,
             };
             let failed = shared.failed.clone();
@@ -217,8 +217,8 @@ pub fn start(
     };
     let inbox = AcceptorInbox { idle: Some(Idle::new(shared, status.clone())), ..inbox };
     let handle = AcceptorHandle { inbox, status, _directory: locked_directory };
-    let witness = WitnessTask::new(shared.clone(), me, handle.status.clone());
-    shared.tracker.spawn(witness.run(witness_inbox));
+    let responder = PreVoteTask::new(shared.clone(), me, handle.status.clone());
+    shared.tracker.spawn(responder.run(pre_vote_inbox));
     Ok(handle)
 }
 

@@ -14,12 +14,12 @@ use tokio::sync::{mpsc, watch};
 use tracing::{error, info, warn};
 
 use super::identities::Identities;
-use super::upkeep::Upkeep;
+use super::maintenance::Maintenance;
 use super::{AcceptorStatus, Caller, Turn, state_of, status_of};
 use crate::Shared;
 
 /// The bytes that a segment needs in addition to one batch, for its summary and the record headers.
-const AROUND_BATCH_BYTES: u64 = 4 << 10;
+const SEGMENT_OVERHEAD_BYTES: u64 = 4 << 10;
 
 pub(super) struct Worker {
     pub(super) shared: Arc<Shared>,
@@ -29,7 +29,7 @@ pub(super) struct Worker {
     /// come after `turns`, so that it is dropped later: see [`super::AcceptorInbox::is_idle`].
     pub(super) permits: Vec<OwnedPermit>,
     pub(super) status: watch::Sender<AcceptorStatus>,
-    pub(super) upkeep: Upkeep,
+    pub(super) maintenance: Maintenance,
     pub(super) identities: Identities,
 }
 
@@ -37,7 +37,7 @@ impl Worker {
     /// Handles requests until the queue is closed. Returns an error if the disk fails.
     pub(super) fn run(mut self, mut durable: Durable<Segments>) -> anyhow::Result<()> {
         if let Some(epoch) = durable.acceptor().formed() {
-            self.shared.change_life(|life, own| life.on_stored_epoch(own, epoch));
+            self.shared.update_membership_state(|life, own| life.on_stored_epoch(own, epoch));
         }
         let mut warned_slot = None;
         while let Some((mut turn, permit)) = self.turns.blocking_recv() {
@@ -61,13 +61,13 @@ impl Worker {
             }
             let old_standing = durable.acceptor().standing();
             durable = self.identities.before_turn(&self.shared, durable, &mut turn)?;
-            durable = self.upkeep.look(&self.shared, durable, config.journal.max_bytes)?;
+            durable = self.maintenance.maintain(&self.shared, durable, config.journal.max_bytes)?;
             if turn.is_empty() {
                 self.permits.clear();
                 continue;
             }
             for (_, request) in &turn {
-                self.shared.ring.expect(&request.message);
+                self.shared.ring.observe_request(&request.message);
             }
             let started = std::time::Instant::now();
             self.shared.metrics.begin_journal_turn(started);
@@ -97,7 +97,7 @@ impl Worker {
                     self.shared.send_now(epoch, std::mem::take(&mut out));
                     epoch = response.epoch;
                 }
-                self.release(caller, from, response.reply, &mut out);
+                self.route_reply(caller, from, response.reply, &mut out);
             }
             self.shared.send_now(epoch, out);
         }
@@ -110,7 +110,7 @@ impl Worker {
             Standing::Member(epoch) => {
                 self.shared.ring.event(Event::EpochKnown { epoch });
                 if let Some(formed) = formed {
-                    self.shared.compare_with_file(formed);
+                    self.shared.adopt_epoch(formed);
                 }
             }
             Standing::Stranger(_) if self.identities.damage.is_some() => {}
@@ -129,15 +129,15 @@ impl Worker {
     /// Returns whether this machine is in the table of machines, but has not been promoted to a
     /// voter yet.
     fn waits_for_promotion(&self) -> bool {
-        self.shared.roster().is_some_and(|roster| {
-            roster.table().numbered(roster.own().number).is_some()
-                && !roster.epoch().acceptors.contains_key(&self.me)
+        self.shared.roster().is_some_and(|member_table| {
+            member_table.table().numbered(member_table.own().number).is_some()
+                && !member_table.epoch().acceptors.contains_key(&self.me)
         })
     }
 
     /// Routes a reply whose record is on disk: to its HTTP caller, or into `out` for the network.
-    fn release(&self, caller: Caller, from: NodeId, reply: Reply, out: &mut Vec<Outbound>) {
-        self.note(from, &reply);
+    fn route_reply(&self, caller: Caller, from: NodeId, reply: Reply, out: &mut Vec<Outbound>) {
+        self.record_event(from, &reply);
         reply.tell_learners(|| self.shared.peers.known().learners(), out);
         match caller {
             Caller::Http(caller) => {
@@ -153,7 +153,7 @@ impl Worker {
     }
 
     /// Records the protocol event for `reply` in the event ring.
-    fn note(&self, from: NodeId, reply: &Reply) {
+    fn record_event(&self, from: NodeId, reply: &Reply) {
         let event = match reply {
             Reply::Promise { ballot, .. } => {
                 Event::Promises { ballot: *ballot, proposer: ballot.proposer }
@@ -184,7 +184,7 @@ const TOO_LARGE: &str = "no vote for a batch that does not fit into journal.segm
 ///
 /// Returns the slot and the size in bytes of the last removed batch.
 pub(super) fn drop_too_large(turn: &mut Turn, segment_bytes: u64) -> Option<(Slot, usize)> {
-    let batch_bytes_max = segment_bytes.saturating_sub(AROUND_BATCH_BYTES);
+    let batch_bytes_max = segment_bytes.saturating_sub(SEGMENT_OVERHEAD_BYTES);
     let batch_bytes_max = usize::try_from(batch_bytes_max).unwrap_or(usize::MAX);
     let mut dropped = None;
     turn.retain(|(_, request)| {

@@ -8,7 +8,7 @@ use paxosd_core::types::locks::Mutex;
 use paxosd_survey::FailingLogins;
 
 /// A series of failed logins ends after this long without a failure.
-const GAP: Duration = Duration::from_secs(30);
+const SERIES_GAP: Duration = Duration::from_secs(30);
 
 /// A series is reported from this many failures on. Fewer may be typing errors.
 const SERIES_MIN: u64 = 10;
@@ -26,9 +26,9 @@ impl LoginFailures {
     pub fn add(&self, user: Option<String>, address: Option<IpAddr>, now: Instant) {
         let mut series = self.0.lock();
         let previous_count =
-            series.get(&user).filter(|(_, last)| now - *last < GAP).map(|it| it.0.count);
+            series.get(&user).filter(|(_, last)| now - *last < SERIES_GAP).map(|it| it.0.count);
         if previous_count.is_none() {
-            series.retain(|_, (_, last)| now - *last < GAP);
+            series.retain(|_, (_, last)| now - *last < SERIES_GAP);
         }
         let count = previous_count.unwrap_or(0) + 1;
         series.insert(user.clone(), (FailingLogins { user, count, address }, now));
@@ -39,7 +39,7 @@ impl LoginFailures {
         let series = self.0.lock();
         let long = series
             .values()
-            .filter(|(logins, last)| logins.count >= SERIES_MIN && now - *last < GAP);
+            .filter(|(logins, last)| logins.count >= SERIES_MIN && now - *last < SERIES_GAP);
         long.take(REPORTED_MAX).map(|entry| entry.0.clone()).collect()
     }
 }
@@ -49,15 +49,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_long_series_that_goes_on_is_reported() {
+    fn only_a_long_and_current_series_is_reported() {
         let failures = LoginFailures::default();
         let now = Instant::now();
         for _ in 0..SERIES_MIN {
             assert!(failures.report(now).is_empty());
             failures.add(None, None, now);
         }
-        assert_eq!([now, now + GAP].map(|time| failures.report(time).len()), [1, 0]);
-        failures.add(None, None, now + GAP);
-        assert!(failures.report(now + GAP).is_empty());
+        assert_eq!([now, now + SERIES_GAP].map(|time| failures.report(time).len()), [1, 0]);
+        failures.add(None, None, now + SERIES_GAP);
+        assert!(failures.report(now + SERIES_GAP).is_empty());
     }
 }

@@ -59,7 +59,7 @@ impl NamedFile {
             if kind == io::ErrorKind::IsADirectory {
                 return ReadError::Wrong(self.fault("it is a directory; name a file"));
             }
-            ReadError::Closed(kind, self.about(&format!("cannot read {path}: {error}")))
+            ReadError::Closed(kind, self.with_setting(&format!("cannot read {path}: {error}")))
         })?;
         if let Some(why) = self.content.and_then(|content| content.binary_fault(&self.path, &bytes))
         {
@@ -84,10 +84,10 @@ impl NamedFile {
 
     /// Formats an error message that names the setting and the file, and gives the reason `why`.
     pub(super) fn fault(&self, why: &str) -> String {
-        self.about(&format!("{}: {why}", self.path))
+        self.with_setting(&format!("{}: {why}", self.path))
     }
 
-    fn about(&self, text: &str) -> String {
+    fn with_setting(&self, text: &str) -> String {
         if self.setting.is_empty() { text.to_owned() } else { format!("{}: {text}", self.setting) }
     }
 
@@ -166,7 +166,7 @@ impl TlsFiles {
         let path = &self.chain.path;
         match (fault, issuer_fault(chain, &pem.authorities)) {
             (Some(fault), _) => fault,
-            (None, _) if !is_key_of(key, chain) => other_key(&self.key, &self.chain),
+            (None, _) if !is_key_of(key, chain) => key_mismatch_error(&self.key, &self.chain),
             (None, Some(why)) => format!("tls: {error}: {why} (the certificate is in {path})"),
             (None, None) => format!("tls: {error} (the certificate is in {path})"),
         }
@@ -259,14 +259,14 @@ pub fn showing(
         return Err(fault);
     }
     if !is_key_of(&key_text, &chain_text) {
-        return Err(other_key(key, chain));
+        return Err(key_mismatch_error(key, chain));
     }
     let pem = Pem { own: Some((chain_text, key_text)), ..trusted.pem().clone() };
     Certificates::read(pem).map(Arc::new).map_err(|error| chain.fault(&error.to_string()))
 }
 
 /// Formats the error message for a `key` that does not belong to the certificate in `chain`.
-fn other_key(key: &NamedFile, chain: &NamedFile) -> String {
+fn key_mismatch_error(key: &NamedFile, chain: &NamedFile) -> String {
     key.fault(&format!(
         "the key does not belong to the certificate in {}; copy the two files that were made \
          together",
@@ -281,7 +281,7 @@ fn allowed_peers(Config { tls, .. }: &Config) -> AllowedPeers {
     }
 }
 
-/// Returns the names that the certificate of `node` must contain; see [`checked`].
+/// Returns the names that the certificate of `node` must contain; see [`parse_and_check`].
 fn listed(config: &Config, node: &NodeConfig) -> ListedNode {
     ListedNode { name: node.name.clone(), hosts: [node.host.clone(), own_name(config, node)] }
 }
@@ -306,7 +306,7 @@ pub(super) fn certificates_of(
         return Ok(Some(known));
     }
     let certificates =
-        checked(config, node, pem.clone()).map_err(|error| files.explain(&pem, &error))?;
+        parse_and_check(config, node, pem.clone()).map_err(|error| files.explain(&pem, &error))?;
     Ok(Some(Arc::new(certificates)))
 }
 
@@ -317,7 +317,11 @@ pub(super) fn certificates_of(
 /// - If the configuration does not list the node, its name is not required, but the certificate
 ///   must not belong to another node.
 /// - A machine's certificate needs only the host, if callers have their own CA or their own port.
-fn checked(config: &Config, node: Option<&NodeConfig>, pem: Pem) -> Result<Certificates, TlsError> {
+fn parse_and_check(
+    config: &Config,
+    node: Option<&NodeConfig>,
+    pem: Pem,
+) -> Result<Certificates, TlsError> {
     let certificates = Certificates::read_with(pem, &config.tls.cipher_suites)?;
     if let Some(own) = certificates.own().filter(|own| !allowed_peers(config).include(own)) {
         return Err(TlsError::Refused(format!(
@@ -331,7 +335,8 @@ fn checked(config: &Config, node: Option<&NodeConfig>, pem: Pem) -> Result<Certi
         // it started.
         let listed = config.node(node.id);
         let node = listed.unwrap_or(node);
-        let are_callers_separate = || config.callers.separate || !is_of_callers(&certificates);
+        let are_callers_separate =
+            || config.callers.separate || !is_issued_by_callers_ca(&certificates);
         if listed.is_some() && config.knows_machines_by_host() && are_callers_separate() {
             certificates.check_own(&[&node.host])?;
             if !certificates.own().is_some_and(|own| own.is_of(&node.host)) {
@@ -364,6 +369,6 @@ fn checked(config: &Config, node: Option<&NodeConfig>, pem: Pem) -> Result<Certi
 
 /// Returns whether the callers' CA has issued the node's own certificate. Also `true` if either is
 /// missing.
-fn is_of_callers(certificates: &Certificates) -> bool {
+fn is_issued_by_callers_ca(certificates: &Certificates) -> bool {
     certificates.issuers().zip(certificates.own()).is_none_or(|(ca, own)| ca.issued(own))
 }

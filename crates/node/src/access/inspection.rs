@@ -29,30 +29,30 @@ impl Inspection {
     #[must_use]
     pub fn of(config: &Config, me: Option<&NodeConfig>) -> Self {
         let mut found = Self::default();
-        found.secrets(NamedFile::tokens(config), |text| Tokens::parse(text).err());
-        found.secrets(NamedFile::node_keys(config), |text| NodeKeys::parse(text).err());
-        for node in me.map_or_else(|| owners(config), |me| vec![me]) {
+        found.check_secrets(NamedFile::tokens(config), |text| Tokens::parse(text).err());
+        found.check_secrets(NamedFile::node_keys(config), |text| NodeKeys::parse(text).err());
+        for node in me.map_or_else(|| certificate_owners(config), |me| vec![me]) {
             if let Some(files) = TlsFiles::of(config, &node.name) {
-                found.tls(&files, || certificates_of(config, Some(node), None).err());
+                found.check_tls(&files, || certificates_of(config, Some(node), None).err());
             }
             if let Some(files) = callers::files(config, node) {
-                found.tls(&files, || callers::certificates(config, node, None).err());
+                found.check_tls(&files, || callers::certificates(config, node, None).err());
             }
         }
         found
     }
 
-    fn secrets(&mut self, file: Option<NamedFile>, fault: fn(&str) -> Option<SecretsError>) {
+    fn check_secrets(&mut self, file: Option<NamedFile>, fault: fn(&str) -> Option<SecretsError>) {
         if let Some(file) = file
             && let Some(error) = self.text(&file).and_then(|text| fault(&text))
         {
-            add(&mut self.errors, file.fault(&error.to_string()));
+            push_unique(&mut self.errors, file.fault(&error.to_string()));
         }
     }
 
     /// Checks one set of TLS files. If all of them are readable, `refusal` runs the check that a
     /// node runs at its start. Otherwise only the certificate chain is checked.
-    fn tls(&mut self, files: &TlsFiles, refusal: impl FnOnce() -> Option<String>) {
+    fn check_tls(&mut self, files: &TlsFiles, refusal: impl FnOnce() -> Option<String>) {
         let [authorities, chain, key] =
             [&files.authorities, &files.chain, &files.key].map(|file| self.text(file));
         let has_callers = files.client_authorities.iter().all(|file| self.text(file).is_some());
@@ -63,17 +63,17 @@ impl Inspection {
             chain_fault(&chain, key.as_deref()).map(|why| files.chain.fault(&why))
         };
         if let Some(fault) = fault {
-            return add(&mut self.errors, fault);
+            return push_unique(&mut self.errors, fault);
         }
         if is_not_valid_yet(&chain) {
-            add(&mut self.warnings, files.chain.fault(NOT_VALID_YET));
+            push_unique(&mut self.warnings, files.chain.fault(NOT_VALID_YET));
         }
         if let Some(expiry) = Renewal::due(&Renewal::all(&chain, &authorities.unwrap_or_default()))
         {
             let is_ca = matches!(expiry.position, Position::Ca(_));
             let file = if is_ca { &files.authorities } else { &files.chain };
             let list = if expiry.is_over() { &mut self.errors } else { &mut self.warnings };
-            add(list, file.fault(&expiry_warning(expiry)));
+            push_unique(list, file.fault(&expiry_warning(expiry)));
         }
     }
 
@@ -82,14 +82,16 @@ impl Inspection {
     fn text(&mut self, file: &NamedFile) -> Option<String> {
         match file.text().map(|text| (file.content_fault(&text), text)) {
             Ok((None, text)) => return Some(text),
-            Ok((Some(fault), _)) | Err(ReadError::Wrong(fault)) => add(&mut self.errors, fault),
+            Ok((Some(fault), _)) | Err(ReadError::Wrong(fault)) => {
+                push_unique(&mut self.errors, fault)
+            }
             Err(ReadError::Closed(ErrorKind::NotFound, _)) => {
-                add(&mut self.absent, file.path.clone());
+                push_unique(&mut self.absent, file.path.clone());
             }
             Err(ReadError::Closed(ErrorKind::PermissionDenied, _)) => {
-                add(&mut self.unreadable, file.path.clone());
+                push_unique(&mut self.unreadable, file.path.clone());
             }
-            Err(ReadError::Closed(_, why)) => add(&mut self.warnings, why),
+            Err(ReadError::Closed(_, why)) => push_unique(&mut self.warnings, why),
         }
         None
     }
@@ -100,7 +102,7 @@ impl Inspection {
 /// If all nodes use the same path, as in containers, the local file belongs only to the nodes that
 /// its certificate names. If it names no node, the first node is returned, so that the check
 /// reports the mismatch.
-fn owners(config: &Config) -> Vec<&NodeConfig> {
+fn certificate_owners(config: &Config) -> Vec<&NodeConfig> {
     let all = config.nodes.iter();
     let path = &config.tls.certificate_file;
     if path.is_empty() || path.contains("{name}") || path.contains("{machine}") {
@@ -114,7 +116,7 @@ fn owners(config: &Config) -> Vec<&NodeConfig> {
     if owners.is_empty() { all.take(1).collect() } else { owners }
 }
 
-fn add(list: &mut Vec<String>, text: String) {
+fn push_unique(list: &mut Vec<String>, text: String) {
     if !list.contains(&text) {
         list.push(text);
     }

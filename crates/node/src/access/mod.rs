@@ -41,7 +41,7 @@ pub use self::passwords::{Busy, PASSWORD_BYTES_MAX, Passwords};
 use self::users::Confirmations;
 use super::audit::{self, Origin};
 use super::clock::next_second;
-use super::reload::SETTLE;
+use super::reload::SETTLE_TIME;
 use super::{Shared, own_alias};
 
 const NOT_VALID_YET: &str = "the certificate of this node is not valid yet; compare the clocks";
@@ -55,7 +55,7 @@ pub struct Access {
     /// The certificates of a separate port for callers.
     #[doc(hidden)]
     pub callers_tls: Tls,
-    refusals: RwLock<RefusedFiles>,
+    file_errors: RwLock<FileErrors>,
     refused_calls: Mutex<audit::Refusals>,
     /// Whether the node was started with `api.users`, and so enforces the user table.
     #[doc(hidden)]
@@ -69,7 +69,7 @@ pub struct Access {
 
 /// Why the node has rejected its credential files.
 #[derive(Debug, Default)]
-struct RefusedFiles {
+struct FileErrors {
     /// The error in the files that the running configuration names.
     current: Option<String>,
     /// The error in the files that a changed configuration names, which is not applied yet.
@@ -191,17 +191,17 @@ impl Access {
 
     /// Records why the credential files of a changed configuration cannot be used. `None` clears
     /// the error.
-    pub(super) fn refuse_next(&self, why: Option<String>) {
-        self.refusals.write().next = why;
+    pub(super) fn set_next_error(&self, why: Option<String>) {
+        self.file_errors.write().next = why;
     }
 
-    fn refuse_current(&self, why: Option<String>) {
-        self.refusals.write().current = why;
+    fn set_current_error(&self, why: Option<String>) {
+        self.file_errors.write().current = why;
     }
 
     fn refusal(&self) -> Option<String> {
-        let refusals = self.refusals.read();
-        refusals.current.clone().or_else(|| refusals.next.clone())
+        let file_errors = self.file_errors.read();
+        file_errors.current.clone().or_else(|| file_errors.next.clone())
     }
 
     /// Sets the permissions of nodes that the configuration does not list. They depend on gossip,
@@ -247,14 +247,14 @@ pub(super) fn start(shared: &Arc<Shared>, admitted: watch::Receiver<Admitted>) {
     let stop = shared.stop.clone();
     shared.tracker.spawn(async move {
         let _guard = node.failed.on_panic("watcher of the tokens");
-        stop.run_until_cancelled(follow(&node, admitted)).await;
+        stop.run_until_cancelled(watch_files(&node, admitted)).await;
         node.access.refused_calls().flush();
     });
 }
 
 /// Reads the credential files every second, applies changes, and logs errors and certificates that
 /// expire soon.
-async fn follow(shared: &Shared, mut admitted: watch::Receiver<Admitted>) {
+async fn watch_files(shared: &Shared, mut admitted: watch::Receiver<Admitted>) {
     let mut changes = shared.config_changes();
     let mut last_error = None;
     let mut logged_error = None;
@@ -283,10 +283,11 @@ async fn follow(shared: &Shared, mut admitted: watch::Receiver<Admitted>) {
         match tokio::task::spawn_blocking(move || read_again(&config, Some(&me), known)).await {
             // A half-written token or key file can be valid too, so read a changed file twice.
             Ok(Ok(found))
-                if is_edited(&in_use, &found.guard) && last_read.as_ref() != Some(&found.guard) =>
+                if have_secrets_changed(&in_use, &found.guard)
+                    && last_read.as_ref() != Some(&found.guard) =>
             {
                 unsettled = Some(found.guard);
-                tokio::time::sleep(SETTLE).await;
+                tokio::time::sleep(SETTLE_TIME).await;
                 continue;
             }
             Ok(Ok(mut found)) => {
@@ -294,7 +295,7 @@ async fn follow(shared: &Shared, mut admitted: watch::Receiver<Admitted>) {
                 let [old, new] =
                     [&*in_use, &found.guard].map(|guard| guard.tokens.as_ref().unwrap_or(&none));
                 for (name, how) in new.changes_since(old) {
-                    audit::rights_changed(name, how);
+                    audit::permissions_changed(name, how);
                 }
                 found.guard.unlisted = unlisted;
                 last_error = None;
@@ -316,7 +317,7 @@ async fn follow(shared: &Shared, mut admitted: watch::Receiver<Admitted>) {
             // The runtime is shutting down.
             Err(_) => return,
         }
-        shared.access.refuse_current(logged_error.clone());
+        shared.access.set_current_error(logged_error.clone());
         let is_refused = shared.access.refusal().is_some();
         shared.metrics.gauges().credentials_refused.set(i64::from(is_refused));
         // The text changes only once a day, so the warning is logged once a day.
@@ -335,18 +336,18 @@ async fn follow(shared: &Shared, mut admitted: watch::Receiver<Admitted>) {
             () = next_second() => {}
             ended = changes.changed() => if ended.is_err() { return },
             Ok(()) = admitted.changed() => {}
-            () = until_enabled(shared.access.guards()), if !in_use.are_users_enabled() => {}
+            () = until_users_enabled(shared.access.guards()), if !in_use.are_users_enabled() => {}
         }
     }
 }
 
-async fn until_enabled(mut guards: watch::Receiver<Arc<Guard>>) {
+async fn until_users_enabled(mut guards: watch::Receiver<Arc<Guard>>) {
     guards.wait_for(|guard| guard.are_users_enabled()).await.ok();
 }
 
 /// Returns whether the tokens or the node keys differ between `old` and `new`. A file that only one
 /// of the guards has does not count.
-fn is_edited(old: &Guard, new: &Guard) -> bool {
+fn have_secrets_changed(old: &Guard, new: &Guard) -> bool {
     matches!((&old.tokens, &new.tokens), (Some(old), Some(new)) if old != new)
         || matches!((&old.keys, &new.keys), (Some(old), Some(new)) if old != new)
 }

@@ -35,11 +35,11 @@ pub(super) async fn update(shared: &Shared) {
         if let [Some(peers), Some(callers)] = shared.access.certificates()
             && descends_from(&callers.pem().authorities, &peers.pem().authorities)
         {
-            found.extend(by_certificate(&guard, &peers));
+            found.extend(certificate_opening(&guard, &peers));
         }
-        let exposed = shared.roster().and_then(|roster| roster.table().exposed_key);
+        let exposed = shared.roster().and_then(|member_table| member_table.table().exposed_key);
         found.extend(
-            spawn_blocking(move || by_key(&config, &guard, exposed)).await.unwrap_or_default(),
+            spawn_blocking(move || key_opening(&config, &guard, exposed)).await.unwrap_or_default(),
         );
     }
     let before = shared.access.openings.send_replace(found.clone());
@@ -50,7 +50,7 @@ pub(super) async fn update(shared: &Shared) {
 
 /// Returns an opening if a caller's certificate could also satisfy the peer port. Call this only if
 /// both ports trust the same CA.
-fn by_certificate(guard: &Guard, peers: &Certificates) -> Option<Opening> {
+fn certificate_opening(guard: &Guard, peers: &Certificates) -> Option<Opening> {
     let allowed = &guard.peers;
     let hosts = || guard.hosts.iter().map(String::as_str).chain(["localhost", "127.0.0.1"]);
     let is_of_machine = |name: &String| hosts().any(|host| host.eq_ignore_ascii_case(name));
@@ -84,7 +84,7 @@ fn by_certificate(guard: &Guard, peers: &Certificates) -> Option<Opening> {
 
 /// Returns an opening if the nodes' key is easy to guess, or may be known outside the cluster.
 /// `exposed` is the fingerprint of a key that may have leaked.
-fn by_key(config: &Config, guard: &Guard, exposed: Option<u32>) -> Option<Opening> {
+fn key_opening(config: &Config, guard: &Guard, exposed: Option<u32>) -> Option<Opening> {
     let read_marker =
         |file: &str| fs::read_to_string(guessable_key_file(file.as_ref())).unwrap_or_default();
     let whom = if !read_marker(&config.tls.ca_file).is_empty()

@@ -39,9 +39,9 @@ const REMEMBERED_MAX: usize = 1024;
 const REFUSED_MAX: usize = 16_384;
 
 /// After a wrong password, the next check is delayed by this multiple of the time that the check
-/// took, but at most by [`REST_MAX`]. This slows down guessing.
-const REST_FACTOR: u32 = 4;
-const REST_MAX: Duration = Duration::from_millis(300);
+/// took, but at most by [`PAUSE_MAX`]. This slows down guessing.
+const PAUSE_FACTOR: u32 = 4;
+const PAUSE_MAX: Duration = Duration::from_millis(300);
 
 /// The error when too many logins are waiting, or the node is stopping.
 #[derive(Debug, PartialEq, Eq)]
@@ -52,7 +52,7 @@ pub struct Busy;
 pub struct Passwords {
     /// Held while bcrypt runs. After a wrong password, the value is the time at which the next
     /// check may begin.
-    turn: Arc<Mutex<Option<Instant>>>,
+    bcrypt_lock: Arc<Mutex<Option<Instant>>>,
     queues: [Queue; QUEUES],
     /// The digests of the logins that bcrypt has refused. Only these skip the queue, so a new guess
     /// always waits. The user name is part of the digest: otherwise all unknown users would share
@@ -62,7 +62,7 @@ pub struct Passwords {
 
 #[derive(Debug)]
 struct Queue {
-    places: Semaphore,
+    permits: Semaphore,
     /// The digests of correct logins. Only the login at the head of the queue may consult them, so
     /// the cache does not make guessing faster.
     correct: Arc<Mutex<BTreeSet<TokenHash>>>,
@@ -70,7 +70,7 @@ struct Queue {
 
 impl Default for Queue {
     fn default() -> Self {
-        Self { places: Semaphore::new(WAITING_MAX), correct: Arc::default() }
+        Self { permits: Semaphore::new(WAITING_MAX), correct: Arc::default() }
     }
 }
 
@@ -80,9 +80,9 @@ impl Passwords {
     /// # Errors
     /// When the node stops.
     pub async fn hash(&self, password: String) -> Result<Bytes, Busy> {
-        let turn = self.turn.clone().lock_owned().await;
+        let bcrypt_lock = self.bcrypt_lock.clone().lock_owned().await;
         let hashed = spawn_blocking(move || {
-            let _turn = turn;
+            let _bcrypt_lock = bcrypt_lock;
             bcrypt_of(password.as_bytes())
         });
         hashed.await.map_err(|_| Busy)
@@ -109,16 +109,16 @@ impl Passwords {
             return Ok(false);
         }
         let queue = self.queues.get(usize::from(number) % QUEUES).ok_or(Busy)?;
-        let _permit = queue.places.try_acquire().map_err(|_| Busy)?;
+        let _permit = queue.permits.try_acquire().map_err(|_| Busy)?;
         let mut correct = queue.correct.clone().lock_owned().await;
-        let turn = self.turn.clone();
+        let bcrypt_lock = self.bcrypt_lock.clone();
         if correct.contains(&digest) || refused.lock().contains(&digest) {
             return Ok(correct.contains(&digest));
         }
         // The closure owns the queue's lock, so the check blocks the queue even if its caller
         // disconnects.
         let checked = spawn_blocking(move || {
-            let mut paused_until = turn.blocking_lock();
+            let mut paused_until = bcrypt_lock.blocking_lock();
             if let Some(end) = *paused_until {
                 thread::sleep(end.saturating_duration_since(Instant::now()));
             }
@@ -127,7 +127,7 @@ impl Passwords {
                 std::hint::black_box(bcrypt_of(&password));
                 false
             });
-            let pause = (begun.elapsed() * REST_FACTOR).min(REST_MAX);
+            let pause = (begun.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX);
             *paused_until = (!is_correct).then(|| Instant::now() + pause);
             if is_correct {
                 remember(&mut correct, digest, REMEMBERED_MAX);
@@ -183,9 +183,9 @@ mod tests {
         let passwords = Passwords::default();
         let stored = bcrypt_of(b"right");
         assert_eq!(passwords.is_correct("ann", "wrong", stored.clone()).await, Ok(false));
-        let end = passwords.turn.lock().await.unwrap();
+        let end = passwords.bcrypt_lock.lock().await.unwrap();
         assert_eq!(passwords.is_correct("ann", "right", stored).await, Ok(true));
-        assert!(Instant::now() >= end && passwords.turn.lock().await.is_none());
+        assert!(Instant::now() >= end && passwords.bcrypt_lock.lock().await.is_none());
     }
 
     #[test]
@@ -197,7 +197,7 @@ mod tests {
     #[tokio::test]
     async fn a_flood_under_one_name_fills_only_its_own_queue() {
         let passwords = Passwords::default();
-        let _turn = passwords.turn.lock().await;
+        let _bcrypt_lock = passwords.bcrypt_lock.lock().await;
         let login = |name| Box::pin(passwords.is_correct(name, "", Bytes::new()));
         let mut flood: Vec<_> = (0..WAITING_MAX).map(|_| login("ann")).collect();
         assert!(flood.iter_mut().all(|attempt| attempt.now_or_never().is_none()));
@@ -208,7 +208,7 @@ mod tests {
     async fn only_the_same_refused_login_skips_the_queue() {
         let passwords = Passwords::default();
         assert_eq!(passwords.is_correct("ann", "old", Bytes::new()).await, Ok(false));
-        let _turn = passwords.turn.lock().await;
+        let _bcrypt_lock = passwords.bcrypt_lock.lock().await;
         let at_once = |name, password, stored| {
             passwords.is_correct(name, password, Bytes::from_static(stored)).now_or_never()
         };

@@ -60,14 +60,14 @@ fn describe(request: &Request, audits_writes: bool) -> Option<(&'static str, Str
             describe(request, audits_writes)
         }
         Request::Txn(txn) | Request::LargeTxn(_, txn) if deletes_range(txn) => {
-            Some(("delete_range", writes_of(txn)))
+            Some(("delete_range", describe_writes(txn)))
         }
         Request::Txn(txn) | Request::LargeTxn(_, txn) => {
-            audits_writes.then(|| ("write", writes_of(txn)))
+            audits_writes.then(|| ("write", describe_writes(txn)))
         }
         Request::Compact(to) => Some(("compact", format!("before revision {to}"))),
         Request::Raise(above) => Some(("compact", format!("all, to go on above revision {above}"))),
-        Request::Users(edit) => Some(("change_rights", edit_of(edit)?)),
+        Request::Users(edit) => Some(("change_rights", describe_edit(edit)?)),
         Request::Grant(_) => write("grant a lease"),
         Request::Revoke(_) => write("revoke a lease"),
         Request::Renew(_)
@@ -87,30 +87,30 @@ fn deletes_range(txn: &Txn) -> bool {
     })
 }
 
-fn writes_of(txn: &Txn) -> String {
+fn describe_writes(txn: &Txn) -> String {
     let [then, or_else] = [&txn.then, &txn.or_else]
-        .map(|branch| branch.iter().filter_map(write_of).collect::<Vec<_>>().join(", "));
+        .map(|branch| branch.iter().filter_map(describe_write).collect::<Vec<_>>().join(", "));
     if txn.compares.is_empty() { then } else { format!("then ({then}) else ({or_else})") }
 }
 
-fn write_of(op: &Op) -> Option<String> {
+fn describe_write(op: &Op) -> Option<String> {
     Some(match op {
         Op::Range(_) => return None,
-        Op::Txn(txn) => writes_of(txn),
+        Op::Txn(txn) => describe_writes(txn),
         Op::Put(put) => format!("put {}", quoted(&put.key)),
         Op::Delete(delete) => format!("delete {}", range_of(&delete.keys)),
     })
 }
 
 /// Describes an edit of the users or roles. Returns `None` for logins, which are not audited here.
-fn edit_of(edit: &Edit) -> Option<String> {
+fn describe_edit(edit: &Edit) -> Option<String> {
     let user = |name: &String| format!("user {}", quoted(name.as_bytes()));
     let role = |name: &String| format!("role {}", quoted(name.as_bytes()));
     Some(match edit {
         Edit::Enable(true) => "enable users".to_owned(),
         Edit::Enable(false) => "disable users".to_owned(),
         Edit::AddUser(name, _) => format!("add {}", user(name)),
-        Edit::AddCaller(name, _, role) => format!("add {} to {}", user(name), rights_of(role)),
+        Edit::AddCaller(name, _, role) => format!("add {} to {}", user(name), describe_role(role)),
         Edit::DeleteUser(name) => format!("delete {}", user(name)),
         Edit::SetPassword(name, _) => format!("change the password of {}", user(name)),
         Edit::Rotate(name, Some(_)) => format!("give a second token to {}", user(name)),
@@ -120,14 +120,14 @@ fn edit_of(edit: &Edit) -> Option<String> {
         Edit::AddRole(name) => format!("add {}", role(name)),
         Edit::DeleteRole(name) => format!("delete {}", role(name)),
         Edit::Permit(name, permission) => {
-            format!("let {} {}", role(name), permission_of(permission))
+            format!("let {} {}", role(name), describe_permission(permission))
         }
         Edit::Forbid(name, keys) => format!("take {} from {}", range_of(keys), role(name)),
         Edit::LogIn { .. } | Edit::ForgetLogins | _ => return None,
     })
 }
 
-fn rights_of(Role { permissions, powers, .. }: &Role) -> String {
+fn describe_role(Role { permissions, powers, .. }: &Role) -> String {
     const SHOWN: usize = 8;
     let powers = [
         (powers.administer, "administer"),
@@ -136,11 +136,11 @@ fn rights_of(Role { permissions, powers, .. }: &Role) -> String {
     ];
     let powers = powers.into_iter().filter(|(has, _)| *has).map(|(_, name)| name.to_owned());
     let more = (permissions.len() > SHOWN).then(|| "and more".to_owned());
-    let keys = permissions.iter().take(SHOWN).map(permission_of);
+    let keys = permissions.iter().take(SHOWN).map(describe_permission);
     powers.chain(keys).chain(more).collect::<Vec<_>>().join(", ")
 }
 
-fn permission_of(permission: &Permission) -> String {
+fn describe_permission(permission: &Permission) -> String {
     let actions = [permission.may_read.then_some("read"), permission.may_write.then_some("write")];
     let actions = actions.into_iter().flatten().collect::<Vec<_>>().join(" and ");
     format!("{actions} {}", range_of(&permission.keys))

@@ -121,7 +121,7 @@ impl Drop for Line {
 }
 
 /// Logs that an edit of the token file has changed the permissions of the caller `name`.
-pub(super) fn rights_changed(name: &str, how: &str) {
+pub(super) fn permissions_changed(name: &str, how: &str) {
     let caller = "(the file of tokens)";
     let detail = format!("{how} {name}");
     info!(target: TARGET, caller, action = "change_rights", outcome = "done", detail, "audit");

@@ -24,7 +24,7 @@ pub(crate) struct Refusals {
     since: Option<Instant>,
     counts: BTreeMap<(String, Option<IpAddr>), u64>,
     /// The refusals of all callers beyond the first [`CALLERS_MAX`].
-    of_others: u64,
+    other_callers_count: u64,
 }
 
 impl Refusals {
@@ -33,7 +33,7 @@ impl Refusals {
         self.since.get_or_insert_with(Instant::now);
         let caller = (origin.name().to_owned(), origin.address);
         if self.counts.len() >= CALLERS_MAX && !self.counts.contains_key(&caller) {
-            self.of_others += 1;
+            self.other_callers_count += 1;
             return false;
         }
         let count = self.counts.entry(caller).or_default();
@@ -48,9 +48,9 @@ impl Refusals {
 
     /// Logs how many refusals were not logged individually, and ends the period.
     pub(crate) fn flush(&mut self) {
-        let Self { counts, of_others, .. } = std::mem::take(self);
+        let Self { counts, other_callers_count, .. } = std::mem::take(self);
         let unlogged = counts.into_iter().map(|(who, all)| (who, all.saturating_sub(LINES_MAX)));
-        let others = (("(others)".to_owned(), None), of_others);
+        let others = (("(others)".to_owned(), None), other_callers_count);
         for ((caller, address), more) in unlogged.chain([others]).filter(|(_, more)| *more > 0) {
             let address = address.map(field::display);
             let action = "call";
@@ -75,6 +75,6 @@ mod tests {
             refusals.add(&Origin { object: None, caller, address, method: Method::GET, route: "/" })
         });
         assert_eq!((logged.count(), refusals.counts.len()), (250, CALLERS_MAX));
-        assert_eq!(refusals.counts.values().sum::<u64>() + refusals.of_others, 10_000);
+        assert_eq!(refusals.counts.values().sum::<u64>() + refusals.other_callers_count, 10_000);
     }
 }

@@ -10,16 +10,16 @@ use paxosd_core::types::{CommandId, Pass, Revision};
 use paxosd_http::access::Admission;
 use tokio::time::{Instant, timeout_at};
 
-use super::kv::{may_lift, post_to};
+use super::kv::{needs_higher_limits, post_to};
 use super::search::search;
 use super::sizes::check_change;
-use super::{CallError, KvClient, Rejection, Rights};
+use super::{CallError, KvClient, Permissions, Rejection};
 use crate::Break;
 use crate::audit::{Line, refused_by_change};
 use crate::gateway::{Call, WriteReply};
 
 /// Caps the time that a write waits for a leader, so that computing the deadline cannot overflow.
-const DAY: Duration = Duration::from_secs(24 * 3600);
+const WAIT_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// A change that was applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -77,10 +77,10 @@ impl KvClient {
         timeout: Duration,
     ) -> Result<Changed, CallError> {
         let mut permissions = self.rights(caller);
-        check_rights(&mut permissions, &change, wanted.as_deref()).await?;
+        check_permissions(&mut permissions, &change, wanted.as_deref()).await?;
         let config = self.shared.config();
         let limits = config.txn_limits();
-        change = within(limits, change).map_err(CallError::Refused)?;
+        change = apply_txn_limits(limits, change).map_err(CallError::Refused)?;
         let extras = wanted.as_ref().map(|it| &it.extras);
         let line = Line::of_change(&change, extras, config.api.audit_writes);
         let else_appends = extras.is_some_and(|extras| !extras.or_else.is_empty());
@@ -91,13 +91,14 @@ impl KvClient {
                 if let Some(wanted) = &wanted {
                     sent = wanted.extras.clone().around(sent);
                 }
-                let if_unknown = why_unknown(&sent);
+                let if_unsupported = rejection_if_unsupported(&sent);
                 let request = encoded(sent);
                 let changed =
-                    self.submit(request.clone(), permissions.pass(), if_unknown, timeout).await;
+                    self.submit(request.clone(), permissions.pass(), if_unsupported, timeout).await;
                 // A refused transaction has changed nothing, so it is safe to send it again.
-                let needs_large_txn = !is_large && may_lift(limits, changed.as_ref().err());
-                let format_too_old = lacks_format(changed.as_ref().err());
+                let needs_large_txn =
+                    !is_large && needs_higher_limits(limits, changed.as_ref().err());
+                let format_too_old = are_extras_unsupported(changed.as_ref().err());
                 let drops_extras =
                     wanted.take_if(|wanted| format_too_old && wanted.is_optional).is_some();
                 if !needs_large_txn
@@ -106,11 +107,11 @@ impl KvClient {
                 {
                     return changed;
                 }
-                change = unwrapped(decoded(request));
+                change = strip_wrappers(decoded(request));
                 if needs_large_txn && let Change::Txn(txn) = change {
                     change = Change::LargeTxn(limits, txn);
                 }
-                check_rights(&mut permissions, &change, wanted.as_deref()).await?;
+                check_permissions(&mut permissions, &change, wanted.as_deref()).await?;
             }
         }
         .await;
@@ -139,20 +140,20 @@ impl KvClient {
 
     /// Submits an encoded request through the gateway, and waits for its result.
     ///
-    /// `if_unknown` is the error to report if the learners refuse the request as malformed, which
-    /// means that the format version in force does not include it.
+    /// `if_unsupported` is the error to report if the learners refuse the request as malformed,
+    /// which means that the format version in force does not include it.
     async fn submit(
         &self,
         request: Bytes,
         pass: Option<Pass>,
-        if_unknown: Option<Rejection>,
+        if_unsupported: Option<Rejection>,
         timeout: Duration,
     ) -> Result<Changed, CallError> {
         check_change(&self.shared.config(), &request)?;
         let mut remaining = timeout;
-        let deadline = Instant::now() + timeout.min(DAY);
+        let deadline = Instant::now() + timeout.min(WAIT_MAX);
         let WriteReply { id, answer } = loop {
-            if self.waits() {
+            if self.should_wait_for_leader() {
                 Box::pin(timeout_at(deadline, self.shared.wait_out_break())).await.ok();
                 remaining = deadline - Instant::now();
             }
@@ -162,12 +163,15 @@ impl KvClient {
             let reply = self.gateway.ask(call).await.ok_or(CallError::Stopping)??;
             // Retry if the gateway refused the write because the node was cut off just after the
             // check above.
-            if !is_not_applied(&reply) || !self.waits() || Instant::now() >= deadline {
+            if !is_not_applied(&reply)
+                || !self.should_wait_for_leader()
+                || Instant::now() >= deadline
+            {
                 break reply;
             }
         };
         let result = answer.ok_or(CallError::Stopping)?;
-        if let Some(why) = if_unknown
+        if let Some(why) = if_unsupported
             && result.outcome == Outcome::KeysRefused(Refusal::Malformed)
         {
             return Err(CallError::NotApplied { id, why });
@@ -175,12 +179,12 @@ impl KvClient {
         let Outcome::Keys { before, after } = result.outcome else {
             return Err(CallError::not_written(&self.shared, id, result.outcome, result.reason));
         };
-        self.feed.on_answer(after);
+        self.feed.record_returned(after);
         let mut answer = Answer::decode(result.keys).ok();
-        // The futures of `fetch_answer` are boxed, so that they do not enlarge the future of every
+        // The futures of `fetch_result` are boxed, so that they do not enlarge the future of every
         // write.
         match &mut answer {
-            None => answer = Box::pin(self.fetch_answer(request, before, timeout)).await,
+            None => answer = Box::pin(self.fetch_result(request, before, timeout)).await,
             Some(Answer::WithReceipt(receipt, results)) => {
                 if receipt.is_repeat {
                     self.shared.metrics.repeated_change();
@@ -196,7 +200,7 @@ impl KvClient {
                         branch = Change::LargeTxn(limits, txn);
                     }
                     let branch = encoded(branch);
-                    let fetched = Box::pin(self.fetch_answer(branch, before, timeout)).await;
+                    let fetched = Box::pin(self.fetch_result(branch, before, timeout)).await;
                     *results = fetched.and_then(|answer| answer.of_branch(receipt.succeeded));
                 }
             }
@@ -206,7 +210,7 @@ impl KvClient {
             // A renewal responder may have sent this result, and it knows only the revision before
             // the slot that its learner is still applying. Report the newest revision that this
             // node has returned instead.
-            let newest = self.feed.answered();
+            let newest = self.feed.highest_returned();
             return Ok(Changed { answer, before: newest, after: newest });
         }
         Ok(Changed { answer, before, after })
@@ -214,14 +218,14 @@ impl KvClient {
 
     /// Returns whether a write should wait for a leader now, because the gateway would refuse it
     /// during a short break. Before the first leader is seen, the gateway queues writes itself.
-    fn waits(&self) -> bool {
+    fn should_wait_for_leader(&self) -> bool {
         let is_short = || self.is_cut_off() && !self.shared.is_in_break(Break::Long);
-        self.is_patient && is_short() && self.shared.leader_seen().is_some()
+        self.waits_for_leader && is_short() && self.shared.leader_seen().is_some()
     }
 
     /// Fetches from a learner the result of an encoded request that was applied after the revision
     /// `before`. This is needed when the result is too long for the learner's notice.
-    async fn fetch_answer(
+    async fn fetch_result(
         &self,
         request: Bytes,
         before: Revision,
@@ -239,8 +243,8 @@ impl KvClient {
 }
 
 /// Checks that the caller may make `change` and its extras. Repeat this before each attempt.
-async fn check_rights(
-    permissions: &mut Rights<'_>,
+async fn check_permissions(
+    permissions: &mut Permissions<'_>,
     change: &Change,
     wanted: Option<&WantedExtras>,
 ) -> Result<(), CallError> {
@@ -262,7 +266,7 @@ async fn check_rights(
 /// Validates `change` against `limits`. A transaction is turned into a `LargeTxn`, which carries
 /// the limits, only if it exceeds the default ones, because older learners cannot decode a
 /// `LargeTxn`.
-fn within(limits: TxnLimits, change: Change) -> Result<Change, Refusal> {
+fn apply_txn_limits(limits: TxnLimits, change: Change) -> Result<Change, Refusal> {
     let Change::Txn(txn) = change else { return change.check().map(|()| change) };
     txn.check_within(limits)?;
     let is_large = limits.may_lift(Refusal::TooManyOperations) && txn.check().is_err();
@@ -271,9 +275,9 @@ fn within(limits: TxnLimits, change: Change) -> Result<Change, Refusal> {
 
 /// Returns the error to report if learners refuse `change` as malformed because it needs a newer
 /// format version. Returns `None` if every learner can decode it.
-fn why_unknown(change: &Change) -> Option<Rejection> {
+fn rejection_if_unsupported(change: &Change) -> Option<Rejection> {
     if let Change::Within(_, inner) = change {
-        why_unknown(inner).or(Some(Rejection::NoPrefixes))
+        rejection_if_unsupported(inner).or(Some(Rejection::NoPrefixes))
     } else if let Change::WithExtras(..) = change {
         Some(Rejection::NoExtras)
     } else {
@@ -285,7 +289,7 @@ fn is_not_applied(reply: &WriteReply) -> bool {
     reply.answer.as_ref().is_some_and(|result| result.outcome == Outcome::NotApplied)
 }
 
-const fn lacks_format(error: Option<&CallError>) -> bool {
+const fn are_extras_unsupported(error: Option<&CallError>) -> bool {
     matches!(error, Some(CallError::NotApplied { why: Rejection::NoExtras, .. }))
 }
 
@@ -302,9 +306,9 @@ fn decoded(request: Bytes) -> Change {
 }
 
 /// Removes the wrappers that this node has added around the caller's request.
-fn unwrapped(sent: Change) -> Change {
+fn strip_wrappers(sent: Change) -> Change {
     if let Change::Within(_, inner) | Change::WithExtras(_, inner) = sent {
-        unwrapped(*inner)
+        strip_wrappers(*inner)
     } else {
         sent
     }

@@ -14,10 +14,10 @@ use paxosd_http::access::{Admission, hashes_refused};
 use tokio::time::timeout;
 
 use super::learners::{GRACE, post};
-use super::messages::STREAM;
-use super::search::{Miss, Tried, Unanswered, address_of, search, served_if};
+use super::messages::STREAM_DURATION_MAX;
+use super::search::{AttemptError, AttemptResult, SearchFailure, address_of, search, served_if};
 use super::sizes::check_lookup;
-use super::{CallError, Feed, LearnerClient, Rights, confirm_users_patiently};
+use super::{CallError, Feed, LearnerClient, Permissions, confirm_users_patiently};
 use crate::Shared;
 use crate::audit::refused_by_lookup;
 use crate::gateway::GatewayHandle;
@@ -30,7 +30,7 @@ pub(super) const MESSAGE_BYTES_MAX: usize = 96 << 20;
 
 /// The outcome of one attempt to read keys. An error of the store counts as a result too, and ends
 /// the search for a learner.
-pub(super) type Found<T> = Tried<Result<T, CallError>, String>;
+pub(super) type Found<T> = AttemptResult<Result<T, CallError>, String>;
 
 /// Changes, reads and watches keys for the callers of a client node.
 #[derive(Debug, Clone)]
@@ -40,7 +40,7 @@ pub struct KvClient {
     pub(super) learners: LearnerClient,
     pub(super) feed: Feed,
     /// Whether calls wait for a leader during a short break, instead of failing at once.
-    pub(super) is_patient: bool,
+    pub(super) waits_for_leader: bool,
 }
 
 impl KvClient {
@@ -48,7 +48,7 @@ impl KvClient {
     #[must_use]
     pub fn new(shared: Arc<Shared>, gateway: GatewayHandle, feed: Feed) -> Self {
         let learners = LearnerClient::new(shared.clone(), gateway.clone());
-        Self { shared, gateway, learners, feed, is_patient: false }
+        Self { shared, gateway, learners, feed, waits_for_leader: false }
     }
 
     /// Returns a client whose calls wait for a leader during a short break, instead of failing at
@@ -56,15 +56,15 @@ impl KvClient {
     #[doc(hidden)]
     #[must_use]
     pub fn patient(self) -> Self {
-        Self { is_patient: true, ..self }
+        Self { waits_for_leader: true, ..self }
     }
 
     /// Returns the permissions of `caller`, for use during one request.
     #[doc(hidden)]
     #[must_use]
-    pub fn rights<'a>(&'a self, caller: &'a Admission) -> Rights<'a> {
-        let mut rights = Rights::of(&self.shared, caller);
-        rights.is_patient = self.is_patient;
+    pub fn rights<'a>(&'a self, caller: &'a Admission) -> Permissions<'a> {
+        let mut rights = Permissions::of(&self.shared, caller);
+        rights.waits_for_leader = self.waits_for_leader;
         rights
     }
 
@@ -72,7 +72,7 @@ impl KvClient {
     #[doc(hidden)]
     pub async fn confirm_users(&self) -> Result<(), CallError> {
         let options = (None, self.shared.client_timeout());
-        confirm_users_patiently(&self.shared, options, self.is_patient).await
+        confirm_users_patiently(&self.shared, options, self.waits_for_leader).await
     }
 
     /// See [`Shared::is_cut_off`].
@@ -138,9 +138,9 @@ impl KvClient {
             if let Lookup::Txn(txn) = lookup {
                 txn.check_within(limits).map_err(CallError::Refused)?;
             }
-            let read = self.read(is_linearizable || permissions.is_renewed(), has_keys, timeout);
+            let read = self.read(is_linearizable || permissions.is_refreshed(), has_keys, timeout);
             let found = self.find(&request.clone().with_pass(permissions.pass()), read).await;
-            if may_lift(limits, found.as_ref().err())
+            if needs_higher_limits(limits, found.as_ref().err())
                 && let Lookup::Txn(txn) = request
             {
                 request = Lookup::LargeTxn(limits, txn);
@@ -165,7 +165,7 @@ impl KvClient {
         timeout: Duration,
     ) -> Result<Revision, CallError> {
         let found = self.find(&Lookup::Size, self.read(is_linearizable, false, timeout)).await?;
-        Ok(if is_linearizable { found.revision } else { self.feed.answered() })
+        Ok(if is_linearizable { found.revision } else { self.feed.highest_returned() })
     }
 
     /// Returns the options for a read that may use any route. A stale read that `has_keys` must see
@@ -173,9 +173,9 @@ impl KvClient {
     pub(super) fn read(&self, is_linearizable: bool, has_keys: bool, timeout: Duration) -> Read {
         let mut read =
             Read::new(&[Route::Link, Route::Local, Route::Http], is_linearizable, timeout);
-        read.is_patient = self.is_patient && is_linearizable;
+        read.is_patient = self.waits_for_leader && is_linearizable;
         if has_keys && !is_linearizable {
-            read.floor = self.feed.answered();
+            read.floor = self.feed.highest_returned();
         }
         read
     }
@@ -189,12 +189,12 @@ impl KvClient {
         let ask = |attempt: Attempt| async move {
             match attempt.route {
                 Route::Link => self.find_over_link(attempt, lookup, body, read).await,
-                Route::Local => Box::pin(self.find_here(attempt, lookup.clone(), read)).await,
+                Route::Local => Box::pin(self.find_locally(attempt, lookup.clone(), read)).await,
                 Route::Http => Box::pin(self.find_over_http(attempt, body, read)).await,
             }
         };
         let found = search(&self.shared, read, ask).await.map_err(lookup_failed)??;
-        self.feed.on_answer(found.revision);
+        self.feed.record_returned(found.revision);
         Ok(found)
     }
 
@@ -211,7 +211,12 @@ impl KvClient {
             .map(decoded)
     }
 
-    async fn find_here(&self, attempt: Attempt, lookup: Lookup, read: Read) -> Found<LookupResult> {
+    async fn find_locally(
+        &self,
+        attempt: Attempt,
+        lookup: Lookup,
+        read: Read,
+    ) -> Found<LookupResult> {
         let (learner, store) = self.learners.local_store(attempt, read.is_linearizable).await?;
         let revision = store.revision();
         let found = learner.read_blocking(read.timeout, move || store.look_up(&lookup)).await;
@@ -249,7 +254,7 @@ impl KvClient {
         let ask = |Attempt { learner, .. }| async move {
             let to = address_of(&self.shared, learner)?;
             let request = post(&Bytes::new());
-            let response = self.shared.http.proxy(&to, path, request, STREAM).await?;
+            let response = self.shared.http.proxy(&to, path, request, STREAM_DURATION_MAX).await?;
             let is_refused = response.status() == StatusCode::FORBIDDEN && !caller.may_have_hashes;
             served_if(response.status() == StatusCode::OK || is_refused, response)
         };
@@ -271,23 +276,23 @@ pub(super) async fn post_to(
     attempt: Attempt,
     path: &str,
     body: &Bytes,
-) -> Result<Bytes, Miss<String>> {
+) -> Result<Bytes, AttemptError<String>> {
     let to = address_of(shared, attempt.learner)?;
     let http = shared.http.clone().reading(MESSAGE_BYTES_MAX);
     let reply = http.call(&to, path, post(body), attempt.timeout + GRACE).await?;
     if reply.status != StatusCode::OK {
-        return Err(Miss::Declined(reason(&reply.body)));
+        return Err(AttemptError::Declined(reason(&reply.body)));
     }
     Ok(reply.body)
 }
 
-pub(super) fn lookup_failed(Unanswered { error, last, .. }: Unanswered<String>) -> CallError {
+pub(super) fn lookup_failed(SearchFailure { error, last, .. }: SearchFailure<String>) -> CallError {
     error.unwrap_or(CallError::LookupFailed(last))
 }
 
 /// Returns whether `error` is a refusal that the higher `limits` would avoid, so that the request
 /// should be retried as a large transaction.
-pub(super) fn may_lift(limits: TxnLimits, error: Option<&CallError>) -> bool {
+pub(super) fn needs_higher_limits(limits: TxnLimits, error: Option<&CallError>) -> bool {
     matches!(error, Some(CallError::Refused(refusal)) if limits.may_lift(*refusal))
 }
 

@@ -14,8 +14,8 @@ use paxosd_core::types::{FormatVersion, LearnerId};
 use paxosd_http::{Body, Reply};
 use serde_json::Value;
 
-use super::messages::STREAM;
-use super::search::{Miss, Unanswered, address_of, search, served_if};
+use super::messages::STREAM_DURATION_MAX;
+use super::search::{AttemptError, SearchFailure, address_of, search, served_if};
 use super::{CallError, LocalLearner};
 use crate::Shared;
 use crate::gateway::{Call, GatewayHandle};
@@ -41,8 +41,8 @@ pub struct UseHttp {
     pub slow: Option<LearnerId>,
 }
 
-impl From<Unanswered<()>> for UseHttp {
-    fn from(Unanswered { slow, .. }: Unanswered<()>) -> Self {
+impl From<SearchFailure<()>> for UseHttp {
+    fn from(SearchFailure { slow, .. }: SearchFailure<()>) -> Self {
         Self { slow }
     }
 }
@@ -64,7 +64,9 @@ impl LearnerClient {
                 // A learner keeps the newest values in memory, so if it declines to read them, it
                 // cannot serve reads at all now. Declining older values is normal: they are on
                 // disk, which it reads only for HTTP requests.
-                Err(Miss::<()>::Declined(_)) if reading.from.is_none() => Err(Miss::Failed),
+                Err(AttemptError::<()>::Declined(_)) if reading.from.is_none() => {
+                    Err(AttemptError::Failed)
+                }
                 body => Ok(((attempt.learner, body?), None)),
             }
         };
@@ -105,7 +107,7 @@ impl LearnerClient {
     ) -> Result<(LearnerId, Response<Body>), CallError> {
         let mut read = Read::new(&[Route::Http], is_linearizable, timeout);
         read.slow = slow;
-        self.relay(read, path, timeout + GRACE).await
+        self.proxy_get(read, path, timeout + GRACE).await
     }
 
     /// Forwards `GET path` for an endless streaming response, which must begin within `timeout`.
@@ -119,13 +121,14 @@ impl LearnerClient {
         timeout: Duration,
     ) -> Result<(LearnerId, Response<Body>), CallError> {
         let read = Read::new(&[Route::Http], false, timeout);
-        let opened = tokio::time::timeout(timeout, self.relay(read, path, STREAM)).await;
+        let opened =
+            tokio::time::timeout(timeout, self.proxy_get(read, path, STREAM_DURATION_MAX)).await;
         opened.map_err(|_| CallError::NoLearners)?
     }
 
     /// Sends `GET path` to one learner after another. Returns the first final response, or else the
     /// last response. Its body is cut off after `duration_max`.
-    async fn relay(
+    async fn proxy_get(
         &self,
         read: Read,
         path: &str,
@@ -143,10 +146,12 @@ impl LearnerClient {
             served_if(is_final, (learner, response))
         };
         match Box::pin(search(&self.shared, read, ask)).await {
-            Err(Unanswered { error: Some(error), .. }) => Err(error),
-            Ok(served) | Err(Unanswered { last: Some(served), .. }) => Ok(served),
-            Err(Unanswered { strangers, .. }) if strangers.is_empty() => Err(CallError::NoLearners),
-            Err(Unanswered { strangers, .. }) => Err(CallError::OtherCluster(strangers)),
+            Err(SearchFailure { error: Some(error), .. }) => Err(error),
+            Ok(served) | Err(SearchFailure { last: Some(served), .. }) => Ok(served),
+            Err(SearchFailure { foreign_nodes, .. }) if foreign_nodes.is_empty() => {
+                Err(CallError::NoLearners)
+            }
+            Err(SearchFailure { foreign_nodes, .. }) => Err(CallError::OtherCluster(foreign_nodes)),
         }
     }
 
@@ -172,12 +177,12 @@ impl LearnerClient {
         &self,
         attempt: Attempt,
         is_linearizable: bool,
-    ) -> Result<(LocalLearner, Store), Miss<R>> {
-        let (_, learner) = self.local().ok_or(Miss::Declined(None))?;
+    ) -> Result<(LocalLearner, Store), AttemptError<R>> {
+        let (_, learner) = self.local().ok_or(AttemptError::Declined(None))?;
         let store = learner.store(is_linearizable, attempt.timeout).await;
-        let store = store.map_err(|_| Miss::Failed)?;
+        let store = store.map_err(|_| AttemptError::Failed)?;
         if store.revision() < attempt.floor {
-            return Err(Miss::Lags(store.revision()));
+            return Err(AttemptError::Lags(store.revision()));
         }
         Ok((learner, store))
     }
@@ -187,7 +192,7 @@ impl LearnerClient {
         &self,
         path: &str,
         timeout: Duration,
-    ) -> Result<Reply, Unanswered<Reply>> {
+    ) -> Result<Reply, SearchFailure<Reply>> {
         let get = |Attempt { learner, .. }| async move {
             let reply =
                 self.shared.http.get(&address_of(&self.shared, learner)?, path, timeout).await?;
@@ -203,21 +208,25 @@ impl LearnerClient {
         lookup: &Lookup,
         encoded: &Bytes,
         linearizable: bool,
-    ) -> Result<Bytes, Miss<R>> {
+    ) -> Result<Bytes, AttemptError<R>> {
         // Send a long lookup only to a learner that can decline it. An older learner would run it
         // in its own task, and stop delivering slots meanwhile.
         let needs =
             || if lookup.is_quick() { FormatVersion::MANY_KEYS } else { FormatVersion::HUBS };
         if self.shared.peers.is_too_old(attempt.learner.node(), needs) {
-            return Err(Miss::Declined(None));
+            return Err(AttemptError::Declined(None));
         }
         self.ask_over_link(attempt, Subject::Keys { linearizable, lookup: encoded.clone() }).await
     }
 
-    async fn ask_over_link<R>(&self, attempt: Attempt, subject: Subject) -> Result<Bytes, Miss<R>> {
+    async fn ask_over_link<R>(
+        &self,
+        attempt: Attempt,
+        subject: Subject,
+    ) -> Result<Bytes, AttemptError<R>> {
         let call = self.gateway.ask(|reply| Call::Read(attempt.learner, subject, reply));
         let result = tokio::time::timeout(attempt.timeout, call).await;
-        result.map_err(|_| Miss::Failed)?.flatten().ok_or(Miss::Declined(None))
+        result.map_err(|_| AttemptError::Failed)?.flatten().ok_or(AttemptError::Declined(None))
     }
 }
 

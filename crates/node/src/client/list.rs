@@ -13,9 +13,9 @@ use serde::Deserialize;
 use tokio::sync::oneshot;
 
 use super::responses::restore_responses;
-use super::search::Unanswered;
+use super::search::SearchFailure;
 use super::sizes::check_values;
-use super::{CallError, LearnerClient, Rights, confirm_users};
+use super::{CallError, LearnerClient, Permissions, confirm_users};
 use crate::Shared;
 use crate::gateway::{Call, GatewayHandle, NeverSent, Response, TooManyInFlight, WriteReply};
 
@@ -80,8 +80,8 @@ impl ListClient {
     /// Returns the permissions of `caller`, for use during one request.
     #[doc(hidden)]
     #[must_use]
-    pub fn rights<'a>(&'a self, caller: &'a Admission) -> Rights<'a> {
-        Rights::of(&self.shared, caller)
+    pub fn rights<'a>(&'a self, caller: &'a Admission) -> Permissions<'a> {
+        Permissions::of(&self.shared, caller)
     }
 
     /// Returns whether authentication is enabled, according to this node's copy of the user table.
@@ -179,7 +179,9 @@ impl ListClient {
         }
         let described = match self.learners.get(&format!("/requests/{id}"), SEARCH_TIMEOUT).await {
             Ok(reply) => serde_json::from_slice::<Described>(&reply.body).ok(),
-            Err(Unanswered { last: Some(reply), .. }) if reply.status == StatusCode::NOT_FOUND => {
+            Err(SearchFailure { last: Some(reply), .. })
+                if reply.status == StatusCode::NOT_FOUND =>
+            {
                 return Err(match known {
                     Ok(_) => CallError::NotRemembered(id),
                     Err(NeverSent) => CallError::NeverSent(id),
@@ -225,7 +227,7 @@ impl ListClient {
         let failed = CallError::RepeatedWithoutDetails(index);
         match self.learners.get(&format!("/values/{index}"), VALUE_TIMEOUT).await {
             Ok(reply) => serde_json::from_slice(&reply.body).map(Some).map_err(|_| failed),
-            Err(Unanswered { last: Some(reply), .. }) if reply.status == StatusCode::GONE => {
+            Err(SearchFailure { last: Some(reply), .. }) if reply.status == StatusCode::GONE => {
                 Ok(None)
             }
             Err(_) => Err(failed),

@@ -83,13 +83,13 @@ impl LocalLearner {
         let learner = self.serving_for(reading.linearizable)?;
         let after = reading.after;
         let call = learner.ask(|reply| Call::Read(reading, Asker::Handler(reply)));
-        let planned = self.within(timeout, call).await;
+        let planned = self.with_timeout(timeout, call).await;
         let highest = *learner.delivered.borrow();
         let plan = match planned {
             Err(CallError::ReadTimedOut(quorum)) if highest < after => {
                 return Err(CallError::NotDelivered { after, highest, quorum });
             }
-            planned => planned?.map_err(|error| self.declined(error))?,
+            planned => planned?.map_err(|error| self.declined_error(error))?,
         };
         // The learner may have found a fault while the read waited.
         self.serving()?;
@@ -141,7 +141,7 @@ impl LocalLearner {
         let piece = self.serving()?.piece(caller, text).await.ok_or(CallError::Stopping)?;
         piece.map_err(|missing| match missing {
             Missing::Deleted { from, oldest } => CallError::Deleted { from, oldest },
-            Missing::Unreadable(error) => unreadable(&error),
+            Missing::Unreadable(error) => log_unreadable(&error),
         })
     }
 
@@ -150,8 +150,9 @@ impl LocalLearner {
     /// # Errors
     /// When the log cannot be read in time.
     pub async fn newest(&self, wanted: Wanted) -> Result<Vec<ValueAt>, CallError> {
-        let values = self.within(self.shared.client_timeout(), self.handle.newest(wanted)).await?;
-        values.map_err(|error| unreadable(&error))
+        let values =
+            self.with_timeout(self.shared.client_timeout(), self.handle.newest(wanted)).await?;
+        values.map_err(|error| log_unreadable(&error))
     }
 
     /// Returns the outcome of the command `id`, as a linearizable read. Returns `None` if the
@@ -162,13 +163,14 @@ impl LocalLearner {
     pub async fn verdict(&self, id: CommandId) -> Result<Option<Verdict>, CallError> {
         let timeout = self.shared.client_timeout();
         let call = self.serving()?.ask(|reply| Call::LookUp(id, reply));
-        match Inquiry::of(self.within(timeout, call).await?.map_err(|error| self.declined(error))?)
-        {
+        match Inquiry::of(
+            self.with_timeout(timeout, call).await?.map_err(|error| self.declined_error(error))?,
+        ) {
             Inquiry::NotFound => Ok(None),
             Inquiry::Decided(verdict) => Ok(Some(verdict)),
             Inquiry::NeedsSearch(undecided) => {
-                let decided = self.within(timeout, self.handle.decide(id, undecided)).await?;
-                decided.map(Some).map_err(|error| unreadable(&error))
+                let decided = self.with_timeout(timeout, self.handle.decide(id, undecided)).await?;
+                decided.map(Some).map_err(|error| log_unreadable(&error))
             }
         }
     }
@@ -185,7 +187,7 @@ impl LocalLearner {
     ) -> Result<Store, CallError> {
         let learner = self.serving_for(is_linearizable)?;
         let call = learner.ask(|reply| Call::Keys(is_linearizable, reply));
-        self.within(timeout, call).await?.map_err(|error| self.declined(error))
+        self.with_timeout(timeout, call).await?.map_err(|error| self.declined_error(error))
     }
 
     /// Runs `read`, which looks at many keys, on a thread that may block.
@@ -207,12 +209,12 @@ impl LocalLearner {
             });
             read.await.ok()
         };
-        self.within(timeout, read).await
+        self.with_timeout(timeout, read).await
     }
 
     /// Returns the error for a read that the learner's task has declined. The task also declines
     /// reads with `TooManyReads` while it loads a snapshot.
-    fn declined(&self, full: TooManyReads) -> CallError {
+    fn declined_error(&self, full: TooManyReads) -> CallError {
         if self.handle.is_loading() {
             CallError::NotServing(LOADING.to_owned())
         } else {
@@ -221,7 +223,7 @@ impl LocalLearner {
     }
 
     /// Awaits `call` for at most `timeout`. If `call` yields `None`, the node is stopping.
-    async fn within<T>(
+    async fn with_timeout<T>(
         &self,
         timeout: Duration,
         call: impl Future<Output = Option<T>>,
@@ -258,7 +260,7 @@ fn unless_deleted(plan: Plan) -> Result<Plan, CallError> {
     }
 }
 
-fn unreadable(error: &JournalError) -> CallError {
+fn log_unreadable(error: &JournalError) -> CallError {
     error!(%error, "the log cannot be read back");
     CallError::LogUnreadable(error.to_string())
 }

@@ -12,10 +12,10 @@ use tokio::time::timeout;
 use super::kv::MESSAGE_BYTES_MAX;
 
 /// If a learner sends nothing for this long, the reader gives up and tries another learner.
-pub(super) const SILENCE: Duration = Duration::from_secs(4);
+pub(super) const SILENCE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The maximum duration of a streaming response.
-pub(super) const STREAM: Duration = Duration::from_secs(24 * 60 * 60);
+pub(super) const STREAM_DURATION_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// A message of up to this size is not charged to the memory budget, so it never waits for other
 /// readers.
@@ -93,7 +93,7 @@ impl Messages {
     }
 
     async fn receive(&mut self) -> Option<Bytes> {
-        timeout(SILENCE, self.body.frame()).await.ok()??.ok()?.into_data().ok()
+        timeout(SILENCE_TIMEOUT, self.body.frame()).await.ok()??.ok()?.into_data().ok()
     }
 
     fn next_length(&self) -> Option<usize> {
@@ -108,7 +108,7 @@ pub async fn permit_for(budget: &'static MemoryBudget, bytes: usize) -> Option<P
 }
 
 /// Returns the length prefix for a message of `bytes` bytes.
-pub(super) fn length_of(bytes: usize) -> [u8; LENGTH_BYTES] {
+pub(super) fn length_prefix(bytes: usize) -> [u8; LENGTH_BYTES] {
     u32::try_from(bytes).expect("messages are far below 4 GiB").to_le_bytes()
 }
 
@@ -119,7 +119,7 @@ pub async fn send_message(
     message: Bytes,
     permit: Option<Permit>,
 ) -> Option<()> {
-    let length = length_of(message.len());
+    let length = length_prefix(message.len());
     if message.len() <= UNCOUNTED_BYTES_MAX {
         // Send a short message in one chunk with its prefix, so that the reader wakes only once.
         return to.send_data([&length, &message[..]].concat().into()).await.ok();

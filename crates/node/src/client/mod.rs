@@ -5,7 +5,7 @@
 //! - [`KvClient`] changes, reads and watches keys.
 //! - [`LearnerClient`] finds a learner that responds. The first two clients read through it.
 //! - [`LocalLearner`] reads from the learner of this node.
-//! - `rights` checks a caller's permissions against the user table, which `users` fetches.
+//! - `permissions` checks a caller's permissions against the user table, which `users` fetches.
 //! - `problem` and `etcd_error` render the error for each API.
 
 mod changes;
@@ -18,11 +18,11 @@ mod list;
 mod local;
 mod logins;
 mod messages;
+mod permissions;
 #[doc(hidden)]
 pub mod problem;
 mod ranges;
 mod responses;
-mod rights;
 mod scans;
 mod search;
 mod sizes;
@@ -45,10 +45,10 @@ pub use self::local::{LOADING, LocalLearner, NOT_CAUGHT_UP};
 #[doc(hidden)]
 pub use self::messages::{permit_for, send_message};
 #[doc(hidden)]
+pub use self::permissions::Permissions;
+#[doc(hidden)]
 pub use self::ranges::range_of;
 pub use self::ranges::{Parts, RangeRead};
-#[doc(hidden)]
-pub use self::rights::Rights;
 #[doc(hidden)]
 pub use self::sizes::node_call_bytes_max;
 #[doc(hidden)]

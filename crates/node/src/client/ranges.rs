@@ -22,9 +22,9 @@ use tokio::time::timeout;
 
 use super::kv::{Found, decoded, lookup_failed, path};
 use super::learners::{GRACE, post};
-use super::messages::{Messages, STREAM, permit_for};
+use super::messages::{Messages, STREAM_DURATION_MAX, permit_for};
 use super::scans::{PARTS_BYTES, Scanned};
-use super::search::{Miss, address_of, search};
+use super::search::{AttemptError, address_of, search};
 use super::sizes::check_lookup;
 use super::{CallError, KvClient};
 use crate::audit;
@@ -213,7 +213,7 @@ impl KvClient {
                 )
                 .await?;
             let lookup = Lookup::Range(range.clone()).with_pass(permissions.pass());
-            let read = self.read(is_linearizable || permissions.is_renewed(), true, timeout);
+            let read = self.read(is_linearizable || permissions.is_refreshed(), true, timeout);
             let opened = self.open(&lookup, read).await;
             let error = opened.as_ref().err();
             if !permissions.retries(error).await? {
@@ -230,17 +230,17 @@ impl KvClient {
         let ask = |attempt: Attempt| async move {
             match attempt.route {
                 Route::Link => whole(self.find_over_link(attempt, lookup, body, read).await),
-                Route::Local => Box::pin(self.open_here(attempt, body, read)).await,
+                Route::Local => Box::pin(self.open_locally(attempt, body, read)).await,
                 Route::Http => Box::pin(self.open_over_http(attempt, body, None, read)).await,
             }
         };
         match search(&self.shared, read, ask).await.map_err(lookup_failed)?? {
             Opened::Whole(found) => {
-                self.feed.on_answer(found.revision);
+                self.feed.record_returned(found.revision);
                 range_in(found).map(|(revision, answer)| RangeRead::Whole(revision, answer))
             }
             Opened::Parts(extent, source) => {
-                self.feed.on_answer(extent.revision);
+                self.feed.record_returned(extent.revision);
                 // Decode the range from `body`, so that a long read does not pin the buffer of the
                 // caller's request.
                 let (pass, range) = range_of(body.clone())?;
@@ -253,7 +253,7 @@ impl KvClient {
         }
     }
 
-    async fn open_here(&self, attempt: Attempt, lookup: &Bytes, read: Read) -> Found<Opened> {
+    async fn open_locally(&self, attempt: Attempt, lookup: &Bytes, read: Read) -> Found<Opened> {
         let (learner, store) = self.learners.local_store(attempt, read.is_linearizable).await?;
         let revision = store.revision();
         let opened = async {
@@ -262,7 +262,7 @@ impl KvClient {
             Ok(Opened::Parts(extent, ChunkSource::Scan(scanned, vec::IntoIter::default())))
         };
         match opened.await {
-            Err(CallError::NotServing(why)) => Err(Miss::Declined(Some(why))),
+            Err(CallError::NotServing(why)) => Err(AttemptError::Declined(Some(why))),
             opened => Ok((opened, Some(revision))),
         }
     }
@@ -278,23 +278,23 @@ impl KvClient {
     ) -> Found<Opened> {
         let to = address_of(&self.shared, attempt.learner)?;
         let path = format!("{}&skip={}", path("/ranges", read), skipped.unwrap_or(0));
-        let opened = self.shared.http.proxy(&to, &path, post(lookup), STREAM);
+        let opened = self.shared.http.proxy(&to, &path, post(lookup), STREAM_DURATION_MAX);
         let response =
-            timeout(attempt.timeout + GRACE, opened).await.map_err(|_| Miss::Failed)??;
+            timeout(attempt.timeout + GRACE, opened).await.map_err(|_| AttemptError::Failed)??;
         if response.status() == StatusCode::NOT_FOUND && skipped.is_none() {
             // A learner of format 6 or older lacks this route. It can only send a complete result,
             // of up to 64 MiB.
             return whole(self.find_over_http(attempt, lookup, read).await);
         }
         if response.status() != StatusCode::OK {
-            return Err(Miss::Declined(reason_in(response).await));
+            return Err(AttemptError::Declined(reason_in(response).await));
         }
         let bytes = response
             .headers()
             .get(PARTS_BYTES)
             .and_then(|header| header.to_str().ok()?.parse().ok());
         let mut messages = Messages::new(response.into_body(), &Budgets::of_process().range_texts);
-        let (first, revision) = decoded(messages.next().await.ok_or(Miss::Failed)?.0);
+        let (first, revision) = decoded(messages.next().await.ok_or(AttemptError::Failed)?.0);
         let opened = first.and_then(range_in).and_then(|(revision, totals)| {
             let bytes = bytes.ok_or(CallError::UnreadableAnswer)?;
             let extent = Extent { revision, count: totals.count, has_more: totals.has_more, bytes };

@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 use tracing::warn;
 
-use super::messages::{length_of, send_message};
+use super::messages::{length_prefix, send_message};
 use super::{CallError, LocalLearner};
 
 /// A part ends with the entry that brings its keys and values to this many bytes.
@@ -170,7 +170,7 @@ async fn encode(mut scan: Scan, to: &mpsc::Sender<Vec<Bytes>>) {
 /// Sends each part as a message. Returns `None` if the client node has disconnected.
 async fn send_parts(mut parts: Scanned, to: &mut BodySender) -> Option<()> {
     while let Some(chunks) = parts.recv().await {
-        let length = length_of(chunks.iter().map(Bytes::len).sum());
+        let length = length_prefix(chunks.iter().map(Bytes::len).sum());
         for chunk in std::iter::once(Bytes::copy_from_slice(&length)).chain(chunks) {
             to.send_data(chunk).await.ok()?;
         }

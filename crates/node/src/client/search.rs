@@ -25,10 +25,10 @@ const LAGGING: &str = "no learner that answers has the writes that this node has
 
 /// The outcome of one attempt: the learner's result with its revision, if it has one, or why there
 /// is no result.
-pub(super) type Tried<T, R> = Result<(T, Option<Revision>), Miss<R>>;
+pub(super) type AttemptResult<T, R> = Result<(T, Option<Revision>), AttemptError<R>>;
 
 /// Why an attempt has produced no result.
-pub(super) enum Miss<R> {
+pub(super) enum AttemptError<R> {
     /// The learner does not serve this read by this route. The value is its refusal, if it sent
     /// one.
     Declined(Option<R>),
@@ -37,24 +37,24 @@ pub(super) enum Miss<R> {
     /// The learner is only at this revision, below the minimum that the read requires.
     Lags(Revision),
     /// A node of another cluster has the learner's address.
-    Stranger(String),
+    ForeignNode(String),
 }
 
-impl<R> From<ClientError> for Miss<R> {
+impl<R> From<ClientError> for AttemptError<R> {
     fn from(error: ClientError) -> Self {
-        let is_stranger = matches!(error, ClientError::OtherCluster { .. });
-        if is_stranger { Self::Stranger(error.to_string()) } else { Self::Failed }
+        let is_foreign = matches!(error, ClientError::OtherCluster { .. });
+        if is_foreign { Self::ForeignNode(error.to_string()) } else { Self::Failed }
     }
 }
 
 /// What is known when no learner has served the read.
-pub(super) struct Unanswered<R> {
+pub(super) struct SearchFailure<R> {
     /// Why the search has ended early, if it has.
     pub(super) error: Option<CallError>,
     /// The last refusal of a learner.
     pub(super) last: Option<R>,
     /// Descriptions of the learner addresses at which a node of another cluster responded.
-    pub(super) strangers: Vec<String>,
+    pub(super) foreign_nodes: Vec<String>,
     /// A learner that was slow or has failed.
     pub(super) slow: Option<LearnerId>,
 }
@@ -63,15 +63,15 @@ pub(super) struct Unanswered<R> {
 /// accepts a result.
 ///
 /// HTTP attempts run concurrently, so that a second learner can be tried while the first is slow.
-pub(super) async fn search<T, R, F: Future<Output = Tried<T, R>>>(
+pub(super) async fn search<T, R, F: Future<Output = AttemptResult<T, R>>>(
     shared: &Shared,
     read: Read,
     attempt: impl Fn(Attempt) -> F,
-) -> Result<T, Unanswered<R>> {
+) -> Result<T, SearchFailure<R>> {
     let mut now = shared.clock.now();
     let mut search = Search::new(now, read, candidates(shared));
     let mut last = None;
-    let mut strangers = Vec::new();
+    let mut foreign_nodes = Vec::new();
     let quorum = OnceLock::new();
     let mut running = None::<FuturesUnordered<_>>;
     let mut probe = None;
@@ -108,14 +108,14 @@ pub(super) async fn search<T, R, F: Future<Output = Tried<T, R>>>(
         let Some((asked, tried)) = ended else { continue };
         let (reply, result) = match tried {
             Ok((result, revision)) => (Reply::Served(revision), Some(result)),
-            Err(Miss::Declined(refusal)) => {
+            Err(AttemptError::Declined(refusal)) => {
                 last = refusal.or(last);
                 (Reply::Declined, None)
             }
-            Err(Miss::Lags(revision)) => (Reply::Served(Some(revision)), None),
-            Err(Miss::Failed) => (Reply::Failed, None),
-            Err(Miss::Stranger(error)) => {
-                strangers.push(format!("{} at {error}", shared.name_of(asked.learner.node())));
+            Err(AttemptError::Lags(revision)) => (Reply::Served(Some(revision)), None),
+            Err(AttemptError::Failed) => (Reply::Failed, None),
+            Err(AttemptError::ForeignNode(error)) => {
+                foreign_nodes.push(format!("{} at {error}", shared.name_of(asked.learner.node())));
                 (Reply::Failed, None)
             }
         };
@@ -125,19 +125,22 @@ pub(super) async fn search<T, R, F: Future<Output = Tried<T, R>>>(
             return Ok(result);
         }
     };
-    Err(Unanswered { error, last, strangers, slow: search.slow() })
+    Err(SearchFailure { error, last, foreign_nodes, slow: search.slow() })
 }
 
 /// Treats `response` as the read's result if it `is_final`, and otherwise as a refusal.
-pub(super) fn served_if<T>(is_final: bool, response: T) -> Tried<T, T> {
-    if is_final { Ok((response, None)) } else { Err(Miss::Declined(Some(response))) }
+pub(super) fn served_if<T>(is_final: bool, response: T) -> AttemptResult<T, T> {
+    if is_final { Ok((response, None)) } else { Err(AttemptError::Declined(Some(response))) }
 }
 
 /// Where to call `learner` over HTTP.
-pub(super) fn address_of<R>(shared: &Shared, learner: LearnerId) -> Result<Address, Miss<R>> {
+pub(super) fn address_of<R>(
+    shared: &Shared,
+    learner: LearnerId,
+) -> Result<Address, AttemptError<R>> {
     let known = shared.peers.known();
     let peer = known.with_role(Role::Learner).find(|peer| peer.id == learner.node());
-    peer.map(|peer| peer.address.clone()).ok_or(Miss::Failed)
+    peer.map(|peer| peer.address.clone()).ok_or(AttemptError::Failed)
 }
 
 /// Returns the learners with their addresses, in the order in which to try them.

@@ -8,7 +8,7 @@ use paxosd_core::types::xxh3::xxh3_64;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use super::search::Unanswered;
+use super::search::SearchFailure;
 use super::{KvClient, LocalLearner};
 use crate::learner::Call;
 
@@ -55,7 +55,9 @@ impl KvClient {
             Ok(reply) => serde_json::from_slice(&reply.body).ok(),
             // A learner without this route cannot read format version 8. So the store has an older
             // format, in which the cluster id is the hash of the cluster's name.
-            Err(Unanswered { last: Some(reply), .. }) if reply.status == StatusCode::NOT_FOUND => {
+            Err(SearchFailure { last: Some(reply), .. })
+                if reply.status == StatusCode::NOT_FOUND =>
+            {
                 let cluster_id = xxh3_64(self.shared.config().cluster.name.as_bytes());
                 Some(StoreSummary { cluster_id, ..StoreSummary::default() })
             }

@@ -14,13 +14,13 @@ use super::kv::{path, post_to};
 use super::search::search;
 use super::{CallError, LocalLearner};
 use crate::clock::next_second;
-use crate::{Shared, answer};
+use crate::{Shared, send_reply};
 
 /// How long a learner may take for one lookup.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The pause before a call retries a failed lookup.
-const RETRY: Duration = Duration::from_millis(100);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 const UNCONFIRMED: &str =
     "no learner with a quorum answers, so this node cannot look up the users, if there are any";
@@ -34,7 +34,7 @@ pub(crate) fn follow_users(shared: &Arc<Shared>) {
     let node = shared.clone();
     shared.tracker.spawn(async move {
         let _guard = node.failed.on_panic("follower of the users");
-        node.stop.run_until_cancelled(Box::pin(follow(&node))).await;
+        node.stop.run_until_cancelled(Box::pin(fetch_periodically(&node))).await;
     });
 }
 
@@ -50,7 +50,7 @@ pub async fn confirm_users(
 ) -> Result<(), CallError> {
     let confirmed = shared.unless_cut_off(async {
         while !shared.access.confirmations.next(login).await {
-            sleep(RETRY).await;
+            sleep(RETRY_PAUSE).await;
         }
     });
     // The future is boxed, so that it does not enlarge the future of every call.
@@ -82,7 +82,7 @@ pub fn log_demands_users(shared: &Shared) -> bool {
 ///
 /// The periodic fetch closes a caller's streams about a second after its permissions are revoked.
 /// All nodes of a process fetch at the same moment, so they share one quorum round.
-async fn follow(shared: &Arc<Shared>) {
+async fn fetch_periodically(shared: &Arc<Shared>) {
     let confirmations = &shared.access.confirmations;
     let mut second = pin!(next_second());
     loop {
@@ -90,7 +90,7 @@ async fn follow(shared: &Arc<Shared>) {
         let logins: Vec<TokenHash> = logins.into_iter().flatten().collect();
         if fetch(shared, logins.clone(), true).await.is_some() {
             for reply in replies {
-                answer(reply, ());
+                send_reply(reply, ());
             }
         } else {
             // Fall back to a stale copy, so that stale reads and the status work without a quorum.
@@ -107,7 +107,7 @@ async fn follow(shared: &Arc<Shared>) {
 
 async fn fetch(shared: &Arc<Shared>, logins: Vec<TokenHash>, is_linearizable: bool) -> Option<()> {
     let lookup = shared.access.guard().users.as_ref()?.replica().lookup(logins);
-    let found = match look_up_here(shared, &lookup, is_linearizable).await {
+    let found = match look_up_locally(shared, &lookup, is_linearizable).await {
         Some(found) => found,
         None => look_up_over_http(shared, &lookup, is_linearizable).await?,
     };
@@ -116,7 +116,7 @@ async fn fetch(shared: &Arc<Shared>, logins: Vec<TokenHash>, is_linearizable: bo
     Some(())
 }
 
-async fn look_up_here(
+async fn look_up_locally(
     shared: &Arc<Shared>,
     lookup: &Lookup,
     is_linearizable: bool,

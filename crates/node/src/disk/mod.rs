@@ -20,12 +20,12 @@ use tokio::sync::Notify;
 use tracing::{info, warn};
 
 pub(super) use self::deletion_check::DeletionCheck;
-pub(super) use self::scrub::{Order, Owner, start_scrubber};
+pub(super) use self::scrub::{FileOwner, ScrubRequest, start_scrubber};
 pub(super) use self::space::SpaceReporter;
 use super::Shared;
 
 /// How often the thread that owns the files checks its disk while there are no writes.
-pub(super) const LOOK_EVERY: Duration = Duration::from_secs(1);
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The health of a node's files, and the trigger for a scrub.
 #[derive(Debug, Default)]
@@ -33,7 +33,7 @@ pub struct Disk {
     /// Locked only to read or change it, never across an await.
     report: Mutex<FileReport>,
     /// Wakes the scrubber when a scrub is requested.
-    asked: Notify,
+    scrub_requested: Notify,
 }
 
 impl Disk {
@@ -46,7 +46,7 @@ impl Disk {
     pub fn scrub_now(&self) {
         let scrub = &mut self.report().scrub;
         scrub.wanted = scrub.begun + 1;
-        self.asked.notify_one();
+        self.scrub_requested.notify_one();
     }
 }
 
@@ -55,7 +55,8 @@ pub(super) fn open_directory(shared: &Shared) -> anyhow::Result<Directory> {
     let config = shared.config();
     let me = &shared.me;
     let identity = Identity { cluster: config.cluster.name.clone(), node: me.id, role: me.role };
-    let opened = until_space(|| Directory::open_repairing(&config.node_dir(me), &identity));
+    let opened =
+        retry_while_disk_full(|| Directory::open_repairing(&config.node_dir(me), &identity));
     let (directory, was_damaged) =
         opened.with_context(|| format!("open the {}'s directory", me.role))?;
     if was_damaged {
@@ -66,7 +67,7 @@ pub(super) fn open_directory(shared: &Shared) -> anyhow::Result<Directory> {
 
 /// Runs `step`, and retries it every second for as long as it fails because the disk is full.
 /// Blocks.
-pub(super) fn until_space<T, E: std::error::Error + 'static>(
+pub(super) fn retry_while_disk_full<T, E: std::error::Error + 'static>(
     mut step: impl FnMut() -> Result<T, E>,
 ) -> Result<T, E> {
     let mut has_warned = false;
@@ -76,7 +77,7 @@ pub(super) fn until_space<T, E: std::error::Error + 'static>(
                 if !std::mem::replace(&mut has_warned, true) {
                     warn!(%error, "the disk is full; this node starts when there is space");
                 }
-                std::thread::sleep(LOOK_EVERY);
+                std::thread::sleep(CHECK_INTERVAL);
             }
             result => return result,
         }

@@ -11,23 +11,23 @@ use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
-use super::LOOK_EVERY;
-use crate::{Shared, answer};
+use super::CHECK_INTERVAL;
+use crate::{Shared, send_reply};
 
 /// The time between two probes, and the time that one may take.
 const PERIOD: Duration = Duration::from_secs(10);
 
 /// Probes the disk of the data directory `dir` forever, and reports each failure and recovery.
-pub(super) async fn watch(shared: &Shared, dir: &Path) {
+pub(super) async fn probe_periodically(shared: &Shared, dir: &Path) {
     loop {
         let has_failed = shared.disk.report().failure.is_some();
-        sleep(if has_failed { LOOK_EVERY } else { PERIOD }).await;
+        sleep(if has_failed { CHECK_INTERVAL } else { PERIOD }).await;
         let (reply, mut result) = oneshot::channel();
         let dir = dir.to_owned();
         // Use a plain thread instead of `spawn_blocking`: if the sync hangs, the runtime would wait
         // for its blocking thread when the node stops.
         let thread = std::thread::Builder::new().name("probe".to_owned());
-        if let Err(error) = thread.spawn(move || answer(reply, probe(&dir))) {
+        if let Err(error) = thread.spawn(move || send_reply(reply, probe(&dir))) {
             warn!(%error, "cannot probe the disk");
         } else if let Ok(found) = timeout(PERIOD, &mut result).await {
             report(shared, found.ok().flatten());

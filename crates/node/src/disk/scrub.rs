@@ -16,7 +16,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::warn;
 
-use super::{LOOK_EVERY, note_damage, note_identity_repaired};
+use super::{CHECK_INTERVAL, note_damage, note_identity_repaired};
 use crate::Shared;
 
 /// The default of `journal.scrub_hours`.
@@ -30,7 +30,7 @@ const SUSPECT_PAUSE: Duration = Duration::from_millis(100);
 
 /// A request from the scrubber to the thread that owns the files.
 #[derive(Debug)]
-pub(crate) enum Order {
+pub(crate) enum ScrubRequest {
     /// Requests one check for each file that is currently in use.
     Checks(oneshot::Sender<Vec<Check>>),
     /// Reports a damaged file. The owner updates the file report, and then replies whether the
@@ -39,7 +39,7 @@ pub(crate) enum Order {
 }
 
 /// The scrubber's handle to the thread that owns the files.
-pub(crate) trait Owner: Send + Sync + 'static {
+pub(crate) trait FileOwner: Send + Sync + 'static {
     /// Wakes the thread, so that it handles the scrubber's requests and checks its free space.
     fn wake(&self);
 
@@ -53,7 +53,7 @@ pub(crate) trait Owner: Send + Sync + 'static {
 struct Scrubber<O, R> {
     shared: Arc<Shared>,
     owner: O,
-    orders: mpsc::Sender<Order>,
+    scrub_requests: mpsc::Sender<ScrubRequest>,
     reader: Reader,
     repair_identity: R,
 }
@@ -63,12 +63,13 @@ struct Scrubber<O, R> {
 pub(crate) fn start_scrubber(
     shared: &Arc<Shared>,
     directory: &Directory,
-    owner: impl Owner,
-) -> mpsc::Receiver<Order> {
-    let (orders, inbox) = mpsc::channel(1);
+    owner: impl FileOwner,
+) -> mpsc::Receiver<ScrubRequest> {
+    let (scrub_requests, inbox) = mpsc::channel(1);
     let reader = directory.reader();
     let repair_identity = directory.identity_repair();
-    let scrubber = Scrubber { shared: shared.clone(), owner, orders, reader, repair_identity };
+    let scrubber =
+        Scrubber { shared: shared.clone(), owner, scrub_requests, reader, repair_identity };
     let last_pass = directory.is_new().then(Instant::now);
     let path = directory.path().to_owned();
     shared.tracker.spawn(async move {
@@ -76,7 +77,7 @@ pub(crate) fn start_scrubber(
         tokio::select! {
             () = scrubber.shared.stop.cancelled() => {}
             () = scrubber.wake_owner() => {}
-            () = super::probe::watch(&scrubber.shared, &path) => {}
+            () = super::probe::probe_periodically(&scrubber.shared, &path) => {}
             _ = scrubber.check_suspects() => {}
             _ = scrubber.make_passes(last_pass) => {}
         }
@@ -85,11 +86,13 @@ pub(crate) fn start_scrubber(
 }
 
 // The methods that return an `Option` return `None` when the owner has stopped.
-impl<O: Owner, R: Fn() -> Result<bool, DiskError> + Clone + Send + Sync + 'static> Scrubber<O, R> {
+impl<O: FileOwner, R: Fn() -> Result<bool, DiskError> + Clone + Send + Sync + 'static>
+    Scrubber<O, R>
+{
     async fn wake_owner(&self) {
         loop {
             self.owner.wake();
-            sleep(LOOK_EVERY).await;
+            sleep(CHECK_INTERVAL).await;
         }
     }
 
@@ -98,7 +101,7 @@ impl<O: Owner, R: Fn() -> Result<bool, DiskError> + Clone + Send + Sync + 'stati
         loop {
             let mut files = self.reader.suspects().await;
             files.retain(|file| !self.shared.disk.report().damaged.contains(&file.to_string()));
-            self.examine(&files).await?;
+            self.confirm_damage(&files).await?;
             sleep(SUSPECT_PAUSE).await;
         }
     }
@@ -106,14 +109,14 @@ impl<O: Owner, R: Fn() -> Result<bool, DiskError> + Clone + Send + Sync + 'stati
     /// Runs a pass whenever one is due or requested. `last` is when the previous pass began.
     async fn make_passes(&self, mut last: Option<Instant>) -> Option<()> {
         let mut config = self.shared.config_changes();
-        let first = Instant::now() + LOOK_EVERY;
+        let first = Instant::now() + CHECK_INTERVAL;
         loop {
             let hours = config.borrow_and_update().journal.scrub_hours.unwrap_or(SCRUB_HOURS);
             let due = last.map_or(first, |last| last + Duration::from_secs(hours * 3600));
             tokio::select! {
                 Ok(()) = config.changed() => continue,
                 () = sleep_until(due), if hours > 0 => {}
-                () = self.until_wanted() => {}
+                () = self.until_requested() => {}
             }
             last = Some(Instant::now());
             self.pass().await?;
@@ -123,7 +126,7 @@ impl<O: Owner, R: Fn() -> Result<bool, DiskError> + Clone + Send + Sync + 'stati
     /// Checks all files once. A background pass pauses between files, and is abandoned when a pass
     /// is requested.
     async fn pass(&self) -> Option<()> {
-        let is_requested = self.progress(|report| {
+        let is_requested = self.with_report(|report| {
             report.begun += 1;
             report.checked = 0;
             report.found = Vec::new();
@@ -133,19 +136,19 @@ impl<O: Owner, R: Fn() -> Result<bool, DiskError> + Clone + Send + Sync + 'stati
         if !self.owner.check_memory().await {
             self.found(&"the keys in memory");
         }
-        let checks = self.ask(Order::Checks).await?;
-        self.progress(|report| report.files = checks.len());
+        let checks = self.ask(ScrubRequest::Checks).await?;
+        self.with_report(|report| report.files = checks.len());
         for check in checks {
             let file = check.file();
             let begun = Instant::now();
-            if self.fails(check).await? && self.examine(&[file].into()).await? {
+            if self.fails(check).await? && self.confirm_damage(&[file].into()).await? {
                 self.found(&file);
             }
-            self.progress(|report| report.checked += 1);
+            self.with_report(|report| report.checked += 1);
             if !is_requested {
                 tokio::select! {
                     () = sleep(begun.elapsed() * PAUSE_FACTOR) => {}
-                    () = self.until_wanted() => return Some(()),
+                    () = self.until_requested() => return Some(()),
                 }
             }
         }
@@ -154,7 +157,7 @@ impl<O: Owner, R: Fn() -> Result<bool, DiskError> + Clone + Send + Sync + 'stati
             self.found(&"identity.json");
         }
         let now_s = self.shared.clock.unix_ms() / 1000;
-        self.progress(|report| {
+        self.with_report(|report| {
             report.ended = report.begun;
             report.ended_s = if report.error.is_none() { now_s } else { report.ended_s };
         });
@@ -166,12 +169,12 @@ impl<O: Owner, R: Fn() -> Result<bool, DiskError> + Clone + Send + Sync + 'stati
     ///
     /// The list of checks is fetched anew, because a file may have been deleted or rewritten since
     /// it first failed.
-    async fn examine(&self, files: &BTreeSet<FileId>) -> Option<bool> {
+    async fn confirm_damage(&self, files: &BTreeSet<FileId>) -> Option<bool> {
         let mut is_damaged = false;
-        for check in self.ask(Order::Checks).await? {
+        for check in self.ask(ScrubRequest::Checks).await? {
             let file = check.file();
             if files.contains(&file) && self.fails(check).await? {
-                let is_new = self.ask(|reply| Order::Damage(file, reply)).await?;
+                let is_new = self.ask(|reply| ScrubRequest::Damage(file, reply)).await?;
                 if is_new {
                     note_damage(&self.shared, format!("{file} is damaged or missing"));
                 }
@@ -197,34 +200,34 @@ impl<O: Owner, R: Fn() -> Result<bool, DiskError> + Clone + Send + Sync + 'stati
         let found = found.and_then(|found| found.map_err(Into::into)).unwrap_or_else(|error| {
             let error = format!("{error:#}");
             warn!(error, "cannot check a file");
-            self.progress(|report| report.error = Some(error));
+            self.with_report(|report| report.error = Some(error));
             false
         });
-        (!self.orders.is_closed()).then_some(found)
+        (!self.scrub_requests.is_closed()).then_some(found)
     }
 
     /// Waits until a pass is requested that has not begun yet.
-    async fn until_wanted(&self) {
-        while self.progress(|report| report.wanted <= report.begun) {
-            self.shared.disk.asked.notified().await;
+    async fn until_requested(&self) {
+        while self.with_report(|report| report.wanted <= report.begun) {
+            self.shared.disk.scrub_requested.notified().await;
         }
     }
 
-    async fn ask<T>(&self, order: impl FnOnce(oneshot::Sender<T>) -> Order) -> Option<T> {
+    async fn ask<T>(&self, request: impl FnOnce(oneshot::Sender<T>) -> ScrubRequest) -> Option<T> {
         let (reply, result) = oneshot::channel();
-        self.orders.send(order(reply)).await.ok()?;
+        self.scrub_requests.send(request(reply)).await.ok()?;
         self.owner.wake();
         result.await.ok()
     }
 
     /// Adds `file` to the damaged files that the current pass reports, up to a maximum.
     fn found(&self, file: &impl ToString) {
-        self.progress(|report| {
+        self.with_report(|report| {
             report.found.extend((report.found.len() < NAMED_MAX).then(|| file.to_string()))
         });
     }
 
-    fn progress<T>(&self, with: impl FnOnce(&mut ScrubReport) -> T) -> T {
+    fn with_report<T>(&self, with: impl FnOnce(&mut ScrubReport) -> T) -> T {
         with(&mut self.shared.disk.report().scrub)
     }
 }

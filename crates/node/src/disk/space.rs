@@ -38,7 +38,7 @@ impl SpaceReporter {
     /// proposers if it is not `Enough` or has just become so.
     ///
     /// Skips the measurement if there was enough space a moment ago and `used_bytes` is unchanged.
-    pub(crate) fn look(
+    pub(crate) fn update(
         &mut self,
         shared: &Shared,
         used_bytes: u64,

@@ -4,8 +4,8 @@
 //! The core's `Gateway` decides where and when to send each command. This task adds the callers
 //! that wait for outcomes, a memory limit, and the short reads that travel over links.
 
+mod link_reads;
 mod other_cluster;
-mod questions;
 mod responses;
 mod unreadable;
 
@@ -26,7 +26,7 @@ use paxosd_core::types::{
 };
 use tokio::sync::{mpsc, oneshot};
 
-use self::questions::Questions;
+use self::link_reads::LinkReads;
 use self::responses::{Responses, appended};
 use super::Shared;
 use super::breaks::Break;
@@ -168,7 +168,7 @@ const INPUTS_PER_TURN: usize = 1024;
 
 /// A request whose outcome is not known yet.
 #[derive(Debug)]
-struct Open {
+struct OpenRequest {
     waiter: Option<Waiter>,
     /// The values of a write to the list, or the one encoded key-value request. Empty for a
     /// cancellation.
@@ -187,9 +187,9 @@ impl Waiter {
     fn reply(self, id: CommandId, result: WriteResult) {
         match self {
             Self::Write(reply) => {
-                super::answer(reply, Ok(WriteReply { id, answer: Some(result) }));
+                super::send_reply(reply, Ok(WriteReply { id, answer: Some(result) }));
             }
-            Self::Cancel(done) => super::answer(done, result),
+            Self::Cancel(done) => super::send_reply(done, result),
         }
     }
 }
@@ -199,7 +199,7 @@ struct Task {
     config: Arc<Config>,
     gateway: Gateway,
     out: Vec<Effect>,
-    open: BTreeMap<CommandId, Open>,
+    open: BTreeMap<CommandId, OpenRequest>,
     /// Bytes that the values in `open` take.
     open_bytes: usize,
     /// The newest outcomes, oldest first. This is a queue instead of a map because every write adds
@@ -210,7 +210,7 @@ struct Task {
     newest: Option<CommandId>,
     /// The learner whose message is being handled.
     reporter: Option<LearnerId>,
-    questions: Questions,
+    link_reads: LinkReads,
     /// The messages to send after the current round of inputs.
     sends: Vec<Outbound>,
     /// The break state that was last published to the rest of the node.
@@ -241,7 +241,7 @@ pub fn start(shared: &Arc<Shared>, inbox: mpsc::Receiver<Input<ToGateway, Call>>
         responses: Responses::default(),
         newest: None,
         reporter: None,
-        questions: Questions::new(shared.random_u64()),
+        link_reads: LinkReads::new(shared.random_u64()),
         sends: Vec::new(),
         cut_off: Break::None,
     };
@@ -272,7 +272,7 @@ impl Task {
                 Wakeup::Inputs => {
                     let now = self.shared.clock.now();
                     for input in inputs.drain(..) {
-                        self.take(now, input);
+                        self.on_input(now, input);
                     }
                 }
                 Wakeup::Time => {}
@@ -286,8 +286,8 @@ impl Task {
                 self.cut_off = Break::of(&self.gateway);
                 self.shared.set_cut_off(self.cut_off);
             }
-            self.perform();
-            self.ask_questions();
+            self.perform_effects();
+            self.queue_link_reads();
             self.shared.send_now(self.gateway.epoch(), std::mem::take(&mut self.sends));
         }
     }
@@ -301,9 +301,9 @@ impl Task {
     }
 
     /// Moves the unsent reads into `self.sends`.
-    fn ask_questions(&mut self) {
+    fn queue_link_reads(&mut self) {
         let gateway = self.shared.me.id;
-        for (learner, questions) in self.questions.take() {
+        for (learner, questions) in self.link_reads.take() {
             let message = ToLearner::Questions { gateway, questions };
             self.sends.push(Outbound::Learner(learner, message));
         }
@@ -322,7 +322,7 @@ impl Task {
         self.gateway.step(self.shared.clock.now(), input, &mut self.out);
     }
 
-    fn take(&mut self, now: Instant, input: Input<ToGateway, Call>) {
+    fn on_input(&mut self, now: Instant, input: Input<ToGateway, Call>) {
         match input {
             Input::Messages(messages) => {
                 for Received { from, epoch, mut message } in messages {
@@ -351,14 +351,14 @@ impl Task {
                     self.gateway.step(now, input, &mut self.out);
                     // Carry out the effects now, while `self.reporter` still names this message's
                     // learner.
-                    self.perform();
+                    self.perform_effects();
                 }
             }
             Input::LinkUp(node) => {
                 self.gateway.step(now, gateway::Input::LinkUp(node), &mut self.out);
             }
             Input::LinkDown(node) => {
-                self.questions.on_down(LearnerId(node));
+                self.link_reads.on_down(LearnerId(node));
                 self.gateway.step(now, gateway::Input::LinkDown(node), &mut self.out);
             }
             Input::Call(call) => self.on_call(now, call, None),
@@ -368,7 +368,7 @@ impl Task {
     /// Handles a learner's page, which is either the reply to a read or an announcement of the
     /// term.
     fn on_page(&mut self, learner: NodeId, page: ReadPage) {
-        let Some(term) = KnownTerms::announced(&page) else { return self.questions.on_page(page) };
+        let Some(term) = KnownTerms::announced(&page) else { return self.link_reads.on_page(page) };
         let serves_reads = first_learner(&self.shared) == Some(LearnerId(learner));
         self.shared.terms.send_modify(|terms| terms.hear(term, serves_reads));
     }
@@ -385,14 +385,14 @@ impl Task {
                         let waiter = if wait || self.gateway.refuses_writes() {
                             Some(Waiter::Write(reply))
                         } else {
-                            super::answer(reply, Ok(WriteReply { id, answer: None }));
+                            super::send_reply(reply, Ok(WriteReply { id, answer: None }));
                             None
                         };
                         self.newest = Some(id);
                         self.open_bytes += bytes_of(&values);
-                        self.open.insert(id, Open { waiter, values, since: now });
+                        self.open.insert(id, OpenRequest { waiter, values, since: now });
                     }
-                    Err(full) => super::answer(reply, Err(full)),
+                    Err(full) => super::send_reply(reply, Err(full)),
                 }
             }
             Call::Keys { request, timeout, reply } => {
@@ -403,21 +403,22 @@ impl Task {
                         let waiter = Some(Waiter::Write(reply));
                         let values = vec![request];
                         self.open_bytes += bytes_of(&values);
-                        self.open.insert(id, Open { waiter, values, since: now });
+                        self.open.insert(id, OpenRequest { waiter, values, since: now });
                     }
-                    Err(full) => super::answer(reply, Err(full)),
+                    Err(full) => super::send_reply(reply, Err(full)),
                 }
             }
             Call::Cancel { target, timeout, done } => {
                 match self.gateway.cancel(now, target, now + timeout) {
                     Ok(id) => {
                         let waiter = Some(Waiter::Cancel(done));
-                        self.open.insert(id, Open { waiter, values: Vec::new(), since: now });
+                        self.open
+                            .insert(id, OpenRequest { waiter, values: Vec::new(), since: now });
                     }
-                    Err(_) => super::answer(done, WriteResult::of(Outcome::Unknown)),
+                    Err(_) => super::send_reply(done, WriteResult::of(Outcome::Unknown)),
                 }
             }
-            Call::Read(learner, subject, reply) => self.questions.ask(learner, subject, reply),
+            Call::Read(learner, subject, reply) => self.link_reads.ask(learner, subject, reply),
             Call::Request(id, reply) => {
                 let settled = self
                     .settled
@@ -430,10 +431,10 @@ impl Task {
                 });
                 let known = settled.or(pending);
                 let is_never_sent = known.is_none() && is_ahead;
-                super::answer(reply, if is_never_sent { Err(NeverSent) } else { Ok(known) });
+                super::send_reply(reply, if is_never_sent { Err(NeverSent) } else { Ok(known) });
             }
             Call::Responses(reply) => {
-                super::answer(reply, self.responses.all());
+                super::send_reply(reply, self.responses.all());
             }
             Call::Restore(older) => {
                 let kept = self.config.client.responses_kept;
@@ -443,7 +444,7 @@ impl Task {
                 self.shared.metrics.backlog().send_replace(self.gateway.backlog(now));
                 let status =
                     TaskStatus { gateway: self.gateway.status(), responses: self.responses.len() };
-                super::answer(reply, status);
+                super::send_reply(reply, status);
             }
         }
     }
@@ -467,7 +468,7 @@ impl Task {
         Ok(self.gateway.accept(now, operation, now + timeout)?)
     }
 
-    fn perform(&mut self) {
+    fn perform_effects(&mut self) {
         // Loop, because `send` may refuse a message and so produce further effects.
         while !self.out.is_empty() {
             for effect in std::mem::take(&mut self.out) {
@@ -494,7 +495,7 @@ impl Task {
                 && let Some(open) = self.open.remove(&id)
             {
                 self.open_bytes -= bytes_of(&open.values);
-                self.respond(id, &result, open.values);
+                self.remember_values(id, &result, open.values);
             }
         }
         // Do not keep the store's result: the caller has received it by now, and it may be long.
@@ -511,7 +512,7 @@ impl Task {
 
     /// Remembers the values that a delivered command has appended, for `/get-responses`. This
     /// happens once per command, even if several learners report it.
-    fn respond(&mut self, request: CommandId, result: &WriteResult, values: Vec<Bytes>) {
+    fn remember_values(&mut self, request: CommandId, result: &WriteResult, values: Vec<Bytes>) {
         let Some((first, values)) = appended(result, values) else { return };
         let Some((_, ballot)) = result.chosen else { return };
         let Some(learner) = self.reporter.or_else(|| self.any_learner()) else { return };

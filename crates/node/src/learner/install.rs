@@ -14,8 +14,8 @@ use tracing::{info, warn};
 use super::log_writer::{Checked, LogWrite, Reopening};
 use super::read::Tail;
 use super::{Call, Task, TooManyReads};
-use crate::answer;
 use crate::inbox::Input;
+use crate::send_reply;
 
 pub(super) type Inbox = mpsc::Receiver<Input<ToLearner, Call>>;
 
@@ -34,13 +34,13 @@ impl Task {
         let status = self.learner.status();
         let learner = self.shared.name_of(from.node());
         let check = self.log_writer.clone().ask(|reply| LogWrite::Check(slot, reply));
-        let transfer = match self.meanwhile(check, status, inbox).await? {
-            Checked::Sound(transfer) if self.learner.prefers_acceptors_to(&transfer) => {
+        let transfer = match self.await_while_loading(check, status, inbox).await? {
+            Checked::Intact(transfer) if self.learner.prefers_acceptors_to(&transfer) => {
                 self.learner.put_off_arrived(self.shared.clock.now(), arrived);
-                self.log_writer.keep(LogWrite::DropParts).await;
+                self.log_writer.send(LogWrite::DropParts).await;
                 return Some(());
             }
-            Checked::Sound(transfer) => transfer,
+            Checked::Intact(transfer) => transfer,
             Checked::Damaged => {
                 warn!(%slot, %learner, "the snapshot is damaged; fetching another one");
                 self.learner.refuse_arrived(self.shared.clock.now(), arrived, &mut self.out);
@@ -57,17 +57,17 @@ impl Task {
         let old_keys = self.learner.begin_install();
         let unpack =
             self.log_writer.clone().ask(|reply| LogWrite::Unpack(transfer, old_keys, reply));
-        let Some(unpacked) = self.meanwhile(unpack, status, inbox).await? else {
+        let Some(unpacked) = self.await_while_loading(unpack, status, inbox).await? else {
             self.reopen(Reopening::FailedTransfer, inbox).await?;
             self.learner.put_off_arrived(self.shared.clock.now(), arrived);
             return Some(());
         };
         self.learner.finish_install(self.shared.clock.now(), from, unpacked, &mut self.out);
-        self.perform().await;
+        self.perform_effects().await;
         // Wait until the snapshot is on disk, because no later entry can be written before that.
-        let written = self.log_writer.clone().ask(LogWrite::Tell);
-        self.meanwhile(written, self.learner.status(), inbox).await?;
-        self.on_kept();
+        let written = self.log_writer.clone().ask(LogWrite::Barrier);
+        self.await_while_loading(written, self.learner.status(), inbox).await?;
+        self.on_log_progress();
         Some(())
     }
 
@@ -78,17 +78,17 @@ impl Task {
         self.tail = Tail::after(index);
         self.tail.set_gaps(snapshot.gaps());
         self.published.gaps.send_replace(snapshot.gaps());
-        self.on_kept();
+        self.on_log_progress();
         info!(%slot, %index, oldest_index = %self.tail.oldest(), "continues after a snapshot");
         self.checkpoints.count_from(slot);
-        self.log_writer.keep(LogWrite::Restore(snapshot)).await;
-        self.show_delivered();
-        self.answer_delivered();
+        self.log_writer.send(LogWrite::Restore(snapshot)).await;
+        self.publish_delivered();
+        self.serve_delivered();
     }
 
     /// Waits for `work` while the learner's state is unusable, and drains the inbox meanwhile.
     /// Status requests get `status`. Returns `None` if the node is stopping.
-    pub(super) async fn meanwhile<T>(
+    pub(super) async fn await_while_loading<T>(
         &mut self,
         work: impl Future<Output = Option<T>>,
         status: LearnerStatus,
@@ -102,7 +102,7 @@ impl Task {
                 () = stopping.cancelled() => return None,
                 // Messages are dropped. The learner later requests what it has missed.
                 input = inbox.recv() => if let Input::Call(call) = input? {
-                    self.on_call_meanwhile(call, status);
+                    self.on_call_while_loading(call, status);
                     self.send_pages();
                 },
             }
@@ -110,19 +110,21 @@ impl Task {
     }
 
     /// Handles a call while the learner's state is unusable: declines the calls that need it.
-    fn on_call_meanwhile(&mut self, call: Call, status: LearnerStatus) {
+    fn on_call_while_loading(&mut self, call: Call, status: LearnerStatus) {
         match call {
-            Call::Status(reply) => answer(reply, LearnerStatus { is_far_behind: true, ..status }),
+            Call::Status(reply) => {
+                send_reply(reply, LearnerStatus { is_far_behind: true, ..status })
+            }
             Call::Read(_, asker) => self.decline(asker),
             Call::Ask(_, _, gateway, number) => {
                 self.decline(super::Asker::Gateway { gateway, number });
             }
-            Call::LookUp(_, reply) => answer(reply, Err(TooManyReads)),
-            Call::Keys(_, reply) => answer(reply, Err(TooManyReads)),
-            Call::OpenChannel(reply) => answer(reply, None),
-            Call::Contents(reply) => answer(reply, None),
-            Call::Copy(reply) => answer(reply, None),
-            Call::Head(_, reply) => answer(reply, None),
+            Call::LookUp(_, reply) => send_reply(reply, Err(TooManyReads)),
+            Call::Keys(_, reply) => send_reply(reply, Err(TooManyReads)),
+            Call::OpenChannel(reply) => send_reply(reply, None),
+            Call::Contents(reply) => send_reply(reply, None),
+            Call::Copy(reply) => send_reply(reply, None),
+            Call::Head(_, reply) => send_reply(reply, None),
             Call::Hint(_) => {}
             Call::ToHub(..)
             | Call::Find(..)

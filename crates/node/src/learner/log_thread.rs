@@ -21,13 +21,13 @@ use paxosd_survey::files::NAMED_MAX;
 use tokio::sync::{mpsc, oneshot};
 use tracing::{debug, warn};
 
-use super::chores::Chores;
-use super::log_writer::{Backlog, Checked, Kept, LogWrite, Progress, Reopening, Waker};
+use super::background_jobs::BackgroundJobs;
+use super::log_writer::{Backlog, Checked, DiskState, LogWrite, Progress, Reopening, Waker};
 use super::opening::{Loaded, open};
 use super::unwritten::Unwritten;
 use crate::clock::Jumps;
-use crate::disk::{self, Order, Owner as _, SpaceReporter};
-use crate::{Shared, answer};
+use crate::disk::{self, FileOwner as _, ScrubRequest, SpaceReporter};
+use crate::{Shared, send_reply};
 
 type Log = LogFile<Segments>;
 
@@ -37,10 +37,10 @@ pub(super) struct LogThread {
     shared: Arc<Shared>,
     progress: Arc<Progress>,
     waker: Waker,
-    orders: mpsc::Receiver<Order>,
+    scrub_requests: mpsc::Receiver<ScrubRequest>,
     path: PathBuf,
     space: SpaceReporter,
-    chores: Chores,
+    jobs: BackgroundJobs,
     unwritten: Unwritten,
     /// The memory permits of the writes in the current turn.
     permits: Vec<OwnedPermit>,
@@ -72,13 +72,13 @@ impl LogThread {
         let path = directory.path().to_owned();
         let reader = directory.reader();
         Self {
-            orders: disk::start_scrubber(&shared, &directory, waker.clone()),
+            scrub_requests: disk::start_scrubber(&shared, &directory, waker.clone()),
             shared,
             progress,
             waker,
             space: SpaceReporter::new(path.clone()),
             path,
-            chores: Chores::new(directory, reader),
+            jobs: BackgroundJobs::new(directory, reader),
             unwritten: Unwritten::default(),
             permits: Vec::new(),
             checkpoint: None,
@@ -101,7 +101,7 @@ impl LogThread {
             let mut bytes = 0;
             while let Some(write) = next {
                 let earlier_permits = self.permits.len();
-                log = self.take(log, write, &mut backlog)?;
+                log = self.handle_write(log, write, &mut backlog)?;
                 bytes += self
                     .permits
                     .iter()
@@ -110,16 +110,16 @@ impl LogThread {
                     .sum::<usize>();
                 next = backlog.next(bytes);
             }
-            let done = self.chores.take_done();
-            self.end_chore(&mut log, done)?;
+            let done = self.jobs.take_done();
+            self.end_job(&mut log, done)?;
             self.serve_scrubber(&mut log);
             log = self.append(log)?.settle()?;
-            self.begin_chore(&mut log)?;
+            self.begin_job(&mut log)?;
         }
         Ok(())
     }
 
-    fn take(
+    fn handle_write(
         &mut self,
         mut log: Log,
         write: LogWrite,
@@ -150,16 +150,16 @@ impl LogThread {
                 self.permits.push(permit);
             }
             LogWrite::DropParts => self.drop_parts(),
-            LogWrite::Check(slot, reply) => answer(reply, self.check(&mut log, slot)),
+            LogWrite::Check(slot, reply) => send_reply(reply, self.check(&mut log, slot)),
             LogWrite::Unpack(transfer, old_keys, reply) => {
-                self.cancel_chore(&mut log)?;
+                self.cancel_job(&mut log)?;
                 drop(old_keys);
-                answer(reply, self.unpack(&mut log, &transfer));
+                send_reply(reply, self.unpack(&mut log, &transfer));
             }
             LogWrite::Restore(snapshot) => log = self.restore(log, snapshot, backlog)?,
             LogWrite::Supply(supply, permit) => {
                 if supply == Supply::Stuck
-                    && let Some(why) = self.should_take_back(&log)
+                    && let Some(why) = self.reason_to_reopen(&log)
                 {
                     self.progress.update(|progress| progress.reopening = Some(why));
                 }
@@ -167,12 +167,12 @@ impl LogThread {
                 self.permits.push(permit);
             }
             LogWrite::Reopen(why, old_keys, reply) => {
-                self.cancel_chore(&mut log)?;
+                self.cancel_job(&mut log)?;
                 drop((self.append(log)?, old_keys));
                 log = self.reopen(why, reply)?;
             }
-            LogWrite::Tell(reply) => answer(reply, ()),
-            LogWrite::Look => {}
+            LogWrite::Barrier(reply) => send_reply(reply, ()),
+            LogWrite::Wake => {}
         }
         Ok(log)
     }
@@ -181,7 +181,7 @@ impl LogThread {
     ///
     /// Reopening may not help, so it is tried only on the first, second, fourth, eighth, ...
     /// occasion.
-    fn should_take_back(&mut self, log: &Log) -> Option<Reopening> {
+    fn reason_to_reopen(&mut self, log: &Log) -> Option<Reopening> {
         let why = if has_state_aside(&self.path) {
             Reopening::Readable
         } else {
@@ -234,7 +234,7 @@ impl LogThread {
             return Checked::Damaged;
         };
         self.incoming = Some(incoming);
-        Checked::Sound(transfer)
+        Checked::Intact(transfer)
     }
 
     fn unpack(&mut self, log: &mut Log, transfer: &Transfer) -> Option<Unpacked> {
@@ -243,7 +243,7 @@ impl LogThread {
             incoming.free_before(offset);
             read(&incoming)(offset, length)
         };
-        let unpacked = log.unpack(self.chores.directory(), transfer, &consume);
+        let unpacked = log.unpack(self.jobs.directory(), transfer, &consume);
         let unpacked =
             unpacked.inspect_err(|error| warn!(%error, "cannot load the snapshot")).ok()?;
         self.report(log);
@@ -260,7 +260,7 @@ impl LogThread {
     ) -> anyhow::Result<Log> {
         // The snapshot covers all entries that are still unwritten.
         self.unwritten.entries.clear();
-        let directory = self.chores.directory();
+        let directory = self.jobs.directory();
         let now_ms = self.shared.clock.unix_ms();
         // Write only one copy of the snapshot, because the sending learner has a second one.
         let restored = directory.with_one_copy(|files| log.restore(files, &snapshot, now_ms));
@@ -270,8 +270,8 @@ impl LogThread {
             // writes until the learner asks to reopen the log.
             self.progress.update(|progress| progress.reopening = Some(Reopening::FailedTransfer));
             while let Some(write) = backlog.first() {
-                if let LogWrite::Tell(reply) = write {
-                    answer(reply, ());
+                if let LogWrite::Barrier(reply) = write {
+                    send_reply(reply, ());
                 } else if let LogWrite::Reopen(why, keys, reply) = write {
                     drop(keys);
                     return self.reopen(why, reply);
@@ -298,7 +298,7 @@ impl LogThread {
         reply: oneshot::Sender<Box<Loaded>>,
     ) -> anyhow::Result<Log> {
         let shared = &self.shared;
-        let directory = self.chores.directory();
+        let directory = self.jobs.directory();
         match why {
             Reopening::FailedTransfer | Reopening::Readable => {}
             Reopening::Outdated => directory.drop_state()?,
@@ -309,7 +309,7 @@ impl LogThread {
                 );
             }
             Reopening::Outvoted => {
-                let folder = disk::until_space(|| directory.set_outvoted_aside())?;
+                let folder = disk::retry_while_disk_full(|| directory.set_outvoted_aside())?;
                 let text = format!(
                     "most learners have another state; taking theirs, and keeping this one in {}",
                     folder.display()
@@ -323,15 +323,15 @@ impl LogThread {
         self.checkpoints_requested = 0;
         self.checkpoints_handled = 0;
         self.reported.repaired = 0;
-        self.progress.update(|progress| *progress = Kept::of(&log));
-        answer(reply, Box::new(loaded));
+        self.progress.update(|progress| *progress = DiskState::of(&log));
+        send_reply(reply, Box::new(loaded));
         Ok(log)
     }
 
     /// Writes and syncs as many unwritten entries as fit, and releases this turn's memory permits.
     fn append(&mut self, mut log: Log) -> Result<Log, JournalError> {
         // On a full disk, leave the reserved space to the running job.
-        if self.chores.is_idle() || !self.space.is_full() {
+        if self.jobs.is_idle() || !self.space.is_full() {
             let started = Instant::now();
             let waiting = self.unwritten.entries.len();
             let marks;
@@ -349,13 +349,13 @@ impl LogThread {
     }
 
     fn serve_scrubber(&mut self, log: &mut Log) {
-        while let Ok(order) = self.orders.try_recv() {
-            match order {
-                Order::Checks(reply) => answer(reply, log.checks()),
-                Order::Damage(file, reply) => {
+        while let Ok(request) = self.scrub_requests.try_recv() {
+            match request {
+                ScrubRequest::Checks(reply) => send_reply(reply, log.checks()),
+                ScrubRequest::Damage(file, reply) => {
                     let is_new = log.on_damage(file);
                     self.report(log);
-                    answer(reply, is_new);
+                    send_reply(reply, is_new);
                 }
             }
         }
@@ -383,25 +383,25 @@ impl LogThread {
 
     /// Cancels the running job and drops a waiting checkpoint, either of which could keep the old
     /// keys in memory.
-    fn cancel_chore(&mut self, log: &mut Log) -> anyhow::Result<()> {
-        let done = self.chores.cancel();
+    fn cancel_job(&mut self, log: &mut Log) -> anyhow::Result<()> {
+        let done = self.jobs.cancel();
         self.checkpoint = None;
-        self.end_chore(log, done)
+        self.end_job(log, done)
     }
 
     /// Applies the result of a background job to the log, if a job has ended.
-    fn end_chore(
+    fn end_job(
         &mut self,
         log: &mut Log,
         done: Result<Option<Chore>, StorageError>,
     ) -> anyhow::Result<()> {
-        if self.chores.is_idle() && self.checkpoint.is_none() {
+        if self.jobs.is_idle() && self.checkpoint.is_none() {
             self.checkpoints_handled = self.checkpoints_requested;
         }
         match done.inspect_err(|_| log.abandon_chore()) {
             Ok(None) => {}
-            Ok(Some(chore)) => {
-                log.finish_chore(chore);
+            Ok(Some(job)) => {
+                log.finish_chore(job);
                 // Publish the new start now: the next write or job deletes files, and a reader that
                 // then misses a file must be able to tell that from damage.
                 self.progress.update(|progress| {
@@ -424,14 +424,14 @@ impl LogThread {
 
     /// Reports the free space and the log's condition, and starts the next background job if one is
     /// due.
-    fn begin_chore(&mut self, log: &mut Log) -> anyhow::Result<()> {
+    fn begin_job(&mut self, log: &mut Log) -> anyhow::Result<()> {
         let (held, keys_bytes) = self.progress.needs();
         log.hold(held);
-        self.space.look(&self.shared, log.bytes_in_use(), |free| log.space(free, keys_bytes));
+        self.space.update(&self.shared, log.bytes_in_use(), |free| log.space(free, keys_bytes));
         self.shared.disk.report().repair_lacks_bytes = log.repair_lacks_bytes();
         let (retention, now_ms) = self.retention_now();
         let mut next = None;
-        if self.chores.is_ready() {
+        if self.jobs.is_ready() {
             // Run deletions first, so that they free space before a checkpoint needs it.
             next = log.next_chore(retention, now_ms);
             if let Some(snapshot) =
@@ -440,17 +440,17 @@ impl LogThread {
                 next = log.checkpoint_chore(&snapshot, retention, now_ms);
                 self.checkpoints_handled += u64::from(next.is_none());
             }
-        } else if self.chores.is_idle() {
+        } else if self.jobs.is_idle() {
             next = log.tidy_chore();
         }
         self.report(log);
         self.progress.update(|progress| {
             progress.is_save_due = log.is_save_due(retention, now_ms);
-            progress.is_paused = self.unwritten.is_too_much();
+            progress.is_paused = self.unwritten.is_over_limit();
             progress.checkpoints = self.checkpoints_handled;
         });
         let waker = self.waker.clone();
-        next.map_or(Ok(()), |chore| self.chores.begin(chore, move || waker.wake()))
+        next.map_or(Ok(()), |job| self.jobs.begin(job, move || waker.wake()))
     }
 
     /// Returns the retention limits, and the wall-clock time in milliseconds since 1970. The age

@@ -23,11 +23,11 @@ use super::Call;
 use super::log_thread::LogThread;
 use super::opening::Loaded;
 use crate::Shared;
-use crate::disk::Owner;
+use crate::disk::FileOwner;
 use crate::inbox::Input;
 
 /// The capacity of the write queue. In practice, the queue's memory budget is exhausted first.
-const KEEPS_WAITING_MAX: usize = 1 << 20;
+const WRITES_WAITING_MAX: usize = 1 << 20;
 
 /// How long the learner waits for memory in a full write queue. After that, it overdraws the budget
 /// and delivers no more slots until the disk has caught up, but continues to serve reads.
@@ -48,7 +48,7 @@ const ENTRY_BYTES: usize = size_of::<Entry>();
 ///
 /// If a crash loses these entries, the learner fetches them from the acceptors. No response waits
 /// for this sync, but it competes with the acceptors' syncs on a shared disk, so it should be rare.
-const GATHER: Duration = Duration::from_millis(20);
+const GATHER_DELAY: Duration = Duration::from_millis(20);
 
 /// A request to the log's thread. Requests are handled in order.
 #[derive(Debug)]
@@ -68,9 +68,9 @@ pub(super) enum LogWrite {
     /// Makes the log continue after this snapshot, which was just loaded.
     Restore(Snapshot),
     /// Replies once all earlier requests have been handled.
-    Tell(oneshot::Sender<()>),
+    Barrier(oneshot::Sender<()>),
     /// Only wakes the thread, because a second has passed or a background job is done.
-    Look,
+    Wake,
     /// Input for the repair of the log, such as lost values, with the permit for its memory.
     Supply(Supply, OwnedPermit),
     /// Frees the old store, closes the log, and opens it again.
@@ -80,7 +80,7 @@ pub(super) enum LogWrite {
 /// The result of checking the parts of a snapshot transfer.
 #[derive(Debug)]
 pub(super) enum Checked {
-    Sound(Transfer),
+    Intact(Transfer),
     Damaged,
     NoSpace,
 }
@@ -106,7 +106,7 @@ pub(super) enum Reopening {
 #[derive(Debug, Default)]
 pub(super) struct Progress {
     /// Locked only briefly, never across an await.
-    kept: Mutex<Kept>,
+    disk: Mutex<DiskState>,
     changed: Notify,
     /// What the learner requires of the log: the slot after which other learners still need it, and
     /// the size of a checkpoint in bytes.
@@ -115,7 +115,7 @@ pub(super) struct Progress {
 
 /// The state of the log on disk, as the log's thread reports it.
 #[derive(Debug, Default)]
-pub(super) struct Kept {
+pub(super) struct DiskState {
     /// All slots through this one are on disk.
     pub(super) slot: Slot,
     /// The positions of the entries that were written since the last [`Progress::take`].
@@ -134,7 +134,7 @@ pub(super) struct Kept {
     pub(super) reopening: Option<Reopening>,
 }
 
-impl Kept {
+impl DiskState {
     /// Returns the state of a log that was just opened.
     pub(super) fn of(log: &LogFile<Segments>) -> Self {
         Self {
@@ -156,7 +156,7 @@ impl Kept {
 impl Progress {
     /// Returns the initial progress, which is the state of `log` when it was opened.
     fn of(log: &LogFile<Segments>) -> Self {
-        Self { kept: Mutex::new(Kept::of(log)), ..Self::default() }
+        Self { disk: Mutex::new(DiskState::of(log)), ..Self::default() }
     }
 
     /// Completes when more was written since the last [`Progress::take`].
@@ -166,31 +166,31 @@ impl Progress {
 
     /// Returns the state on disk, and drains the marks and salvaged slots that were added since the
     /// last call.
-    pub(super) fn take(&self) -> Kept {
-        let mut kept = self.kept.lock();
-        Kept {
-            marks: std::mem::take(&mut kept.marks),
-            salvaged: std::mem::take(&mut kept.salvaged),
-            start: kept.start.clone(),
-            condition: kept.condition.clone(),
-            ..*kept
+    pub(super) fn take(&self) -> DiskState {
+        let mut disk = self.disk.lock();
+        DiskState {
+            marks: std::mem::take(&mut disk.marks),
+            salvaged: std::mem::take(&mut disk.salvaged),
+            start: disk.start.clone(),
+            condition: disk.condition.clone(),
+            ..*disk
         }
     }
 
     /// Returns whether the log has been deleted at `mark`. This becomes true before the files
     /// disappear, so a read error at a mark that is not deleted is real damage.
     pub(super) fn is_deleted(&self, mark: Mark) -> bool {
-        !self.kept.lock().start.has(mark)
+        !self.disk.lock().start.has(mark)
     }
 
     /// The last deleted slot.
     pub(super) fn deleted(&self) -> Slot {
-        self.kept.lock().start.cut.slot
+        self.disk.lock().start.cut.slot
     }
 
     /// Updates the reported state, and wakes the learner's task.
-    pub(super) fn update(&self, change: impl FnOnce(&mut Kept)) {
-        change(&mut self.kept.lock());
+    pub(super) fn update(&self, change: impl FnOnce(&mut DiskState)) {
+        change(&mut self.disk.lock());
         self.changed.notify_one();
     }
 
@@ -205,8 +205,8 @@ impl Progress {
 /// input.
 #[derive(Debug, Clone)]
 pub(super) struct LogWriter {
-    keeps: mpsc::Sender<LogWrite>,
-    /// Limits the bytes that wait in `keeps`.
+    writes: mpsc::Sender<LogWrite>,
+    /// Limits the bytes that wait in `writes`.
     budget: Arc<MemoryBudget>,
     progress: Arc<Progress>,
 }
@@ -219,11 +219,11 @@ impl LogWriter {
         log: LogFile<Segments>,
         task: mpsc::WeakSender<Input<ToLearner, Call>>,
     ) -> anyhow::Result<Self> {
-        let (sender, keeps) = mpsc::channel(KEEPS_WAITING_MAX);
+        let (sender, writes) = mpsc::channel(WRITES_WAITING_MAX);
         let budget = Budgets::of_process().log_queue.create();
-        let backlog = Backlog { keeps, budget: budget.clone() };
+        let backlog = Backlog { writes, budget: budget.clone() };
         let progress = Arc::new(Progress::of(&log));
-        let waker = Waker { keeps: sender.downgrade(), task, progress: progress.clone() };
+        let waker = Waker { writes: sender.downgrade(), task, progress: progress.clone() };
         let thread = LogThread::new(shared.clone(), directory, progress.clone(), waker);
         let shared = shared.clone();
         let span = Span::current();
@@ -236,7 +236,7 @@ impl LogWriter {
             }
         });
         spawned.context("start the log's thread")?;
-        Ok(Self { keeps: sender, budget, progress })
+        Ok(Self { writes: sender, budget, progress })
     }
 
     pub(super) fn progress(&self) -> Arc<Progress> {
@@ -249,9 +249,9 @@ impl LogWriter {
         *self.progress.needs.lock() = (slot, keys_bytes);
     }
 
-    pub(super) async fn part(&self, offset: u64, bytes: Bytes) {
+    pub(super) async fn send_part(&self, offset: u64, bytes: Bytes) {
         let permit = self.budget.take_owned(bytes.len()).await;
-        self.keep(LogWrite::Part(offset, bytes, permit)).await;
+        self.send(LogWrite::Part(offset, bytes, permit)).await;
     }
 
     /// Sends a request to the log's thread and waits for the result. Returns `None` if the thread
@@ -261,20 +261,20 @@ impl LogWriter {
         write: impl FnOnce(oneshot::Sender<T>) -> LogWrite,
     ) -> Option<T> {
         let (reply, result) = oneshot::channel();
-        self.keep(write(reply)).await;
+        self.send(write(reply)).await;
         result.await.ok()
     }
 
-    pub(super) async fn supply(&self, supply: Supply) {
+    pub(super) async fn send_supply(&self, supply: Supply) {
         let entries = if let Supply::Values(entries) = &supply { &entries[..] } else { &[] };
         let permit =
             self.budget.take_owned(entries.iter().map(|entry| entry.batch.len()).sum()).await;
-        self.keep(LogWrite::Supply(supply, permit)).await;
+        self.send(LogWrite::Supply(supply, permit)).await;
     }
 
     /// Queues delivered entries. Waits at most [`STALL_TIMEOUT`] for memory, and then overdraws the
     /// budget.
-    pub(super) async fn entries(&self, entries: Vec<Entry>) {
+    pub(super) async fn send_entries(&self, entries: Vec<Entry>) {
         let bytes = bytes_of(&entries);
         let taken = tokio::time::timeout(STALL_TIMEOUT, self.budget.take_owned(bytes)).await;
         let permit = taken.unwrap_or_else(|_| {
@@ -282,7 +282,7 @@ impl LogWriter {
             permit.grow(bytes);
             permit
         });
-        self.keep(LogWrite::Entries(entries, permit)).await;
+        self.send(LogWrite::Entries(entries, permit)).await;
     }
 
     /// Returns whether the queue's memory budget is exhausted, so that the learner must pause.
@@ -290,8 +290,8 @@ impl LogWriter {
         self.budget.free_bytes() == 0
     }
 
-    pub(super) async fn keep(&self, keep: LogWrite) {
-        if self.keeps.send(keep).await.is_err() {
+    pub(super) async fn send(&self, write: LogWrite) {
+        if self.writes.send(write).await.is_err() {
             tracing::debug!("the log's thread has stopped");
         }
     }
@@ -301,16 +301,16 @@ impl LogWriter {
 /// does not keep the learner running.
 #[derive(Debug, Clone)]
 pub(super) struct Waker {
-    keeps: mpsc::WeakSender<LogWrite>,
+    writes: mpsc::WeakSender<LogWrite>,
     task: mpsc::WeakSender<Input<ToLearner, Call>>,
     progress: Arc<Progress>,
 }
 
-impl Owner for Waker {
+impl FileOwner for Waker {
     fn wake(&self) {
         // If the queue is full, the thread is awake anyway.
-        if let Some(keeps) = self.keeps.upgrade() {
-            drop(keeps.try_send(LogWrite::Look));
+        if let Some(writes) = self.writes.upgrade() {
+            drop(writes.try_send(LogWrite::Wake));
         }
     }
 
@@ -323,7 +323,7 @@ impl Owner for Waker {
         };
         let is_wrong = checked.await == Some(false);
         if is_wrong {
-            self.progress.update(|kept| kept.reopening = Some(Reopening::WrongMemory));
+            self.progress.update(|disk| disk.reopening = Some(Reopening::WrongMemory));
         }
         !is_wrong
     }
@@ -340,17 +340,17 @@ pub(super) fn bytes_of(entries: &[Entry]) -> usize {
 /// The receiving end of the write queue, which the log's thread owns.
 #[derive(Debug)]
 pub(super) struct Backlog {
-    keeps: mpsc::Receiver<LogWrite>,
+    writes: mpsc::Receiver<LogWrite>,
     budget: Arc<MemoryBudget>,
 }
 
 impl Backlog {
-    /// Blocks until the first write of a turn arrives, and then waits for [`GATHER`] so that more
-    /// writes share its sync. Returns `None` when the learner's task has exited.
+    /// Blocks until the first write of a turn arrives, and then waits for [`GATHER_DELAY`] so that
+    /// more writes share its sync. Returns `None` when the learner's task has exited.
     pub(super) fn first(&mut self) -> Option<LogWrite> {
-        let first = self.keeps.blocking_recv()?;
+        let first = self.writes.blocking_recv()?;
         if !self.has_enough() {
-            std::thread::sleep(GATHER);
+            std::thread::sleep(GATHER_DELAY);
         }
         Some(first)
     }
@@ -362,7 +362,7 @@ impl Backlog {
 
     /// Returns the next queued write, unless the turn is full with the `bytes` that it has so far.
     pub(super) fn next(&mut self, bytes: usize) -> Option<LogWrite> {
-        if bytes < TURN_BYTES { self.keeps.try_recv().ok() } else { None }
+        if bytes < TURN_BYTES { self.writes.try_recv().ok() } else { None }
     }
 }
 
@@ -374,8 +374,8 @@ mod tests {
     use crate::learner::read::entry_of;
 
     fn backlog() -> (mpsc::Sender<LogWrite>, Backlog) {
-        let (sender, keeps) = mpsc::channel(KEEPS_WAITING_MAX);
-        (sender, Backlog { keeps, budget: Budgets::of_process().log_queue.create() })
+        let (sender, writes) = mpsc::channel(WRITES_WAITING_MAX);
+        (sender, Backlog { writes, budget: Budgets::of_process().log_queue.create() })
     }
 
     /// Queues entries that take `bytes`.
@@ -384,8 +384,8 @@ mod tests {
         sender.try_send(LogWrite::Entries(Vec::new(), permit.unwrap())).unwrap();
     }
 
-    fn permit(keep: LogWrite) -> OwnedPermit {
-        let LogWrite::Entries(_, permit) = keep else { panic!("entries were sent") };
+    fn permit(write: LogWrite) -> OwnedPermit {
+        let LogWrite::Entries(_, permit) = write else { panic!("entries were sent") };
         permit
     }
 
@@ -411,8 +411,8 @@ mod tests {
         let first = permit(backlog.first().unwrap());
         let mut bytes = first.bytes();
         let mut turn = vec![first];
-        while let Some(keep) = backlog.next(bytes) {
-            turn.push(permit(keep));
+        while let Some(write) = backlog.next(bytes) {
+            turn.push(permit(write));
             bytes += turn.last().unwrap().bytes();
         }
         assert_eq!(turn.len(), 3, "the last one is left for the next turn");

@@ -13,18 +13,18 @@
 //! - `long_turns` moves turns that take long to another thread.
 //! - `log_writer`, `log_thread` and `background_jobs` write the log.
 
-mod answers;
-mod aside;
+mod background_jobs;
 mod catching_up;
-mod chores;
 mod handle;
 mod install;
 mod log_thread;
 mod log_writer;
+mod long_turns;
 mod notices;
 mod opening;
 mod published;
 mod read;
+mod reads;
 mod repair;
 mod start;
 mod term;
@@ -54,18 +54,18 @@ use paxosd_survey::files::FileReport;
 use tokio::sync::{Semaphore, mpsc};
 use tracing::{error, info};
 
-use self::answers::Waiting;
-use self::aside::Turns;
 use self::catching_up::Marker;
 #[doc(hidden)]
 pub use self::handle::WATCHES_MAX;
 pub use self::handle::{Asker, Call, LearnerHandle, Start, TooManyReads};
 use self::log_writer::{LogWrite, LogWriter, Reopening};
+use self::long_turns::TurnInputs;
 use self::published::Published;
 #[doc(hidden)]
 pub use self::read::Selection;
 pub use self::read::{Caller, Missing, Origin, PieceBudget, Plan, Text, ValueSource, Wanted};
 use self::read::{Pages, Tail};
+use self::reads::Waiting;
 use self::start::settings_of;
 pub use self::start::start;
 use self::transfer::Transfers;
@@ -128,21 +128,21 @@ impl Task {
         let _guard = self.shared.failed.on_panic("learner");
         let mut wakeups = Wakeups::new(&self.shared);
         let progress = self.log_writer.progress();
-        let mut turns = Turns::new(inbox);
+        let mut turns = TurnInputs::new(inbox);
         self.set_peers();
         loop {
-            turns.give_way().await;
+            turns.yield_between_held_inputs().await;
             let deadline = self.learner.deadline().into_iter().chain(self.watches.deadline()).min();
             let arrived = async {
                 tokio::select! {
                     biased;
-                    () = progress.changed() => self.on_kept(),
+                    () = progress.changed() => self.on_log_progress(),
                     () = turns.receive() => {}
                 }
             };
             let wakeup = wakeups.next(arrived, deadline).await;
             let now = if self.expects_long_turn(&turns.inputs) {
-                self = Box::pin(self.begin_aside(wakeup, &mut turns)).await?;
+                self = Box::pin(self.run_long_turn(wakeup, &mut turns)).await?;
                 self.shared.clock.now()
             } else {
                 self.begin_turn(wakeup, &mut turns.inputs)?
@@ -165,7 +165,7 @@ impl Task {
             Wakeup::Inputs => {
                 let now = self.shared.clock.now();
                 for input in inputs.drain(..) {
-                    self.take(now, input);
+                    self.on_input(now, input);
                 }
             }
             Wakeup::Time => self.forget_abandoned(),
@@ -191,8 +191,8 @@ impl Task {
         loop {
             self.learner.flush(now, &mut self.out);
             self.announce_term(now);
-            self.perform().await;
-            self.do_duties().await;
+            self.perform_effects().await;
+            self.perform_repair_actions().await;
             if let Some(why) = self.reopening.take() {
                 Box::pin(self.reopen(why, inbox)).await?;
                 now = self.shared.clock.now();
@@ -204,8 +204,8 @@ impl Task {
             }
         }
         self.log_writer.set_needs(self.learner.held_slot(now), self.keys_bytes());
-        self.show_caught_up();
-        self.show_keys();
+        self.publish_caught_up();
+        self.publish_keys();
         self.write_checkpoint().await;
         Some(())
     }
@@ -228,7 +228,7 @@ impl Task {
         self.learner.step(self.shared.clock.now(), input, &mut self.out);
     }
 
-    fn take(&mut self, now: Instant, input: Input<ToLearner, Call>) {
+    fn on_input(&mut self, now: Instant, input: Input<ToLearner, Call>) {
         match input {
             Input::Messages(messages) => {
                 for Received { from, epoch, message } in messages {
@@ -237,7 +237,7 @@ impl Task {
                     }
                     if let ToLearner::Questions { gateway, questions } = message {
                         for question in questions {
-                            self.on_question(now, gateway, question);
+                            self.on_link_read(now, gateway, question);
                         }
                         continue;
                     }
@@ -258,11 +258,11 @@ impl Task {
         match call {
             Call::Read(reading, asker) => self.on_read(now, reading, asker),
             Call::Ask(linearizable, lookup, gateway, number) => {
-                self.on_ask(now, linearizable, lookup, gateway, number);
+                self.on_key_lookup(now, linearizable, lookup, gateway, number);
             }
-            Call::LookUp(request, reply) => self.on_look_up(now, request, reply),
+            Call::LookUp(request, reply) => self.on_outcome_query(now, request, reply),
             Call::Keys(linearizable, reply) => self.on_keys(now, linearizable, reply),
-            Call::OpenChannel(reply) => super::answer(reply, self.watches.open()),
+            Call::OpenChannel(reply) => super::send_reply(reply, self.watches.open()),
             Call::ToHub(channel, messages) => {
                 for message in messages {
                     self.watches.step(hub::Input::Received(channel, message));
@@ -274,32 +274,32 @@ impl Task {
                 let input = learner::Input::LinkUp(acceptor.node());
                 self.learner.step(now, input, &mut self.out);
             }
-            Call::Status(reply) => super::answer(reply, self.learner.status()),
+            Call::Status(reply) => super::send_reply(reply, self.learner.status()),
             Call::Find(from, until, reply) => {
-                super::answer(reply, self.tail.find(self.marks.all(), from, until));
+                super::send_reply(reply, self.tail.find(self.marks.all(), from, until));
             }
-            Call::Search(from, reply) => super::answer(reply, self.search(from)),
+            Call::Search(from, reply) => super::send_reply(reply, self.search(from)),
             Call::Entries(to, entries) => {
-                self.on_read_for(to);
+                self.on_read_finished(to);
                 self.send_entries(to, entries);
             }
             Call::Part(to, part, length, bytes) => {
-                self.on_read_for(to);
+                self.on_read_finished(to);
                 let message = self.learner.snapshot_message(part, length, bytes);
                 self.shared.send(self.learner.epoch(), Outbound::Learner(to, message));
             }
             // Ignore marks while catching up: they may belong to the log from before a rebuild.
             Call::Passed(_) if !self.learner.has_caught_up() => {}
             Call::Passed(marks) => self.add_marks(marks),
-            Call::Contents(reply) => super::answer(reply, self.contents()),
-            Call::Copy(reply) => super::answer(reply, self.copy()),
-            Call::Head(with_copy, reply) => super::answer(reply, self.head(with_copy)),
+            Call::Contents(reply) => super::send_reply(reply, self.contents()),
+            Call::Copy(reply) => super::send_reply(reply, self.copy()),
+            Call::Head(with_copy, reply) => super::send_reply(reply, self.head(with_copy)),
             Call::Start(reply) => {
                 let deleted = self.marks.start().cut;
                 let snapshots = self.snapshots.clone();
                 let marks = self.marks.clone();
                 let volumes = self.marks.start().volumes.clone();
-                super::answer(reply, Start { deleted, marks, snapshots, volumes });
+                super::send_reply(reply, Start { deleted, marks, snapshots, volumes });
             }
         }
     }
@@ -342,9 +342,9 @@ impl Task {
     }
 
     /// Admits stale reads once the learner has caught up, and removes the marker file once those
-    /// slots are on disk. Call this after [`Task::perform`], so that readers see every delivered
-    /// value.
-    fn show_caught_up(&mut self) {
+    /// slots are on disk. Call this after [`Task::perform_effects`], so that readers see every
+    /// delivered value.
+    fn publish_caught_up(&mut self) {
         if self.marker.is_none() || !self.learner.has_caught_up() {
             return;
         }
@@ -357,7 +357,7 @@ impl Task {
     }
 
     /// Publishes a copy of the store for the watches of older client nodes, if there are any.
-    fn show_keys(&self) {
+    fn publish_keys(&self) {
         if self.published.keys.receiver_count() == 0 {
             // Without such watches, drop the copy, which would only keep old values in memory.
             self.published.keys.send_if_modified(|published| published.take().is_some());
@@ -371,7 +371,7 @@ impl Task {
     }
 
     /// Passes the progress of the log's thread to the core, and frees entries that are now on disk.
-    fn on_kept(&mut self) {
+    fn on_log_progress(&mut self) {
         let progress = self.log_writer.progress().take();
         self.durable = progress.slot;
         self.add_marks(progress.marks);
@@ -408,7 +408,7 @@ impl Task {
 
     /// Carries out the core's effects: sends messages, and passes delivered entries to the log
     /// writer.
-    async fn perform(&mut self) {
+    async fn perform_effects(&mut self) {
         let mut sends = Vec::new();
         let mut entries = Vec::new();
         for effect in std::mem::take(&mut self.out) {
@@ -424,8 +424,8 @@ impl Task {
                 Effect::Epoch(epoch) => {
                     self.shared.send_now(self.epoch, std::mem::take(&mut sends));
                     self.epoch = Some(epoch.id());
-                    self.shared.compare_with_file(&epoch);
-                    self.log_writer.keep(LogWrite::Epoch(epoch)).await;
+                    self.shared.adopt_epoch(&epoch);
+                    self.log_writer.send(LogWrite::Epoch(epoch)).await;
                 }
                 Effect::Deliver(mut delivered) => {
                     self.shared.ring.delivery(&delivered);
@@ -442,8 +442,10 @@ impl Task {
                 Effect::Ready { token, index } => self.on_ready(token, index),
                 Effect::SendEntries { to, from_slot } => self.read_entries(to, from_slot),
                 Effect::SendSnapshot { to, part } => self.read_snapshot(to, part),
-                Effect::KeepPart { offset, bytes } => self.log_writer.part(offset, bytes).await,
-                Effect::DropParts => self.log_writer.keep(LogWrite::DropParts).await,
+                Effect::KeepPart { offset, bytes } => {
+                    self.log_writer.send_part(offset, bytes).await
+                }
+                Effect::DropParts => self.log_writer.send(LogWrite::DropParts).await,
                 Effect::Restore(snapshot) => {
                     // The snapshot covers all entries that were delivered before it.
                     entries.clear();
@@ -480,17 +482,17 @@ impl Task {
         for entry in &entries {
             self.checkpoints.on_delivered(&entry.delivered);
         }
-        self.log_writer.entries(entries).await;
+        self.log_writer.send_entries(entries).await;
         if self.log_writer.is_overdrawn() {
             self.learner.pause(true);
         }
-        self.show_delivered();
-        self.answer_delivered();
+        self.publish_delivered();
+        self.serve_delivered();
         self.tail.trim(self.durable);
     }
 
     /// Publishes the highest delivered index, and whether authentication is enabled.
-    fn show_delivered(&self) {
+    fn publish_delivered(&self) {
         if *self.published.demands_users.borrow() != self.are_users_enabled() {
             self.published.demands_users.send_replace(self.are_users_enabled());
         }
@@ -508,7 +510,7 @@ impl Task {
         self.checkpoints.stagger(self.learner.place());
         if self.checkpoints.begins(log.slot(), every, self.keys_bytes()) {
             let snapshot = log.snapshot();
-            self.log_writer.keep(LogWrite::Checkpoint(snapshot)).await;
+            self.log_writer.send(LogWrite::Checkpoint(snapshot)).await;
         }
     }
 

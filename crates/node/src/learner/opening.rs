@@ -33,7 +33,7 @@ pub(super) fn open(
             .segments(config.journal.segment_bytes)?
             .observed_by(shared.metrics.sync_observer()))
     };
-    let opened = disk::until_space(|| {
+    let opened = disk::retry_while_disk_full(|| {
         directory.drop_draft();
         LogFile::open_directory(
             storage,
@@ -54,7 +54,7 @@ pub(super) fn open(
         disk::note_damage(shared, format!("{file} is damaged or missing"));
     }
     if let Some((epoch, _)) = kept.state.as_ref().filter(|(epoch, _)| epoch.has_members()) {
-        shared.compare_with_file(epoch);
+        shared.adopt_epoch(epoch);
     }
     let settings = LearnerConfig {
         me: LearnerId(shared.me.id),
@@ -71,8 +71,9 @@ pub(super) fn open(
         shared.join_marker.get_or_init(|| marker);
         learner.only_join();
     }
-    let marker =
-        disk::until_space(|| Marker::restore(directory.path(), &mut learner, log.may_lack_slots()));
+    let marker = disk::retry_while_disk_full(|| {
+        Marker::restore(directory.path(), &mut learner, log.may_lack_slots())
+    });
     let marker = marker.context("mark the directory as new")?;
     let checkpoints = log.schedule();
     Ok((log, Loaded { learner, marker, marks: kept.marks, checkpoints }))

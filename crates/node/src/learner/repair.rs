@@ -13,11 +13,11 @@ use super::opening::Loaded;
 impl Task {
     /// Carries out the repair actions that the core has requested, and publishes whether the
     /// learner is faulty or stranded.
-    pub(super) async fn do_duties(&mut self) {
+    pub(super) async fn perform_repair_actions(&mut self) {
         for action in self.learner.take_duties() {
             match action {
                 Duty::SendValues(to, from, last) => self.send_values(to, from, last),
-                Duty::Supply(supply) => self.log_writer.supply(supply).await,
+                Duty::Supply(supply) => self.log_writer.send_supply(supply).await,
                 Duty::Scrub => self.shared.disk.scrub_now(),
                 Duty::BeginAgain => self.reopening = Some(Reopening::Outvoted),
             }
@@ -41,12 +41,12 @@ impl Task {
         let old_keys = self.learner.begin_install();
         let reopened = self.log_writer.clone().ask(|reply| LogWrite::Reopen(why, old_keys, reply));
         let Loaded { learner, marker, marks, checkpoints } =
-            *self.meanwhile(reopened, status, inbox).await?;
+            *self.await_while_loading(reopened, status, inbox).await?;
         self.learner = learner;
         self.marker = marker;
         self.checkpoints = checkpoints;
         self.out.clear();
-        self.begin(marks);
+        self.initialize(marks);
         self.set_peers();
         self.published.loading.send_replace(false);
         Some(())

@@ -33,7 +33,7 @@ pub fn start(
 ) -> anyhow::Result<LearnerHandle> {
     let config = shared.config();
     let mut directory = disk::open_directory(shared)?;
-    shared.metrics.archive().keep_in(directory.path());
+    shared.metrics.archive().persist_in(directory.path());
     let snapshots = directory.snapshots();
     let reader = directory.reader();
     let (log, Loaded { learner, marker, marks, checkpoints }) = open(shared, &mut directory)?;
@@ -63,7 +63,7 @@ pub fn start(
         long_slot: Slot::ZERO,
         announcer: Announcer::default(),
     };
-    task.begin(marks);
+    task.initialize(marks);
     let handle = task.handle(sender.clone());
     shared.tracker.spawn(task.run(inbox));
     Ok(handle)
@@ -86,7 +86,7 @@ pub(super) fn settings_of(config: &Config) -> LearnerSettings {
 impl Task {
     /// Initializes the task and the published state for a learner that was just loaded from a log
     /// with these `marks`.
-    pub(super) fn begin(&mut self, marks: Vec<Mark>) {
+    pub(super) fn initialize(&mut self, marks: Vec<Mark>) {
         self.learner.offer_current_state(self.message_bytes_max());
         self.learner.keep_revisions(self.shared.config().etcd.history_revisions.unwrap_or(0));
         self.epoch = self.learner.epoch();
@@ -96,11 +96,11 @@ impl Task {
         self.tail.set_gaps(gaps.clone());
         self.published.gaps.send_replace(gaps);
         self.published.caught_up.send_replace(self.learner.has_caught_up());
-        self.show_delivered();
+        self.publish_delivered();
         self.published.oldest.send_replace(self.tail.oldest());
         self.published.deleted_slot.send_replace(Slot::ZERO);
         self.add_marks(marks);
-        self.on_kept();
+        self.on_log_progress();
     }
 
     fn handle(&self, inbox: mpsc::Sender<Input<ToLearner, Call>>) -> LearnerHandle {

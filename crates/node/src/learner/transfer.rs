@@ -73,7 +73,7 @@ impl Task {
                 let read = |file, offset, limit| Ok(reader.bytes(file, offset, limit)?);
                 let found = stream.part(part.offset, &reader, read);
                 match &found {
-                    Ok(_) => crate::answer(give_back, stream),
+                    Ok(_) => crate::send_reply(give_back, stream),
                     Err(error) if error.cause::<WrongMemory>().is_some() => shared.disk.scrub_now(),
                     Err(error) => debug!(%error, "cannot send the current state"),
                 }
@@ -105,7 +105,7 @@ impl Task {
     }
 
     /// Records that the read for the learner `to` has finished, and returns its stream to the core.
-    pub(super) fn on_read_for(&mut self, to: LearnerId) {
+    pub(super) fn on_read_finished(&mut self, to: LearnerId) {
         self.transfers.reading_for.remove(&to);
         if let Some(mut lent) = self.transfers.lent_streams.remove(&to) {
             self.learner.return_stream(self.shared.clock.now(), to, lent.try_recv().ok());

@@ -18,7 +18,7 @@ pub(super) struct Unwritten {
 }
 
 impl Unwritten {
-    pub(super) fn is_too_much(&self) -> bool {
+    pub(super) fn is_over_limit(&self) -> bool {
         bytes_of(&self.entries) >= BYTES_MAX
     }
 

@@ -38,14 +38,14 @@ pub struct HubChannel {
 pub(super) struct Watches {
     hub: Hub,
     out: Vec<Effect>,
-    channels: BTreeMap<ChannelId, Outlet>,
+    channels: BTreeMap<ChannelId, ChannelSender>,
     last_id: ChannelId,
     /// Whether a watch waits for more changes than the last turn could read.
     pub(super) needs_long_turn: bool,
 }
 
 /// The hub's end of a channel to a client node.
-struct Outlet {
+struct ChannelSender {
     to: mpsc::Sender<Vec<FromHub>>,
     /// The messages of this turn.
     turn: Vec<FromHub>,
@@ -75,7 +75,7 @@ impl Watches {
         self.last_id.0 += 1;
         let id = self.last_id;
         let (to, messages) = mpsc::channel(TURNS_WAITING_MAX);
-        self.channels.insert(id, Outlet { to, turn: Vec::new() });
+        self.channels.insert(id, ChannelSender { to, turn: Vec::new() });
         self.step(Input::Connected(id));
         Some(HubChannel { id, messages })
     }
@@ -103,7 +103,7 @@ impl Watches {
                 }
             }
         }
-        self.channels.retain(|&id, Outlet { to, turn }| {
+        self.channels.retain(|&id, ChannelSender { to, turn }| {
             let is_open = if turn.is_empty() {
                 !to.is_closed()
             } else {
@@ -121,9 +121,9 @@ impl Watches {
 impl Task {
     /// Lets the hub send its events, reading at most `changes_max` changes from the history.
     ///
-    /// Call this after [`Task::perform`], so that the hub has seen every change in the store.
-    /// Returns `true` if the hub has started a quorum round, whose effects the caller must carry
-    /// out.
+    /// Call this after [`Task::perform_effects`], so that the hub has seen every change in the
+    /// store. Returns `true` if the hub has started a quorum round, whose effects the caller must
+    /// carry out.
     pub(super) fn serve_watches(&mut self, now: Instant, changes_max: usize) -> bool {
         let watches = &mut self.watches;
         if self.published.fault.borrow().is_some() {

@@ -30,7 +30,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// How long to wait for the leader's response after the call's deadline has passed.
-const MARGIN: Duration = Duration::from_millis(500);
+const RESPONSE_MARGIN: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct CallRequest {
@@ -67,7 +67,7 @@ pub async fn ask_leader(shared: &Shared, call: MemberCall, timeout: Duration) ->
             let request = CallRequest { call: call.clone(), has_begun: Some(has_begun) };
             let response = tokio::select! {
                 biased;
-                response = ask(shared, leader, &request, deadline) => response,
+                response = send_to_leader(shared, leader, &request, deadline) => response,
                 () = until_replaced(shared, leader) => no_leader(true),
             };
             has_begun |= response.has_begun;
@@ -85,7 +85,7 @@ pub async fn ask_leader(shared: &Shared, call: MemberCall, timeout: Duration) ->
 
 /// Sends `request` to `leader` once. A failure after which the leader may have received the request
 /// sets `has_begun`.
-async fn ask(
+async fn send_to_leader(
     shared: &Shared,
     leader: NodeId,
     request: &CallRequest,
@@ -99,7 +99,7 @@ async fn ask(
     let path = format!("{PATH}?timeout_ms={}", remaining.as_millis().max(1));
     match shared
         .http
-        .post_json(&to, &path, json!(request).to_string().into(), remaining + MARGIN)
+        .post_json(&to, &path, json!(request).to_string().into(), remaining + RESPONSE_MARGIN)
         .await
     {
         Ok(reply) if reply.status == StatusCode::NOT_FOUND => {
@@ -180,8 +180,9 @@ fn exposed_key(shared: &Shared, call: &MemberCall) -> Option<u32> {
 /// that another member already has is left for the leader to refuse.
 pub fn address_fault(shared: &Shared, call: &MemberCall) -> Option<String> {
     let config = shared.config();
-    let from_file = || Some(Table::from_file(&config.lines()?, MachineConfig::id_groups()));
-    let table = shared.roster().map(|roster| roster.table().clone()).or_else(from_file)?;
+    let from_file = || Some(Table::of_file(&config.lines()?, MachineConfig::id_groups()));
+    let table =
+        shared.roster().map(|member_table| member_table.table().clone()).or_else(from_file)?;
     let machine = match call {
         MemberCall::Add(new) => {
             let number = table.last_number + 1;
@@ -204,11 +205,11 @@ pub fn address_fault(shared: &Shared, call: &MemberCall) -> Option<String> {
         | MemberCall::Remove(_)
         | MemberCall::Edit(..) => return None,
     };
-    fault_beside(&config, &table, &machine).filter(|_| table.at(&machine.address).is_none())
+    machine_fault(&config, &table, &machine).filter(|_| table.at(&machine.address).is_none())
 }
 
 /// Returns why `machine` cannot run at its address alongside the other machines in `table`.
-fn fault_beside(config: &Config, table: &Table, machine: &Machine) -> Option<String> {
+fn machine_fault(config: &Config, table: &Table, machine: &Machine) -> Option<String> {
     if let Err(error) = machine.address.host.parse::<Host>() {
         return Some(error.to_string());
     }

@@ -25,7 +25,7 @@ pub struct KnownEpoch {
 
 impl KnownEpoch {
     fn of(shared: &Shared) -> Self {
-        Self { epoch: shared.roster.borrow().as_ref().map(TableEpoch::of) }
+        Self { epoch: shared.member_table.borrow().as_ref().map(TableEpoch::of) }
     }
 }
 
@@ -33,14 +33,14 @@ impl KnownEpoch {
 /// epoch, if the sender has authenticated as a node.
 pub fn answer(shared: &Shared, proven: Option<&TableEpoch>) -> KnownEpoch {
     if let Some(theirs) = proven {
-        shared.change_life(|life, own| life.on_proven_peer(own, theirs.epoch()));
+        shared.update_membership_state(|life, own| life.on_proven_peer(own, theirs.epoch()));
     }
     KnownEpoch::of(shared)
 }
 
 /// Once a second, exchanges epochs with the machines that have no link. Returns at once unless this
 /// node shares the ports of a machine.
-pub(super) async fn compare(shared: &Shared) -> Option<()> {
+pub(super) async fn exchange_periodically(shared: &Shared) -> Option<()> {
     let own = shared.config().sharing_machine(&shared.me.name)?.number();
     loop {
         next_second().await;
@@ -50,15 +50,15 @@ pub(super) async fn compare(shared: &Shared) -> Option<()> {
         // If this node is cut off or has no link at all, it may have been removed, so ask every
         // machine. Otherwise ask only those without a link, and only if there is a table.
         if !shared.is_cut_off() && !others.iter().all(lacks_link) {
-            let has_table = shared.roster.borrow().is_some();
+            let has_table = shared.member_table.borrow().is_some();
             others.retain(|machine| has_table && lacks_link(machine));
         }
-        join_all(others.iter().map(|machine| ask(shared, machine))).await;
+        join_all(others.iter().map(|machine| exchange_with(shared, machine))).await;
     }
 }
 
 /// Sends this machine's epoch to `machine`, and adopts the epoch in the response if it is newer.
-async fn ask(shared: &Shared, machine: &Machine) -> Option<()> {
+async fn exchange_with(shared: &Shared, machine: &Machine) -> Option<()> {
     // Name neither this node nor its cluster in the request, because that machine could refuse
     // either.
     let client = keyless_client(shared).showing(shared.access.bearer());

@@ -91,16 +91,16 @@ pub fn proof(secret: &str) -> String {
 
 /// Handles the join request of a machine that is not authenticated yet.
 pub async fn answer(shared: &Shared, request: &JoinRequest) -> JoinResponse {
-    let Some(roster) = shared.roster() else {
+    let Some(member_table) = shared.roster() else {
         return JoinResponse::NoTable(shared.config().cluster.name.clone());
     };
-    let Some(entry) = request.entry_in(roster.table()) else { return JoinResponse::NotAdded };
-    welcome(shared, request, entry).await.unwrap_or_else(JoinResponse::NotNow)
+    let Some(entry) = request.entry_in(member_table.table()) else { return JoinResponse::NotAdded };
+    admit(shared, request, entry).await.unwrap_or_else(JoinResponse::NotNow)
 }
 
 /// Verifies by a callback that the requester listens at the address of `entry`, and then admits it.
 /// The error says why the machine must try again.
-async fn welcome(
+async fn admit(
     shared: &Shared,
     request: &JoinRequest,
     entry: &Entry,
@@ -114,25 +114,26 @@ async fn welcome(
     }
     // Admit a returning machine that states its number without asking the leader. Numbers are never
     // reused, and the quorum may need this very machine.
-    if let Some(roster) = shared.roster().filter(|_| request.number.is_some() && entry.has_started)
+    if let Some(member_table) =
+        shared.roster().filter(|_| request.number.is_some() && entry.has_started)
     {
-        return Ok(JoinResponse::Welcome(TableEpoch::of(&roster), entry.machine.number));
+        return Ok(JoinResponse::Welcome(TableEpoch::of(&member_table), entry.machine.number));
     }
     // Confirm the entry with the leader: this node's table may be stale, and have a removed machine
     // at this address.
-    let mut epoch = confirmed(shared, MemberCall::Read).await?;
+    let mut epoch = call_leader(shared, MemberCall::Read).await?;
     if request.entry_in(epoch.table()) != Some(entry) {
         return Err("the members have just changed".to_owned());
     }
     if gets_key(entry) {
         send_key(shared, entry, &request.secret).await?;
-        epoch = confirmed(shared, MemberCall::Start(entry.id, request.name.clone())).await?;
+        epoch = call_leader(shared, MemberCall::Start(entry.id, request.name.clone())).await?;
     }
     Ok(JoinResponse::Welcome(epoch, entry.machine.number))
 }
 
 /// Runs `call` at the leader, and returns the resulting epoch with its table.
-async fn confirmed(shared: &Shared, call: MemberCall) -> Result<TableEpoch, String> {
+async fn call_leader(shared: &Shared, call: MemberCall) -> Result<TableEpoch, String> {
     let epoch =
         ask_leader(shared, call, CALL_TIMEOUT).await.result.map_err(|error| error.to_string())?;
     epoch.ok_or_else(|| "the leader has no table of machines".to_owned())

@@ -40,7 +40,7 @@ pub const EPOCH_PATH: &str = "/peer/epoch";
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// After a machine has acknowledged an epoch, the same epoch is not sent to it again for this long.
-const TELL_PAUSE: Duration = Duration::from_secs(30);
+const RESEND_PAUSE: Duration = Duration::from_secs(30);
 
 /// How long one attempt to apply an edit may take.
 const EDIT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -58,10 +58,10 @@ pub(super) fn start(shared: &Arc<Shared>, gossip: &GossipHandle) {
         let _guard = node.failed.on_panic("keeper of the machines");
         let all = async {
             tokio::join!(
-                publish(&node, &gossip),
-                keep(&node),
-                epochs::compare(&node),
-                look_around(&node, &gossip),
+                publish_machines(&node, &gossip),
+                persist_and_announce(&node),
+                epochs::exchange_periodically(&node),
+                contact_machines(&node, &gossip),
                 apply_edits(&node, &gossip)
             )
         };
@@ -71,16 +71,18 @@ pub(super) fn start(shared: &Arc<Shared>, gossip: &GossipHandle) {
 
 /// Gossips which machines this machine lists, whenever its member table or configuration changes.
 /// The other proposers need this to confirm an edit.
-async fn publish(shared: &Shared, gossip: &GossipHandle) -> Option<()> {
-    let mut rosters = shared.roster.subscribe();
+async fn publish_machines(shared: &Shared, gossip: &GossipHandle) -> Option<()> {
+    let mut member_tables = shared.member_table.subscribe();
     let mut configs = shared.config_changes();
     loop {
         tokio::select! {
-            changed = rosters.changed() => changed.ok()?,
+            changed = member_tables.changed() => changed.ok()?,
             changed = configs.changed() => changed.ok()?,
         }
         let from_file = || Some(file_report(&shared.config().lines()?));
-        if let Some(report) = shared.roster().map(|roster| roster.report()).or_else(from_file) {
+        if let Some(report) =
+            shared.roster().map(|member_table| member_table.report()).or_else(from_file)
+        {
             gossip.0.send(Call::Publish(vec![(MACHINES_KEY, report)])).await.ok()?;
         }
     }
@@ -88,29 +90,32 @@ async fn publish(shared: &Shared, gossip: &GossipHandle) -> Option<()> {
 
 /// Saves each change of the local member table to disk, and announces each new epoch to this
 /// machine's nodes once they have all started.
-async fn keep(shared: &Shared) -> Option<()> {
-    let mut rosters = shared.roster.subscribe();
+async fn persist_and_announce(shared: &Shared) -> Option<()> {
+    let mut member_tables = shared.member_table.subscribe();
     let mut announced = None;
     let mut has_failed = false;
     loop {
-        let roster = rosters.borrow_and_update().clone();
+        let member_table = member_tables.borrow_and_update().clone();
         let config = shared.config();
-        let epoch = roster.as_ref().map(|roster| roster.epoch().id());
-        let has_started =
-            |roster: &&Roster| roster.own().nodes.iter().all(|node| shared.neighbours.is_up(*node));
-        if let Some(roster) = roster.as_ref().filter(|_| announced != epoch).filter(has_started) {
+        let epoch = member_table.as_ref().map(|member_table| member_table.epoch().id());
+        let has_started = |member_table: &&Roster| {
+            member_table.own().nodes.iter().all(|node| shared.neighbours.is_up(*node))
+        };
+        if let Some(member_table) =
+            member_table.as_ref().filter(|_| announced != epoch).filter(has_started)
+        {
             announced = epoch;
-            shared.send_now(epoch, roster.announcements().into());
-            note(shared, report::described(roster));
+            shared.send_now(epoch, member_table.announcements().into());
+            note(shared, report::describe_table(member_table));
         }
         let file = config.roster_file(&config.machine_of(&shared.me.name)?.name);
-        let stored = spawn_blocking(move || store(&file, roster.as_ref())).await.ok()?;
+        let stored = spawn_blocking(move || store(&file, member_table.as_ref())).await.ok()?;
         if let Some(error) = stored.as_ref().err().filter(|_| !has_failed) {
             warn!(%error, "cannot store the table of machines; this node keeps trying");
         }
         has_failed = stored.is_err();
         tokio::select! {
-            changed = rosters.changed() => changed.ok()?,
+            changed = member_tables.changed() => changed.ok()?,
             () = next_second(), if has_failed || epoch.is_some() && announced != epoch => {}
         }
     }
@@ -119,19 +124,24 @@ async fn keep(shared: &Shared) -> Option<()> {
 /// Once a second, probes the new addresses of moving machines, and sends the current epoch to
 /// machines that report an older one. Such a machine may have been down for so long that it knows
 /// no current member to ask.
-async fn look_around(shared: &Shared, gossip: &GossipHandle) -> Option<()> {
+async fn contact_machines(shared: &Shared, gossip: &GossipHandle) -> Option<()> {
     // When each machine acknowledged an epoch, by machine number and epoch number.
     let mut acknowledged = BTreeMap::<(u64, u64), Instant>::new();
     loop {
-        let roster = next_roster(shared).await?;
-        shared.metrics.members_pending(report::pending_nodes(&roster));
-        acknowledged.retain(|_, at| at.elapsed() < TELL_PAUSE);
-        let epoch = roster.epoch().number();
-        let mut outdated = roster.sleepers(&gossip.ask(Call::View).await?.published(MACHINES_KEY));
+        let member_table = next_member_table(shared).await?;
+        shared.metrics.members_pending(report::pending_nodes(&member_table));
+        acknowledged.retain(|_, at| at.elapsed() < RESEND_PAUSE);
+        let epoch = member_table.epoch().number();
+        let mut outdated =
+            member_table.sleepers(&gossip.ask(Call::View).await?.published(MACHINES_KEY));
         outdated.retain(|machine| !acknowledged.contains_key(&(machine.number, epoch)));
         let (responded, _) = tokio::join!(
-            join_all(outdated.iter().map(|machine| tell(shared, &roster, machine))),
-            join_all(roster.moving().map(|machine| try_address(shared, &roster, machine)))
+            join_all(outdated.iter().map(|machine| send_epoch(shared, &member_table, machine))),
+            join_all(member_table.moving().map(|machine| probe_new_address(
+                shared,
+                &member_table,
+                machine
+            )))
         );
         acknowledged.extend(
             responded.into_iter().flatten().map(|number| ((number, epoch), Instant::now())),
@@ -140,12 +150,12 @@ async fn look_around(shared: &Shared, gossip: &GossipHandle) -> Option<()> {
 }
 
 /// Sends the current epoch to `machine`. Returns the machine's number if it has responded.
-async fn tell(shared: &Shared, roster: &Roster, machine: &Machine) -> Option<u64> {
+async fn send_epoch(shared: &Shared, member_table: &Roster, machine: &Machine) -> Option<u64> {
     // Do not name this node in the request, because that machine would refuse a node that it does
     // not list.
     let client = keyless_client(shared).showing(shared.access.bearer());
     let path = format!("/learner{EPOCH_PATH}");
-    let body = json!({ "epoch": TableEpoch::of(roster) });
+    let body = json!({ "epoch": TableEpoch::of(member_table) });
     let reply = client
         .post_json(&dialled(&machine.address), &path, body.to_string().into(), TIMEOUT)
         .await
@@ -154,15 +164,20 @@ async fn tell(shared: &Shared, roster: &Roster, machine: &Machine) -> Option<u64
 }
 
 /// Checks whether `machine` responds at its new address, and if so, records that it has arrived.
-async fn try_address(shared: &Shared, roster: &Roster, machine: &Machine) -> Option<()> {
-    let cluster = ClusterId::new(&roster.epoch().cluster);
-    cluster.set_epoch(roster.epoch().id().founded);
+async fn probe_new_address(
+    shared: &Shared,
+    member_table: &Roster,
+    machine: &Machine,
+) -> Option<()> {
+    let cluster = ClusterId::new(&member_table.epoch().cluster);
+    cluster.set_epoch(member_table.epoch().id().founded);
     let client = keyless_client(shared).within(cluster);
     let reply = client.get(&dialled(&machine.address), "/proposer/health", TIMEOUT).await.ok()?;
     let health: Value = serde_json::from_slice(&reply.body).ok()?;
     if *health.get("name")? == format!("{}{}", Role::Proposer, machine.number) {
-        shared
-            .change_roster(|roster| roster.iter_mut().for_each(|table| table.on_arrived(machine)));
+        shared.change_member_table(|member_table| {
+            member_table.iter_mut().for_each(|table| table.on_arrived(machine))
+        });
     }
     Some(())
 }
@@ -173,16 +188,21 @@ async fn try_address(shared: &Shared, roster: &Roster, machine: &Machine) -> Opt
 async fn apply_edits(shared: &Shared, gossip: &GossipHandle) -> Option<()> {
     let mut last_refusal = None;
     loop {
-        let roster = next_roster(shared).await?;
-        if let Some(call) = roster.arrival().filter(|_| shared.leader_node() == Some(shared.me.id))
+        let member_table = next_member_table(shared).await?;
+        if let Some(call) =
+            member_table.arrival().filter(|_| shared.leader_node() == Some(shared.me.id))
         {
             calls::ask_leader(shared, call, EDIT_TIMEOUT).await;
         }
-        if roster.edit().is_empty() || roster.table().numbered(roster.own().number).is_none() {
+        if member_table.edit().is_empty()
+            || member_table.table().numbered(member_table.own().number).is_none()
+        {
             continue;
         }
         let view = gossip.ask(Call::View).await?;
-        let Some(call) = roster.confirmed_edit(&view.published(MACHINES_KEY)) else { continue };
+        let Some(call) = member_table.confirmed_edit(&view.published(MACHINES_KEY)) else {
+            continue;
+        };
         let refusal = calls::ask_leader(shared, call, EDIT_TIMEOUT).await.result.err();
         if let Some(why) = refusal.as_ref().filter(|_| refusal != last_refusal) {
             note(shared, format!("the edit of the machines waits: {why}"));
@@ -193,9 +213,9 @@ async fn apply_edits(shared: &Shared, gossip: &GossipHandle) -> Option<()> {
 
 /// Waits about a second, and returns the local member table. If the cluster has no table yet, waits
 /// for one, so that the callers do not wake up needlessly.
-async fn next_roster(shared: &Shared) -> Option<Roster> {
+async fn next_member_table(shared: &Shared) -> Option<Roster> {
     next_second().await;
-    shared.roster.subscribe().wait_for(Option::is_some).await.ok()?.clone()
+    shared.member_table.subscribe().wait_for(Option::is_some).await.ok()?.clone()
 }
 
 /// Creates an HTTP client that does not send the nodes' key, for an address at which any process

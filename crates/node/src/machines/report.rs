@@ -10,37 +10,38 @@ use crate::gossip::{Call, GossipHandle};
 
 /// Returns the table of machines as this node knows it, or `None` if the cluster has none.
 pub fn table(shared: &Shared) -> Option<TableReport> {
-    let roster = shared.roster()?;
+    let member_table = shared.roster()?;
     let config = shared.config();
-    let entries = &roster.table().entries;
+    let entries = &member_table.table().entries;
     let describe = |entry: &Entry| TableMachine {
         id: entry.id.to_string(),
         name: entry.machine.name.clone(),
         member_name: entry.machine.member_name.clone(),
         peer_url: config.peer_url(&entry.machine.address).to_string(),
-        stage: stage(&roster, entry),
+        stage: stage(&member_table, entry),
         has_successor: entries.iter().any(|other| other.replaces.contains(&entry.machine.number)),
     };
     let machines = entries.iter().map(describe).collect();
     let settings = format!("{:016x}", config.settings_digest());
-    let void_line = roster.void_line().map(ToString::to_string);
-    Some(TableReport { epoch: roster.epoch().number(), machines, settings, void_line })
+    let void_line = member_table.void_line().map(ToString::to_string);
+    Some(TableReport { epoch: member_table.epoch().number(), machines, settings, void_line })
 }
 
 /// Returns the edit that this proposer's configuration file contains and the table does not include
 /// yet.
 pub async fn pending_edit(shared: &Shared, gossip: &GossipHandle) -> Option<PendingEdit> {
-    let roster = shared
-        .roster()
-        .filter(|roster| !roster.edit().is_empty() && shared.me.role == Role::Proposer)?;
+    let member_table = shared.roster().filter(|member_table| {
+        !member_table.edit().is_empty() && shared.me.role == Role::Proposer
+    })?;
     let view = gossip.ask(Call::View).await?;
-    let unconfirmed = roster.unconfirmed_by(roster.edit(), &view.published(MACHINES_KEY));
+    let unconfirmed =
+        member_table.unconfirmed_by(member_table.edit(), &view.published(MACHINES_KEY));
     let unconfirmed_by =
         unconfirmed.iter().map(|machine| shared.name_of(machine.proposer().node())).collect();
     let mut edit = PendingEdit { unconfirmed_by, ..PendingEdit::default() };
-    for (number, line) in roster.edit() {
+    for (number, line) in member_table.edit() {
         let members = [Role::Acceptor, Role::Learner].map(|role| format!("{role}{number}"));
-        match (line, roster.table().numbered(*number)) {
+        match (line, member_table.table().numbered(*number)) {
             (None, _) => edit.removes.extend(members),
             (Some(_), None) => edit.adds.extend(members),
             (Some(line), Some(_)) => edit.moves.push(line.name.clone()),
@@ -51,32 +52,37 @@ pub async fn pending_edit(shared: &Shared, gossip: &GossipHandle) -> Option<Pend
 
 /// Returns how many acceptors and learners are waiting to join, move or leave. Each machine has one
 /// of each.
-pub(super) fn pending_nodes(roster: &Roster) -> usize {
-    let waiting =
-        roster.table().entries.iter().filter(|entry| stage(roster, entry) != MachineStage::Voting);
-    2 * (waiting.count() + roster.edit().len() + usize::from(roster.void_line().is_some()))
+pub(super) fn pending_nodes(member_table: &Roster) -> usize {
+    let waiting = member_table
+        .table()
+        .entries
+        .iter()
+        .filter(|entry| stage(member_table, entry) != MachineStage::Voting);
+    2 * (waiting.count()
+        + member_table.edit().len()
+        + usize::from(member_table.void_line().is_some()))
 }
 
 /// Describes the table of machines in one line, for the log.
-pub(super) fn described(roster: &Roster) -> String {
-    if roster.table().numbered(roster.own().number).is_none() {
+pub(super) fn describe_table(member_table: &Roster) -> String {
+    if member_table.table().numbered(member_table.own().number).is_none() {
         return "the cluster does not list this machine; if you have removed it, stop it"
             .to_owned();
     }
     let describe =
-        |entry: &Entry| format!("{} ({})", entry.machine.name, stage(roster, entry).words());
-    let machines: Vec<_> = roster.table().entries.iter().map(describe).collect();
-    format!("epoch {} has the machines {}", roster.epoch().number(), machines.join(", "))
+        |entry: &Entry| format!("{} ({})", entry.machine.name, stage(member_table, entry).words());
+    let machines: Vec<_> = member_table.table().entries.iter().map(describe).collect();
+    format!("epoch {} has the machines {}", member_table.epoch().number(), machines.join(", "))
 }
 
-fn stage(roster: &Roster, entry: &Entry) -> MachineStage {
+fn stage(member_table: &Roster, entry: &Entry) -> MachineStage {
     if !entry.has_started {
         MachineStage::Unstarted
     } else if entry.is_automatic {
         MachineStage::CatchingUp
-    } else if entry.is_learner_in(roster.epoch()) {
+    } else if entry.is_learner_in(member_table.epoch()) {
         MachineStage::NotVoting
-    } else if roster.moving().any(|machine| *machine == entry.machine) {
+    } else if member_table.moving().any(|machine| *machine == entry.machine) {
         MachineStage::Moving
     } else {
         MachineStage::Voting

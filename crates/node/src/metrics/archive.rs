@@ -48,7 +48,7 @@ pub struct ArchiveMetrics {
 impl ArchiveMetrics {
     /// Loads the reports that were saved in the learner's directory `dir`, and saves later ones
     /// there.
-    pub(crate) fn keep_in(&self, dir: &Path) {
+    pub(crate) fn persist_in(&self, dir: &Path) {
         let saved = fs::read(dir.join(FILE)).unwrap_or_default();
         *self.reports.lock() = serde_json::from_slice(&saved).unwrap_or_default();
         if let Some(&(complete_ms, slot)) = self.reports.lock().values().max() {
@@ -65,7 +65,7 @@ impl ArchiveMetrics {
     #[doc(hidden)]
     pub fn expect_archiver(dir: &Path, now_ms: u64) {
         let metrics = Self::default();
-        metrics.keep_in(dir);
+        metrics.persist_in(dir);
         metrics.on_report_of("", Slot::ZERO, 0, now_ms);
         metrics.save();
     }
@@ -184,16 +184,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_learner_that_has_slept_brings_no_retired_report_back() {
+    fn a_learner_that_was_down_does_not_revive_a_retired_report() {
         let dir = tempfile::tempdir().unwrap();
         let [sleeper, other, restarted] = <[ArchiveMetrics; 3]>::default();
-        other.keep_in(dir.path());
+        other.persist_in(dir.path());
         sleeper.on_report_of("/a", Slot::FIRST, 0, 10_000);
         other.on_summary(sleeper.summary(), 12_000);
         assert_eq!(other.newest(15_000), Some(Archived::new(5, 1)));
         other.retire(15_000);
         other.save();
-        restarted.keep_in(dir.path());
+        restarted.persist_in(dir.path());
         restarted.on_summary(sleeper.summary(), 20_000);
         sleeper.on_summary(restarted.summary(), 20_000);
         assert_eq!([restarted, sleeper].map(|it| it.newest(20_000)), [None; 2]);

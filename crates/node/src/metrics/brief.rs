@@ -5,7 +5,7 @@ use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 
-use super::{CERTIFICATE_ENDS, Durations, Metrics};
+use super::{CERTIFICATE_EXPIRY, Durations, Metrics};
 
 impl Metrics {
     /// The few metrics that surveys use.
@@ -37,8 +37,8 @@ impl Metrics {
         registry.register("disk_sync_duration_seconds", "", self.disk_sync.clone());
         registry.register("config_pending_restart", "", self.config.pending_restart.clone());
         registry.register("config_refused", "", self.config.refused.clone());
-        registry.register(CERTIFICATE_ENDS, "", self.gauges.certificate_ends.clone());
-        registry.register("config_info", "", self.config.runs.clone());
+        registry.register(CERTIFICATE_EXPIRY, "", self.gauges.certificate_ends.clone());
+        registry.register("config_info", "", self.config.running_digest.clone());
         let mut text = String::new();
         if encode(&mut text, &registry).is_err() {
             // Writing into a string cannot fail. If it did, incomplete metrics would be misleading.
@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_a_part_of_all_metrics() {
+    fn the_brief_metrics_are_a_subset_of_all_metrics() {
         let text = include_str!("../../../../config/cluster.yaml").to_owned();
         let config = Config::parse("cluster.yaml".to_owned(), text, &Env::new()).unwrap();
         let metrics = Metrics::new(&config.nodes[0]);

@@ -8,9 +8,9 @@ use prometheus_client::registry::Registry;
 type Gauge = prometheus_client::metrics::gauge::Gauge<u64, AtomicU64>;
 
 /// A gauge of the store: its name, its help text, and the function that computes its value.
-type OfStore = (&'static str, &'static str, fn(&KeyStore) -> u64);
+type StoreGauge = (&'static str, &'static str, fn(&KeyStore) -> u64);
 
-const OF_STORE: [OfStore; 9] = [
+const STORE_GAUGES: [StoreGauge; 9] = [
     ("keys", "Keys in the store", |it| it.count),
     ("leases", "Leases in the store", |it| it.leases),
     ("keys_revision", "The newest revision", |it| it.revision),
@@ -26,7 +26,7 @@ const OF_STORE: [OfStore; 9] = [
 /// disk.
 #[derive(Debug, Clone, Default)]
 pub struct CapacityGauges {
-    store: [Gauge; OF_STORE.len()],
+    store: [Gauge; STORE_GAUGES.len()],
     disk_free: Gauge,
     disk_size: Gauge,
     memory: Gauge,
@@ -34,7 +34,7 @@ pub struct CapacityGauges {
 
 impl CapacityGauges {
     pub(super) fn register(&self, registry: &mut Registry) {
-        for ((name, help, _), gauge) in OF_STORE.into_iter().zip(&self.store) {
+        for ((name, help, _), gauge) in STORE_GAUGES.into_iter().zip(&self.store) {
             registry.register(name, help, gauge.clone());
         }
         registry.register("disk_free_bytes", "Free bytes of the disk", self.disk_free.clone());
@@ -48,7 +48,7 @@ impl CapacityGauges {
 
     /// Sets the gauges of the store.
     pub fn set_store(&self, keys: &KeyStore) {
-        for ((_, _, value), gauge) in OF_STORE.into_iter().zip(&self.store) {
+        for ((_, _, value), gauge) in STORE_GAUGES.into_iter().zip(&self.store) {
             gauge.set(value(keys));
         }
     }

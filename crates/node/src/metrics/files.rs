@@ -8,9 +8,9 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
 /// A gauge of the file report: its name, its help text, and the function that computes its value.
-type OfReport = (&'static str, &'static str, fn(&FileReport) -> u64);
+type ReportGauge = (&'static str, &'static str, fn(&FileReport) -> u64);
 
-const OF_REPORT: [OfReport; 5] = [
+const REPORT_GAUGES: [ReportGauge; 5] = [
     ("files_damaged", "Damaged files that wait for a repair", |report| {
         report.damaged_count.max((!report.is_sound()).into())
     }),
@@ -25,7 +25,7 @@ const OF_REPORT: [OfReport; 5] = [
 /// The metrics of a node's files. They show 0 on a node that has no files.
 #[derive(Debug, Clone, Default)]
 pub struct FileMetrics {
-    gauges: [Gauge<u64, AtomicU64>; OF_REPORT.len()],
+    gauges: [Gauge<u64, AtomicU64>; REPORT_GAUGES.len()],
     pub(crate) repaired: Counter,
 }
 
@@ -36,14 +36,14 @@ impl FileMetrics {
             "Damaged files that were replaced",
             self.repaired.clone(),
         );
-        for (gauge, (name, help, _)) in self.gauges.iter().zip(OF_REPORT) {
+        for (gauge, (name, help, _)) in self.gauges.iter().zip(REPORT_GAUGES) {
             registry.register(name, help, gauge.clone());
         }
     }
 
     /// Sets the gauges from `report`.
     pub fn set(&self, report: &FileReport) {
-        for (gauge, (_, _, value)) in self.gauges.iter().zip(OF_REPORT) {
+        for (gauge, (_, _, value)) in self.gauges.iter().zip(REPORT_GAUGES) {
             gauge.set(value(report));
         }
     }

@@ -21,7 +21,7 @@ const CODES: [&str; 17] = [
 
 /// The calls whose series exist before their first use, so that the dashboard's sums and rates are
 /// never empty.
-const USUAL: [Rpc; 6] =
+const COMMON_RPCS: [Rpc; 6] =
     [Rpc::Range, Rpc::Put, Rpc::DeleteRange, Rpc::Txn, Rpc::Watch, Rpc::LeaseKeepAlive];
 
 /// The bytes of the gRPC messages that this process has received from callers.
@@ -75,7 +75,7 @@ impl GrpcMetrics {
     }
 
     pub(super) fn register(&self, registry: &mut Registry) {
-        for labels @ [method, service, kind] in USUAL.map(labels) {
+        for labels @ [method, service, kind] in COMMON_RPCS.map(labels) {
             drop(self.started.get_or_create(&labels));
             for code in ["OK", "Unavailable", "DeadlineExceeded", "ResourceExhausted"] {
                 drop(self.handled.get_or_create(&[("grpc_code", code), method, service, kind]));

@@ -74,13 +74,13 @@ struct NameLabels {
 
 /// Metrics about the configuration file.
 #[derive(Debug, Clone, Default)]
-struct Following {
+struct ConfigMetrics {
     reloads: Family<ResultLabels, Counter>,
     pending_restart: Gauge,
     refused: Gauge,
     members: Gauge,
     /// An info metric whose label is the digest of the configuration in use.
-    runs: Family<DigestLabels, Gauge>,
+    running_digest: Family<DigestLabels, Gauge>,
     /// The same digest, in a form that surveys can read.
     digest: watch::Sender<Option<String>>,
 }
@@ -104,7 +104,7 @@ pub struct Metrics {
     leader_changes: Counter,
     watches: WatchMetrics,
     archive: ArchiveMetrics,
-    config: Following,
+    config: ConfigMetrics,
     gauges: Gauges,
     capacity: CapacityGauges,
     files: FileMetrics,
@@ -112,7 +112,7 @@ pub struct Metrics {
 }
 
 /// The name of the certificate expiry metric, which surveys read too.
-const CERTIFICATE_ENDS: &str = "certificate_expiry_timestamp_seconds";
+const CERTIFICATE_EXPIRY: &str = "certificate_expiry_timestamp_seconds";
 
 /// Gauges that are set just before they are shown.
 #[derive(Debug, Clone, Default)]
@@ -207,7 +207,7 @@ impl Metrics {
             leader_changes: Counter::default(),
             watches: WatchMetrics::default(),
             archive: ArchiveMetrics::default(),
-            config: Following::default(),
+            config: ConfigMetrics::default(),
             gauges: Gauges::default(),
             capacity: CapacityGauges::default(),
             files: FileMetrics::default(),
@@ -385,8 +385,8 @@ impl Metrics {
     pub fn config_runs(&self, digest: u64) {
         let digest = format!("{digest:016x}");
         self.config.digest.send_replace(Some(digest.clone()));
-        self.config.runs.clear();
-        self.config.runs.get_or_create(&DigestLabels { digest }).set(1);
+        self.config.running_digest.clear();
+        self.config.running_digest.get_or_create(&DigestLabels { digest }).set(1);
     }
 
     /// Counts a changed file that was applied. `waiting` of its settings take effect at the next
@@ -478,7 +478,7 @@ impl Metrics {
     }
 }
 
-impl Following {
+impl ConfigMetrics {
     fn register(&self, registry: &mut Registry) {
         for result in ["applied", "refused", "invalid"] {
             // Create the series at once, because an alert on an increase needs an initial value.
@@ -501,7 +501,7 @@ impl Following {
             "Acceptors and learners whose addition or removal is still pending",
             self.members.clone(),
         );
-        registry.register("config_info", "Digest of the file in use", self.runs.clone());
+        registry.register("config_info", "Digest of the file in use", self.running_digest.clone());
     }
 }
 
@@ -538,7 +538,7 @@ impl Gauges {
             self.journal_bytes_max.clone(),
         );
         registry.register(
-            CERTIFICATE_ENDS,
+            CERTIFICATE_EXPIRY,
             "Earliest expiry in the certificate chain, in seconds since 1970; 0 without TLS",
             self.certificate_ends.clone(),
         );

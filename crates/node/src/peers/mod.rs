@@ -147,7 +147,7 @@ impl Peers {
     }
 
     /// Runs `step` on the relay state, and sends the messages that it produces.
-    pub(super) fn with_detours<T: Default>(
+    pub(super) fn with_relay_state<T: Default>(
         &self,
         step: impl FnOnce(&mut Detours, Instant, &mut Hops) -> T,
     ) -> T {

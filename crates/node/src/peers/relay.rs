@@ -95,16 +95,16 @@ async fn run(shared: Arc<Shared>) {
             Wakeup::Peers => {
                 let peers: Vec<_> =
                     shared.peers.known().0.values().map(|peer| (peer.id, peer.role)).collect();
-                shared.peers.with_detours(|detours, _, _| detours.set_peers(peers));
+                shared.peers.with_relay_state(|detours, _, _| detours.set_peers(peers));
             }
             Wakeup::Settings(config) => {
                 let timeout = timeout_of(&config);
-                shared.peers.with_detours(|detours, now, _| detours.set_timeout(now, timeout));
+                shared.peers.with_relay_state(|detours, now, _| detours.set_timeout(now, timeout));
             }
             Wakeup::Inputs | Wakeup::Time => {}
         }
         let is_arriving = shared.neighbours.trunks.arriving_for().is_some();
-        let (deadline, leader_route) = shared.peers.with_detours(|detours, now, out| {
+        let (deadline, leader_route) = shared.peers.with_relay_state(|detours, now, out| {
             if detours.deadline().is_some_and(|deadline| deadline <= now) {
                 if is_arriving {
                     detours.on_arriving(now);

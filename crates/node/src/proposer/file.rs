@@ -24,7 +24,7 @@ use crate::{Roles, Shared};
 const REMOVED_LEADER_KEY: &str = "file_removes";
 
 /// The event kind under which the progress of an edit is logged.
-const FOLLOWS: &str = "file-members";
+const EVENT_KIND: &str = "file-members";
 
 /// Returns the acceptors and learners that the configuration file lists.
 pub(super) fn listed(config: &Config) -> Members {
@@ -87,11 +87,11 @@ pub fn start(shared: &Arc<Shared>, roles: &Roles, gossip: &GossipHandle) {
     let shared = shared.clone();
     let gossip = gossip.clone();
     shared.clone().tracker.spawn(async move {
-        stop.run_until_cancelled(follow(&shared, &proposer, &gossip)).await;
+        stop.run_until_cancelled(watch_edits(&shared, &proposer, &gossip)).await;
     });
 }
 
-async fn follow(shared: &Shared, proposer: &ProposerHandle, gossip: &GossipHandle) {
+async fn watch_edits(shared: &Shared, proposer: &ProposerHandle, gossip: &GossipHandle) {
     let mut last_logged = None;
     loop {
         next_second().await;
@@ -123,10 +123,10 @@ async fn follow(shared: &Shared, proposer: &ProposerHandle, gossip: &GossipHandl
             Some(plan) => proposer.follow_file(plan).await,
             None => None,
         };
-        let text = edit.filter(|_| status.is_leader).map(|edit| progress(&edit, begun));
+        let text = edit.filter(|_| status.is_leader).map(|edit| describe_progress(&edit, begun));
         if let Some(text) = text.as_ref().filter(|_| text != last_logged) {
-            info!(kind = FOLLOWS, "{text}");
-            shared.ring.note(FOLLOWS, None, text.clone());
+            info!(kind = EVENT_KIND, "{text}");
+            shared.ring.note(EVENT_KIND, None, text.clone());
         }
         last_logged = text;
     }
@@ -145,8 +145,8 @@ async fn hand_over_if_removed(
     for (node, removed) in view.published(REMOVED_LEADER_KEY) {
         if removed == mine && proposer.hand_over(ProposerId(node)).await == Some(Ok(())) {
             let text = format!("the file of {} removes this leader", shared.name_of(node));
-            info!(kind = FOLLOWS, "{text}");
-            shared.ring.note(FOLLOWS, None, text);
+            info!(kind = EVENT_KIND, "{text}");
+            shared.ring.note(EVENT_KIND, None, text);
             return;
         }
     }
@@ -154,7 +154,7 @@ async fn hand_over_if_removed(
 
 /// Describes the progress of `edit`. `begun` is the result of starting the change, or `None` if the
 /// edit is still waiting for other nodes.
-fn progress(edit: &PendingEdit, begun: Option<Result<(), ChangeRefusal>>) -> String {
+fn describe_progress(edit: &PendingEdit, begun: Option<Result<(), ChangeRefusal>>) -> String {
     let change = edit.described();
     match begun {
         Some(Ok(())) => format!("the members change, because the file {change}"),

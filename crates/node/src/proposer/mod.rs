@@ -218,7 +218,7 @@ impl Task {
                 Wakeup::Inputs => {
                     let now = self.shared.clock.now();
                     for input in inputs.drain(..) {
-                        self.take(now, input);
+                        self.on_input(now, input);
                     }
                 }
                 Wakeup::Time => {}
@@ -229,7 +229,7 @@ impl Task {
                 self.proposer.tick(now, &mut self.out);
             }
             self.proposer.flush(now, &mut self.out);
-            self.perform();
+            self.perform_effects();
             if let Some(traffic) = self.shared.neighbours.traffic.get() {
                 for (to, took) in self.proposer.take_probes() {
                     traffic.on_round_trip(&self.shared, to.node(), took);
@@ -238,7 +238,7 @@ impl Task {
         }
     }
 
-    fn take(&mut self, now: Instant, input: Input<ToProposer, Call>) {
+    fn on_input(&mut self, now: Instant, input: Input<ToProposer, Call>) {
         match input {
             Input::Messages(messages) => {
                 for Received { from, epoch, message } in messages {
@@ -267,26 +267,26 @@ impl Task {
                     .metrics
                     .round_trips()
                     .set(self.proposer.round_trips().filter_map(named));
-                super::answer(reply, self.proposer.status(now));
+                super::send_reply(reply, self.proposer.status(now));
             }
             Input::Call(Call::Members(reply)) => {
                 let epoch = self.proposer.formed().cloned();
-                super::answer(reply, (epoch, self.proposer.status(now)));
+                super::send_reply(reply, (epoch, self.proposer.status(now)));
             }
-            Input::Call(Call::Edits(reply)) => super::answer(reply, self.edits.clone()),
+            Input::Call(Call::Edits(reply)) => super::send_reply(reply, self.edits.clone()),
             Input::Call(Call::Change(members, reply)) => {
-                super::answer(reply, self.proposer.change(now, members));
+                super::send_reply(reply, self.proposer.change(now, members));
             }
-            Input::Call(Call::File(reply)) => super::answer(reply, self.proposer.file()),
+            Input::Call(Call::File(reply)) => super::send_reply(reply, self.proposer.file()),
             Input::Call(Call::FollowFile(plan, reply)) => {
-                super::answer(reply, self.proposer.follow_file(now, &plan));
+                super::send_reply(reply, self.proposer.follow_file(now, &plan));
             }
             Input::Call(Call::HandOver(successor, reply)) => {
-                super::answer(reply, self.proposer.hand_over(now, successor));
+                super::send_reply(reply, self.proposer.hand_over(now, successor));
             }
             Input::Call(Call::Machines(mut calling, reply)) => {
                 let polled = self.proposer.poll_call(now, &mut calling);
-                super::answer(reply, (calling, polled));
+                super::send_reply(reply, (calling, polled));
             }
             Input::Call(Call::Leave(reply)) => {
                 self.leaving.push(reply);
@@ -327,12 +327,12 @@ impl Task {
         self.proposer.step(now, proposer::Input::Peers(peers), &mut self.out);
     }
 
-    fn perform(&mut self) {
+    fn perform_effects(&mut self) {
         let mut sends = Vec::new();
         let mut has_left = false;
         for effect in &self.out {
             if let Effect::Send(Outbound::Acceptor(_, request)) = effect {
-                self.shared.ring.expect(request);
+                self.shared.ring.observe_request(request);
             }
         }
         for effect in self.out.drain(..) {
@@ -348,7 +348,7 @@ impl Task {
                     self.shared.send_now(self.epoch, std::mem::take(&mut sends));
                     self.epoch = Some(epoch.id());
                     self.edits.settle(&epoch);
-                    self.shared.compare_with_file(&epoch);
+                    self.shared.adopt_epoch(&epoch);
                 }
                 Effect::Left => has_left = true,
             }
@@ -356,7 +356,7 @@ impl Task {
         self.shared.send_now(self.epoch, sends);
         if has_left {
             for reply in self.leaving.drain(..) {
-                super::answer(reply, ());
+                super::send_reply(reply, ());
             }
         }
     }

@@ -30,12 +30,12 @@ pub struct Entry {
     pub id: u64,
     /// When the event happened, in milliseconds since 1970.
     pub at_ms: u64,
-    what: What,
+    content: Content,
     names: Arc<Names>,
 }
 
 #[derive(Debug, Clone)]
-enum What {
+enum Content {
     /// An event of the protocol. For a delivery, the second field says what the slot has written.
     Protocol(Event, Option<SlotWrites>),
     Note {
@@ -72,8 +72,8 @@ impl Entry {
     pub fn line(&self) -> EventLine {
         let seq = self.seq;
         let at = rfc3339(self.at_ms);
-        match &self.what {
-            What::Protocol(event, written) => EventLine {
+        match &self.content {
+            Content::Protocol(event, written) => EventLine {
                 seq,
                 at,
                 kind: event.kind(),
@@ -91,7 +91,7 @@ impl Entry {
                     .and_then(|writes| Some(writes.keys.as_ref()?.revision.get())),
                 text: self.text(event, written.as_ref()),
             },
-            What::Note { kind, peer, text } => EventLine {
+            Content::Note { kind, peer, text } => EventLine {
                 seq,
                 at,
                 kind,
@@ -135,13 +135,13 @@ struct Inner {
     newest: watch::Sender<u64>,
     /// The difference between `id` and `seq`: the node's start time in microseconds since 1970. An
     /// earlier run produced less than one event per microsecond, so all its ids are lower.
-    run: u64,
+    id_offset: u64,
 }
 
 #[derive(Debug)]
 struct State {
     /// The events, each with its `seq` and its time in milliseconds since 1970.
-    entries: VecDeque<(u64, u64, What)>,
+    entries: VecDeque<(u64, u64, Content)>,
     names: Arc<Names>,
     size: usize,
     seq: u64,
@@ -159,7 +159,7 @@ struct State {
 const TEXT_CHARS_MAX: usize = 1000;
 
 /// Above `slots_per_s_max`, only the events of slots that are a multiple of this number are kept.
-const SAMPLE: u64 = 64;
+const SAMPLE_EVERY: u64 = 64;
 
 impl Ring {
     /// A ring of `size` events that keeps about `slots_per_s_max` slots a second.
@@ -176,8 +176,8 @@ impl Ring {
             slots: 0,
             ticks: TickSlots::default(),
         };
-        let run = clock.unix_ms().saturating_mul(1000);
-        let inner = Inner { state: Mutex::new(state), newest: watch::Sender::new(0), run };
+        let id_offset = clock.unix_ms().saturating_mul(1000);
+        let inner = Inner { state: Mutex::new(state), newest: watch::Sender::new(0), id_offset };
         Self { clock, inner: Arc::new(inner) }
     }
 
@@ -212,7 +212,7 @@ impl Ring {
         } else {
             trace!(kind = event.kind(), "{event}");
         }
-        self.push(What::Protocol(event, None));
+        self.push(Content::Protocol(event, None));
     }
 
     /// Adds the events of a slot that this learner has learned and delivered.
@@ -222,12 +222,12 @@ impl Ring {
         self.event(Event::Learned { ballot, slot });
         let event = Event::Delivered { slot, ballot, index };
         trace!(kind = event.kind(), "{event}");
-        self.push(What::Protocol(event, Some(SlotWrites::by(delivered))));
+        self.push(Content::Protocol(event, Some(SlotWrites::by(delivered))));
     }
 
     /// Call this for each request to an acceptor before adding its events. If the request proposes
     /// only lease ticks, that slot's events are hidden.
-    pub(super) fn expect(&self, request: &ToAcceptor) {
+    pub(super) fn observe_request(&self, request: &ToAcceptor) {
         if let ToAcceptor::Accept { slot, ballot, batch, .. } = request {
             self.hide_ticks(*slot, *ballot, batch);
         }
@@ -245,7 +245,7 @@ impl Ring {
             Some((end, _)) => format!("{}…", text.split_at(end).0),
             None => text,
         };
-        self.push(What::Note { kind, peer, text });
+        self.push(Content::Note { kind, peer, text });
     }
 
     /// The first `limit` events after number `since`, oldest first. For the next page, pass the
@@ -259,7 +259,7 @@ impl Ring {
             .iter()
             .skip(first)
             .take(limit)
-            .map(|kept| state.entry(self.inner.run, kept))
+            .map(|kept| state.entry(self.inner.id_offset, kept))
             .collect()
     }
 
@@ -271,7 +271,7 @@ impl Ring {
     #[must_use]
     pub fn seen(&self, last: u64) -> u64 {
         let newest = self.inner.state.lock().seq;
-        let seq = last.checked_sub(self.inner.run).unwrap_or(last);
+        let seq = last.checked_sub(self.inner.id_offset).unwrap_or(last);
         if seq <= newest { seq } else { 0 }
     }
 
@@ -280,7 +280,12 @@ impl Ring {
     pub fn newest(&self, limit: usize) -> Vec<Entry> {
         let state = self.inner.state.lock();
         let skip = state.entries.len().saturating_sub(limit);
-        state.entries.iter().skip(skip).map(|kept| state.entry(self.inner.run, kept)).collect()
+        state
+            .entries
+            .iter()
+            .skip(skip)
+            .map(|kept| state.entry(self.inner.id_offset, kept))
+            .collect()
     }
 
     /// Signals each new event, with its number.
@@ -289,10 +294,10 @@ impl Ring {
         self.inner.newest.subscribe()
     }
 
-    fn push(&self, what: What) {
+    fn push(&self, content: Content) {
         let at_ms = self.clock.unix_ms();
         let mut state = self.inner.state.lock();
-        if let What::Protocol(event, _) = &what
+        if let Content::Protocol(event, _) = &content
             && !event.is_notable()
             && let Some(slot) = event.slot()
             && (state.ticks.hides(event) || !state.admits(at_ms / 1000, slot.get()))
@@ -304,7 +309,7 @@ impl Ring {
         if state.entries.len() == state.size {
             state.entries.pop_front();
         }
-        state.entries.push_back((seq, at_ms, what));
+        state.entries.push_back((seq, at_ms, content));
         drop(state);
         // Notify only if there is a subscriber: a notification costs more than the event, and
         // usually there is none.
@@ -316,9 +321,9 @@ impl Ring {
 }
 
 impl State {
-    fn entry(&self, run: u64, (seq, at_ms, what): &(u64, u64, What)) -> Entry {
+    fn entry(&self, id_offset: u64, (seq, at_ms, content): &(u64, u64, Content)) -> Entry {
         let names = Arc::clone(&self.names);
-        Entry { seq: *seq, id: run + seq, at_ms: *at_ms, what: what.clone(), names }
+        Entry { seq: *seq, id: id_offset + seq, at_ms: *at_ms, content: content.clone(), names }
     }
 
     /// Counts `slot` towards the rate in `second`, and returns whether its events are kept.
@@ -331,7 +336,7 @@ impl State {
             self.highest_slot = slot;
             self.slots += 1;
         }
-        self.slots <= self.slots_per_s_max || slot.is_multiple_of(SAMPLE)
+        self.slots <= self.slots_per_s_max || slot.is_multiple_of(SAMPLE_EVERY)
     }
 }
 
@@ -361,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn a_late_follower_has_the_newest_number_and_hears_of_the_next_event() {
+    fn a_late_subscriber_sees_the_newest_number_and_is_notified_of_the_next_event() {
         let ring = Ring::new(Clock::start(), 3, 1000);
         ring.event(trims(1));
         let changes = ring.changes();

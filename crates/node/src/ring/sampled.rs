@@ -2,7 +2,7 @@
 
 use paxosd_core::types::Slot;
 
-use super::{Entry, Ring, What};
+use super::{Content, Entry, Ring};
 
 /// Which events to select.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,15 +22,15 @@ impl Ring {
     #[must_use]
     pub fn sampled(&self, wanted: &Sample) -> Vec<Entry> {
         let Sample { since, limit, from_slot, every } = *wanted;
-        let is_shown = |(.., what): &&(u64, u64, What)| match what {
-            What::Protocol(event, _) if !event.is_notable() => {
+        let is_shown = |(.., content): &&(u64, u64, Content)| match content {
+            Content::Protocol(event, _) if !event.is_notable() => {
                 let slot = event.slot().map_or(0, Slot::get);
                 slot < from_slot || slot.is_multiple_of(every)
             }
-            What::Protocol(..) | What::Note { .. } => true,
+            Content::Protocol(..) | Content::Note { .. } => true,
         };
         let state = self.inner.state.lock();
-        let entry = |kept| state.entry(self.inner.run, kept);
+        let entry = |kept| state.entry(self.inner.id_offset, kept);
         let Some(since) = since else {
             let newest = state.entries.iter().rev().filter(is_shown).take(limit);
             let mut newest: Vec<Entry> = newest.map(entry).collect();

@@ -45,7 +45,7 @@ struct State {
 #[derive(Debug, PartialEq, Eq)]
 enum Next {
     Write(Vec<u8>),
-    Tell { dropped: u64 },
+    ReportGap { dropped: u64 },
 }
 
 impl Queue {
@@ -80,8 +80,8 @@ impl Queue {
     fn run(&self, mut to: impl Write) {
         loop {
             match self.next() {
-                Next::Write(text) => write_whole(&mut to, &text),
-                Next::Tell { dropped } => {
+                Next::Write(text) => write_all_or_discard(&mut to, &text),
+                Next::ReportGap { dropped } => {
                     warn!(dropped, "log lines are missing here: nobody read the log in time");
                 }
             }
@@ -95,7 +95,7 @@ impl Queue {
                 return Next::Write(std::mem::take(&mut state.text));
             }
             if state.dropped > 0 {
-                return Next::Tell { dropped: std::mem::take(&mut state.dropped) };
+                return Next::ReportGap { dropped: std::mem::take(&mut state.dropped) };
             }
             state.is_idle = true;
             self.emptied.notify_all();
@@ -118,7 +118,7 @@ impl Write for &Queue {
 
 /// Writes all of `text`. After an error, such as a full disk or a closed pipe, the rest is
 /// discarded.
-fn write_whole(to: &mut impl Write, mut text: &[u8]) {
+fn write_all_or_discard(to: &mut impl Write, mut text: &[u8]) {
     while !text.is_empty() {
         match to.write(text) {
             Ok(0) => return,
@@ -184,7 +184,7 @@ mod tests {
         queue.push(&vec![b'x'; BYTES_MAX]);
         queue.push(b"two\n");
         assert_eq!(queue.next(), Next::Write(b"one\n".to_vec()));
-        assert_eq!(queue.next(), Next::Tell { dropped: 2 });
+        assert_eq!(queue.next(), Next::ReportGap { dropped: 2 });
         queue.push(b"three\n");
         assert_eq!(queue.next(), Next::Write(b"three\n".to_vec()));
     }

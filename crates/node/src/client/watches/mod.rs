@@ -60,7 +60,7 @@ struct Inner {
     requests: OnceLock<mpsc::Sender<Request>>,
     last_stream: AtomicU64,
     /// The highest revision in any response of this node.
-    answered: AtomicU64,
+    highest_returned: AtomicU64,
 }
 
 /// A request from a stream to the task.
@@ -82,13 +82,13 @@ enum Request {
 impl Feed {
     /// Records that this node is returning `revision` to a caller. No later watch or progress
     /// request will report a lower revision.
-    pub(super) fn on_answer(&self, revision: Revision) {
-        self.0.answered.fetch_max(revision.get(), Ordering::Relaxed);
+    pub(super) fn record_returned(&self, revision: Revision) {
+        self.0.highest_returned.fetch_max(revision.get(), Ordering::Relaxed);
     }
 
     /// Returns the highest revision that this node has returned to any caller.
-    pub(super) fn answered(&self) -> Revision {
-        Revision::new(self.0.answered.load(Ordering::Relaxed))
+    pub(super) fn highest_returned(&self) -> Revision {
+        Revision::new(self.0.highest_returned.load(Ordering::Relaxed))
     }
 
     /// Returns the task's request queue, and starts the task on the first call.
@@ -136,7 +136,7 @@ async fn run(kv: KvClient, mut requests: mpsc::Receiver<Request>) {
             return;
         }
         let now = shared.clock.now();
-        task.client.on_answer(task.kv.feed.answered());
+        task.client.on_answer(task.kv.feed.highest_returned());
         new_requests.drain(..).for_each(|request| task.on_request(now, request));
         arrived.drain(..).for_each(|arrival| task.on_arrival(now, arrival));
         task.end_turn(now);
@@ -152,7 +152,7 @@ impl Task {
             }
             Request::AskProgress(id) => {
                 self.queues.get(&id).inspect(|queue| queue.on_progress_asked());
-                Input::AskProgress(id, self.kv.feed.answered())
+                Input::AskProgress(id, self.kv.feed.highest_returned())
             }
             Request::Read(id) => {
                 Input::Read(id, self.queues.get(&id).map_or(0, |queue| queue.take_read_bytes()))
@@ -185,14 +185,14 @@ impl Task {
     fn end_turn(&mut self, now: Instant) {
         // The client chooses a hub only in `tick`, so it needs the list of learners only here.
         if self.client.deadline().is_some_and(|deadline| deadline <= now) {
-            let learners = Input::Learners(best_first(&self.kv.shared));
+            let learners = Input::Learners(learners_by_preference(&self.kv.shared));
             self.client.step(now, learners, &mut self.out);
             self.client.tick(now, &mut self.out);
             self.kv.shared.metrics.watches().set(self.client.count_watches());
         }
         loop {
             self.client.flush(now, &mut self.out);
-            self.perform();
+            self.perform_effects();
             let full = self
                 .channels
                 .iter_mut()
@@ -202,7 +202,7 @@ impl Task {
         }
     }
 
-    fn perform(&mut self) {
+    fn perform_effects(&mut self) {
         for effect in mem::take(&mut self.out) {
             match effect {
                 Effect::Connect(id, learner) => {
@@ -241,7 +241,7 @@ fn settings(shared: &Shared) -> Settings {
 
 /// Returns the learners in the order in which to try them: reachable ones first, among those the
 /// ones with a hub first, and otherwise as for reads.
-fn best_first(shared: &Shared) -> Vec<LearnerId> {
+fn learners_by_preference(shared: &Shared) -> Vec<LearnerId> {
     let mut learners: Vec<_> = learners(shared).into_iter().map(|(id, _)| id).collect();
     learners
         .sort_by_key(|learner| (!shared.peers.is_up(learner.node()), !has_hub(shared, *learner)));

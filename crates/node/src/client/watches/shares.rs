@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_greedy_caller_leaves_room_for_the_next_and_gives_all_back() {
+    fn each_greedy_caller_leaves_memory_for_the_next_and_returns_all_of_it() {
         static BUDGET: MemoryBudget = MemoryBudget::new(729);
         static SHARES: Shares = Shares::new(&BUDGET);
         let take_all = |name: &str| -> Vec<_> {

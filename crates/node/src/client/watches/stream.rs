@@ -76,7 +76,7 @@ struct QueueState {
     /// How many watches the stream has.
     watches: usize,
     /// Whether a progress request is already queued for the task.
-    asks_progress: bool,
+    is_progress_requested: bool,
     /// The bytes that the caller has read since the task last collected this number.
     read_bytes: u64,
 }
@@ -173,7 +173,7 @@ impl WatchStream {
 
     /// Requests a [`Notice::Progress`], unless such a request is already queued.
     pub fn ask_progress(&self) {
-        if !mem::replace(&mut self.queue.state.lock().asks_progress, true) {
+        if !mem::replace(&mut self.queue.state.lock().is_progress_requested, true) {
             self.send(Request::AskProgress(self.id));
         }
     }
@@ -248,7 +248,7 @@ impl Queue {
     }
 
     pub(super) fn on_progress_asked(&self) {
-        self.state.lock().asks_progress = false;
+        self.state.lock().is_progress_requested = false;
     }
 
     pub(super) fn take_read_bytes(&self) -> u64 {

@@ -26,7 +26,7 @@ use tokio::time::{sleep_until, timeout};
 use super::KvClient;
 use super::channel::ToTask;
 use crate::client::learners::post;
-use crate::client::messages::{Messages, SILENCE, STREAM};
+use crate::client::messages::{Messages, SILENCE_TIMEOUT, STREAM_DURATION_MAX};
 
 /// The hub's only channel.
 const CHANNEL: ChannelId = ChannelId(0);
@@ -35,7 +35,7 @@ const CHANNEL: ChannelId = ChannelId(0);
 type Job<'a, T> = Option<Pin<Box<dyn Future<Output = T> + Send + 'a>>>;
 
 /// The emulated hub, with the mirror that it reads.
-struct StandIn {
+struct EmulatedHub {
     hub: Hub,
     mirror: Mirror,
     out: Vec<Effect>,
@@ -43,7 +43,7 @@ struct StandIn {
     held: BTreeMap<StreamId, Vec<ToHub>>,
     /// Whether the last fetch found earlier changes compacted, or too large for the mirror.
     /// Fetching again would then be pointless.
-    has_all: bool,
+    is_backfill_exhausted: bool,
     /// The result of the hub's quorum round. The round is complete once the mirror has reached this
     /// revision.
     confirmed: Option<Revision>,
@@ -61,43 +61,43 @@ pub(super) async fn carry(
 ) -> anyhow::Result<()> {
     let clock = kv.shared.clock;
     let mut changes = Changes::open(kv, address, None).await?;
-    let mut stand_in = StandIn::after(changes.next().await?.0.next.previous());
+    let mut emulated = EmulatedHub::after(changes.next().await?.0.next.previous());
     let mut round: Job<_> = None;
     let mut backfill: Job<_> = None;
     loop {
-        let (messages, wants_round) = stand_in.end_turn(clock.now());
+        let (messages, wants_round) = emulated.end_turn(clock.now());
         if wants_round {
             round = Some(Box::pin(newest_revision(kv)));
         }
         if backfill.is_none()
-            && let Some(from) = stand_in.missing()
+            && let Some(from) = emulated.missing()
         {
-            backfill = Some(Box::pin(fetch(kv, address, from, stand_in.mirror.compacted())));
+            backfill = Some(Box::pin(fetch(kv, address, from, emulated.mirror.compacted())));
         }
         if !messages.is_empty() {
             to_task.send(messages).await?;
         }
-        let deadline = stand_in.hub.deadline().context("the hub has its channel")?;
+        let deadline = emulated.hub.deadline().context("the hub has its channel")?;
         tokio::select! {
             next = changes.next() => {
                 let (events, compacted) = next?;
-                stand_in.on_changes(&events, compacted);
+                emulated.on_changes(&events, compacted);
             }
-            newest = finish(&mut round) => stand_in.confirmed = Some(newest),
+            newest = finish(&mut round) => emulated.confirmed = Some(newest),
             earlier = finish(&mut backfill) => {
                 let (wanted, earlier) = earlier?;
-                stand_in.on_earlier(wanted, earlier);
+                emulated.on_earlier(wanted, earlier);
             }
             turn = requests.recv() => {
                 let Some(turn) = turn else { return Ok(()) };
-                for message in turn { stand_in.on_request(message); }
+                for message in turn { emulated.on_request(message); }
             }
             () = sleep_until(clock.to_tokio(deadline)) => {}
         }
     }
 }
 
-impl StandIn {
+impl EmulatedHub {
     /// Creates a hub whose mirror begins after `revision`.
     fn after(revision: Revision) -> Self {
         let mut hub = Hub::new(Settings::new(encoded_len));
@@ -108,7 +108,7 @@ impl StandIn {
             mirror: mirror_after(revision),
             out,
             held: BTreeMap::new(),
-            has_all: false,
+            is_backfill_exhausted: false,
             confirmed: None,
         }
     }
@@ -143,14 +143,14 @@ impl StandIn {
     /// If `message` creates a watch that begins before the mirror, returns its start revision.
     fn missing_start(&self, message: &ToHub) -> Option<Revision> {
         let ToHub::Create { from, .. } = message else { return None };
-        from.filter(|from| *from < self.mirror.compacted() && !self.has_all)
+        from.filter(|from| *from < self.mirror.compacted() && !self.is_backfill_exhausted)
     }
 
     /// Prepends the fetched changes to the mirror, and retries the held-back messages. The fetch
     /// was meant to begin at `wanted`, but `earlier` may begin later.
     fn on_earlier(&mut self, wanted: Revision, earlier: Mirror) {
         self.mirror.prepend(earlier);
-        self.has_all = self.mirror.compacted() > wanted;
+        self.is_backfill_exhausted = self.mirror.compacted() > wanted;
         for message in std::mem::take(&mut self.held).into_values().flatten() {
             self.on_request(message);
         }
@@ -178,9 +178,10 @@ impl Changes {
     async fn open(kv: &KvClient, at: &Address, from: Option<Revision>) -> anyhow::Result<Self> {
         let all = Watch { with_previous: true, ..Watch::of(KeyRange::prefix(Bytes::new())) };
         let from = from.map_or_else(String::new, |from| format!("&from={from}"));
-        let path = format!("/watch?timeout_ms={}{from}", SILENCE.as_millis() / 2);
-        let opened = kv.shared.http.proxy(at, &path, post(&all.to_bytes()), STREAM);
-        let response = timeout(SILENCE, opened).await.context("the learner is silent")??;
+        let path = format!("/watch?timeout_ms={}{from}", SILENCE_TIMEOUT.as_millis() / 2);
+        let opened = kv.shared.http.proxy(at, &path, post(&all.to_bytes()), STREAM_DURATION_MAX);
+        let response =
+            timeout(SILENCE_TIMEOUT, opened).await.context("the learner is silent")??;
         ensure!(response.status() == StatusCode::OK, "the learner answers {}", response.status());
         Ok(Self(Messages::new(response.into_body(), &Budgets::of_process().peer_responses)))
     }
@@ -231,8 +232,8 @@ async fn fetch(
 /// responds.
 async fn newest_revision(kv: &KvClient) -> Revision {
     loop {
-        let pause = tokio::time::sleep(SILENCE / 16);
-        match kv.revision(true, SILENCE).await {
+        let pause = tokio::time::sleep(SILENCE_TIMEOUT / 16);
+        match kv.revision(true, SILENCE_TIMEOUT).await {
             Ok(revision) => return revision,
             Err(_) => pause.await,
         }

@@ -3,7 +3,7 @@
 use paxosd_core::paxos::log_file::StoredEntry;
 use paxosd_core::types::Index;
 
-use super::{Missing, ValueSource, lacking};
+use super::{Missing, ValueSource, missing_values_error};
 use crate::learner::{Call, LearnerHandle};
 
 /// One call stops reading after this many bytes of the log, counted from the first entry that has
@@ -37,7 +37,11 @@ impl LearnerHandle {
                             bytes += if found.entries.is_empty() { 0 } else { entry.batch.len() };
                             found.last.next() < until && bytes < READ_BYTES
                         })?;
-                        if found.entries.is_empty() { Err(lacking(mark)) } else { Ok(found) }
+                        if found.entries.is_empty() {
+                            Err(missing_values_error(mark))
+                        } else {
+                            Ok(found)
+                        }
                     });
                     found = match read.await? {
                         Ok(Some(found)) => found,

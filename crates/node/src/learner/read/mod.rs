@@ -22,7 +22,7 @@ use paxosd_storage::scan;
 
 use self::newest::Newest;
 pub use self::newest::Wanted;
-pub(super) use self::pages::{Pages, short};
+pub(super) use self::pages::{Pages, short_reply};
 pub use self::pieces::{Caller, PieceBudget};
 pub(super) use self::tail::Tail;
 #[cfg(test)]
@@ -122,7 +122,7 @@ impl LearnerHandle {
     ) -> Option<Option<Result<Bytes, Missing>>> {
         let (from, until) = text.rest();
         let find = |reply| Call::Find(from, until, reply);
-        let share = caller.turn().await;
+        let share = caller.piece_slot().await;
         let plan = self.ask(find).await?;
         if let Some(values) = plan.short(text) {
             let mut piece = Vec::new();
@@ -156,7 +156,9 @@ impl LearnerHandle {
                     Ok((share.hold(piece), rest))
                 });
                 Some(read.await?.transpose().map(|read| match read {
-                    Ok((piece, _)) if piece.is_empty() => Err(Missing::Unreadable(lacking(mark))),
+                    Ok((piece, _)) if piece.is_empty() => {
+                        Err(Missing::Unreadable(missing_values_error(mark)))
+                    }
                     Ok((piece, rest)) => {
                         *text = rest;
                         Ok(piece)
@@ -199,13 +201,13 @@ impl LearnerHandle {
         mark: Mark,
         visit: impl FnMut(StoredEntry) -> bool,
     ) -> Result<(), JournalError> {
-        self.tell_passed(scan(&self.reader, mark, visit)?);
+        self.report_passed_marks(scan(&self.reader, mark, visit)?);
         Ok(())
     }
 
     /// Sends the marks that a scan has passed to the learner's task, so that the next scan can
     /// begin closer to its target.
-    fn tell_passed(&self, passed: Vec<Mark>) {
+    fn report_passed_marks(&self, passed: Vec<Mark>) {
         if passed.len() > 1 && self.inbox.try_send(Input::Call(Call::Passed(passed))).is_err() {
             tracing::debug!("the learner has no time to hear what a scan came by");
         }
@@ -271,7 +273,7 @@ impl LearnerHandle {
 }
 
 /// Returns the error for a log in which the values that should follow `mark` are missing.
-fn lacking(Mark { position, index, .. }: Mark) -> JournalError {
+fn missing_values_error(Mark { position, index, .. }: Mark) -> JournalError {
     let reason = format!("values after index {index} are missing");
     JournalError::Damaged { segment: position.generation, offset: position.offset, reason }
 }
@@ -290,14 +292,14 @@ mod tests {
     use crate::learner::READING_MAX;
 
     /// A log on disk.
-    struct Kept {
+    struct TestLog {
         reader: Reader,
         marks: Vec<Mark>,
         _dir: TempDir,
     }
 
     /// A log of one value in each slot, with three slots in each batch.
-    fn keep(values: &[Bytes]) -> Kept {
+    fn write_log(values: &[Bytes]) -> TestLog {
         let dir = tempfile::tempdir().unwrap();
         let node = NodeId::new(7).unwrap();
         let identity = Identity { cluster: "demo".to_owned(), node, role: Role::Learner };
@@ -313,19 +315,19 @@ mod tests {
             marks.extend(more);
             store = next;
         }
-        Kept { reader, marks, _dir: dir }
+        TestLog { reader, marks, _dir: dir }
     }
 
     /// A learner that has delivered `values` and holds the last `in_memory` of them in memory.
-    fn learner(values: &[Bytes], in_memory: usize) -> (LearnerHandle, Kept) {
-        let kept = keep(values);
+    fn learner(values: &[Bytes], in_memory: usize) -> (LearnerHandle, TestLog) {
+        let log = write_log(values);
         let count = u64::try_from(values.len()).unwrap();
         let mut tail = Tail::after(Index::new(count));
         for (number, value) in (1_u64..).zip(values).skip(values.len() - in_memory) {
             tail.push(&entry_of(number, value.clone()));
         }
         let mut marks = Marks::default();
-        for &mark in &kept.marks {
+        for &mark in &log.marks {
             marks.add(mark);
         }
         let (inbox, mut calls) = mpsc::channel(8);
@@ -346,7 +348,7 @@ mod tests {
             oldest: watch::channel(Index::FIRST).1,
             gaps: watch::Sender::default().subscribe(),
             deleted: watch::channel(Slot::ZERO).1,
-            reader: kept.reader.clone(),
+            reader: log.reader.clone(),
             keys: watch::Sender::new(None),
             fault: watch::channel(None).1,
             room: PieceBudget::default(),
@@ -361,7 +363,7 @@ mod tests {
             page_counts: Arc::default(),
             backups: Arc::new(Semaphore::new(1)),
         };
-        (learner, kept)
+        (learner, log)
     }
 
     /// Fifty values of 100 kB.
@@ -370,9 +372,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_long_answer_is_read_in_pieces() {
+    async fn a_long_response_is_read_in_pieces() {
         let values = long_values();
-        let (learner, _kept) = learner(&values, 20);
+        let (learner, _log) = learner(&values, 20);
         let plan = learner.ask(|reply| Call::Find(Index::FIRST, Index::new(51), reply));
         let mut text = Text::page(&plan.await.unwrap());
         let caller = learner.room.caller();
@@ -393,7 +395,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_newest_values_are_found_in_memory_and_on_disk() {
-        let (learner, _kept) = learner(&long_values(), 5);
+        let (learner, _log) = learner(&long_values(), 5);
         for (bytes_max, count) in [(250_000, 2), (1_250_000, 12), (99_000_000, 50)] {
             let from = Index::FIRST;
             let wanted = Wanted { from, origin: None, count_max: 100, bytes_max };
@@ -405,7 +407,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_missing_write_is_unknown_as_soon_as_the_log_writer_deletes_slots() {
-        let (learner, _kept) = learner(&vec![Bytes::from_static(b"0"); 6], 1);
+        let (learner, _log) = learner(&vec![Bytes::from_static(b"0"); 6], 1);
         let Inquiry::NeedsSearch(undecided) = Inquiry::of((Outcome::Forgotten, None)) else {
             panic!("a forgotten command needs a search")
         };
@@ -418,14 +420,14 @@ mod tests {
         assert_eq!(outcome(2).await, Outcome::Applied { first: index, last: index });
         assert_eq!(outcome(9).await, Outcome::NotApplied);
 
-        learner.progress.update(|kept| kept.start.cut.slot = Slot::FIRST);
+        learner.progress.update(|log| log.start.cut.slot = Slot::FIRST);
 
         assert_eq!(outcome(9).await, Outcome::Unknown);
     }
 
     #[test]
-    fn a_scan_tells_where_others_may_begin() {
-        let Kept { reader, marks, _dir } = keep(&vec![Bytes::from_static(b"0"); 12]);
+    fn a_scan_returns_the_marks_that_it_passed() {
+        let TestLog { reader, marks, _dir } = write_log(&vec![Bytes::from_static(b"0"); 12]);
         let mut seen = Vec::new();
         let passed = scan(&reader, marks[0], |entry| {
             seen.push(entry.slot.get());

@@ -14,7 +14,7 @@ const PAGE_BYTES: usize = 32;
 
 /// Returns the reply to the gateway's read `number`. Its body is `None` if the values are on disk
 /// or too long, so that the gateway retries over HTTP.
-pub(in crate::learner) fn short(
+pub(in crate::learner) fn short_reply(
     number: u64,
     plan: &Plan,
     history: Option<EpochDigest>,

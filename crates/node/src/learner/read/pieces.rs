@@ -15,7 +15,7 @@ const PIECE_BYTES_MIN: usize = 64 << 10;
 
 /// A piece gets the free memory divided by this number, so that hundreds of slow callers still
 /// leave memory for the next one.
-const PARTS: usize = 64;
+const FREE_MEMORY_DIVISOR: usize = 64;
 
 /// The budget that all readers of a learner share for the pieces of long responses.
 #[derive(Debug, Clone)]
@@ -26,13 +26,13 @@ pub struct PieceBudget(Arc<MemoryBudget>);
 #[derive(Debug)]
 pub struct Caller {
     budget: Arc<MemoryBudget>,
-    turn: Arc<Semaphore>,
+    piece_slot: Arc<Semaphore>,
 }
 
 /// The permission to produce one piece, and the memory for it.
 #[derive(Debug)]
 pub(super) struct Share {
-    _turn: OwnedSemaphorePermit,
+    _piece_slot: OwnedSemaphorePermit,
     /// The piece's memory permit. A short piece has none, because one short piece per connection is
     /// negligible.
     permit: Option<OwnedPermit>,
@@ -48,21 +48,22 @@ impl PieceBudget {
     /// Creates a reader that draws on this budget.
     #[must_use]
     pub fn caller(&self) -> Caller {
-        Caller { budget: self.0.clone(), turn: Arc::new(Semaphore::new(1)) }
+        Caller { budget: self.0.clone(), piece_slot: Arc::new(Semaphore::new(1)) }
     }
 }
 
 impl Caller {
     /// Waits until this reader's previous piece has been dropped.
-    pub(super) async fn turn(&self) -> Share {
-        let turn = self.turn.clone().acquire_owned().await;
-        Share { _turn: turn.expect("it is never closed"), permit: None }
+    pub(super) async fn piece_slot(&self) -> Share {
+        let piece_slot = self.piece_slot.clone().acquire_owned().await;
+        Share { _piece_slot: piece_slot.expect("it is never closed"), permit: None }
     }
 
     /// Adds the memory for a long piece to `share`. Waits behind earlier readers if the budget is
     /// exhausted.
     pub(super) async fn reserve(&self, share: Share) -> Share {
-        let bytes = (self.budget.free_bytes() / PARTS).clamp(PIECE_BYTES_MIN, PIECE_BYTES_MAX);
+        let bytes = (self.budget.free_bytes() / FREE_MEMORY_DIVISOR)
+            .clamp(PIECE_BYTES_MIN, PIECE_BYTES_MAX);
         Share { permit: Some(self.budget.take_owned(bytes).await), ..share }
     }
 }
@@ -105,7 +106,7 @@ mod tests {
 
     /// The next piece of `caller`, if there is memory for it now.
     async fn piece(caller: &Caller) -> Option<Bytes> {
-        let share = now(pin!(async { caller.reserve(caller.turn().await).await })).await?;
+        let share = now(pin!(async { caller.reserve(caller.piece_slot().await).await })).await?;
         let text = vec![b'x'; share.bytes()];
         Some(share.hold(text))
     }
@@ -134,7 +135,7 @@ mod tests {
         }
         assert!(held.iter().map(Bytes::len).sum::<usize>() <= budget.0.bytes_max());
         let late = budget.caller();
-        let mut waiting = pin!(async { late.reserve(late.turn().await).await });
+        let mut waiting = pin!(async { late.reserve(late.piece_slot().await).await });
         assert!(now(waiting.as_mut()).await.is_none());
         drop(held.pop());
         assert_eq!(waiting.await.bytes(), PIECE_BYTES_MIN);

@@ -249,7 +249,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn an_answer_ends_before_a_gap_and_none_begins_in_it() {
+    fn a_response_ends_before_a_gap_and_cannot_begin_in_one() {
         let mut log = StateMachine::new(LogLimits {
             idempotency_window: 1,
             session_window: 1,

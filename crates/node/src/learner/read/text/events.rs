@@ -10,7 +10,7 @@ use paxosd_core::reads::Bookmark;
 use paxosd_core::types::Index;
 use serde_json::Value;
 
-use super::{AROUND_BYTES, Form, Text};
+use super::{Form, Text, VALUE_OVERHEAD_BYTES};
 use crate::clock::rfc3339;
 use crate::learner::Plan;
 
@@ -103,8 +103,10 @@ impl Text {
             let was_split = self.is_inside_value();
             if let Some(name) = name {
                 if !was_split {
-                    let prefix = self.before_event(filter, &name, &value);
-                    if !piece.is_empty() && piece.len() + prefix.len() + AROUND_BYTES > bytes_max {
+                    let prefix = self.event_prefix(filter, &name, &value);
+                    if !piece.is_empty()
+                        && piece.len() + prefix.len() + VALUE_OVERHEAD_BYTES > bytes_max
+                    {
                         return false;
                     }
                     piece.extend_from_slice(self.head.take().unwrap_or_default().as_bytes());
@@ -116,7 +118,7 @@ impl Text {
                 piece.extend_from_slice(if filter.page.is_some() { b"}" } else { b"}\n\n" });
                 filter.found += 1;
             }
-            self.pass(&value);
+            self.advance_past(&value);
             if was_split || filter.found == *limit {
                 return false;
             }
@@ -152,7 +154,7 @@ impl Text {
     }
 
     /// Formats the part of an event that precedes its value.
-    fn before_event(&self, filter: &Filter, name: &Bytes, value: &ValueAt) -> String {
+    fn event_prefix(&self, filter: &Filter, name: &Bytes, value: &ValueAt) -> String {
         let index = self.next;
         let time = rfc3339(value.at_ms);
         let start = match (filter.page, filter.found) {

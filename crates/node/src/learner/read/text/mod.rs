@@ -16,7 +16,7 @@ use super::Plan;
 use crate::clock::date_time;
 
 /// An upper bound on the bytes that a response writes around one value.
-const AROUND_BYTES: usize = 512;
+const VALUE_OVERHEAD_BYTES: usize = 512;
 
 /// The body of a response to a read of the list, and how much of it has been written.
 ///
@@ -165,7 +165,7 @@ impl Text {
     pub(super) const fn bytes_of(&self, bytes: usize) -> usize {
         match self.form {
             Form::Item { .. } => bytes + 1,
-            Form::Object | Form::Event => bytes + AROUND_BYTES / 2,
+            Form::Object | Form::Event => bytes + VALUE_OVERHEAD_BYTES / 2,
         }
     }
 
@@ -220,7 +220,7 @@ impl Text {
         let Some((fields, history)) = tail.strip_suffix("}\n").zip(self.history) else {
             return piece.write_all(tail.as_bytes());
         };
-        piece.reserve_exact(AROUND_BYTES / 2);
+        piece.reserve_exact(VALUE_OVERHEAD_BYTES / 2);
         write!(piece, "{fields},\"history\":\"{history}\"")?;
         if let Some(last) = self.last {
             write!(piece, ",\"last_request_id\":\"{}\"", last.request_id())?;
@@ -231,7 +231,7 @@ impl Text {
     /// Appends as much of `value` as fits. Returns whether the value is now completely written.
     fn write_value(&mut self, value: &ValueAt, piece: &mut Vec<u8>, bytes_max: usize) -> bool {
         if self.written == 0 {
-            if !piece.is_empty() && piece.len() + AROUND_BYTES > bytes_max {
+            if !piece.is_empty() && piece.len() + VALUE_OVERHEAD_BYTES > bytes_max {
                 return false;
             }
             self.write_before(value, piece);
@@ -240,11 +240,11 @@ impl Text {
             return false;
         }
         self.write_after(value, piece);
-        self.pass(value);
+        self.advance_past(value);
         true
     }
 
-    fn pass(&mut self, value: &ValueAt) {
+    fn advance_past(&mut self, value: &ValueAt) {
         self.next = value.index.next();
         self.written = 0;
         self.last = Some(value.id);
@@ -339,20 +339,20 @@ mod tests {
         while !text.is_whole() {
             let mut piece = Vec::new();
             text.write(values(), &mut piece, bytes_max);
-            assert!(!piece.is_empty() && piece.len() <= bytes_max + AROUND_BYTES);
+            assert!(!piece.is_empty() && piece.len() <= bytes_max + VALUE_OVERHEAD_BYTES);
             all.extend(piece);
         }
         String::from_utf8(all).unwrap()
     }
 
     #[test]
-    fn pieces_of_any_size_make_the_same_answer() {
+    fn pieces_of_any_size_make_the_same_response() {
         let mut events = Text::events(Index::new(2));
         events.extend(Index::new(10));
         let page = Text::page(&plan(1, 10));
         for text in [page, Text::page(&plan(3, 3)), Text::object(&plan(2, 3)), events] {
             let whole = String::from_utf8(text.clone().whole(values()).into()).unwrap();
-            for bytes_max in [AROUND_BYTES + 1, 1000, 4096] {
+            for bytes_max in [VALUE_OVERHEAD_BYTES + 1, 1000, 4096] {
                 assert_eq!(joined(text.clone(), bytes_max), whole);
             }
         }
@@ -371,7 +371,7 @@ mod tests {
         let mut events = Text::events(Index::new(3));
         events.extend(Index::new(4));
         let mut reader = paxosd_http::sse::Reader::default();
-        let read = reader.read(joined(events, AROUND_BYTES + 1).as_bytes()).unwrap();
+        let read = reader.read(joined(events, VALUE_OVERHEAD_BYTES + 1).as_bytes()).unwrap();
         let event: serde_json::Value = serde_json::from_str(&read[0]).unwrap();
         assert_eq!((read.len(), &event["index"]), (1, &3.into()));
         assert_eq!(event["value"], serde_json::json!([1, 2, 3]));

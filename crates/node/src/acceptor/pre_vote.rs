@@ -13,22 +13,22 @@ use super::AcceptorStatus;
 use crate::Shared;
 use crate::inbox::{Input, Received};
 
-pub(super) struct WitnessTask {
+pub(super) struct PreVoteTask {
     shared: Arc<Shared>,
     me: AcceptorId,
     status: watch::Receiver<AcceptorStatus>,
-    witness: Witness,
+    responder: Witness,
 }
 
-impl WitnessTask {
+impl PreVoteTask {
     pub(super) fn new(
         shared: Arc<Shared>,
         me: AcceptorId,
         status: watch::Receiver<AcceptorStatus>,
     ) -> Self {
         let timeout = Duration::from_millis(shared.config().election.timeout_ms);
-        let witness = Witness::new(shared.clock.now(), timeout);
-        Self { shared, me, status, witness }
+        let responder = Witness::new(shared.clock.now(), timeout);
+        Self { shared, me, status, responder }
     }
 
     pub(super) async fn run(mut self, mut inbox: mpsc::Receiver<Input<ToWitness, ()>>) {
@@ -42,7 +42,7 @@ impl WitnessTask {
                 Ok(()) = config.changed() => {
                     let timeout = config.borrow_and_update().election.timeout_ms;
                     let timeout = Duration::from_millis(timeout);
-                    self.witness.set_timeout(self.shared.clock.now(), timeout);
+                    self.responder.set_timeout(self.shared.clock.now(), timeout);
                     continue;
                 }
                 Some(input) = inbox.recv() => input,
@@ -54,7 +54,7 @@ impl WitnessTask {
                         self.respond(&message);
                     }
                 }
-                Input::LinkDown(node) => self.witness.on_link_down(node),
+                Input::LinkDown(node) => self.responder.on_link_down(node),
                 Input::LinkUp(_) | Input::Call(()) => {}
             }
         }
@@ -64,7 +64,7 @@ impl WitnessTask {
         let now = self.shared.clock.now();
         let status = self.status.borrow();
         let epoch = status.voter.membership.as_ref().map(Membership::id);
-        let reply = self.witness.answer(
+        let reply = self.responder.answer(
             now,
             (self.me, &status.voter),
             (received.from, received.epoch),

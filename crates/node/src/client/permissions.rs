@@ -17,25 +17,25 @@ use crate::audit::Origin;
 /// Call [`check`](Self::check) before each attempt, send [`pass`](Self::pass) with the attempt, and
 /// give its error to [`retries`](Self::retries), which says whether to try again.
 #[derive(Debug)]
-pub struct Rights<'a> {
+pub struct Permissions<'a> {
     shared: &'a Shared,
     /// The guard's decision when the call arrived.
-    first: &'a Admission,
+    original: &'a Admission,
     /// The guard's decision after the user table was last refreshed for this call.
-    renewed: Option<Box<Admission>>,
+    refreshed: Option<Box<Admission>>,
     attempts: Attempts,
     /// Whether the call waits for a leader during a short break, instead of failing.
-    pub(super) is_patient: bool,
+    pub(super) waits_for_leader: bool,
 }
 
-impl<'a> Rights<'a> {
+impl<'a> Permissions<'a> {
     pub(crate) fn of(shared: &'a Shared, admission: &'a Admission) -> Self {
         Self {
             shared,
-            first: admission,
-            renewed: None,
+            original: admission,
+            refreshed: None,
             attempts: Attempts::default(),
-            is_patient: false,
+            waits_for_leader: false,
         }
     }
 
@@ -61,11 +61,11 @@ impl<'a> Rights<'a> {
         object: impl FnOnce(&Scope) -> Option<String>,
     ) -> Result<(), CallError> {
         while let Err(why) = check(self.scope()) {
-            if !self.confirms_after(Setback::Denied) {
+            if !self.should_refresh_after(Setback::Denied) {
                 Origin::name_object(object(self.scope()));
                 return Err(self.denied(out_of_scope(self.scope(), why).into()));
             }
-            self.renew().await?;
+            self.refresh().await?;
         }
         Ok(())
     }
@@ -73,11 +73,11 @@ impl<'a> Rights<'a> {
     /// Like [`check`](Self::check), for the values that a transaction appends to the list.
     pub(super) async fn check_list(&mut self, extras: &Extras) -> Result<(), CallError> {
         while let Err(problem) = self.admission().check_list(extras) {
-            if !self.confirms_after(Setback::Denied) {
+            if !self.should_refresh_after(Setback::Denied) {
                 Origin::name_object(Some("the list".to_owned()));
                 return Err(self.denied(problem.into()));
             }
-            self.renew().await?;
+            self.refresh().await?;
         }
         Ok(())
     }
@@ -90,15 +90,17 @@ impl<'a> Rights<'a> {
     pub async fn retries(&mut self, error: Option<&CallError>) -> Result<bool, CallError> {
         let retries = match error {
             Some(CallError::Refused(Refusal::NotAdmitted)) => {
-                self.confirms_after(Setback::NotAdmitted)
+                self.should_refresh_after(Setback::NotAdmitted)
             }
             // The learners checked the lease against the key ranges that this node sent, which may
             // be stale.
-            Some(CallError::Refused(Refusal::SharedLease)) => self.confirms_after(Setback::Denied),
+            Some(CallError::Refused(Refusal::SharedLease)) => {
+                self.should_refresh_after(Setback::Denied)
+            }
             Some(_) | None => false,
         };
         if retries {
-            self.renew().await?;
+            self.refresh().await?;
         }
         Ok(retries)
     }
@@ -109,25 +111,29 @@ impl<'a> Rights<'a> {
     /// # Errors
     /// When the permissions have been revoked, or cannot be confirmed.
     pub async fn confirm(&mut self) -> Result<(), CallError> {
-        if self.depends_on_users() && self.renewed.is_none() { self.renew().await } else { Ok(()) }
+        if self.depends_on_users() && self.refreshed.is_none() {
+            self.refresh().await
+        } else {
+            Ok(())
+        }
     }
 
     /// Returns whether the permissions were refreshed during this call. The pass may then be so new
     /// that a lagging learner would refuse it, so reads must be linearizable.
-    pub(super) const fn is_renewed(&self) -> bool {
-        self.renewed.is_some()
+    pub(super) const fn is_refreshed(&self) -> bool {
+        self.refreshed.is_some()
     }
 
     fn admission(&self) -> &Admission {
-        self.renewed.as_deref().unwrap_or(self.first)
+        self.refreshed.as_deref().unwrap_or(self.original)
     }
 
     const fn depends_on_users(&self) -> bool {
-        self.shared.access.depends_on_users(self.first)
+        self.shared.access.depends_on_users(self.original)
     }
 
     /// Records a failed attempt, and returns whether to refresh the permissions and try again.
-    fn confirms_after(&mut self, setback: Setback) -> bool {
+    fn should_refresh_after(&mut self, setback: Setback) -> bool {
         // A caller from the token file has no pass until this node has seen the first user, so a
         // refresh can help it too.
         let lacks_pass = self.shared.access.obeys_users && setback == Setback::NotAdmitted;
@@ -135,17 +141,17 @@ impl<'a> Rights<'a> {
     }
 
     /// Refreshes the node's copy of the user table, and lets the guard decide again.
-    async fn renew(&mut self) -> Result<(), CallError> {
-        let options = (self.first.unknown_login(), self.shared.client_timeout());
-        Box::pin(confirm_users_patiently(self.shared, options, self.is_patient)).await?;
+    async fn refresh(&mut self) -> Result<(), CallError> {
+        let options = (self.original.unknown_login(), self.shared.client_timeout());
+        Box::pin(confirm_users_patiently(self.shared, options, self.waits_for_leader)).await?;
         if self.depends_on_users() {
-            let renewed = self.shared.access.guard().readmit(self.first);
-            self.renewed = Some(Box::new(renewed.map_err(|denial| self.denied(denial))?));
+            let refreshed = self.shared.access.guard().readmit(self.original);
+            self.refreshed = Some(Box::new(refreshed.map_err(|denial| self.denied(denial))?));
         }
         Ok(())
     }
 
     fn denied(&self, denial: Denial) -> CallError {
-        CallError::Denied { denial, has_token: self.first.has_token() }
+        CallError::Denied { denial, has_token: self.original.has_token() }
     }
 }

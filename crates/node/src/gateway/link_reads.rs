@@ -18,18 +18,18 @@ const WAITING_MAX: usize = 8192;
 const MESSAGE_BYTES_MAX: usize = 32 << 10;
 
 /// An upper bound on the bytes that a read needs in a message, in addition to its lookup.
-const QUESTION_BYTES: usize = 64;
+const READ_OVERHEAD_BYTES: usize = 64;
 
 /// The reads that a gateway has sent over links, or will send after the current round of inputs.
 #[derive(Debug)]
-pub(super) struct Questions {
+pub(super) struct LinkReads {
     /// The number that was given to the most recent read.
     newest: u64,
     waiting: BTreeMap<u64, (LearnerId, oneshot::Sender<Option<Bytes>>)>,
     unsent: BTreeMap<LearnerId, Vec<Question>>,
 }
 
-impl Questions {
+impl LinkReads {
     /// Creates an empty table whose read numbers begin after `first`, which must be random.
     ///
     /// A learner that was paused may still reply to a read from before the gateway's restart. The
@@ -50,7 +50,7 @@ impl Questions {
             self.waiting.retain(|_, (_, reply)| !reply.is_closed());
         }
         if self.waiting.len() >= WAITING_MAX || bytes_of(&subject) > MESSAGE_BYTES_MAX {
-            crate::answer(reply, None);
+            crate::send_reply(reply, None);
             return;
         }
         self.newest = self.newest.wrapping_add(1);
@@ -79,7 +79,7 @@ impl Questions {
     /// Passes a learner's reply to the caller of the matching read.
     pub(super) fn on_page(&mut self, ReadPage { number, body }: ReadPage) {
         let Some((_, reply)) = self.waiting.remove(&number) else { return };
-        crate::answer(reply, body);
+        crate::send_reply(reply, body);
     }
 
     /// Fails all reads that wait for `learner`, whose link has broken.
@@ -90,15 +90,15 @@ impl Questions {
             .partition::<BTreeMap<_, _>, _>(|(_, (asked, _))| *asked == learner);
         self.waiting = rest;
         for (_, reply) in gone.into_values() {
-            crate::answer(reply, None);
+            crate::send_reply(reply, None);
         }
     }
 }
 
 fn bytes_of(subject: &Subject) -> usize {
     match subject {
-        Subject::Values(_) => QUESTION_BYTES,
-        Subject::Keys { lookup, .. } => QUESTION_BYTES + lookup.len(),
+        Subject::Values(_) => READ_OVERHEAD_BYTES,
+        Subject::Keys { lookup, .. } => READ_OVERHEAD_BYTES + lookup.len(),
     }
 }
 
@@ -113,77 +113,77 @@ mod tests {
         LearnerId(NodeId::new(id).unwrap())
     }
 
-    fn ask(questions: &mut Questions, of: LearnerId) -> oneshot::Receiver<Option<Bytes>> {
+    fn ask(link_reads: &mut LinkReads, of: LearnerId) -> oneshot::Receiver<Option<Bytes>> {
         let (reply, result) = oneshot::channel();
         let reading = Reading { linearizable: true, after: Index::ZERO, from: None, limit: 1 };
-        questions.ask(of, Subject::Values(reading), reply);
+        link_reads.ask(of, Subject::Values(reading), reply);
         result
     }
 
     #[test]
-    fn a_question_is_sent_once_and_answered_by_its_number() {
-        let mut questions = Questions::new(0);
-        let mut result = [ask(&mut questions, learner(7)), ask(&mut questions, learner(7))];
-        let [(to, sent)] = &questions.take()[..] else { panic!("not one message") };
+    fn a_read_is_sent_once_and_its_reply_is_matched_by_number() {
+        let mut link_reads = LinkReads::new(0);
+        let mut result = [ask(&mut link_reads, learner(7)), ask(&mut link_reads, learner(7))];
+        let [(to, sent)] = &link_reads.take()[..] else { panic!("not one message") };
         assert_eq!(*to, learner(7));
         let numbers: Vec<u64> = sent.iter().map(|it| it.number).collect();
         assert_eq!(numbers, [1, 2]);
-        assert!(questions.take().is_empty());
+        assert!(link_reads.take().is_empty());
         let body = Bytes::from_static(b"{}");
-        questions.on_page(ReadPage { number: 2, body: Some(body.clone()) });
-        questions.on_page(ReadPage { number: 2, body: None });
-        questions.on_page(ReadPage { number: 9, body: None });
+        link_reads.on_page(ReadPage { number: 2, body: Some(body.clone()) });
+        link_reads.on_page(ReadPage { number: 2, body: None });
+        link_reads.on_page(ReadPage { number: 9, body: None });
         assert!(result[0].try_recv().is_err());
         assert_eq!(result[1].try_recv().unwrap(), Some(body));
-        questions.on_page(ReadPage { number: 1, body: None });
+        link_reads.on_page(ReadPage { number: 1, body: None });
         assert_eq!(result[0].try_recv().unwrap(), None);
     }
 
     #[test]
-    fn an_answer_from_before_a_restart_matches_no_new_question() {
-        let mut earlier = Questions::new(3);
+    fn a_reply_from_before_a_restart_matches_no_new_read() {
+        let mut earlier = LinkReads::new(3);
         ask(&mut earlier, learner(7));
         let asked: Vec<Question> = earlier.take().into_iter().flat_map(|it| it.1).collect();
-        let mut questions = Questions::new(1 << 40);
-        let mut result = ask(&mut questions, learner(7));
+        let mut link_reads = LinkReads::new(1 << 40);
+        let mut result = ask(&mut link_reads, learner(7));
         for Question { number, .. } in asked {
-            questions.on_page(ReadPage { number, body: Some(Bytes::from_static(b"{}")) });
+            link_reads.on_page(ReadPage { number, body: Some(Bytes::from_static(b"{}")) });
         }
         assert!(result.try_recv().is_err());
     }
 
     #[test]
-    fn questions_with_long_keys_take_several_messages_or_http() {
-        let mut questions = Questions::new(0);
+    fn reads_with_long_keys_take_several_messages_or_http() {
+        let mut link_reads = LinkReads::new(0);
         let mut result = [10_000, 10_000, MESSAGE_BYTES_MAX, 20_000, 1].map(|length| {
             let (reply, result) = oneshot::channel();
             let lookup = Bytes::from(vec![0; length]);
-            questions.ask(learner(7), Subject::Keys { linearizable: true, lookup }, reply);
+            link_reads.ask(learner(7), Subject::Keys { linearizable: true, lookup }, reply);
             result
         });
         assert_eq!(result[2].try_recv().unwrap(), None);
-        assert_eq!(questions.take().iter().map(|it| it.1.len()).collect::<Vec<_>>(), [2, 2]);
+        assert_eq!(link_reads.take().iter().map(|it| it.1.len()).collect::<Vec<_>>(), [2, 2]);
     }
 
     #[test]
-    fn questions_to_a_lost_learner_are_returned_at_once() {
-        let mut questions = Questions::new(u64::MAX);
-        let mut lost = ask(&mut questions, learner(7));
-        let mut kept = ask(&mut questions, learner(8));
-        questions.on_down(learner(7));
+    fn reads_to_a_lost_learner_fail_at_once() {
+        let mut link_reads = LinkReads::new(u64::MAX);
+        let mut lost = ask(&mut link_reads, learner(7));
+        let mut kept = ask(&mut link_reads, learner(8));
+        link_reads.on_down(learner(7));
         assert_eq!(lost.try_recv().unwrap(), None);
         assert!(kept.try_recv().is_err());
-        assert_eq!(questions.take().iter().map(|it| it.0).collect::<Vec<_>>(), [learner(8)]);
+        assert_eq!(link_reads.take().iter().map(|it| it.0).collect::<Vec<_>>(), [learner(8)]);
     }
 
     #[test]
-    fn waiting_questions_are_limited_and_abandoned_ones_do_not_count() {
-        let mut questions = Questions::new(0);
+    fn waiting_reads_are_limited_and_abandoned_ones_do_not_count() {
+        let mut link_reads = LinkReads::new(0);
         let mut result: Vec<_> =
-            (0..WAITING_MAX).map(|_| ask(&mut questions, learner(7))).collect();
-        assert_eq!(ask(&mut questions, learner(7)).try_recv().unwrap(), None);
+            (0..WAITING_MAX).map(|_| ask(&mut link_reads, learner(7))).collect();
+        assert_eq!(ask(&mut link_reads, learner(7)).try_recv().unwrap(), None);
         result.truncate(WAITING_MAX / 2);
-        assert!(ask(&mut questions, learner(7)).try_recv().is_err());
-        assert_eq!(questions.waiting.len(), WAITING_MAX / 2 + 1);
+        assert!(ask(&mut link_reads, learner(7)).try_recv().is_err());
+        assert_eq!(link_reads.waiting.len(), WAITING_MAX / 2 + 1);
     }
 }

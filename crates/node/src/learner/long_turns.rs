@@ -35,7 +35,7 @@ const OLD_STATUS_AFTER: Duration = Duration::from_millis(50);
 const OLD_STATUS_FOR: Duration = Duration::from_secs(60);
 
 /// The source of the learner's inputs: its inbox, and the inputs that were held back.
-pub(super) struct Turns {
+pub(super) struct TurnInputs {
     pub(super) inbox: mpsc::Receiver<Input<ToLearner, Call>>,
     /// The inputs that arrived during a long turn. They are handled before those in the inbox.
     held: VecDeque<Input<ToLearner, Call>>,
@@ -43,16 +43,16 @@ pub(super) struct Turns {
     pub(super) inputs: Vec<Input<ToLearner, Call>>,
 }
 
-impl Turns {
+impl TurnInputs {
     pub(super) const fn new(inbox: mpsc::Receiver<Input<ToLearner, Call>>) -> Self {
         Self { inbox, held: VecDeque::new(), inputs: Vec::new() }
     }
 
     /// Yields to other tasks between two turns of held inputs.
     ///
-    /// This must not happen inside [`Turns::receive`]: a deadline in the past would then win the
-    /// race against the inputs every time.
-    pub(super) async fn give_way(&mut self) {
+    /// This must not happen inside [`TurnInputs::receive`]: a deadline in the past would then win
+    /// the race against the inputs every time.
+    pub(super) async fn yield_between_held_inputs(&mut self) {
         if !self.held.is_empty() {
             tokio::task::yield_now().await;
         }
@@ -73,23 +73,25 @@ impl Turns {
     /// be held, or the inbox is closed. Cancel-safe.
     async fn serve(
         &mut self,
-        mut deputy: Option<&mut Deputy>,
+        mut responder: Option<&mut Deputy>,
         status: Option<&LearnerStatus>,
         shared: &Shared,
     ) {
         self.held = mem::take(&mut self.held)
             .into_iter()
-            .filter_map(|input| unanswered(input, status))
+            .filter_map(|input| reply_if_status(input, status))
             .collect();
         loop {
-            if let Some(deputy) = &mut deputy {
+            if let Some(responder) = &mut responder {
                 let mut out = Vec::new();
-                show(deputy, &self.inputs);
-                deputy.flush(&mut out);
+                pass_to_responder(responder, &self.inputs);
+                responder.flush(&mut out);
                 let sent = |effect| if let Effect::Send(sent) = effect { Some(sent) } else { None };
-                shared.send_now(Some(deputy.epoch()), out.into_iter().filter_map(sent).collect());
+                shared
+                    .send_now(Some(responder.epoch()), out.into_iter().filter_map(sent).collect());
             }
-            self.held.extend(self.inputs.drain(..).filter_map(|input| unanswered(input, status)));
+            self.held
+                .extend(self.inputs.drain(..).filter_map(|input| reply_if_status(input, status)));
             let limit = INPUTS_PER_TURN.min(HELD_MAX - self.held.len());
             if self.inbox.recv_many(&mut self.inputs, limit).await == 0 {
                 return;
@@ -111,7 +113,11 @@ impl Task {
 
     /// Like [`Task::begin_turn`], but runs on another thread, and also delivers the chosen slots
     /// there. Returns `None` if the node is stopping.
-    pub(super) async fn begin_aside(mut self, wakeup: Wakeup, turns: &mut Turns) -> Option<Self> {
+    pub(super) async fn run_long_turn(
+        mut self,
+        wakeup: Wakeup,
+        turns: &mut TurnInputs,
+    ) -> Option<Self> {
         let runtime = Handle::current();
         let shared = self.shared.clone();
         let mut inputs = mem::take(&mut turns.inputs);
@@ -119,40 +125,40 @@ impl Task {
         let status = self.learner.status();
         let turn = async move {
             let _guard = self.shared.failed.on_panic("learner");
-            let mut deputy = self.learner.deputy();
-            if let Some(deputy) = &mut deputy {
-                show(deputy, &inputs);
+            let mut responder = self.learner.deputy();
+            if let Some(responder) = &mut responder {
+                pass_to_responder(responder, &inputs);
             }
-            crate::answer(responder_sender, deputy);
+            crate::send_reply(responder_sender, responder);
             let now = self.begin_turn(wakeup, &mut inputs)?;
             self.learner.flush(now, &mut self.out);
-            self.perform().await;
+            self.perform_effects().await;
             self.serve_watches(self.shared.clock.now(), usize::MAX);
             Some(self)
         };
         let turn = Box::pin(turn.in_current_span());
-        let mut deputy = None;
-        let meanwhile = async {
+        let mut responder = None;
+        let during_turn = async {
             if let Ok(Some(created)) = responder_receiver.await {
-                show(deputy.insert(created), &turns.held);
+                pass_to_responder(responder.insert(created), &turns.held);
             }
             for (duration, status) in [(OLD_STATUS_AFTER, None), (OLD_STATUS_FOR, Some(&status))] {
-                timeout(duration, turns.serve(deputy.as_mut(), status, &shared))
+                timeout(duration, turns.serve(responder.as_mut(), status, &shared))
                     .await
                     .unwrap_or(());
             }
-            turns.serve(deputy.as_mut(), None, &shared).await;
+            turns.serve(responder.as_mut(), None, &shared).await;
             pending().await
         };
         let task = tokio::select! {
             biased;
             task = shared.tracker.spawn_blocking(move || runtime.block_on(turn)) => task.ok()?,
-            never = meanwhile => never,
+            never = during_turn => never,
         };
-        if deputy.is_some() {
+        if responder.is_some() {
             // Drop the responder on another thread: it may be the last owner of a large lease's
             // keys, and freeing them takes long.
-            shared.tracker.spawn_blocking(move || drop(deputy));
+            shared.tracker.spawn_blocking(move || drop(responder));
         }
         task
     }
@@ -160,21 +166,24 @@ impl Task {
 
 /// Replies with `status` if `input` is a status request and `status` is `Some`. Otherwise returns
 /// `input`.
-fn unanswered(
+fn reply_if_status(
     input: Input<ToLearner, Call>,
     status: Option<&LearnerStatus>,
 ) -> Option<Input<ToLearner, Call>> {
     match (input, status) {
         (Input::Call(Call::Status(reply)), Some(status)) => {
-            crate::answer(reply, *status);
+            crate::send_reply(reply, *status);
             None
         }
         (input, _) => Some(input),
     }
 }
 
-fn show<'a>(deputy: &mut Deputy, inputs: impl IntoIterator<Item = &'a Input<ToLearner, Call>>) {
-    messages(inputs).for_each(|received| deputy.step(received.epoch, &received.message));
+fn pass_to_responder<'a>(
+    responder: &mut Deputy,
+    inputs: impl IntoIterator<Item = &'a Input<ToLearner, Call>>,
+) {
+    messages(inputs).for_each(|received| responder.step(received.epoch, &received.message));
 }
 
 fn messages<'a>(
@@ -193,7 +202,7 @@ mod tests {
 
     #[tokio::test]
     async fn held_inputs_are_ready_before_any_deadline() {
-        let mut turns = Turns::new(mpsc::channel(1).1);
+        let mut turns = TurnInputs::new(mpsc::channel(1).1);
         turns.held.push_back(Input::Call(Call::Status(oneshot::channel().0)));
         assert_eq!((turns.receive().now_or_never(), turns.inputs.len()), (Some(()), 1));
     }

@@ -10,9 +10,9 @@ use paxosd_core::types::{CommandId, Index, Instant, LearnerId, NodeId};
 use paxosd_core::watch::hub;
 use tokio::sync::oneshot;
 
-use super::read::{SHORT_BYTES_MAX, short};
+use super::read::{SHORT_BYTES_MAX, short_reply};
 use super::{Asker, Task, TooManyReads};
-use crate::answer;
+use crate::send_reply;
 
 /// How long a gateway's read is kept waiting. The gateway itself gives up much earlier.
 const GATEWAY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -40,7 +40,7 @@ enum Read {
 
 impl Task {
     /// Handles a read that a gateway has sent over its link.
-    pub(super) fn on_question(&mut self, now: Instant, gateway: NodeId, question: Question) {
+    pub(super) fn on_link_read(&mut self, now: Instant, gateway: NodeId, question: Question) {
         let Question { number, subject } = question;
         let asker = Asker::Gateway { gateway, number };
         let (linearizable, lookup) = match subject {
@@ -49,7 +49,7 @@ impl Task {
         };
         match lookup {
             Ok(lookup) if !self.is_long(&lookup) => {
-                self.on_ask(now, linearizable, lookup, gateway, number);
+                self.on_key_lookup(now, linearizable, lookup, gateway, number);
             }
             Ok(_) | Err(_) => self.decline(asker),
         }
@@ -58,7 +58,7 @@ impl Task {
     /// Handles a read of list values. An HTTP handler has already checked that the learner may
     /// serve, so only a gateway's read is checked here.
     pub(super) fn on_read(&mut self, now: Instant, reading: Reading, asker: Asker) {
-        let is_refused = matches!(asker, Asker::Gateway { .. }) && !self.admits_questions();
+        let is_refused = matches!(asker, Asker::Gateway { .. }) && !self.admits_link_reads();
         if is_refused || self.is_full() {
             self.decline(asker);
         } else if reading.linearizable {
@@ -66,12 +66,12 @@ impl Task {
         } else {
             let waiting = Waiting { read: Read::Values(reading, asker), since: now };
             self.reads.push_stale(reading.after, waiting);
-            self.answer_delivered();
+            self.serve_delivered();
         }
     }
 
     /// Handles a gateway's key lookup.
-    pub(super) fn on_ask(
+    pub(super) fn on_key_lookup(
         &mut self,
         now: Instant,
         linearizable: bool,
@@ -80,19 +80,24 @@ impl Task {
         number: u64,
     ) {
         let read = Read::Lookup(lookup, gateway, number);
-        if !self.admits_questions() || self.is_full() {
+        if !self.admits_link_reads() || self.is_full() {
             self.decline(Asker::Gateway { gateway, number });
         } else if linearizable {
             self.await_round(now, Index::ZERO, read);
         } else {
-            self.answer_waiting(Waiting { read, since: now });
+            self.serve_read(Waiting { read, since: now });
         }
     }
 
     /// Handles an HTTP handler's query for the outcome of the command `request`.
-    pub(super) fn on_look_up(&mut self, now: Instant, request: CommandId, reply: Reply<Known>) {
+    pub(super) fn on_outcome_query(
+        &mut self,
+        now: Instant,
+        request: CommandId,
+        reply: Reply<Known>,
+    ) {
         if self.is_full() {
-            answer(reply, Err(TooManyReads));
+            send_reply(reply, Err(TooManyReads));
         } else {
             self.await_round(now, Index::ZERO, Read::Outcome(request, reply));
         }
@@ -101,9 +106,9 @@ impl Task {
     /// Handles an HTTP handler's request for a copy of the key-value store.
     pub(super) fn on_keys(&mut self, now: Instant, linearizable: bool, reply: Reply<Store>) {
         if !linearizable {
-            answer(reply, Ok(self.keys()));
+            send_reply(reply, Ok(self.keys()));
         } else if self.is_full() {
-            answer(reply, Err(TooManyReads));
+            send_reply(reply, Err(TooManyReads));
         } else {
             self.await_round(now, Index::ZERO, Read::Store(reply));
         }
@@ -119,14 +124,14 @@ impl Task {
     /// the read `token` arrived.
     pub(super) fn on_ready(&mut self, token: ReadToken, index: Index) {
         if let Some(waiting) = self.reads.on_ready(token, index) {
-            self.answer_waiting(waiting);
+            self.serve_read(waiting);
         }
     }
 
     /// Serves the reads that wait for an index that has now been delivered.
-    pub(super) fn answer_delivered(&mut self) {
+    pub(super) fn serve_delivered(&mut self) {
         while let Some(waiting) = self.reads.pop_delivered(self.tail.delivered()) {
-            self.answer_waiting(waiting);
+            self.serve_read(waiting);
         }
     }
 
@@ -163,7 +168,7 @@ impl Task {
     }
 
     /// Returns whether the learner accepts reads that gateways send over their links.
-    fn admits_questions(&self) -> bool {
+    fn admits_link_reads(&self) -> bool {
         // Use the published state: the learner may have caught up just now, but readers see its
         // values only after they are published.
         let has_caught_up = *self.published.caught_up.borrow();
@@ -194,7 +199,7 @@ impl Task {
         self.learner.step(now, input, &mut self.out);
     }
 
-    fn answer_waiting(&mut self, waiting: Waiting) {
+    fn serve_read(&mut self, waiting: Waiting) {
         if !matches!(waiting.read, Read::Confirmation) {
             self.shared.metrics.read(self.shared.clock.now().since(waiting.since));
         }
@@ -203,13 +208,15 @@ impl Task {
             Read::Values(reading, asker) => {
                 let plan = self.tail.plan(self.marks.all(), &reading);
                 match asker {
-                    Asker::Handler(reply) => answer(reply, Ok(plan)),
+                    Asker::Handler(reply) => send_reply(reply, Ok(plan)),
                     // A gateway can state that it enforces users only over HTTP, so decline reads
                     // over links.
                     Asker::Gateway { .. } if self.are_users_enabled() => self.decline(asker),
                     Asker::Gateway { gateway, number } => {
-                        self.pages
-                            .push(gateway, short(number, &plan, self.shared.cluster.founded()));
+                        self.pages.push(
+                            gateway,
+                            short_reply(number, &plan, self.shared.cluster.founded()),
+                        );
                     }
                 }
             }
@@ -220,15 +227,15 @@ impl Task {
                 let body = found.filter(|found| found.len() <= SHORT_BYTES_MAX);
                 self.pages.push(gateway, ReadPage { number, body });
             }
-            Read::Outcome(request, reply) => answer(reply, Ok(self.learner.look_up(request))),
-            Read::Store(reply) => answer(reply, Ok(self.keys())),
+            Read::Outcome(request, reply) => send_reply(reply, Ok(self.learner.look_up(request))),
+            Read::Store(reply) => send_reply(reply, Ok(self.keys())),
         }
     }
 
     /// Refuses a read. A gateway gets an empty reply, which makes it retry over HTTP.
     pub(super) fn decline(&mut self, asker: Asker) {
         match asker {
-            Asker::Handler(reply) => answer(reply, Err(TooManyReads)),
+            Asker::Handler(reply) => send_reply(reply, Err(TooManyReads)),
             Asker::Gateway { gateway, number } => {
                 self.pages.push(gateway, ReadPage { number, body: None });
             }

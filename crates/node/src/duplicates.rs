@@ -13,14 +13,18 @@ use tracing::warn;
 
 use super::Shared;
 
+/// The target of this module's log lines. Users know it under this name, in `RUST_LOG` and in JSON
+/// logs, so it does not follow the module's path.
+const LOG_TARGET: &str = "paxosd_node::twins";
+
 /// The gossip task's guard against duplicate processes.
-pub(super) struct TwinWatch {
+pub(super) struct DuplicateGuard {
     shared: Arc<Shared>,
     /// The nodes whose duplicates have been logged already.
     reported: BTreeSet<NodeId>,
 }
 
-impl TwinWatch {
+impl DuplicateGuard {
     /// Creates the guard, and registers the nodes of this process with the links as the genuine
     /// ones.
     pub(super) fn new(shared: &Arc<Shared>) -> Self {
@@ -80,7 +84,7 @@ impl TwinWatch {
                     .unwrap_or_default(),
                 from.unwrap_or_default(),
             );
-            warn!(kind = "contested", peer = %node, "{text}");
+            warn!(target: LOG_TARGET, kind = "contested", peer = %node, "{text}");
             self.shared.ring.note("contested", Some(node), text);
         }
     }

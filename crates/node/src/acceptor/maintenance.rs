@@ -10,41 +10,41 @@ use paxosd_storage::{Directory, Segments};
 use tokio::sync::mpsc;
 
 use super::{AcceptorInbox, Turn};
-use crate::disk::{self, Order, Owner, SpaceReporter};
-use crate::{Shared, answer};
+use crate::disk::{self, FileOwner, ScrubRequest, SpaceReporter};
+use crate::{Shared, send_reply};
 
 /// The maintenance state, which the acceptor's thread owns.
-pub(super) struct Upkeep {
-    orders: mpsc::Receiver<Order>,
+pub(super) struct Maintenance {
+    scrub_requests: mpsc::Receiver<ScrubRequest>,
     space: SpaceReporter,
 }
 
-impl Upkeep {
+impl Maintenance {
     pub(super) fn start(
         shared: &Arc<Shared>,
         directory: &Directory,
         inbox: &AcceptorInbox,
     ) -> Self {
         let waker = Waker(inbox.turns.downgrade(), inbox.budget.clone());
-        let orders = disk::start_scrubber(shared, directory, waker);
-        Self { orders, space: SpaceReporter::new(directory.path().to_owned()) }
+        let scrub_requests = disk::start_scrubber(shared, directory, waker);
+        Self { scrub_requests, space: SpaceReporter::new(directory.path().to_owned()) }
     }
 
     /// Handles the scrubber's requests, repairs damaged segments, and reports the free space when
     /// that is due. Call this before each turn.
-    pub(super) fn look(
+    pub(super) fn maintain(
         &mut self,
         shared: &Shared,
         mut durable: Durable<Segments>,
         journal_bytes_max: u64,
     ) -> Result<Durable<Segments>, JournalError> {
-        while let Ok(order) = self.orders.try_recv() {
-            match order {
-                Order::Checks(reply) => answer(reply, durable.checks()),
-                Order::Damage(file, reply) => {
+        while let Ok(request) = self.scrub_requests.try_recv() {
+            match request {
+                ScrubRequest::Checks(reply) => send_reply(reply, durable.checks()),
+                ScrubRequest::Damage(file, reply) => {
                     let is_new = durable.on_damage(file);
                     shared.disk.report().set_damaged(durable.damaged().iter());
-                    answer(reply, is_new);
+                    send_reply(reply, is_new);
                 }
             }
         }
@@ -57,7 +57,7 @@ impl Upkeep {
             shared.disk.report().set_damaged(durable.damaged().iter());
         }
         self.space
-            .look(shared, durable.journal_bytes(), |free| durable.space(free, journal_bytes_max));
+            .update(shared, durable.journal_bytes(), |free| durable.space(free, journal_bytes_max));
         Ok(durable)
     }
 }
@@ -65,7 +65,7 @@ impl Upkeep {
 /// Wakes the acceptor's thread for the scrubber, by queueing an empty list of requests.
 struct Waker(mpsc::WeakSender<(Turn, OwnedPermit)>, Arc<MemoryBudget>);
 
-impl Owner for Waker {
+impl FileOwner for Waker {
     fn wake(&self) {
         // If the queue is full, the thread is awake anyway.
         if let Some((turns, permit)) = self.0.upgrade().zip(self.1.try_take_owned(0)) {

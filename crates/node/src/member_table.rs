@@ -13,38 +13,39 @@ use super::Shared;
 
 /// A machine's local member table. It is `None` until the first member call has created the
 /// cluster's table of machines.
-pub(crate) type SharedRoster = watch::Sender<Option<Roster>>;
+pub(crate) type SharedMemberTable = watch::Sender<Option<Roster>>;
 
 /// Reads the local member table of `machine` from disk, and applies any edits that were made to the
 /// configuration file while the machine was down. Blocks.
-pub(super) fn load(config: &Config, machine: &MachineConfig) -> SharedRoster {
-    let mut stored = roster::load(&config.roster_file(&machine.name)).filter(|roster| {
-        roster.epoch().cluster == config.cluster.name && roster.own().number == machine.number()
+pub(super) fn load(config: &Config, machine: &MachineConfig) -> SharedMemberTable {
+    let mut stored = roster::load(&config.roster_file(&machine.name)).filter(|member_table| {
+        member_table.epoch().cluster == config.cluster.name
+            && member_table.own().number == machine.number()
     });
-    if let Some(roster) = &mut stored {
-        note_file(roster, config);
+    if let Some(member_table) = &mut stored {
+        record_file_edits(member_table, config);
     }
     watch::Sender::new(stored)
 }
 
-/// Returns the configuration `file` with its machines replaced by those of `roster`. Returns `file`
-/// unchanged if there is no table, or if `file` does not list this machine.
+/// Returns the configuration `file` with its machines replaced by those of `member_table`. Returns
+/// `file` unchanged if there is no table, or if `file` does not list this machine.
 #[must_use]
-pub fn applied(file: &Config, roster: Option<&Roster>) -> Config {
+pub fn applied(file: &Config, member_table: Option<&Roster>) -> Config {
     let is_listed = |table: &&Roster| {
         file.lines().into_iter().flatten().any(|line| line.number == table.own().number)
     };
-    roster
+    member_table
         .filter(is_listed)
         .map_or_else(|| file.clone(), |table| file.with_machines(&table.machines()))
 }
 
-/// Records the machines that `file` lists in `roster`, as the operator's edits. Skips the file of
-/// `paxosd etcd`, which is generated from the table and so contains no edits.
-fn note_file(roster: &mut Roster, file: &Config) {
-    let is_ours = file.cluster.name == roster.epoch().cluster && !file.is_from_flags();
+/// Records the machines that `file` lists in `member_table`, as the operator's edits. Skips the
+/// file of `paxosd etcd`, which is generated from the table and so contains no edits.
+fn record_file_edits(member_table: &mut Roster, file: &Config) {
+    let is_ours = file.cluster.name == member_table.epoch().cluster && !file.is_from_flags();
     if let Some(lines) = file.lines().filter(|_| is_ours) {
-        roster.on_file(&File { lines, replaced: file.replaced_machines() });
+        member_table.on_file(&File { lines, replaced: file.replaced_machines() });
     }
 }
 
@@ -52,16 +53,16 @@ impl Shared {
     /// Returns a copy of the local member table, or `None` if the cluster has no table of machines.
     #[doc(hidden)]
     pub fn roster(&self) -> Option<Roster> {
-        self.roster.borrow().clone()
+        self.member_table.borrow().clone()
     }
 
     /// Returns whether the newest table of machines was sealed by the leader with `ballot`, or by a
     /// later leader.
-    pub(super) fn has_sealed(&self, ballot: Ballot) -> bool {
-        self.roster
+    pub(super) fn has_sealed_table(&self, ballot: Ballot) -> bool {
+        self.member_table
             .borrow()
             .as_ref()
-            .and_then(|roster| roster.epoch().succession)
+            .and_then(|member_table| member_table.epoch().succession)
             .is_some_and(|succession| succession.ballot >= ballot)
     }
 
@@ -73,39 +74,41 @@ impl Shared {
         let first = || {
             Roster::new(epoch.clone(), config.machine_of(&self.me.name)?.line()?, &config.lines()?)
         };
-        self.change_roster(|roster| match roster {
-            Some(roster) if roster.epoch().id().shares_cluster(&epoch.id()) => {
-                roster.on_epoch(epoch);
+        self.change_member_table(|member_table| match member_table {
+            Some(member_table) if member_table.epoch().id().shares_cluster(&epoch.id()) => {
+                member_table.on_epoch(epoch);
             }
             // There is no table yet, or it belongs to the cluster from before a restore. Begin
             // again from the configuration file.
-            Some(_) | None => *roster = first(),
+            Some(_) | None => *member_table = first(),
         });
-        self.change_life(|life, own| life.on_epoch(own, epoch));
+        self.update_membership_state(|life, own| life.on_epoch(own, epoch));
     }
 
     /// Returns the local member table as it will be if the node accepts `file`.
-    pub(super) fn roster_with(&self, file: &Config) -> Option<Roster> {
-        let mut roster = self.roster()?;
-        note_file(&mut roster, file);
-        Some(roster)
+    pub(super) fn member_table_with(&self, file: &Config) -> Option<Roster> {
+        let mut member_table = self.roster()?;
+        record_file_edits(&mut member_table, file);
+        Some(member_table)
     }
 
     /// Records a changed configuration file in the local member table. Only the machine's proposer
     /// does so, because several nodes could record the file's versions out of order.
-    pub(super) fn note_file(&self, file: &Config) {
+    pub(super) fn record_file_edits(&self, file: &Config) {
         if self.me.role == Role::Proposer {
-            self.change_roster(|roster| roster.iter_mut().for_each(|table| note_file(table, file)));
+            self.change_member_table(|member_table| {
+                member_table.iter_mut().for_each(|table| record_file_edits(table, file))
+            });
         }
     }
 
     /// Applies `change` to the local member table, and notifies subscribers if the table has
     /// changed.
-    pub(super) fn change_roster(&self, change: impl FnOnce(&mut Option<Roster>)) {
-        self.roster.send_if_modified(|roster| {
-            let before = roster.clone();
-            change(roster);
-            *roster != before
+    pub(super) fn change_member_table(&self, change: impl FnOnce(&mut Option<Roster>)) {
+        self.member_table.send_if_modified(|member_table| {
+            let before = member_table.clone();
+            change(member_table);
+            *member_table != before
         });
     }
 }

@@ -19,7 +19,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(500);
 
 /// Runs one background job at a time, and lends it the learner's directory.
 #[derive(Debug)]
-pub(super) struct Chores {
+pub(super) struct BackgroundJobs {
     /// `None` while a job is running and has borrowed the directory.
     directory: Option<Directory>,
     reader: Reader,
@@ -37,7 +37,7 @@ struct Running {
     begun: Instant,
 }
 
-impl Chores {
+impl BackgroundJobs {
     pub(super) const fn new(directory: Directory, reader: Reader) -> Self {
         Self { directory: Some(directory), reader, running: None, pause_until: None }
     }
@@ -55,7 +55,7 @@ impl Chores {
     /// running.
     pub(super) fn begin(
         &mut self,
-        mut chore: Chore,
+        mut job: Chore,
         wake: impl FnOnce() + Send + 'static,
     ) -> anyhow::Result<()> {
         let mut directory = self.directory.take().expect("there is one chore at a time");
@@ -65,11 +65,11 @@ impl Chores {
         let work = move || {
             let mut has_more_steps = Ok(true);
             while matches!(has_more_steps, Ok(true)) && !flag.load(Ordering::Acquire) {
-                has_more_steps = chore.step(&mut directory, &reader);
+                has_more_steps = job.step(&mut directory, &reader);
             }
             flag.store(true, Ordering::Release);
             wake();
-            (directory, has_more_steps.map(|has_more_steps| (!has_more_steps).then_some(chore)))
+            (directory, has_more_steps.map(|has_more_steps| (!has_more_steps).then_some(job)))
         };
         let thread = thread::Builder::new().name("chores".to_owned()).spawn(work);
         self.running = Some(Running {
@@ -102,16 +102,16 @@ impl Chores {
     }
 
     fn join(&mut self, running: Running) -> Result<Option<Chore>, StorageError> {
-        let (directory, chore) =
+        let (directory, job) =
             running.thread.join().map_err(|_| StorageError::new("a chore panicked"))?;
         self.directory.insert(directory).drop_draft();
         let pause = (running.begun.elapsed() * PAUSE_FACTOR).max(PAUSE_MIN);
-        self.pause_until = self.pause_until.max(chore.is_err().then(|| Instant::now() + pause));
-        chore
+        self.pause_until = self.pause_until.max(job.is_err().then(|| Instant::now() + pause));
+        job
     }
 }
 
-impl Drop for Chores {
+impl Drop for BackgroundJobs {
     fn drop(&mut self) {
         // Wait for the job, so that the directory is unlocked once the learner has stopped. An
         // error no longer matters.
@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_chore_that_is_cancelled_too_late_is_still_reported() {
+    fn a_job_that_is_cancelled_too_late_is_still_reported() {
         let dir = tempfile::tempdir().unwrap();
         let node = NodeId::new(7).unwrap();
         let identity = Identity { cluster: "demo".to_owned(), node, role: Role::Learner };
@@ -138,13 +138,13 @@ mod tests {
         let segments = directory.segments(1 << 20).unwrap();
         let reader = segments.reader();
         let (mut log, _) = LogFile::open(directory.storage_id(), segments, None).unwrap();
-        let mut chores = Chores::new(directory, reader);
+        let mut jobs = BackgroundJobs::new(directory, reader);
         let (wake, woken) = mpsc::sync_channel(1);
         let tidying = log.next_chore(Retention::default(), 0).unwrap();
-        chores.begin(tidying, move || wake.send(()).unwrap()).unwrap();
+        jobs.begin(tidying, move || wake.send(()).unwrap()).unwrap();
         woken.recv().unwrap();
 
-        assert!(chores.cancel().unwrap().is_some());
-        assert!(chores.is_idle() && chores.directory().path() == dir.path());
+        assert!(jobs.cancel().unwrap().is_some());
+        assert!(jobs.is_idle() && jobs.directory().path() == dir.path());
     }
 }
