@@ -348,7 +348,8 @@ impl Task {
     fn set_config(&mut self, config: &Config) {
         // This cannot fail: the hosts were validated before the configuration was applied.
         let Ok(seeds) = seeds(config) else { return };
-        let (now, settings) = (self.shared.clock.now(), settings_of(config));
+        let now = self.shared.clock.now();
+        let settings = settings_of(config);
         self.prepared.gossip.set_closed(!config.machines.is_empty());
         self.prepared.gossip.reconfigure(now, settings, &seeds, &mut self.out);
         self.remember_names(config);
@@ -436,7 +437,8 @@ impl Task {
 
     /// Runs `exchange` in its own task, and sends the resulting call to the gossip task's inbox.
     fn spawn_exchange(&self, exchange: impl Future<Output = Call> + Send + 'static) {
-        let (stop, sender) = (self.shared.stop.clone(), self.prepared.sender.clone());
+        let stop = self.shared.stop.clone();
+        let sender = self.prepared.sender.clone();
         self.shared.tracker.spawn(async move {
             let Some(call) = stop.run_until_cancelled(exchange).await else { return };
             if sender.send(call).await.is_err() {
@@ -491,7 +493,7 @@ impl Task {
             Role::Client => {
                 self.shared.cluster.set_epoch(epoch);
                 self.foreign_nodes.clear();
-                "this client goes on with it"
+                "this client continues with the new cluster"
             }
             Role::Proposer => "restart this proposer, which takes no part in it",
             Role::Acceptor | Role::Learner => return,

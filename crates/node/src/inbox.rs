@@ -360,7 +360,7 @@ impl MessagesByRole {
             Message::Gateway(message) => {
                 self.gateway.push(Received { from, epoch, message }, bytes);
             }
-            Message::Relay(_) => debug!(%from, "a message about a detour has no role"),
+            Message::Relay(_) => debug!(%from, "a relay message reached the roles, and is dropped"),
         }
     }
 }

@@ -64,7 +64,7 @@ pub(super) async fn serve(
             let refusal = refusal.borrow().clone();
             let ports = Some((me.name.clone(), me.api_port, me.monitor_port));
             let json = serde_json::to_vec(&LastGood { text, refusal, ports })?;
-            // The command reports a failure itself.
+            // Ignore a failed write, because the command reports its own error.
             drop(timeout(TIMEOUT, stream.write_all(&json)).await);
         }
     }

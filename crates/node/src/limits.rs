@@ -47,6 +47,7 @@ impl Ports {
 #[must_use]
 pub fn watches_used() -> Used {
     let budget = &Budgets::of_process().watches;
-    let (taken, max) = (budget.used_bytes(), budget.bytes_max());
+    let taken = budget.used_bytes();
+    let max = budget.bytes_max();
     Used { what: Limited::Watches, taken, max, largest: Shares::of_watches().largest() }
 }

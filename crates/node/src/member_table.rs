@@ -97,7 +97,9 @@ impl Shared {
     pub(super) fn record_file_edits(&self, file: &Config) {
         if self.me.role == Role::Proposer {
             self.change_member_table(|member_table| {
-                member_table.iter_mut().for_each(|table| record_file_edits(table, file))
+                if let Some(member_table) = member_table {
+                    record_file_edits(member_table, file);
+                }
             });
         }
     }

@@ -168,7 +168,7 @@ impl Neighbours {
         for (other, neighbour) in others {
             for (to, up) in [(&neighbour, node), (&me, other)] {
                 if to.events.send(LinkEvent::OutboundUp(up)).await.is_err() {
-                    debug!(node = %up, "a neighbour stops already");
+                    debug!(node = %up, "another node of this process is already stopping");
                 }
             }
         }

@@ -63,7 +63,7 @@ pub fn start(shared: &Arc<Shared>, reloads: Reloads) {
     let config = shared.settings.subscribe();
     let serving = async move {
         if let Err(error) = last_good::serve(origin.path(), me, config, refusals).await {
-            warn!(%error, "commands beside this node will fail if its file gets a mistake");
+            warn!(%error, "local commands will fail if the configuration file becomes invalid");
         }
     };
     let machines = shared.config().lines();

@@ -80,8 +80,11 @@ impl PreparedNode {
         let in_file = config.node(me.id).cloned();
         let config = member_table::applied(config, member_table.borrow().as_ref());
         // If the local member table has changed this node's entry, use the table's version.
-        let me =
-            config.node(me.id).filter(|it| Some(*it) != in_file.as_ref()).cloned().unwrap_or(me);
+        let me = config
+            .node(me.id)
+            .filter(|node| Some(*node) != in_file.as_ref())
+            .cloned()
+            .unwrap_or(me);
         let clock = Clock::start();
         let mut rng = rng();
         let stop = CancellationToken::new();

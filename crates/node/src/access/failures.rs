@@ -13,7 +13,7 @@ const SERIES_GAP: Duration = Duration::from_secs(30);
 /// A series is reported from this many failures on. Fewer may be typing errors.
 const SERIES_MIN: u64 = 10;
 
-/// The most series that a node reports.
+/// The maximum number of series that a node reports.
 const REPORTED_MAX: usize = 10;
 
 /// Each user's current series of failed logins, with the time of its last failure. All unknown user
@@ -25,8 +25,10 @@ impl LoginFailures {
     /// Counts a wrong password.
     pub fn add(&self, user: Option<String>, address: Option<IpAddr>, now: Instant) {
         let mut series = self.0.lock();
-        let previous_count =
-            series.get(&user).filter(|(_, last)| now - *last < SERIES_GAP).map(|it| it.0.count);
+        let previous_count = series
+            .get(&user)
+            .filter(|(_, last)| now - *last < SERIES_GAP)
+            .map(|(logins, _)| logins.count);
         if previous_count.is_none() {
             series.retain(|_, (_, last)| now - *last < SERIES_GAP);
         }
@@ -40,7 +42,7 @@ impl LoginFailures {
         let long = series
             .values()
             .filter(|(logins, last)| logins.count >= SERIES_MIN && now - *last < SERIES_GAP);
-        long.take(REPORTED_MAX).map(|entry| entry.0.clone()).collect()
+        long.take(REPORTED_MAX).map(|(logins, _)| logins.clone()).collect()
     }
 }
 

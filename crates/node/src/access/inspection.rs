@@ -83,7 +83,7 @@ impl Inspection {
         match file.text().map(|text| (file.content_fault(&text), text)) {
             Ok((None, text)) => return Some(text),
             Ok((Some(fault), _)) | Err(ReadError::Wrong(fault)) => {
-                push_unique(&mut self.errors, fault)
+                push_unique(&mut self.errors, fault);
             }
             Err(ReadError::Closed(ErrorKind::NotFound, _)) => {
                 push_unique(&mut self.absent, file.path.clone());

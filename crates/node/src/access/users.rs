@@ -13,7 +13,7 @@ use tokio::sync::{Notify, oneshot};
 
 use super::Access;
 
-/// The most calls that wait for one lookup.
+/// The maximum number of calls that wait for one lookup.
 const WAITING_MAX: usize = 16_384;
 
 /// A waiting call: the hash of a login token that the lookup must also fetch, if any, and the

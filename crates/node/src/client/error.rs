@@ -137,7 +137,8 @@ pub enum Rejection {
     /// The format version in force does not support keys.
     #[error("some nodes run an older version of paxosd, or have not joined the new cluster yet")]
     OldPrograms,
-    /// The format version in force cannot check the lease of a caller with prefixes.
+    /// The format version in force cannot check the lease of a caller that is restricted to key
+    /// prefixes.
     #[error("a caller with prefixes can use leases only from format version 7 on")]
     NoPrefixes,
     /// Format version 8 is not in force yet.

@@ -217,7 +217,7 @@ impl ListClient {
     pub fn restore_responses(&self) {
         let restore = restore_responses(self.shared.clone(), self.gateway.clone());
         let stop = self.shared.stop.clone();
-        // A learner may take long to answer, and a node that stops does not wait for it.
+        // A learner may take long to respond, so cancel the task when the node stops.
         self.shared.tracker.spawn(async move { stop.run_until_cancelled(restore).await });
     }
 

@@ -144,7 +144,7 @@ impl LocalLearner {
             match self.store(false, CHECK_INTERVAL).await {
                 Ok(now) if copy.keeps_too_much(&now) => {
                     return warn!(
-                        "a long read was aborted: its caller reads too slowly for so many writes"
+                        "a long read was aborted: its caller reads too slowly for the write load"
                     );
                 }
                 Err(CallError::NotServing(_)) => return,

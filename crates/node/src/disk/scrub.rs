@@ -223,7 +223,7 @@ impl<O: FileOwner, R: Fn() -> Result<bool, DiskError> + Clone + Send + Sync + 's
     /// Adds `file` to the damaged files that the current pass reports, up to a maximum.
     fn found(&self, file: &impl ToString) {
         self.with_report(|report| {
-            report.found.extend((report.found.len() < NAMED_MAX).then(|| file.to_string()))
+            report.found.extend((report.found.len() < NAMED_MAX).then(|| file.to_string()));
         });
     }
 

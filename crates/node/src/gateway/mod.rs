@@ -163,7 +163,7 @@ impl GatewayHandle {
     }
 }
 
-/// The most inputs that are handled before their effects are carried out.
+/// The maximum number of inputs that are handled before their effects are carried out.
 const INPUTS_PER_TURN: usize = 1024;
 
 /// A request whose outcome is not known yet.

@@ -58,7 +58,7 @@ impl BackgroundJobs {
         mut job: Chore,
         wake: impl FnOnce() + Send + 'static,
     ) -> anyhow::Result<()> {
-        let mut directory = self.directory.take().expect("there is one chore at a time");
+        let mut directory = self.directory.take().expect("only one job runs at a time");
         let reader = self.reader.clone();
         let is_over = Arc::new(AtomicBool::new(false));
         let flag = Arc::clone(&is_over);
@@ -98,12 +98,12 @@ impl BackgroundJobs {
 
     /// Returns the directory. Panics if a job is running.
     pub(super) const fn directory(&mut self) -> &mut Directory {
-        self.directory.as_mut().expect("no chore runs")
+        self.directory.as_mut().expect("no job is running")
     }
 
     fn join(&mut self, running: Running) -> Result<Option<Chore>, StorageError> {
         let (directory, job) =
-            running.thread.join().map_err(|_| StorageError::new("a chore panicked"))?;
+            running.thread.join().map_err(|_| StorageError::new("a background job panicked"))?;
         self.directory.insert(directory).drop_draft();
         let pause = (running.begun.elapsed() * PAUSE_FACTOR).max(PAUSE_MIN);
         self.pause_until = self.pause_until.max(job.is_err().then(|| Instant::now() + pause));

@@ -139,7 +139,7 @@ pub struct LearnerHandle {
     pub demands_users: watch::Receiver<bool>,
     /// Whether the learner is loading a snapshot or reloading its own state.
     pub(super) loading: watch::Receiver<bool>,
-    /// What the log's thread has written and deleted.
+    /// The progress of the log's thread: which slots it has written and deleted.
     pub(super) progress: Arc<Progress>,
     /// Allows one search of the log at a time.
     pub(super) searching: Arc<Semaphore>,

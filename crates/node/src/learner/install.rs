@@ -113,7 +113,7 @@ impl Task {
     fn on_call_while_loading(&mut self, call: Call, status: LearnerStatus) {
         match call {
             Call::Status(reply) => {
-                send_reply(reply, LearnerStatus { is_far_behind: true, ..status })
+                send_reply(reply, LearnerStatus { is_far_behind: true, ..status });
             }
             Call::Read(_, asker) => self.decline(asker),
             Call::Ask(_, _, gateway, number) => {

@@ -409,7 +409,9 @@ impl LogThread {
                     progress.salvaged.extend(log.take_salvaged());
                 });
             }
-            Err(error) if is_full(&error) => debug!(%error, "a chore waits for space"),
+            Err(error) if is_full(&error) => {
+                debug!(%error, "a background job waits for disk space");
+            }
             Err(error) if error.cause::<WrongMemory>().is_some() => {
                 self.progress.update(|progress| progress.reopening = Some(Reopening::WrongMemory));
             }

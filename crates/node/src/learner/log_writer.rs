@@ -232,7 +232,7 @@ impl LogWriter {
             let _guard = shared.failed.on_panic("log");
             if let Err(error) = thread.run(log, backlog) {
                 error!(%error, "the learner's disk failed");
-                shared.failed.fail(error.context("keep what was delivered"));
+                shared.failed.fail(error.context("write the learner's log"));
             }
         });
         spawned.context("start the log's thread")?;

@@ -2,8 +2,7 @@
 //! entries to the log writer.
 //!
 //! The task works in *turns*: it handles a batch of inputs, and then carries out the core's
-//! effects. It never writes to the disk itself. The log's thread does that, and reports its
-//! progress.
+//! effects. It does not write the log itself: the log's thread does that, and reports its progress.
 //!
 //! - `start` creates the task, and `handle` has the calls that it accepts.
 //! - `reads` serves reads, and `watches` serves watches. `published` has the state that readers see
@@ -76,7 +75,7 @@ use super::Shared;
 use super::inbox::{Input, Received};
 use super::wakeups::{Wakeup, Wakeups};
 
-/// The most inputs that are handled before their effects are carried out.
+/// The maximum number of inputs that are handled before their effects are carried out.
 const INPUTS_PER_TURN: usize = 1024;
 
 /// How many responses may read the log at the same time. Each holds one batch in memory, a few MiB.
@@ -90,7 +89,7 @@ struct Task {
     shared: Arc<Shared>,
     learner: Learner,
     out: Vec<Effect>,
-    /// The epoch of the messages that are sent now.
+    /// The epoch that outgoing messages currently carry.
     epoch: Option<EpochId>,
     log_writer: LogWriter,
     /// The known positions of slots in the log's files.
@@ -103,7 +102,7 @@ struct Task {
     /// The replies to gateways' reads, which are sent at the end of the turn.
     pages: Pages,
     watches: Watches,
-    /// The most bytes of notices in one message.
+    /// The maximum number of bytes of notices in one message.
     notices_bytes_max: usize,
     published: Published,
     /// The marker file of a new learner. It is removed once the learner has caught up and stored
@@ -443,7 +442,7 @@ impl Task {
                 Effect::SendEntries { to, from_slot } => self.read_entries(to, from_slot),
                 Effect::SendSnapshot { to, part } => self.read_snapshot(to, part),
                 Effect::KeepPart { offset, bytes } => {
-                    self.log_writer.send_part(offset, bytes).await
+                    self.log_writer.send_part(offset, bytes).await;
                 }
                 Effect::DropParts => self.log_writer.send(LogWrite::DropParts).await,
                 Effect::Restore(snapshot) => {
@@ -521,7 +520,7 @@ impl Task {
         log.store().bytes() + log.store().history_bytes() + log.receipt_bytes()
     }
 
-    /// The most bytes of values in one message.
+    /// The maximum number of bytes of values in one message.
     fn message_bytes_max(&self) -> usize {
         ENTRIES_BYTES_MAX.min(self.shared.config().limits.frame_bytes_max / 2)
     }

@@ -72,7 +72,7 @@ mod tests {
         assert_eq!(log.slot(), Slot::new(2000));
         drop(log);
         let files = dir.path().join("segments").read_dir().unwrap().flatten();
-        let spares = files.filter(|it| it.file_name().to_string_lossy().starts_with("spare"));
+        let spares = files.filter(|file| file.file_name().to_string_lossy().starts_with("spare"));
         assert_eq!(spares.count(), 1);
     }
 

@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 
 use super::Task;
 
-/// The most channels of a hub. Each client node has at most two.
+/// The maximum number of channels of a hub. Each client node has at most two.
 const CHANNELS_MAX: usize = 512;
 
 /// The maximum number of message batches that may wait in a channel. A channel that exceeds it is

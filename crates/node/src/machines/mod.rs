@@ -176,7 +176,9 @@ async fn probe_new_address(
     let health: Value = serde_json::from_slice(&reply.body).ok()?;
     if *health.get("name")? == format!("{}{}", Role::Proposer, machine.number) {
         shared.change_member_table(|member_table| {
-            member_table.iter_mut().for_each(|table| table.on_arrived(machine))
+            if let Some(member_table) = member_table {
+                member_table.on_arrived(machine);
+            }
         });
     }
     Some(())

@@ -81,7 +81,7 @@ struct ConfigMetrics {
     members: Gauge,
     /// An info metric whose label is the digest of the configuration in use.
     running_digest: Family<DigestLabels, Gauge>,
-    /// The same digest, in a form that surveys can read.
+    /// The digest of the configuration in use, in a form that surveys can read.
     digest: watch::Sender<Option<String>>,
 }
 

@@ -197,7 +197,7 @@ impl Peers {
         let frame = Parts::of(envelope);
         match self.neighbours.traffic.get() {
             Some(traffic) if self.links.is_up(to) => {
-                traffic.count(to, |counts| counts.sent_bytes += frame.bytes())
+                traffic.count(to, |counts| counts.sent_bytes += frame.bytes());
             }
             Some(traffic) => traffic.count(to, |counts| counts.failures += 1),
             None => {}

@@ -125,7 +125,7 @@ async fn run(shared: Arc<Shared>) {
 /// for it, or `None` if the route is direct again.
 fn report(shared: &Shared, route: Option<(NodeId, NodeId)>) {
     let Some((node, helper)) = route else {
-        let text = "this node no longer uses a detour to the leader";
+        let text = "this node no longer uses a relay to reach the leader";
         info!("{text}");
         return shared.ring.note("detour-ended", None, text.to_owned());
     };

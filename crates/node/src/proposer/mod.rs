@@ -133,14 +133,14 @@ impl ProposerHandle {
     }
 }
 
-/// The most inputs that are handled before their effects are carried out.
+/// The maximum number of inputs that are handled before their effects are carried out.
 const INPUTS_PER_TURN: usize = 256;
 
 struct Task {
     shared: Arc<Shared>,
     proposer: Proposer,
     out: Vec<Effect>,
-    /// The epoch of the messages that are sent now.
+    /// The epoch that outgoing messages currently carry.
     epoch: Option<EpochId>,
     edits: Edits,
     /// The callers that wait until leadership is handed over.

@@ -33,7 +33,7 @@ use super::search::learners;
 use crate::Shared;
 use crate::wakeups::{Wakeup, Wakeups};
 
-/// The most requests that are handled before their effects are carried out.
+/// The maximum number of requests that are handled before their effects are carried out.
 const REQUESTS_PER_TURN: usize = 1024;
 
 /// The capacity of the task's request queue.

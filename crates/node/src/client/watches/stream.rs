@@ -211,7 +211,7 @@ impl Drop for WatchStream {
 }
 
 impl Receipt {
-    /// The memory that the events of its batch take, in bytes.
+    /// Returns the memory, in bytes, that the events of the batch occupy.
     #[must_use]
     pub fn bytes(&self) -> usize {
         usize::try_from(self.bytes).unwrap_or(usize::MAX)

@@ -209,7 +209,7 @@ impl LearnerHandle {
     /// begin closer to its target.
     fn report_passed_marks(&self, passed: Vec<Mark>) {
         if passed.len() > 1 && self.inbox.try_send(Input::Call(Call::Passed(passed))).is_err() {
-            tracing::debug!("the learner has no time to hear what a scan came by");
+            tracing::debug!("the learner's inbox is full; the marks of a scan are dropped");
         }
     }
 

@@ -270,7 +270,7 @@ impl Text {
         let before = match self.form {
             Form::Item { first } if first == index => return,
             Form::Item { .. } => return piece.push(b','),
-            // The head has opened the object.
+            // `self.head` has already written the opening brace.
             Form::Object => format!("\"index\":{index},\"value\":"),
             Form::Event => format!("id: {index}\ndata: {{\"index\":{index},\"value\":"),
         };
