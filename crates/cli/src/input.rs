@@ -3,15 +3,16 @@
 use std::fmt;
 use std::io::{self, BufRead, Read};
 
+use bytes::Bytes;
 use paxosd_config::Encoding;
 
-use super::exit::{Exit, Failure};
+use crate::output::exit::{Exit, Failure};
 
 /// The most bytes of one value or line; no cluster can be configured to take more.
-pub(super) const INPUT_BYTES_MAX: u64 = 256 << 20;
+pub(crate) const INPUT_BYTES_MAX: u64 = 256 << 20;
 
 /// The lines of a file or of standard input.
-pub(super) struct Lines {
+pub(crate) struct Lines {
     input: Box<dyn BufRead>,
     /// Known after the first line.
     encoding: Option<Encoding>,
@@ -20,17 +21,17 @@ pub(super) struct Lines {
 }
 
 impl Lines {
-    pub(super) fn new(input: Box<dyn BufRead>) -> Self {
+    pub(crate) fn new(input: Box<dyn BufRead>) -> Self {
         Self { input, encoding: None, line: 0 }
     }
 
     /// The number of the last line that was read, from 1 on.
-    pub(super) const fn number(&self) -> u64 {
+    pub(crate) const fn number(&self) -> u64 {
         self.line
     }
 
     /// The next line, without its line end.
-    pub(super) fn text(&mut self) -> Result<Option<String>, Failure> {
+    pub(crate) fn text(&mut self) -> Result<Option<String>, Failure> {
         let mut bytes = Vec::new();
         self.read_line(&mut bytes).map_err(|error| Failure::io("read the lines", &error))?;
         if bytes.is_empty() {
@@ -106,7 +107,7 @@ impl Lines {
 }
 
 /// `bytes` as text; `what` names the input in errors.
-pub(super) fn as_text(what: impl fmt::Display, bytes: Vec<u8>) -> Result<String, Failure> {
+pub(crate) fn as_text(what: impl fmt::Display, bytes: Vec<u8>) -> Result<String, Failure> {
     if u64::try_from(bytes.len()).is_ok_and(|length| length > INPUT_BYTES_MAX) {
         let message = format!("{what} has more than {INPUT_BYTES_MAX} bytes");
         return Err(Failure::new(Exit::Usage, message));
@@ -116,4 +117,15 @@ pub(super) fn as_text(what: impl fmt::Display, bytes: Vec<u8>) -> Result<String,
         Failure::new(Exit::Usage, format!("{what} is not UTF-8 at byte {at}"))
             .hint("save text as UTF-8; encode other bytes first, as with base64")
     })
+}
+
+pub(crate) fn standard_input() -> Result<Bytes, Failure> {
+    let mut bytes = Vec::new();
+    let read = io::stdin().lock().take(INPUT_BYTES_MAX + 1).read_to_end(&mut bytes);
+    read.map_err(|error| Failure::io("read standard input", &error))?;
+    if u64::try_from(bytes.len()).is_ok_and(|length| length > INPUT_BYTES_MAX) {
+        let message = format!("the value has more than {INPUT_BYTES_MAX} bytes");
+        return Err(Failure::new(Exit::Refused, message).hint("store smaller values"));
+    }
+    Ok(bytes.into())
 }

@@ -1,68 +1,44 @@
-//! The command line. `run` runs one node and `dev` a whole cluster; the other verbs ask a cluster.
+//! The command line of paxosd. [`run`] parses the arguments and runs one subcommand.
 //!
-//! - `args`: the verbs and their options. `tips`: help for a wrong command line.
-//! - `exit`: the exit codes, and errors with their hints. `output`: everything that is printed.
-//!   `input`: lines and values that are read.
-//! - `endpoint`: finds the nodes to ask. `ask`: asks one after another. `survey`: finds out how all
-//!   nodes are, and `machines` shows that by machine.
-//! - `daemon`, `dev`, `send`, `read`, `keys`, `txn`, `leases`, `lock`, `locks`, `logs`, `get`,
-//!   `status`, `why`, `members`, `health`, `backup`, `restore`, `recover`, `scrub`, `bench`,
-//!   `check`, `users`, `archive`, `etcd`, `diff`, `manifests`: one verb each.
-//! - `token`: makes tokens, and finds the one that the other verbs show. `certs`: makes
-//!   certificates. `init`: uses both to prepare the machines of a cluster.
-//! - `start`: decides how a machine starts. `join`: asks its cluster.
-//! - `manual`: completions and manual pages, for packages.
+//! The crate has these layers, from the top down. A layer may use only the layers below it, and
+//! `crates/tidy` checks that.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `commands` | One module for each subcommand, grouped as in `paxosd --help`. |
+//! | `services` | Starting a machine, the archiver, and other work that commands share. |
+//! | `connect` | Finds the cluster, and builds a client with the user's credentials. |
+//! | [`args`] | The subcommands with their options and help texts. |
+//! | `input` | Reads lines and values from files and from standard input. |
+//! | `process` | The async runtime, the binary and the parent of this process. |
+//! | `output` | Everything that is printed: tables, messages, errors and exit codes. |
+//! | [`endpoint`] | The URL of a node. |
+//!
+//! No command imports another command. The modules within `services` and within `connect` may
+//! import each other, but not in a cycle.
 
-mod archive;
 pub mod args;
-mod ask;
-mod backup;
-mod bench;
-mod certs;
-mod check;
-mod daemon;
-mod dev;
-mod diff;
+mod commands;
+mod connect;
 pub mod endpoint;
-mod etcd;
-mod exit;
-mod get;
-mod health;
-mod init;
 mod input;
-mod join;
-mod keys;
-mod leases;
-mod lock;
-mod locks;
-mod logs;
-mod machines;
-mod manifests;
-pub mod manual;
-mod member_calls;
-mod members;
 mod output;
-mod read;
-mod recover;
-mod restore;
-mod scrub;
-mod send;
-mod start;
-mod status;
-mod survey;
-mod tips;
-mod token;
-mod txn;
-mod users;
-mod why;
+mod process;
+mod services;
+
+/// The options of `paxosd completions` and `paxosd man`.
+pub mod manual {
+    pub use crate::args::manual::{CompletionsArgs, ManArgs};
+}
 
 use std::ffi::OsString;
 use std::path::Path;
 
-use args::{Cli, Verb};
-pub use exit::Exit;
-use exit::Failure;
 use paxosd_config::Env;
+
+use self::args::{Cli, tips};
+use self::commands::dispatch;
+pub use self::output::exit::Exit;
 
 /// Runs the command line `args` in the environment `env`, and returns how it ended. The first of
 /// `args` is the name of the program.
@@ -110,57 +86,4 @@ fn with_help_as_option(args: impl IntoIterator<Item = OsString>) -> Vec<OsString
         args.push("--help".into());
     }
     args
-}
-
-/// `has` finds the switches that came after the release of their verb's type.
-fn dispatch(verb: Verb, has: impl Fn(&str) -> bool, env: &Env) -> Result<(), Failure> {
-    match verb {
-        Verb::Run(args) => daemon::run(&args, env, &[]),
-        Verb::Etcd(args) => etcd::etcd(&args, env),
-        Verb::Dev(args) => dev::dev(&args, env),
-        Verb::Send(args) => wait_for(send::send(args, env)),
-        Verb::Read(args) => wait_for(read::read(args, env)),
-        Verb::Keys(args) => wait_for(keys::keys(args, env)),
-        Verb::Txn(args) => wait_for(txn::txn(args, env)),
-        Verb::Events(args) => wait_for(read::events::events(args, env)),
-        Verb::Lock(args) => wait_for(lock::lock(args, env)),
-        Verb::Leases(args) => wait_for(leases::leases(args, env)),
-        Verb::Locks(args) => wait_for(locks::locks(&args, env)),
-        Verb::Under(args) => lock::under(&args),
-        Verb::Logs(args) => wait_for(logs::logs(args, env)),
-        Verb::Get(args) => wait_for(get::get(args, env)),
-        Verb::Status(args) => wait_for(status::status(args, env)),
-        Verb::Why(args) => wait_for(why::why(args, env)),
-        Verb::Members(args) => wait_for(members::members(args, has("--force"), env)),
-        Verb::Health(args) => wait_for(health::health(args, env)),
-        Verb::Backup(args) => wait_for(backup::backup(args, env)),
-        Verb::Archive(args) => archive::archive(&args, env),
-        Verb::Scrub(args) => wait_for(scrub::scrub(args, env)),
-        Verb::Restore(args) => restore::restore(&args, env),
-        Verb::Recover(args) => recover::recover(&args, env),
-        Verb::Bench(args) => wait_for(bench::bench(args, env)),
-        Verb::Check(args) => check::check(&args, env),
-        Verb::Diff(args) => diff::diff(&args, env),
-        Verb::Manifests(args) => manifests::manifests(&args, env),
-        Verb::Init(args) if has("--restore") => init::prepare(&args, has("--drill")),
-        Verb::Init(args) => init::init(&args),
-        Verb::Users(args) => wait_for(users::users(args, env)),
-        Verb::Token(args) => token::token(&args, env),
-        Verb::Certs(args) => certs::certs(&args, env),
-        Verb::Completions(args) => manual::completions(&args),
-        Verb::Man(args) => manual::man(&args),
-        Verb::Sleep { seconds } => {
-            std::thread::sleep(std::time::Duration::from_secs(seconds));
-            Ok(())
-        }
-    }
-}
-
-/// Runs `verb` on this thread alone, as a process that lives a moment should.
-fn wait_for<T>(verb: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(|error| Failure::io("start the runtime", &error))?;
-    runtime.block_on(verb)
 }

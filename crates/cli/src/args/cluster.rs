@@ -5,8 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand, ValueEnum};
 use paxosd_config::Unit;
 
-use super::Format;
-use super::InUnit;
+use super::{Format, InUnit};
 use crate::endpoint::Endpoint;
 
 /// The URLs of a cluster, for the verbs that need more of its nodes than the clients.

@@ -1,11 +1,12 @@
-//! The options of the verbs that write and read: `send` and `read`.
+//! The options of the subcommands that write and read: `send`, `read`, `txn` and `events`.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 
-use clap::{Args, ValueEnum};
+use clap::Args;
 use paxosd_config::Unit;
 
-use super::InUnit;
+use super::{Format, InUnit};
 use crate::endpoint::Endpoint;
 
 /// The nodes to ask: options that `send`, `read`, `keys` and `bench` share.
@@ -37,15 +38,6 @@ pub struct GatewayArgs {
     /// How to print the response.
     #[arg(short, long, value_enum, default_value_t = Format::Text)]
     pub output: Format,
-}
-
-/// How an answer is printed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Format {
-    /// For people.
-    Text,
-    /// The JSON that the node sent, errors too.
-    Json,
 }
 
 /// What to write.
@@ -121,6 +113,49 @@ pub struct ReadArgs {
     #[arg(long)]
     pub numbered: bool,
     /// Whom to ask.
+    #[command(flatten)]
+    pub gateways: GatewayArgs,
+}
+
+/// Which transaction to apply.
+#[derive(Debug, Args)]
+#[non_exhaustive]
+pub struct TxnArgs {
+    /// The transaction as JSON, with `if`, `then` and `else`. `-` reads it from standard input.
+    ///
+    /// A condition has a `key` with `exists`, `value`, `revision`, `created_revision` or `version`,
+    /// or it has the `last_index` of the list. An operation is `get`, `put`, `delete` or `append`.
+    pub transaction: String,
+    /// Apply it only once under this idempotency key.
+    ///
+    /// If you are not sure that it was applied, run it again with the same key. Default: a random
+    /// key.
+    #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub key: Option<String>,
+    /// The nodes to ask.
+    #[command(flatten)]
+    pub gateways: GatewayArgs,
+}
+
+/// Which events to print.
+#[derive(Debug, Args)]
+#[non_exhaustive]
+pub struct EventsArgs {
+    /// Only names that begin with this. Default: all names.
+    pub prefix: Option<OsString>,
+    /// Only the name that is exactly PREFIX.
+    #[arg(long, requires = "prefix")]
+    pub exact: bool,
+    /// Begin at this index of the list. Default: the oldest one.
+    #[arg(long, value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..))]
+    pub from: Option<u64>,
+    /// Go on with new events as they are written, until Ctrl-C.
+    #[arg(short, long)]
+    pub follow: bool,
+    /// Print what one learner has; this works without a quorum.
+    #[arg(long)]
+    pub stale: bool,
+    /// The nodes to ask.
     #[command(flatten)]
     pub gateways: GatewayArgs,
 }

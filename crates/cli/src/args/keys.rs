@@ -3,8 +3,7 @@
 use clap::{Args, Subcommand};
 use paxosd_config::Unit;
 
-use super::InUnit;
-use super::{GatewayArgs, HistoryArgs, ImportArgs};
+use super::{GatewayArgs, ImportArgs, InUnit};
 
 /// What to do with keys.
 #[derive(Debug, Args)]
@@ -273,4 +272,26 @@ fn lease_id(text: &str) -> Result<i64, String> {
     id.ok().filter(|id| *id != 0).ok_or_else(|| {
         "write a number other than 0, with 0x before it if it is hexadecimal".to_owned()
     })
+}
+
+/// Whose versions to print.
+#[derive(Debug, Args)]
+#[non_exhaustive]
+pub struct HistoryArgs {
+    /// The key. It may be deleted.
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub key: String,
+    /// How many versions to print at most.
+    #[arg(long, value_name = "N", default_value_t = 20)]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+    pub limit: u64,
+    /// Only versions that are older than this revision.
+    #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(u64).range(1..))]
+    pub before: Option<u64>,
+    /// Print what one learner has; new changes may be missing.
+    #[arg(long)]
+    pub stale: bool,
+    /// The nodes to ask.
+    #[command(flatten)]
+    pub gateways: GatewayArgs,
 }

@@ -8,14 +8,21 @@ macro_rules! example {
     };
 }
 
+pub(crate) mod archive;
 mod backup;
+mod bench;
 mod cluster;
+mod config;
 mod credentials;
 mod daemon;
 mod data;
 mod groups;
+mod init;
 mod keys;
+mod lock;
+pub(crate) mod manual;
 mod repeating;
+pub(crate) mod tips;
 mod units;
 
 use std::ffi::OsString;
@@ -31,20 +38,17 @@ pub use self::data::*;
 pub use self::keys::*;
 pub(super) use self::units::InUnit;
 // The names of earlier versions.
+pub use self::archive::{ArchiveArgs, MomentArgs};
+pub use self::bench::{Api, BenchArgs, Work};
+pub use self::config::{DiffArgs, ManifestsArgs};
+pub use self::init::InitArgs;
+pub use self::lock::{LockArgs, LockChildArgs};
+use self::manual::{CompletionsArgs, ManArgs};
 pub use self::{
     KeysCommand as KeysOrder, LeasesCommand as LeasesOrder, LockChildArgs as UnderArgs,
     MembersCommand as MembersOrder,
 };
-pub use super::archive::{ArchiveArgs, MomentArgs};
-pub use super::bench::args::{Api, BenchArgs, Work};
-pub use super::diff::DiffArgs;
-pub use super::init::InitArgs;
-pub use super::keys::HistoryArgs;
-pub use super::lock::{LockArgs, LockChildArgs};
-pub use super::manifests::ManifestsArgs;
-use super::manual::{CompletionsArgs, ManArgs};
-pub use super::read::events::EventsArgs;
-pub use super::txn::TxnArgs;
+pub use crate::output::Format;
 
 /// The end of every `--help`.
 const EXIT_CODES: &str = "\
@@ -71,6 +75,9 @@ const VERSION: &str = if cfg!(profiled) {
 
 /// Where `paxosd dev` keeps the data of its cluster.
 pub(super) const DATA_DEFAULT: &str = "./data";
+
+/// The usual path of the configuration file.
+pub(super) const USUAL_FILE: &str = "config/cluster.yaml";
 
 /// The greatest width of a help text: longer lines are hard to read.
 const HELP_COLUMNS_MAX: usize = 100;

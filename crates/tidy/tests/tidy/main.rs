@@ -61,7 +61,7 @@ const PURE: &[&str] = &["crates/core/src/lib.rs", "crates/etcd/src/lib.rs"];
 const PURE_LINT: &str = "#![deny(clippy::disallowed_methods, clippy::disallowed_types)]";
 
 /// The one file that prints for people and scripts.
-const PRINTER: &str = "crates/cli/src/output.rs";
+const PRINTER: &str = "crates/cli/src/output/mod.rs";
 
 const LINE_CHARS_MAX: usize = 100;
 const FILE_LINES_MAX: usize = 900;

@@ -1,0 +1,146 @@
+//! The options of `paxosd archive`. `paxosd restore` shares some of them.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand, value_parser};
+use paxosd_config::Unit;
+use paxosd_core::backup::archive::Target;
+use paxosd_core::types::Revision;
+
+use super::{InUnit, UrlArgs};
+use crate::output::moment;
+
+/// What to do with an archive.
+#[derive(Debug, Args)]
+pub struct ArchiveArgs {
+    #[command(subcommand)]
+    pub(crate) order: Order,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Order {
+    /// Copy the cluster to the archive, and then all changes, until SIGTERM or SIGINT.
+    #[command(after_help = "Example:\n  \
+        paxosd archive run s3://backups/paxos --key-file archive.key")]
+    Run(RunArgs),
+    /// Print which moments the archive has.
+    #[command(after_help = "Example:\n  \
+        paxosd archive list s3://backups/paxos --key-file archive.key")]
+    List {
+        /// `s3://BUCKET/PATH`, or a directory.
+        archive: String,
+        #[command(flatten)]
+        access: AccessArgs,
+    },
+    /// Replay the archive up to a moment, to see that it can be restored.
+    #[command(after_help = "Example:\n  \
+        paxosd archive check s3://backups/paxos --key-file archive.key")]
+    Check {
+        /// `s3://BUCKET/PATH`, or a directory.
+        archive: String,
+        #[command(flatten)]
+        moment: MomentArgs,
+        #[command(flatten)]
+        nodes: UrlArgs,
+        /// The configuration of the cluster to compare with. Default: see --url.
+        #[arg(long, value_name = "FILE")]
+        config: Option<PathBuf>,
+    },
+    /// Write the cluster's state at one moment into a backup.
+    #[command(after_help = "Example:\n  \
+        paxosd archive extract /srv/archive old.backup --key-file a.key --at 14:05")]
+    Extract {
+        /// `s3://BUCKET/PATH`, or a directory.
+        archive: String,
+        /// The backup, for `paxosd keys import` or `paxosd restore`.
+        file: PathBuf,
+        #[command(flatten)]
+        moment: MomentArgs,
+    },
+    /// Tell the cluster that its stopped archivers will not return.
+    #[command(after_help = "Example:\n  paxosd archive retire")]
+    Retire {
+        #[command(flatten)]
+        nodes: UrlArgs,
+        /// The configuration of the cluster. Default: see --url.
+        #[arg(long, value_name = "FILE")]
+        config: Option<PathBuf>,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct RunArgs {
+    /// `s3://BUCKET/PATH`, or a directory.
+    pub(crate) archive: String,
+    #[command(flatten)]
+    pub(crate) access: AccessArgs,
+    /// Store the data as it is, without a key.
+    #[arg(long, conflicts_with = "key_file")]
+    pub(crate) no_encryption: bool,
+    /// Delete chains whose last object is older. The two newest complete ones stay.
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = 7,
+        value_parser = InUnit(Unit::Days, value_parser!(u64).range(1..=36_500))
+    )]
+    pub(crate) keep_days: u64,
+    /// The longest time between two uploads of changes, in milliseconds.
+    #[arg(
+        long,
+        value_name = "MS",
+        default_value_t = 10_000,
+        value_parser = InUnit(Unit::Milliseconds, value_parser!(u64).range(100..=3_600_000))
+    )]
+    pub(crate) interval_ms: u64,
+    #[command(flatten)]
+    pub(crate) cluster: UrlArgs,
+    /// The configuration file. Its learners are asked. Default: see --url.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
+}
+
+#[derive(Debug, Default, PartialEq, Eq, Args)]
+pub(crate) struct AccessArgs {
+    /// The keys of the archive, one on each line. The first one encrypts.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) key_file: Option<PathBuf>,
+    /// Without `AWS_ACCESS_KEY_ID`, ask the cloud for the role of this machine or pod.
+    #[arg(long)]
+    pub(crate) cloud_credentials: bool,
+}
+
+/// Which moment of an archive to take. The default is its end.
+#[derive(Debug, Default, PartialEq, Eq, Args)]
+pub struct MomentArgs {
+    #[command(flatten)]
+    pub(crate) access: AccessArgs,
+    /// The moment in the archive, such as 14:05, '10m ago' or '2026-12-29 14:05 UTC'.
+    #[arg(long = "at", value_name = "TIME", value_parser = moment::parse)]
+    pub(crate) at_ms: Option<u64>,
+    /// The last moment in the archive at which the keys had this revision.
+    #[arg(long, value_name = "N", conflicts_with = "at_ms")]
+    pub(crate) revision: Option<u64>,
+    /// The last moment before this revision, such as that of a line in the audit trail.
+    #[arg(long, value_name = "REVISION", value_parser = revision)]
+    #[arg(conflicts_with_all = ["at_ms", "revision"])]
+    pub(crate) before: Option<u64>,
+    /// Which history, after a rollback or a clone. Without it, the error shows their ids.
+    #[arg(long, value_name = "ID")]
+    pub(crate) history: Option<String>,
+    /// Which cluster, if the archive has several. `paxosd archive list` shows their ids.
+    #[arg(long, value_name = "ID")]
+    pub(crate) cluster: Option<String>,
+}
+
+impl MomentArgs {
+    pub(crate) fn target(&self) -> Target {
+        let revision = self.revision.or(self.before.map(|it| it - 1)).map(Revision::new);
+        self.at_ms.map(Target::Time).or(revision.map(Target::Revision)).unwrap_or(Target::Newest)
+    }
+}
+
+fn revision(text: &str) -> Result<u64, &'static str> {
+    let number = text.trim().trim_start_matches("revision=").parse().ok().filter(|it| *it > 0);
+    number.ok_or("write the number after `revision=` in the audit line; its time is too late")
+}

@@ -1,0 +1,54 @@
+//! The options of `paxosd lock`.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+use clap::Args;
+use paxosd_config::Unit;
+
+use super::{GatewayArgs, InUnit};
+
+/// Which lock to hold, and what to do meanwhile.
+#[derive(Debug, Args)]
+pub struct LockArgs {
+    /// The name of the lock. It may contain slashes.
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub name: String,
+    /// How long the lock outlives this process if it fails, in seconds.
+    ///
+    /// The lock is also lost if no node answers for most of this time.
+    #[arg(
+        long,
+        value_name = "S",
+        default_value_t = 15,
+        value_parser = InUnit(Unit::Seconds, clap::value_parser!(u64).range(5..=86_400))
+    )]
+    pub ttl: u64,
+    /// How long to wait for the lock, in seconds. Default: until it is free.
+    #[arg(
+        long,
+        value_name = "S",
+        value_parser = InUnit(Unit::Seconds, clap::value_parser!(u64).range(..=31_536_000))
+    )]
+    pub wait: Option<u64>,
+    /// The nodes to ask.
+    #[command(flatten)]
+    pub gateways: GatewayArgs,
+    /// The command, with its arguments.
+    #[arg(last = true, required = true, value_name = "COMMAND")]
+    pub command: Vec<OsString>,
+}
+
+/// What to run, and with whom it ends.
+#[derive(Debug, Args)]
+pub struct LockChildArgs {
+    /// The process that starts this one.
+    #[arg(value_name = "PID")]
+    pub parent: u32,
+    /// Stay beside the command as its guard, and read orders from this pipe.
+    #[arg(long, value_name = "PIPE")]
+    pub orders: Option<PathBuf>,
+    /// The command, with its arguments.
+    #[arg(last = true, required = true, value_name = "COMMAND")]
+    pub command: Vec<OsString>,
+}

@@ -1,0 +1,21 @@
+//! The options of `completions` and `man`.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use clap_complete::Shell;
+
+/// Options of `completions`.
+#[derive(Debug, Args)]
+pub struct CompletionsArgs {
+    /// The shell.
+    #[arg(value_enum)]
+    pub shell: Shell,
+}
+
+/// Where to write the manual pages.
+#[derive(Debug, Args)]
+pub struct ManArgs {
+    /// The directory. It is created if it does not exist.
+    pub dir: PathBuf,
+}

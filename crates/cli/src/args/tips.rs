@@ -1,0 +1,160 @@
+//! Tips for a command line that is not understood: the command that the person probably wanted.
+
+use clap::error::{ContextKind, ContextValue, Error, ErrorKind};
+
+/// Words that people try first, and the command that does what they mean.
+type Words = &'static [(&'static [&'static str], &'static str)];
+
+/// In place of a verb.
+const VERBS: Words = &[
+    (
+        &["write", "put", "add", "append", "set", "propose"],
+        "`paxosd send VALUE` appends to the list, and `paxosd keys put KEY VALUE` writes a key",
+    ),
+    (
+        &["list", "ls", "cat", "show", "values"],
+        "`paxosd read` prints the list, and `paxosd keys list` the keys",
+    ),
+    (
+        &["tail", "watch", "follow"],
+        "`paxosd read --follow` follows the list, and `paxosd keys watch` the keys",
+    ),
+    (
+        &["start", "up", "restart"],
+        "`paxosd dev` starts a cluster here, and `paxosd dev start NAME` one of its nodes",
+    ),
+    (&["del", "delete", "rm"], "`paxosd keys delete KEY` deletes a key"),
+    (&["endpoint", "alarm"], "`paxosd status` shows all nodes, and `paxosd why` what is wrong"),
+    (&["stop", "down"], "`paxosd dev stop` stops the cluster on this machine"),
+    (&["kill"], "`paxosd dev kill NAME` kills a node of the cluster on this machine"),
+    (
+        &["snapshot"],
+        "`paxosd backup FILE` saves the cluster, and `paxosd restore FILE` restores it",
+    ),
+    (&["leader", "node", "nodes", "info", "ps"], "`paxosd status` shows all nodes and the leader"),
+    (&["history"], "`paxosd logs` shows what the nodes did"),
+    (&["version"], "`paxosd --version` prints the version"),
+];
+
+/// After `paxosd keys`.
+const KEYS: Words = &[
+    (
+        &["set", "write", "add", "create", "update", "send", "append"],
+        "`paxosd keys put KEY VALUE` writes a key",
+    ),
+    (&["read", "cat", "show"], "`paxosd keys get KEY` prints a value"),
+    (&["ls", "dir", "range", "scan", "values"], "`paxosd keys list PREFIX` prints keys"),
+    (&["del", "rm", "remove", "unset"], "`paxosd keys delete KEY` deletes a key"),
+    (&["tail", "follow", "events"], "`paxosd keys watch PREFIX` prints changes"),
+    (&["versions", "log"], "`paxosd keys history KEY` prints earlier versions"),
+    (&["dump", "save", "backup"], "`paxosd keys export PREFIX` prints keys as lines of JSON"),
+    (&["load", "restore"], "`paxosd keys import FILE` writes the keys of a file"),
+];
+
+/// After `paxosd leases`.
+const LEASES: Words = &[
+    (&["create", "add", "new", "put", "set"], "`paxosd leases grant 30` creates a lease of 30 s"),
+    (&["ls"], "`paxosd leases list` prints the leases"),
+    (&["get", "info", "timetolive", "ttl"], "`paxosd leases show 4711` prints a lease"),
+    (&["keep-alive", "keepalive", "refresh"], "`paxosd leases renew 4711 --keep` keeps a lease"),
+    (&["delete", "del", "rm", "remove", "kill"], "`paxosd leases revoke 4711` ends a lease"),
+];
+
+/// Adds a tip to `error`, where there is a good one. `verb` is the first word of the command line.
+pub(crate) fn add(error: &mut Error, verb: &str) {
+    let Some(tip) = tip(error, verb) else { return };
+    // A word that only looks similar, as `status` does for `start`, would mislead.
+    for kind in [ContextKind::SuggestedSubcommand, ContextKind::SuggestedArg] {
+        error.remove(kind);
+    }
+    error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+}
+
+fn tip(error: &Error, verb: &str) -> Option<String> {
+    let word = |kind| match error.get(kind) {
+        Some(ContextValue::String(word)) => Some(word.as_str()),
+        _ => None,
+    };
+    let kind = error.kind();
+    if kind == ErrorKind::InvalidSubcommand {
+        let word = word(ContextKind::InvalidSubcommand)?;
+        let words = match verb {
+            "keys" => KEYS,
+            "leases" => LEASES,
+            _ if verb == word || verb == "dev" => VERBS,
+            _ => return None,
+        };
+        let word = word.to_lowercase();
+        let found = words.iter().find(|(words, _)| words.contains(&word.as_str()));
+        return found.map(|(_, tip)| (*tip).to_owned());
+    }
+    if kind == ErrorKind::MissingRequiredArgument && verb == "get" {
+        return Some("`paxosd keys get KEY` prints a key; this command calls a route".into());
+    }
+    if kind != ErrorKind::UnknownArgument {
+        return None;
+    }
+    let word = word(ContextKind::InvalidArg)?;
+    match verb {
+        "get" if word == "--prefix" => Some("`paxosd keys list PREFIX` prints keys".to_owned()),
+        _ if word.starts_with('-') => None,
+        "send" => Some("a value of several words needs quotes".to_owned()),
+        "read" if word.parse::<u64>().is_ok() => {
+            Some(format!("`paxosd read --limit {word}` prints the newest {word} values"))
+        }
+        "health" => Some(format!("`paxosd health --name {word}` asks one node")),
+        "status" => Some(format!("`paxosd logs {word}` shows what one node did")),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::args::Cli;
+
+    fn told(args: &[&str]) -> String {
+        let mut error = Cli::parse_line(["paxosd"].iter().chain(args)).unwrap_err();
+        add(&mut error, args[0]);
+        error.to_string()
+    }
+
+    #[test]
+    fn a_wrong_word_leads_to_the_command_that_was_meant() {
+        for (args, tip) in [
+            (&["write", "hello"][..], "tip: `paxosd send VALUE`"),
+            (&["keys", "set", "a", "b"], "tip: `paxosd keys put KEY VALUE`"),
+            (&["keys", "ls"], "tip: `paxosd keys list PREFIX`"),
+            (&["leases", "ls"], "tip: `paxosd leases list`"),
+            (&["start"], "tip: `paxosd dev` starts"),
+            (&["statsu"], "tip: a similar subcommand exists: 'status'"),
+            (&["send", "hello", "world"], "tip: a value of several words needs quotes"),
+            (&["read", "--form", "1"], "tip: a similar argument exists: '--from'"),
+            (&["read", "5"], "tip: `paxosd read --limit 5`"),
+            (&["health", "acceptor1"], "tip: `paxosd health --name acceptor1`"),
+            (&["status", "acceptor1"], "tip: `paxosd logs acceptor1`"),
+            (&["get", "color"], "tip: `paxosd keys get KEY`"),
+            (&["get", "color", "--prefix"], "tip: `paxosd keys list PREFIX`"),
+            (&["del", "color"], "tip: `paxosd keys delete KEY`"),
+            (&["snapshot", "save", "a"], "tip: `paxosd backup FILE`"),
+            (&["node"], "tip: `paxosd status`"),
+            (&["endpoint", "health"], "tip: `paxosd status`"),
+        ] {
+            let told = told(args);
+            assert!(told.contains(tip) && told.matches("tip:").count() == 1, "{args:?}: {told}");
+        }
+    }
+
+    #[test]
+    fn no_tip_is_for_a_word_that_is_a_command() {
+        let command = Cli::definition();
+        let under = |verb| command.find_subcommand(verb).unwrap();
+        for (command, table) in
+            [(&command, VERBS), (under("keys"), KEYS), (under("leases"), LEASES)]
+        {
+            for word in table.iter().flat_map(|(words, _)| *words) {
+                assert!(command.find_subcommand(word).is_none(), "{word} is a command");
+            }
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! The directory that `paxosd certs` works in. That of `paxosd init` also has the configuration,
+//! and a directory for each machine.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use paxosd_config::{Env, MachineConfig};
+
+use crate::connect::credentials::{PAXOSD_CA_FILE, PAXOSD_TOKEN_FILE};
+use crate::output::exit::{Exit, Failure};
+use crate::output::for_shell;
+use crate::services::certs::CA_FILE;
+use crate::services::certs::authority::has_authority;
+use crate::services::files::{ETC, create_dir, write};
+
+/// Where the directory of `init` has the configuration, the token and the certificates.
+const CONFIG: &str = "admin/cluster.yaml";
+const TOKEN: &str = "admin/token";
+const TLS: &str = "admin/tls";
+
+/// The files that machines must install.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Changed {
+    /// Only the certificates of the CAs.
+    Authorities,
+    /// Their own certificate and key too.
+    All,
+}
+
+/// Where the certificates are.
+#[derive(Debug)]
+pub(super) struct Directory {
+    /// It has the CA and the originals.
+    pub(super) tls: PathBuf,
+    /// The directory of `init` around it, if there is one.
+    init: Option<PathBuf>,
+}
+
+impl Directory {
+    /// The directory that the user means by `given`: that of `init` if `given` is that one, its
+    /// `admin`, or its `admin/tls`.
+    pub(super) fn of(given: &Path) -> Result<Self, Failure> {
+        let around = |path: &Path| {
+            let is_init = |(below, root): &(&str, &Path)| {
+                let has_own_ca = *below != TLS && has_authority(path);
+                path.ends_with(below) && root.join(CONFIG).is_file() && !has_own_ca
+            };
+            let mut roots = ["", "admin", TLS].into_iter().zip(path.ancestors());
+            roots.find(is_init).map(|(_, root)| root.to_owned())
+        };
+        let init = around(given).or_else(|| around(&given.canonicalize().ok()?));
+        let tls = init.as_ref().map_or_else(|| given.to_owned(), |init| init.join(TLS));
+        // Otherwise a new CA would be made, which the running machines do not trust.
+        if init.is_some() && !has_authority(&tls) {
+            let message = format!("{} is missing", tls.join(CA_FILE).display());
+            return Err(Failure::new(Exit::Refused, message)
+                .hint("put the certificate of the cluster's CA there; a machine has a copy"));
+        }
+        Ok(Self { tls, init })
+    }
+
+    /// The configuration of the cluster, if `init` has made this directory.
+    pub(super) fn config_file(&self) -> Option<PathBuf> {
+        self.init.as_ref().map(|init| init.join(CONFIG))
+    }
+
+    /// `env` with the administrator's token and the CA of this directory, unless it names others.
+    pub(super) fn with_credentials(&self, env: &Env) -> Env {
+        let token = self.init.as_ref().map(|init| (PAXOSD_TOKEN_FILE, init.join(TOKEN)));
+        let files = token.into_iter().chain([(PAXOSD_CA_FILE, self.tls.join(CA_FILE))]);
+        let own = files.filter(|(_, file)| file.exists());
+        let own = own.map(|(name, file)| (name.to_owned(), file.display().to_string()));
+        own.chain(env.clone()).collect()
+    }
+
+    /// Copies what has `changed` into the directories of `machines`, if `init` has made this one.
+    /// Returns how to install the files.
+    pub(super) fn hand_out(
+        &self,
+        machines: &[&MachineConfig],
+        changed: Changed,
+    ) -> Result<String, Failure> {
+        let Some(init) = self.init.as_ref().filter(|_| !machines.is_empty()) else {
+            return Ok(match changed {
+                Changed::Authorities => format!("Copy {CA_FILE} to the machine of each node."),
+                Changed::All => {
+                    format!("Copy {CA_FILE}, NAME.crt and NAME.key to the machine of each node.")
+                }
+            });
+        };
+        let mut lines = Vec::new();
+        for MachineConfig { name, host, .. } in machines {
+            let (dir, mut files) = (init.join(name), vec![CA_FILE.to_owned()]);
+            if changed == Changed::All {
+                files.extend(["crt", "key"].map(|ending| format!("{name}.{ending}")));
+            }
+            create_dir(&dir)?;
+            for file in &files {
+                copy(&self.tls.join(file), &dir, file)?;
+            }
+            // Not the other files: the machine may have newer ones.
+            let files: Vec<String> = files.iter().map(|file| format!("{name}/{file}")).collect();
+            lines.push(format!("\nCopy {} to {host}, and run there:", for_shell(&dir)));
+            lines.push(format!("  sudo install -o paxosd -m 400 -t {ETC} {}", files.join(" ")));
+        }
+        lines.push("\nThe machines need no restart.".to_owned());
+        Ok(lines.join("\n"))
+    }
+}
+
+/// Copies the text `from` a file to the file `name` in `dir`.
+pub(super) fn copy(from: &Path, dir: &Path, name: &str) -> Result<(), Failure> {
+    let text = fs::read_to_string(from);
+    write(dir, name, &text.map_err(|it| Failure::io(format_args!("read {}", from.display()), &it))?)
+}

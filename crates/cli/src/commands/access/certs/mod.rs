@@ -1,0 +1,162 @@
+//! `paxosd certs`: makes and renews the certificates of a cluster.
+//!
+//! - `directory`: where the files are, and how they get to the machines.
+//! - `new_ca`: the steps that replace the CA.
+
+mod directory;
+mod new_ca;
+
+use std::path::Path;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use paxosd_config::{Config, Env, variable};
+use paxosd_http::access::is_name;
+use paxosd_http::tls::pem::Content;
+use paxosd_http::tls::{Expiry, Position};
+
+use self::directory::{Changed, Directory};
+use self::new_ca::CaChange;
+use crate::args::CertsArgs;
+use crate::connect::config::{as_written, has_file};
+use crate::connect::credentials::PAXOSD_CA_FILE;
+use crate::output::exit::{Exit, Failure};
+use crate::output::{self, counted, for_shell};
+use crate::process::wait_for;
+use crate::services::certs::authority::has_authority;
+use crate::services::certs::{
+    CA_DAYS, CA_FILE, CA_KEY_FILE, DAY, chosen, inherit, make, make_for_callers, names_in,
+    owners_in, text_of,
+};
+
+/// Makes a certificate for each node or for some callers, and a CA if there is none yet.
+pub(crate) fn certs(args: &CertsArgs, env: &Env) -> Result<(), Failure> {
+    let directory = Directory::of(&args.dir)?;
+    let file = args.config.clone().or_else(|| directory.config_file());
+    let (config, dir) = (as_written(file.as_deref(), env)?, &directory.tls);
+    if args.new_ca {
+        if !has_file(file.as_deref(), env) {
+            return Err(Failure::new(Exit::Usage, "--new-ca must know the nodes of the cluster")
+                .hint("name its configuration with --config"));
+        }
+        return wait_for(CaChange { args, directory: &directory, config: &config, env }.advance());
+    }
+    let is_new = !has_authority(dir);
+    let said = if args.callers.is_empty() {
+        let callers = directory.config_file().filter(|_| args.nodes.is_empty());
+        let callers = callers.map(|_| callers_in(dir)).unwrap_or_default();
+        for_nodes(args, &directory, &config, &callers)?
+    } else {
+        for_callers(args, dir, &config)?
+    };
+    if is_new {
+        output::line(&format!(
+            "{} has a new CA. Only those who get its {CA_FILE} accept its certificates. Keep \
+             {CA_KEY_FILE} in a safe place: who has it can play any {}.",
+            dir.display(),
+            if args.callers.is_empty() { "node" } else { "caller" }
+        ))?;
+    }
+    output::line(&said)?;
+    if is_new && args.callers.is_empty() {
+        warn_of_second_ca(dir, &config, env);
+    }
+    let nodes = chosen(&config, &args.nodes);
+    let first = args.callers.first().map(String::as_str).or_else(|| Some(nodes.first()?.name));
+    if let Some(warning) = first.and_then(|name| ca_warning(dir, name)) {
+        output::complain(&warning);
+    }
+    Ok(())
+}
+
+/// Makes the certificates of the nodes that `args` choose, and of `callers`. Returns what to do.
+fn for_nodes(
+    args: &CertsArgs,
+    directory: &Directory,
+    config: &Config,
+    callers: &[String],
+) -> Result<String, Failure> {
+    let (dir, days, mut nodes) = (&directory.tls, args.days, chosen(config, &args.nodes));
+    let mut kept = if args.forget_hosts { Vec::new() } else { inherit(dir, config, &mut nodes) };
+    kept.retain(|host| !args.hosts.contains(host));
+    make(dir, config, &nodes, days, &args.hosts)?;
+    let machines: Vec<_> = nodes.iter().filter_map(|it| config.machine(it.name)).collect();
+    let owner = if machines.is_empty() { "node" } else { "machine" };
+    let owners = counted(u64::try_from(nodes.len()).unwrap_or(u64::MAX), owner);
+    let mut lines = vec![format!(
+        "{} has new certificates for {owners}, valid for {days} days.",
+        dir.display()
+    )];
+    if !kept.is_empty() {
+        let kept = kept.join(", ");
+        lines.push(format!("They keep the earlier hosts: {kept}. --forget-hosts drops them."));
+    }
+    if !callers.is_empty() {
+        make_for_callers(dir, config, callers, days)?;
+        let callers = callers.join(", ");
+        lines.push(format!("Give these callers their new NAME.crt and NAME.key: {callers}."));
+    }
+    lines.push(directory.hand_out(&machines, Changed::All)?);
+    Ok(lines.join("\n"))
+}
+
+/// Makes the certificates of the callers that `args` name. Returns what to do.
+fn for_callers(args: &CertsArgs, dir: &Path, config: &Config) -> Result<String, Failure> {
+    let CertsArgs { callers, days, .. } = args;
+    for name in callers {
+        if !is_name(name) {
+            let message = format!("`{name}` is not the name of a caller");
+            return Err(Failure::new(Exit::Usage, message)
+                .hint("write 1 to 63 letters, digits and any of `-_.@`"));
+        }
+        let is_listed = config.named(name).is_some() || config.machine(name).is_some();
+        if name == "ca" || is_listed || !names_in(dir, name).is_empty() {
+            let message = format!("{name}.crt and {name}.key are the files of a node or of the CA");
+            return Err(Failure::new(Exit::Refused, message).hint("give the caller another name"));
+        }
+    }
+    make_for_callers(dir, config, callers, *days)?;
+    Ok(format!(
+        "{} has new certificates for {}, valid for {days} days.\n\
+         Give each caller its NAME.crt and NAME.key. The nodes need {CA_FILE} as \
+         tls.client_ca_file, unless it is their own CA.",
+        dir.display(),
+        callers.join(", ")
+    ))
+}
+
+/// The callers that have a certificate in `dir`.
+fn callers_in(dir: &Path) -> Vec<String> {
+    owners_in(dir).into_iter().filter(|name| names_in(dir, name).is_empty()).collect()
+}
+
+/// Warns if the cluster has another CA than the new one in `dir`.
+fn warn_of_second_ca(dir: &Path, config: &Config, env: &Env) {
+    let file = Path::new(variable(env, PAXOSD_CA_FILE).unwrap_or(&config.tls.ca_file));
+    if file.is_file() && file.canonicalize().ok() != dir.join(CA_FILE).canonicalize().ok() {
+        let has_key = file.with_file_name(CA_KEY_FILE).exists();
+        let own = file.parent().filter(|dir| has_key && !dir.as_os_str().is_empty());
+        output::complain(&format!(
+            "warning: the cluster has another CA, in {}. If you install the new files, its nodes \
+             and callers refuse each other\n  hint: to renew certificates, run `paxosd certs {}` \
+             with the directory of that CA",
+            file.display(),
+            own.map_or_else(|| "DIR".to_owned(), for_shell)
+        ));
+    }
+}
+
+/// A warning if the new certificate of the node `name` stops working early, because of its CA.
+fn ca_warning(dir: &Path, name: &str) -> Option<String> {
+    let text = |file: &str| text_of(dir, file, Content::Certificates).ok();
+    let expiry = Expiry::of(&text(&format!("{name}.crt"))?, &text(CA_FILE)?)?;
+    let Expiry { at_s, position: position @ Position::Ca(_) } = &expiry else { return None };
+    // A new CA lasts as long as the longest certificate.
+    let left = (UNIX_EPOCH + Duration::from_secs(*at_s)).duration_since(SystemTime::now());
+    (left.unwrap_or_default() < DAY * (CA_DAYS - 1)).then(|| {
+        format!(
+            "warning: the {position} {}, and the new certificates stop working with it\n  hint: {}",
+            expiry.when(),
+            position.cure()
+        )
+    })
+}

@@ -1,0 +1,270 @@
+//! `paxosd certs --new-ca`: replaces the CA of a running cluster, one step with each call.
+//!
+//! A step that comes too early cuts machines off. So each call first shakes hands with all nodes,
+//! to see whether they have the files of the last step. The directory `new-ca` has the state.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use paxosd_config::{Config, Env};
+use paxosd_core::types::Role;
+use paxosd_http::tls::Pem;
+use paxosd_http::tls::pem::Content;
+use paxosd_http::{Certificates, ClientError, Tls, TlsMode};
+use paxosd_survey::Cluster;
+
+use super::directory::{Changed, Directory, copy};
+use super::{callers_in, for_nodes};
+use crate::args::CertsArgs;
+use crate::connect::client::{anonymous_client, why};
+use crate::connect::config::endpoint_of;
+use crate::connect::nodes::Nodes;
+use crate::endpoint::Endpoint;
+use crate::output;
+use crate::output::exit::{Exit, Failure};
+use crate::services::certs::authority::{authority, has_authority};
+use crate::services::certs::{
+    CA_FILE, CA_KEY_FILE, chosen, make_for_callers, names_in, owners_in, text_of,
+};
+use crate::services::files::write;
+use crate::services::survey::state_of;
+
+/// The directory with the new CA, and its file with the number of the last step.
+const STATE: &str = "new-ca";
+const STEP_FILE: &str = "step";
+
+/// The owners of a certificate of each CA in that directory. They serve only for handshakes.
+const OF_NEW_CA: &str = "paxosd-ca-check";
+const OF_OLD_CA: &str = "old";
+
+/// How long a node may take to answer.
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// What the machines install.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Step {
+    /// Both CAs.
+    TrustBoth,
+    /// Certificates of the new CA.
+    Certify,
+    /// Only the new CA.
+    DropOld,
+}
+
+/// A change of the CA.
+pub(super) struct CaChange<'a> {
+    pub(super) args: &'a CertsArgs,
+    pub(super) directory: &'a Directory,
+    pub(super) config: &'a Config,
+    pub(super) env: &'a Env,
+}
+
+impl CaChange<'_> {
+    /// Takes the next step if the last one is complete, and prints what to do.
+    pub(super) async fn advance(&self) -> Result<(), Failure> {
+        let last = self.last_step()?;
+        if let Some(last) = last.filter(|_| !self.args.unchecked) {
+            self.check(last).await?;
+        }
+        let (step, said) = match last {
+            None => (1, self.trust_both()?),
+            Some(Step::TrustBoth) => (2, self.certify()?),
+            Some(Step::Certify) => (3, self.drop_old()?),
+            Some(Step::DropOld) => {
+                let state = self.state();
+                fs::remove_dir_all(&state)
+                    .map_err(|it| Failure::io(format_args!("delete {}", state.display()), &it))?;
+                return output::line("The CA is replaced.");
+            }
+        };
+        // Last, so that an interrupted step is taken again.
+        write(&self.state(), STEP_FILE, &format!("{step}\n"))?;
+        output::line(&format!(
+            "Step {step} of 3: {said}\nThen run this command again. It checks the nodes, but it \
+             cannot check your callers."
+        ))
+    }
+
+    fn state(&self) -> PathBuf {
+        self.directory.tls.join(STATE)
+    }
+
+    fn last_step(&self) -> Result<Option<Step>, Failure> {
+        let file = self.state().join(STEP_FILE);
+        if !file.exists() {
+            return Ok(None);
+        }
+        let failed = |error| Failure::io(format_args!("read {}", file.display()), &error);
+        match fs::read_to_string(&file).map_err(failed)?.trim() {
+            "1" => Ok(Some(Step::TrustBoth)),
+            "2" => Ok(Some(Step::Certify)),
+            "3" => Ok(Some(Step::DropOld)),
+            _ => Err(Failure::new(Exit::Error, format!("{} is damaged", file.display()))
+                .hint("write the number of the last step into it: 1, 2 or 3")),
+        }
+    }
+
+    /// It needs no key of the old CA, which may be lost.
+    fn trust_both(&self) -> Result<String, Failure> {
+        let (tls, state) = (&self.directory.tls, self.state());
+        let nodes = chosen(self.config, &[]);
+        let has_files = |name: &&str| owners_in(tls).contains(*name);
+        let node = nodes.iter().map(|it| it.name).find(has_files).filter(|_| has_authority(tls));
+        let node = node.ok_or_else(|| {
+            let message = format!("{} has no CA with certificates of these nodes", tls.display());
+            Failure::new(Exit::Refused, message)
+                .hint("name the directory of the cluster's CA, and its configuration with --config")
+        })?;
+        let old = authorities(tls)?;
+        authority(&state, &self.config.cluster.name)?;
+        for ending in ["crt", "key"] {
+            copy(&tls.join(format!("{node}.{ending}")), &state, &format!("{OF_OLD_CA}.{ending}"))?;
+        }
+        let new = authorities(&state)?;
+        write(tls, CA_FILE, &format!("{}\n{new}", old.replace(&new, "").trim_end()))?;
+        Ok(format!(
+            "everybody trusts the old and the new CA.\n{} has both now. Give it to all \
+             callers.\n{}",
+            tls.join(CA_FILE).display(),
+            self.hand_out(Changed::Authorities)?
+        ))
+    }
+
+    fn certify(&self) -> Result<String, Failure> {
+        let tls = &self.directory.tls;
+        copy(&self.state().join(CA_KEY_FILE), tls, CA_KEY_FILE)?;
+        let said = for_nodes(self.args, self.directory, self.config, &callers_in(tls))?;
+        let mut others = owners_in(tls);
+        let listed = chosen(self.config, &[]);
+        others.retain(|it| {
+            !listed.iter().any(|node| node.name == it) && !names_in(tls, it).is_empty()
+        });
+        // With machines, these have left the cluster.
+        let others = if others.is_empty() || !self.config.machines.is_empty() {
+            String::new()
+        } else {
+            let others = Vec::from_iter(others).join(",");
+            format!("\nTo renew unlisted nodes, use --node {others} in place of --new-ca.")
+        };
+        Ok(format!("the nodes get certificates of the new CA.\n{said}{others}"))
+    }
+
+    fn drop_old(&self) -> Result<String, Failure> {
+        let tls = &self.directory.tls;
+        copy(&self.state().join(CA_FILE), tls, CA_FILE)?;
+        Ok(format!(
+            "nobody trusts the old CA any more.\n{} has only the new one now. Give it to all \
+             callers.\n{}",
+            tls.join(CA_FILE).display(),
+            self.hand_out(Changed::Authorities)?
+        ))
+    }
+
+    fn hand_out(&self, changed: Changed) -> Result<String, Failure> {
+        self.directory.hand_out(&self.config.machines.iter().collect::<Vec<_>>(), changed)
+    }
+
+    /// Fails unless all nodes use the files of `step`, and says again how to install them.
+    async fn check(&self, step: Step) -> Result<(), Failure> {
+        self.check_members().await?;
+        let state = self.state();
+        make_for_callers(&state, self.config, &[OF_NEW_CA.to_owned()], 1)?;
+        let trusted =
+            authorities(if step == Step::TrustBoth { &self.directory.tls } else { &state })?;
+        let mut faults = Vec::new();
+        for (node, outcome) in self.shake_hands(&trusted, OF_NEW_CA).await? {
+            faults.extend(outcome.err().map(|error| why(node.name.as_deref(), &error)));
+        }
+        if step == Step::DropOld && faults.is_empty() {
+            for (node, outcome) in self.shake_hands(&trusted, OF_OLD_CA).await? {
+                let name = node.name.unwrap_or_default();
+                match outcome {
+                    Ok(()) => faults.push(format!("{name} still trusts the old CA")),
+                    Err(late @ ClientError::Timeout { .. }) => faults.push(why(Some(&name), &late)),
+                    Err(_) => {}
+                }
+            }
+        }
+        if faults.is_empty() {
+            return Ok(());
+        }
+        let changed = if step == Step::Certify { Changed::All } else { Changed::Authorities };
+        output::line(self.hand_out(changed)?.trim_start())?;
+        let message =
+            format!("not all nodes have the files of the last step:\n  {}", faults.join("\n  "));
+        Err(Failure::new(Exit::Unavailable, message)
+            .hint("install the files, and run this command again")
+            .also_hint(
+                "if they are installed but this machine cannot call a node, add --unchecked",
+            ))
+    }
+
+    /// Fails if the file lacks a member. It would get no files, and be cut off.
+    async fn check_members(&self) -> Result<(), Failure> {
+        if self.config.machines.is_empty() {
+            return Ok(());
+        }
+        let file = self.args.config.clone().or_else(|| self.directory.config_file());
+        let env = self.directory.with_credentials(self.env);
+        let cluster =
+            async { state_of(&Nodes::find(&[], file.as_deref(), &env).await?, &env).await };
+        let cluster = cluster.await.unwrap_or_else(|failure| {
+            let why = failure.message;
+            output::complain(&format!(
+                "warning: cannot check that the file has all members: {why}"
+            ));
+            Cluster::default()
+        });
+        let mut acceptors = cluster.with_role(Role::Acceptor);
+        let Some(node) = acceptors.find(|it| self.config.named(&it.name).is_none()) else {
+            return Ok(());
+        };
+        let message = format!("the configuration lacks the machine of {}", node.name);
+        Err(Failure::new(Exit::Refused, message)
+            .hint("list it, or wait until it has left the cluster; then run this command again"))
+    }
+
+    /// Calls each port with the certificate of `owner`. Any response proves that both sides have
+    /// accepted the other's certificate.
+    async fn shake_hands(
+        &self,
+        trusted: &str,
+        owner: &str,
+    ) -> Result<Vec<(Endpoint, Result<(), ClientError>)>, Failure> {
+        let state = self.state();
+        let chain = text_of(&state, &format!("{owner}.crt"), Content::Certificates)?;
+        let own = Some((chain, text_of(&state, &format!("{owner}.key"), Content::Key)?));
+        let authorities = trusted.to_owned();
+        let pem = Pem { mode: TlsMode::Required, authorities, client_authorities: None, own };
+        let certificates = Certificates::read(pem)
+            .map_err(|error| Failure::new(Exit::Error, format!("{}: {error}", state.display())))?;
+        let tls = Tls::default();
+        tls.set(Some(Arc::new(certificates)));
+        let client = &anonymous_client(tls);
+        let calls = self.ports().into_iter().map(async |node| {
+            let reply = client.get(&node.address, "/livez", TIMEOUT).await;
+            (node, reply.map(drop))
+        });
+        Ok(join_all(calls).await)
+    }
+
+    /// A port of each node, or of its machine if it shares that.
+    fn ports(&self) -> Vec<Endpoint> {
+        let (config, mut seen) = (self.config, BTreeSet::new());
+        let endpoints = config.nodes.iter().map(|node| {
+            let name = config.sharing_machine(&node.name).map_or(&node.name, |it| &it.name);
+            let endpoint = endpoint_of(node, config.api_entrance(node), self.env);
+            Endpoint { name: Some(name.clone()), ..endpoint }
+        });
+        endpoints.filter(|it| seen.insert(it.name.clone())).collect()
+    }
+}
+
+/// The certificates of the CAs in `dir`.
+fn authorities(dir: &Path) -> Result<String, Failure> {
+    text_of(dir, CA_FILE, Content::Certificates)
+}

@@ -1,0 +1,5 @@
+//! The subcommands that control access.
+
+pub(super) mod certs;
+pub(super) mod token;
+pub(super) mod users;

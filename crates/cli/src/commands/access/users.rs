@@ -1,0 +1,159 @@
+//! `paxosd users`: adds, lists and revokes the users in the log, and rotates their tokens.
+
+use hyper::Method;
+use paxosd_client::internal::{Call, Effect};
+use paxosd_config::Env;
+use paxosd_http::access::Entry;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::Deserialize;
+use serde_json::{Map, json};
+
+use crate::args::{Format, GatewayArgs, NewUser, UsersArgs, UsersCommand};
+use crate::connect::connect;
+use crate::output::changes::doubting;
+use crate::output::exit::Failure;
+use crate::output::{self, NOTHING, Table, shown};
+use crate::services::token::secret;
+
+#[derive(Deserialize)]
+struct Answer {
+    in_force: bool,
+    #[serde(default)]
+    users: Vec<User>,
+    #[serde(default)]
+    in_file: Vec<String>,
+}
+
+#[derive(Deserialize)]
+struct User {
+    name: String,
+    credential: String,
+    roles: Vec<String>,
+    may: Vec<String>,
+    is_limited: bool,
+    prefixes: Vec<String>,
+    read_prefixes: Vec<String>,
+}
+
+/// Does what `args` say.
+pub(crate) async fn users(args: UsersArgs, env: &Env) -> Result<(), Failure> {
+    match args.order {
+        UsersCommand::Add(user) => add(&user, env).await,
+        UsersCommand::List(gateways) => list(&gateways, env).await,
+        UsersCommand::Rotate { name, finish, gateways } => {
+            rotate(&name, finish, &gateways, env).await
+        }
+        UsersCommand::Revoke { name, gateways } => {
+            let path = format!("/users/{}", utf8_percent_encode(&name, NON_ALPHANUMERIC));
+            let doubt = doubting("the user is revoked", "it is safe to try again");
+            let text = |answer: Answer| {
+                answer.warn();
+                if answer.in_file.contains(&name) {
+                    output::complain("warning: the token file still has a caller of that name");
+                }
+                format!("ok: {} is revoked", shown(name.as_bytes()))
+            };
+            let call = Call::new(Effect::Write, Method::DELETE, path);
+            let revoked = connect(&gateways, env).await?.call(call).await;
+            output::answer(gateways.output, revoked.map_err(doubt), text)
+        }
+    }
+}
+
+async fn add(user: &NewUser, env: &Env) -> Result<(), Failure> {
+    let token = user.common_name.is_none().then(secret);
+    let fields = [
+        ("name", json!(user.name)),
+        ("sha256", json!(token.as_deref().map(Entry::hash_of))),
+        ("common_name", json!(user.common_name)),
+        ("may", user.may.iter().map(|may| may.right().as_str()).collect()),
+        ("prefixes", json!(user.prefixes)),
+        ("read_prefixes", json!(user.read_prefixes)),
+    ];
+    let given = fields.into_iter().filter(|(_, value)| !value.is_null() && *value != json!([]));
+    let entry: Map<_, _> = given.map(|(name, value)| (name.to_owned(), value)).collect();
+    let call = Call::post(Effect::Write, "/users", &entry)?;
+    let added = connect(&user.gateways, env).await?.call::<Answer>(call).await;
+    let hint = "revoke the user if `paxosd users list` shows it, and add it again";
+    let answer = match added.map_err(doubting("the user was added", hint)) {
+        Err(failure) if user.gateways.output == Format::Json => return output::raw(Err(failure)),
+        reply => reply?,
+    };
+    answer.warn();
+    output::line(&match user.gateways.output {
+        Format::Json => {
+            json!({ "ok": true, "token": token, "in_force": answer.in_force }).to_string()
+        }
+        Format::Text => token.unwrap_or_else(|| format!("ok: {} is added", user.name)),
+    })
+    .map_err(|failure| failure.hint("the user is added; revoke it, and add it again"))
+}
+
+async fn rotate(name: &str, finish: bool, to: &GatewayArgs, env: &Env) -> Result<(), Failure> {
+    let token = (!finish).then(secret);
+    let body = json!({ "sha256": token.as_deref().map(Entry::hash_of), "finish": finish });
+    let path = format!("/users/{}/token", utf8_percent_encode(name, NON_ALPHANUMERIC));
+    let done =
+        connect(to, env).await?.call::<Answer>(Call::post(Effect::Write, &path, &body)?).await;
+    match done.map_err(doubting("the token has changed", "run the same command again")) {
+        Err(failure) if to.output == Format::Json => return output::raw(Err(failure)),
+        reply => reply?.warn(),
+    }
+    if !finish {
+        output::complain(
+            "the old token works until you run this command with --finish;\nwithout --finish, \
+             another run ends this new token",
+        );
+    }
+    output::line(&match to.output {
+        Format::Json => json!({ "ok": true, "token": token }).to_string(),
+        Format::Text => token.unwrap_or_else(|| "ok: only the newest token works".to_owned()),
+    })
+}
+
+async fn list(gateways: &GatewayArgs, env: &Env) -> Result<(), Failure> {
+    let reply = connect(gateways, env).await?.call::<Answer>(Call::get("/users")).await;
+    if gateways.output == Format::Json {
+        return output::json(reply);
+    }
+    let answer = reply?;
+    let mut table = Table::new([("NAME", 0), ("SHOWS", 1), ("MAY", 0), ("KEYS", 0)]);
+    for user in &answer.users {
+        let may = if user.may.is_empty() { NOTHING.to_owned() } else { user.may.join(",") };
+        let cells = [&user.name, &user.credential, &may, &user.keys()];
+        table.row(cells.map(|text| shown(text.as_bytes()).into()));
+    }
+    output::line(&table.render(output::takes_colour(env), output::width()))?;
+    if !answer.in_file.is_empty() {
+        output::complain(&format!("the token file also has {}", answer.in_file.join(", ")));
+    }
+    answer.warn();
+    Ok(())
+}
+
+impl Answer {
+    fn warn(&self) {
+        if !self.in_force {
+            output::complain(
+                "warning: callers need not be users yet\n  hint: name a file in api.tokens_file, \
+                 which may be empty, or run `etcdctl auth enable`",
+            );
+        }
+    }
+}
+
+impl User {
+    fn keys(&self) -> String {
+        if !self.may.iter().any(|right| right == "read" || right == "write") {
+            NOTHING.to_owned()
+        } else if !self.is_limited {
+            "all".to_owned()
+        } else if self.roles == [format!("paxosd:{}", self.name)] {
+            let read_only = self.read_prefixes.iter().map(|prefix| format!("{prefix} (read)"));
+            self.prefixes.iter().cloned().chain(read_only).collect::<Vec<_>>().join(", ")
+        } else {
+            // Roles of etcd can have any ranges.
+            format!("roles: {}", self.roles.join(", "))
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! `paxosd archive`: continuous backup, and the state of the cluster at any moment in it.
+//!
+//! `services::archive` has the archiver, and reads archives.
+
+mod check;
+mod retire;
+
+use std::io;
+use std::path::Path;
+
+use bytesize::ByteSize;
+use paxosd_config::Env;
+use paxosd_core::backup::archive::{ArchiveError, Span};
+use paxosd_storage::{Replacement, directory_of};
+
+use crate::args::ArchiveArgs;
+use crate::args::archive::{AccessArgs, Order};
+use crate::output::exit::{Exit, Failure};
+use crate::output::progress::showing;
+use crate::output::{self, Table, moment};
+use crate::process::wait_for;
+use crate::services::archive::bucket::Archive;
+use crate::services::archive::{archiver, catalog_of, described, extract, failure};
+use crate::services::backup_file::{begin, has_backup, unwritten};
+
+/// Does what `args` say.
+pub(crate) fn archive(args: &ArchiveArgs, env: &Env) -> Result<(), Failure> {
+    match &args.order {
+        Order::Run(args) => archiver::run(args, env),
+        Order::List { archive, access } => list(archive, access, env),
+        Order::Check { archive, moment, nodes, config } => {
+            check::check(archive, moment, (&nodes.urls, config.as_deref()), env)
+        }
+        Order::Retire { nodes, config } => {
+            wait_for(retire::retire(&nodes.urls, config.as_deref(), env))
+        }
+        Order::Extract { archive, file, moment } => {
+            let failed = |error| unwritten(file, &error);
+            if file.is_dir() || file == Path::new("-") {
+                return Err(failed(io::Error::other("name a file")));
+            }
+            Replacement::check(file).map_err(failed)?;
+            // It may be the key.
+            if file.metadata().is_ok_and(|it| it.len() > 0) && !has_backup(file) {
+                return Err(failed(io::Error::other("it exists, and is not a backup")));
+            }
+            let beside = directory_of(file);
+            beside.metadata().map_err(failed)?;
+            let extract = extract(archive, moment, beside, env)?;
+            let mut new = begin(file).map_err(failed)?;
+            showing("writing the backup", None, || extract.write_to(&mut new.file))
+                .map_err(failed)?;
+            new.finish().map_err(failed)
+        }
+    }
+}
+
+fn list(url: &str, access: &AccessArgs, env: &Env) -> Result<(), Failure> {
+    let archive = Archive::open(url, access, false, env)?;
+    let catalog = catalog_of(&archive)?;
+    for cluster in catalog.clusters() {
+        let mut table =
+            Table::new([("FROM", 0), ("TO", 0), ("ZONE", 0), ("REVISIONS", 0), ("SIZE", 1)]);
+        for Span { chain, first, last, .. } in
+            catalog.spans.iter().filter(|it| it.chain.cluster == cluster)
+        {
+            let Some((first, last)) = first.as_ref().zip(last.as_ref()) else { continue };
+            // Rounded inwards, so that --at takes both.
+            let from_ms = first.at_ms.next_multiple_of(1000).min(last.at_ms);
+            table.row([
+                moment::short(from_ms).into(),
+                moment::short(last.at_ms).into(),
+                moment::zone(last.at_ms).into(),
+                format!("{}-{}", first.revision, last.revision).into(),
+                ByteSize(chain.bytes).to_string().into(),
+            ]);
+        }
+        let table = table.render(output::takes_colour(env), output::width());
+        output::line(&format!("Cluster {}\n{table}", described(cluster, &catalog)))?;
+    }
+    for span in catalog.spans.iter().filter(|it| it.chain.completed_ms.is_none()) {
+        output::complain(&format!("the chain {} is not complete", span.chain.name));
+    }
+    if let Some(fault) = catalog.spans.iter().rev().find_map(|span| span.fault.clone()) {
+        return Err(Failure::new(Exit::Error, fault));
+    }
+    if let Some(Span { chain, .. }) = catalog.spans.iter().find(|it| it.chain.lacks_object()) {
+        return Err(Failure::new(Exit::Error, format!("an object of {} is missing", chain.name)));
+    }
+    if catalog.clusters().is_empty() {
+        Err(failure(&archive, &catalog, &ArchiveError::Empty))
+    } else {
+        Ok(())
+    }
+}

@@ -1,0 +1,39 @@
+//! `paxosd archive retire`: tells the learners that nobody needs the archive any more.
+
+use std::path::Path;
+use std::time::Duration;
+
+use hyper::Method;
+use paxosd_client::internal::{Call, Effect};
+use paxosd_config::Env;
+use paxosd_core::types::Role;
+use serde::Deserialize;
+
+use crate::connect::client::client_of;
+use crate::connect::nodes::Nodes;
+use crate::endpoint::Endpoint;
+use crate::output;
+use crate::output::exit::Failure;
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Deserialize)]
+struct Retired {
+    max_age_s: u64,
+}
+
+/// One learner is enough: it tells the others.
+pub(super) async fn retire(
+    urls: &[Endpoint],
+    config: Option<&Path>,
+    env: &Env,
+) -> Result<(), Failure> {
+    let nodes = Nodes::find(urls, config, env).await?;
+    let learners = nodes.with_role(Role::Learner).map(|it| &it.api);
+    let call = Call::new(Effect::None, Method::DELETE, "/backup/reports").untimed();
+    let retired = client_of(&nodes.client, learners, TIMEOUT)?.call::<Retired>(call).await?;
+    if retired.max_age_s > 0 {
+        output::complain("warning: backup.max_age_s still demands an archive; remove that setting");
+    }
+    output::line("The cluster forgets its archivers, unless they still run. Their archives stay.")
+}

@@ -1,0 +1,231 @@
+//! `paxosd recover`: begins a new cluster with what is left of one that has lost most of its
+//! acceptors.
+
+use std::error::Error;
+use std::{io, iter};
+
+use paxosd_config::Env;
+use paxosd_core::paxos::journal::Torn;
+use paxosd_core::types::{AcceptorId, Index, Role};
+use paxosd_storage::{BackupError, Contents, DiskError, Survivors, SurvivorsError, is_bad_sector};
+
+use crate::args::RecoverArgs;
+use crate::output;
+use crate::output::exit::{Exit, Failure};
+use crate::services::backup_file::keys_in;
+use crate::services::restore::Founder;
+
+const RENAME: &str = "change `cluster.name` in the configuration of all machines, so that no old \
+                      node can join the new cluster";
+
+/// With etcd's flags, the name of the cluster follows from those of its first members.
+const RENAME_MEMBERS: &str = "move the old directories away, and give the members new names:
+    paxosd init --restore NEW-NAME=PEER-URL,...
+  That prints their flags. In place of its restore, run:
+    paxosd recover OLD-DIR --skip-to auto --config member.yaml --name NAME";
+
+/// Says what is left, asks, and begins the new cluster.
+pub(crate) fn recover(args: &RecoverArgs, env: &Env) -> Result<(), Failure> {
+    let mut founder = Founder::of(&args.founder, env)?;
+    // The values that only acceptors have come after the skipped indices, so the skip is a part of
+    // what is found.
+    let skip_to = founder.continuation.skip_to.take();
+    let (_, now_ms) = founder.settings;
+    let found = Survivors::find(&args.places, skip_to, now_ms).map_err(refused)?;
+    let Contents { epoch, index, .. } = found.contents();
+    let cluster = &founder.identity.cluster;
+    if epoch.cluster == *cluster {
+        let message = format!("the old cluster has the name `{cluster}` too");
+        let hint = if founder.has_flags() { RENAME_MEMBERS } else { RENAME };
+        return Err(Failure::new(Exit::Refused, message).hint(hint));
+    }
+    founder.check(*index)?;
+    output::line(&report(&found, &founder, skip_to))?;
+    if !args.yes && !is_agreed()? {
+        return Err(Failure::new(Exit::Error, "nothing was changed"));
+    }
+    let broken = |error: BackupError| {
+        let hint = if matches!(error, BackupError::Io(_)) {
+            "check the disk and the mount; if the data is damaged, leave this directory out"
+        } else {
+            "try it without one of the learners"
+        };
+        Failure::new(Exit::Error, format!("the old data cannot be used: {error}")).hint(hint)
+    };
+    founder.begin_with(found.into_backup().map_err(broken)?, broken)
+}
+
+/// What is left, and what may be missing.
+fn report(found: &Survivors, founder: &Founder, skip_to: Option<Index>) -> String {
+    let Survivors { learners, acceptors: (here, all), delivered, left_out, .. } = found;
+    let (oldest, newest) = (found.oldest(), found.contents().index);
+    let mut lines = vec!["Found:".to_owned()];
+    let learners = learners.iter();
+    lines.extend(
+        learners.map(|(name, index)| format!("  {name} with the values up to index {index}")),
+    );
+    lines.push(format!("  {here} of {all} acceptors"));
+    lines.extend(found.torn.iter().map(|(name, Torn { position, reason, .. })| {
+        format!("The last batch of {name} is left out. It has {reason}, at {position}.")
+    }));
+    if !found.damaged.is_empty() {
+        lines.push(format!(
+            "Damaged: {}. Such an acceptor counts as missing, but its sound votes are used. Such a \
+             learner gives only the values after the last one that it has lost.",
+            found.damaged.join(", ")
+        ));
+    }
+    if !found.missing.is_empty() {
+        lines.push("Missing acceptors:".to_owned());
+        lines.extend(found.missing.iter().map(|id| format!("  {}", name_of(*id, founder))));
+    }
+    let dead = "If a majority of the old acceptors still runs or can come back, answer no.";
+    lines.extend([dead.to_owned(), String::new()]);
+    let cluster = &founder.identity.cluster;
+    lines.push(if oldest <= *delivered {
+        format!("The new cluster `{cluster}` gets all values from index {oldest} to {delivered}.")
+    } else {
+        format!("The new cluster `{cluster}` gets no values from learners.")
+    });
+    // From here on, callers may have seen something else.
+    let unsure = skip_to.unwrap_or_else(|| delivered.next());
+    if newest >= unsure {
+        lines.push(format!(
+            "It also gets values that only acceptors have, as index {unsure} to {newest}. They may \
+             not have been confirmed."
+        ));
+        if skip_to.is_none() {
+            lines.push("Callers may have seen other values at these indices.".to_owned());
+        }
+    }
+    if found.without_quorum > 0 {
+        lines.push(format!(
+            "Slots with fewer votes than a quorum: {}. The old cluster may have chosen other \
+             writes there.",
+            found.without_quorum
+        ));
+    }
+    let revisions = founder.revisions(found.keys.revision(), "answer no");
+    lines.push(format!("It gets {}. {revisions}", keys_in(&found.keys)));
+    lines.push("Newer values are lost, even if they were confirmed.".to_owned());
+    lines.push("So are newer changes of keys and leases.".to_owned());
+    if *left_out > 0 {
+        let why = "An acceptor has some of them, but what came before them is missing.";
+        lines.push(why.to_owned());
+    }
+    let how = if skip_to.is_some() { "use a higher --skip-to" } else { "add --skip-to auto" };
+    lines.push(format!(
+        "The next value gets index {}. If your programs may have seen index {unsure} or a higher \
+         one, answer no, and {how}.",
+        founder.next(newest)
+    ));
+    lines.join("\n")
+}
+
+/// The name of an old acceptor, if the new configuration still has it.
+fn name_of(id: AcceptorId, founder: &Founder) -> String {
+    let mut nodes = founder.config.nodes.iter();
+    match nodes.find(|node| node.role == Role::Acceptor && AcceptorId(node.id) == id) {
+        Some(node) => format!("{} (id {id})", node.name),
+        None => {
+            founder.config.usual_name(id.node()).unwrap_or_else(|| format!("the one with id {id}"))
+        }
+    }
+}
+
+/// Asks whether to begin.
+fn is_agreed() -> Result<bool, Failure> {
+    output::bytes(b"\nBegin the new cluster? [y/N] ")?;
+    let mut answer = String::new();
+    let read = io::stdin().read_line(&mut answer);
+    if read.map_err(|error| Failure::io("read the answer", &error))? == 0 {
+        return Err(Failure::new(Exit::Error, "nobody has answered, so nothing was changed")
+            .hint("in a script, add --yes"));
+    }
+    Ok(["y", "yes"].contains(&answer.trim().to_lowercase().as_str()))
+}
+
+fn refused(error: SurvivorsError) -> Failure {
+    let hint = match &error {
+        SurvivorsError::Majority { .. } => {
+            "put the directories back, and start the old nodes; then ask `paxosd why`"
+        }
+        SurvivorsError::NoNode { .. } | SurvivorsError::Nothing => {
+            "name the directories of the old acceptors and learners, or one that contains them"
+        }
+        SurvivorsError::Unidentified { .. } => {
+            "copy its identity.json too; if that is lost, move this directory away"
+        }
+        SurvivorsError::Disk(DiskError::InUse { .. }) => "stop this node first",
+        SurvivorsError::Strangers { .. } => "name only directories of one cluster",
+        SurvivorsError::Unreadable { .. } | SurvivorsError::Disk(_) if is_of_system(&error) => {
+            "the data may be good: check the path, the user who runs this, and the mount"
+        }
+        SurvivorsError::Unreadable { .. } | SurvivorsError::Disk(_) => {
+            "if it has the last copy, run its node once: that saves what is sound; otherwise \
+             leave this directory out"
+        }
+        SurvivorsError::Behind { .. } | SurvivorsError::Newer(_) => "",
+    };
+    let is_refused = matches!(
+        error,
+        SurvivorsError::Majority { .. } | SurvivorsError::Disk(DiskError::InUse { .. })
+    );
+    let exit = if is_refused {
+        Exit::Refused
+    } else if matches!(error, SurvivorsError::Behind { .. }) {
+        Exit::Usage
+    } else {
+        Exit::Error
+    };
+    let failure = Failure::new(exit, format!("{:#}", anyhow::Error::new(error)));
+    if hint.is_empty() { failure } else { failure.hint(hint) }
+}
+
+/// Whether the system did not let us read. If the disk cannot read the data, that is damage.
+fn is_of_system(error: &SurvivorsError) -> bool {
+    let error: &(dyn Error + 'static) = error;
+    iter::successors(Some(error), |&error| error.source())
+        .filter_map(|cause| cause.downcast_ref::<io::Error>())
+        .any(|cause| cause.raw_os_error().is_some() && !is_bad_sector(cause))
+}
+
+#[cfg(test)]
+mod tests {
+    use paxosd_core::paxos::journal::{Generation, JournalError, Position, StorageError};
+    use rustix::io::Errno;
+
+    use super::*;
+
+    #[test]
+    fn only_damaged_data_may_be_left_out() {
+        let system = |code: Errno| DiskError::Io {
+            act: "open",
+            path: "/old/learner1/lock".into(),
+            source: code.into(),
+        };
+        let journal = |code| SurvivorsError::Unreadable {
+            path: "/old/learner1".into(),
+            source: JournalError::Storage {
+                act: "read a segment",
+                position: Position { generation: Generation::FIRST, offset: 0 },
+                source: StorageError::new(system(code)),
+            },
+        };
+        let damaged =
+            DiskError::Damaged { path: "/old/learner1".into(), reason: "a wrong checksum".into() };
+        for (error, is_damage) in [
+            (SurvivorsError::Disk(system(Errno::ACCESS)), false),
+            (SurvivorsError::Disk(system(Errno::ROFS)), false),
+            (journal(Errno::ACCESS), false),
+            (journal(Errno::IO), true),
+            (SurvivorsError::Disk(damaged), true),
+        ] {
+            let failure = refused(error);
+            let hint = failure.hint.clone().unwrap();
+            assert_eq!(hint.contains("leave this directory out"), is_damage, "{failure}");
+            assert_eq!(hint.contains("run its node once"), is_damage, "{failure}");
+            assert_eq!(hint.contains("the mount"), !is_damage, "{failure}");
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! `paxosd events`: prints the values of the list by their names.
+
+use paxosd_client::{ErrorKind, Event};
+use paxosd_config::Env;
+
+use crate::args::{EventsArgs, Format};
+use crate::connect::client::hints::of_read;
+use crate::connect::connect;
+use crate::output::exit::Failure;
+use crate::output::pages::{on_one_line, tell};
+use crate::output::{self, shown};
+
+pub(crate) async fn events(args: EventsArgs, env: &Env) -> Result<(), Failure> {
+    let client = connect(&args.gateways, env).await?.with_stale_reads(args.stale).on_notice(tell);
+    let name = args.prefix.unwrap_or_default().into_encoded_bytes();
+    let from_oldest = || {
+        let events = if args.exact { client.events_of(&name) } else { client.events(&name) };
+        if args.follow { events.follow() } else { events }
+    };
+    let mut events = from_oldest().from(args.from.unwrap_or(1));
+    let mut next = events.next_page().await;
+    if args.from.is_none() && next.as_ref().is_err_and(|it| it.kind() == ErrorKind::Gone) {
+        output::complain("the oldest values of the list are deleted, so events may be missing");
+        events = from_oldest();
+        next = events.next_page().await;
+    }
+    let mut has_any = false;
+    while let Some(page) = next.map_err(of_read)? {
+        has_any |= !page.events.is_empty();
+        let is_read = match args.gateways.output {
+            Format::Text => {
+                output::bytes_if_read(page.events.iter().map(line).collect::<String>().as_bytes())?
+            }
+            Format::Json => output::data_if_read(&on_one_line(page.json()))?,
+        };
+        if !is_read {
+            break;
+        }
+        next = events.next_page().await;
+    }
+    if !has_any && output::width().is_some() {
+        output::complain("there is no such event; `paxosd help events` shows how to append one");
+    }
+    Ok(())
+}
+
+fn line(Event { index, key, time, value, .. }: &Event) -> String {
+    format!("{index}\t{time}\t{}\t{}\n", shown(key), output::json_line(value.get()))
+}

@@ -1,0 +1,70 @@
+//! Prints what a change of the key-value store has done, or that nobody knows.
+
+use std::time::Duration;
+
+use paxosd_client::internal::Effect;
+use paxosd_client::{Client, Error, Op, Outcome, Put, Response, Txn, TxnResult, Written};
+use paxosd_config::Env;
+
+use crate::args::{Format, GatewayArgs};
+use crate::connect::connect;
+use crate::output;
+use crate::output::changes::{confirmation, doubting};
+use crate::output::exit::Failure;
+
+/// Prints the result of a change of one key.
+pub(super) fn print_key(
+    written: Result<Response<Written>, Error>,
+    format: Format,
+) -> Result<(), Failure> {
+    let doubt = doubting("the key was changed", "read the key before you try again");
+    output::answer(format, written.map_err(doubt), confirmation)
+}
+
+/// Writes a key with a new lease.
+pub(super) async fn put_expiring(
+    client: &Client,
+    put: Put<'_>,
+    ttl: Duration,
+    args: &GatewayArgs,
+) -> Result<(), Failure> {
+    // A second lease does no harm, so the grant may go to any node.
+    let lease = match client.grant_as(Effect::None, ttl).await {
+        Ok(lease) => lease.into_inner(),
+        Err(error) => {
+            // The node's hint is about the outcome of the grant.
+            let is_temporary = error.is_temporary();
+            let failure = Failure::from(error).about("the key was not written");
+            let failure = if is_temporary { failure.hint("try again later") } else { failure };
+            return output::answer(args.output, Err(failure), confirmation);
+        }
+    };
+    let written = put.lease(lease.id()).await;
+    if written.as_ref().is_err_and(|it| it.outcome() == Outcome::NotApplied && !it.is_temporary()) {
+        // An unused lease expires by itself, but perhaps only after days.
+        lease.end().await.ok();
+    }
+    print_key(written, args.output)
+}
+
+/// Deletes all keys that begin with `prefix`, and prints how many they were.
+pub(super) async fn delete_prefix(
+    prefix: &str,
+    args: &GatewayArgs,
+    env: &Env,
+) -> Result<(), Failure> {
+    let done = connect(args, env).await?.txn(&Txn::new().then(Op::delete_prefix(prefix))).await;
+    let doubt = doubting("the keys were deleted", "list the keys before you try again");
+    output::answer(args.output, done.map_err(doubt), |TxnResult { revision, results, .. }| {
+        let deleted: u64 = results.iter().map(|it| it.deleted).sum();
+        let keys = if deleted == 1 { "key" } else { "keys" };
+        format!("ok: revision {revision}, {deleted} {keys} deleted")
+    })
+}
+
+/// Drops the history before `revision`.
+pub(super) async fn compact(revision: u64, args: &GatewayArgs, env: &Env) -> Result<(), Failure> {
+    let doubt = doubting("the history was compacted", "it is safe to try again");
+    let done = connect(args, env).await?.compact(revision).await.map_err(doubt);
+    output::answer(args.output, done, |_| format!("ok: the history begins at revision {revision}"))
+}

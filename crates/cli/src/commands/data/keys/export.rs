@@ -1,0 +1,94 @@
+//! `paxosd keys export`: prints keys as lines of JSON, which `paxosd keys import` reads.
+
+use std::collections::BTreeMap;
+
+use paxosd_client::internal::KeyFields;
+use paxosd_client::{Client, Entry, Error, LeaseStatus};
+use serde::{Deserialize, Serialize};
+
+use crate::connect::client::hints::of_read;
+use crate::output;
+use crate::output::exit::Failure;
+
+/// One key, with the fields of `GET /keys`, and `ttl`. The import ignores the revisions and the
+/// version.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct KeyLine {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) key: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) key_base64: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) value: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) value_base64: Option<String>,
+    revision: Option<u64>,
+    pub(super) created_revision: Option<i64>,
+    version: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) lease: Option<i64>,
+    /// How long the lease lasts, in seconds. Absent if it has ended.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) ttl: Option<i64>,
+    /// The fields that this version does not know.
+    #[serde(flatten, skip_serializing)]
+    pub(super) unknown: BTreeMap<String, serde_json::Value>,
+}
+
+impl KeyLine {
+    fn new(entry: &Entry, ttl: Option<i64>) -> Self {
+        let fields = KeyFields::new(&entry.key, Some(&entry.value));
+        Self {
+            key: fields.key.map(String::from),
+            key_base64: fields.key_base64,
+            value: fields.value.map(String::from),
+            value_base64: fields.value_base64,
+            revision: Some(entry.revision),
+            created_revision: Some(entry.created_revision.cast_signed()),
+            version: Some(entry.version),
+            lease: entry.lease,
+            ttl,
+            unknown: BTreeMap::new(),
+        }
+    }
+}
+
+/// Prints all keys with `prefix`, as they were at one revision.
+pub(super) async fn export(
+    client: &Client,
+    prefix: &str,
+    revision: Option<u64>,
+) -> Result<(), Failure> {
+    let (mut keys, mut ttls, mut is_first) = (client.keys(prefix).at(revision), None, true);
+    loop {
+        let cut = |it| {
+            if is_first { of_read(it) } else { of_read(it).about("the export is not complete") }
+        };
+        let Some(page) = keys.next_page().await.map_err(cut)? else { return Ok(()) };
+        if ttls.is_none() && page.keys.iter().any(|entry| entry.lease.is_some()) {
+            ttls = Some(lease_ttls(client, prefix).await.map_err(cut)?);
+        }
+        let mut text = String::new();
+        for entry in &page.keys {
+            let line =
+                KeyLine::new(entry, entry.lease.and_then(|id| ttls.as_ref()?.get(&id).copied()));
+            let json = serde_json::to_string(&line).expect("a line has only texts and numbers");
+            text.push_str(&output::json_line(&json));
+            text.push('\n');
+        }
+        if !output::bytes_if_read(text.as_bytes())? {
+            return Ok(());
+        }
+        is_first = false;
+    }
+}
+
+/// How long each lease lasts that has keys with `prefix`.
+async fn lease_ttls(client: &Client, prefix: &str) -> Result<BTreeMap<i64, i64>, Error> {
+    let mut ttls = BTreeMap::new();
+    let note = |LeaseStatus { id, ttl, .. }| {
+        ttls.insert(id, ttl.cast_signed());
+    };
+    client.overview(prefix, u64::MAX).for_each(note).await?;
+    Ok(ttls)
+}

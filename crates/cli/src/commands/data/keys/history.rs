@@ -1,0 +1,62 @@
+//! `paxosd keys history`: prints the earlier versions of one key.
+
+use paxosd_client::{Change, ChangeKind, ErrorKind};
+use paxosd_config::Env;
+
+use crate::args::{Format, HistoryArgs};
+use crate::connect::client::hints::of_read;
+use crate::connect::connect;
+use crate::output::exit::{Exit, Failure};
+use crate::output::{self, shown};
+
+pub(super) async fn history(args: &HistoryArgs, env: &Env) -> Result<(), Failure> {
+    let client = connect(&args.gateways, env).await?.with_stale_reads(args.stale);
+    let (mut before, mut left) = (args.before, args.limit);
+    loop {
+        let page = client.history(&args.key, before, left).await.map_err(of_read).map_err(explain);
+        if args.gateways.output == Format::Json {
+            return output::json(page);
+        }
+        let page = page?.into_inner();
+        output::bytes(page.versions.iter().map(line).collect::<String>().as_bytes())?;
+        let Some(oldest) = page.versions.last() else {
+            let why = format!("the history has no {}version of this key", older(before));
+            return Err(Failure::new(Exit::Refused, why));
+        };
+        let revision = oldest.entry.revision;
+        left = left.saturating_sub(page.versions.len().try_into().unwrap_or(u64::MAX));
+        if !page.has_more {
+            if oldest.entry.version > 1 {
+                output::complain("older versions are compacted");
+            }
+            return Ok(());
+        }
+        if left == 0 {
+            output::complain(&format!("there are more; continue with --before {revision}"));
+            return Ok(());
+        }
+        before = Some(revision);
+    }
+}
+
+const fn older(before: Option<u64>) -> &'static str {
+    if before.is_some() { "older " } else { "" }
+}
+
+fn line(Change { kind, entry, .. }: &Change) -> String {
+    if *kind == ChangeKind::Put {
+        format!("{}\tput\t{}\n", entry.revision, shown(&entry.value))
+    } else {
+        format!("{}\tdelete\n", entry.revision)
+    }
+}
+
+/// Only a node that lacks the route answers 404.
+fn explain(failure: Failure) -> Failure {
+    if !failure.is(ErrorKind::NotFound) {
+        return failure;
+    }
+    failure
+        .about("this cluster cannot list the versions of a key")
+        .hint("upgrade all nodes; `paxosd keys get KEY --revision 7` reads one version")
+}

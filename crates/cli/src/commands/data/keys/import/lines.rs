@@ -1,0 +1,143 @@
+//! Reads the lines of `paxosd keys export`, and those that people and programs write like them.
+
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read as _};
+use std::path::Path;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use paxosd_config::Encoding;
+use paxosd_etcd::messages::KeyValue;
+
+use super::super::export::KeyLine;
+use crate::input::Lines;
+use crate::output::exit::{Exit, Failure};
+
+/// So many bytes of a file tell what it is.
+const HEAD_BYTES: u64 = 4096;
+
+/// The keys of a file or of standard input.
+pub(super) struct KeyLines(Lines);
+
+/// A key, and how long its lease lasts if the line says so.
+pub(super) type KeyWithTtl = (KeyValue, Option<i64>);
+
+impl KeyLines {
+    /// Opens `path` if it has lines. A file is checked to its end first, so that a mistake in it
+    /// leaves nothing half imported.
+    pub(super) fn open(path: &Path) -> Result<Option<Self>, Failure> {
+        let failed = |error| Failure::io(format!("read {}", path.display()), &error);
+        if path == Path::new("-") {
+            let mut input = BufReader::new(io::stdin());
+            if input.fill_buf().map_err(failed)?.is_empty() {
+                return Err(empty("standard input"));
+            }
+            return Ok(Some(Self(Lines::new(Box::new(input)))));
+        }
+        if !path.is_file() {
+            return Ok(None);
+        }
+        let (open, mut head) = (|| File::open(path).map(BufReader::new), Vec::new());
+        open().and_then(|file| file.take(HEAD_BYTES).read_to_end(&mut head)).map_err(failed)?;
+        if head.is_empty() {
+            return Err(empty(&path.display().to_string()));
+        }
+        if !looks_like_json(&head) {
+            return Ok(None);
+        }
+        let lines = || Ok(Self(Lines::new(Box::new(open().map_err(failed)?))));
+        let mut checked: Self = lines()?;
+        let nothing = |it: Failure| it.about(&format!("{} cannot be imported", path.display()));
+        while checked.next().map_err(nothing)?.is_some() {}
+        lines().map(Some)
+    }
+
+    /// The key of the next line that is not empty.
+    pub(super) fn next(&mut self) -> Result<Option<KeyWithTtl>, Failure> {
+        while let Some(text) = self.0.text()? {
+            if !text.trim().is_empty() {
+                return parse(&text).map(Some).map_err(|why| {
+                    Failure::new(Exit::Error, format!("line {}: {why}", self.0.number())).hint(
+                        r#"write one object on each line, such as {"key": "a", "value": "1"}"#,
+                    )
+                });
+            }
+        }
+        Ok(None)
+    }
+}
+
+fn empty(input: &str) -> Failure {
+    Failure::new(Exit::Error, format!("{input} cannot be imported: it is empty"))
+        .hint("check that the export or the snapshot has worked, and has found keys")
+}
+
+/// A snapshot of etcd begins with zero bytes.
+fn looks_like_json(head: &[u8]) -> bool {
+    Encoding::marked(head).is_some() || matches!(head.trim_ascii_start(), [b'{' | b'[', ..])
+}
+
+fn parse(text: &str) -> Result<KeyWithTtl, String> {
+    // Serde would also take an array, field by field.
+    if !text.trim_start().starts_with('{') {
+        return Err("it is not a JSON object".to_owned());
+    }
+    let line: KeyLine = serde_json::from_str(text)
+        .map_err(|error| error.to_string().replace(" at line 1 column ", " at column "))?;
+    // It could be a lifetime, and the key would stay for ever.
+    if let Some(name) = line.unknown.keys().next() {
+        return Err(format!("a key has no field `{}`", name.escape_debug()));
+    }
+    let key = bytes("key", line.key, line.key_base64)?;
+    let (value, lease) = (bytes("value", line.value, line.value_base64)?, line.lease.unwrap_or(0));
+    if key.is_empty() {
+        return Err("the key is empty".to_owned());
+    }
+    if line.ttl.is_some_and(|ttl| ttl < 1 || lease == 0) {
+        return Err("`ttl` must be at least 1, and needs the id of a `lease` beside it".to_owned());
+    }
+    let create_revision = line.created_revision.unwrap_or(0);
+    Ok((KeyValue { key, create_revision, value, lease, ..KeyValue::default() }, line.ttl))
+}
+
+fn bytes(name: &str, text: Option<String>, base64: Option<String>) -> Result<Bytes, String> {
+    match (text, base64) {
+        (Some(text), None) => Ok(text.into()),
+        (None, Some(coded)) => {
+            STANDARD.decode(coded).map(Bytes::from).map_err(|why| format!("{name}_base64: {why}"))
+        }
+        (Some(_), Some(_)) | (None, None) => {
+            Err(format!("it needs either `{name}` or `{name}_base64`"))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_has_text_or_base64_and_perhaps_a_lease() {
+        let (key, ttl) = parse(r#"{"key":"a","value_base64":"/w==","lease":7,"ttl":30}"#).unwrap();
+        assert_eq!((&key.key[..], &key.value[..]), (&b"a"[..], &b"\xff"[..]));
+        assert_eq!((key.lease, ttl), (7, Some(30)));
+    }
+
+    #[test]
+    fn a_line_that_would_write_something_else_is_refused() {
+        for (line, why) in [
+            (r#"{"key":"a"}"#, "either `value` or `value_base64`"),
+            (r#"{"key":"a","value":null}"#, "either `value` or `value_base64`"),
+            (r#"{"key":"a","value":1}"#, "expected a string at column"),
+            (r#"{"key":"","value":""}"#, "the key is empty"),
+            (r#"{"key":"a","value":"1","ttl":30}"#, "needs the id of a `lease`"),
+            (r#"{"key":"a","value":"1","expires":30}"#, "no field `expires`"),
+            (r#"{"key":"a","value":"cut"#, "EOF"),
+            (r#"["a",null,"1"]"#, "not a JSON object"),
+        ] {
+            let error = parse(line).unwrap_err();
+            assert!(error.contains(why), "{line}: {error}");
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! What an import has done, for people and as JSON.
+
+use std::collections::BTreeSet;
+
+use paxosd_etcd::messages::KeyValue;
+use serde::Serialize;
+
+use crate::output::counted;
+
+/// So many bytes of a key's name are shown.
+const NAME_BYTES_MAX: usize = 200;
+
+/// What was done, or would be done.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Summary {
+    /// The revision at which the file was saved. 0 for lines.
+    pub(super) revision: u64,
+    /// The revision to which the cluster's was raised before the first key, if it was.
+    pub(super) raised_to: Option<u64>,
+    /// Keys that are new here, and the bytes of their names and values.
+    pub(super) imported: u64,
+    pub(super) bytes: usize,
+    /// Keys that had the same value.
+    pub(super) unchanged: u64,
+    /// Keys that had another value, and have the new one now.
+    pub(super) replaced: u64,
+    /// Keys that have another value, and keep it.
+    pub(super) kept: u64,
+    /// Keys that are not written, because their lease has ended.
+    pub(super) expired: u64,
+    /// Keys that are too large for the cluster.
+    pub(super) left_out: Vec<LeftOut>,
+    /// The leases, with and without keys.
+    pub(super) leases: BTreeSet<i64>,
+    /// The leases that the cluster had already. Their time goes on.
+    pub(super) existing_leases: BTreeSet<i64>,
+}
+
+/// A key that is too large.
+#[derive(Debug, Serialize)]
+pub(super) struct LeftOut {
+    /// The beginning of its name.
+    key: String,
+    /// The length of the request that would write it.
+    request_bytes: usize,
+}
+
+impl Summary {
+    /// Counts a new key.
+    pub(super) fn add(&mut self, key: &KeyValue) {
+        self.imported += 1;
+        self.bytes += key.key.len() + key.value.len();
+    }
+
+    /// Notes a key that needs a request of `request_bytes`, which is too long.
+    pub(super) fn leave_out(&mut self, key: &KeyValue, request_bytes: usize) {
+        self.left_out.push(LeftOut { key: name_of(key), request_bytes });
+    }
+
+    /// Names the keys that are too large, and says what to do about them.
+    pub(super) fn too_large(&self) -> Option<(String, String)> {
+        let most = self.left_out.iter().map(|it| it.request_bytes).max()?;
+        let names: Vec<&str> = self.left_out.iter().map(|it| it.key.as_str()).collect();
+        let message = format!("too large for the cluster:\n  {}", names.join("\n  "));
+        let hint = format!("raise limits.request_bytes to {most}, and import the file again");
+        Some((message, hint))
+    }
+
+    pub(super) fn text(&self, is_dry: bool) -> String {
+        let Self { revision, imported, bytes, unchanged, replaced, kept, leases, .. } = self;
+        let begin = if is_dry { "would import" } else { "imported" };
+        let from =
+            if *revision > 0 { format!(", from revision {revision}") } else { String::new() };
+        let mut lines = vec![format!(
+            "{begin} {} with {} KiB{from}",
+            counted(*imported, "key"),
+            bytes.div_ceil(1024),
+        )];
+        if *unchanged > 0 {
+            lines.push(format!("{} had the same value already", counted(*unchanged, "key")));
+        }
+        if *replaced > 0 {
+            lines.push(format!(
+                "{} had another value or lease, which was replaced",
+                counted(*replaced, "key")
+            ));
+        }
+        if *kept > 0 {
+            let kept = counted(*kept, "key");
+            lines.push(format!("{kept} with another value or lease stayed; see --overwrite"));
+        }
+        if self.expired > 0 {
+            let expired = counted(self.expired, "key");
+            lines.push(format!("{expired} left out, because the lease has ended"));
+        }
+        // As their source shows them: etcdctl writes them in hexadecimal, and lines do not.
+        let shown = |id: &i64| if *revision > 0 { format!("{id:x}") } else { id.to_string() };
+        let new = leases - &self.existing_leases;
+        for (ids, time) in [(&new, "the full time"), (&self.existing_leases, "the time left")] {
+            if !ids.is_empty() {
+                let count = counted(u64::try_from(ids.len()).unwrap_or(u64::MAX), "lease");
+                let ids = ids.iter().map(shown).collect::<Vec<_>>().join(", ");
+                lines.push(format!(
+                    "{count} with {time}; without a renewal, the keys end with it: {ids}"
+                ));
+            }
+        }
+        lines.join("\n")
+    }
+}
+
+/// The name of a key, or its beginning, on one line.
+pub(super) fn name_of(key: &KeyValue) -> String {
+    let shown = key.key.get(..NAME_BYTES_MAX).unwrap_or(&key.key);
+    let more = if shown.len() < key.key.len() { "..." } else { "" };
+    format!("{}{more}", String::from_utf8_lossy(shown).escape_debug())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_summary_says_what_became_of_each_key() {
+        let summary = Summary {
+            revision: 70,
+            imported: 1,
+            bytes: 2000,
+            unchanged: 2,
+            replaced: 3,
+            kept: 4,
+            leases: [255, 7].into(),
+            ..Summary::default()
+        };
+        let expected = "\
+            imported 1 key with 2 KiB, from revision 70\n\
+            2 keys had the same value already\n\
+            3 keys had another value or lease, which was replaced\n\
+            4 keys with another value or lease stayed; see --overwrite\n\
+            2 leases with the full time; without a renewal, the keys end with it: 7, ff";
+        assert_eq!(summary.text(false), expected);
+        let empty = Summary { revision: 1, ..Summary::default() };
+        assert_eq!(empty.text(true), "would import 0 keys with 0 KiB, from revision 1");
+    }
+}

@@ -1,0 +1,116 @@
+//! `paxosd keys`: writes, prints, lists, deletes, watches, compacts, exports and imports keys.
+
+mod change;
+mod export;
+mod history;
+mod import;
+mod usage;
+mod watch;
+
+use std::io::{self, IsTerminal as _};
+use std::time::Duration;
+
+use paxosd_client::Keys;
+use paxosd_config::Env;
+
+use crate::args::{Format, KeysArgs, KeysCommand};
+use crate::connect::client::hints::of_read;
+use crate::connect::connect;
+use crate::input::standard_input;
+use crate::output::exit::Failure;
+use crate::output::{self, shown};
+
+/// Does what `args` say.
+pub(crate) async fn keys(args: KeysArgs, env: &Env) -> Result<(), Failure> {
+    match args.order {
+        KeysCommand::Put { key, value, if_absent, if_revision, lease, ttl, gateways } => {
+            let value = if value == "-" { standard_input()? } else { value.into_bytes().into() };
+            let client = connect(&gateways, env).await?;
+            let mut put = client.put(key, value);
+            if if_absent {
+                put = put.if_absent();
+            }
+            if let Some(revision) = if_revision {
+                put = put.if_revision(revision);
+            }
+            if let Some(ttl) = ttl {
+                return change::put_expiring(&client, put, Duration::from_secs(ttl), &gateways)
+                    .await;
+            }
+            if let Some(lease) = lease {
+                put = put.lease(lease);
+            }
+            change::print_key(put.await, gateways.output)
+        }
+        KeysCommand::Delete { key, prefix: true, gateways, .. } => {
+            change::delete_prefix(&key, &gateways, env).await
+        }
+        KeysCommand::Delete { key, prefix: false, if_revision, gateways } => {
+            let client = connect(&gateways, env).await?;
+            let mut delete = client.delete(key);
+            if let Some(revision) = if_revision {
+                delete = delete.if_revision(revision);
+            }
+            change::print_key(delete.await, gateways.output)
+        }
+        KeysCommand::Compact { revision, gateways } => {
+            change::compact(revision, &gateways, env).await
+        }
+        KeysCommand::Get { key, revision, stale, gateways } => {
+            let client = connect(&gateways, env).await?.with_stale_reads(stale);
+            let entry = client.entry(key.as_bytes(), revision).await.map_err(of_read);
+            if gateways.output == Format::Json {
+                return output::json(entry);
+            }
+            let mut value = Vec::from(entry?.into_inner().value);
+            // So that the prompt begins on a line of its own.
+            if io::stdout().is_terminal() && !value.ends_with(b"\n") {
+                value.push(b'\n');
+            }
+            output::data(&value)
+        }
+        KeysCommand::List { prefix, limit, values, revision, stale, gateways } => {
+            let client = connect(&gateways, env).await?.with_stale_reads(stale);
+            let keys = client.keys(prefix).with_values(values).at(revision).limit(limit);
+            if gateways.output == Format::Json {
+                return output::json(keys.first_page().await.map_err(of_read));
+            }
+            if list(keys, values).await? {
+                output::complain(&format!("there are more than {limit} keys; see --limit"));
+            }
+            Ok(())
+        }
+        KeysCommand::Watch { prefix, from, gateways } => {
+            watch::watch(&prefix, from, &gateways, env).await
+        }
+        KeysCommand::Export { prefix, revision, stale, gateways } => {
+            let client = connect(&gateways, env).await?.with_stale_reads(stale);
+            export::export(&client, &prefix, revision).await
+        }
+        KeysCommand::Usage(args) => usage::usage(&args, env).await,
+        KeysCommand::History(args) => history::history(&args, env).await,
+        KeysCommand::Import(args) => import::import(&args, env).await,
+    }
+}
+
+/// Prints `keys` page by page. Returns whether there are more than their limit.
+async fn list(mut keys: Keys, with_values: bool) -> Result<bool, Failure> {
+    let mut has_more = false;
+    loop {
+        let cut = |it: Failure| if has_more { it.about("the list is not complete") } else { it };
+        let Some(page) = keys.next_page().await.map_err(of_read).map_err(cut)? else {
+            return Ok(has_more);
+        };
+        let mut lines = String::new();
+        for entry in &page.keys {
+            lines.push_str(&shown(&entry.key));
+            if with_values {
+                lines.push('\t');
+                lines.push_str(&shown(&entry.value));
+            }
+            lines.push('\n');
+        }
+        output::bytes(lines.as_bytes())?;
+        has_more = page.has_more && !page.keys.is_empty();
+    }
+}

@@ -1,0 +1,43 @@
+//! `paxosd keys usage`: shows which prefixes fill the store.
+
+use bytesize::ByteSize;
+use paxosd_client::internal::Share;
+use paxosd_config::Env;
+
+use crate::args::{Format, OverviewArgs};
+use crate::connect::client::hints;
+use crate::connect::overview;
+use crate::output::exit::Failure;
+use crate::output::{self, Cell, Table, shown};
+
+/// Prints one row for each folder or key, and the total.
+pub(super) async fn usage(args: &OverviewArgs, env: &Env) -> Result<(), Failure> {
+    let reply = overview(args, env).await?.usage().await.map_err(hints::of_read);
+    if args.gateways.output == Format::Json {
+        return output::json(reply);
+    }
+    let all = reply?.into_inner();
+    let mut table = Table::new([("SIZE", 0), ("KEYS", 0), ("PREFIX", 0)]);
+    let mut row = |bytes, count, name: String| {
+        table.row([
+            format!("{:>10}", ByteSize(bytes).to_string()).into(),
+            Cell::number(Some(count)),
+            name.into(),
+        ]);
+    };
+    for Share { name, count, bytes } in all.largest {
+        row(bytes, count, shown(&name.0));
+    }
+    if all.leases > 0 {
+        row(all.lease_bytes, 0, format!("(leases: {})", all.leases));
+    }
+    row(all.bytes + all.lease_bytes, all.count, "(total)".to_owned());
+    output::line(&table.render(output::takes_colour(env), output::width()))?;
+    if all.leases > all.count {
+        output::complain("some leases have no keys; `paxosd leases prune` ends them");
+    }
+    if all.has_more {
+        output::complain("smaller ones count only in the total; see --limit");
+    }
+    Ok(())
+}

@@ -1,0 +1,70 @@
+//! `paxosd keys watch`: prints changes of keys as they happen. If a node goes away, hangs or is
+//! cut off, the next one continues, and no change is missing.
+
+use paxosd_client::{Change, ChangeKind, ErrorKind, Notice};
+use paxosd_config::Env;
+
+use crate::args::{Format, GatewayArgs};
+use crate::connect::connect;
+use crate::output::exit::Failure;
+use crate::output::{self, shown};
+
+/// Prints changes of the keys that begin with `prefix`, until nobody reads them any more.
+pub(super) async fn watch(
+    prefix: &str,
+    from: Option<u64>,
+    args: &GatewayArgs,
+    env: &Env,
+) -> Result<(), Failure> {
+    let client = connect(args, env).await?.on_notice(|notice| {
+        if let Notice::Disconnected(error) = notice {
+            output::complain(&error.to_string());
+        } else {
+            output::complain("a node answers again");
+        }
+    });
+    // Also with `from`, so that a cluster that does not run is an error.
+    let now = client.revision(prefix.as_bytes()).await?;
+    let mut watch = client.watch_from(prefix, from.unwrap_or(now + 1));
+    loop {
+        let event = match watch.next().await.map_err(Failure::from) {
+            Err(failure) if failure.is(ErrorKind::Gone) => {
+                return Err(failure.hint("changes are missing; read the keys, and watch again"));
+            }
+            event => event?,
+        };
+        let text = match args.output {
+            Format::Json => [event.json(), b"\n"].concat(),
+            Format::Text => lines(&event.changes).into_bytes(),
+        };
+        if !output::data_if_read(&text)? {
+            return Ok(());
+        }
+    }
+}
+
+/// One line for each change: what happened, the key and the value, with tabs between them.
+fn lines(changes: &[Change]) -> String {
+    let line = |Change { kind, entry, .. }: &Change| {
+        if *kind == ChangeKind::Put {
+            format!("put\t{}\t{}\n", shown(&entry.key), shown(&entry.value))
+        } else {
+            format!("delete\t{}\n", shown(&entry.key))
+        }
+    };
+    changes.iter().map(line).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_change_has_a_line() {
+        let event = r#"{"revision":7,"changes":[
+            {"type":"put","key":"a","value":"two\nlines","revision":7,"created_revision":3},
+            {"type":"delete","key":"b","revision":7}]}"#;
+        let changes: paxosd_client::Changes = serde_json::from_str(event).unwrap();
+        assert_eq!(lines(&changes.changes), "put\ta\ttwo\\u000alines\ndelete\tb\n");
+    }
+}

@@ -1,0 +1,108 @@
+//! `paxosd leases`: grants, lists, shows, renews and revokes leases.
+
+use std::time::Duration;
+
+use paxosd_client::{LeaseStatus, Notice};
+use paxosd_config::Env;
+use serde_json::json;
+
+use crate::args::{Format, GatewayArgs, LeaseArgs, LeasesArgs, LeasesCommand, OverviewArgs};
+use crate::connect::client::hints::{TIMEOUT, of_read};
+use crate::connect::{connect, overview};
+use crate::output::changes::{confirmation, doubting};
+use crate::output::exit::Failure;
+use crate::output::{self, Cell, NOTHING, Table, shown};
+
+/// Does what `args` say.
+pub(crate) async fn leases(args: LeasesArgs, env: &Env) -> Result<(), Failure> {
+    match args.order {
+        LeasesCommand::Grant { ttl, gateways } => {
+            let granted = connect(&gateways, env).await?.grant(Duration::from_secs(ttl)).await;
+            let doubt =
+                doubting("a lease was created", "try again; an unused lease expires by itself");
+            output::answer(gateways.output, granted.map_err(doubt), |lease| lease.id().to_string())
+        }
+        LeasesCommand::Revoke(args) => {
+            let revoked = connect(&args.gateways, env).await?.revoke(args.id).await;
+            let doubt = doubting("the lease has ended", "it is safe to try again");
+            output::answer(args.gateways.output, revoked.map_err(doubt), confirmation)
+        }
+        LeasesCommand::Renew { lease, keep } => renew(&lease, keep, env).await,
+        LeasesCommand::Show(args) => show(&args, env).await,
+        LeasesCommand::List(args) => list(&args, env).await,
+        LeasesCommand::Prune { idle, gateways } => prune(idle, &gateways, env).await,
+    }
+}
+
+/// Renews a lease once, or with `keeps` until it has ended.
+async fn renew(args: &LeaseArgs, keeps: bool, env: &Env) -> Result<(), Failure> {
+    let client = connect(&args.gateways, env).await?.on_notice(|notice| {
+        if let Notice::Disconnected(error) = notice {
+            output::complain(&error.to_string());
+        }
+    });
+    let (format, text) = (args.gateways.output, |ttl| format!("ok: it lasts {ttl} s"));
+    let renewed = client.renew(args.id).await;
+    output::answer(format, renewed.clone(), |lease| text(lease.ttl().as_secs()))?;
+    let (true, Ok(lease)) = (keeps, renewed) else { return Ok(()) };
+    loop {
+        output::answer(format, lease.next_renewal().await, |granted| text(granted.ttl))?;
+    }
+}
+
+async fn show(args: &LeaseArgs, env: &Env) -> Result<(), Failure> {
+    let status = connect(&args.gateways, env).await?.lease_status(args.id).await;
+    output::answer(args.gateways.output, status, |LeaseStatus { id, ttl, left, keys, .. }| {
+        let mut lines = vec![format!("lease {id}: {left} of {ttl} s left")];
+        lines.extend(keys.iter().map(|entry| shown(&entry.key)));
+        lines.join("\n")
+    })
+}
+
+async fn list(args: &OverviewArgs, env: &Env) -> Result<(), Failure> {
+    let overview = overview(args, env).await?;
+    if args.gateways.output == Format::Json {
+        return output::json(overview.first_page::<LeaseStatus>().await.map_err(of_read));
+    }
+    let mut table = Table::new([("ID", 0), ("LEFT", 0), ("TTL", 2), ("KEYS", 1), ("FIRST KEY", 0)]);
+    let add_row = |LeaseStatus { id, ttl, left, key_count, keys, .. }| {
+        table.row([
+            id.to_string().into(),
+            format!("{left}s").into(),
+            format!("{ttl}s").into(),
+            Cell::number(Some(key_count)),
+            keys.first().map_or_else(|| NOTHING.to_owned(), |it| shown(&it.key)).into(),
+        ]);
+    };
+    let has_more = overview.for_each(add_row).await.map_err(of_read)?;
+    output::line(&table.render(output::takes_colour(env), output::width()))?;
+    if has_more {
+        output::complain("there are more leases; name a prefix, or see --limit");
+    }
+    Ok(())
+}
+
+/// Ends the leases without keys that have been idle for at `least` so many seconds.
+async fn prune(least: Option<u64>, args: &GatewayArgs, env: &Env) -> Result<(), Failure> {
+    let (mut unused, mut recent) = (Vec::new(), 0_u64);
+    let sort = |LeaseStatus { id, ttl, idle, key_count, .. }| {
+        // Holders renew after a third of the time.
+        if key_count == 0 && idle >= least.unwrap_or(ttl.div_ceil(2)) {
+            unused.push(id);
+        } else if key_count == 0 {
+            recent += 1;
+        }
+    };
+    let client = connect(args, env).await?;
+    let sorted = client.overview("", u64::MAX).for_each(sort).await;
+    sorted.map_err(|error| Failure::from(error).offering(&[TIMEOUT]))?;
+    let revoked = client.prune(&unused).await?;
+    output::line(&match args.output {
+        Format::Json => json!({ "revoked": revoked, "recent": recent }).to_string(),
+        Format::Text if recent == 0 => format!("ok: {revoked} ended"),
+        Format::Text => format!(
+            "ok: {revoked} ended; {recent} more without keys may still have holders\n  hint: \
+             --idle 60 ends all that were not renewed for 60 s"
+        ),
+    })
+}

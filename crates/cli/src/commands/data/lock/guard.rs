@@ -1,0 +1,243 @@
+//! The guard: a process between `paxosd lock` and its command, which sees to it that nothing
+//! outlives the lock.
+//!
+//! `paxosd lock` sends it orders through a pipe. The guard kills the command and all that it has
+//! started when the pipe closes, or when the lease expires. So that also happens if `paxosd lock`
+//! is killed or stopped. It ends when they all have ended, with the exit code of the command.
+
+use std::ffi::OsString;
+use std::fs::File;
+use std::os::unix::process::CommandExt as _;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+use std::{fmt, io};
+
+use rustix::process::{Pid, Signal, kill_process};
+use tokio::io::{AsyncBufReadExt as _, BufReader};
+use tokio::net::unix::pipe;
+use tokio::time::{sleep, timeout};
+
+use super::processes::{Descendants, Process, code_of, may_signal};
+use super::signals::{PASSED_ON, Signals};
+use super::{ended_with, uptime};
+use crate::args::LockChildArgs;
+use crate::output::exit::{Exit, Failure};
+use crate::process::{die_with, program, wait_for};
+
+/// The name of the guard in lists of processes. `killall paxosd` must not end it.
+const NAME: &str = "lock-guard";
+
+/// How often to look at the time. A timer does not run while the machine sleeps.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+/// How often to look while the last processes end.
+pub(super) const LOOK_SOON: Duration = Duration::from_millis(20);
+
+/// How many searches in a row must find no process. One search can miss a process that is just
+/// starting another one and ending.
+pub(super) const EMPTY_SEARCHES: u8 = 5;
+
+/// The signals that the keyboard of a terminal sends to all processes of a group.
+const FROM_KEYBOARD: [Signal; 2] = [Signal::INT, Signal::QUIT];
+
+/// How much later than `paxosd lock` the guard may notice such a signal.
+const KEYBOARD_DELAY: Duration = Duration::from_millis(100);
+
+/// The signals with which a terminal stops a job. The guard must go on.
+const STOPS: [Signal; 3] = [Signal::TSTP, Signal::TTIN, Signal::TTOU];
+
+/// What a shell returns for a command that it cannot run, and for one that it does not find.
+const CANNOT_RUN: u8 = 126;
+const NOT_FOUND: u8 = 127;
+
+/// What `paxosd lock` tells its guard. Each order is one line, and the first one is `KillAt`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Order {
+    /// Pass this signal on.
+    Signal(Signal),
+    /// Kill everything at this uptime of the machine, unless another such order comes.
+    KillAt(Duration),
+}
+
+/// The guard and what it knows about the command.
+struct Guard {
+    descendants: Descendants,
+    command: Pid,
+    /// With a terminal only the command itself counts, and it stays in our process group.
+    /// Otherwise it could not read what people type.
+    has_terminal: bool,
+    /// The exit code of the command, once it has ended.
+    code: Option<u8>,
+    /// A process that has outlived the command. While it holds the lock, no search is needed.
+    leftover: Option<(Pid, Process)>,
+    /// How many searches in a row have found none.
+    empty_searches: u8,
+}
+
+/// Runs the command that `args` name: as its guard if there are orders, else instead of this
+/// process.
+pub(crate) fn under(args: &LockChildArgs) -> Result<(), Failure> {
+    if let Some(orders) = &args.orders {
+        return wait_for(guard(orders, &args.command));
+    }
+    // In case the guard is killed together with `paxosd lock`.
+    die_with(args.parent)?;
+    let Some((program, arguments)) = args.command.split_first() else { return Ok(()) };
+    // This returns only if it fails.
+    let error = Command::new(program).args(arguments).exec();
+    let code = if error.kind() == io::ErrorKind::NotFound { NOT_FOUND } else { CANNOT_RUN };
+    let message = format!("cannot run {}: {error}", program.to_string_lossy());
+    Err(Failure::new(Exit::Command(code), message))
+}
+
+/// Starts `paxosd under` for `command`, once `prepare` has added its options. Without a terminal it
+/// gets a process group of its own.
+pub(super) fn start_under(
+    command: &[OsString],
+    prepare: impl FnOnce(&mut Command),
+) -> Result<Pid, Failure> {
+    let cannot = |error| Failure::io("start the command", &error);
+    let mut starter = Command::new(program().map_err(cannot)?);
+    prepare(starter.args(["under", &std::process::id().to_string()]));
+    if !has_terminal() {
+        starter.process_group(0);
+    }
+    Ok(Pid::from_child(&starter.arg("--").args(command).spawn().map_err(cannot)?))
+}
+
+fn has_terminal() -> bool {
+    File::open("/dev/tty").is_ok()
+}
+
+async fn guard(orders: &Path, command: &[OsString]) -> Result<(), Failure> {
+    // With its usual name it works too.
+    std::fs::write("/proc/self/comm", NAME).ok();
+    let mut keyboard = Signals::listen(&FROM_KEYBOARD)?;
+    // `paxosd lock` gets these too, and decides.
+    let _others = (Signals::listen(&PASSED_ON)?, Signals::listen(&STOPS)?);
+    let orders = pipe::OpenOptions::new().open_receiver(orders);
+    let orders =
+        orders.map_err(|error| Failure::io("reach the process that holds the lock", &error))?;
+    let mut orders = BufReader::new(orders).lines();
+    let mut kill_at =
+        match orders.next_line().await.ok().flatten().as_deref().and_then(Order::parse) {
+            Some(Order::KillAt(at)) if uptime() < at => at,
+            Some(_) | None => {
+                return Err(Failure::new(Exit::Error, "the lock has expired already"));
+            }
+        };
+    let mut guard = Guard::start(command)?;
+    loop {
+        let is_late = uptime() >= kill_at;
+        if is_late {
+            guard.signal(Signal::KILL);
+        }
+        if let Some(code) = guard.outcome() {
+            return ended_with(code);
+        }
+        let pause = if is_late || guard.empty_searches > 0 { LOOK_SOON } else { LOOK_EVERY };
+        tokio::select! {
+            line = orders.next_line(), if !is_late => {
+                match line.ok().flatten().as_deref().and_then(Order::parse) {
+                    Some(Order::Signal(signal)) => guard.pass_on(signal, &mut keyboard).await,
+                    Some(Order::KillAt(at)) => kill_at = at,
+                    // Nobody renews the lease any more.
+                    None => kill_at = Duration::ZERO,
+                }
+            }
+            () = guard.descendants.changed() => {}
+            () = sleep(pause) => {}
+        }
+    }
+}
+
+impl Guard {
+    fn start(command: &[OsString]) -> Result<Self, Failure> {
+        Ok(Self {
+            descendants: Descendants::adopt()?,
+            command: start_under(command, |_| {})?,
+            has_terminal: has_terminal(),
+            code: None,
+            leftover: None,
+            empty_searches: 0,
+        })
+    }
+
+    /// Passes on a signal that `paxosd lock` got. `keyboard` are those that this process got.
+    async fn pass_on(&self, signal: Signal, keyboard: &mut Signals) {
+        // If the guard got it too, it went to the whole group, as with Ctrl-C. Many programs take a
+        // second one as the order to end without cleaning up.
+        if self.has_terminal && FROM_KEYBOARD.contains(&signal) {
+            let same = async { while keyboard.next().await != signal {} };
+            let is_for_group = timeout(KEYBOARD_DELAY, same).await.is_ok();
+            if is_for_group && self.descendants.shares_group(self.command) {
+                return;
+            }
+        }
+        self.signal(signal);
+    }
+
+    fn signal(&self, signal: Signal) {
+        if !self.has_terminal {
+            self.descendants.signal(signal, Some(self.command));
+        } else if self.code.is_none() {
+            // It fails only if we may not signal the command.
+            kill_process(self.command, signal).ok();
+        }
+    }
+
+    /// The exit code of the command, if all processes that count have ended.
+    fn outcome(&mut self) -> Option<u8> {
+        let has_children = self.descendants.reap(|id, status| {
+            self.empty_searches = 0;
+            if id == self.command {
+                self.code = self.code.or(Some(code_of(status)));
+            }
+        });
+        let code = self.code?;
+        if self.has_terminal || !has_children {
+            return Some(code);
+        }
+        // The leftover process may have changed its user since, as `sudo` does.
+        self.leftover.take_if(|(id, process)| !process.is_unchanged() || !may_signal(*id));
+        if self.leftover.is_none() {
+            self.leftover = self.descendants.signalable().pop();
+        }
+        // Processes that we may not signal do not hold the lock: nobody could stop them.
+        self.empty_searches = if self.leftover.is_some() { 0 } else { self.empty_searches + 1 };
+        (self.empty_searches >= EMPTY_SEARCHES).then_some(code)
+    }
+}
+
+impl Order {
+    fn parse(line: &str) -> Option<Self> {
+        match line.split_once(' ')? {
+            ("signal", number) => Signal::from_named_raw(number.parse().ok()?).map(Self::Signal),
+            ("kill-at", millis) => Some(Self::KillAt(Duration::from_millis(millis.parse().ok()?))),
+            _ => None,
+        }
+    }
+}
+
+impl fmt::Display for Order {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Signal(signal) => write!(f, "signal {}", signal.as_raw()),
+            Self::KillAt(at) => write!(f, "kill-at {}", at.as_millis()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_order_is_read_as_it_was_written() {
+        let signals = PASSED_ON.map(Order::Signal);
+        for order in signals.into_iter().chain([Order::KillAt(Duration::from_millis(71_500))]) {
+            assert_eq!(Order::parse(&order.to_string()), Some(order));
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! `paxosd lock`: runs a command while it holds a lock of the cluster.
+//!
+//! The library takes the lock and renews its lease. `command` runs the command below a `guard`,
+//! which finds and stops its `processes`. Both catch `signals`.
+
+mod command;
+mod guard;
+mod processes;
+mod signals;
+
+use std::pin::pin;
+use std::time::Duration;
+
+use paxosd_client::internal::uptime;
+use paxosd_client::{ErrorKind, Lease, Lock, Notice};
+use paxosd_config::Env;
+use rustix::process::Signal;
+use rustix::system::uname;
+
+use self::command::Command;
+pub(crate) use self::guard::under;
+use self::signals::{PASSED_ON, Signals};
+use crate::args::LockArgs;
+use crate::connect::connect;
+use crate::output;
+use crate::output::exit::{Exit, Failure};
+
+/// Names the key of the lock to the command.
+const PAXOSD_LOCK_KEY: &str = "PAXOSD_LOCK_KEY";
+
+/// Names the revision that created the key. Whoever gets the lock later has a higher one.
+const PAXOSD_LOCK_REVISION: &str = "PAXOSD_LOCK_REVISION";
+
+/// How long a command may take to end when the lock is gone already. The next one may be running.
+const GRACE: Duration = Duration::from_secs(1);
+
+/// Runs the command that `args` name while it holds the lock.
+pub(crate) async fn lock(args: LockArgs, env: &Env) -> Result<(), Failure> {
+    let mut signals = Signals::listen(&PASSED_ON)?;
+    let client = connect(&args.gateways, env).await?.on_notice(|notice| {
+        if let Notice::WaitingFor(before) = notice {
+            let holder = before.text().filter(|name| !name.is_empty());
+            output::complain(&format!("waiting for {}", holder.unwrap_or("another process")));
+        }
+    });
+    let request = client
+        .lock(&args.name)
+        .holder(format!("{}:{}", uname().nodename().to_string_lossy(), std::process::id()))
+        .ttl(Duration::from_secs(args.ttl))
+        .wait(args.wait.map_or(Duration::MAX, Duration::from_secs));
+    let lease = request.grant().await?;
+    let turn = tokio::select! {
+        turn = request.acquire(&lease) => turn.map_err(Failure::from),
+        signal = signals.next() => Err(ended_by(signal)),
+    };
+    let outcome = match turn {
+        Ok(lock) => run(&args, &lock, &lease, &mut signals).await,
+        Err(failure) => Err(failure),
+    };
+    if let Err(error) = lease.end().await {
+        output::complain(&format!("{error}\n  the lock is free in about {} seconds", args.ttl));
+    }
+    outcome
+}
+
+/// Runs the command, and ends it if the lock may be lost.
+async fn run(
+    args: &LockArgs,
+    lock: &Lock,
+    lease: &Lease,
+    signals: &mut Signals,
+) -> Result<(), Failure> {
+    let variables = [
+        (PAXOSD_LOCK_KEY, lock.key().to_owned()),
+        (PAXOSD_LOCK_REVISION, lock.fencing_token().to_string()),
+    ];
+    let mut command = Command::start(&args.command, variables, lease.expires())?;
+    let mut removed = pin!(lock.until_removed());
+    let (why, is_gone) = loop {
+        tokio::select! {
+            code = command.end() => match code {
+                // This process was stopped, so the guard had to kill the command.
+                1.. if lease.time_left().is_zero() => break ("its lease expired".to_owned(), true),
+                code => return ended_with(code),
+            },
+            signal = signals.next() => command.signal(signal),
+            why = &mut removed => break (why.to_string(), true),
+            renewed = lease.confirm() => match renewed {
+                Ok(()) => command.kill_at(lease.expires()),
+                Err(why) => break (why.to_string(), why.kind() == ErrorKind::LockLost),
+            },
+        }
+    };
+    let (grace, state) =
+        if is_gone { (lease.time_left().min(GRACE), "is") } else { (lease.time_left(), "may be") };
+    // First, because printing can block.
+    let stopped = command.stop(grace);
+    output::complain(&format!("the lock {} {state} lost: {why}; the command must stop", args.name));
+    stopped.await;
+    Err(Failure::new(Exit::Error, "the command was stopped"))
+}
+
+/// A signal came while nothing was started yet.
+fn ended_by(signal: Signal) -> Failure {
+    let code = 128 + u8::try_from(signal.as_raw()).unwrap_or_default();
+    Failure::new(Exit::Command(code), "")
+}
+
+/// Ends this process with the exit code of the command.
+fn ended_with(code: u8) -> Result<(), Failure> {
+    if code == 0 { Ok(()) } else { Err(Failure::new(Exit::Command(code), "")) }
+}

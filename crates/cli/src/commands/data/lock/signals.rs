@@ -1,0 +1,53 @@
+//! Catches the signals that would end `paxosd lock` or its guard.
+
+use rustix::process::Signal;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::mpsc;
+
+use crate::output::exit::Failure;
+
+/// The signals that are passed on to the command.
+pub(super) const PASSED_ON: [Signal; 6] =
+    [Signal::TERM, Signal::INT, Signal::HUP, Signal::QUIT, Signal::USR1, Signal::USR2];
+
+/// The signals that this process gets.
+#[derive(Debug)]
+pub(super) struct Signals(mpsc::Receiver<Signal>);
+
+impl Signals {
+    /// From now on, these `kinds` of signals do not end or stop this process.
+    ///
+    /// The command ignores the signals that this process ignores. So `nohup` works as usual.
+    pub(super) fn listen(kinds: &[Signal]) -> Result<Self, Failure> {
+        let (to, signals) = mpsc::channel(kinds.len());
+        let ignored = ignored();
+        for kind in kinds.iter().copied().filter(|it| ignored >> (it.as_raw() - 1) & 1 == 0) {
+            let mut arrivals = signal(SignalKind::from_raw(kind.as_raw()))
+                .map_err(|error| Failure::io("listen for signals", &error))?;
+            let to = to.clone();
+            tokio::spawn(async move {
+                while arrivals.recv().await.is_some() {
+                    if to.send(kind).await.is_err() {
+                        return;
+                    }
+                }
+            });
+        }
+        Ok(Self(signals))
+    }
+
+    /// The next one.
+    pub(super) async fn next(&mut self) -> Signal {
+        match self.0.recv().await {
+            Some(signal) => signal,
+            None => std::future::pending().await,
+        }
+    }
+}
+
+/// The signals that this process ignores, a bit for each.
+fn ignored() -> u64 {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0)
+}

@@ -1,0 +1,163 @@
+//! `paxosd read`: prints values in order, one per line.
+//!
+//! A single page is one request. `pages` reads everything that needs more than one.
+
+mod pages;
+
+use paxosd_client::ValuesPage;
+use paxosd_config::Env;
+use paxosd_core::types::Role;
+
+use crate::args::{Format, ReadArgs};
+use crate::connect::client::hints::of_read;
+use crate::connect::find_gateways;
+use crate::output;
+use crate::output::exit::{Exit, Failure};
+
+/// How many values are printed by default. One request asks for no more than this.
+const VALUES_DEFAULT: u64 = 1000;
+
+/// Reads the values and prints them.
+pub(crate) async fn read(args: ReadArgs, env: &Env) -> Result<(), Failure> {
+    if args.limit == Some(0) && !args.follow {
+        return Err(Failure::new(Exit::Usage, "--limit 0 prints nothing")
+            .hint("add --follow to print new values only"));
+    }
+    let nodes = find_gateways(&args.gateways, &[Role::Client, Role::Learner], env).await?;
+    let client = nodes.client(&args.gateways, env)?.with_stale_reads(args.stale);
+    let is_long = args.limit.is_some_and(|limit| limit > VALUES_DEFAULT);
+    if args.all || args.follow || (is_long && args.gateways.output == Format::Text) {
+        return pages::print(&client, &args).await;
+    }
+    let page = client.read(args.from, args.limit).await.map_err(of_read);
+    if args.gateways.output == Format::Json {
+        return output::json(page);
+    }
+    let page = page?;
+    if args.limit.is_some_and(|limit| is_cut_short(&page, args.from, limit)) {
+        // A node limits the bytes of one answer.
+        return pages::print(&client, &args).await;
+    }
+    output::bytes(lines(&page, args.numbered)?.as_bytes())?;
+    // A script sees that there is no line; a person may think that something is broken.
+    if page.values.is_empty() && output::width().is_some() {
+        output::complain(&why_empty(&page));
+    }
+    if let (None, Some(left_out)) = (args.limit, left_out(&page, args.from)) {
+        output::complain(&left_out);
+    }
+    Ok(())
+}
+
+/// A note that the `count` oldest values were not printed; `None` if there are none.
+fn older_left_out(count: u64) -> Option<String> {
+    // Only a restore that skips indices makes so high a number.
+    if count >= 1 << 40 {
+        return Some("older values are not shown; use --all to print all values".to_owned());
+    }
+    let values = if count == 1 { "value is" } else { "values are" };
+    (count > 0).then(|| format!("{count} older {values} not shown; use --all to print all values"))
+}
+
+/// Whether the node sent fewer values than the `limit`, although there are more.
+fn is_cut_short(page: &ValuesPage, from: Option<u64>, limit: u64) -> bool {
+    let (first, next) = (page.first_index, page.next_index());
+    let has_more = next <= page.delivered_index;
+    let is_short = next - first < limit;
+    is_short && (has_more || (from.is_none() && first > 1))
+}
+
+/// What to say about a page without values.
+fn why_empty(page: &ValuesPage) -> String {
+    match page.delivered_index {
+        0 => "the list is empty; `paxosd send VALUE` writes a value".to_owned(),
+        newest => format!("the newest value has index {newest}"),
+    }
+}
+
+/// A note about the values that were not printed; `None` if there are none.
+fn left_out(page: &ValuesPage, from: Option<u64>) -> Option<String> {
+    let (first, next) = (page.first_index, page.next_index());
+    if from.is_none() {
+        return older_left_out(first.saturating_sub(1));
+    }
+    let newest = Some(page.delivered_index).filter(|newest| next <= *newest)?;
+    Some(format!(
+        "values {next} to {newest} are not shown; use --from {next} to go on, or --all to \
+             print them too"
+    ))
+}
+
+/// The values, one per line; with the index in front if `numbered`.
+fn lines(page: &ValuesPage, numbered: bool) -> Result<String, Failure> {
+    let first = page.first_index;
+    if first == 0 && numbered && !page.values.is_empty() {
+        return Err(Failure::new(Exit::Error, "the answer has no index"));
+    }
+    let mut lines = String::new();
+    for (index, value) in (first..).zip(&page.values) {
+        if numbered {
+            lines.push_str(&index.to_string());
+            lines.push('\t');
+        }
+        lines.push_str(&output::json_line(value.get()));
+        lines.push('\n');
+    }
+    Ok(lines)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_value_stands_on_one_line_as_it_was_sent() {
+        let lines = |body: &[u8], numbered| lines(&parse(body), numbered);
+        let body = b"{\"values\":[\"a\\nb\",1.10,{\"k\":\n[]}],\"first_index\":9}";
+        assert_eq!(lines(body, false).unwrap(), "\"a\\nb\"\n1.10\n{\"k\": []}\n");
+        assert_eq!(lines(body, true).unwrap(), "9\t\"a\\nb\"\n10\t1.10\n11\t{\"k\": []}\n");
+        assert_eq!(lines(b"{\"values\":[]}", true).unwrap(), "");
+        assert_eq!(lines(b"{\"values\":[1]}", true).unwrap_err().exit, Exit::Error);
+        assert!(serde_json::from_str::<ValuesPage>("[]").is_err());
+    }
+
+    #[test]
+    fn what_is_left_out_is_counted() {
+        let page = |first: u64, newest: u64| {
+            format!(r#"{{"values":[1,2],"first_index":{first},"delivered_index":{newest}}}"#)
+        };
+        let left_out = |from, first, newest| left_out(&parse(page(first, newest).as_bytes()), from);
+        assert_eq!(left_out(None, 1, 2), None);
+        assert!(left_out(None, 2, 3).unwrap().starts_with("1 older value is not shown"));
+        assert!(left_out(None, 8, 9).unwrap().starts_with("7 older values are not shown"));
+        assert_eq!(left_out(Some(8), 8, 9), None);
+        assert!(left_out(Some(3), 3, 9).unwrap().starts_with("values 5 to 9 are not shown"));
+    }
+
+    #[test]
+    fn a_page_without_values_says_why() {
+        let why = |body: &str| why_empty(&parse(body.as_bytes()));
+        let empty = r#"{"values":[],"first_index":1,"delivered_index":0}"#;
+        assert!(why(empty).starts_with("the list is empty"));
+        let past_the_end = r#"{"values":[],"first_index":9,"delivered_index":7}"#;
+        assert_eq!(why(past_the_end), "the newest value has index 7");
+    }
+
+    #[test]
+    fn a_page_that_a_node_cut_short_is_known() {
+        let is_cut_short = |first: u64, newest: u64, from, limit| {
+            let body =
+                format!(r#"{{"values":[1,2],"first_index":{first},"delivered_index":{newest}}}"#);
+            is_cut_short(&parse(body.as_bytes()), from, limit)
+        };
+        assert!(!is_cut_short(8, 9, None, 2), "all that was asked for");
+        assert!(!is_cut_short(1, 2, None, 5), "all there is");
+        assert!(!is_cut_short(8, 9, Some(8), 5), "all there is from there on");
+        assert!(is_cut_short(8, 9, None, 5), "older ones are missing");
+        assert!(is_cut_short(5, 9, Some(5), 5), "newer ones are missing");
+    }
+
+    fn parse(body: &[u8]) -> ValuesPage {
+        serde_json::from_slice(body).unwrap()
+    }
+}

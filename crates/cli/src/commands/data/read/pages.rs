@@ -1,0 +1,52 @@
+//! `paxosd read --all` and `--follow`: prints page after page.
+
+use paxosd_client::Client;
+
+use super::{VALUES_DEFAULT, lines, older_left_out};
+use crate::args::{Format, ReadArgs};
+use crate::connect::client::hints::of_read;
+use crate::output;
+use crate::output::exit::Failure;
+use crate::output::pages::{on_one_line, tell};
+
+/// Prints what the command line asks for.
+pub(super) async fn print(client: &Client, args: &ReadArgs) -> Result<(), Failure> {
+    let mut values = client.on_notice(tell).values(args.from.unwrap_or(1));
+    if args.follow {
+        values = values.follow();
+    }
+    let mut has_begun = args.from.is_none() && !args.all;
+    if has_begun {
+        values.skip_to_last(args.limit.unwrap_or(VALUES_DEFAULT)).await.map_err(of_read)?;
+        if let (None, Some(left_out)) = (args.limit, older_left_out(values.next_index() - 1)) {
+            output::complain(&left_out);
+        }
+    } else if let Some(limit) = args.limit {
+        values = values.limit(limit);
+    }
+    loop {
+        let next = values.next_index();
+        let page = match values.next_page().await {
+            Ok(Some(page)) => page,
+            Ok(None) => return Ok(()),
+            Err(error) if has_begun && error.is_temporary() => {
+                return Err(of_read(error).also_hint(&format!("go on with --from {next}")));
+            }
+            Err(error) => {
+                let next = values.next_index();
+                let gap = values.skip_gap(&error).filter(|_| args.from != Some(next));
+                let last = gap.ok_or_else(|| of_read(error))?.end - 1;
+                output::complain(&format!("there are no values from {next} to {last}"));
+                continue;
+            }
+        };
+        has_begun = true;
+        let is_read = match args.gateways.output {
+            Format::Text => output::bytes_if_read(lines(&page, args.numbered)?.as_bytes())?,
+            Format::Json => output::data_if_read(&on_one_line(page.json()))?,
+        };
+        if !is_read {
+            return Ok(());
+        }
+    }
+}

@@ -1,0 +1,259 @@
+//! `paxosd send --lines`: writes each line of a file as a value, with many values in one request.
+
+use std::fs::File;
+use std::io::{self, BufRead, BufReader};
+
+use paxosd_client::{AppendedAll, Client};
+use serde_json::value::RawValue;
+
+use super::{as_json, explain, fate, is_in_doubt};
+use crate::args::Format;
+use crate::input::Lines;
+use crate::output;
+use crate::output::exit::{Exit, Failure};
+
+/// The most values in one request. How a file is split depends only on its lines: if they are sent
+/// again under the same key, the requests are the same.
+const VALUES_MAX: usize = 1000;
+
+/// The most bytes of values in one request, unless a single value is longer.
+const BYTES_MAX: usize = 256 << 10;
+
+/// Lines of one request: all of them are written, or none.
+struct Batch {
+    first_line: u64,
+    last_line: u64,
+    values: Vec<Box<RawValue>>,
+}
+
+/// Splits an input into batches.
+pub(super) struct Batches {
+    lines: Lines,
+    is_json: bool,
+    /// Lines before this one are skipped.
+    from_line: u64,
+    /// A line that was read, but did not fit into the last batch.
+    ahead: Option<(u64, Box<RawValue>)>,
+}
+
+/// What was written so far.
+#[derive(Debug)]
+struct Tally {
+    values: usize,
+    from_line: u64,
+    /// Where to continue after an error.
+    next_line: u64,
+    first_index: Option<u64>,
+    last_index: Option<u64>,
+}
+
+/// Writes the lines of a file, and prints how many there are and their indices.
+pub(super) async fn send_lines(
+    client: &Client,
+    key: &str,
+    mut batches: Batches,
+    format: Format,
+) -> Result<(), Failure> {
+    let mut tally = Tally::new(batches.from_line);
+    while let Some(batch) = batches.next().map_err(|failure| tally.explain(failure, key))? {
+        let Batch { first_line, last_line, values } = &batch;
+        let reply = client.append_all_once(&format!("{key}/{first_line}"), values).await;
+        let reply = reply.map_err(explain).map_err(|failure| {
+            let what = match last_line - first_line {
+                0 => format!("line {first_line} was"),
+                _ => format!("lines {first_line} to {last_line} were"),
+            };
+            let fate = fate(is_in_doubt(failure.exit), &what);
+            tally.explain(failure.about(&fate), key)
+        });
+        if let Ok(reply) = &reply {
+            tally.add(&batch, reply);
+        }
+        match format {
+            Format::Json => output::json(reply)?,
+            Format::Text => drop(reply?),
+        }
+    }
+    match format {
+        Format::Json => Ok(()),
+        Format::Text => output::line(&tally.confirmation()),
+    }
+}
+
+/// Opens the file `name`, or standard input, to send its lines from `from_line` on.
+pub(super) fn open(name: &str, is_json: bool, from_line: u64) -> Result<Batches, Failure> {
+    let input: Box<dyn BufRead> = if name == "-" {
+        Box::new(BufReader::new(io::stdin()))
+    } else {
+        let file = File::open(name).map_err(|error| {
+            Failure::io(format_args!("open {name}"), &error)
+                .hint("with --lines, VALUE names a file; `-` is standard input")
+        })?;
+        Box::new(BufReader::new(file))
+    };
+    Ok(Batches::new(input, is_json, from_line))
+}
+
+impl Batches {
+    fn new(input: Box<dyn BufRead>, is_json: bool, from_line: u64) -> Self {
+        Self { lines: Lines::new(input), is_json, from_line, ahead: None }
+    }
+
+    fn next(&mut self) -> Result<Option<Batch>, Failure> {
+        let (mut first_line, mut last_line, mut bytes) = (0, 0, 0);
+        let mut values = Vec::new();
+        while let Some((line, value)) = self.value()? {
+            let is_full = values.len() == VALUES_MAX || bytes + value.get().len() > BYTES_MAX;
+            if is_full && !values.is_empty() {
+                self.ahead = Some((line, value));
+                break;
+            }
+            if values.is_empty() {
+                first_line = line;
+            }
+            last_line = line;
+            bytes += value.get().len();
+            values.push(value);
+        }
+        Ok((!values.is_empty()).then_some(Batch { first_line, last_line, values }))
+    }
+
+    /// The next line that is not empty, and its number, from 1 on.
+    fn value(&mut self) -> Result<Option<(u64, Box<RawValue>)>, Failure> {
+        if let Some(ahead) = self.ahead.take() {
+            return Ok(Some(ahead));
+        }
+        while let Some(text) = self.lines.text()? {
+            let line = self.lines.number();
+            let is_empty = if self.is_json { text.trim().is_empty() } else { text.is_empty() };
+            if !is_empty && line >= self.from_line {
+                let value = as_json(text, self.is_json).map_err(|mut failure| {
+                    failure.message = format!("line {line}: {}", failure.message);
+                    failure.hint(
+                        "with --json each line is a JSON value of its own; leave it out to send \
+                         lines as strings",
+                    )
+                })?;
+                return Ok(Some((line, value)));
+            }
+        }
+        Ok(None)
+    }
+}
+
+impl Tally {
+    const fn new(from_line: u64) -> Self {
+        Self { values: 0, from_line, next_line: from_line, first_index: None, last_index: None }
+    }
+
+    fn add(&mut self, batch: &Batch, sent: &AppendedAll) {
+        self.values += batch.values.len();
+        self.next_line = batch.last_line + 1;
+        self.first_index = self.first_index.or(Some(sent.first_index));
+        self.last_index = Some(sent.last_index);
+    }
+
+    fn confirmation(&self) -> String {
+        let values = if self.values == 1 { "value" } else { "values" };
+        let range = match self.first_index.zip(self.last_index) {
+            None => String::new(),
+            Some((first, last)) if first == last => format!(", index {first}"),
+            Some((first, last)) => format!(", index {first} to {last}"),
+        };
+        format!("ok: {} {values}{range}", self.values)
+    }
+
+    /// Adds to `failure` what was written already, and how to continue.
+    fn explain(&self, mut failure: Failure, key: &str) -> Failure {
+        if self.values > 0 {
+            let (first, last) = (self.from_line, self.next_line - 1);
+            failure.message = format!("{}\n  lines {first} to {last} are written", failure.message);
+        }
+        if self.values == 0 && failure.exit != Exit::Unknown {
+            return failure;
+        }
+        // Idempotency keys expire, so the beginning of a long file is not sent again.
+        failure.also_hint(&format!(
+            "continue with --from-line {} --key {key}\n    No line is then written twice.",
+            self.next_line
+        ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn batches(text: &str, is_json: bool) -> Result<Vec<(u64, u64, Vec<String>)>, Failure> {
+        batches_of(text.as_bytes(), is_json)
+    }
+
+    fn batches_of(bytes: &[u8], is_json: bool) -> Result<Vec<(u64, u64, Vec<String>)>, Failure> {
+        let mut batches = Batches::new(Box::new(io::Cursor::new(bytes.to_vec())), is_json, 1);
+        let mut all = Vec::new();
+        while let Some(Batch { first_line, last_line, values }) = batches.next()? {
+            let values = values.iter().map(|value| value.get().to_owned()).collect();
+            all.push((first_line, last_line, values));
+        }
+        Ok(all)
+    }
+
+    #[test]
+    fn lines_are_values_and_empty_ones_none() {
+        let all = batches("one\n\n\"two\"\r\nthree", false).unwrap();
+        let values = [r#""one""#, r#""\"two\"""#, r#""three""#].map(str::to_owned);
+        assert_eq!(all, [(1, 4, values.to_vec())]);
+        assert_eq!(batches("7\n \r\n[1, 2]\n", true).unwrap()[0].2, ["7", "[1, 2]"]);
+        assert_eq!(batches(" \n", false).unwrap()[0].2, ["\" \""]);
+        assert_eq!(batches("\n\n", false).unwrap(), []);
+    }
+
+    #[test]
+    fn a_request_has_so_many_values_and_so_many_bytes() {
+        let many = "x\n".repeat(2 * VALUES_MAX + 1);
+        let ends: Vec<_> = batches(&many, false).unwrap().iter().map(|it| (it.0, it.1)).collect();
+        assert_eq!(ends, [(1, 1000), (1001, 2000), (2001, 2001)]);
+        let long = format!("a\n{}\nb\n", "y".repeat(BYTES_MAX));
+        let ends: Vec<_> = batches(&long, false).unwrap().iter().map(|it| (it.0, it.1)).collect();
+        assert_eq!(ends, [(1, 1), (2, 2), (3, 3)]);
+    }
+
+    #[test]
+    fn a_line_that_is_no_value_is_named() {
+        let failure = batches("1\n{\"a\":\n", true).unwrap_err();
+        assert!(failure.message.starts_with("line 2: the value is not JSON"), "{failure}");
+        let failure = batches("a\rb\r", false).unwrap_err();
+        assert!(failure.message.ends_with("end with a carriage return alone"), "{failure}");
+        assert_eq!(batches("a\rb\n", false).unwrap()[0].2, [r#""a\rb""#]);
+        let failure = batches_of(b"ok\nn\xFF\n", false).unwrap_err();
+        assert_eq!(failure.message, "line 2: it is not UTF-8 at byte 1");
+    }
+
+    #[test]
+    fn a_file_that_windows_saved_has_the_same_values() {
+        // Letters of which one byte is that of a line's end.
+        let text = "größe\r\n\r\nĊ਀ਊ🙂\r\nlast";
+        let expected = batches("größe\n\nĊ਀ਊ🙂\nlast", false).unwrap();
+        assert_eq!(expected[0].2.len(), 3);
+        let marked = format!("\u{FEFF}{text}");
+        let utf16 = |bytes: fn(u16) -> [u8; 2]| -> Vec<u8> {
+            marked.encode_utf16().flat_map(bytes).collect()
+        };
+        for bytes in [marked.clone().into(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
+            assert_eq!(batches_of(&bytes, false).unwrap(), expected);
+        }
+        // A mark further on is a letter of its value.
+        assert_eq!(batches("a\n\u{FEFF}b", false).unwrap()[0].2[1], "\"\u{FEFF}b\"");
+    }
+
+    #[test]
+    fn utf16_that_is_broken_or_has_no_mark_is_named() {
+        for (bytes, message) in [
+            (&b"\xFF\xFEa\0\n\0b\0\0\xD8"[..], "line 2: it is not UTF-16 at byte 2"),
+            (b"a\0b\0\n\0", "line 1: it looks like UTF-16, but has no byte order mark"),
+            (b"\0a\0b\0\n", "line 1: it looks like UTF-16, but has no byte order mark"),
+        ] {
+            assert_eq!(batches_of(bytes, false).unwrap_err().message, message);
+        }
+    }
+}

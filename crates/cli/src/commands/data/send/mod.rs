@@ -1,0 +1,131 @@
+//! `paxosd send`: writes one value, or each line of a file, exactly once.
+
+mod lines;
+
+use std::io::{self, Read};
+
+use paxosd_client::{Appended, Error, ErrorKind};
+use paxosd_config::Env;
+use paxosd_core::types::Role;
+use serde_json::value::RawValue;
+use uuid::Uuid;
+
+use crate::args::SendArgs;
+use crate::connect::client::hints;
+use crate::connect::find_gateways;
+use crate::input::{INPUT_BYTES_MAX, as_text};
+use crate::output;
+use crate::output::exit::{Exit, Failure};
+
+/// Writes the value, or each line of a file, and prints its index.
+pub(crate) async fn send(args: SendArgs, env: &Env) -> Result<(), Failure> {
+    let nodes = find_gateways(&args.gateways, &[Role::Client, Role::Proposer], env).await?;
+    let client = nodes.client(&args.gateways, env)?;
+    let key = args.key.unwrap_or_else(|| Uuid::new_v4().to_string());
+    let output = args.gateways.output;
+    if args.lines {
+        let batches = lines::open(&args.value, args.json, args.from_line)?;
+        return lines::send_lines(&client, &key, batches, output).await;
+    }
+    let text = if args.value == "-" { standard_input()? } else { args.value };
+    let value = as_json(text, args.json)?;
+    let reply = client.append_once(&key, &value).await.map_err(explain);
+    let reply = reply.map_err(|failure| {
+        let is_in_doubt = is_in_doubt(failure.exit);
+        let failure = failure.about(&fate(is_in_doubt, "the value was"));
+        if !is_in_doubt {
+            return failure;
+        }
+        let hint =
+            format!("send it again with --key {key}\n    With this key it is written only once.");
+        failure.first_hint(hint)
+    });
+    output::answer(output, reply, confirmation)
+}
+
+fn explain(error: Error) -> Failure {
+    if error.kind() == ErrorKind::InvalidInput {
+        return Failure::new(Exit::Usage, format!("--key {error}"))
+            .hint("use letters, digits and dashes");
+    }
+    Failure::from(error).offering(&[hints::KEY, hints::TIMEOUT])
+}
+
+/// Whether the value may have been written although the command failed.
+fn is_in_doubt(exit: Exit) -> bool {
+    match exit {
+        // A redirection by a proxy ends so, and says nothing about the value.
+        Exit::Unknown | Exit::Error => true,
+        Exit::Done | Exit::Usage | Exit::Unavailable | Exit::Refused | Exit::Command(_) => false,
+    }
+}
+
+/// What is known about a write that failed; `what` is, for example, "the value was".
+fn fate(is_in_doubt: bool, what: &str) -> String {
+    if is_in_doubt {
+        format!("it is not known whether {what} written")
+    } else {
+        format!("{what} not written")
+    }
+}
+
+fn confirmation(sent: Appended) -> String {
+    let slot = sent.slot.map(|slot| format!(", slot {slot}")).unwrap_or_default();
+    let request = sent.request_id.map(|id| format!(", request {id}")).unwrap_or_default();
+    format!("ok: index {}{slot}{request}", sent.index)
+}
+
+/// `text` as JSON: itself, or a string that contains it.
+fn as_json(text: String, is_json: bool) -> Result<Box<RawValue>, Failure> {
+    if is_json {
+        return RawValue::from_string(text).map_err(|error| {
+            Failure::new(Exit::Usage, format!("the value is not JSON: {error}"))
+                .hint("leave out --json to write it as a string")
+        });
+    }
+    serde_json::value::to_raw_value(&text)
+        .map_err(|error| Failure::new(Exit::Error, format!("cannot encode the value: {error}")))
+}
+
+fn standard_input() -> Result<String, Failure> {
+    let mut bytes = Vec::new();
+    io::stdin()
+        .lock()
+        .take(INPUT_BYTES_MAX + 1)
+        .read_to_end(&mut bytes)
+        .map_err(|error| Failure::io("read standard input", &error))?;
+    as_text("standard input", bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_value_is_quoted_whole_and_json_is_left_as_it_is() {
+        for (text, is_json, json) in [
+            ("it's \"so\" \\ big", false, r#""it's \"so\" \\ big""#),
+            ("größer ✓\n", false, "\"größer ✓\\n\""),
+            ("", false, "\"\""),
+            ("7", false, "\"7\""),
+            ("1.10", true, "1.10"),
+            ("{\"a\": [1, 2]}", true, "{\"a\": [1, 2]}"),
+        ] {
+            assert_eq!(as_json(text.to_owned(), is_json).unwrap().get(), json);
+        }
+        let failure = as_json("{\"a\":".to_owned(), true).unwrap_err();
+        assert_eq!(failure.exit, Exit::Usage);
+        assert!(failure.message.contains("line 1 column 5"), "{failure}");
+    }
+
+    #[test]
+    fn a_confirmation_says_what_the_answer_says() {
+        let body =
+            br#"{"status":"value sent","proposer_id":1,"request_id":"7-3","slot":12,"index":17}"#;
+        assert_eq!(
+            confirmation(serde_json::from_slice(body).unwrap()),
+            "ok: index 17, slot 12, request 7-3"
+        );
+        assert_eq!(confirmation(serde_json::from_str(r#"{"index":2}"#).unwrap()), "ok: index 2");
+    }
+}

@@ -1,0 +1,107 @@
+//! `paxosd txn`: applies a transaction that is given as JSON, and prints its results.
+
+use std::fmt::Write as _;
+
+use paxosd_client::internal::{Action, TxnBody};
+use paxosd_client::{Error, OpResult, Txn, TxnResult};
+use paxosd_config::Env;
+use serde_json::Value;
+
+use crate::args::TxnArgs;
+use crate::connect::client::hints::{KEY, TIMEOUT};
+use crate::connect::connect;
+use crate::input::{self, standard_input};
+use crate::output::exit::{Exit, Failure};
+use crate::output::{self, shown};
+
+pub(crate) async fn txn(args: TxnArgs, env: &Env) -> Result<(), Failure> {
+    let body = read(args.transaction)?;
+    let (client, txn) = (connect(&args.gateways, env).await?, Txn::from(body.clone()));
+    let done = match &args.key {
+        Some(key) => client.txn_once(key, &txn).await,
+        None => client.txn(&txn).await,
+    };
+    let has_failed = done.as_ref().is_ok_and(|it| !it.succeeded);
+    let done = done.map_err(explain);
+    output::answer(args.gateways.output, done, |result| describe(&body, &result))?;
+    if has_failed {
+        return Err(Failure::new(Exit::Refused, "a condition does not hold, so only `else` ran"));
+    }
+    Ok(())
+}
+
+fn read(given: String) -> Result<TxnBody, Failure> {
+    let text = if given == "-" {
+        input::as_text("standard input", standard_input()?.into())?
+    } else {
+        given
+    };
+    let text = text.trim_start_matches('\u{feff}').trim();
+    let wrong = |why: String| {
+        Failure::new(Exit::Usage, format!("this is no transaction: {why}"))
+            .hint("`paxosd help txn` has an example; for a file, write `paxosd txn - < FILE`")
+    };
+    // serde would also take an array, field by field.
+    if !text.starts_with('{') {
+        return Err(wrong("it must be a JSON object".to_owned()));
+    }
+    let body = serde_json::from_str(text).map_err(|error| wrong(error.to_string()))?;
+    warn_of_nulls(text);
+    Ok(body)
+}
+
+/// A script that has failed to find a revision writes `null`, and loses that condition.
+fn warn_of_nulls(text: &str) {
+    let txn: Value = serde_json::from_str(text).unwrap_or_default();
+    let conditions = txn.get("if").and_then(Value::as_array).into_iter().flatten();
+    for (name, _) in conditions.filter_map(Value::as_object).flatten().filter(|it| it.1.is_null()) {
+        output::complain(&format!(
+            "warning: `{name}` of a condition is null, so it is not checked"
+        ));
+    }
+}
+
+fn explain(error: Error) -> Failure {
+    let hint = error.idempotency_key().map_or_else(
+        || "read the keys before you try again".to_owned(),
+        |key| format!("to repeat it safely, run it again with --key {key:?}"),
+    );
+    let failure = Failure::from(error).offering(&[KEY, TIMEOUT]);
+    if failure.exit != Exit::Unknown {
+        return failure;
+    }
+    failure.about("it is not known whether the transaction was applied").first_hint(hint)
+}
+
+/// A line for the whole, and then the result of each operation, with tabs between its parts.
+fn describe(body: &TxnBody, result: &TxnResult) -> String {
+    let (word, branch) =
+        if result.succeeded { ("ok", &body.then) } else { ("else", &body.or_else) };
+    let mut text = format!("{word}: revision {}", result.revision);
+    if let Some(index) = result.last_index {
+        write!(text, ", last index {index}").ok();
+    }
+    if result.repeated {
+        text.push_str(" (applied before)");
+    }
+    for (action, result) in branch.iter().zip(&result.results) {
+        text.extend(lines(action, result).iter().flat_map(|line| ["\n", line]));
+    }
+    text
+}
+
+fn lines(action: &Action, result: &OpResult) -> Vec<String> {
+    const OMITTED: &str = "(the history no longer has this result)";
+    match action {
+        Action::Put(_) => Vec::new(),
+        Action::Append(_) => Vec::from_iter(result.index.map(|it| format!("append\tindex {it}"))),
+        Action::Delete(_) if result.omitted => vec![format!("delete\t{OMITTED}")],
+        Action::Delete(_) => vec![format!("delete\t{} deleted", result.deleted)],
+        Action::Get(_) if result.omitted => vec![format!("get\t{OMITTED}")],
+        Action::Get(_) if result.keys.is_empty() => vec!["get\t(no key)".to_owned()],
+        Action::Get(_) => {
+            let keys = result.keys.iter();
+            keys.map(|it| format!("get\t{}\t{}", shown(&it.key), shown(&it.value))).collect()
+        }
+    }
+}

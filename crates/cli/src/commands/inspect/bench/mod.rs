@@ -1,0 +1,159 @@
+//! `paxosd bench`: runs a load test and prints the result.
+//!
+//! - `work`: what is asked. `load`: the callers, and when they ask. `tally`: what they saw.
+//! - `disk`: whether the acceptors really sync. `report`: how all that is told.
+
+mod disk;
+mod keys;
+mod load;
+mod report;
+mod tally;
+mod work;
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+
+use indicatif::{ProgressBar, ProgressStyle};
+use paxosd_config::Env;
+use paxosd_core::types::Role;
+use tokio::task::LocalSet;
+use tokio::time::{Instant, interval};
+
+use self::disk::Disks;
+use self::load::{Load, Schedule};
+use self::report::Report;
+use self::tally::Tally;
+use self::work::Requests;
+use crate::args::{Api, BenchArgs, Format, IS_QUICK_BUILD, Work};
+use crate::connect::client::http_client_of;
+use crate::connect::credentials::{bearer, trusted};
+use crate::connect::{Gateways, find_gateways};
+use crate::output;
+use crate::output::exit::{Exit, Failure};
+
+/// How often the progress bar is updated.
+const PROGRESS: Duration = Duration::from_millis(200);
+
+/// Runs the load and prints the result.
+pub(crate) async fn bench(args: BenchArgs, env: &Env) -> Result<(), Failure> {
+    if args.api != Api::List && args.values > 1 {
+        return Err(Failure::new(Exit::Usage, "--values works only with --api list"));
+    }
+    if args.api == Api::List && args.keys.is_some() {
+        let problem = "--keys works only with --api etcd-json or etcd-grpc";
+        return Err(Failure::new(Exit::Usage, problem));
+    }
+    let Gateways { endpoints, config, .. } =
+        find_gateways(&args.gateways, &[Role::Client], env).await?;
+    let requests = Requests::new(&args, bearer(config.as_ref(), env)?);
+    let tls = trusted(config.as_ref(), env)?;
+    if args.api == Api::EtcdGrpc && tls.now().is_some() {
+        let failure = Failure::new(Exit::Usage, "--api etcd-grpc works only without TLS");
+        return Err(failure.hint("use --api etcd-json"));
+    }
+    if IS_QUICK_BUILD {
+        output::complain(
+            "warning: this is the quick build, which is much slower than a release\n  \
+             to measure, run `./run.sh stop && ./run.sh`, and use target/release/paxosd",
+        );
+    }
+    if args.api == Api::List && matches!(args.work, Work::Write | Work::Mixed) {
+        output::complain(
+            "warning: this appends to the real list of the cluster, and the values stay there\n  \
+             --api etcd-json writes keys below paxosd-bench/ instead, which you can delete",
+        );
+    }
+    // Clients that are named by URL say nothing about the acceptors.
+    let disks = match config {
+        None => None,
+        Some(config) => {
+            let client = http_client_of(&config, args.gateways.config.as_deref(), env)?;
+            Some((Disks::before(&client, &config, env).await, client))
+        }
+    };
+    let start = Instant::now();
+    let warmup = if args.requests.is_some() { 0 } else { args.warmup_seconds };
+    let counted_from = start + Duration::from_secs(warmup);
+    let load = Rc::new(Load {
+        endpoints,
+        tls,
+        tally: RefCell::new(Tally::new(counted_from, requests.kinds())),
+        requests,
+        timeout: Duration::from_millis(args.gateways.timeout_ms),
+        schedule: Schedule {
+            start,
+            end: args.requests.is_none().then(|| counted_from + Duration::from_secs(args.seconds)),
+            requests: args.requests,
+            rate: args.rate,
+            dealt: Cell::new(0),
+            is_over: Cell::new(false),
+        },
+    });
+    LocalSet::new().run_until(drive(&load, args.clients)).await;
+    let ended = Instant::now();
+    let acceptors = match disks {
+        Some((disks, client)) => disks.since(&client).await,
+        None => Vec::new(),
+    };
+    let load = Rc::into_inner(load).expect("every caller has ended");
+    let (seen, counted) = load.tally.into_inner().close(ended);
+    tell(&args, &Report::new(&args, seen, counted, acceptors), env)
+}
+
+/// Runs the callers to the end, or until Ctrl-C; then the results so far count.
+async fn drive(load: &Rc<Load>, callers: u32) {
+    let bar = progress_bar(&load.schedule);
+    let mut looks = interval(PROGRESS);
+    let running = load::run(load, callers);
+    tokio::pin!(running);
+    loop {
+        tokio::select! {
+            () = &mut running => break,
+            _ = tokio::signal::ctrl_c() => load.schedule.is_over.set(true),
+            _ = looks.tick() => show(&bar, load),
+        }
+    }
+    bar.finish_and_clear();
+}
+
+/// On standard error, and only where that is a terminal.
+fn progress_bar(schedule: &Schedule) -> ProgressBar {
+    let length = match (schedule.requests, schedule.end) {
+        (Some(requests), _) => requests,
+        (None, end) => end.map_or(0, |end| millis(end.duration_since(schedule.start))),
+    };
+    let style = ProgressStyle::with_template("{wide_bar} {percent:>3}%  {msg}");
+    ProgressBar::new(length).with_style(style.expect("the template is right"))
+}
+
+fn show(bar: &ProgressBar, load: &Load) {
+    let position = match load.schedule.requests {
+        Some(_) => load.schedule.dealt.get(),
+        None => millis(load.schedule.start.elapsed()),
+    };
+    bar.set_position(position);
+    bar.set_message(format!("{} requests", load.tally.borrow().granted()));
+}
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+fn tell(args: &BenchArgs, report: &Report, env: &Env) -> Result<(), Failure> {
+    match args.gateways.output {
+        Format::Text => output::line(&report.text(output::takes_colour(env), output::width()))?,
+        Format::Json => {
+            let json = serde_json::to_string(report).map_err(|error| {
+                Failure::new(Exit::Error, format!("cannot encode the report: {error}"))
+            })?;
+            output::line(&json)?;
+        }
+    }
+    if report.granted() == 0 {
+        let message = format!("no request succeeded: {}", report.failures());
+        return Err(Failure::new(Exit::Unavailable, message)
+            .hint("`paxosd status` shows which nodes are down"));
+    }
+    Ok(())
+}

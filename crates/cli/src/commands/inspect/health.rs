@@ -1,0 +1,125 @@
+//! `paxosd health`: tells people and the health checks of containers whether a node is healthy, or
+//! all nodes of a host.
+
+use std::path::Path;
+use std::time::Duration;
+
+use paxosd_config::{Entrance, Env, NodeConfig, variable};
+use paxosd_http::{Address, Tls};
+use paxosd_survey::health_problem;
+
+use crate::args::{HealthArgs, USUAL_FILE};
+use crate::connect::client::{anonymous_client, why};
+use crate::connect::config::{
+    check_ca, config_file, has_file, load_running, own_host, own_machine, shipped_dev, told_urls,
+};
+use crate::connect::credentials::trusted;
+use crate::connect::dev;
+use crate::connect::nodes::{FoundIn, Node, Nodes};
+use crate::endpoint::Endpoint;
+use crate::output;
+use crate::output::exit::{Exit, Failure};
+
+/// How long the node may take to answer. Docker and Kubernetes wait longer for a health check.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Prints `healthy`, or fails. Every failure is an [`Exit::Error`], because Docker knows no other
+/// code.
+pub(crate) async fn health(args: HealthArgs, env: &Env) -> Result<(), Failure> {
+    let as_error = |failure| Failure { exit: Exit::Error, ..failure };
+    let endpoints = endpoints(&args, env).await.map_err(as_error)?;
+    check_ca(&endpoints, env).map_err(as_error)?;
+    for endpoint in &endpoints {
+        let unhealthy = match &endpoint.name {
+            _ if endpoints.len() == 1 => "unhealthy".to_owned(),
+            Some(name) => format!("{name} is unhealthy"),
+            None => format!("{endpoint} is unhealthy"),
+        };
+        if let Some(health_problem) = health_problem_of(endpoint, env).await? {
+            return Err(Failure::new(Exit::Error, format!("{unhealthy}: {health_problem}")));
+        }
+    }
+    output::line("healthy")
+}
+
+/// The nodes to check.
+async fn endpoints(args: &HealthArgs, env: &Env) -> Result<Vec<Endpoint>, Failure> {
+    if let Some(url) = &args.url {
+        return Ok(vec![url.clone()]);
+    }
+    let is_named = args.name.is_some() || args.host.is_some();
+    // The health check of a container is about its own node, whatever else its environment has.
+    let is_own =
+        !is_named && ["PAXOSD_NAME", "NODE_ID"].iter().any(|it| variable(env, it).is_some());
+    let urls = if is_own { None } else { told_urls(&[], args.config.as_deref(), env)? };
+    let Some(urls) = urls else { return own_monitors(args, env) };
+    if !is_named {
+        return Ok(urls);
+    }
+    let nodes = Nodes::find(&urls, None, env).await?;
+    if matches!(nodes.source, FoundIn::File(_)) {
+        return own_monitors(args, env);
+    }
+    if let Some(name) = &args.name {
+        return Ok(nodes.called(name)?.iter().map(|node| node.monitor.clone()).collect());
+    }
+    let host = args.host.as_deref().unwrap_or_default();
+    let is_there = |node: &&Node| node.api.address.host == host;
+    let found: Vec<_> = nodes.all.iter().filter(is_there).map(|it| it.monitor.clone()).collect();
+    if found.is_empty() {
+        return Err(Failure::new(Exit::Error, format!("the cluster has no node at `{host}`"))
+            .hint("`paxosd status` shows all nodes"));
+    }
+    Ok(found)
+}
+
+/// What is wrong with the node at `endpoint`, if anything is.
+async fn health_problem_of(endpoint: &Endpoint, env: &Env) -> Result<Option<String>, Failure> {
+    // Probes need no TLS, and a certificate is rarely valid for the address that they use.
+    let tls = if endpoint.is_https { trusted(None, env)? } else { Tls::default() };
+    let client = anonymous_client(tls);
+    let client = endpoint.cluster.clone().map_or(client.clone(), |it| client.within(it));
+    let reply = client
+        .get(&endpoint.address, &endpoint.path("/health"), TIMEOUT)
+        .await
+        .map_err(|error| Failure::new(Exit::Error, why(endpoint.name.as_deref(), &error)))?;
+    Ok(health_problem(&reply))
+}
+
+/// The monitor ports of the nodes to check. `args` or the environment name them. If no
+/// configuration file is named, they belong to the local cluster that runs here, or else to the
+/// usual file.
+fn own_monitors(args: &HealthArgs, env: &Env) -> Result<Vec<Endpoint>, Failure> {
+    let flag = args.config.as_deref();
+    let running = if has_file(flag, env) { None } else { dev::running_config() };
+    let has_none = running.is_none() && !has_file(flag, env) && !Path::new(USUAL_FILE).exists();
+    let config = match &args.name {
+        // Without a file, a name can only mean the local cluster.
+        Some(_) if has_none => Ok(shipped_dev()?),
+        _ => load_running(&running.unwrap_or_else(|| config_file(flag, env)), env),
+    };
+    let found = config.and_then(|config| {
+        let machine = own_machine(&config, args.name.as_deref(), env);
+        let nodes = match (&args.host, machine) {
+            (Some(host), _) => config.on_host(host, env)?,
+            (None, Some((machine, env))) => config.together(&machine.node_names(), &env)?,
+            (None, None) => vec![config.identify(args.name.as_deref(), env)?],
+        };
+        let endpoint = |node: NodeConfig| {
+            let Entrance { port, prefix } = config.state_entrance(&node);
+            let address = Address::new(own_host(&node, config.listen_address.as_deref()), port);
+            Endpoint { prefix: prefix.to_owned(), name: Some(node.name), ..address.into() }
+        };
+        Ok(nodes.into_iter().map(endpoint).collect())
+    });
+    found.map_err(|errors| {
+        let is_told = |name: &&str| env.get(*name).is_some_and(|value| !value.is_empty());
+        let is_beside_a_node = ["PAXOSD_CONFIG", "PAXOSD_NAME", "NODE_ID"].iter().any(is_told);
+        if is_beside_a_node || args.config.is_some() || args.name.is_some() || args.host.is_some() {
+            return Failure::from(errors);
+        }
+        Failure::new(Exit::Error, "which node? No option and no variable names one")
+            .hint("`paxosd status` shows all nodes")
+            .also_hint("`paxosd health --name acceptor1` checks one of them")
+    })
+}

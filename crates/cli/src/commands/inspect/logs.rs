@@ -1,0 +1,509 @@
+//! `paxosd logs`: prints the newest events of the nodes, and with `--follow` new ones too.
+
+use std::time::Duration;
+
+use http_body_util::{BodyExt, Full};
+use hyper::{Request, StatusCode};
+use paxosd_client::internal::Problem;
+use paxosd_config::Env;
+use paxosd_http::{Body, HttpClient, sse};
+use serde::Deserialize;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use crate::args::LogsArgs;
+use crate::connect::client::{SILENCE_MAX, why};
+use crate::connect::nodes::reports::refusal;
+use crate::connect::nodes::{Node, Nodes};
+use crate::endpoint::Endpoint;
+use crate::output;
+use crate::output::exit::{Exit, Failure, IS_IT_RUNNING};
+
+/// How long a node may take until its answer begins.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long to wait before a node that does not answer is asked again.
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// How long one stream is read before the next one continues it.
+const STREAM_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// How many events may wait to be printed.
+const WAITING_MAX: usize = 256;
+
+/// How many events of each node are asked for without `--limit`.
+const NEWEST: u32 = 10;
+
+/// Lines of the screen that are not for events: the heading, and the prompt that follows.
+const OTHER_LINES: usize = 2;
+
+/// A terminal with this many columns is wide enough for the date and the kind of an event.
+const COLUMNS_FOR_ALL: usize = 120;
+
+/// The heading of the first column.
+const NODE: &str = "NODE";
+
+/// How wide the lines are.
+#[derive(Debug, Clone, Copy)]
+struct Layout {
+    /// The length of the longest name.
+    names: usize,
+    /// The columns of the terminal; `None` for a file or a pipe.
+    columns: Option<usize>,
+}
+
+/// An event as `/view-logs` shows it.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
+#[serde(default)]
+struct Event {
+    seq: u64,
+    at: String,
+    kind: String,
+    ballot: Option<u64>,
+    text: String,
+}
+
+/// One page of `/view-logs`.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct LogsPage {
+    events: Vec<Event>,
+}
+
+/// The events of one node, or why it did not send them.
+type Paged = Result<Vec<Event>, Failure>;
+
+/// A node whose events are shown.
+#[derive(Clone)]
+struct LoggingNode {
+    http: HttpClient,
+    name: String,
+    monitor: Endpoint,
+}
+
+/// The last event that was printed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Mark {
+    seq: u64,
+    /// When it happened; unknown if the user gave only its number.
+    at: Option<String>,
+}
+
+/// News from a node that is followed.
+enum Said {
+    Event(Event),
+    Away(String),
+    Back,
+}
+
+/// Prints the newest events, and with `--follow` also new ones.
+pub(crate) async fn logs(args: LogsArgs, env: &Env) -> Result<(), Failure> {
+    let nodes = Nodes::find(&args.at.urls, args.config.as_deref(), env).await?;
+    let source = |node: &Node| LoggingNode {
+        http: nodes.client.clone(),
+        name: node.name.clone(),
+        monitor: node.monitor.clone(),
+    };
+    let sources: Vec<LoggingNode> = chosen(&nodes, &args.names)?.into_iter().map(source).collect();
+    let columns = output::width();
+    let narrowest = if columns.is_some() { NODE.len() } else { 0 };
+    let names = sources.iter().map(|source| source.name.len()).fold(narrowest, usize::max);
+    let layout = Layout { names, columns };
+
+    let pages = pages(&sources, &args).await;
+    let is_refused = |page: &Paged| page.as_ref().is_err_and(|it| it.exit == Exit::Refused);
+    // `--follow` waits for nodes that are down, but waiting brings no token.
+    if pages.iter().all(Result::is_err) && (!args.follow || pages.iter().any(is_refused)) {
+        return Err(nobody(pages));
+    }
+    let mut events: Vec<(&LoggingNode, &Event)> = Vec::new();
+    for (source, page) in sources.iter().zip(&pages) {
+        match page {
+            Ok(page) if args.limit != Some(0) => {
+                events.extend(page.iter().map(|event| (source, event)));
+            }
+            Ok(_) => {}
+            Err(failure) => output::complain(&failure.message),
+        }
+    }
+    // The clocks of the nodes may differ a little, and then so does the order.
+    events.sort_by(|(_, one), (_, other)| one.at.cmp(&other.at));
+    let mut lines: Vec<String> =
+        events.into_iter().map(|(source, event)| line(&source.name, layout, event)).collect();
+    if args.limit.is_none() && args.since.is_none() {
+        keep_newest(&mut lines, output::height());
+    }
+    let heading = heading(layout).filter(|_| args.follow || !lines.is_empty());
+    for line in heading.into_iter().chain(lines) {
+        if !output::bytes_if_read(line.as_bytes())? {
+            return Ok(());
+        }
+    }
+    if args.follow {
+        return follow(sources, &pages, args.since, layout).await;
+    }
+    Ok(())
+}
+
+/// The failure when no node answered. A refusal stands for all, or else the first reason.
+fn nobody(pages: Vec<Paged>) -> Failure {
+    let count = pages.len();
+    let failures = pages.into_iter().filter_map(Result::err);
+    let why = match failures.min_by_key(|failure| failure.exit != Exit::Refused) {
+        Some(refusal) if refusal.exit == Exit::Refused => return refusal,
+        other => other.map(|failure| failure.message).unwrap_or_default(),
+    };
+    let message = match count {
+        1 => why,
+        count => format!("none of the {count} nodes answers\n  {why}"),
+    };
+    Failure::new(Exit::Unavailable, message).hint(IS_IT_RUNNING)
+}
+
+/// Keeps only the newest `lines`, as many as fit on a screen with this `height`.
+fn keep_newest(lines: &mut Vec<String>, height: Option<usize>) {
+    let Some(mut rows_left) = height.map(|height| height.saturating_sub(OTHER_LINES).max(1)) else {
+        return;
+    };
+    let fits = |line: &&String| {
+        let rows = line.lines().count();
+        let fits = rows <= rows_left;
+        rows_left = rows_left.saturating_sub(rows);
+        fits
+    };
+    let kept = lines.iter().rev().take_while(fits).count();
+    lines.drain(..lines.len() - kept);
+}
+
+/// The nodes that `names` mean; all nodes if there are none.
+fn chosen<'n>(nodes: &'n Nodes, names: &[String]) -> Result<Vec<&'n Node>, Failure> {
+    if names.is_empty() {
+        return Ok(nodes.all.iter().collect());
+    }
+    Ok(names.iter().map(|name| nodes.called(name)).collect::<Result<Vec<_>, _>>()?.concat())
+}
+
+impl Layout {
+    /// Whether the terminal is too narrow for the date and the kind of an event.
+    fn is_narrow(self) -> bool {
+        self.columns.is_some_and(|columns| columns < COLUMNS_FOR_ALL)
+    }
+}
+
+/// The names of the columns, on a terminal. A file or a pipe gets only events.
+fn heading(layout: Layout) -> Option<String> {
+    layout.columns?;
+    let names = layout.names;
+    let head = format!("{NODE:names$}  EVENT  ");
+    Some(if layout.is_narrow() {
+        format!("{head}TIME (UTC)    WHAT HAPPENED\n")
+    } else {
+        format!("{head}{:24}  {:8}  WHAT HAPPENED\n", "TIME (UTC)", "KIND")
+    })
+}
+
+/// An event as a line. On a narrow terminal the date and the kind are left out, and also the 15
+/// digits of a ballot if the line would wrap.
+fn line(name: &str, layout: Layout, event: &Event) -> String {
+    let Layout { names, columns } = layout;
+    let [at, kind, text] = [&event.at, &event.kind, &event.text].map(|it| output::printable(it));
+    let mut head = format!("{name:names$}  {:>5}  ", event.seq);
+    if layout.is_narrow() {
+        let time = at.split_once('T').map_or(&*at, |(_, time)| time.trim_end_matches('Z'));
+        head = format!("{head}{time}  ");
+    } else {
+        head = format!("{head}{at}  {kind:8}  ");
+    }
+    let Some(columns) = columns else { return format!("{head}{text}\n") };
+    let indent = head.chars().count();
+    let mut text = text.into_owned();
+    if let Some(ballot) = event.ballot.filter(|_| indent + text.chars().count() > columns) {
+        for words in [", with ballot", " with ballot", " at ballot"] {
+            text = text.replace(&format!("{words} {ballot}"), "");
+        }
+    }
+    format!("{}\n", output::hanging(&format!("{head}{text}"), indent, columns))
+}
+
+/// The events of each source, or why it did not answer. All are asked at the same time.
+async fn pages(sources: &[LoggingNode], args: &LogsArgs) -> Vec<Paged> {
+    let limit = match (args.limit, args.since) {
+        // At least one, to know after which event to continue.
+        (Some(limit), _) => limit.max(1),
+        (None, None) => NEWEST,
+        (None, Some(_)) => u32::MAX,
+    };
+    let since = args.since.map(|since| format!("&since={since}")).unwrap_or_default();
+    let query = format!("limit={limit}{since}");
+    let mut asking = JoinSet::new();
+    for (position, source) in sources.iter().cloned().enumerate() {
+        let query = query.clone();
+        asking.spawn(async move { (position, source.page(&query).await) });
+    }
+    let mut pages = asking.join_all().await;
+    pages.sort_by_key(|(position, _)| *position);
+    pages.into_iter().map(|(_, page)| page).collect()
+}
+
+/// Prints new events of `sources` until nobody reads the output any more.
+async fn follow(
+    sources: Vec<LoggingNode>,
+    pages: &[Paged],
+    since: Option<u64>,
+    layout: Layout,
+) -> Result<(), Failure> {
+    let (said, mut heard) = mpsc::channel(WAITING_MAX);
+    let mut following = JoinSet::new();
+    for (source, page) in sources.into_iter().zip(pages) {
+        let newest = page.as_ref().ok().and_then(|page| page.last()).map(Mark::of);
+        let named = since.map(|seq| Mark { seq, at: None });
+        // A node that does not answer has shown no event yet.
+        let (mark, is_away) = (newest.or(named), page.is_err());
+        let said = said.clone();
+        following.spawn(async move { source.follow(mark, is_away, &said).await });
+    }
+    drop(said);
+    while let Some((name, said)) = heard.recv().await {
+        match said {
+            Said::Event(event) => {
+                if !output::bytes_if_read(line(&name, layout, &event).as_bytes())? {
+                    break;
+                }
+            }
+            Said::Away(why) => output::complain(&format!("{why}; waiting for {name}")),
+            Said::Back => output::complain(&format!("{name} is back")),
+        }
+    }
+    following.shutdown().await;
+    Ok(())
+}
+
+impl Mark {
+    fn of(event: &Event) -> Self {
+        Self { seq: event.seq, at: Some(event.at.clone()) }
+    }
+}
+
+impl LoggingNode {
+    async fn page(&self, query: &str) -> Paged {
+        let failed = |why: String| Failure::new(Exit::Unavailable, why);
+        let path = self.monitor.path(&format!("/view-logs?{query}"));
+        let reply = self.http.get(&self.monitor.address, &path, TIMEOUT).await;
+        let reply = reply.map_err(|error| failed(why(Some(&self.name), &error)))?;
+        if !reply.status.is_success() {
+            let other = || failed(format!("{} answers {}", self.name, reply.status.as_u16()));
+            let problem = Problem::read(reply.status, reply.body.clone());
+            return Err(refusal(&self.name, &problem).unwrap_or_else(other));
+        }
+        let page: LogsPage = serde_json::from_slice(&reply.body).map_err(|error| {
+            failed(format!("{} gave an answer that is not understood: {error}", self.name))
+        })?;
+        Ok(page.events)
+    }
+
+    /// Sends the events after `mark` to `said`. If the node goes away, waits for it. Ends when
+    /// nobody receives the events any more.
+    async fn follow(
+        &self,
+        mut mark: Option<Mark>,
+        mut is_away: bool,
+        said: &mpsc::Sender<(String, Said)>,
+    ) {
+        loop {
+            let why = match self.open(&mut mark).await {
+                Ok(stream) => {
+                    if is_away && !self.say(said, Said::Back).await {
+                        return;
+                    }
+                    is_away = false;
+                    match self.read(stream, &mut mark, said).await {
+                        Some(why) => why,
+                        None => return,
+                    }
+                }
+                Err(why) => why,
+            };
+            if !is_away && !self.say(said, Said::Away(why)).await {
+                return;
+            }
+            is_away = true;
+            sleep(PAUSE).await;
+        }
+    }
+
+    async fn say(&self, said: &mpsc::Sender<(String, Said)>, what: Said) -> bool {
+        said.send((self.name.clone(), what)).await.is_ok()
+    }
+
+    /// Opens a stream of the events after `mark`. A node that has restarted counts from 1 again;
+    /// then all its events are new.
+    async fn open(&self, mark: &mut Option<Mark>) -> Result<Body, String> {
+        let stream = self.stream(mark.as_ref()).await?;
+        // This is checked after the stream was opened: the node could have restarted between the
+        // two.
+        if let Some(Mark { seq, at: Some(at) }) = mark {
+            let page = self.page(&format!("since={}&limit=1", seq.saturating_sub(1))).await;
+            let page = page.map_err(|failure| failure.message)?;
+            if is_another_life(*seq, at, page.first()) {
+                *mark = None;
+                return self.stream(None).await;
+            }
+        }
+        Ok(stream)
+    }
+
+    async fn stream(&self, mark: Option<&Mark>) -> Result<Body, String> {
+        let path = format!("/view-logs?follow=true&since={}", mark.map_or(0, |mark| mark.seq));
+        let request = Request::new(Full::default());
+        let path = self.monitor.path(&path);
+        let answer = self.http.proxy(&self.monitor.address, &path, request, STREAM_MAX);
+        let answer = timeout(TIMEOUT, answer).await;
+        let answer = answer.map_err(|_| format!("{} does not answer", self.name))?;
+        let answer = answer.map_err(|error| why(Some(&self.name), &error))?;
+        if answer.status() != StatusCode::OK {
+            return Err(format!("{} answers {}", self.name, answer.status().as_u16()));
+        }
+        Ok(answer.into_body())
+    }
+
+    /// Sends the events of `stream` to `said`. Returns why the stream ended; `None` when nobody
+    /// receives the events any more.
+    async fn read(
+        &self,
+        mut stream: Body,
+        mark: &mut Option<Mark>,
+        said: &mpsc::Sender<(String, Said)>,
+    ) -> Option<String> {
+        let name = &self.name;
+        let mut reader = sse::Reader::default();
+        loop {
+            let bytes = match timeout(SILENCE_MAX, stream.frame()).await {
+                Ok(Some(Ok(frame))) => frame.into_data().unwrap_or_default(),
+                Ok(Some(Err(error))) => return Some(format!("{name} broke off: {error}")),
+                Ok(None) => return Some(format!("{name} stopped")),
+                Err(_) => return Some(format!("{name} does not answer any more")),
+            };
+            let whole = match reader.read(&bytes) {
+                Ok(whole) => whole,
+                Err(error) => return Some(format!("{name}: {error}")),
+            };
+            for data in whole {
+                let event: Event = match serde_json::from_str(&data) {
+                    Ok(event) => event,
+                    Err(error) => {
+                        return Some(format!(
+                            "{name} sent an event that is not understood: {error}"
+                        ));
+                    }
+                };
+                *mark = Some(Mark::of(&event));
+                if !self.say(said, Said::Event(event)).await {
+                    return None;
+                }
+            }
+        }
+    }
+}
+
+/// Whether a node has restarted since its event `seq` at the time `at`. `found` is the event that
+/// it now has under this number, or else the next one.
+fn is_another_life(seq: u64, at: &str, found: Option<&Event>) -> bool {
+    match found {
+        // It has shown event `seq` before, and a node only forgets its oldest events.
+        None => true,
+        // If the node has forgotten `seq`, its events continue from there in any case.
+        Some(event) => event.seq == seq && event.at != at,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn event(seq: u64, at: &str) -> Event {
+        let (kind, text) = ("chosen".to_owned(), "slot 7".to_owned());
+        Event { seq, at: at.to_owned(), kind, ballot: None, text }
+    }
+
+    #[test]
+    fn a_line_holds_the_node_the_number_the_time_the_kind_and_the_text() {
+        let mut event = event(41, "2026-01-02T03:04:05.678Z");
+        let in_columns =
+            |columns, event: &Event| line("client1", Layout { names: 9, columns }, event);
+        let shown = |event: &Event| in_columns(None, event);
+        assert_eq!(shown(&event), "client1       41  2026-01-02T03:04:05.678Z  chosen    slot 7\n");
+        assert_eq!(in_columns(Some(120), &event), shown(&event));
+        assert_eq!(in_columns(Some(80), &event), "client1       41  03:04:05.678  slot 7\n");
+        assert_eq!(
+            in_columns(Some(37), &event),
+            "client1       41  03:04:05.678  slot\n                                7\n"
+        );
+        event.text = "\u{1b}[2J\nforged line".to_owned();
+        assert!(shown(&event).ends_with("  \\u001b[2J\\u000aforged line\n"), "{}", shown(&event));
+    }
+
+    #[test]
+    fn a_ballot_makes_no_line_of_80_columns_wrap() {
+        let layout = |columns| Layout { names: 9, columns };
+        let mut event = event(100, "2026-01-02T03:04:05.678Z");
+        event.ballot = Some(179_761_189_154_901);
+        for (text, shown) in [
+            (
+                "accepts slot 7 at ballot 179761189154901",
+                "accepts slot 7 at ballot 179761189154901",
+            ),
+            (
+                "proposes 139 bytes in slot 7 at ballot 179761189154901",
+                "proposes 139 bytes in slot 7",
+            ),
+            (
+                "follows the leader proposer1 with ballot 179761189154901",
+                "follows the leader proposer1",
+            ),
+            (
+                "is the leader now, with ballot 179761189154901 from slot 7",
+                "is the leader now from slot 7",
+            ),
+        ] {
+            text.clone_into(&mut event.text);
+            let head = "client1      100  03:04:05.678  ";
+            assert_eq!(line("client1", layout(Some(80)), &event), format!("{head}{shown}\n"));
+            assert!(line("client1", layout(None), &event).contains(text));
+        }
+    }
+
+    #[test]
+    fn a_heading_stands_above_its_columns_and_only_on_a_terminal() {
+        for columns in [80, 120] {
+            let layout = Layout { names: 9, columns: Some(columns) };
+            let heading = heading(layout).unwrap();
+            let line = line("client1", layout, &event(41, "2026-01-02T03:04:05.678Z"));
+            assert_eq!(heading.find("WHAT"), line.find("slot 7"), "{heading}{line}");
+            assert!(heading.starts_with("NODE       EVENT  TIME (UTC)"), "{heading}");
+        }
+        assert_eq!(heading(Layout { names: 9, columns: None }), None);
+    }
+
+    #[test]
+    fn a_screen_gets_the_newest_events_that_fit_below_the_heading() {
+        let kept = |height| {
+            let mut lines = ["1\n", "2\n", "3\n3\n", "4\n"].map(str::to_owned).to_vec();
+            keep_newest(&mut lines, height);
+            lines.concat()
+        };
+        assert_eq!(kept(None), "1\n2\n3\n3\n4\n");
+        assert_eq!(kept(Some(6)), "2\n3\n3\n4\n");
+        assert_eq!(kept(Some(4)), "4\n");
+        assert_eq!(kept(Some(1)), "4\n");
+    }
+
+    #[test]
+    fn a_node_that_counts_anew_is_known_by_what_stands_at_the_mark() {
+        let found = event(41, "noon");
+        assert!(!is_another_life(41, "noon", Some(&found)));
+        assert!(is_another_life(41, "morning", Some(&found)));
+        assert!(is_another_life(41, "noon", None));
+        assert!(!is_another_life(40, "noon", Some(&found)), "the ring went on beyond the mark");
+    }
+}

@@ -1,0 +1,69 @@
+//! `paxosd status`: prints the state of all nodes, and which one is the leader.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use paxosd_config::Env;
+use paxosd_survey::Cluster;
+use serde::Deserialize;
+
+use crate::args::{StatusArgs, StatusFormat};
+use crate::connect::nodes::Nodes;
+use crate::output;
+use crate::output::exit::{Exit, Failure};
+use crate::services::survey::{
+    check_writes, headline, machines, records, remarks, state_of, strangers, table,
+};
+
+/// How long the leader may take to tell its round trips.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Prints the state of all nodes. The exit code says whether the cluster takes writes.
+pub(crate) async fn status(args: StatusArgs, env: &Env) -> Result<(), Failure> {
+    let nodes = Nodes::find(&args.at.urls, args.config.as_deref(), env).await?;
+    let mut cluster = state_of(&nodes, env).await?;
+    match args.output {
+        StatusFormat::Table => {
+            let (colour, width) = (output::takes_colour(env), output::width());
+            let headline = output::wrapped(&headline(&cluster, colour), width);
+            let is_by_node = args.nodes || cluster.machines.is_empty();
+            let table = if is_by_node { table } else { machines::table };
+            output::line(&format!("{headline}\n\n{}", table(&cluster, colour, width)))?;
+            let distance = round_trips(&nodes, &cluster).await;
+            for remark in distance.into_iter().chain(strangers(&cluster)).chain(remarks(&cluster)) {
+                output::line(&output::wrapped(&remark, width))?;
+            }
+        }
+        StatusFormat::Json => {
+            // Scripts of earlier releases expect a leader with an id and a name, and nothing else.
+            if let Some(leader) = &mut cluster.leader {
+                leader.proposal_number = None;
+            }
+            let json = serde_json::to_string(&cluster).map_err(|error| {
+                Failure::new(Exit::Error, format!("cannot encode the document: {error}"))
+            })?;
+            output::line(&json)?;
+        }
+        StatusFormat::Lines => output::bytes(records(&cluster).as_bytes())?,
+    }
+    check_writes(&cluster)
+}
+
+/// A line with the round trips of the leader, if one takes a millisecond or more.
+async fn round_trips(nodes: &Nodes, cluster: &Cluster) -> Option<String> {
+    #[derive(Deserialize)]
+    struct State {
+        round_trips_us: BTreeMap<String, u32>,
+    }
+
+    let at = &nodes.named(&cluster.leader.as_ref()?.name).ok()?.monitor;
+    let path = at.path("/view-logs?limit=0&brief=true&typed=true");
+    let reply = nodes.client.get(&at.address, &path, TIMEOUT).await.ok()?;
+    let times = serde_json::from_slice::<State>(&reply.body).ok()?.round_trips_us;
+    let shown = times.iter().map(|(name, us)| {
+        let machine = cluster.machines.iter().find(|it| it.nodes.contains(name));
+        format!("{} {:.1} ms", machine.map_or(name, |it| &it.name), f64::from(*us) / 1000.0)
+    });
+    let line = format!("Round trips from the leader: {}.", shown.collect::<Vec<_>>().join(", "));
+    times.values().any(|us| *us >= 1000).then(|| output::printable(&line).into_owned())
+}

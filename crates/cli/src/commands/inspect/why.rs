@@ -1,0 +1,130 @@
+//! `paxosd why`: says what is wrong with the cluster, and what to do.
+
+use paxosd_config::{Config, Env};
+use paxosd_storage::roster;
+use paxosd_survey::cluster::{Finding, Severity};
+use paxosd_survey::{Cluster, Kind};
+use serde::Serialize;
+
+use crate::args::{WhyArgs, WhyFormat};
+use crate::connect::nodes::{FoundIn, Nodes};
+use crate::output::exit::{Exit, Failure};
+use crate::output::{self, Tone, printable};
+use crate::services::survey::{all_down, headline, state_of, word};
+
+/// What `--output json` prints.
+#[derive(Serialize)]
+struct Document<'c> {
+    can_write: bool,
+    findings: &'c [Finding],
+}
+
+/// Prints what is wrong. The exit code says how bad it is.
+pub(crate) async fn why(args: WhyArgs, env: &Env) -> Result<(), Failure> {
+    let nodes = Nodes::find(&args.at.urls, args.config.as_deref(), env).await?;
+    let mut cluster = state_of(&nodes, env).await?;
+    if let Some(finding) =
+        removal(&nodes).filter(|new| cluster.findings.iter().all(|it| it.advice != new.advice))
+    {
+        cluster.findings.push(finding);
+        cluster.findings.sort_by_key(|it| it.severity);
+    }
+    if args.output == WhyFormat::Json {
+        let document = Document { can_write: cluster.can_write, findings: &cluster.findings };
+        let json = serde_json::to_string(&document).map_err(|error| {
+            Failure::new(Exit::Error, format!("cannot encode the document: {error}"))
+        })?;
+        output::line(&json)?;
+    } else if cluster.nodes.iter().all(|node| node.state == "down") {
+        return Err(all_down(&cluster));
+    } else {
+        let (colour, width) = (output::takes_colour(env), output::width());
+        output::line(&output::wrapped(&sentences(&cluster, colour), width))?;
+    }
+    let exit = exit_of(&cluster);
+    // The findings are the message.
+    if exit == Exit::Done { Ok(()) } else { Err(Failure::new(exit, "")) }
+}
+
+/// Says so if the file is that of a removed member. The others answer, and have forgotten it.
+fn removal(nodes: &Nodes) -> Option<Finding> {
+    let FoundIn::File(config) = &nodes.source else { return None };
+    let roster = roster::load(&config.data_dir.join(Config::ROSTER_OF_FLAGS))?;
+    let name = &roster.own().name;
+    roster.table().has_removed(roster.own().number).then(|| Finding {
+        severity: Severity::Warning,
+        kind: Kind::MemberWaits.word().to_owned(),
+        nodes: Vec::new(),
+        value: None,
+        text: format!("The cluster has removed {name}, whose file this is."),
+        advice: format!("Stop {name}, and ask a member."),
+    })
+}
+
+/// The exit code for the findings. Notes alone are not a failure.
+fn exit_of(cluster: &Cluster) -> Exit {
+    let is_trouble = |finding: &Finding| finding.severity != Severity::Info;
+    if !cluster.can_write {
+        Exit::Unavailable
+    } else if cluster.findings.iter().any(is_trouble) {
+        Exit::Error
+    } else {
+        Exit::Done
+    }
+}
+
+/// The findings as text, each with its advice in the next line.
+fn sentences(cluster: &Cluster, colour: bool) -> String {
+    if cluster.findings.is_empty() {
+        let well = Tone::Good.paint("All is well.", colour);
+        return format!("{well}\n{}", headline(cluster, colour));
+    }
+    let sentence = |finding: &Finding| {
+        let (word, tone) = word(finding.severity);
+        let (text, advice) = (printable(&finding.text), printable(&finding.advice));
+        format!("{}: {text}\n  {advice}", tone.paint(word, colour))
+    };
+    cluster.findings.iter().map(sentence).collect::<Vec<_>>().join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn finding(severity: Severity) -> Finding {
+        Finding {
+            kind: "node_down".to_owned(),
+            severity,
+            nodes: vec!["client1".to_owned()],
+            text: "client1 does not answer.".to_owned(),
+            advice: "Start client1.".to_owned(),
+            value: None,
+        }
+    }
+
+    #[test]
+    fn the_exit_code_tells_trouble_from_news() {
+        let exit = |can_write, findings: &[Severity]| {
+            let findings = findings.iter().map(|severity| finding(*severity)).collect();
+            exit_of(&Cluster { can_write, findings, ..Cluster::default() })
+        };
+        assert_eq!(exit(true, &[]), Exit::Done);
+        assert_eq!(exit(true, &[Severity::Info]), Exit::Done);
+        assert_eq!(exit(true, &[Severity::Info, Severity::Warning]), Exit::Error);
+        assert_eq!(exit(true, &[Severity::Error]), Exit::Error);
+        assert_eq!(exit(false, &[Severity::Error]), Exit::Unavailable);
+    }
+
+    #[test]
+    fn each_finding_has_its_advice_below_it() {
+        let findings = vec![finding(Severity::Error), finding(Severity::Info)];
+        let text = sentences(&Cluster { findings, ..Cluster::default() }, false);
+        assert_eq!(
+            text,
+            "Error: client1 does not answer.\n  Start client1.\n\
+             Note: client1 does not answer.\n  Start client1."
+        );
+        let text = sentences(&Cluster::default(), false);
+        assert!(text.starts_with("All is well.\nno leader elected"), "{text}");
+    }
+}

@@ -1,0 +1,266 @@
+//! `paxosd dev`: runs a whole cluster on this machine, for development and tests.
+//!
+//! ```text
+//!  paxosd dev ──spawns──► paxosd run --name proposer1 --parent PID      one child a process
+//!      ▲  │                   …
+//!      │  └──SIGTERM, SIGKILL─► paxosd run --name client2 --parent PID
+//!      │
+//!  DIR/run/dev.sock ◄── paxosd dev start|kill|stop|status               from another terminal
+//! ```
+//!
+//! A process runs one node; or all nodes of a host, if the file has several hosts.
+//! Each one is a child of the same `paxosd dev`, also after a restart. So the kernel can end it
+//! when that process ends.
+//!
+//! - `ports`: are they free. `process`: who runs which nodes. `child`: a process that runs.
+//! - `supervisor`: starts and watches them. `readiness`: waits until they serve. `stopping`: stops
+//!   them in order.
+//!
+//! The directory and the control socket are in `connect::dev`, because other commands use them to
+//! find the cluster.
+
+mod child;
+mod page;
+mod ports;
+mod process;
+mod readiness;
+mod stopping;
+mod supervisor;
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use paxosd_config::{Config, Env};
+use paxosd_http::HttpClient;
+use paxosd_node::access::{self, Access};
+
+use self::process::Process;
+use crate::args::{DevArgs, Order};
+use crate::connect::client::anonymous_client;
+use crate::connect::config::{dev_base, no_such_node};
+use crate::connect::dev::control::{self, Reply, Request};
+use crate::connect::dev::folder::{self, Folder};
+use crate::output;
+use crate::output::exit::{Exit, Failure};
+use crate::services::certs;
+
+/// How long it may take until the ports of a killed cluster are free.
+const PORTS_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Starts a cluster and runs until it stops, or sends a command to a running one.
+pub(crate) fn dev(args: &DevArgs, env: &Env) -> Result<(), Failure> {
+    let folder = Folder::at(&args.data)?;
+    let Some(order) = &args.order else { return stay(args, folder, env) };
+    if args.config.is_some() || !args.nodes.is_empty() {
+        return Err(Failure::new(
+            Exit::Usage,
+            "--config and --nodes only work when a cluster is started",
+        ));
+    }
+    tell(order, &folder)
+}
+
+/// Sends `order` to the cluster that runs at `folder`.
+fn tell(order: &Order, folder: &Folder) -> Result<(), Failure> {
+    let (request, stops_all) = match order {
+        Order::Start { name } => (Request::Start { node: name.clone() }, false),
+        Order::Kill { name } => (Request::Kill { node: name.clone() }, false),
+        Order::Stop { name: Some(name) } => (Request::Stop { node: name.clone() }, false),
+        Order::Stop { name: None } => (Request::StopAll, true),
+        Order::Status => (Request::Status, false),
+    };
+    let Some(Reply { done, text }) = control::tell(folder, &request)? else {
+        let message = format!("no `paxosd dev` runs in {}", folder.shown());
+        if stops_all {
+            return output::line(&message);
+        }
+        let hint = format!("start one with `paxosd dev{}`", folder.flag());
+        return Err(Failure::new(Exit::Unavailable, message).hint(hint));
+    };
+    if !done {
+        return Err(Failure::new(Exit::Refused, text));
+    }
+    if stops_all {
+        // When the command returns, the cluster can be started again at once.
+        folder.wait_until_free()?;
+    }
+    output::line(&text)
+}
+
+/// Starts the cluster and runs until it is told to stop.
+fn stay(args: &DevArgs, folder: Folder, env: &Env) -> Result<(), Failure> {
+    let (base, file) = dev_base(args.config.as_deref(), env)?;
+    let mut config = for_folder(&base, &folder)?;
+    let processes = process::processes(&base, &config);
+    let names = chosen(&config, &processes, &args.nodes)?;
+    let claim = folder.claim()?;
+    if args.tls {
+        config.tls = certs::for_dev(&folder.dir().join(folder::TLS), &config)?;
+    }
+    let client = client_of(&config)?;
+    let started = Instant::now();
+    loop {
+        let wanted = processes.iter().filter(|process| names.contains(&process.name));
+        let taken = ports::taken(wanted.flat_map(|process| &process.nodes));
+        if taken.is_empty() {
+            break;
+        }
+        if started.elapsed() >= PORTS_TIMEOUT {
+            let mut message = "these ports are in use by other processes:".to_owned();
+            for port in taken {
+                message = format!("{message}\n  {port}");
+            }
+            return Err(Failure::new(Exit::Refused, message).hint(
+                "`ss -ltnp` shows these processes; stop them, or use a --config with other ports",
+            ));
+        }
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    folder.write_config(&config, file.as_deref())?;
+    // The nodes must be started on this thread: the kernel ends them when the thread that started
+    // them ends.
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(|error| Failure::io("start the runtime", &error))?;
+    let cluster = supervisor::Parts { folder, config, processes, client };
+    let ended = runtime.block_on(supervisor::run(cluster, names, output::takes_colour(env)));
+    drop(claim);
+    ended
+}
+
+/// Calls the nodes of `config` as one of them, so that it needs no token of its own.
+fn client_of(config: &Config) -> Result<HttpClient, Failure> {
+    let found = access::read(config, None).map_err(|why| Failure::new(Exit::Error, why))?;
+    let access = Access::new(found);
+    Ok(anonymous_client(access.tls()).showing(access.bearer()))
+}
+
+/// The configuration `base`, changed so that all nodes run on this machine and keep their data at
+/// `folder`.
+///
+/// If no two nodes of `base` share a port, the monitor ports stay as they are. So a second cluster
+/// can have its own ports.
+fn for_folder(base: &Config, folder: &Folder) -> Result<Config, Failure> {
+    let mut config = base.for_dev()?;
+    let ports: BTreeSet<u16> =
+        base.nodes.iter().flat_map(|node| [node.api_port, node.monitor_port]).collect();
+    if ports.len() == 2 * base.nodes.len() {
+        for (node, written) in config.nodes.iter_mut().zip(&base.nodes) {
+            node.monitor_port = written.monitor_port;
+        }
+    }
+    folder::check_names(&config)?;
+    // Each node gets its name as an option, and the cluster has no other nodes.
+    config.name = None;
+    config.seeds.clear();
+    folder.dir().clone_into(&mut config.data_dir);
+    Ok(config)
+}
+
+/// The names of the processes to start: all, or those that `only` names, or whose nodes it names.
+fn chosen(config: &Config, processes: &[Process], only: &[String]) -> Result<Vec<String>, Failure> {
+    if only.is_empty() {
+        return Ok(processes.iter().map(|process| process.name.clone()).collect());
+    }
+    let only: Vec<String> = only.iter().flat_map(|name| process::meant(processes, name)).collect();
+    let mut names = Vec::new();
+    for name in &only {
+        let Some(process) = process::find(processes, name) else {
+            return Err(Failure::new(Exit::Usage, no_such_node(config, name)));
+        };
+        let is_named = |name: &String| only.contains(name);
+        if !is_named(&process.name) && !process.nodes.iter().all(|node| is_named(&node.name)) {
+            let message = format!("{name} shares a process with others: {}", process.node_names());
+            let hint = format!("start all of them with `--nodes {}`", process.name);
+            return Err(Failure::new(Exit::Usage, message).hint(hint));
+        }
+        if !names.contains(&process.name) {
+            names.push(process.name.clone());
+        }
+    }
+    Ok(names)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+    use crate::connect::config::shipped_dev;
+
+    #[test]
+    fn the_derived_file_reads_back_as_what_it_was_derived_from() {
+        let dir = tempfile::tempdir().unwrap();
+        let folder = Folder::at(&dir.path().join("data")).unwrap();
+        let mut base = shipped_dev().unwrap();
+        base.name = Some("acceptor1".to_owned());
+        base.journal.max_bytes = 1 << 30;
+        let config = for_folder(&base, &folder).unwrap();
+        let claim = folder.claim().unwrap();
+        folder.write_config(&config, None).unwrap();
+        let read = Config::load(&folder.config_file(), &Env::new()).unwrap();
+        assert_eq!(read.nodes, config.nodes);
+        assert_eq!(read.journal, config.journal);
+        assert_eq!(read.data_dir, dir.path().join("data"));
+        assert!(read.name.is_none() && read.api.protocol_calls);
+        assert_eq!(read.identify(Some("client1"), &Env::new()).unwrap().api_port, 6001);
+        drop(claim);
+    }
+
+    #[test]
+    fn monitor_ports_that_nobody_shares_stay() {
+        let folder = Folder::at(Path::new("data")).unwrap();
+        let mut base = shipped_dev().unwrap();
+        let ports = |config: &Config| -> Vec<u16> {
+            config.nodes.iter().map(|node| node.monitor_port).collect()
+        };
+        for (node, port) in base.nodes.iter_mut().zip(9000..) {
+            node.monitor_port = port;
+        }
+        assert_eq!(ports(&for_folder(&base, &folder).unwrap())[..3], [9000, 9001, 9002]);
+        base.nodes[1].monitor_port = 9000;
+        assert_eq!(ports(&for_folder(&base, &folder).unwrap())[..3], [8001, 8002, 8003]);
+    }
+
+    #[test]
+    fn a_node_named_like_a_directory_of_ours_is_refused() {
+        let mut base = shipped_dev().unwrap();
+        "logs".clone_into(&mut base.nodes[3].name);
+        let failure = for_folder(&base, &Folder::at(Path::new("data")).unwrap()).unwrap_err();
+        assert_eq!(failure.exit, Exit::Refused);
+    }
+
+    #[test]
+    fn a_subset_names_nodes_that_are_there() {
+        let config = shipped_dev().unwrap();
+        let processes = process::processes(&config, &config);
+        let chosen = |only: &[&str]| {
+            let only: Vec<String> = only.iter().map(ToString::to_string).collect();
+            chosen(&config, &processes, &only)
+        };
+        assert_eq!(chosen(&[]).unwrap().len(), 10);
+        assert_eq!(chosen(&["client1"]).unwrap(), ["client1"]);
+        let failure = chosen(&["client9"]).unwrap_err();
+        assert_eq!(failure.exit, Exit::Usage);
+        assert!(failure.message.contains("the nodes are proposer1, proposer2"), "{failure}");
+    }
+
+    #[test]
+    fn nodes_that_share_a_process_start_together() {
+        let config = shipped_dev().unwrap();
+        let mut written = config.clone();
+        for node in &mut written.nodes {
+            node.host = format!("machine{}", node.name.chars().last().unwrap());
+        }
+        let processes = process::processes(&written, &config);
+        let chosen = |only: &[&str]| {
+            let only: Vec<String> = only.iter().map(ToString::to_string).collect();
+            chosen(&config, &processes, &only)
+        };
+        assert_eq!(chosen(&["machine1", "learner1"]).unwrap(), ["machine1"]);
+        assert_eq!(chosen(&["acceptor3", "proposer3"]).unwrap(), ["machine3"]);
+        let failure = chosen(&["machine1", "acceptor3"]).unwrap_err();
+        assert!(failure.hint.unwrap().contains("--nodes machine3"));
+    }
+}

@@ -1,0 +1,392 @@
+//! Serves the page of a local cluster, with buttons that kill, pause and start nodes. `paxosd dev`
+//! serves it itself, so it works even if nodes are down.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use http_body_util::Full;
+use hyper::body::Incoming;
+use hyper::header::{CONTENT_TYPE, HOST, HeaderMap, HeaderName, ORIGIN};
+use hyper::{Method, Request, Response, StatusCode};
+use paxosd_api::page;
+use paxosd_config::{Config, NodeConfig};
+use paxosd_core::paxos::state_machine::Outcome;
+use paxosd_core::types::Role;
+use paxosd_core::types::locks::Mutex;
+use paxosd_http::body::{JSON, check_json, json as json_answer, read_json};
+use paxosd_http::{
+    Address, Body, BodyLimit, HttpClient, Needs, Problem, Query, Right, Router, ServerLimits,
+    Service, bind, serve, sse,
+};
+use paxosd_node::access;
+use paxosd_node::clock::rfc3339;
+use paxosd_survey::{Live, Plan, Source};
+use serde_json::json;
+use tokio::net::TcpListener;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use crate::connect::dev::control::{Asked, Reply, Request as Order};
+
+const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
+
+/// How long to wait for a client beyond its own timeout.
+const SEND_MARGIN: Duration = Duration::from_secs(1);
+
+/// When to try again if no client answers.
+const RETRY: Duration = Duration::from_secs(1);
+
+/// The limits of the page's server.
+const LIMITS: ServerLimits = ServerLimits {
+    connections_max: 200,
+    header_read_timeout: Duration::from_secs(125),
+    stall_timeout: Duration::from_secs(30),
+    drain_timeout: Duration::from_millis(100),
+};
+
+/// The names of the nodes that are paused.
+pub(super) type Paused = Arc<Mutex<BTreeSet<String>>>;
+
+/// The nodes of a local cluster.
+#[derive(Debug)]
+struct Nodes {
+    config: watch::Receiver<Config>,
+    paused: Paused,
+}
+
+impl Source for Nodes {
+    async fn plan(&self) -> Plan {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let unix_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
+        let mut plan = Plan::of(&self.config.borrow(), rfc3339(unix_ms));
+        plan.controls = true;
+        let paused = self.paused.lock();
+        for target in &mut plan.nodes {
+            target.is_paused = paused.contains(&target.name);
+        }
+        plan
+    }
+}
+
+/// What can be called.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Endpoint {
+    Index,
+    File,
+    Cluster,
+    Events,
+    Order,
+    Send,
+}
+
+const READ: Needs = Needs::OneOf(&[Right::Read]);
+
+/// What can be called, and what a caller needs for it when the nodes ask for tokens.
+const ROUTES: [(Method, &str, (Needs, Endpoint)); 6] = [
+    (Method::GET, "/", (READ, Endpoint::Index)),
+    (Method::GET, "/page/{file}", (READ, Endpoint::File)),
+    (Method::GET, "/cluster", (READ, Endpoint::Cluster)),
+    (Method::GET, "/cluster/events", (READ, Endpoint::Events)),
+    (Method::POST, "/nodes/{name}/{order}", (Needs::OneOf(&[Right::Administer]), Endpoint::Order)),
+    (Method::POST, "/send", (Needs::OneOf(&[Right::Write]), Endpoint::Send)),
+];
+
+/// The server of the page.
+struct PageServer {
+    live: Arc<Live<Nodes>>,
+    router: Router<(Needs, Endpoint)>,
+    orders: mpsc::Sender<Asked>,
+    client: HttpClient,
+    config: Config,
+    paused: Paused,
+}
+
+/// Serves the page of the cluster `live` until `closing` is cancelled. Returns its address, or
+/// `None` if it cannot be served. The cluster works without it.
+pub(super) async fn start(
+    live: watch::Receiver<Config>,
+    client: &HttpClient,
+    paused: Paused,
+    orders: mpsc::Sender<Asked>,
+    closing: CancellationToken,
+    tasks: &TaskTracker,
+) -> Option<Address> {
+    let config = live.borrow().clone();
+    let listener = listen(&config).await?;
+    let address = Address::from(listener.local_addr().ok()?);
+    let nodes = Nodes { config: live, paused: paused.clone() };
+    let page = PageServer {
+        live: Live::new(nodes, client.clone(), closing.clone(), tasks.clone()),
+        router: Router::new(ROUTES).ok()?,
+        orders,
+        client: client.clone(),
+        config,
+        paused,
+    };
+    tasks.spawn(serve(listener, || LIMITS, Arc::new(page), closing, tasks.clone()));
+    Some(address)
+}
+
+/// Opens the port before the first monitor port, normally 8000. If it is in use, or a node will
+/// need it, opens any free port.
+async fn listen(config: &Config) -> Option<TcpListener> {
+    let first = config.nodes.iter().map(|node| node.monitor_port).min()?.saturating_sub(1);
+    let is_needed = config.nodes.iter().any(|node| node.api_port == first);
+    let first = if is_needed { 0 } else { first };
+    for port in [first, 0] {
+        if let Ok(listener) = bind(&Address::new("127.0.0.1", port)).await {
+            return Some(listener);
+        }
+    }
+    None
+}
+
+impl Service for PageServer {
+    async fn call(self: Arc<Self>, request: Request<Incoming>) -> Response<Body> {
+        let (method, path) = (request.method().clone(), request.uri().path().to_owned());
+        let answer = match self.router.find(&method, &path) {
+            Err(missed) => Err(missed.into_problem(&method, &path)),
+            Ok(found) => {
+                let param = |name| found.param(name).unwrap_or_default();
+                let (needs, endpoint) = *found.endpoint;
+                if let Err(problem) = self.admit(needs, &request) {
+                    return problem.into_response();
+                }
+                match endpoint {
+                    Endpoint::Index => Ok(page::index()),
+                    Endpoint::File => page::file(param("file")),
+                    Endpoint::Cluster => self.cluster(&request).await,
+                    Endpoint::Events => {
+                        let last = sse::last_event_id(request.headers());
+                        Ok(self.live.events(last, Some("send")))
+                    }
+                    Endpoint::Order => {
+                        self.order(request.headers(), param("name"), param("order")).await
+                    }
+                    Endpoint::Send => self.send(request).await,
+                }
+            }
+        };
+        answer.unwrap_or_else(Problem::into_response)
+    }
+}
+
+impl PageServer {
+    /// Checks the token of a caller if the nodes ask for tokens. The files are read each time, so
+    /// that changes count here as soon as in the nodes.
+    fn admit(&self, needs: Needs, request: &Request<Incoming>) -> Result<(), Problem> {
+        let found = access::read(&self.config, None)
+            .map_err(|why| Problem::unavailable("The tokens cannot be read", RETRY).detail(why))?;
+        found.guard.admit(needs, request).map(drop)
+    }
+
+    async fn cluster(&self, request: &Request<Incoming>) -> Result<Response<Body>, Problem> {
+        let fresh = Query::of(request.uri()).flag("fresh", false)?;
+        Ok(self.live.cluster(fresh, Some("send")).await)
+    }
+
+    /// Kills, pauses, resumes, stops or starts a node.
+    async fn order(
+        &self,
+        headers: &HeaderMap,
+        name: &str,
+        order: &str,
+    ) -> Result<Response<Body>, Problem> {
+        check_origin(headers)?;
+        let node = name.to_owned();
+        let order = match order {
+            "kill" => Order::Kill { node },
+            "pause" => Order::Pause { node },
+            "resume" => Order::Resume { node },
+            "start" => Order::Start { node },
+            "stop" => Order::Stop { node },
+            other => return Err(Problem::not_found(&format!("/nodes/{name}/{other}"))),
+        };
+        let (reply, replied) = oneshot::channel();
+        let is_sent = self.orders.send((order, reply)).await.is_ok();
+        let replied = if is_sent { replied.await.ok() } else { None };
+        match replied {
+            Some(Reply { done: true, text }) => {
+                Ok(json_answer(StatusCode::OK, &json!({ "text": text })))
+            }
+            Some(Reply { done: false, text }) => Err(Problem::conflict("Refused").detail(text)),
+            None => Err(Problem::unavailable("`paxosd dev` is stopping", RETRY)),
+        }
+    }
+
+    /// Passes a value on to the first client that answers.
+    async fn send(&self, mut request: Request<Incoming>) -> Result<Response<Body>, Problem> {
+        check_origin(request.headers())?;
+        let limits = &self.config.limits;
+        let limit = BodyLimit {
+            name: "limits.request_bytes",
+            bytes_max: limits.request_bytes,
+            read_timeout: Duration::from_secs(30),
+        };
+        let body = read_json(&mut request, &limit).await?;
+        let key = request.headers().get(IDEMPOTENCY_KEY);
+        let query = request.uri().query().map(|query| format!("?{query}")).unwrap_or_default();
+        let after = Duration::from_millis(self.config.client.timeout_ms) + SEND_MARGIN;
+        let paused = self.paused.lock().clone();
+        let answers = |node: &&NodeConfig| !paused.contains(&node.name);
+        for node in self.config.with_role(Role::Client).filter(answers) {
+            let mut request = Request::new(Full::new(body.clone()));
+            *request.method_mut() = Method::POST;
+            request.headers_mut().insert(CONTENT_TYPE, JSON);
+            // The page sends a value again under its key if it does not know the outcome.
+            request.headers_mut().extend(key.map(|key| (IDEMPOTENCY_KEY, key.clone())));
+            let to = Address::new(&node.host, node.api_port);
+            match self.client.proxy(&to, &format!("/send{query}"), request, after).await {
+                Ok(answer) => return Ok(answer),
+                Err(error) if error.is_certainly_not_sent() => {}
+                Err(error) => {
+                    return Err(Problem::gateway_timeout("The outcome is unknown")
+                        .detail(format!("{} did not answer: {error}", node.name)));
+                }
+            }
+        }
+        Err(Problem::unavailable("No client answers", RETRY)
+            .outcome(Outcome::NotApplied)
+            .hint("start a client"))
+    }
+}
+
+/// Refuses requests that do not come from the page itself. Every website in the same browser can
+/// send requests here, but it cannot set these headers.
+fn check_origin(headers: &HeaderMap) -> Result<(), Problem> {
+    let text = |name| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let host = text(HOST);
+    let name = host.rsplit_once(':').map_or(host, |(name, _)| name);
+    // An attacker can let a name of his own point to the loopback address.
+    let is_local = ["127.0.0.1", "localhost", "[::1]"].contains(&name);
+    let is_own = text(ORIGIN) == format!("http://{host}");
+    if !is_local || !is_own || !headers.contains_key(CONTENT_TYPE) {
+        return Err(Problem::forbidden("Only for the page of `paxosd dev`")
+            .detail("the request does not come from the page at this address")
+            .hint(
+                "in a terminal, use `paxosd dev kill NAME`, `paxosd dev start NAME` and \
+                 `paxosd send VALUE`",
+            ));
+    }
+    check_json(headers)
+}
+
+#[cfg(test)]
+mod tests {
+    use paxosd_http::{Reply as HttpReply, Tls};
+
+    use super::*;
+    use crate::connect::client::anonymous_client;
+    use crate::connect::config::shipped_dev;
+
+    /// A client node that repeats the key of a write.
+    struct Echo;
+
+    impl Service for Echo {
+        async fn call(self: Arc<Self>, request: Request<Incoming>) -> Response<Body> {
+            let key = request.headers().get(IDEMPOTENCY_KEY).and_then(|key| key.to_str().ok());
+            json_answer(StatusCode::OK, &json!({ "key": key, "path": request.uri().to_string() }))
+        }
+    }
+
+    /// Sends a request as the page does, or another one at the address `origin`.
+    async fn post(page: &Address, path: &str, origin: &str) -> HttpReply {
+        let mut request = Request::new(Full::new("{}".into()));
+        *request.method_mut() = Method::POST;
+        let headers = request.headers_mut();
+        headers.insert(CONTENT_TYPE, JSON);
+        headers.insert(ORIGIN, origin.parse().unwrap());
+        headers.insert(IDEMPOTENCY_KEY, "order-1".parse().unwrap());
+        anonymous_client(Tls::default())
+            .call(page, path, request, Duration::from_secs(10))
+            .await
+            .unwrap()
+    }
+
+    #[tokio::test]
+    async fn the_page_leaves_the_ports_of_the_nodes_alone() {
+        let own_port =
+            async |config: &Config| listen(config).await.unwrap().local_addr().unwrap().port();
+        let free = bind(&Address::new("127.0.0.1", 0)).await.unwrap().local_addr().unwrap().port();
+        let mut config = shipped_dev().unwrap();
+        for node in &mut config.nodes {
+            node.monitor_port = free + 1;
+        }
+        assert_eq!(own_port(&config).await, free);
+        config.nodes[3].api_port = free;
+        assert_ne!(own_port(&config).await, free);
+    }
+
+    #[tokio::test]
+    async fn orders_reach_the_supervisor_and_values_a_client() {
+        let (closing, tasks) = (CancellationToken::new(), TaskTracker::new());
+        let client = bind(&Address::new("127.0.0.1", 0)).await.unwrap();
+        let port = client.local_addr().unwrap().port();
+        let echo = Arc::new(Echo);
+        tasks.spawn(serve(client, || LIMITS, echo, closing.clone(), tasks.clone()));
+        let mut config = shipped_dev().unwrap();
+        for node in &mut config.nodes {
+            // The page takes a free port, because port 0 is none.
+            (node.api_port, node.monitor_port) = (port, 1);
+        }
+        let (orders, mut asked) = mpsc::channel(1);
+        let (client, paused) = (anonymous_client(Tls::default()), Paused::default());
+        let live = watch::channel(config.clone()).1;
+        let page = start(live, &client, paused, orders, closing.clone(), &tasks).await.unwrap();
+        let origin = format!("http://{page}");
+
+        let sent = post(&page, "/send?timeout_ms=7", &origin).await;
+        let body: serde_json::Value = serde_json::from_slice(&sent.body).unwrap();
+        assert_eq!(
+            (&body["key"], &body["path"]),
+            (&"order-1".into(), &"/send?timeout_ms=7".into())
+        );
+
+        let supervisor = async {
+            let (order, reply) = asked.recv().await.unwrap();
+            reply.send(Reply::done("killed")).unwrap();
+            order
+        };
+        let (killed, order) = tokio::join!(post(&page, "/nodes/client1/kill", &origin), supervisor);
+        assert_eq!(order, Order::Kill { node: "client1".to_owned() });
+        assert_eq!(killed.status, StatusCode::OK);
+
+        for path in ["/nodes/client1/kill", "/send"] {
+            let refused = post(&page, path, "http://example.com").await;
+            assert_eq!(refused.status, StatusCode::FORBIDDEN, "{path}");
+        }
+        assert!(asked.try_recv().is_err());
+        closing.cancel();
+    }
+
+    #[test]
+    fn only_the_page_itself_may_give_orders() {
+        let status = |host: &str, origin: &str, kind: &str| {
+            let mut headers = HeaderMap::new();
+            for (name, value) in [(HOST, host), (ORIGIN, origin), (CONTENT_TYPE, kind)] {
+                if !value.is_empty() {
+                    headers.insert(name, value.parse().unwrap());
+                }
+            }
+            check_origin(&headers).err().map_or(200, |problem| problem.status().as_u16())
+        };
+        let json = "application/json";
+        for (host, origin, kind, expected) in [
+            ("127.0.0.1:8000", "http://127.0.0.1:8000", json, 200),
+            ("localhost:8000", "http://localhost:8000", json, 200),
+            ("[::1]:8000", "http://[::1]:8000", json, 200),
+            // Another page, one that sends no JSON, a name that leads here, and no page at all.
+            ("127.0.0.1:8000", "http://example.com", json, 403),
+            ("127.0.0.1:8000", "http://127.0.0.1:9000", json, 403),
+            ("127.0.0.1:8000", "null", json, 403),
+            ("127.0.0.1:8000", "http://127.0.0.1:8000", "text/plain", 415),
+            ("127.0.0.1:8000", "http://127.0.0.1:8000", "", 403),
+            ("example.com:8000", "http://example.com:8000", json, 403),
+            ("127.0.0.1:8000", "", json, 403),
+        ] {
+            assert_eq!(status(host, origin, kind), expected, "{host} {origin} {kind}");
+        }
+    }
+}

@@ -1,0 +1,43 @@
+//! Checks whether the ports of the nodes are free on this machine.
+
+use std::io::ErrorKind;
+use std::net::TcpListener;
+
+use paxosd_config::NodeConfig;
+
+/// The ports of `nodes` that another process uses, each with its purpose.
+///
+/// This names all of them at once, before anything is started. A port may still be taken before its
+/// node opens it; then the node reports it.
+pub(super) fn taken<'n>(nodes: impl IntoIterator<Item = &'n NodeConfig>) -> Vec<String> {
+    let mut taken = Vec::new();
+    for node in nodes {
+        for (port, what) in [(node.api_port, "api"), (node.monitor_port, "monitor")] {
+            match TcpListener::bind((node.host.as_str(), port)) {
+                Err(error) if error.kind() == ErrorKind::AddrInUse => {
+                    taken.push(format!("{}:{port}  ({what} port of {})", node.host, node.name));
+                }
+                Ok(_) | Err(_) => {}
+            }
+        }
+    }
+    taken
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::connect::config::shipped_dev;
+
+    #[test]
+    fn a_taken_port_is_named_with_its_node() {
+        let holder = TcpListener::bind("127.0.0.1:0").unwrap();
+        let port = holder.local_addr().unwrap().port();
+        let mut node = shipped_dev().unwrap().nodes.remove(0);
+        node.api_port = port;
+        node.monitor_port = 0;
+        assert_eq!(taken([&node]), [format!("127.0.0.1:{port}  (api port of proposer1)")]);
+        drop(holder);
+        assert!(taken([&node]).is_empty());
+    }
+}

@@ -1,0 +1,119 @@
+//! The processes of a local cluster, and which nodes each one runs.
+
+use std::collections::BTreeSet;
+
+use paxosd_config::{Config, NodeConfig};
+
+/// A process, running or not.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Process {
+    /// The name of its node, or the host of its nodes.
+    pub(super) name: String,
+    pub(super) nodes: Vec<NodeConfig>,
+    /// The machine of its nodes, if the file has machines.
+    machine: Option<String>,
+}
+
+impl Process {
+    fn of(node: &NodeConfig, machine: Option<String>) -> Self {
+        Self { name: node.name.clone(), nodes: vec![node.clone()], machine }
+    }
+
+    /// Whether it is called `name`, or runs the node with this name.
+    fn answers_to(&self, name: &str) -> bool {
+        self.name == name || self.nodes.iter().any(|node| node.name == name)
+    }
+
+    /// Its nodes, as `paxosd run --name` takes them.
+    pub(super) fn node_names(&self) -> String {
+        let names: Vec<&str> = self.nodes.iter().map(|node| node.name.as_str()).collect();
+        names.join(",")
+    }
+}
+
+/// The processes of `config`, which was made from the file `written`. Each host of the file has a
+/// process. If all nodes have the same host, each node has one.
+pub(super) fn processes(written: &Config, config: &Config) -> Vec<Process> {
+    let hosts: BTreeSet<&str> = written.nodes.iter().map(|node| node.host.as_str()).collect();
+    let mut processes = Vec::<(&str, Process)>::new();
+    for (NodeConfig { host, .. }, node) in written.nodes.iter().zip(&config.nodes) {
+        let beside = processes.iter_mut().find(|(its, _)| hosts.len() > 1 && its == host);
+        if let Some((_, process)) = beside {
+            process.nodes.push(node.clone());
+        } else {
+            let machine = written.machine_of(&node.name).map(|it| it.name.clone());
+            processes.push((host, Process::of(node, machine)));
+        }
+    }
+    for (host, process) in &mut processes {
+        // Another node can have the name of this host. Then the first node names the process.
+        if process.nodes.len() > 1 && config.named(host).is_none() {
+            (*host).clone_into(&mut process.name);
+        }
+    }
+    processes.into_iter().map(|(_, process)| process).collect()
+}
+
+/// Takes the addresses of the `live` file, and adds a process for each new node. The process of a
+/// removed node stays, because it may still run.
+pub(super) fn follow(processes: &mut Vec<Process>, live: &Config) {
+    for node in &live.nodes {
+        let mut known = processes.iter_mut().flat_map(|process| &mut process.nodes);
+        match known.find(|it| it.name == node.name) {
+            Some(known) => known.clone_from(node),
+            None => processes.push(Process::of(node, None)),
+        }
+    }
+}
+
+/// The names of the processes of the machine `name`. Without such a machine, only `name`.
+pub(super) fn meant(processes: &[Process], name: &str) -> Vec<String> {
+    let its = processes.iter().filter(|process| process.machine.as_deref() == Some(name));
+    let names: Vec<String> = its.map(|process| process.name.clone()).collect();
+    if names.is_empty() { vec![name.to_owned()] } else { names }
+}
+
+/// The process that is called `name`, or runs the node with this name.
+pub(super) fn find<'p>(processes: &'p [Process], name: &str) -> Option<&'p Process> {
+    processes.iter().find(|process| process.answers_to(name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::connect::config::shipped_dev;
+
+    fn names(written: &Config) -> Vec<(String, String)> {
+        let config = shipped_dev().unwrap();
+        let processes = processes(written, &config);
+        processes.iter().map(|it| (it.name.clone(), it.node_names())).collect()
+    }
+
+    #[test]
+    fn each_host_has_a_process_unless_there_is_only_one() {
+        let mut written = shipped_dev().unwrap();
+        assert_eq!(names(&written).len(), 10, "all at 127.0.0.1");
+        for node in &mut written.nodes {
+            node.host = format!("machine{}", u8::from(node.name.ends_with('2')));
+        }
+        let expected = [
+            ("machine0", "proposer1,proposer3,acceptor1,acceptor3,learner1,client1"),
+            ("machine1", "proposer2,acceptor2,learner2,client2"),
+        ];
+        assert_eq!(names(&written), expected.map(|(name, nodes)| (name.into(), nodes.into())));
+    }
+
+    #[test]
+    fn a_process_is_found_by_its_name_and_by_its_nodes() {
+        let config = shipped_dev().unwrap();
+        let mut written = config.clone();
+        for node in &mut written.nodes {
+            // The name of a node, which some other host has.
+            node.host = if node.name == "client2" { "lonely" } else { "client2" }.to_owned();
+        }
+        let processes = processes(&written, &config);
+        let found = |name| find(&processes, name).map(|it| it.name.as_str());
+        assert_eq!(found("learner1"), Some("proposer1"));
+        assert_eq!([found("client2"), found("nobody")], [Some("client2"), None]);
+    }
+}

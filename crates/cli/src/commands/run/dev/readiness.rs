@@ -1,0 +1,93 @@
+//! Waits until a cluster or a process that was just started is ready.
+
+use std::time::Duration;
+
+use paxosd_config::{Config, Env};
+use paxosd_http::{Address, HttpClient};
+use paxosd_survey::{Cluster, Kind, health_problem};
+use tokio::time::{Instant, sleep};
+
+use super::child::Child;
+use super::process::Process;
+use crate::connect::dev::control::Reply;
+use crate::connect::dev::folder::Folder;
+use crate::services::survey::survey;
+
+/// How often a starting cluster is checked.
+const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// How long to wait for the last nodes once the cluster serves.
+const STRAGGLERS_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How long a cluster may take to serve. After that its state is shown as it is.
+const START_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// How long one node may take to become healthy after its start.
+const NODE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// What is found for a moment after a node's start, until links are up and a leader is elected.
+const REJOINING: [Kind; 4] = [Kind::NoLeader, Kind::CutOff, Kind::ClientCutOff, Kind::Detour];
+
+/// Waits until the cluster serves and the `started` nodes are healthy, or until the time is up, and
+/// returns the state.
+pub(super) async fn first_service(client: &HttpClient, config: &Config, started: usize) -> Cluster {
+    let deadline = Instant::now() + START_TIMEOUT;
+    let mut last_call = deadline;
+    loop {
+        // All nodes of a local cluster are at 127.0.0.1, whatever the environment says.
+        let survey = survey(client, config, &Env::new()).await;
+        let now = Instant::now();
+        if survey.serves() {
+            last_call = last_call.min(now + STRAGGLERS_TIMEOUT);
+        }
+        if now >= last_call || (survey.serves() && survey.healthy() >= started) {
+            return survey;
+        }
+        sleep(LOOK_INTERVAL).await;
+    }
+}
+
+/// Waits until all nodes of `process` are healthy. It runs as `child`.
+pub(super) async fn first_health(
+    client: &HttpClient,
+    process: &Process,
+    child: &Child,
+    folder: &Folder,
+) -> Reply {
+    let well = async {
+        for node in &process.nodes {
+            let monitor = Address::new(&node.host, node.monitor_port);
+            let is_well = async || {
+                let reply = client.get(&monitor, "/health", NODE_TIMEOUT).await;
+                reply.is_ok_and(|reply| health_problem(&reply).is_none())
+            };
+            while !is_well().await {
+                sleep(LOOK_INTERVAL).await;
+            }
+        }
+    };
+    let said = format!("{} (pid {})", child.name, child.pid);
+    tokio::select! {
+        () = well => Reply::done(format!("{said} is running")),
+        _ = child.end() => {
+            let mut text = format!("{said} ended right after the start");
+            for line in folder.last_words(&child.name, child.log_start) {
+                text = format!("{text}\n    {line}");
+            }
+            Reply::refused(text)
+        }
+        () = sleep(NODE_TIMEOUT) => Reply::done(format!("{said} is running, but not ready yet")),
+    }
+}
+
+/// Waits until the nodes that run work together. Without a quorum, client nodes refuse writes at
+/// once, and they go on so until the next election: a script's next write would fail.
+pub(super) async fn rejoined(client: &HttpClient, config: &Config) {
+    loop {
+        let findings = survey(client, config, &Env::new()).await.findings;
+        if !findings.iter().any(|found| REJOINING.iter().any(|kind| kind.word() == found.kind)) {
+            return;
+        }
+        sleep(LOOK_INTERVAL).await;
+    }
+}

@@ -1,0 +1,76 @@
+//! Hears the signals that stop a cluster, and stops its processes in order.
+
+use std::time::Duration;
+
+use paxosd_core::types::Role;
+use rustix::process::Signal;
+use tokio::signal::unix::{self, SignalKind};
+use tokio::time::{Instant, timeout_at};
+
+use super::child::Child;
+use super::process::{self, Process};
+use crate::output::exit::Failure;
+
+/// How long all nodes may take to stop cleanly.
+pub(super) const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long the nodes of one role may take to stop before the next role is stopped.
+const STAGE_TIMEOUT: Duration = Duration::from_millis(2_500);
+
+/// Nodes that accept requests stop first and those that store values last, so that requests in
+/// progress can finish.
+const STOP_ORDER: [Role; 4] = [Role::Client, Role::Proposer, Role::Learner, Role::Acceptor];
+
+/// Tells a node to stop. The second signal wakes one that was frozen.
+pub(super) fn ask_to_stop(child: &Child) {
+    child.signal(Signal::TERM);
+    child.signal(Signal::CONT);
+}
+
+/// Stops the nodes, one role after the other, and waits for them.
+pub(super) async fn stop_in_order(running: &[Child], processes: &[Process]) {
+    let deadline = Instant::now() + STOP_TIMEOUT;
+    for role in STOP_ORDER {
+        let is_of_role = |child: &&Child| {
+            let process = process::find(processes, &child.name);
+            process.is_some_and(|process| process.nodes.iter().any(|node| node.role == role))
+        };
+        let stage: Vec<&Child> = running.iter().filter(is_of_role).collect();
+        for child in &stage {
+            ask_to_stop(child);
+        }
+        let until = (Instant::now() + STAGE_TIMEOUT).min(deadline);
+        for child in stage {
+            // A slow node does not delay the next role any longer. It is waited for at the end.
+            drop(timeout_at(until, child.end()).await);
+        }
+    }
+    for child in running {
+        drop(timeout_at(deadline, child.end()).await);
+    }
+}
+
+/// The two signals that stop the cluster.
+pub(super) struct Signals {
+    interrupt: unix::Signal,
+    terminate: unix::Signal,
+}
+
+impl Signals {
+    pub(super) fn new() -> Result<Self, Failure> {
+        let listen =
+            |kind| unix::signal(kind).map_err(|error| Failure::io("listen for signals", &error));
+        Ok(Self {
+            interrupt: listen(SignalKind::interrupt())?,
+            terminate: listen(SignalKind::terminate())?,
+        })
+    }
+
+    /// Waits for the next signal.
+    pub(super) async fn next(&mut self) {
+        tokio::select! {
+            _ = self.interrupt.recv() => {}
+            _ = self.terminate.recv() => {}
+        }
+    }
+}

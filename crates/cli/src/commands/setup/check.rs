@@ -1,0 +1,51 @@
+//! `paxosd check`: checks a configuration file, and the files with secrets that it names.
+
+use paxosd_config::{Config, Env};
+use paxosd_node::access::Inspection;
+
+use crate::args::CheckArgs;
+use crate::connect::config::config_file;
+use crate::output;
+use crate::output::exit::{Exit, Failure};
+
+/// A warning names at most this many files.
+const FILES_MAX: usize = 6;
+
+/// Prints what the file describes, or fails with all its mistakes. A file that cannot be read is
+/// only worth a warning: each machine has only the private keys of its nodes, for their user.
+pub(crate) fn check(args: &CheckArgs, env: &Env) -> Result<(), Failure> {
+    let file = config_file(args.file.as_deref(), env);
+    let summary = paxosd_config::check(&file, env)?;
+    let config = Config::load(&file, env)?;
+    let Inspection { errors, mut warnings, absent, unreadable } =
+        Inspection::of(&config, config.identify(None, env).ok().as_ref());
+    if !absent.is_empty() {
+        warnings.push(format!(
+            "not checked, because not found on this machine: {}\n  hint: a node does not start \
+             without its own files",
+            listed(&absent)
+        ));
+    }
+    if !unreadable.is_empty() {
+        warnings.push(format!(
+            "not checked, because you may not read: {}\n  hint: run the check as the user of the \
+             nodes",
+            listed(&unreadable)
+        ));
+    }
+    for warning in warnings {
+        output::complain(&format!("warning: {warning}"));
+    }
+    if errors.is_empty() {
+        return output::line(&summary);
+    }
+    let message = format!("the configuration names files with errors:\n  {}", errors.join("\n  "));
+    Err(Failure::new(Exit::Error, message))
+}
+
+fn listed(files: &[String]) -> String {
+    match files.split_at_checked(FILES_MAX) {
+        Some((first, rest @ [_, ..])) => format!("{} and {} more", first.join(", "), rest.len()),
+        Some(_) | None => files.join(", "),
+    }
+}

@@ -1,0 +1,100 @@
+//! Adds new machines to the running cluster, so that no other machine needs a new file.
+
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use paxosd_config::{Config, Env, MachineConfig, NodeConfig};
+use paxosd_core::paxos::machines::{MemberCall, NewMachine};
+use paxosd_core::types::Role;
+use paxosd_core::types::machines::{Machine, MemberId};
+use paxosd_core::types::xxh3::xxh3_64;
+
+use super::VARIABLES;
+use crate::connect::client::http_client_of;
+use crate::connect::config::endpoint_of;
+use crate::output;
+use crate::output::exit::Failure;
+use crate::process::wait_for;
+use crate::services::files;
+use crate::services::member_calls::{CallFailure, call};
+
+/// Lies in `admin` while the cluster may have a machine that the administrator's file lacks.
+pub(super) const UNFINISHED: &str = "adding";
+
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Returns the `wanted` machines with the numbers and ids that the cluster `old` has given them.
+/// `None` if it has certainly added none.
+pub(super) fn add(
+    admin: &Path,
+    old: &Config,
+    wanted: &[MachineConfig],
+    leaving: Option<&str>,
+) -> Result<Option<Vec<Machine>>, Failure> {
+    let wanted: Option<Vec<_>> = wanted.iter().map(MachineConfig::line).collect();
+    let Some(wanted) = wanted else { return Ok(None) };
+    let marker = admin.join(UNFINISHED);
+    let (is_repeated, mut added) = (marker.exists(), Vec::new());
+    files::write(admin, UNFINISHED, "The last `init` has not finished. Run it again.\n")?;
+    let mut replaces = leaving.and_then(|name| old.machine(name)).map(MachineConfig::number);
+    for line in wanted {
+        // The same command has the same id, so its repetition finds the entry.
+        let id = MemberId::from_random(xxh3_64(
+            format!("{} {replaces:?} {}", line.address.host, old.text()).as_bytes(),
+        ));
+        let new = NewMachine {
+            id,
+            address: line.address,
+            is_learner: false,
+            replaces: replaces.take(),
+            number_min: line.number,
+        };
+        let is_first = !is_repeated && added.is_empty();
+        let failure = match wait_for(async { Ok(add_one(admin, old, new).await) })? {
+            Ok(machine) => {
+                added.push(machine);
+                continue;
+            }
+            Err(failure) => failure,
+        };
+        if is_first && !matches!(failure, CallFailure::Unknown(_)) {
+            fs::remove_file(&marker).ok();
+        }
+        let CallFailure::NotApplied(why) = failure else { return Err(failure.into()) };
+        if !is_first {
+            let hint = format!("if the cluster is lost, delete {} first", marker.display());
+            return Err(Failure::from(CallFailure::Unknown(why)).also_hint(&hint));
+        }
+        output::line(&format!(
+            "The cluster has not changed: {why}.\nSo all machines need the new file.\n"
+        ))?;
+        return Ok(None);
+    }
+    Ok(Some(added))
+}
+
+async fn add_one(admin: &Path, old: &Config, new: NewMachine) -> Result<Machine, CallFailure> {
+    let variable =
+        |(name, file)| (format!("PAXOSD_{name}"), admin.join(file).display().to_string());
+    let env: Env = VARIABLES.map(variable).into_iter().collect();
+    let client = http_client_of(old, None, &env);
+    let client = client.map_err(|_| {
+        CallFailure::NotApplied(format!("{} has no usable token or CA", admin.display()))
+    })?;
+    let is_replaced =
+        |node: &&NodeConfig| old.machine_of(&node.name).map(MachineConfig::number) == new.replaces;
+    let mut proposers: Vec<_> = old.with_role(Role::Proposer).collect();
+    proposers.sort_by_key(is_replaced);
+    let proposers: Vec<_> =
+        proposers.iter().map(|it| endpoint_of(it, old.api_entrance(it), &env)).collect();
+    let id = new.id;
+    let add = |new| call(&client, &proposers, MemberCall::Add(new), TIMEOUT);
+    let epoch = match add(new.clone()).await {
+        // A command has removed it already.
+        Err(CallFailure::NoSuchMachine) => add(NewMachine { replaces: None, ..new }).await?,
+        added => added?,
+    };
+    let machine = epoch.table().member(id).map(|it| it.machine.clone());
+    machine.ok_or_else(|| CallFailure::Unknown("the response lacks the new machine".to_owned()))
+}

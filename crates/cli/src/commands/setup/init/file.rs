@@ -1,0 +1,207 @@
+//! The text of the configuration that `paxosd init` writes, and its later edits.
+
+use paxosd_config::{Config, Env, MachineConfig, Url};
+use paxosd_core::types::machines::Machine;
+
+use super::numbers::Ids;
+use crate::output::exit::{Exit, Failure};
+use crate::services::files::ETC;
+
+/// The configuration of a new cluster, with TLS and tokens.
+pub(super) fn create(file: &str, cluster: &str, hosts: &[String]) -> Result<Config, Failure> {
+    let text = format!(
+        "# A paxosd cluster. Every machine has the same copy of this file.
+
+data_dir: /var/lib/paxosd
+
+cluster:
+  name: {}
+
+api:
+  tokens_file: {ETC}/tokens.yaml
+  users: true
+
+tls:
+  mode: required
+  ca_file: {ETC}/ca.crt
+  certificate_file: {ETC}/{{machine}}.crt
+  key_file: {ETC}/{{machine}}.key
+
+# All machines must run when the cluster starts for the first time. Later, a majority is enough.
+machines:
+{}",
+        quoted(cluster),
+        lines("  ", (1, Ids::default()), hosts)?
+    );
+    Ok(Config::parse(file.to_owned(), text, &Env::new())?)
+}
+
+/// `old` with new machines from the number `first` on, and without the machine `removed`. The rest
+/// of its text stays as it is.
+pub(super) fn edit(
+    file: &str,
+    old: &Config,
+    (first, hosts): (u64, &[String]),
+    removed: Option<&str>,
+) -> Result<Config, Failure> {
+    with_lines(file, old, |indent| lines(indent, (first, Ids::of(old)), hosts), removed)
+}
+
+/// The same with the numbers and ids that the cluster has given to the `added` machines.
+pub(super) fn edit_as_added(
+    file: &str,
+    old: &Config,
+    added: &[Machine],
+    removed: Option<&str>,
+) -> Result<Config, Failure> {
+    let lines = |indent: &str| {
+        Ok(added
+            .iter()
+            .map(|it| line(indent, it.number, &it.address.host, MachineConfig::ids_for(it)))
+            .collect())
+    };
+    with_lines(file, old, lines, removed)
+}
+
+/// `old` for a restored cluster. Its machines get the `hosts`, if any, and it gets `name`.
+pub(super) fn restored(
+    file: &str,
+    old: &Config,
+    hosts: &[String],
+    name: Option<&str>,
+) -> Result<Config, Failure> {
+    let (mut text, mut section) = (String::new(), "");
+    for line in old.text().lines().filter(|it| !it.starts_with(Config::REPLACED)) {
+        section = if line.starts_with(char::is_alphabetic) { line } else { section };
+        let place =
+            machine_in(line).and_then(|its| old.machines.iter().position(|it| it.name == its.name));
+        let new = match place.and_then(|it| hosts.get(it).zip(old.machines.get(it))) {
+            Some((host, its)) if *host == its.host => None,
+            Some((host, its)) => moved(line, its, host),
+            None => name
+                .filter(|_| section.starts_with("cluster:"))
+                .and_then(|it| with_value(line, "name:", it)),
+        };
+        text.extend([new.as_deref().unwrap_or(line), "\n"]);
+    }
+    let new = Config::parse(file.to_owned(), text, &Env::new())?;
+    let has_hosts = new.machines.iter().zip(hosts).all(|(it, host)| it.host == *host);
+    if !has_hosts || name.is_some_and(|it| it != new.cluster.name) {
+        return Err(Failure::new(Exit::Refused, format!("cannot edit {file}"))
+            .hint("it needs `cluster.name`, and each machine in one line"));
+    }
+    Ok(new)
+}
+
+/// The `line` of `machine` on another `host`. Its URLs follow, or they would lead to the old one.
+fn moved(line: &str, machine: &MachineConfig, host: &str) -> Option<String> {
+    let MachineConfig { client_urls, listen_urls, peer_listen_urls, monitor_listen_urls, .. } =
+        machine;
+    let mut line = with_value(line, "host:", host)?;
+    for text in
+        [client_urls, listen_urls, peer_listen_urls, monitor_listen_urls].into_iter().flatten()
+    {
+        let url: Url = text.parse().ok()?;
+        let is_local =
+            url.is_everywhere() || ["localhost", "127.0.0.1", "::1"].contains(&&*url.host);
+        if url.host == machine.host || !is_local {
+            line = line.replace(text, &Url { host: host.to_owned(), ..url }.to_string());
+        }
+    }
+    Some(line)
+}
+
+/// `line` with another `value` after `key`, if it has that key.
+fn with_value(line: &str, key: &str, value: &str) -> Option<String> {
+    let (before, rest) = line.split_once(key)?;
+    let after = rest
+        .find([',', '}'])
+        .into_iter()
+        .chain(rest.find(" #"))
+        .min()
+        .and_then(|it| rest.get(it..));
+    Some(format!("{before}{key} {}{}", quoted(value), after.unwrap_or_default()))
+}
+
+fn with_lines(
+    file: &str,
+    old: &Config,
+    lines: impl Fn(&str) -> Result<String, Failure>,
+    removed: Option<&str>,
+) -> Result<Config, Failure> {
+    let unusual = || {
+        Failure::new(Exit::Refused, format!("{file} does not list each machine in one line"))
+            .hint("write each like `- {name: machine1, host: 10.0.0.1, number: 1}`")
+    };
+    let mut text: Vec<String> = old.text().lines().map(|line| format!("{line}\n")).collect();
+    let line_of = |name: &str| {
+        let is_its = |line: &String| machine_in(line).is_some_and(|it| it.name == name);
+        text.iter().position(is_its).ok_or_else(unusual)
+    };
+    let last = line_of(&old.machines.last().ok_or_else(unusual)?.name)?;
+    let ports = super::ports::inherited(old, removed);
+    let removed = removed.map(line_of).transpose()?;
+    let indent = text.get(last).and_then(|line| line.split_once('-')).unwrap_or_default().0;
+    let added = lines(indent)?.replace("}\n", &format!("{ports}}}\n"));
+    text.insert(last + 1, added);
+    if let Some(removed) = removed {
+        text.remove(removed);
+    }
+    Ok(Config::parse(file.to_owned(), text.concat(), &Env::new())?)
+}
+
+/// The machine that `line` lists, if it lists one.
+fn machine_in(line: &str) -> Option<MachineConfig> {
+    serde_yaml::from_str::<Vec<MachineConfig>>(line).ok()?.pop()
+}
+
+fn lines(indent: &str, (first, mut ids): (u64, Ids), hosts: &[String]) -> Result<String, Failure> {
+    let mut lines = Vec::new();
+    for (number, host) in (first..).zip(hosts) {
+        if hosts.iter().filter(|it| it.eq_ignore_ascii_case(host)).count() > 1 {
+            return Err(Failure::new(Exit::Usage, format!("the host {host} comes twice"))
+                .hint("each machine needs a host of its own; `paxosd dev` runs a local cluster"));
+        }
+        lines.push(line(indent, number, host, ids.take(number)?));
+    }
+    Ok(lines.concat())
+}
+
+fn line(indent: &str, number: u64, host: &str, ids: Option<[u64; 4]>) -> String {
+    let (host, ids) = (quoted(host), ids.map(|ids| format!(", ids: {ids:?}")).unwrap_or_default());
+    format!("{indent}- {{name: machine{number}, host: {host}, number: {number}{ids}}}\n")
+}
+
+/// `text` as a string of YAML, whatever it contains.
+fn quoted(text: &str) -> String {
+    serde_json::Value::from(text).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn hosts(line: &str) -> Vec<String> {
+        line.split(' ').map(str::to_owned).collect()
+    }
+
+    #[test]
+    fn an_edit_changes_only_the_lines_of_machines() {
+        let text = create("c", "paxos", &hosts("a ::1 c")).unwrap().text().to_owned();
+        let text = text.replace("1}\n", "1}  # rack 7\n") + "log:\n  level: warn";
+        let old = Config::parse("c".to_owned(), text.clone(), &Env::new()).unwrap();
+        let new = edit("c", &old, (4, &hosts("d")), Some("machine3")).unwrap();
+        let expected = text.replace("3, host: \"c\", number: 3", "4, host: \"d\", number: 4");
+        assert_eq!(new.text(), expected + "\n");
+    }
+
+    #[test]
+    fn wrong_hosts_and_unusual_files_are_refused() {
+        for (line, error) in [("a b A", "comes twice"), ("a:1 b}", "not a valid host")] {
+            assert!(create("c", "paxos", &hosts(line)).unwrap_err().message.contains(error));
+        }
+        let text = "machines:\n- name: m\n  host: a\n  number: 1\n".to_owned();
+        let old = Config::parse("c".to_owned(), text, &Env::new()).unwrap();
+        assert!(edit("c", &old, (2, &hosts("b")), None).unwrap_err().message.contains("one line"));
+    }
+}

@@ -1,0 +1,216 @@
+//! `paxosd init`: writes the files of a secured cluster, with a directory for each machine.
+//!
+//! ```text
+//!  admin/      cluster.yaml, tokens.yaml, token, env, last-number, and tls/ with all certificates
+//!  machine1/   cluster.yaml, tokens.yaml, ca.crt, machine1.crt, machine1.key
+//!  machine4/   the same, and machine4.joins if it was added later
+//! ```
+//!
+//! `admin` has the originals. `file` writes the text of the configuration. `call` tells a running
+//! cluster of new machines. `restore` writes all directories again.
+
+mod call;
+mod file;
+mod numbers;
+mod ports;
+mod restore;
+
+use std::fs;
+use std::path::{self, Path};
+
+use paxosd_config::{Config, Env, MachineConfig};
+use paxosd_http::Right;
+use paxosd_http::access::Tokens;
+
+pub(crate) use self::restore::prepare;
+use crate::args::InitArgs;
+use crate::output::exit::{Exit, Failure};
+use crate::output::{self, for_shell};
+use crate::services::certs::{self, CA_FILE};
+use crate::services::files::{self, ETC, create_dir};
+use crate::services::start::PEER_LINE;
+use crate::services::token;
+
+const CONFIG: &str = "cluster.yaml";
+const TOKENS: &str = "tokens.yaml";
+
+/// The words that start a machine.
+const ENABLE: [&str; 4] = ["sudo", "systemctl", "enable", "--now"];
+
+/// The variables with which commands find the cluster, after `PAXOSD_`, and their files in `admin`.
+const VARIABLES: [(&str, &str); 3] =
+    [("CONFIG", CONFIG), ("CA_FILE", "tls/ca.crt"), ("TOKEN_FILE", "token")];
+
+/// The text of the file that marks a machine which was added later.
+const JOINS: &str = "While this file lies beside the configuration, this machine only joins a \
+                     cluster.\nIt forms no empty one. A backup can be restored on it.\n";
+
+/// Writes the files, and prints the next commands.
+pub(crate) fn init(args: &InitArgs) -> Result<(), Failure> {
+    let admin = args.dir.join("admin");
+    let file = admin.join(CONFIG).display().to_string();
+    let is_new = !args.add && args.replace.is_none();
+    let (config, peers) = if is_new {
+        let config = file::create(&file, &args.cluster, &args.hosts)?;
+        create_admin(&args.dir, &admin)?;
+        (config, None)
+    } else {
+        edited(args, &file)?
+    };
+    let (kept, added) = config.machines.split_at(config.machines.len() - args.hosts.len());
+    let names: Vec<String> = added.iter().map(|machine| machine.name.clone()).collect();
+    certs::for_machines(&admin.join("tls"), &config, &names)?;
+    for machine in added {
+        let dir = args.dir.join(&machine.name);
+        create_machine(&admin, &dir, machine, &config)?;
+        if !is_new {
+            let text = format!("{JOINS}{}", peers.as_deref().unwrap_or_default());
+            files::write(&dir, &Config::join_marker_name(&machine.name), &text)?;
+        }
+    }
+    // The file on a lone machine lists nobody else. With an empty disk, it would form a cluster.
+    let lone = kept.first().filter(|_| kept.len() == 1);
+    if let Some(MachineConfig { name, .. }) = lone {
+        let (dir, others) = (args.dir.join(name), if peers.is_some() { added } else { &[] });
+        create_dir(&dir)?;
+        let text = format!("{JOINS}{}", peer_lines(&config, others));
+        files::write(&dir, &Config::join_marker_name(name), &text)?;
+    }
+    for dir in kept.iter().map(|it| args.dir.join(&it.name)).filter(|dir| dir.is_dir()) {
+        files::write(&dir, CONFIG, config.text())?;
+    }
+    numbers::note(&args.dir, &config)?;
+    // Last, so that the machines are listed only when they have their files.
+    files::write(&admin, CONFIG, config.text())?;
+    fs::remove_file(admin.join(call::UNFINISHED)).ok();
+    let told = if peers.is_some() { &[] } else { kept };
+    output::line(&next_steps(&args.dir, (lone, told), added, is_new))
+}
+
+/// The configuration in `file`, with the machines that `args` add and without the one they replace.
+/// If the cluster has added them, also the lines that tell them whom to ask.
+fn edited(args: &InitArgs, file: &str) -> Result<(Config, Option<String>), Failure> {
+    let old = load(&args.dir)?;
+    if let Some(name) = args.replace.as_deref().filter(|name| old.machine(name).is_none()) {
+        return Err(Failure::new(Exit::Usage, format!("{file} lists no machine `{name}`")));
+    }
+    let last = numbers::last(&args.dir, &old);
+    let replaced = args.replace.as_deref();
+    let planned = file::edit(file, &old, (last + 1, &args.hosts), replaced)?;
+    let (_, wanted) = planned.machines.split_at(planned.machines.len() - args.hosts.len());
+    let Some(added) = call::add(&args.dir.join("admin"), &old, wanted, replaced)? else {
+        // The other machines may never have had the line of a machine that a call has added.
+        let Some(machine) = replaced.and_then(|name| old.machine(name)) else {
+            return Ok((planned, None));
+        };
+        let text = format!("{}{}{}\n", planned.text(), Config::REPLACED, machine.number());
+        return Ok((Config::parse(file.to_owned(), text, &Env::new())?, None));
+    };
+    Ok((file::edit_as_added(file, &old, &added, replaced)?, Some(peer_lines(&old, &old.machines))))
+}
+
+/// The configuration in `dir`, which must have the CA too.
+fn load(dir: &Path) -> Result<Config, Failure> {
+    let old = Config::load(&dir.join("admin").join(CONFIG), &Env::new()).map_err(|errors| {
+        Failure::from(errors).hint("--dir names the directory with the files of the cluster")
+    })?;
+    // Otherwise a new CA would be made, which the running machines do not trust.
+    let ca = dir.join("admin/tls").join(CA_FILE);
+    if !ca.exists() {
+        return Err(Failure::new(Exit::Refused, format!("{} is missing", ca.display()))
+            .hint("put the certificate and the key of the cluster's CA there"));
+    }
+    Ok(old)
+}
+
+/// The lines of a join marker that tell its machine to ask these `machines`.
+fn peer_lines(config: &Config, machines: &[MachineConfig]) -> String {
+    let urls =
+        machines.iter().filter_map(MachineConfig::line).map(|it| config.peer_url(&it.address));
+    urls.map(|url| format!("{PEER_LINE}{url}\n")).collect::<Vec<_>>().concat()
+}
+
+/// Writes the token of the administrator, and the variables with which commands find the cluster.
+fn create_admin(dir: &Path, admin: &Path) -> Result<(), Failure> {
+    if fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_some()) {
+        return Err(Failure::new(Exit::Refused, format!("{} is not empty", dir.display()))
+            .hint("name another directory with --dir, or add machines to its cluster with --add"));
+    }
+    create_dir(admin)?;
+    let secret = token::secret();
+    let rights = [Right::Read, Right::Write, Right::Administer];
+    token::add(&admin.join(TOKENS), &Tokens::line("admin", &secret, &rights))?;
+    files::write(admin, "token", &format!("{secret}\n"))?;
+    write_env(admin)
+}
+
+fn write_env(admin: &Path) -> Result<(), Failure> {
+    let full = path::absolute(admin).map_err(|it| Failure::io("find the directory", &it))?;
+    let export = |(name, file)| format!("export PAXOSD_{name}={}\n", for_shell(&full.join(file)));
+    // The endpoints would win over the file, and lead a drill to the real cluster.
+    files::write(admin, "env", &(VARIABLES.map(export).concat() + "unset PAXOSD_ENDPOINTS\n"))
+}
+
+/// Writes what one machine needs into `dir`. It gets no key but its own.
+fn create_machine(
+    admin: &Path,
+    dir: &Path,
+    MachineConfig { name, .. }: &MachineConfig,
+    config: &Config,
+) -> Result<(), Failure> {
+    create_dir(dir)?;
+    let (tls, own) = (admin.join("tls"), |ending| format!("{name}.{ending}"));
+    for (from, file) in [(admin, TOKENS), (&tls, CA_FILE), (&tls, &own("crt")), (&tls, &own("key"))]
+    {
+        let from = from.join(file);
+        let text = fs::read_to_string(&from);
+        let text = text.map_err(|it| Failure::io(format_args!("read {}", from.display()), &it))?;
+        files::write(dir, file, &text)?;
+    }
+    files::write(dir, CONFIG, config.text())
+}
+
+/// The commands that mark a `lone` machine, start the `added` ones, and tell the `kept` ones.
+fn next_steps(
+    dir: &Path,
+    (lone, kept): (Option<&MachineConfig>, &[MachineConfig]),
+    added: &[MachineConfig],
+    is_new: bool,
+) -> String {
+    let inside = |name: &str| for_shell(&dir.join(name));
+    let install = format!("sudo install -o paxosd -m 400 -t {ETC}");
+    let enable = ENABLE.join(" ");
+    let mut lines = vec![format!(
+        "{} has the files. Keep {} secret: it has the CA's key and your token.",
+        dir.display(),
+        inside("admin")
+    )];
+    if let Some(MachineConfig { name, host, .. }) = lone {
+        let marker = Config::join_marker_name(name);
+        lines.push(format!(
+            "\n{name} must never form a cluster alone again, even with an empty disk."
+        ));
+        lines.push(format!(
+            "Copy {} to {host}, and run there:",
+            inside(&format!("{name}/{marker}"))
+        ));
+        lines.push(format!("  {install} {marker}"));
+    }
+    for MachineConfig { name, host, .. } in added {
+        lines.push(format!("\nCopy {} to {host}, and run there:", inside(name)));
+        lines.push(format!("  {install} {name}/*\n  {enable} paxosd@{name}"));
+    }
+    if !kept.is_empty() {
+        let hosts: Vec<&str> = kept.iter().map(|machine| &*machine.host).collect();
+        let file = inside(&format!("admin/{CONFIG}"));
+        lines.push(format!("\nThen copy {file} to {}, and run there:", hosts.join(", ")));
+        lines.push(format!("  {install} {CONFIG}"));
+    }
+    if let Some(first) = added.first().filter(|_| is_new) {
+        let (callers, peers) = (first.caller_port(), first.open_peer_port().unwrap_or_default());
+        lines.push(format!("\nOpen port {callers} for callers, and {peers} between the machines."));
+    }
+    let check = if is_new { "status" } else { "members" };
+    lines.push(format!("\nThen, on this machine:\n  . {}\n  paxosd {check}", inside("admin/env")));
+    lines.join("\n")
+}

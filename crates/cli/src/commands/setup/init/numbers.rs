@@ -1,0 +1,101 @@
+//! Chooses the numbers and ids of new machines. A number is never used twice, because a former
+//! machine may still run, and its certificate has the names. Ids are few, so they are used in turn.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+
+use paxosd_config::{Config, MachineConfig};
+
+use crate::output::exit::{Exit, Failure};
+use crate::services::files;
+
+/// The file in `admin` with the highest number that a machine has had.
+const LAST_NUMBER: &str = "last-number";
+
+/// The highest number that a machine of the cluster in `dir` has had. `config` lists today's.
+pub(super) fn last(dir: &Path, config: &Config) -> u64 {
+    let noted = fs::read_to_string(dir.join("admin").join(LAST_NUMBER)).unwrap_or_default();
+    // Earlier versions noted none, but left the files of each machine.
+    let files = [dir.to_owned(), dir.join("admin/tls")].into_iter().flat_map(fs::read_dir);
+    let files = files.flatten().flatten().filter_map(|file| file.file_name().into_string().ok());
+    let names = files.chain(config.machines.iter().map(|machine| machine.name.clone()));
+    let number_in = |name: String| name.strip_prefix("machine")?.split('.').next()?.parse().ok();
+    let listed = config.machines.iter().map(MachineConfig::number);
+    names.filter_map(number_in).chain(listed).chain(noted.trim().parse()).max().unwrap_or(0)
+}
+
+/// Notes the highest number of the cluster in `dir`, once `config` lists its new machines.
+pub(super) fn note(dir: &Path, config: &Config) -> Result<(), Failure> {
+    files::write(&dir.join("admin"), LAST_NUMBER, &format!("{}\n", last(dir, config)))
+}
+
+/// The ids of a cluster, in groups of four as those of the numbers 1 to 24.
+#[derive(Debug, Default)]
+pub(super) struct Ids {
+    used: BTreeSet<u64>,
+    /// The group of the newest machine.
+    newest: u64,
+}
+
+impl Ids {
+    /// The ids in `config`. Those of a machine that is being replaced are still in use.
+    pub(super) fn of(config: &Config) -> Self {
+        let newest = config.machines.iter().max_by_key(|machine| machine.number());
+        let last_node = newest.and_then(|it| config.named(it.node_names().last()?));
+        Self {
+            used: config.nodes.iter().map(|node| node.id.get().into()).collect(),
+            newest: last_node.map_or(0, |node| u64::from(node.id.get()).div_ceil(4)),
+        }
+    }
+
+    /// Takes ids for the machine `number`. Returns them, unless they follow from the number.
+    pub(super) fn take(&mut self, number: u64) -> Result<Option<[u64; 4]>, Failure> {
+        let groups = MachineConfig::NUMBER_MAX;
+        let own = Some(number).filter(|number| *number <= groups);
+        let in_turn = (self.newest..self.newest + groups).map(|before| before % groups + 1);
+        let is_free =
+            |group: &u64| MachineConfig::ids_of(*group).iter().all(|id| !self.used.contains(id));
+        let group = own.into_iter().chain(in_turn).find(is_free).ok_or_else(|| {
+            Failure::new(Exit::Refused, format!("a cluster has {groups} machines at most"))
+                .hint("remove a machine first")
+        })?;
+        let ids = MachineConfig::ids_of(group);
+        self.used.extend(ids);
+        self.newest = group;
+        Ok((group != number).then_some(ids))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::file;
+    use super::*;
+
+    #[test]
+    fn machines_are_replaced_without_end_and_ids_rest_before_they_are_used_again() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut config = file::create("c", "paxos", &["a", "b", "c"].map(str::to_owned)).unwrap();
+        let mut recent = vec![];
+        for number in 4..100 {
+            assert_eq!(last(dir.path(), &config), number - 1);
+            let (host, old) = ([format!("h{number}")], format!("machine{}", number - 1));
+            recent.push(config.nodes[8].id);
+            config = file::edit("c", &config, (number, &host), Some(&old)).unwrap();
+            assert_eq!(config.nodes[8].name, format!("proposer{number}"));
+            assert!(!recent.iter().rev().take(21).any(|id| *id == config.nodes[8].id), "{number}");
+        }
+    }
+
+    #[test]
+    fn the_number_of_a_machine_whose_files_are_deleted_is_not_used_again() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir_all(dir.path().join("admin/tls")).unwrap();
+        let of = |hosts: &[String]| file::create("c", "paxos", hosts).unwrap();
+        let hosts = ["a", "b", "c"].map(str::to_owned);
+        note(dir.path(), &of(&hosts)).unwrap();
+        assert_eq!(last(dir.path(), &of(&hosts[..1])), 3);
+        fs::write(dir.path().join("admin/tls/machine30.crt"), "").unwrap();
+        assert_eq!(last(dir.path(), &of(&hosts)), 30);
+    }
+}

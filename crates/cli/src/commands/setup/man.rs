@@ -1,0 +1,92 @@
+//! `paxosd man`: generates the manual pages from the definition of the command line, so that they
+//! always match it.
+
+use std::path::Path;
+use std::{fs, io};
+
+use clap::Command;
+use clap_mangen::Man;
+use clap_mangen::roff::{Roff, roman};
+
+use crate::args::Cli;
+use crate::args::manual::ManArgs;
+use crate::output::exit::Failure;
+
+/// Writes `paxosd.1` and a page for each verb, as `paxosd-send.1`.
+pub(crate) fn man(args: &ManArgs) -> Result<(), Failure> {
+    let dir = args.dir.as_path();
+    let failure = |error| Failure::io(format!("write the manual to {}", dir.display()), &error);
+    fs::create_dir_all(dir).map_err(failure)?;
+    let mut command = Cli::definition();
+    command.build();
+    write_pages(&command, dir).map_err(failure)
+}
+
+fn write_pages(command: &Command, dir: &Path) -> io::Result<()> {
+    for verb in command.get_subcommands().filter(|verb| !verb.is_hide_set()) {
+        write_pages(verb, dir)?;
+    }
+    let page = Man::new(command.clone()).source(concat!("paxosd ", env!("CARGO_PKG_VERSION")));
+    let mut text = Vec::new();
+    page.render_title(&mut text)?;
+    page.render_name_section(&mut text)?;
+    page.render_synopsis_section(&mut text)?;
+    page.render_description_section(&mut text)?;
+    page.render_options_section(&mut text)?;
+    if command.has_subcommands() {
+        page.render_subcommands_section(&mut text)?;
+    }
+    if let Some(rest) = command.get_after_long_help() {
+        sections(&rest.to_string()).to_writer(&mut text)?;
+    }
+    fs::write(dir.join(page.get_filename()), text)
+}
+
+/// The examples and exit codes at the end of a verb's help, as sections of a manual page. A line
+/// such as `Exit codes:` begins a section. The lines below it stay as they are; other sections
+/// would join them into one paragraph.
+fn sections(help: &str) -> Roff {
+    let mut page = Roff::new();
+    for line in help.lines() {
+        match line.strip_suffix(':').filter(|title| !title.starts_with(' ')) {
+            Some(title) => {
+                page.control("SH", [title.to_uppercase().as_str()]).control("nf", []);
+            }
+            None => {
+                page.text([roman(line)]);
+            }
+        }
+    }
+    page
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_verb_has_a_page_with_its_example_and_the_exit_codes() {
+        let dir = tempfile::tempdir().unwrap();
+        man(&ManArgs { dir: dir.path().join("man1") }).unwrap();
+        let page = |name: &str| fs::read_to_string(dir.path().join("man1").join(name)).unwrap();
+        let main = page("paxosd.1");
+        let command = Cli::definition();
+        let shown = command.get_subcommands().filter(|verb| !verb.is_hide_set());
+        let verbs: Vec<&str> = shown.map(Command::get_name).collect();
+        assert!(verbs.contains(&"send"), "{verbs:?}");
+        for verb in verbs {
+            assert!(main.contains(&format!("paxosd\\-{verb}(1)")), "paxosd.1 lists no {verb}");
+            let page = page(&format!("paxosd-{verb}.1"));
+            for section in ["NAME", "SYNOPSIS", "EXAMPLE", "\"EXIT CODES\""] {
+                assert!(page.contains(&format!(".SH {section}\n")), "{verb}: {section}:\n{page}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_directory_that_cannot_be_made_is_named() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let failure = man(&ManArgs { dir: file.path().join("man1") }).unwrap_err();
+        assert!(failure.message.contains("man1"), "{failure}");
+    }
+}

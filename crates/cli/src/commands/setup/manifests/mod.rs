@@ -1,0 +1,109 @@
+//! `paxosd manifests`: writes the Kubernetes objects of the nodes in a configuration.
+//!
+//! `render` fills the files in `templates/`. This file checks the nodes, and writes the result.
+
+mod render;
+
+use std::fs;
+use std::net::IpAddr;
+use std::path::Path;
+
+use paxosd_config::{Config, Env, NodeConfig};
+
+use crate::args::ManifestsArgs;
+use crate::connect::config::no_such_node;
+use crate::output;
+use crate::output::exit::{Exit, Failure};
+
+/// How a generated file begins. The checksum of the other lines follows.
+const HEADER: &str = "# Written by `paxosd manifests`. Put your changes into an overlay. Checksum:";
+
+/// Kubernetes allows 63 characters, and the name of a claim adds `-data`.
+const NAME_CHARS_MAX: usize = 58;
+
+/// Kubernetes reads these words as booleans or null.
+const YAML_WORDS: [&str; 9] = ["y", "n", "yes", "no", "on", "off", "true", "false", "null"];
+
+/// Writes the files that are out of date, and names them. If it refuses one, it writes none.
+pub(crate) fn manifests(args: &ManifestsArgs, env: &Env) -> Result<(), Failure> {
+    let config = Config::load(&args.config, env)?;
+    if let Some(name) = args.except.iter().find(|name| config.named(name).is_none()) {
+        return Err(Failure::new(Exit::Usage, no_such_node(&config, name)));
+    }
+    let mistakes = mistakes(&config);
+    if !mistakes.is_empty() {
+        let title = format!("{} cannot run on Kubernetes:", args.config.display());
+        return Err(Failure::new(Exit::Error, mistakes.join("\n  ")).about(&title));
+    }
+    let file: serde_yaml::Value = serde_yaml::from_str(config.text()).unwrap_or_default();
+    if file.get("keys").is_some_and(|keys| keys.get("max_bytes").is_none()) {
+        output::complain("warning: set keys.max_bytes; 576MiB fits the pods of the learners");
+    }
+    let mut files = vec![(args.dir.join("base/01-configmap.yaml"), render::config_map(&config)?)];
+    files.retain(|(path, text)| !fs::read_to_string(path).is_ok_and(|old| old == *text));
+    for (name, body) in render::files(&config, &args.except) {
+        let (path, header) = (args.dir.join(name), header_of(&body));
+        if is_outdated(&path, &header)? {
+            files.push((path, format!("{header}\n{body}")));
+        }
+    }
+    for (path, text) in files {
+        paxosd_storage::replace_file(&path, text.as_bytes()).map_err(anyhow::Error::new)?;
+        output::line(&format!("wrote {}", path.display()))?;
+    }
+    Ok(())
+}
+
+fn header_of(body: &str) -> String {
+    format!("{HEADER} {:08x}", crc32c::crc32c(body.as_bytes()))
+}
+
+/// Whether the file at `path` lacks `header`. Edits by hand stay until then, and are never lost.
+fn is_outdated(path: &Path, header: &str) -> Result<bool, Failure> {
+    if !path.exists() {
+        return Ok(true);
+    }
+    let text = fs::read_to_string(path)
+        .map_err(|error| Failure::io(format!("read {}", path.display()), &error))?
+        .replace("\r\n", "\n");
+    match text.trim_start_matches('\u{feff}').split_once('\n') {
+        Some((first, _)) if first == header => Ok(false),
+        Some((first, body)) if first == header_of(body) => Ok(true),
+        Some(_) | None => {
+            let message = format!("{} must change, but was edited by hand", path.display());
+            Err(Failure::new(Exit::Refused, message)
+                .hint("move your changes into a patch of your overlay, and delete the file"))
+        }
+    }
+}
+
+/// What is valid on machines, but would not work in these pods.
+fn mistakes(config: &Config) -> Vec<String> {
+    if !config.machines.is_empty() {
+        return vec!["these manifests need `nodes`; for `machines`, use the Helm chart".to_owned()];
+    }
+    let mut mistakes: Vec<String> = config.nodes.iter().filter_map(mistake_of).collect();
+    if config.name.is_some() {
+        mistakes.push("remove `name`: all pods share this file".to_owned());
+    }
+    let is_any = |host: &str| host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());
+    if !config.listen_address.as_deref().is_none_or(is_any) {
+        mistakes.push("remove `listen_address`: each pod has its own address".to_owned());
+    }
+    mistakes
+}
+
+fn mistake_of(NodeConfig { name, host, .. }: &NodeConfig) -> Option<String> {
+    let is_reserved = YAML_WORDS.contains(&name.as_str())
+        || ["-services", "-external"].iter().any(|end| name.ends_with(end))
+        || ["archive", "backup", "restore"].contains(&name.as_str());
+    if is_reserved {
+        Some(format!("{name}: this name is reserved; choose another"))
+    } else if name.len() > NAME_CHARS_MAX || !name.starts_with(char::is_alphabetic) {
+        Some(format!("{name}: begin the name with a letter, and use at most {NAME_CHARS_MAX}"))
+    } else if host.split('.').next() != Some(name) {
+        Some(format!("{name}: write `host: {name}`, the name of its Service, and not `{host}`"))
+    } else {
+        None
+    }
+}

@@ -1,0 +1,127 @@
+//! Fills the templates of the manifests.
+//!
+//! `{{key}}` stands for a value. The lines after `{{if ROLE…}}` are only for these roles, up to the
+//! next such line or `{{end}}`.
+
+use std::fmt::Display;
+
+use paxosd_config::{Config, NodeConfig};
+use paxosd_core::types::Role;
+
+use crate::output::exit::{Exit, Failure};
+
+const ROLES: [Role; 4] = [Role::Proposer, Role::Acceptor, Role::Learner, Role::Client];
+
+/// The roles that callers outside of Kubernetes reach, with their API and monitor ports there.
+const NODE_PORTS: [(Role, u16, u16); 3] =
+    [(Role::Client, 30601, 30801), (Role::Proposer, 30301, 30811), (Role::Learner, 30501, 30821)];
+
+/// What a configuration without this section gets.
+const KEYS: &str = "
+# What fits the pods of the learners. A section `keys` in config/cluster.yaml replaces this one.
+keys:
+  max_bytes: 603979776
+";
+
+/// The `ConfigMap` with the text of `config`.
+pub(super) fn config_map(config: &Config) -> Result<String, Failure> {
+    let lines = config.text().trim_start_matches('\u{feff}').lines();
+    let lines = lines.flat_map(|line| line.trim_end_matches('\r').split('\r'));
+    let mut text: String = lines.flat_map(|line| [line, "\n"]).collect();
+    if serde_yaml::from_str::<serde_yaml::Value>(&text).is_ok_and(|it| it.get("keys").is_none()) {
+        text.push_str(KEYS);
+        serde_yaml::from_str::<serde_yaml::Value>(&text).map_err(|_| {
+            Failure::new(Exit::Error, "cannot add the limit for keys to this configuration")
+                .hint("set keys.max_bytes there; 576MiB fits the pods")
+        })?;
+    }
+    // Otherwise YAML takes the indentation of the first line for that of all.
+    let style = if text.trim_start_matches('\n').starts_with([' ', '\t']) { "|2" } else { "|" };
+    let indent = |line| [if str::is_empty(line) { "" } else { "    " }, line, "\n"];
+    let text: String = text.lines().flat_map(indent).collect();
+    Ok(format!("{}  cluster.yaml: {style}\n{text}", include_str!("templates/configmap.yaml")))
+}
+
+/// The path and the text of each other file. An overlay has the objects of the nodes `except`.
+pub(super) fn files(config: &Config, except: &[String]) -> Vec<(String, String)> {
+    let mut files = Vec::new();
+    for (number, role) in (2..).zip(ROLES) {
+        let mut text = for_role(include_str!("templates/role.yaml"), role);
+        let mut objects = config.with_role(role).filter(|it| !except.contains(&it.name)).map(node);
+        text.extend(objects.next());
+        text.extend(objects.map(|objects| without_comments(&objects)));
+        files.push((format!("base/0{number}-{role}s.yaml"), text));
+    }
+    let for_all = |template| config.nodes.iter().map(|it| for_node(template, it)).collect();
+    let paths: String = for_all(include_str!("templates/ingress-path.yaml"));
+    let ingress = include_str!("templates/ingress.yaml").to_owned()
+        + &fill(&paths, &[("prefix", &""), ("port", &"api")])
+        + &fill(&paths, &[("prefix", &"/monitor"), ("port", &"monitor")]);
+    let node_ports = NODE_PORTS.into_iter().filter_map(|(role, api, monitor)| {
+        let first = config.with_role(role).min_by_key(|node| node.id)?;
+        let service = for_node(include_str!("templates/node-port.yaml"), first);
+        Some(fill(&service, &[("api_node_port", &api), ("monitor_node_port", &monitor)]))
+    });
+    let budgets = ROLES.map(|role| for_role(include_str!("templates/budget.yaml"), role));
+    let tls = include_str!("templates/tls.yaml").to_owned()
+        + &for_all(include_str!("templates/tls-node.yaml"));
+    files.extend([
+        ("base/06-ingress.yaml".to_owned(), ingress),
+        ("base/07-nodeport-services.yaml".to_owned(), node_ports.collect()),
+        ("base/08-disruption-budgets.yaml".to_owned(), budgets.concat()),
+        ("tls/nodes/kustomization.yaml".to_owned(), tls),
+    ]);
+    files
+}
+
+/// The Service, the claim and the Deployment of `node`.
+fn node(node: &NodeConfig) -> String {
+    let (cpu, memory, memory_max, startup_s) = match node.role {
+        Role::Proposer => ("50m", "64Mi", "1Gi", 120),
+        Role::Acceptor => ("100m", "128Mi", "1536Mi", 600),
+        Role::Learner => ("100m", "128Mi", "2304Mi", 1800),
+        Role::Client => ("50m", "64Mi", "1280Mi", 120),
+    };
+    fill(
+        &for_node(include_str!("templates/node.yaml"), node),
+        &[
+            ("cpu", &cpu),
+            ("memory", &memory),
+            ("memory_max", &memory_max),
+            ("startup_probes", &(startup_s / 2)),
+            ("progress_s", &(startup_s + 300)),
+        ],
+    )
+}
+
+fn for_node(template: &str, node: &NodeConfig) -> String {
+    let NodeConfig { name, id, role, api_port, monitor_port, host: _ } = node;
+    fill(
+        &for_role(template, *role),
+        &[("name", name), ("id", id), ("api_port", api_port), ("monitor_port", monitor_port)],
+    )
+}
+
+fn for_role(template: &str, role: Role) -> String {
+    let (mut text, mut is_wanted) = (String::new(), true);
+    for line in template.lines() {
+        if let Some(roles) = line.strip_prefix("{{if ") {
+            is_wanted = roles.contains(role.as_str());
+        } else if line == "{{end}}" {
+            is_wanted = true;
+        } else if is_wanted {
+            text.extend([line, "\n"]);
+        }
+    }
+    fill(&text, &[("role", &role)])
+}
+
+fn fill(template: &str, values: &[(&str, &dyn Display)]) -> String {
+    values.iter().fold(template.to_owned(), |text, (key, value)| {
+        text.replace(&["{{", key, "}}"].concat(), &value.to_string())
+    })
+}
+
+fn without_comments(text: &str) -> String {
+    text.split_inclusive('\n').filter(|line| !line.trim_start().starts_with('#')).collect()
+}

@@ -1,0 +1,513 @@
+//! `paxosd members`: shows which acceptors vote and which learners count, and changes that.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use paxosd_client::internal::{Answer, Call, Effect};
+use paxosd_config::Env;
+use paxosd_core::paxos::machines::MemberCall;
+use paxosd_core::types::Role;
+use paxosd_core::types::machines::MemberId;
+use paxosd_survey::cluster::Machine;
+use paxosd_survey::{Kind, MachineStage, PendingEdit, TableMachine, id_in};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::args::{Format, MembersArgs, MembersCommand};
+use crate::connect::client::client_of;
+use crate::connect::nodes::{Node, Nodes};
+use crate::endpoint::Endpoint;
+use crate::output;
+use crate::output::exit::{Exit, Failure};
+use crate::services::member_calls;
+use crate::services::survey::{SILENT, state_of};
+
+const PATH: &str = "/members";
+
+/// How long the proposers may take to say who votes.
+const ANSWER_MAX: Duration = Duration::from_secs(5);
+
+/// The fields of an answer that are used.
+#[derive(Debug, Default, Deserialize)]
+struct MembersAnswer {
+    epoch: u64,
+    acceptors: Vec<String>,
+    learners: Vec<String>,
+    /// Only the leader knows it. Earlier versions do not.
+    #[serde(default)]
+    unused_acceptors: Option<Vec<String>>,
+    /// The acceptors that may be about to join, and the learners that do not count. Earlier
+    /// versions do not send them.
+    #[serde(default)]
+    waiting_acceptors: Vec<String>,
+    #[serde(default)]
+    other_learners: Vec<String>,
+    /// The ids of the nodes that the proposer's file does not list.
+    #[serde(default)]
+    unlisted: BTreeMap<String, u64>,
+    #[serde(default)]
+    leader: Option<String>,
+    #[serde(default)]
+    file: Option<PendingEdit>,
+    /// The table of machines, if the cluster has one.
+    #[serde(default)]
+    machines: Option<Vec<TableMachine>>,
+}
+
+/// The body of the request that changes the members.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+struct Change {
+    acceptors: Vec<String>,
+    learners: Vec<String>,
+    renewed: Vec<String>,
+    epoch: u64,
+}
+
+/// The name, id and role of each node that this command knows itself.
+type Known<'n> = [(&'n str, u64, Role)];
+
+/// Prints who votes. If there is an order, carries it out first.
+pub(crate) async fn members(args: MembersArgs, is_forced: bool, env: &Env) -> Result<(), Failure> {
+    let nodes = Nodes::find(&args.at.urls, args.config.as_deref(), env).await?;
+    let proposers: Vec<Endpoint> =
+        nodes.with_role(Role::Proposer).map(|it| it.api.clone()).collect();
+    let (client, machines) = (&nodes.client, nodes.machines());
+    let get = Call::get(PATH).untimed();
+    let mut reply = client_of(client, &proposers, ANSWER_MAX)?.ask(&get).await?;
+    let seen = read(&reply)?;
+    let mut leader =
+        nodes.with_role(Role::Proposer).filter(|it| Some(&it.name) == seen.leader.as_ref());
+    if matches!(args.order, None | Some(MembersCommand::Apply))
+        && seen.unused_acceptors.is_none()
+        && let Some(leader) = leader.next()
+        && let Ok(better) = client_of(client, [&leader.api], ANSWER_MAX)?.ask(&get).await
+    {
+        reply = better;
+    }
+    if let Some(order) = args.order.as_ref().filter(|_| !is_forced) {
+        check_last_copies(order, &seen, &nodes, env).await?;
+    }
+    if let Some(MembersCommand::Remove { names }) = &args.order
+        && let Some(ids) = seen.member_ids(names)
+    {
+        let staying = remove(&nodes, ids, Duration::from_millis(args.timeout_ms)).await?;
+        reply = client_of(client, &staying, ANSWER_MAX)?.ask(&get).await?;
+    } else if let Some(order) = &args.order {
+        let (path, body) = if let MembersCommand::Apply = order {
+            if args.config.is_some() && args.at.urls.is_empty() {
+                check_same_file(&read(&reply)?, &nodes)?;
+            }
+            ("/members/apply", json!({}))
+        } else if let MembersCommand::Lead { name } = order {
+            ("/members/leader", json!({ "leader": name }))
+        } else {
+            let orders = by_node(order, &machines)?;
+            let change = change(&orders, &seen, &nodes, env).await?;
+            if let MembersCommand::Replace { new: Some(new), .. } = order
+                && change.acceptors.len() < seen.acceptors.len()
+            {
+                output::complain(&format!(
+                    "warning: {new} votes already, so the cluster gets one acceptor fewer"
+                ));
+            }
+            (PATH, json!(change))
+        };
+        let post = Call::post(Effect::Write, path, &body)?.for_leader();
+        let timeout = Duration::from_millis(args.timeout_ms);
+        reply = client_of(client, &proposers, timeout)?.ask(&post).await?;
+    }
+    match args.output {
+        Format::Json => output::raw(Ok(&reply.body)),
+        Format::Text if matches!(args.order, Some(MembersCommand::Lead { .. })) => {
+            let leader = read(&reply)?.leader.unwrap_or_default();
+            let machine = machines.iter().find(|machine| machine.nodes.contains(&leader));
+            output::line(&format!("leader: {}", machine.map_or(&leader, |it| &it.name)))
+        }
+        Format::Text => {
+            let seen = read(&reply)?;
+            output::line(&(seen.machines(&machines) + &seen.text()))
+        }
+    }
+}
+
+/// The others fill their holes from a learner before it leaves, but only if it runs.
+async fn check_last_copies(
+    order: &MembersCommand,
+    seen: &MembersAnswer,
+    nodes: &Nodes,
+    env: &Env,
+) -> Result<(), Failure> {
+    let names = match order {
+        MembersCommand::Remove { names } => &names[..],
+        MembersCommand::Replace { old, new: Some(_) } => std::slice::from_ref(old),
+        MembersCommand::Replace { .. }
+        | MembersCommand::Add { .. }
+        | MembersCommand::Apply
+        | MembersCommand::Lead { .. } => return Ok(()),
+    };
+    let cluster = state_of(nodes, env).await?;
+    let Some(lost) = cluster.findings.iter().find(|it| it.kind == Kind::ValuesLost.word()) else {
+        return Ok(());
+    };
+    for name in names {
+        let member =
+            seen.machines.iter().flatten().find(|it| it.member_name.as_ref() == Some(name));
+        let on_machine = members_of(member.map_or(name, |it| &it.name), &cluster.machines);
+        let learner = on_machine.map_or_else(|| name.clone(), |[_, learner]| learner);
+        let node =
+            cluster.nodes.iter().find(|it| it.name == learner || it.id.to_string() == learner);
+        if node.is_some_and(|it| it.role == Role::Learner && SILENT.contains(&&*it.state)) {
+            let message = format!("{name} is down, and may have the last copy. {}", lost.text);
+            return Err(Failure::new(Exit::Refused, message)
+                .hint("start it, so that the others can repair; if it is lost, add --force"));
+        }
+    }
+    Ok(())
+}
+
+/// Takes machines out of the table, one by one. Returns the proposers, those that stay first.
+async fn remove(
+    nodes: &Nodes,
+    ids: Vec<MemberId>,
+    timeout: Duration,
+) -> Result<Vec<Endpoint>, Failure> {
+    let mut proposers: Vec<_> = nodes.with_role(Role::Proposer).collect();
+    let endpoints = |nodes: &[&Node]| nodes.iter().map(|it| it.api.clone()).collect::<Vec<_>>();
+    for id in ids {
+        let epoch = member_calls::call(
+            &nodes.client,
+            &endpoints(&proposers),
+            MemberCall::Remove(id),
+            timeout,
+        )
+        .await?;
+        proposers.sort_by_key(|it| epoch.table().of_node(it.id).is_none());
+    }
+    Ok(endpoints(&proposers))
+}
+
+/// `members apply` confirms the file of the leader, but the caller means that of `nodes`.
+fn check_same_file(seen: &MembersAnswer, nodes: &Nodes) -> Result<(), Failure> {
+    let is_listed = |name: &String| nodes.all.iter().any(|node| node.name == *name);
+    let Some(edit) = seen.file.as_ref().filter(|edit| edit.removes.iter().any(is_listed)) else {
+        return Ok(());
+    };
+    let message = format!("the file of the leader {}, but yours does not", edit.described());
+    Err(Failure::new(Exit::Refused, message)
+        .hint("give the leader your file; if its own is right, name that with --config"))
+}
+
+/// The members after `orders`. `paxosd why` may use a name that only other nodes remember, so a
+/// survey looks for a name that is unknown.
+async fn change(
+    orders: &[MembersCommand],
+    seen: &MembersAnswer,
+    nodes: &Nodes,
+    env: &Env,
+) -> Result<Change, Failure> {
+    let mut known: Vec<_> =
+        nodes.all.iter().map(|it| (&*it.name, it.id.get().into(), it.role)).collect();
+    let failure = match Change::of(orders, seen, &known) {
+        Ok(change) => return Ok(change),
+        Err(failure) => failure,
+    };
+    let Ok(cluster) = state_of(nodes, env).await else { return Err(failure) };
+    known.extend(cluster.nodes.iter().map(|it| (&*it.name, it.id.into(), it.role)));
+    Change::of(orders, seen, &known)
+}
+
+/// The same as `order`, with the acceptor and the learner in place of each machine.
+fn by_node(order: &MembersCommand, machines: &[Machine]) -> Result<Vec<MembersCommand>, Failure> {
+    let members = |name: &String| members_of(name, machines);
+    let all = |names: &[String]| {
+        names
+            .iter()
+            .flat_map(|it| members(it).map_or_else(|| vec![it.clone()], Vec::from))
+            .collect()
+    };
+    let replace = |old, new| MembersCommand::Replace { old, new };
+    Ok(match order {
+        MembersCommand::Apply | MembersCommand::Lead { .. } => Vec::new(),
+        MembersCommand::Add { names } => vec![MembersCommand::Add { names: all(names) }],
+        MembersCommand::Remove { names } => vec![MembersCommand::Remove { names: all(names) }],
+        MembersCommand::Replace { old, new } => match (members(old), new.as_ref().map(members)) {
+            (None, None | Some(None)) => vec![replace(old.clone(), new.clone())],
+            // A learner with a new directory catches up by itself.
+            (Some([acceptor, _]), None) => vec![replace(acceptor, None)],
+            (Some(old), Some(Some(new))) => {
+                old.into_iter().zip(new).map(|(old, new)| replace(old, Some(new))).collect()
+            }
+            (Some(_), Some(None)) | (None, Some(Some(_))) => {
+                return Err(Failure::new(Exit::Usage, "only a machine can replace a machine")
+                    .hint("name two machines of the configuration, or two nodes"));
+            }
+        },
+    })
+}
+
+/// The acceptor and the learner of a machine. One that has left the file has the usual names.
+fn members_of(name: &str, machines: &[Machine]) -> Option<[String; 2]> {
+    if let Some(machine) = machines.iter().find(|it| it.name == name) {
+        let [_, acceptor, learner, _] = &machine.nodes;
+        return Some([acceptor.clone(), learner.clone()]);
+    }
+    let number: u32 = name.strip_prefix("machine")?.parse().ok()?;
+    let usual = [Role::Acceptor, Role::Learner].map(|role| format!("{role}{number}"));
+    let is_taken = machines.iter().flat_map(|it| &it.nodes).any(|node| usual.contains(node));
+    (!machines.is_empty() && !is_taken).then_some(usual)
+}
+
+fn read(reply: &Answer) -> Result<MembersAnswer, Failure> {
+    serde_json::from_slice(&reply.body).map_err(|error| {
+        Failure::new(Exit::Error, format!("the answer is not understood: {error}"))
+    })
+}
+
+impl MembersAnswer {
+    /// The ids of these machines, if the table has all of them.
+    fn member_ids(&self, names: &[String]) -> Option<Vec<MemberId>> {
+        let all = self.machines.as_ref()?;
+        let id = |name: &String| {
+            let by_member = || all.iter().find(|it| it.member_name.as_ref() == Some(name));
+            let machine = all.iter().find(|it| it.name == *name).or_else(by_member)?;
+            u64::from_str_radix(&machine.id, 16).ok().map(MemberId)
+        };
+        names.iter().map(id).collect()
+    }
+
+    /// A line with the machines whose acceptor votes and whose learner counts, if there are any.
+    fn machines(&self, machines: &[Machine]) -> String {
+        if let Some(all) = &self.machines {
+            let voting = all
+                .iter()
+                .filter(|it| matches!(it.stage, MachineStage::Voting | MachineStage::Moving));
+            let first = line(
+                "machines that are members",
+                &voting.map(TableMachine::label).collect::<Vec<_>>(),
+            );
+            let waiting = all.iter().filter(|it| it.stage != MachineStage::Voting);
+            return waiting.fold(first, |text, it| format!("{text}{}\n", it.sentence()));
+        }
+        let is_member = |Machine { nodes: [_, acceptor, learner, _], .. }: &&Machine| {
+            self.acceptors.contains(acceptor) && self.learners.contains(learner)
+        };
+        let names: Vec<_> = machines.iter().filter(is_member).map(|it| it.name.clone()).collect();
+        // With a file that lacks some, the line would deny that they are members.
+        let is_listed = |name: &String| machines.iter().any(|it| it.nodes.contains(name));
+        let title = if self.acceptors.iter().all(is_listed) {
+            "machines that are members"
+        } else {
+            "machines in your file that are members"
+        };
+        line(title, &names)
+    }
+
+    fn text(&self) -> String {
+        let adds = self.file.as_ref().map_or(&[][..], |edit| &edit.adds);
+        // Earlier versions also call an acceptor unused while the file adds it.
+        let not_added = |names: &[String]| -> Vec<String> {
+            names.iter().filter(|name| !adds.contains(name)).cloned().collect()
+        };
+        let unused = not_added(self.unused_acceptors.as_deref().unwrap_or_default());
+        let mut lines = vec![
+            line("acceptors that vote", &self.acceptors),
+            line("learners that count", &self.learners),
+            line("acceptors that do not vote, and that you can delete", &unused),
+            line("acceptors that do not vote yet", &not_added(&self.waiting_acceptors)),
+            line("learners that do not count", &not_added(&self.other_learners)),
+        ];
+        if let Some(PendingEdit { adds, removes, moves, waits_for, unconfirmed_by }) = &self.file {
+            lines.extend([
+                line("added in the configuration, not yet members", adds),
+                line("removed in the configuration, still members", removes),
+                line("moved in the configuration, not yet in the log", moves),
+                line("the change waits for", waits_for),
+                line("it needs `paxosd members apply`, or the same file at", unconfirmed_by),
+            ]);
+        }
+        format!("{}epoch {}", lines.concat(), self.epoch)
+    }
+}
+
+/// A line with `names`, or nothing if there are none.
+fn line(title: &str, names: &[String]) -> String {
+    if names.is_empty() { String::new() } else { format!("{title}: {}\n", names.join(", ")) }
+}
+
+/// Whether two words mean the same node. A node whose name the proposer does not know is shown as
+/// `acceptor 11` or `node 11`. The user may call it 11, or by its name in the user's own file.
+fn is_same(one: &str, other: &str, known: &Known<'_>) -> bool {
+    let id = |word: &str| {
+        let listed = known.iter().find(|(name, ..)| *name == word);
+        listed.map(|(_, id, _)| *id).or_else(|| id_in(word)).or_else(|| word.parse().ok())
+    };
+    one == other || id(one).is_some_and(|it| id(other) == Some(it))
+}
+
+impl Change {
+    /// The members after all `orders`, which are carried out in one step.
+    fn of(
+        orders: &[MembersCommand],
+        seen: &MembersAnswer,
+        known: &Known<'_>,
+    ) -> Result<Self, Failure> {
+        // For these, `seen` itself tells which are learners.
+        let unlisted = seen.unlisted.iter().map(|(name, id)| (&**name, *id, Role::Acceptor));
+        let known = &known.iter().copied().chain(unlisted).collect::<Vec<_>>();
+        let (acceptors, learners) = (seen.acceptors.clone(), seen.learners.clone());
+        let mut next = Self { acceptors, learners, renewed: Vec::new(), epoch: seen.epoch };
+        for order in orders {
+            next.apply(order, seen, known)?;
+        }
+        // Another proposer may get the request, and have other names for nodes that it does not
+        // list.
+        for name in next.acceptors.iter_mut().chain(&mut next.learners).chain(&mut next.renewed) {
+            if let Some(id) = id_in(name).or_else(|| seen.unlisted.get(name).copied()) {
+                *name = id.to_string();
+            }
+        }
+        Ok(next)
+    }
+
+    fn apply(
+        &mut self,
+        order: &MembersCommand,
+        seen: &MembersAnswer,
+        known: &Known<'_>,
+    ) -> Result<(), Failure> {
+        match order {
+            MembersCommand::Apply | MembersCommand::Lead { .. } => {}
+            MembersCommand::Replace { old, new: None } => {
+                if role_of_member(old, seen, known)? == Role::Learner {
+                    return Err(Failure::new(Exit::Usage, format!("{old} is a learner"))
+                        .hint("start it with an empty directory; it catches up by itself"));
+                }
+                self.renewed
+                    .extend(self.acceptors.iter().find(|it| is_same(it, old, known)).cloned());
+            }
+            MembersCommand::Replace { old, new: Some(new) } => {
+                let names = self.with_role(role_of_member(old, seen, known)?);
+                names.retain(|it| !is_same(it, old, known) && !is_same(it, new, known));
+                names.push(new.clone());
+            }
+            MembersCommand::Add { names } => {
+                for name in names {
+                    let names = self.with_role(role_of_new(name, seen, known));
+                    names.retain(|it| !is_same(it, name, known));
+                    names.push(name.clone());
+                }
+            }
+            MembersCommand::Remove { names } => {
+                for name in names {
+                    let names = self.with_role(role_of_member(name, seen, known)?);
+                    names.retain(|it| !is_same(it, name, known));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn with_role(&mut self, role: Role) -> &mut Vec<String> {
+        if role == Role::Learner { &mut self.learners } else { &mut self.acceptors }
+    }
+}
+
+fn role_of_member(name: &str, seen: &MembersAnswer, known: &Known<'_>) -> Result<Role, Failure> {
+    let is_among = |names: &[String]| names.iter().any(|it| is_same(it, name, known));
+    if is_among(&seen.acceptors) {
+        return Ok(Role::Acceptor);
+    }
+    if is_among(&seen.learners) {
+        return Ok(Role::Learner);
+    }
+    let members = [seen.acceptors.join(", "), seen.learners.join(", ")].join(", ");
+    Err(Failure::new(Exit::Usage, format!("{name} is not a member; the members are {members}")))
+}
+
+/// A node that is not known as a learner is taken for an acceptor. The proposer checks that.
+fn role_of_new(name: &str, seen: &MembersAnswer, known: &Known<'_>) -> Role {
+    let listed = known.iter().filter(|(.., role)| *role == Role::Learner).map(|(name, ..)| *name);
+    let told = seen.learners.iter().chain(&seen.other_learners).map(String::as_str);
+    let is_learner = listed.chain(told).any(|it| is_same(it, name, known));
+    if is_learner { Role::Learner } else { Role::Acceptor }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn names(list: &str) -> Vec<String> {
+        list.split(',').filter(|it| !it.is_empty()).map(str::to_owned).collect()
+    }
+
+    /// The acceptors, learners and renewed acceptors after `order`, or why it is refused.
+    fn applied(order: &MembersCommand) -> String {
+        let seen = MembersAnswer {
+            acceptors: names("a1,a2,acceptor 11"),
+            learners: names("l1,node 12"),
+            other_learners: names("learner 13"),
+            ..MembersAnswer::default()
+        };
+        let known =
+            [("a1", 4, Role::Acceptor), ("l2", 12, Role::Learner), ("l4", 14, Role::Learner)];
+        let machine = |name: &str, nodes: [&str; 4]| Machine {
+            name: name.to_owned(),
+            nodes: nodes.map(str::to_owned),
+        };
+        let machines =
+            [machine("m1", ["p1", "a1", "l1", "c1"]), machine("m4", ["p4", "a4", "l4", "c4"])];
+        match by_node(order, &machines).and_then(|orders| Change::of(&orders, &seen, &known)) {
+            Ok(next) => {
+                [next.acceptors, next.learners, next.renewed].map(|it| it.join(",")).join(" ")
+            }
+            Err(failure) => failure.message,
+        }
+    }
+
+    #[test]
+    fn an_order_names_the_next_members() {
+        let replace = |old: &str, new: &str| MembersCommand::Replace {
+            old: old.to_owned(),
+            new: names(new).pop(),
+        };
+        let add = |list| MembersCommand::Add { names: names(list) };
+        let remove = |list| MembersCommand::Remove { names: names(list) };
+        let members = "the members are a1, a2, acceptor 11, l1, node 12";
+        for (order, expected) in [
+            (replace("a1", "a4"), "a2,11,a4 l1,12 "),
+            (replace("4", ""), "a1,a2,11 l1,12 a1"),
+            (replace("l1", "l4"), "a1,a2,11 12,l4 "),
+            (replace("l1", ""), "l1 is a learner"),
+            (replace("a9", ""), &format!("a9 is not a member; {members}")),
+            (add("a4,l4,13"), "a1,a2,11,a4 l1,12,l4,13 "),
+            (add("m4"), "a1,a2,11,a4 l1,12,l4 "),
+            (remove("m1"), "a2,11 12 "),
+            (replace("m1", "m4"), "a2,11,a4 12,l4 "),
+            (replace("m1", ""), "a1,a2,11 l1,12 a1"),
+            (replace("m1", "a4"), "only a machine can replace a machine"),
+            (remove("11,l2"), "a1,a2 l1 "),
+            (remove("a1,1"), &format!("1 is not a member; {members}")),
+        ] {
+            assert_eq!(applied(&order), expected, "{order:?}");
+        }
+    }
+
+    #[test]
+    fn a_machine_that_has_left_the_file_never_means_the_nodes_of_a_listed_one() {
+        let nodes = ["proposer2", "acceptor2", "learner2", "client2"].map(str::to_owned);
+        let machines = [Machine { name: "west".to_owned(), nodes }];
+        assert_eq!(members_of("machine3", &machines).unwrap(), ["acceptor3", "learner3"]);
+        assert_eq!((members_of("machine2", &machines), members_of("machine3", &[])), (None, None));
+    }
+
+    #[test]
+    fn an_acceptor_that_the_file_adds_is_not_to_be_deleted_whatever_an_older_leader_says() {
+        let file = PendingEdit { adds: names("a4"), ..PendingEdit::default() };
+        let seen = MembersAnswer {
+            unused_acceptors: Some(names("a3,a4")),
+            file: Some(file),
+            ..MembersAnswer::default()
+        };
+        assert!(seen.text().contains("that you can delete: a3\n"), "{}", seen.text());
+    }
+}

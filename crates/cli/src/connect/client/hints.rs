@@ -1,0 +1,99 @@
+//! Rewrites the hints of nodes for the command line. They name HTTP options, and the user needs the
+//! options of the command that runs.
+
+use paxosd_client::Error;
+
+use crate::output::exit::Failure;
+
+/// The options that stand for an HTTP option.
+pub(crate) const STALE: &str = "--stale";
+pub(crate) const TIMEOUT: &str = "--timeout-ms";
+pub(crate) const KEY: &str = "--key";
+
+/// How nodes name them. Of two names that overlap, the longer one comes first.
+const NAMES: [(&str, &str); 4] = [
+    ("?consistency=stale", STALE),
+    ("consistency=stale", STALE),
+    ("timeout_ms", TIMEOUT),
+    ("Idempotency-Key", KEY),
+];
+
+/// Advice that no command can follow.
+const HTTP_ONLY: &str = ", or leave out `after`";
+
+impl Failure {
+    /// Shows the hint of the node if it names an option, and `options` has that option. Call it
+    /// before other hints are added.
+    pub(crate) fn offering(self, options: &[&str]) -> Self {
+        match self.cause.as_ref().and_then(|it| with_options(it.hint()?, options)) {
+            Some(hint) => self.hint(hint),
+            None => self,
+        }
+    }
+}
+
+/// The failure of a command that has `--stale`.
+pub(crate) fn of_read(error: Error) -> Failure {
+    let (gap, failure) = (error.skipped(), Failure::from(error).offering(&[STALE, TIMEOUT]));
+    let Some(gap) = gap else { return failure };
+    failure
+        .also_hint(&format!("the restore has lost what you had read from index {} on", gap.start))
+}
+
+/// The `hint` of this `node`. `None` if it names an option: see [`Failure::offering`].
+pub(super) fn for_any_command(hint: &str, node: Option<&str>) -> Option<String> {
+    if options_in(hint).next().is_some() {
+        return None;
+    }
+    let hint = hint.replace("POST /leases", "`paxosd leases grant 30`");
+    Some(match node {
+        Some(name) => hint.replace("GET /", &format!("paxosd get {name} /")),
+        None => hint,
+    })
+}
+
+/// `hint` with the names of `options`. `None` if it names no option, or another one.
+fn with_options(hint: &str, options: &[&str]) -> Option<String> {
+    let mut named = options_in(hint).peekable();
+    let fits = named.peek().is_some() && named.all(|(_, option)| options.contains(&option));
+    let rewrite = |hint: String, (name, option)| hint.replace(name, option);
+    fits.then(|| options_in(hint).fold(hint.replace(HTTP_ONLY, ""), rewrite))
+}
+
+/// The HTTP options in `hint`. A setting such as `client.timeout_ms` is none.
+fn options_in(hint: &str) -> impl Iterator<Item = (&'static str, &'static str)> {
+    let is_named = move |name| {
+        let mut before = hint.split(name).take(hint.matches(name).count());
+        before.any(|text| !text.ends_with(['.', '_']))
+    };
+    NAMES.into_iter().filter(move |(name, _)| is_named(*name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hint_names_an_option_only_if_the_command_has_it() {
+        for (hint, option, shown) in [
+            ("?consistency=stale reads without a quorum", STALE, "--stale reads without a quorum"),
+            ("wait with timeout_ms, or leave out `after`", TIMEOUT, "wait with --timeout-ms"),
+            ("ask again with the same Idempotency-Key", KEY, "ask again with the same --key"),
+        ] {
+            assert_eq!(with_options(hint, &[option]).unwrap(), shown);
+            assert_eq!(with_options(hint, &["--other"]), None);
+            assert_eq!(for_any_command(hint, None), None);
+        }
+    }
+
+    #[test]
+    fn a_hint_without_an_option_is_shown_by_every_command() {
+        for (hint, shown) in [
+            ("GET /requests/7-1 will tell", "paxosd get client1 /requests/7-1 will tell"),
+            ("raise client.timeout_ms", "raise client.timeout_ms"),
+        ] {
+            assert_eq!(for_any_command(hint, Some("client1")).unwrap(), shown);
+            assert_eq!(with_options(hint, &[TIMEOUT]), None);
+        }
+    }
+}

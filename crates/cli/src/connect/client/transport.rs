@@ -1,0 +1,131 @@
+//! Sends the requests of the library with an [`HttpClient`].
+
+use bytes::Bytes;
+use futures_util::{StreamExt as _, TryStreamExt as _};
+use http_body_util::{BodyExt as _, Full};
+use hyper::header::EXPECT;
+use paxosd_client::transport::{Body, BoxFuture, Request, Response, Transport};
+use paxosd_client::{Error, ErrorKind};
+use paxosd_http::client::{CONTINUE, Fault, with_causes};
+use paxosd_http::{Address, ClientError, HttpClient};
+
+use crate::endpoint::Endpoint;
+
+/// A longer body is sent only when the node agrees to read it. A node that refuses a long body
+/// closes the connection, and a caller that is still sending would never see the answer.
+const UNANNOUNCED_BYTES_MAX: usize = 64 << 10;
+
+/// The longest path that a request can have, in bytes, give or take its host.
+const PATH_BYTES_MAX: usize = 65_000;
+
+pub(super) struct Node {
+    /// Accepts only a node of the endpoint's cluster, if that is known.
+    http: HttpClient,
+    endpoint: Endpoint,
+    url: String,
+}
+
+impl Node {
+    pub(super) fn new(http: &HttpClient, endpoint: &Endpoint) -> Self {
+        let http = endpoint.cluster.clone().map_or_else(|| http.clone(), |it| http.within(it));
+        Self { http, endpoint: endpoint.clone(), url: endpoint.to_string() }
+    }
+}
+
+impl Transport for Node {
+    fn url(&self) -> &str {
+        &self.url
+    }
+
+    fn name(&self) -> Option<&str> {
+        self.endpoint.name.as_deref()
+    }
+
+    fn send(&self, mut request: Request<Bytes>) -> BoxFuture<'_, Result<Response<Body>, Error>> {
+        if request.body().len() > UNANNOUNCED_BYTES_MAX {
+            request.headers_mut().insert(EXPECT, CONTINUE);
+        }
+        let path = self.endpoint.path(&request.uri().to_string());
+        Box::pin(async move {
+            let sent = self.http.open(&self.endpoint.address, &path, request.map(Full::new)).await;
+            let response = sent.map_err(|fault| error_of(self.name(), &fault))?;
+            let broken =
+                |it| Error::maybe_sent(ErrorKind::NoResponse, last_cause(&with_causes(&it)));
+            Ok(response.map(|body| body.into_data_stream().map_err(broken).boxed()))
+        })
+    }
+}
+
+fn error_of(name: Option<&str>, Fault { error, is_certificate }: &Fault) -> Error {
+    let kind = match error {
+        _ if *is_certificate => ErrorKind::Certificate,
+        ClientError::NoUri { path, .. } if path.len() > PATH_BYTES_MAX => {
+            return Error::not_sent(ErrorKind::KeyTooLong, "the key is too long for a URL");
+        }
+        ClientError::NotSent { .. } | ClientError::NoUri { .. } => ErrorKind::Unreachable,
+        ClientError::Broken { .. } | ClientError::Timeout { .. } => ErrorKind::NoResponse,
+        ClientError::TooLarge { .. } => ErrorKind::ResponseTooLarge,
+        ClientError::OtherCluster { .. } => ErrorKind::OtherCluster,
+    };
+    let make = if error.is_certainly_not_sent() { Error::not_sent } else { Error::maybe_sent };
+    make(kind, why(name, error))
+}
+
+/// Why the node called `name` gave no answer.
+pub(crate) fn why(name: Option<&str>, error: &ClientError) -> String {
+    let who = |to: &Address| match name {
+        Some(name) => format!("{name} ({to})"),
+        None => to.to_string(),
+    };
+    match error {
+        ClientError::NotSent { to, cause } => {
+            format!("cannot reach {}: {}", who(to), last_cause(cause))
+        }
+        ClientError::Broken { to, cause } => {
+            format!("{} did not answer: {}", who(to), last_cause(cause))
+        }
+        ClientError::Timeout { to, after } => {
+            format!("{} did not answer within {} ms", who(to), after.as_millis())
+        }
+        ClientError::TooLarge { to, bytes_max } => {
+            format!("the answer of {} is larger than {bytes_max} bytes", who(to))
+        }
+        ClientError::OtherCluster { to, other, .. } => format!("{} {other}", who(to)),
+        ClientError::NoUri { .. } => error.to_string(),
+    }
+}
+
+/// The causes are joined by colons; the last one is what went wrong.
+fn last_cause(causes: &str) -> String {
+    let last = causes.rsplit(": ").next().unwrap_or(causes);
+    let mut reason = last.split(" (os error").next().unwrap_or(last).to_owned();
+    if let Some(first) = reason.get_mut(..1) {
+        first.make_ascii_lowercase();
+    }
+    reason
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::output::exit::{Failure, IS_IT_RUNNING, WRONG_CERTIFICATE};
+
+    #[test]
+    fn only_a_refused_certificate_gets_the_hint_about_the_ca() {
+        for (is_certificate, hint) in [(true, WRONG_CERTIFICATE), (false, IS_IT_RUNNING)] {
+            let error = ClientError::NotSent { to: Address::new("a", 1), cause: "refused".into() };
+            let error = error_of(Some("certificate-store"), &Fault { error, is_certificate });
+            assert_eq!(Failure::from(error).hint.as_deref(), Some(hint));
+        }
+    }
+
+    #[test]
+    fn a_node_without_an_answer_is_named_with_the_reason() {
+        let to = Address::new("127.0.0.1", 6001);
+        let cause = "client error (Connect): tcp connect error: Connection refused (os error 111)";
+        let error = ClientError::NotSent { to, cause: cause.to_owned() };
+        assert_eq!(why(None, &error), "cannot reach 127.0.0.1:6001: connection refused");
+        let named = "cannot reach client1 (127.0.0.1:6001): connection refused";
+        assert_eq!(why(Some("client1"), &error), named);
+    }
+}

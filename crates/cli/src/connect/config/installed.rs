@@ -1,0 +1,56 @@
+//! Finds the configuration on a machine where paxosd is installed.
+
+use std::path::{Path, PathBuf};
+
+use paxosd_config::{Config, Env};
+
+use crate::args::USUAL_FILE;
+use crate::connect::dev::running_config;
+
+/// Where the package and the manual put the configuration.
+pub(super) const FILE: &str = "/etc/paxosd/cluster.yaml";
+
+/// The hosts in the example that the package installs there.
+const EXAMPLE_HOSTS: [&str; 3] = ["machine1", "machine2", "machine3"];
+
+/// The installed file, if a command without options means its cluster. In the project's directory,
+/// and beside the data of a running `paxosd dev`, it means the local one.
+pub(super) fn of_cluster() -> Option<PathBuf> {
+    let is_meant =
+        is_in_use(Path::new(FILE)) && !Path::new(USUAL_FILE).exists() && running_config().is_none();
+    is_meant.then(|| FILE.into())
+}
+
+/// Whether `file` exists, and is more than the example of the package. One with mistakes counts,
+/// so that the user hears of them.
+fn is_in_use(file: &Path) -> bool {
+    let is_example = |config: Config| {
+        let is_unused = |node| !config.node_dir(node).exists();
+        config.machines.is_empty()
+            && config.nodes.iter().all(|it| EXAMPLE_HOSTS.contains(&&*it.host) && is_unused(it))
+    };
+    file.exists() && !Config::load(file, &Env::new()).is_ok_and(is_example)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn the_example_of_the_package_counts_once_it_is_edited_or_has_run() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("cluster.yaml");
+        assert!(!is_in_use(&file));
+        let example = testkit::documents::read("packaging/cluster.yaml");
+        let example = example.replace("/var/lib/paxosd", dir.path().to_str().unwrap());
+        let edited = example.replace("machine1", "10.0.0.1");
+        for (text, expected) in [(&*edited, true), ("nodes: wrong", true), (&example, false)] {
+            fs::write(&file, text).unwrap();
+            assert_eq!(is_in_use(&file), expected, "{text}");
+        }
+        fs::create_dir(dir.path().join("acceptor2")).unwrap();
+        assert!(is_in_use(&file));
+    }
+}

@@ -1,0 +1,296 @@
+//! Finds the configuration or the URLs of the cluster: from options, from the environment, from the
+//! installed file, or from a running `paxosd dev`.
+//!
+//! - `installed`: the file of a machine where paxosd is installed.
+//! - `running`: the last good file of the nodes on this machine.
+
+mod installed;
+mod running;
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::path::{Path, PathBuf};
+
+use paxosd_config::{Config, Entrance, Env, MachineConfig, NodeConfig, variable};
+use paxosd_http::{Address, ClusterId};
+
+pub(crate) use self::running::load_running;
+use crate::args::USUAL_FILE;
+use crate::connect::credentials::PAXOSD_CA_FILE;
+use crate::connect::dev::running_config;
+use crate::endpoint::Endpoint;
+use crate::output::exit::{Exit, Failure};
+
+/// The configuration that is built into this program.
+const SHIPPED: &str = include_str!("default.yaml");
+
+const PAXOSD_CONFIG: &str = "PAXOSD_CONFIG";
+const PAXOSD_ENDPOINTS: &str = "PAXOSD_ENDPOINTS";
+const PAXOSD_NAME: &str = "PAXOSD_NAME";
+const PAXOSD_LISTEN_ADDRESS: &str = "PAXOSD__LISTEN_ADDRESS";
+
+/// The configuration file of a node: `flag`, else `PAXOSD_CONFIG`, else the usual or the installed
+/// one.
+pub(crate) fn config_file(flag: Option<&Path>, env: &Env) -> PathBuf {
+    let found = || [USUAL_FILE, installed::FILE].into_iter().find(|it| Path::new(it).exists());
+    named_file(flag, env).unwrap_or_else(|| found().unwrap_or(USUAL_FILE).into())
+}
+
+/// Whether a file describes the cluster to ask. Otherwise it is the local one.
+pub(crate) fn has_file(flag: Option<&Path>, env: &Env) -> bool {
+    cluster_file(flag, env).is_some()
+}
+
+/// The file of the cluster to ask: `flag`, else `PAXOSD_CONFIG`, else the installed one.
+fn cluster_file(flag: Option<&Path>, env: &Env) -> Option<PathBuf> {
+    named_file(flag, env).or_else(installed::of_cluster)
+}
+
+fn named_file(flag: Option<&Path>, env: &Env) -> Option<PathBuf> {
+    flag.map(Path::to_path_buf).or_else(|| variable(env, PAXOSD_CONFIG).map(PathBuf::from))
+}
+
+/// The configuration from which a local cluster is made, and its file: `flag`, else
+/// `PAXOSD_CONFIG`, else the usual one, else the built-in one.
+pub(crate) fn dev_base(
+    flag: Option<&Path>,
+    env: &Env,
+) -> Result<(Config, Option<PathBuf>), Failure> {
+    let file = named_file(flag, env).unwrap_or_else(|| USUAL_FILE.into());
+    if named_file(flag, env).is_some() || file.exists() {
+        return Ok((Config::load(&file, env)?, Some(file)));
+    }
+    let built_in = Config::parse(format!("{USUAL_FILE} (built in)"), SHIPPED.to_owned(), env)?;
+    Ok((built_in, None))
+}
+
+/// The nodes of `paxosd dev` when it runs without options.
+pub(crate) fn shipped_dev() -> Result<Config, Failure> {
+    // Only the addresses matter here, and the environment does not change them.
+    Ok(Config::parse(USUAL_FILE.to_owned(), SHIPPED.to_owned(), &Env::new())?.for_dev()?)
+}
+
+/// The nodes of the `paxosd dev` that runs in this directory, or else the usual ones.
+fn local_cluster() -> Result<Config, Failure> {
+    let mut config = shipped_dev()?;
+    if let Some(Ok(running)) = running_config().map(|file| Config::load(&file, &Env::new())) {
+        config.nodes = running.nodes;
+    }
+    Ok(config)
+}
+
+/// The cluster to ask: that of `flag`, else of `PAXOSD_CONFIG`, else the installed one, else the
+/// local one.
+pub(crate) fn cluster(flag: Option<&Path>, env: &Env) -> Result<Config, Failure> {
+    as_written(flag, env).map(|it| running::with_table(&it))
+}
+
+/// The same with the machines of the file, even if a machine here knows others.
+pub(crate) fn as_written(flag: Option<&Path>, env: &Env) -> Result<Config, Failure> {
+    let Some(file) = cluster_file(flag, env) else { return local_cluster() };
+    load_running(&file, env).map_err(|errors| match named_file(flag, env) {
+        Some(_) => errors.into(),
+        None => Failure::from(errors).hint(
+            "this is the installed file; only root and the user paxosd may read one of init. \
+             --config or --url names another cluster",
+        ),
+    })
+}
+
+/// The name of the cluster that the nodes of `config` must belong to. It is known only if it has
+/// a file: `paxosd dev` may run a cluster with any name.
+pub(crate) fn told_cluster(config: &Config, flag: Option<&Path>, env: &Env) -> Option<ClusterId> {
+    cluster_file(flag, env).map(|_| ClusterId::new(&config.cluster.name))
+}
+
+/// The URLs that name the cluster: `urls`, or else `PAXOSD_ENDPOINTS` unless `flag` names a file.
+pub(crate) fn told_urls(
+    urls: &[Endpoint],
+    flag: Option<&Path>,
+    env: &Env,
+) -> Result<Option<Vec<Endpoint>>, Failure> {
+    if !urls.is_empty() {
+        return Ok(Some(urls.to_vec()));
+    }
+    variable(env, PAXOSD_ENDPOINTS).filter(|_| flag.is_none()).map(listed).transpose()
+}
+
+/// The machine that `flag` or else `PAXOSD_NAME` names, if it names one. Also returns `env` for
+/// the nodes of that machine, whose names are others.
+pub(crate) fn own_machine<'c>(
+    config: &'c Config,
+    flag: Option<&str>,
+    env: &Env,
+) -> Option<(&'c MachineConfig, Env)> {
+    let machine = config.machine(flag.or(variable(env, PAXOSD_NAME))?)?;
+    let mut env = env.clone();
+    env.retain(|variable, value| variable != PAXOSD_NAME || *value != machine.name);
+    Some((machine, env))
+}
+
+/// The error for a node that `config` does not list.
+pub(crate) fn no_such_node(config: &Config, name: &str) -> String {
+    let names: Vec<&str> = config.nodes.iter().map(|node| node.name.as_str()).collect();
+    format!("there is no node `{name}`; the nodes are {}", names.join(", "))
+}
+
+/// `node` at `entrance`, as it is reached from here.
+pub(crate) fn endpoint_of(node: &NodeConfig, entrance: Entrance, env: &Env) -> Endpoint {
+    let (address, name) =
+        (Address::new(host_of(node, env), entrance.port), Some(node.name.clone()));
+    Endpoint { prefix: entrance.prefix.to_owned(), name, ..address.into() }
+}
+
+/// The host of `node`, as it is reached from here.
+pub(crate) fn host_of(node: &NodeConfig, env: &Env) -> String {
+    if variable(env, PAXOSD_NAME) == Some(&node.name) {
+        own_host(node, variable(env, PAXOSD_LISTEN_ADDRESS))
+    } else {
+        node.host.clone()
+    }
+}
+
+/// The host of the node that runs in the same container. Its name may lead to a proxy that does not
+/// pass requests to a node that is not ready, or not lead back here at all. If the node listens on
+/// one address only, that is `listens_at`.
+pub(crate) fn own_host(node: &NodeConfig, listens_at: Option<&str>) -> String {
+    let is_any = |host: &str| host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());
+    match (listens_at.filter(|host| !is_any(host)), node.host.parse::<IpAddr>()) {
+        (Some(host), _) => host.to_owned(),
+        (None, Ok(ip)) if !ip.is_unspecified() => ip.to_string(),
+        (None, _) => Ipv4Addr::LOCALHOST.to_string(),
+    }
+}
+
+/// Checks that `https` is possible if one of `endpoints` needs it.
+pub(crate) fn check_ca(endpoints: &[Endpoint], env: &Env) -> Result<(), Failure> {
+    if endpoints.iter().any(|it| it.is_https) && variable(env, PAXOSD_CA_FILE).is_none() {
+        return Err(Failure::new(Exit::Usage, format!("https needs {PAXOSD_CA_FILE}"))
+            .hint("it names the file with the certificate of the CA, such as ca.crt"));
+    }
+    Ok(())
+}
+
+/// The endpoints of a list that is separated by commas.
+fn listed(list: &str) -> Result<Vec<Endpoint>, Failure> {
+    let entries = list.split(',').map(str::trim).filter(|entry| !entry.is_empty());
+    let endpoints: Vec<Endpoint> = entries
+        .map(|entry| {
+            entry.parse().map_err(|error| {
+                Failure::new(Exit::Usage, format!("{PAXOSD_ENDPOINTS}: `{entry}`: {error}"))
+            })
+        })
+        .collect::<Result<_, _>>()?;
+    if endpoints.is_empty() {
+        return Err(Failure::new(
+            Exit::Usage,
+            format!("{PAXOSD_ENDPOINTS} is set, but lists no URL"),
+        )
+        .hint("write http://host:port, or unset it"));
+    }
+    Ok(endpoints)
+}
+
+#[cfg(test)]
+mod tests {
+    use paxosd_core::types::Role;
+
+    use super::*;
+    use crate::args::{Format, GatewayArgs};
+    use crate::connect::{Gateways, find_gateways};
+
+    const FILE: &str = "../../config/cluster.yaml";
+
+    #[test]
+    fn the_built_in_configuration_has_the_values_of_the_shipped_file() {
+        let values = |text: &str| {
+            let config = Config::parse(String::new(), text.to_owned(), &Env::new());
+            serde_json::to_value(config.unwrap()).unwrap()
+        };
+        assert_eq!(values(SHIPPED), values(include_str!("../../../../../config/cluster.yaml")));
+    }
+
+    const SEND: [Role; 2] = [Role::Client, Role::Proposer];
+
+    fn gateways(args: &GatewayArgs, roles: &[Role], env: &Env) -> Result<Gateways, Failure> {
+        runtime().block_on(find_gateways(args, roles, env))
+    }
+
+    fn runtime() -> tokio::runtime::Runtime {
+        tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap()
+    }
+
+    fn args(urls: Vec<Endpoint>, config: Option<PathBuf>, node: Option<&str>) -> GatewayArgs {
+        let node = node.map(str::to_owned);
+        GatewayArgs { urls, config, node, timeout_ms: 1, output: Format::Text }
+    }
+
+    #[test]
+    fn a_named_node_is_asked_alone_and_in_its_role() {
+        let asked =
+            |name: &str, env: &Env| gateways(&args(Vec::new(), None, Some(name)), &SEND, env);
+        let shown = |name: &str, env: &Env| {
+            let Gateways { endpoints: found, role, .. } = asked(name, env).unwrap();
+            assert_eq!(found.len(), 1);
+            format!("{} {role}", found[0])
+        };
+        assert_eq!(shown("client2", &Env::new()), "http://127.0.0.1:6002 client");
+        assert_eq!(shown("proposer3", &Env::new()), "http://127.0.0.1:3003 proposer");
+        let failure = asked("learner1", &Env::new()).unwrap_err();
+        assert_eq!(failure.exit, Exit::Usage);
+        assert_eq!(failure.message, "learner1 is a learner; ask a client or a proposer");
+        let failure = asked("client9", &Env::new()).unwrap_err();
+        assert_eq!(failure.exit, Exit::Usage);
+        assert!(failure.message.contains("the nodes are proposer1, proposer2"), "{failure}");
+
+        let inside = [(PAXOSD_CONFIG, FILE), (PAXOSD_NAME, "client2")]
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .into();
+        assert_eq!(shown("client1", &inside), "http://client1:6001 client");
+        assert_eq!(shown("client2", &inside), "http://127.0.0.1:6002 client");
+    }
+
+    #[test]
+    fn a_node_reaches_itself_at_the_loopback_unless_it_has_an_address() {
+        let mut node = cluster(None, &Env::new()).unwrap().nodes.remove(0);
+        for (host, reached) in [
+            ("proposer1", "127.0.0.1"),
+            ("0.0.0.0", "127.0.0.1"),
+            ("10.0.0.7", "10.0.0.7"),
+            ("::1", "::1"),
+        ] {
+            host.clone_into(&mut node.host);
+            assert_eq!(own_host(&node, None), reached);
+            assert_eq!(own_host(&node, Some("::")), reached);
+            assert_eq!(own_host(&node, Some("10.0.0.9")), "10.0.0.9");
+        }
+    }
+
+    #[test]
+    fn flags_win_over_the_environment_and_dev_comes_last() {
+        let shown = |urls: &[&str], config: Option<&Path>, env: &Env| {
+            let urls = urls.iter().map(|url| url.parse().unwrap()).collect();
+            let config = config.map(Path::to_path_buf);
+            let asked = gateways(&args(urls, config, None), &SEND, env).unwrap();
+            let Gateways { endpoints: found, role, .. } = asked;
+            assert_eq!(role, Role::Client);
+            found.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
+        };
+        let dev = "http://127.0.0.1:6001 http://127.0.0.1:6002";
+        let file = Path::new(FILE);
+        let filed = "http://client1:6001 http://client2:6002";
+        let env = |pairs: &[(&str, &str)]| {
+            pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
+        };
+        assert_eq!(shown(&[], None, &Env::new()), dev);
+        assert_eq!(shown(&[], None, &env(&[(PAXOSD_CONFIG, FILE)])), filed);
+        let both = env(&[(PAXOSD_CONFIG, FILE), (PAXOSD_ENDPOINTS, " a:1, b:2 ,")]);
+        assert_eq!(shown(&[], None, &both), "http://a:1 http://b:2");
+        assert_eq!(shown(&[], Some(file), &both), filed);
+        assert_eq!(shown(&["c:3"], None, &both), "http://c:3");
+        assert_eq!(shown(&[], None, &env(&[(PAXOSD_ENDPOINTS, "")])), dev);
+        assert_eq!(listed(",").unwrap_err().exit, Exit::Usage);
+        let failure =
+            gateways(&args(vec!["https://a".parse().unwrap()], None, None), &SEND, &Env::new());
+        assert!(failure.unwrap_err().message.contains(PAXOSD_CA_FILE));
+    }
+}

@@ -1,0 +1,195 @@
+//! Receives commands from other terminals over a socket in the directory of the cluster: one line
+//! of JSON in each direction.
+
+use std::fs::{self, File};
+use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
+use std::os::fd::AsRawFd;
+use std::os::unix::net as blocking;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt};
+use tokio::net::{UnixListener, UnixStream};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
+use tokio_util::task::TaskTracker;
+
+use super::folder::Folder;
+use crate::output::exit::{Exit, Failure};
+
+/// How many commands may wait for the supervisor.
+pub(crate) const ORDERS_MAX: usize = 16;
+
+/// The longest line in bytes.
+const LINE_BYTES_MAX: u64 = 64 << 10;
+
+/// How long a caller may take to send its command.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long a command may take. It is longer than stopping all nodes takes.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How long to wait after the process ran out of file descriptors.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// A command.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Request {
+    /// Start a node.
+    Start { node: String },
+    /// Kill a node.
+    Kill { node: String },
+    /// Stop a node cleanly.
+    Stop { node: String },
+    /// Freeze a node. It keeps its ports and does not answer, like a process that hangs.
+    Pause { node: String },
+    /// Let a frozen node go on.
+    Resume { node: String },
+    /// Stop all nodes, and `paxosd dev` itself.
+    StopAll,
+    /// List the processes.
+    Status,
+}
+
+/// The answer to a command.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Reply {
+    pub(crate) done: bool,
+    /// For people; may have several lines.
+    pub(crate) text: String,
+}
+
+impl Reply {
+    pub(crate) fn done(text: impl Into<String>) -> Self {
+        Self { done: true, text: text.into() }
+    }
+
+    pub(crate) fn refused(text: impl Into<String>) -> Self {
+        Self { done: false, text: text.into() }
+    }
+}
+
+/// A request, and the channel for its reply.
+pub(crate) type Asked = (Request, oneshot::Sender<Reply>);
+
+/// The path of the socket while `run_dir` is open. It is short, however long the name of the
+/// directory is: the path of a socket has at most 107 bytes.
+fn socket(run_dir: &File) -> PathBuf {
+    PathBuf::from(format!("/proc/self/fd/{}/dev.sock", run_dir.as_raw_fd()))
+}
+
+/// Opens the socket of the cluster at `folder`, which must be claimed.
+pub(crate) fn listen(folder: &Folder) -> Result<UnixListener, Failure> {
+    let open = || {
+        let run_dir = File::open(folder.run_dir())?;
+        let path = socket(&run_dir);
+        match fs::remove_file(&path) {
+            // A `paxosd dev` that was killed leaves its socket behind.
+            Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
+            Ok(()) | Err(_) => {}
+        }
+        UnixListener::bind(&path)
+    };
+    open().map_err(|error| {
+        Failure::io(format_args!("take orders in {}", folder.run_dir().display()), &error)
+    })
+}
+
+/// Removes the socket.
+pub(crate) fn close(folder: &Folder) {
+    // A socket that stays is removed at the next start.
+    drop(fs::remove_file(folder.run_dir().join("dev.sock")));
+}
+
+/// Passes on the commands that arrive at `listener`, for ever.
+pub(crate) async fn serve(listener: UnixListener, orders: mpsc::Sender<Asked>, tasks: TaskTracker) {
+    loop {
+        match listener.accept().await {
+            Ok((stream, _)) => {
+                let orders = orders.clone();
+                // A caller that has gone away gets no reply, and nothing else happens.
+                tasks.spawn(async move { drop(take(stream, orders).await) });
+            }
+            Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
+        }
+    }
+}
+
+async fn take(stream: UnixStream, orders: mpsc::Sender<Asked>) -> io::Result<()> {
+    let (read, mut write) = stream.into_split();
+    let mut line = String::new();
+    let mut read = tokio::io::BufReader::new(read.take(LINE_BYTES_MAX));
+    timeout(REQUEST_TIMEOUT, read.read_line(&mut line)).await??;
+    let reply = match serde_json::from_str(&line) {
+        Ok(request) => {
+            let (reply, replied) = oneshot::channel();
+            let sent = orders.send((request, reply)).await;
+            let replied = match sent {
+                Ok(()) => replied.await.ok(),
+                Err(_) => None,
+            };
+            replied.unwrap_or_else(|| Reply::refused("`paxosd dev` is stopping"))
+        }
+        Err(error) => Reply::refused(format!("the request is not understood: {error}")),
+    };
+    let mut line = serde_json::to_vec(&reply)?;
+    line.push(b'\n');
+    write.write_all(&line).await
+}
+
+/// Sends a request to the `paxosd dev` that runs at `folder`; `None` if none does.
+pub(crate) fn tell(folder: &Folder, request: &Request) -> Result<Option<Reply>, Failure> {
+    let exchange = || -> io::Result<Reply> {
+        let run_dir = File::open(folder.run_dir())?;
+        let mut stream = blocking::UnixStream::connect(socket(&run_dir))?;
+        stream.set_read_timeout(Some(REPLY_TIMEOUT))?;
+        let mut line = serde_json::to_vec(request)?;
+        line.push(b'\n');
+        stream.write_all(&line)?;
+        let mut line = String::new();
+        BufReader::new(stream.take(LINE_BYTES_MAX)).read_line(&mut line)?;
+        Ok(serde_json::from_str(&line)?)
+    };
+    match exchange() {
+        Ok(reply) => Ok(Some(reply)),
+        Err(error)
+            if [ErrorKind::NotFound, ErrorKind::ConnectionRefused].contains(&error.kind()) =>
+        {
+            Ok(None)
+        }
+        Err(error) => {
+            let message = format!("`paxosd dev` in {} does not answer: {error}", folder.shown());
+            Err(Failure::new(Exit::Error, message))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_order_is_answered_however_long_the_path_is() {
+        let dir = tempfile::tempdir().unwrap();
+        let folder = Folder::at(&dir.path().join("deep".repeat(40))).unwrap();
+        assert_eq!(tell(&folder, &Request::Status).unwrap(), None);
+        let claim = folder.claim().unwrap();
+        assert_eq!(tell(&folder, &Request::Status).unwrap(), None);
+        let (orders, mut asked) = mpsc::channel(ORDERS_MAX);
+        let serving = tokio::spawn(serve(listen(&folder).unwrap(), orders, TaskTracker::new()));
+        let kill = || Request::Kill { node: "a".to_owned() };
+        let telling = {
+            let folder = folder.clone();
+            tokio::task::spawn_blocking(move || tell(&folder, &kill()).unwrap())
+        };
+        let (heard, reply) = asked.recv().await.unwrap();
+        assert_eq!(heard, kill());
+        reply.send(Reply::refused("no\nsuch node")).unwrap();
+        assert_eq!(telling.await.unwrap(), Some(Reply::refused("no\nsuch node")));
+        serving.abort();
+        close(&folder);
+        drop(claim);
+    }
+}

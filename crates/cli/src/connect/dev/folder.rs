@@ -1,0 +1,261 @@
+//! The directory of a local cluster: its files, and its lock.
+
+use std::fs::{self, File, TryLockError};
+use std::io::{Read, Seek, SeekFrom, Write};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use paxosd_config::Config;
+use serde_yaml::Value;
+
+use crate::args::DATA_DEFAULT;
+use crate::output::exit::{Exit, Failure};
+
+/// The directories that do not belong to a node.
+const OWN: [&str; 3] = [LOGS, RUN, TLS];
+
+const LOGS: &str = "logs";
+const RUN: &str = "run";
+/// The certificates of `paxosd dev --tls`.
+pub(crate) const TLS: &str = "tls";
+
+/// How long a process may take to end after its last answer.
+const END_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How many lines of its log are shown when a node ends unexpectedly.
+const LAST_WORDS: usize = 5;
+
+/// How much of the end of a log is searched for its last lines, in bytes.
+const TAIL_BYTES: u64 = 8 << 10;
+
+/// The first lines of the nodes' configuration. It was made from `file`, or from the built-in one.
+fn config_head(file: Option<&Path>) -> String {
+    let keep = match file {
+        Some(file) => format!("make it in {} too", file.display()),
+        None => "start `paxosd dev` with a file of your own (--config)".to_owned(),
+    };
+    format!(
+        "# The nodes of this local cluster read this file, and follow its changes while they run.\n\
+         # `paxosd dev` writes it anew at each start. To keep a change,\n# {keep}.\n"
+    )
+}
+
+/// Checks that no node of `config` would get one of our own directories.
+pub(crate) fn check_names(config: &Config) -> Result<(), Failure> {
+    let Some(name) = OWN.into_iter().find(|name| config.named(name).is_some()) else {
+        return Ok(());
+    };
+    let message =
+        format!("a node cannot be called {name}: `paxosd dev` uses that directory itself");
+    Err(Failure::new(Exit::Refused, message).hint("give it another name"))
+}
+
+/// The directory that `--data` names.
+///
+/// ```text
+/// DIR/cluster.dev.yaml     the configuration of the nodes
+/// DIR/NAME/                the data of a node
+/// DIR/logs/NAME.log        its log
+/// DIR/run/NAME.pid         its process id
+/// DIR/run/dev.pid          the process id of `paxosd dev`, which locks this file
+/// DIR/run/dev.sock         the socket for commands from other terminals
+/// ```
+#[derive(Debug, Clone)]
+pub(crate) struct Folder {
+    dir: PathBuf,
+    /// As the user wrote it.
+    given: PathBuf,
+}
+
+/// The lock on a folder. It is held until this is dropped.
+#[derive(Debug)]
+pub(crate) struct Claim(File);
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        // The process id must not stay in the file: another process may get the same one.
+        drop(self.0.set_len(0));
+    }
+}
+
+impl Folder {
+    /// The folder at the path `given`. It does not have to exist yet.
+    pub(crate) fn at(given: &Path) -> Result<Self, Failure> {
+        let dir = std::path::absolute(given)
+            .map_err(|error| Failure::io(format_args!("find {}", given.display()), &error))?;
+        Ok(Self { dir, given: given.to_owned() })
+    }
+
+    pub(crate) fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    /// The directory as the user wrote it.
+    pub(crate) fn shown(&self) -> String {
+        self.given.display().to_string()
+    }
+
+    /// The directory of the logs, as a path like the user's.
+    pub(crate) fn shown_logs(&self) -> String {
+        self.given.join(LOGS).display().to_string()
+    }
+
+    /// The option that makes a command use this folder; empty for the default one.
+    pub(crate) fn flag(&self) -> String {
+        if self.given == Path::new(DATA_DEFAULT) {
+            return String::new();
+        }
+        format!(" --data {}", self.given.display())
+    }
+
+    pub(crate) fn config_file(&self) -> PathBuf {
+        self.dir.join("cluster.dev.yaml")
+    }
+
+    pub(crate) fn log_file(&self, node: &str) -> PathBuf {
+        self.dir.join(LOGS).join(format!("{node}.log"))
+    }
+
+    pub(crate) fn pid_file(&self, node: &str) -> PathBuf {
+        self.run_dir().join(format!("{node}.pid"))
+    }
+
+    pub(crate) fn run_dir(&self) -> PathBuf {
+        self.dir.join(RUN)
+    }
+
+    fn lock_file(&self) -> PathBuf {
+        self.run_dir().join("dev.pid")
+    }
+
+    /// Creates the directories and locks the folder for this process.
+    ///
+    /// # Errors
+    /// When another process has the lock, or the disk fails.
+    pub(crate) fn claim(&self) -> Result<Claim, Failure> {
+        for dir in OWN.map(|name| self.dir.join(name)) {
+            fs::create_dir_all(&dir)
+                .map_err(|error| Failure::io(format_args!("make {}", dir.display()), &error))?;
+        }
+        let path = self.lock_file();
+        let failure = |error| Failure::io(format_args!("lock {}", path.display()), &error);
+        let mut file = File::options()
+            .read(true)
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .open(&path)
+            .map_err(failure)?;
+        match file.try_lock() {
+            Ok(()) => {}
+            Err(TryLockError::Error(error)) => return Err(failure(error)),
+            Err(TryLockError::WouldBlock) => {
+                let mut pid = String::new();
+                // The other process may not have written its id yet; then it is not named.
+                let pid = match file.read_to_string(&mut pid) {
+                    Ok(length) if length > 0 => format!(" (pid {})", pid.trim()),
+                    Ok(_) | Err(_) => String::new(),
+                };
+                let message = format!("another `paxosd dev`{pid} runs in {}", self.shown());
+                let hint = format!(
+                    "stop it with `paxosd dev stop{}`, or choose another directory with --data",
+                    self.flag()
+                );
+                return Err(Failure::new(Exit::Refused, message).hint(hint));
+            }
+        }
+        file.set_len(0)
+            .and_then(|()| writeln!(file, "{}", std::process::id()))
+            .map_err(|error| Failure::io(format_args!("write {}", path.display()), &error))?;
+        Ok(Claim(file))
+    }
+
+    /// Waits until the lock is free. This takes only a moment after a cluster has stopped.
+    pub(crate) fn wait_until_free(&self) -> Result<(), Failure> {
+        let path = self.lock_file();
+        let started = Instant::now();
+        while started.elapsed() < END_TIMEOUT {
+            let Ok(file) = File::open(&path) else { return Ok(()) };
+            if file.try_lock_shared().is_ok() {
+                return Ok(());
+            }
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        let message =
+            format!("`paxosd dev` in {} stopped its nodes, but has not ended yet", self.shown());
+        Err(Failure::new(Exit::Error, message))
+    }
+
+    /// Writes the configuration that the nodes read. It was made from `file`, if there is one.
+    pub(crate) fn write_config(&self, config: &Config, file: Option<&Path>) -> Result<(), Failure> {
+        let path = self.config_file();
+        let unwritable = |error: serde_yaml::Error| {
+            Failure::new(Exit::Error, format!("cannot write {}: {error}", path.display()))
+        };
+        let mut document = serde_yaml::to_value(config).map_err(unwritable)?;
+        if let Value::Mapping(settings) = &mut document {
+            // The nodes would refuse a key without a value as a mistake.
+            settings.retain(|_, value| !value.is_null());
+        }
+        let text = serde_yaml::to_string(&document).map_err(unwritable)?;
+        fs::write(&path, config_head(file) + &text)
+            .map_err(|error| Failure::io(format_args!("write {}", path.display()), &error))
+    }
+
+    /// The last lines in the log of `node`, from the offset `start` on; none if there is no log.
+    pub(crate) fn last_words(&self, node: &str, start: u64) -> Vec<String> {
+        let tail = || {
+            let mut file = File::open(self.log_file(node)).ok()?;
+            let length = file.metadata().ok()?.len();
+            // Somebody may have emptied the log meanwhile.
+            let start = if start <= length { start } else { 0 };
+            file.seek(SeekFrom::Start(length.saturating_sub(TAIL_BYTES).max(start))).ok()?;
+            let mut bytes = Vec::new();
+            file.take(TAIL_BYTES).read_to_end(&mut bytes).ok()?;
+            Some(String::from_utf8_lossy(&bytes).into_owned())
+        };
+        let tail = tail().unwrap_or_default();
+        let lines: Vec<&str> = tail.lines().collect();
+        let from = lines.len().saturating_sub(LAST_WORDS);
+        lines.into_iter().skip(from).map(str::to_owned).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_folder_has_one_holder_and_names_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let folder = Folder::at(dir.path()).unwrap();
+        let claim = folder.claim().unwrap();
+        let failure = folder.claim().unwrap_err();
+        assert_eq!(failure.exit, Exit::Refused);
+        assert!(failure.message.contains(&format!("(pid {})", std::process::id())), "{failure}");
+        assert!(failure.hint.unwrap().contains("paxosd dev stop --data "));
+        drop(claim);
+        folder.wait_until_free().unwrap();
+        drop(folder.claim().unwrap());
+    }
+
+    #[test]
+    fn the_file_of_the_nodes_says_where_a_change_is_kept() {
+        let head = config_head(Some(Path::new("config/cluster.yaml")));
+        assert!(head.ends_with("To keep a change,\n# make it in config/cluster.yaml too.\n"));
+        assert!(config_head(None).ends_with("a file of your own (--config).\n"));
+    }
+
+    #[test]
+    fn the_last_words_are_the_last_lines_of_the_log() {
+        let dir = tempfile::tempdir().unwrap();
+        let folder = Folder::at(dir.path()).unwrap();
+        assert!(folder.last_words("a", 0).is_empty());
+        drop(folder.claim().unwrap());
+        let long = format!("{}\n1\n2\n3\n4\n5\n", "x".repeat(10_000));
+        fs::write(folder.log_file("a"), long).unwrap();
+        assert_eq!(folder.last_words("a", 0), ["1", "2", "3", "4", "5"]);
+        assert_eq!(folder.last_words("a", 10_007), ["4", "5"], "not those of an earlier run");
+        assert_eq!(folder.last_words("a", 20_000), folder.last_words("a", 0));
+    }
+}

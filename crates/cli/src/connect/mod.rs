@@ -1,0 +1,110 @@
+//! Finds the cluster, and builds a client with the user's credentials.
+//!
+//! Most commands need only `connect`, which returns a client for the gateways (the client nodes).
+//! The modules, from the lowest to the highest:
+//!
+//! - `dev`: the directory and the control socket of a local cluster that `paxosd dev` runs.
+//! - `credentials`: the token and the certificates that this process presents.
+//! - `config`: finds the configuration file or the URLs of the cluster.
+//! - `client`: builds clients for given nodes, and turns their errors into exit codes and hints.
+//! - `nodes`: lists all nodes of the cluster, from its file or by querying a node.
+
+pub(crate) mod client;
+pub(crate) mod config;
+pub(crate) mod credentials;
+pub(crate) mod dev;
+pub(crate) mod nodes;
+
+use std::time::Duration;
+
+use paxosd_client::Client;
+use paxosd_client::internal::Overview;
+use paxosd_config::{Config, Env};
+use paxosd_core::types::Role;
+
+use crate::args::{GatewayArgs, OverviewArgs};
+use crate::connect::client::{await_names, client_of, http_client};
+use crate::connect::config::{check_ca, cluster, endpoint_of, told_cluster, told_urls};
+use crate::connect::nodes::{FoundIn, Nodes};
+use crate::endpoint::Endpoint;
+use crate::output::exit::{Exit, Failure};
+
+/// The client for the gateways that `args` or the environment name.
+pub(crate) async fn connect(args: &GatewayArgs, env: &Env) -> Result<Client, Failure> {
+    find_gateways(args, &[Role::Client], env).await?.client(args, env)
+}
+
+/// What `args` ask to see of the store.
+pub(crate) async fn overview(args: &OverviewArgs, env: &Env) -> Result<Overview, Failure> {
+    let client = connect(&args.gateways, env).await?.with_stale_reads(args.stale);
+    Ok(client.overview(&args.prefix, args.limit))
+}
+
+/// Whom a verb asks.
+#[derive(Debug)]
+pub(crate) struct Gateways {
+    /// The nodes that it asks in turn, at least one.
+    pub endpoints: Vec<Endpoint>,
+    /// Their role.
+    pub role: Role,
+    /// The configuration that names the nodes; `None` if their URLs were given.
+    pub config: Option<Config>,
+}
+
+impl Gateways {
+    pub(crate) fn client(&self, args: &GatewayArgs, env: &Env) -> Result<Client, Failure> {
+        let http = http_client(self.config.as_ref(), env)?;
+        let client = client_of(&http, &self.endpoints, Duration::from_millis(args.timeout_ms))?;
+        Ok(client.without_gateways(self.role != Role::Client))
+    }
+}
+
+/// The nodes that `args` or the environment name. `--node` may name any of `roles`.
+pub(crate) async fn find_gateways(
+    args: &GatewayArgs,
+    roles: &[Role],
+    env: &Env,
+) -> Result<Gateways, Failure> {
+    let Some(name) = &args.node else {
+        let (endpoints, config) = clients(args, env)?;
+        await_names(&endpoints).await;
+        return Ok(Gateways { endpoints, role: Role::Client, config });
+    };
+    let nodes = Nodes::find(&args.urls, args.config.as_deref(), env).await?;
+    let node = nodes.one(name, Role::Client)?;
+    let role = node.role;
+    if !roles.contains(&role) {
+        let roles: Vec<&str> = roles.iter().map(|role| role.as_str()).collect();
+        let message =
+            format!("{name} is {}; ask a {}", with_article(node.role), roles.join(" or a "));
+        return Err(Failure::new(Exit::Usage, message));
+    }
+    let endpoints = vec![node.api.clone()];
+    await_names(&endpoints).await;
+    let config = match nodes.source {
+        FoundIn::File(config) => Some(*config),
+        FoundIn::Report(_) | FoundIn::Gossip(_) => None,
+    };
+    Ok(Gateways { endpoints, role, config })
+}
+
+fn clients(args: &GatewayArgs, env: &Env) -> Result<(Vec<Endpoint>, Option<Config>), Failure> {
+    if let Some(told) = told_urls(&args.urls, args.config.as_deref(), env)? {
+        check_ca(&told, env)?;
+        return Ok((told, None));
+    }
+    let config = cluster(args.config.as_deref(), env)?;
+    let cluster = told_cluster(&config, args.config.as_deref(), env);
+    let api_of = |node| endpoint_of(node, config.api_entrance(node), env).of(cluster.clone());
+    let clients: Vec<Endpoint> = config.with_role(Role::Client).map(api_of).collect();
+    if clients.is_empty() {
+        return Err(Failure::new(Exit::Usage, "the configuration lists no client node")
+            .hint("name a node with --url or --node"));
+    }
+    Ok((clients, Some(config)))
+}
+
+fn with_article(role: Role) -> String {
+    let article = if role == Role::Acceptor { "an" } else { "a" };
+    format!("{article} {}", role.as_str())
+}

@@ -1,0 +1,200 @@
+//! The nodes of the cluster that a command means, whether a file lists them or a URL leads to them.
+//!
+//! `discover` finds the nodes from a URL. `reports` requests their reports on the whole cluster.
+
+mod discover;
+pub(crate) mod reports;
+
+use std::path::Path;
+
+use paxosd_config::{Config, Env, NodeConfig};
+use paxosd_core::backup::archive::is_drill;
+use paxosd_core::types::{NodeId, Role};
+use paxosd_http::{Address, HttpClient};
+use paxosd_survey::Cluster;
+use paxosd_survey::cluster::Machine;
+
+use self::reports::Answers;
+use crate::connect::client::{http_client, http_client_of};
+use crate::connect::config::{cluster, endpoint_of, has_file, told_cluster, told_urls};
+use crate::endpoint::Endpoint;
+use crate::output::exit::{Exit, Failure};
+
+/// The nodes of one cluster.
+#[derive(Debug)]
+pub(crate) struct Nodes {
+    /// Calls them with the user's token. It accepts no node of another cluster.
+    pub client: HttpClient,
+    /// All nodes whose address is known.
+    pub all: Vec<Node>,
+    /// How they were found.
+    pub source: FoundIn,
+}
+
+/// How the nodes were found.
+#[derive(Debug)]
+pub(crate) enum FoundIn {
+    /// This configuration lists them.
+    File(Box<Config>),
+    /// The node at a URL has listed them in this report.
+    Report(Box<Cluster>),
+    /// The node at a URL runs the first release, and has listed them from gossip. This is the name
+    /// of its cluster.
+    Gossip(String),
+}
+
+/// A node, and how this machine reaches it.
+#[derive(Debug, Clone)]
+pub(crate) struct Node {
+    pub name: String,
+    pub id: NodeId,
+    pub role: Role,
+    /// Its API port.
+    pub api: Endpoint,
+    /// Where to ask for its state. The API port answers that too.
+    pub monitor: Endpoint,
+}
+
+impl Nodes {
+    /// The cluster at `urls`, or else that of the file `flag`, of `PAXOSD_ENDPOINTS`, of
+    /// `PAXOSD_CONFIG`, the installed one, or else the local one.
+    /// If the URLs lead to no cluster, this fails: it never takes another cluster instead.
+    pub(crate) async fn find(
+        urls: &[Endpoint],
+        flag: Option<&Path>,
+        env: &Env,
+    ) -> Result<Self, Failure> {
+        let Some(urls) = told_urls(urls, flag, env)? else {
+            return Self::of(cluster(flag, env)?, flag, env);
+        };
+        // A file that lists these very addresses means the same cluster. It also has the CA and the
+        // key of the nodes, and it helps when the nodes at the URLs are down.
+        let file = has_file(None, env).then(|| cluster(None, env).ok()).flatten();
+        match file.filter(|config| urls.iter().all(|url| lists(config, url))) {
+            Some(config) => Self::of(config, None, env),
+            None => discover::nodes_at(urls, env).await,
+        }
+    }
+
+    /// The same for a command that runs while machines come and go. When the URLs or the file are
+    /// out of date, these nodes lead to their successors.
+    pub(crate) async fn find_again(
+        &self,
+        urls: &[Endpoint],
+        flag: Option<&Path>,
+        env: &Env,
+    ) -> Option<Self> {
+        // A drill may run at the address of a former machine.
+        let found = Self::find(urls, flag, env).await.ok();
+        let found = found.filter(|it| !it.is_drill() || self.is_drill());
+        let is_same =
+            |new: &Cluster| !matches!(&self.source, FoundIn::Report(old) if old.epoch != new.epoch);
+        let (client, is_file) = match found.as_ref().map(|it| (&it.source, &it.client)) {
+            Some((FoundIn::Report(report), _)) if report.can_write && is_same(report) => {
+                return found;
+            }
+            Some((FoundIn::File(it), _)) if it.machines.is_empty() || it.callers.separate => {
+                return found;
+            }
+            Some((FoundIn::File(_), client)) => (client.clone(), true),
+            Some(_) | None => (http_client(None, env).ok()?, false),
+        };
+        let known = self.with_role(Role::Client).map(|it| it.api.clone()).collect();
+        let reports = Answers::collect(&client, known, |it| it.can_write).await.reports;
+        match reports.into_iter().max_by_key(|(_, it)| (it.can_write, it.healthy())) {
+            Some((url, report)) if report.machines_in_log || !is_file => {
+                discover::from_report(&client, &url, report).await
+            }
+            // In an outage, an old file must not make it forget today's machines.
+            None if is_file && matches!(self.source, FoundIn::Report(_)) => {
+                let listed = found.iter().flat_map(|it| it.with_role(Role::Client));
+                let listed = listed.map(|it| it.api.clone()).collect();
+                let reports = Answers::collect(&client, listed, |it| it.can_write).await.reports;
+                found.filter(|_| reports.iter().any(|(_, it)| it.can_write))
+            }
+            // A restore gives the same machines another cluster.
+            None if found.is_none() => {
+                let any = |it: &Node| Endpoint { cluster: None, ..it.api.clone() };
+                discover::nodes_at(self.with_role(Role::Client).map(any).collect(), env).await.ok()
+            }
+            Some(_) | None => found,
+        }
+    }
+
+    fn is_drill(&self) -> bool {
+        is_drill(match &self.source {
+            FoundIn::File(config) => &config.cluster.name,
+            FoundIn::Report(report) => &report.cluster,
+            FoundIn::Gossip(name) => name,
+        })
+    }
+
+    fn of(config: Config, flag: Option<&Path>, env: &Env) -> Result<Self, Failure> {
+        let cluster = told_cluster(&config, flag, env);
+        let node = |node: &NodeConfig| {
+            let is_https = config.scheme() == "https";
+            let at = |entrance| Endpoint { is_https, ..endpoint_of(node, entrance, env) };
+            let [api, monitor] = [config.api_entrance(node), config.state_entrance(node)]
+                .map(|entrance| at(entrance).of(cluster.clone()));
+            Node { name: node.name.clone(), id: node.id, role: node.role, api, monitor }
+        };
+        Ok(Self {
+            client: http_client_of(&config, flag, env)?,
+            all: config.nodes.iter().map(node).collect(),
+            source: FoundIn::File(Box::new(config)),
+        })
+    }
+
+    /// The nodes of `role`.
+    pub(crate) fn with_role(&self, role: Role) -> impl Iterator<Item = &Node> {
+        self.all.iter().filter(move |node| node.role == role)
+    }
+
+    /// The machines, if the configuration has them.
+    pub(crate) fn machines(&self) -> Vec<Machine> {
+        match &self.source {
+            FoundIn::File(config) => config.machines.iter().map(Machine::from).collect(),
+            FoundIn::Report(report) => report.machines.clone(),
+            FoundIn::Gossip(_) => Vec::new(),
+        }
+    }
+
+    /// The node with this name or id, or the nodes of the machine with this name.
+    pub(crate) fn called(&self, name: &str) -> Result<Vec<&Node>, Failure> {
+        let machine = self.machines().into_iter().find(|machine| machine.name == name);
+        let Some(machine) = machine else { return Ok(vec![self.named(name)?]) };
+        Ok(self.all.iter().filter(|node| machine.nodes.contains(&node.name)).collect())
+    }
+
+    /// The node with this name or id. Of a machine, it is the node with `role`.
+    pub(crate) fn one(&self, name: &str, role: Role) -> Result<&Node, Failure> {
+        let found = self.called(name)?.into_iter().find(|node| node.role == role);
+        found.map_or_else(|| self.named(name), Ok)
+    }
+
+    /// The node with this name or id.
+    pub(crate) fn named(&self, name: &str) -> Result<&Node, Failure> {
+        let by_id = || self.all.iter().find(|node| node.id.to_string() == name);
+        self.all.iter().find(|node| node.name == name).or_else(by_id).ok_or_else(|| {
+            let names: Vec<&str> = self.all.iter().map(|node| node.name.as_str()).collect();
+            let machines: Vec<String> = self.machines().into_iter().map(|it| it.name).collect();
+            let (names, machines) = (names.join(", "), machines.join(", "));
+            let message = if machines.is_empty() {
+                format!("there is no node `{name}`; the nodes are {names}")
+            } else {
+                format!("there is no machine or node `{name}`; there are {machines}, with {names}")
+            };
+            Failure::new(Exit::Usage, message)
+        })
+    }
+}
+
+/// Whether `url` is the API port of a node of `config`.
+fn lists(config: &Config, url: &Endpoint) -> bool {
+    let is_it = |node: &NodeConfig| url.address == Address::new(&node.host, node.api_port);
+    let is_https = config.scheme() == "https";
+    !config.callers.separate
+        && url.prefix.is_empty()
+        && (is_https || !url.is_https)
+        && config.nodes.iter().any(is_it)
+}

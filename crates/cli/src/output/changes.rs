@@ -1,0 +1,23 @@
+//! Messages about the outcome of a write: its confirmation, or why it failed or is in doubt.
+
+use paxosd_client::{Error, ErrorKind, Written};
+
+use super::exit::{Exit, Failure};
+
+/// Explains a failed change. If no node knows its outcome, says `what` is in doubt.
+pub(crate) fn doubting(what: &str, hint: &str) -> impl FnOnce(Error) -> Failure {
+    move |error| {
+        let failure = Failure::from(error);
+        if failure.exit == Exit::Unknown {
+            failure.about(&format!("it is not known whether {what}")).first_hint(hint.into())
+        } else if failure.is(ErrorKind::ConditionFailed) {
+            failure.about("the condition does not hold, so nothing was changed")
+        } else {
+            failure
+        }
+    }
+}
+
+pub(crate) fn confirmation(written: Written) -> String {
+    format!("ok: revision {}", written.revision)
+}

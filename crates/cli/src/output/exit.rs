@@ -1,0 +1,159 @@
+//! The exit codes, and errors with the text and the hints that a person reads.
+
+use std::process::ExitCode;
+use std::{fmt, io};
+
+use paxosd_client::{Error, ErrorKind};
+use paxosd_config::ConfigErrors;
+use paxosd_http::BindError;
+use paxosd_storage::DiskError;
+
+/// The exit codes, as `paxosd --help` lists them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Exit {
+    /// 0: done.
+    Done,
+    /// 1: something failed, or a node is unhealthy.
+    Error,
+    /// 2: the command line is wrong.
+    Usage,
+    /// 3: it was not possible now, and nothing was changed; try again later.
+    Unavailable,
+    /// 4: it was refused, and will be refused again until something is changed.
+    Refused,
+    /// 5: it may have been done, or may still be done.
+    Unknown,
+    /// The exit code of the command that `paxosd lock` has run.
+    Command(u8),
+}
+
+impl Exit {
+    /// The exit code of the process.
+    #[must_use]
+    pub const fn code(self) -> u8 {
+        match self {
+            Self::Done => 0,
+            Self::Error => 1,
+            Self::Usage => 2,
+            Self::Unavailable => 3,
+            Self::Refused => 4,
+            Self::Unknown => 5,
+            Self::Command(code) => code,
+        }
+    }
+}
+
+impl From<Exit> for ExitCode {
+    fn from(exit: Exit) -> Self {
+        Self::from(exit.code())
+    }
+}
+
+/// The hint where no node could be reached.
+pub(crate) const IS_IT_RUNNING: &str =
+    "is the cluster running? `paxosd dev` starts one here; --url or PAXOSD_ENDPOINTS names another";
+
+/// The hint where a certificate was refused.
+pub(crate) const WRONG_CERTIFICATE: &str = "PAXOSD_CA_FILE, or tls.ca_file in the configuration, \
+    must name the certificate of the nodes' CA; `paxosd certs DIR` renews those of the nodes";
+
+/// Why a verb failed.
+#[derive(Debug)]
+pub(crate) struct Failure {
+    /// The exit code.
+    pub(crate) exit: Exit,
+    /// What happened, for people. It may have several lines; all but the first are indented. Empty
+    /// if everything is said already.
+    pub(crate) message: String,
+    /// What the user can do about it.
+    pub(crate) hint: Option<String>,
+    /// The error of a call to the nodes, if that has failed.
+    pub(crate) cause: Option<Error>,
+}
+
+impl Failure {
+    pub(crate) fn new(exit: Exit, message: impl Into<String>) -> Self {
+        Self { exit, message: message.into(), hint: None, cause: None }
+    }
+
+    /// An error of the operating system: `act` failed because of `error`.
+    pub(crate) fn io(act: impl fmt::Display, error: &io::Error) -> Self {
+        Self::new(Exit::Error, format!("cannot {act}: {error}"))
+    }
+
+    pub(crate) fn hint(mut self, hint: impl Into<String>) -> Self {
+        self.hint = Some(hint.into());
+        self
+    }
+
+    /// Whether a call to the nodes has failed in this way.
+    pub(crate) fn is(&self, kind: ErrorKind) -> bool {
+        self.cause.as_ref().is_some_and(|it| it.kind() == kind)
+    }
+
+    /// The answer of the node, if there was one.
+    pub(crate) fn body(&self) -> Option<&[u8]> {
+        self.cause.as_ref()?.json()
+    }
+
+    /// The same failure with `outcome` as its first line, and the reasons below.
+    pub(crate) fn about(mut self, outcome: &str) -> Self {
+        self.message = format!("{outcome}\n  {}", self.message);
+        self
+    }
+
+    /// Adds a hint before the one that there is.
+    pub(crate) fn first_hint(mut self, hint: String) -> Self {
+        match self.hint.take() {
+            Some(second) => self.hint(hint).also_hint(&second),
+            None => self.hint(hint),
+        }
+    }
+
+    /// Adds a hint after the one that there is.
+    pub(crate) fn also_hint(self, hint: &str) -> Self {
+        let hint = match &self.hint {
+            Some(first) => format!("{first}\n  hint: {hint}"),
+            None => hint.to_owned(),
+        };
+        self.hint(hint)
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)?;
+        match &self.hint {
+            Some(hint) => write!(f, "\n  hint: {hint}"),
+            None => Ok(()),
+        }
+    }
+}
+
+impl From<ConfigErrors> for Failure {
+    fn from(errors: ConfigErrors) -> Self {
+        // Editors and other tools look for `file:line:column` at the beginning of a line, so these
+        // lines are not indented.
+        Self::new(Exit::Error, format!("the configuration has errors:\n{errors}"))
+    }
+}
+
+impl From<anyhow::Error> for Failure {
+    fn from(error: anyhow::Error) -> Self {
+        let is_taken = matches!(error.downcast_ref(), Some(BindError::Taken { .. }))
+            || matches!(error.downcast_ref(), Some(DiskError::InUse { .. }));
+        let exit = if is_taken { Exit::Refused } else { Exit::Error };
+        Self::new(exit, format!("{error:#}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failure_prints_its_hint_on_a_line_of_its_own() {
+        let failure = Failure::new(Exit::Refused, "the port is taken").hint("stop its owner");
+        assert_eq!(failure.to_string(), "the port is taken\n  hint: stop its owner");
+    }
+}

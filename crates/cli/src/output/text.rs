@@ -1,0 +1,38 @@
+//! Formats counts, keys and paths for use in messages.
+
+use std::path::Path;
+use std::str::Utf8Chunk;
+
+use super::printable;
+
+/// A number with its noun.
+pub(crate) fn counted(count: u64, what: &str) -> String {
+    format!("{count} {what}{}", if count == 1 { "" } else { "s" })
+}
+
+/// A key or a value as a part of one line. Bytes that are not UTF-8 become \x escapes.
+pub(crate) fn shown(bytes: &[u8]) -> String {
+    let chunk = |chunk: Utf8Chunk<'_>| {
+        format!("{}{}", printable(chunk.valid()), chunk.invalid().escape_ascii())
+    };
+    bytes.utf8_chunks().map(chunk).collect()
+}
+
+/// `path` as one word of a shell.
+pub(crate) fn for_shell(path: &Path) -> String {
+    let text = path.display().to_string();
+    if text.chars().all(|it| it.is_ascii_alphanumeric() || "/._-".contains(it)) {
+        return text;
+    }
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_that_are_no_text_look_different() {
+        assert_eq!([shown(b"a\xfe\n"), shown(b"a\xff")], ["a\\xfe\\u000a", "a\\xff"]);
+    }
+}

@@ -1,0 +1,36 @@
+//! Helpers for the current process: its async runtime, its binary, and its tie to its parent.
+
+use std::io;
+use std::path::PathBuf;
+
+use anyhow::Context as _;
+use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
+
+use crate::output::exit::{Exit, Failure};
+
+/// Runs `future` to completion on the current thread. Short-lived commands use this function
+/// because they gain nothing from a pool of worker threads.
+pub(crate) fn wait_for<T>(future: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(|error| Failure::io("start the runtime", &error))?;
+    runtime.block_on(future)
+}
+
+/// The path of this program, even if its file was replaced, as by a new build.
+pub(crate) fn program() -> io::Result<PathBuf> {
+    let path = std::env::current_exe()?;
+    Ok(if path.exists() { path } else { PathBuf::from("/proc/self/exe") })
+}
+
+/// Asks the kernel to kill this process when the process `parent` ends, in whatever way. Nobody
+/// could stop a node after that, and a node survives being killed.
+pub(crate) fn die_with(parent: u32) -> Result<(), Failure> {
+    set_parent_process_death_signal(Some(Signal::KILL)).context("watch the parent process")?;
+    // The parent may have ended before the kernel knew.
+    if getppid().map(Pid::as_raw_pid).and_then(|pid| u32::try_from(pid).ok()) != Some(parent) {
+        return Err(Failure::new(Exit::Error, format!("the parent process {parent} is gone")));
+    }
+    Ok(())
+}

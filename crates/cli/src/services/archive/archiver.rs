@@ -1,0 +1,284 @@
+//! `paxosd archive run`: hosts the core's archiver. Rounds run on this thread, and each base on
+//! another one.
+
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt as _;
+use std::sync::Arc;
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::time::Duration;
+use std::{fs, thread};
+
+use paxosd_config::Env;
+use paxosd_core::backup::archive::{
+    Archiver, Bucket as _, Catalog, Chain, Head, OBJECT_BYTES, Shortfall, discard, expire,
+    expire_broken,
+};
+use paxosd_core::types::Instant;
+use paxosd_node::clock::Clock;
+use rand_chacha::rand_core::Rng as _;
+use tokio::signal::unix::{SignalKind, signal};
+
+use super::bucket::Archive;
+use super::learners::Cluster;
+use super::s3::InColdStorage;
+use crate::args::archive::RunArgs;
+use crate::output::complain;
+use crate::output::exit::{Exit, Failure};
+use crate::output::progress::showing;
+
+const DAY_MS: u64 = 24 * 60 * 60 * 1000;
+
+/// How long a stop waits for a store that has an object, but does not list it yet.
+const LISTING_LAG: Duration = Duration::from_secs(2);
+
+enum Event {
+    /// The base of this chain is stored and has this size, or has failed.
+    Base(String, io::Result<u64>),
+    Stop,
+}
+
+struct Host<'a> {
+    archiver: Archiver,
+    archive: Arc<Archive>,
+    cluster: Cluster<'a>,
+    clock: Clock,
+    keep_ms: u64,
+    events: SyncSender<Event>,
+    /// What was logged last about increments, and about bases. It is not repeated.
+    behind: Option<String>,
+    baseless: Option<String>,
+}
+
+pub(crate) fn run(args: &RunArgs, env: &Env) -> Result<(), Failure> {
+    if args.access.key_file.is_none() && !args.no_encryption {
+        return Err(Failure::new(Exit::Usage, "an archive needs --key-file, or --no-encryption")
+            .hint("`paxosd token` prints a new key; keep a copy away from the cluster"));
+    }
+    let archive = Arc::new(Archive::open(&args.archive, &args.access, true, env)?);
+    check_key(&archive)?;
+    if args.no_encryption {
+        warn_if_public(&args.archive);
+    }
+    let cluster = Cluster::find(args, env, archive.runtime.handle().clone(), archive.url.clone())?;
+    let (events, inbox) = sync_channel(2);
+    stop_at_signal(&archive, events.clone())
+        .map_err(|error| Failure::io("wait for signals", &error))?;
+    let mut host = Host {
+        archiver: Archiver::new(Duration::from_millis(args.interval_ms), OBJECT_BYTES),
+        archive,
+        cluster,
+        clock: Clock::start(),
+        keep_ms: args.keep_days * DAY_MS,
+        events,
+        behind: None,
+        baseless: None,
+    };
+    loop {
+        host.begin_chain_if_due()?;
+        match inbox.recv_timeout(host.round().since(host.clock.now())) {
+            Ok(Event::Base(chain, stored)) => host.on_base(&chain, stored)?,
+            Ok(Event::Stop) => return host.stop(),
+            Err(_) => {}
+        }
+    }
+}
+
+/// The archiver makes only a new directory private. Other programs may need an existing one.
+fn warn_if_public(directory: &str) {
+    if fs::metadata(directory).is_ok_and(|it| it.mode() & 0o005 == 0o005) {
+        complain(
+            "warning: the archive is not encrypted, and its directory is open to all users\n  \
+             hint: close it with `chmod o-rx`",
+        );
+    }
+}
+
+/// A wrong key would otherwise show only at the restore.
+fn check_key(archive: &Archive) -> Result<(), Failure> {
+    let chains = Chain::all(archive).map_err(|error| archive.failure(&error))?;
+    // Without the right to read, each start would leave a base.
+    if chains.iter().all(|it| it.completed_ms.is_none())
+        && let Some(Err(error)) =
+            chains.iter().find_map(Chain::smallest_object).map(|it| archive.get(&it))
+        && lacks_permission(&error)
+    {
+        return Err(archive.failure(&error));
+    }
+    match chains.iter().max_by_key(|it| it.completed_ms).map(|it| it.first_head(archive)) {
+        Some(Err(error)) if error.kind() == ErrorKind::InvalidInput => Err(archive
+            .failure(&error)
+            .hint("to change the key, write the new one above the old one; or use another folder")),
+        Some(Err(error)) if lacks_permission(&error) => Err(archive.failure(&error)),
+        Some(_) | None => Ok(()),
+    }
+}
+
+/// Keeps the cluster of `head` out of the archive from which it was restored as a copy.
+fn check_owner(archive: &Archive, head: &Head) -> io::Result<()> {
+    if Chain::all(archive)?.iter().all(|it| it.cluster == head.tip.cluster) {
+        return Ok(());
+    }
+    Catalog::read(archive)?.original_of(head).map_or(Ok(()), |other| {
+        Err(io::Error::other(format!(
+            "the archive belongs to the cluster {:016x}, and this one is a copy. Give a drill \
+             another archive; for a move, stop the old archiver, and wait a few minutes",
+            other.tip.cluster
+        )))
+    })
+}
+
+/// S3 also refuses an object in cold storage with 403. That does not keep a new chain from working.
+fn lacks_permission(error: &io::Error) -> bool {
+    let is_cold = matches!(error.get_ref(), Some(cause) if cause.is::<InColdStorage>());
+    error.kind() == ErrorKind::PermissionDenied && !is_cold
+}
+
+fn stop_at_signal(archive: &Archive, events: SyncSender<Event>) -> io::Result<()> {
+    let _entered = archive.runtime.enter();
+    let (mut term, mut int) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    tokio::spawn(async move {
+        tokio::select! {
+            _ = term.recv() => {}
+            _ = int.recv() => {}
+        }
+        complain("stopping after a last increment");
+        events.try_send(Event::Stop).ok();
+        int.recv().await;
+        complain("the last increment may not be stored");
+        #[expect(clippy::exit, reason = "the main thread may wait for S3 for minutes")]
+        std::process::exit(1);
+    });
+    Ok(())
+}
+
+impl Host<'_> {
+    fn begin_chain_if_due(&mut self) -> Result<(), Failure> {
+        let now = self.clock.now();
+        if !self.archiver.wants_base(now) {
+            return Ok(());
+        }
+        let random = paxosd_node::start::rng().next_u64();
+        let base = match self.cluster.base().and_then(|it| self.archiver.begin(now, it, random)) {
+            Ok(base) => base,
+            Err(error) if self.is_fatal(&error) => {
+                return Err(Failure::new(Exit::Refused, error.to_string()));
+            }
+            Err(error) => {
+                warn(&mut self.baseless, format!("no new chain can begin: {error}"));
+                return Ok(());
+            }
+        };
+        if let Err(error) = check_owner(&self.archive, &base.head) {
+            return self.on_base(&base.chain, Err(error));
+        }
+        if self.baseless.is_none() {
+            complain(&format!("a new chain begins at revision {}", base.head.revision));
+        }
+        // One clock that is ahead must not delete everything.
+        let (now_ms, keep_ms) = (self.clock.unix_ms().min(base.head.at_ms), self.keep_ms);
+        let (archive, events) = (self.archive.clone(), self.events.clone());
+        thread::spawn(move || {
+            let chain = base.chain.clone();
+            // This comes first, because the archiver may be killed during each base.
+            expire_broken(&*archive, &chain, now_ms).ok();
+            let stored = showing("storing and checking a base", Some(&archive.moved), || {
+                base.store(&*archive)
+            });
+            // Old chains may fill the space that the base has lacked.
+            if events.send(Event::Base(chain.clone(), stored)).is_ok() {
+                delete_old(&archive, &chain, now_ms.saturating_sub(keep_ms));
+            }
+        });
+        Ok(())
+    }
+
+    fn on_base(&mut self, chain: &str, stored: io::Result<u64>) -> Result<(), Failure> {
+        self.archiver.on_base(stored.as_ref().ok().copied());
+        if stored.is_err() {
+            // If this fails too, the chain expires like any other.
+            discard(&*self.archive, chain).ok();
+        }
+        match stored {
+            Ok(_) => {
+                self.baseless = None;
+                complain(&format!("the chain {chain} is complete"));
+            }
+            Err(error) if self.is_fatal(&error) => return Err(self.archive.failure(&error)),
+            Err(error) => {
+                self.cluster.try_another();
+                warn(&mut self.baseless, format!("a base was not stored: {error}"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns when the next one is due.
+    fn round(&mut self) -> Instant {
+        self.cluster.begin_round();
+        let round = self.archiver.round(self.clock.now(), &mut self.cluster, &*self.archive);
+        for chain in &round.ended {
+            self.behind = None;
+            let lost = self.archiver.lost_object(chain);
+            let why = lost.map_or_else(|| "no learner has its next slots".to_owned(), loss);
+            complain(&format!("warning: the chain {chain} ends: {why}"));
+        }
+        if let Some(error) = round.error {
+            self.cluster.try_another();
+            warn(&mut self.behind, format!("the archive falls behind: {error}"));
+        } else if self.behind.take().is_some() && self.archiver.has_live_chain() {
+            complain("increments are stored again");
+        }
+        round.next_at
+    }
+
+    /// Succeeds only if the archive has all writes until now.
+    fn stop(mut self) -> Result<(), Failure> {
+        let now = self.clock.now();
+        self.round();
+        let mut checked = self.archiver.check_at_stop(now, &*self.archive);
+        if matches!(&checked, Err(Shortfall::Unchecked(it)) if it.kind() == ErrorKind::Unsupported)
+        {
+            thread::sleep(LISTING_LAG);
+            checked = self.archiver.check_at_stop(now, &*self.archive);
+        }
+        checked.map_err(|shortfall| {
+            let why = match shortfall {
+                Shortfall::NoChain => "it stopped without a complete chain".to_owned(),
+                Shortfall::Lost(name) => {
+                    return Failure::new(Exit::Error, loss(&name)).hint(
+                        "a restore cannot get past it; start the archiver again, for a new chain",
+                    );
+                }
+                Shortfall::Behind => "the last increment is not stored".to_owned(),
+                Shortfall::Unchecked(error) => format!("the chain cannot be checked: {error}"),
+            };
+            Failure::new(Exit::Error, why)
+                .hint("the archive may lack recent writes; start the archiver again")
+        })
+    }
+
+    /// Wrong credentials end a run that has never worked. Later, somebody may be replacing them.
+    fn is_fatal(&self, error: &io::Error) -> bool {
+        error.kind() == ErrorKind::PermissionDenied && self.archiver.chain().is_none()
+    }
+}
+
+fn loss(object: &str) -> String {
+    format!("a part is lost: {object}")
+}
+
+fn delete_old(archive: &Archive, own: &str, before_ms: u64) {
+    match expire(archive, own, before_ms) {
+        Ok(chains) if chains.is_empty() => {}
+        Ok(chains) => complain(&format!("these old chains are deleted: {}", chains.join(", "))),
+        Err(error) => complain(&format!("warning: old chains cannot be deleted: {error}")),
+    }
+}
+
+/// Logs `text`, unless it is the `last` warning.
+fn warn(last: &mut Option<String>, text: String) {
+    if last.as_ref() != Some(&text) {
+        complain(&format!("warning: {text}"));
+    }
+    *last = Some(text);
+}

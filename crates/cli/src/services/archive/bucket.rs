@@ -1,0 +1,194 @@
+//! An archive in S3 or in a directory, with calls that block. It fetches objects ahead.
+
+use std::collections::VecDeque;
+use std::io::{self, ErrorKind};
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use paxosd_config::Env;
+use paxosd_core::backup::archive::Bucket;
+use paxosd_core::types::locks::Mutex;
+use tokio::runtime::Runtime;
+use tokio::task::JoinHandle;
+
+use super::folder::{Folder, looks_remote};
+use super::s3::{self, S3};
+use super::seal::Keys;
+use crate::args::archive::AccessArgs;
+use crate::output::complain;
+use crate::output::exit::{Exit, Failure};
+
+/// How long a failed request is repeated. An archiver tries again in its next round anyway.
+const READER_RETRIES: Duration = Duration::from_secs(120);
+const WRITER_RETRIES: Duration = Duration::from_secs(15);
+
+/// The most objects that are fetched ahead, and their bytes.
+const AHEAD_MAX: usize = 32;
+const AHEAD_BYTES_MAX: u64 = 64 << 20;
+
+/// The names, sizes and times of objects.
+pub(crate) type Listing = Vec<(String, u64, u64)>;
+
+pub(crate) struct Archive {
+    /// Its URL or its absolute path.
+    pub(crate) url: String,
+    store: Store,
+    keys: Keys,
+    ahead: Mutex<VecDeque<Expected>>,
+    /// Bytes that were stored or read so far.
+    pub(crate) moved: Arc<AtomicU64>,
+    pub(crate) runtime: Runtime,
+}
+
+#[derive(Clone)]
+enum Store {
+    S3(Arc<S3>),
+    Folder(Arc<Folder>),
+}
+
+/// An object that is read soon.
+struct Expected {
+    name: String,
+    size: u64,
+    fetch: Option<JoinHandle<io::Result<Bytes>>>,
+}
+
+impl Archive {
+    /// Makes no call yet. A missing directory is made if the command `writes`.
+    pub(crate) fn open(
+        url: &str,
+        access: &AccessArgs,
+        writes: bool,
+        env: &Env,
+    ) -> Result<Self, Failure> {
+        let keys = access.key_file.as_deref().map(Keys::read).transpose()?.unwrap_or_default();
+        let (url, store) = if let Some(place) = url.strip_prefix("s3://") {
+            let retries = if writes { WRITER_RETRIES } else { READER_RETRIES };
+            (
+                url.trim_end_matches('/').to_owned(),
+                Store::S3(s3::open(place, access, retries, env)?.into()),
+            )
+        } else {
+            let folder = directory(url, writes)?;
+            (folder.path.display().to_string(), Store::Folder(folder.into()))
+        };
+        let runtime =
+            tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
+        let runtime = runtime.map_err(|error| Failure::io("start the runtime", &error))?;
+        Ok(Self { url, store, keys, ahead: Mutex::default(), moved: Arc::default(), runtime })
+    }
+
+    /// The failure of a command because of `error`.
+    pub(crate) fn failure(&self, error: &io::Error) -> Failure {
+        let is_refused = error.kind() == ErrorKind::PermissionDenied;
+        let exit = if is_refused { Exit::Refused } else { Exit::Error };
+        let failure =
+            Failure::new(exit, format!("the archive {} cannot be used: {error}", self.url));
+        match (self.url.starts_with("s3:"), is_refused) {
+            (false, _) => failure,
+            (true, true) => {
+                failure.hint("check AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and their permissions")
+            }
+            (true, false) => failure
+                .hint("try again later; or check the bucket, AWS_REGION and AWS_ENDPOINT_URL"),
+        }
+    }
+
+    fn fetch(&self, name: String) -> JoinHandle<io::Result<Bytes>> {
+        match self.store.clone() {
+            Store::S3(s3) => self.runtime.spawn(async move { s3.get(&name).await }),
+            Store::Folder(folder) => self.runtime.spawn_blocking(move || folder.get(&name)),
+        }
+    }
+
+    /// The fetch of the object `name`, if that is the next expected one. Starts those after it.
+    fn take_expected(&self, name: &str) -> Option<JoinHandle<io::Result<Bytes>>> {
+        let (mut ahead, mut bytes) = (self.ahead.lock(), 0);
+        ahead.front().filter(|next| next.name == name)?;
+        for Expected { name, size, fetch } in ahead.iter_mut().take(AHEAD_MAX) {
+            bytes = size.saturating_add(bytes);
+            if bytes <= AHEAD_BYTES_MAX && fetch.is_none() {
+                *fetch = Some(self.fetch(name.clone()));
+            }
+        }
+        ahead.pop_front()?.fetch
+    }
+
+    fn count(&self, bytes: &[u8]) {
+        self.moved.fetch_add(u64::try_from(bytes.len()).unwrap_or(0), Ordering::Relaxed);
+    }
+}
+
+impl Bucket for Archive {
+    fn put(&self, name: &str, bytes: Bytes) -> io::Result<()> {
+        self.count(&bytes);
+        let pieces = self.keys.seal(name, bytes)?;
+        match &self.store {
+            Store::S3(s3) => self.runtime.block_on(s3.put(name, pieces)),
+            Store::Folder(folder) => folder.put(name, &pieces),
+        }
+    }
+
+    fn get(&self, name: &str) -> io::Result<Bytes> {
+        let fetch = self.take_expected(name).unwrap_or_else(|| self.fetch(name.to_owned()));
+        let object = match self.runtime.block_on(fetch)? {
+            // One server of a store may not know the object yet.
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                self.runtime.block_on(self.fetch(name.to_owned()))??
+            }
+            fetched => fetched?,
+        };
+        self.count(&object);
+        self.keys.open(name, &object)
+    }
+
+    fn list(&self) -> io::Result<Listing> {
+        match &self.store {
+            Store::S3(s3) => self.runtime.block_on(s3.list()),
+            Store::Folder(folder) => folder.list(),
+        }
+    }
+
+    fn delete(&self, names: &[String]) -> io::Result<()> {
+        match &self.store {
+            Store::S3(s3) => self.runtime.block_on(s3.delete(names)),
+            Store::Folder(folder) => folder.delete(names),
+        }
+    }
+
+    fn list_part(&self, chain: &str, after: &str, count: usize) -> io::Result<Listing> {
+        match &self.store {
+            Store::S3(s3) => self.runtime.block_on(s3.list_part(chain, after, count)),
+            Store::Folder(folder) => folder.list_part(chain, after, count),
+        }
+    }
+
+    fn fetch_ahead(&self, objects: Vec<(String, u64)>) {
+        let mut ahead = self.ahead.lock();
+        ahead.drain(..).filter_map(|it| it.fetch).for_each(|fetch| fetch.abort());
+        ahead.extend(objects.into_iter().map(|(name, size)| Expected { name, size, fetch: None }));
+    }
+}
+
+fn directory(place: &str, writes: bool) -> Result<Folder, Failure> {
+    let path = Path::new(place);
+    // An earlier version may have made such a directory.
+    if place.is_empty() || looks_remote(place) && !path.is_dir() {
+        return Err(Failure::new(Exit::Usage, format!("`{place}` is not an archive"))
+            .hint("write s3://BUCKET/PATH or a directory; AWS_ENDPOINT_URL names a server")
+            .also_hint("mount the disk of another machine first, and name its mount point"));
+    }
+    let folder = Folder::open(path, writes)
+        .map_err(|error| Failure::io(format!("open the archive {place}"), &error))?;
+    if writes && (path.is_relative() || looks_remote(place)) {
+        let hint = "write an absolute path, or s3://BUCKET/PATH";
+        complain(&format!(
+            "warning: the archive is the local directory {}\n  hint: {hint}",
+            folder.path.display()
+        ));
+    }
+    Ok(folder)
+}

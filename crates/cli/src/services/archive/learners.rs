@@ -1,0 +1,200 @@
+//! Asks the learners for bases and increments, with calls that block.
+
+use std::io::{self, ErrorKind, Read};
+use std::time::{Duration, Instant};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bytes::{Buf as _, Bytes};
+use paxosd_client::Error;
+use paxosd_client::internal::{Answer, Call};
+use paxosd_config::Env;
+use paxosd_core::backup::archive::{Learners, Tip};
+use paxosd_core::types::Role;
+use tokio::runtime::Handle;
+
+use crate::args::archive::RunArgs;
+use crate::connect::client::client_of;
+use crate::connect::nodes::Nodes;
+use crate::output::exit::Failure;
+use crate::output::{complain, printable};
+
+/// How long a learner may take to begin, and how long it may be silent within an increment.
+const TIMEOUT: Duration = Duration::from_secs(15);
+
+/// How long each learner gets at first, so that a frozen one does not hold up the archive.
+const FIRST_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long it may be silent within a base. While clients write, it pauses between the parts.
+const BASE_SILENCE: Duration = Duration::from_secs(120);
+
+/// How often the members, the token and the certificates are read again.
+const REFRESH: Duration = Duration::from_secs(5);
+
+pub(super) struct Cluster<'a> {
+    args: &'a RunArgs,
+    env: &'a Env,
+    runtime: Handle,
+    nodes: Nodes,
+    found_at: Instant,
+    round_at: Instant,
+    /// The position of the learner that is asked first.
+    first: usize,
+    /// Where the archive is.
+    destination: String,
+}
+
+impl<'a> Cluster<'a> {
+    pub(super) fn find(
+        args: &'a RunArgs,
+        env: &'a Env,
+        runtime: Handle,
+        destination: String,
+    ) -> Result<Self, Failure> {
+        let nodes =
+            runtime.block_on(Nodes::find(&args.cluster.urls, args.config.as_deref(), env))?;
+        Ok(Self {
+            args,
+            env,
+            runtime,
+            nodes,
+            found_at: Instant::now(),
+            round_at: Instant::now(),
+            first: 0,
+            destination,
+        })
+    }
+
+    /// Asks for a base. The error is `PermissionDenied` if the learners refuse the token.
+    pub(super) fn base(&mut self) -> io::Result<Response> {
+        self.ask(|| "/backup/base".to_owned(), TIMEOUT, BASE_SILENCE)?
+            .ok_or_else(|| io::Error::other("no learner sends a base"))
+    }
+
+    /// Asks another learner first from now on. The last one may break off each response.
+    pub(super) const fn try_another(&mut self) {
+        self.first += 1;
+    }
+
+    /// The archiver counts the age of its chain up to now. Reports add the time that passes.
+    pub(super) fn begin_round(&mut self) {
+        self.round_at = Instant::now();
+    }
+
+    fn follow_members(&mut self) {
+        let (urls, config) = (&self.args.cluster.urls, self.args.config.as_deref());
+        let found = self.runtime.block_on(self.nodes.find_again(urls, config, self.env));
+        let Some(found) = found else { return };
+        let [old, new] = [&self.nodes, &found].map(|nodes| {
+            let mut names: Vec<_> = nodes.with_role(Role::Learner).map(|it| &*it.name).collect();
+            names.sort_unstable();
+            names.join(", ")
+        });
+        if old != new {
+            complain(&format!("the learners are now {}", printable(&new)));
+        }
+        self.nodes = found;
+    }
+
+    /// Asks one learner after the other. `None` if all say that they can never respond.
+    fn ask(
+        &mut self,
+        path: impl Fn() -> String,
+        patience: Duration,
+        silence: Duration,
+    ) -> io::Result<Option<Response>> {
+        if self.found_at.elapsed() > REFRESH {
+            self.follow_members();
+            self.found_at = Instant::now();
+        }
+        let mut learners: Vec<_> = self.nodes.with_role(Role::Learner).collect();
+        let first = self.first.checked_rem(learners.len()).unwrap_or(0);
+        learners.rotate_left(first);
+        let client = client_of(&self.nodes.client, learners.iter().map(|it| &it.api), patience);
+        let client = client.map_err(|_| io::Error::other("the cluster has no learner"))?;
+        let (mut turns, mut errors) = (client.turns().hedge(None), Vec::new());
+        while let Some((node, answer)) =
+            self.runtime.block_on(turns.next(&Call::get(path()).untimed()))
+        {
+            match answer {
+                Ok(body) if body.is_stream() => {
+                    self.first = first + node;
+                    let (learner, runtime) =
+                        (learners.remove(node).name.clone(), self.runtime.clone());
+                    return Ok(Some(Response {
+                        learner,
+                        body,
+                        unread: Bytes::new(),
+                        silence,
+                        runtime,
+                    }));
+                }
+                answer => errors.extend(answer.err()),
+            }
+        }
+        obstacle(&errors).map_or(Ok(None), Err)
+    }
+}
+
+/// Why no learner has responded. `None` if all say that they never can.
+fn obstacle(errors: &[Error]) -> Option<io::Error> {
+    let status = |error: &Error| error.problem().and_then(|it| it.status).unwrap_or(0);
+    let with = |statuses: &[u16]| errors.iter().find(|it| statuses.contains(&status(it)));
+    if with(&[410]).is_some() && errors.iter().all(|it| matches!(status(it), 404 | 410)) {
+        return None;
+    }
+    if let Some(refusal) = with(&[401, 403]).cloned() {
+        return Some(io::Error::new(
+            ErrorKind::PermissionDenied,
+            Failure::from(refusal).to_string(),
+        ));
+    }
+    Some(io::Error::other(match with(&[503, 429]).or(errors.first()) {
+        Some(old) if status(old) == 404 => "the learners run an older version; upgrade one".into(),
+        Some(error) => error.to_string(),
+        None => "the cluster has no learner".into(),
+    }))
+}
+
+impl Learners for Cluster<'_> {
+    type Response = Response;
+
+    fn increment(&mut self, tip: Tip, age_ms: Option<u64>) -> io::Result<Option<Response>> {
+        let round_at = self.round_at;
+        let to = URL_SAFE_NO_PAD.encode(&self.destination);
+        let path = || {
+            let age_ms = age_ms.map(|it| u128::from(it) + round_at.elapsed().as_millis());
+            let report =
+                age_ms.map(|age_ms| format!("&age_ms={age_ms}&to={to}")).unwrap_or_default();
+            format!("/backup/increment?after={tip}{report}")
+        };
+        self.ask(path, FIRST_TIMEOUT, TIMEOUT).or_else(|_| self.ask(path, TIMEOUT, TIMEOUT))
+    }
+}
+
+/// A response on its way from a learner.
+pub(super) struct Response {
+    learner: String,
+    body: Answer,
+    unread: Bytes,
+    silence: Duration,
+    runtime: Handle,
+}
+
+impl Read for Response {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while self.unread.is_empty() {
+            match self.runtime.block_on(self.body.chunk(self.silence)) {
+                Ok(Some(bytes)) => self.unread = bytes,
+                Ok(None) => break,
+                Err(_) => {
+                    return Err(io::Error::other(format!(
+                        "the response of {} broke off",
+                        self.learner
+                    )));
+                }
+            }
+        }
+        (&mut self.unread).reader().read(buffer)
+    }
+}

@@ -1,0 +1,184 @@
+//! Writes a continuous backup (an archive), and replays it up to any moment.
+//!
+//! The decisions are in [`paxosd_core::backup::archive`]. `archiver` hosts the archiver, between
+//! `learners` and `bucket`, which is a `folder` or `s3`. `seal` encrypts.
+
+pub(crate) mod archiver;
+pub(crate) mod bucket;
+mod folder;
+mod learners;
+mod s3;
+mod seal;
+mod transport;
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::{self, Seek as _, Write};
+use std::path::Path;
+
+use paxosd_config::Env;
+use paxosd_core::backup::archive::{ArchiveError, Catalog, Extract, Head, LaterChanges, Target};
+use paxosd_core::types::{Epoch, Slot};
+
+use self::bucket::Archive;
+use crate::args::MomentArgs;
+use crate::output::exit::{Exit, Failure};
+use crate::output::progress::showing;
+use crate::output::{self, moment, printable};
+use crate::services::backup_file::keys_in;
+
+/// Whether `restore` must take `place` for an archive.
+pub(crate) fn is_archive(place: &Path) -> bool {
+    place.is_dir() || place.to_string_lossy().contains("://")
+}
+
+/// The state at a moment. The values of its list wait in a file without a name in `scratch`.
+pub(crate) fn extract(
+    url: &str,
+    moment: &MomentArgs,
+    scratch: &Path,
+    env: &Env,
+) -> Result<Extract<File>, Failure> {
+    let archive = Archive::open(url, &moment.access, false, env)?;
+    let mut extract = replay(&archive, (moment, None), || tempfile::tempfile_in(scratch))?;
+    extract.values.rewind().map_err(|error| Failure::io("read a temporary file", &error))?;
+    Ok(extract)
+}
+
+/// What the archive knows of the cluster that was in `epoch`, after the `slot` of the `moment`.
+pub(crate) fn later_changes(
+    url: &str,
+    moment: &MomentArgs,
+    (epoch, slot): (&Epoch, Slot),
+    env: &Env,
+) -> LaterChanges {
+    let read = || {
+        let archive = Archive::open(url, &moment.access, false, env).ok()?;
+        let catalog = catalog_of(&archive).ok()?;
+        Some(showing("finding later changes of members and users", Some(&archive.moved), || {
+            catalog.changes_after(&archive, epoch.id().founded.0, slot)
+        }))
+    };
+    (moment.target() != Target::Newest).then(read).flatten().unwrap_or_default()
+}
+
+/// Replays the archive, and says which point that has reached. Unless `moment` names a cluster, the
+/// one that is `running` counts.
+pub(crate) fn replay<W: Write>(
+    archive: &Archive,
+    (moment, running): (&MomentArgs, Option<u64>),
+    scratch: impl FnMut() -> io::Result<W>,
+) -> Result<Extract<W>, Failure> {
+    let mut catalog = catalog_of(archive)?;
+    if let Some(id) = &moment.history {
+        catalog.choose_history(id);
+    }
+    let cluster = moment.cluster.as_deref().map(|id| cluster_called(id, &catalog)).transpose()?;
+    let cluster = cluster.or(running.filter(|it| catalog.clusters().contains(it)));
+    let target = moment.target();
+    if let Some(at_ms) = moment.at_ms {
+        output::line(&format!("Going back to {}.", moment::exact(at_ms)))?;
+    }
+    let work = || catalog.extract(archive, (cluster, target), scratch);
+    let extract = showing("replaying the archive", Some(&archive.moved), work);
+    let error = extract.as_ref().err().map(ToString::to_string);
+    let avoided = extract.iter().flat_map(|it| &it.avoided);
+    let faults = avoided.chain(catalog.spans.iter().flat_map(|it| &it.fault));
+    for fault in faults.filter(|it| Some(*it) != error.as_ref()).collect::<BTreeSet<_>>() {
+        output::complain(&format!("warning: {fault}"));
+    }
+    let mut extract = extract.map_err(|error| failure(archive, &catalog, &error))?;
+    let later = catalog.incomplete_after(extract.epoch.id().founded.0, extract.log.slot());
+    if let Some((chain, is_alone)) = later.filter(|_| target == Target::Newest) {
+        let fault = format!("the chain {} has later writes, but is not complete", chain.name);
+        output::complain(&format!("warning: {fault}"));
+        extract.avoided = extract.avoided.or(is_alone.then_some(fault));
+    }
+    let Extract { log, at_ms, epoch, .. } = &extract;
+    let (name, at, keys) = (printable(&epoch.cluster), moment::exact(*at_ms), keys_in(log.store()));
+    let mut text = format!(
+        "At {at}, the cluster `{name}` had {keys}, and values through index {}.",
+        log.index()
+    );
+    if catalog.highest_index() > log.index() {
+        let highest = catalog.highest_index();
+        text =
+            format!("{text} The archive has indices through {highest}; a restore can skip them.");
+    }
+    output::line(&output::wrapped(&text, output::width()))?;
+    Ok(extract)
+}
+
+pub(crate) fn catalog_of(archive: &Archive) -> Result<Catalog, Failure> {
+    showing("listing the archive", None, || Catalog::read(archive))
+        .map_err(|error| archive.failure(&error))
+}
+
+/// The one cluster whose id begins with `id`.
+fn cluster_called(id: &str, catalog: &Catalog) -> Result<u64, Failure> {
+    let mut fitting =
+        catalog.clusters().into_iter().filter(|it| format!("{it:016x}").starts_with(id));
+    fitting.next().filter(|_| fitting.next().is_none()).ok_or_else(|| {
+        Failure::new(
+            Exit::Usage,
+            format!("`{id}` is not the id of one cluster{}", clusters(catalog)),
+        )
+    })
+}
+
+/// A line for each cluster.
+fn clusters(catalog: &Catalog) -> String {
+    let lines = catalog.clusters().into_iter().map(|it| format!("\n  {}", described(it, catalog)));
+    lines.collect::<Vec<_>>().concat()
+}
+
+pub(crate) fn described(cluster: u64, catalog: &Catalog) -> String {
+    let own = catalog.spans.iter().filter(|it| it.chain.cluster == cluster && it.first.is_some());
+    let newest = own.flat_map(|span| &span.last).max_by_key(|head| head.at_ms);
+    let more =
+        newest.map(|it| format!(" `{}`, until {}", printable(&it.name), moment::exact(it.at_ms)));
+    format!("{cluster:016x}{}", more.unwrap_or_default())
+}
+
+pub(crate) fn failure(archive: &Archive, catalog: &Catalog, error: &ArchiveError) -> Failure {
+    let failure = Failure::new(Exit::Error, format!("the archive {}: {error}", archive.url));
+    let nearest = |Head { at_ms, revision, .. }: &Head| {
+        format!("the nearest point is --at '{}', or --revision {revision}", moment::exact(*at_ms))
+    };
+    let is_end =
+        |head: &Head| catalog.spans.iter().flat_map(|it| &it.last).all(|it| it.at_ms <= head.at_ms);
+    match error {
+        ArchiveError::Empty => {
+            failure.hint("check the path; a new archiver needs time for its base")
+        }
+        ArchiveError::SeveralClusters => {
+            Failure::new(Exit::Usage, failure.message + &clusters(catalog))
+                .hint("name one with --cluster ID")
+        }
+        ArchiveError::Outside(head) if is_end(head) => failure
+            .hint(nearest(head))
+            .also_hint("the archive ends there: later changes, if any, are not uploaded yet"),
+        ArchiveError::Outside(head) | ArchiveError::Broken(_, Some(head)) => {
+            failure.hint(nearest(head))
+        }
+        ArchiveError::Broken(_, None) => {
+            failure.hint("with the right key, `paxosd archive list URL` shows the other chains")
+        }
+        ArchiveError::Unreachable(error) => archive.failure(error),
+        ArchiveError::SeveralHistories(all) => {
+            let line = |(id, end): &(String, Head)| {
+                let (at, revision, index) = (moment::exact(end.at_ms), end.revision, end.index);
+                format!("\n  {id} until {at}, revision {revision}, index {index}")
+            };
+            Failure::new(
+                Exit::Usage,
+                failure.message + &all.iter().map(line).collect::<Vec<_>>().concat(),
+            )
+            .hint("name one with --history ID")
+        }
+        ArchiveError::UnknownHistory => {
+            Failure::new(Exit::Usage, failure.message).hint("leave out --history to see them")
+        }
+        ArchiveError::Write(_) | _ => Failure::new(Exit::Error, error.to_string()),
+    }
+}

@@ -1,0 +1,230 @@
+//! The objects of an archive in S3. `transport` carries its requests.
+
+use std::io::{self, ErrorKind};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::path::Path;
+use object_store::prefix::PrefixStore;
+use object_store::{
+    BackoffConfig, Certificate, ClientConfigKey, ClientOptions, Error, ObjectMeta,
+    ObjectStore as _, ObjectStoreExt as _, RetryConfig,
+};
+use paxosd_config::{Env, variable};
+use paxosd_core::backup::archive::Chain;
+
+use super::bucket::Listing;
+use super::transport::Connector;
+use crate::args::archive::AccessArgs;
+use crate::output::exit::{Exit, Failure};
+
+/// The longest pause before a request is repeated.
+const PAUSE_MAX: Duration = Duration::from_secs(5);
+
+/// So many chains are listed at the same time.
+const LISTINGS_MAX: usize = 8;
+
+/// The codes with which S3 refuses a caller.
+const REFUSALS: [&str; 6] = [
+    "AccessDenied",
+    "ExpiredToken",
+    "InvalidAccessKeyId",
+    "InvalidToken",
+    "SignatureDoesNotMatch",
+    "TokenRefreshRequired",
+];
+
+/// S3 has refused an object because of its storage class, with this message.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct InColdStorage(String);
+
+pub(super) struct S3(PrefixStore<AmazonS3>);
+
+impl S3 {
+    pub(super) async fn put(&self, name: &str, pieces: Vec<Bytes>) -> io::Result<()> {
+        let stored = self.0.put(&name.into(), pieces.into_iter().collect()).await;
+        stored.map(drop).map_err(|error| match plain(&error) {
+            plain if plain.to_string().contains("Object Lock") => {
+                with_cure(&plain, "set AWS_CHECKSUM_ALGORITHM=sha256")
+            }
+            plain => plain,
+        })
+    }
+
+    pub(super) async fn get(&self, name: &str) -> io::Result<Bytes> {
+        async { self.0.get(&name.into()).await?.bytes().await }.await.map_err(|it| plain(&it))
+    }
+
+    pub(super) async fn list(&self) -> io::Result<Listing> {
+        let list = |chain| self.0.list(Some(&chain)).map_ok(listed).try_collect::<Listing>();
+        let listings = stream::iter(self.chains().await?).map(list).buffered(LISTINGS_MAX);
+        listings.try_concat().await.map_err(|it| plain(&it))
+    }
+
+    pub(super) async fn list_part(
+        &self,
+        chain: &str,
+        after: &str,
+        count: usize,
+    ) -> io::Result<Listing> {
+        // A restore must find the chain first.
+        let Some(chain) = self.chains().await?.into_iter().find(|it| it.as_ref() == chain) else {
+            return Ok(Vec::new());
+        };
+        let objects = if after.is_empty() {
+            self.0.list(Some(&chain))
+        } else {
+            self.0.list_with_offset(Some(&chain), &after.into())
+        };
+        objects.take(count).map_ok(listed).try_collect().await.map_err(|it| plain(&it))
+    }
+
+    pub(super) async fn delete(&self, names: &[String]) -> io::Result<()> {
+        let paths: Vec<_> = names.iter().map(|name| Ok(Path::from(&**name))).collect();
+        let mut results = self.0.delete_stream(stream::iter(paths).boxed());
+        while let Some(result) = results.next().await {
+            match result.map_err(|it| plain(&it)) {
+                Err(error) if error.kind() == ErrorKind::PermissionDenied => return Err(error),
+                Err(error) if error.kind() != ErrorKind::NotFound => {
+                    let cure =
+                        "for a store without bulk deletion, set AWS_DISABLE_BULK_DELETE=true";
+                    return Err(with_cure(&error, cure));
+                }
+                // Another archiver may have been quicker.
+                Ok(_) | Err(_) => {}
+            }
+        }
+        Ok(())
+    }
+
+    async fn chains(&self) -> io::Result<Vec<Path>> {
+        let all = self.0.list_with_delimiter(None).await.map_err(|it| plain(&it))?;
+        Ok(all.common_prefixes.into_iter().filter(|it| Chain::is_name(it.as_ref())).collect())
+    }
+}
+
+/// Makes no call yet. Requests that fail are repeated for `retry_timeout`.
+pub(super) fn open(
+    place: &str,
+    access: &AccessArgs,
+    retry_timeout: Duration,
+    env: &Env,
+) -> Result<S3, Failure> {
+    let has_keys =
+        ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"].map(|it| variable(env, it).is_some());
+    // Without them, the library would call the cloud's metadata address.
+    if has_keys != [true; 2] && !access.cloud_credentials {
+        return Err(Failure::new(
+            Exit::Usage,
+            "S3 needs AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
+        )
+        .hint("set both; or add --cloud-credentials for the role of this machine or pod"));
+    }
+    let wrong =
+        |why: String| Failure::new(Exit::Usage, format!("s3://{place} cannot be used: {why}"));
+    let (bucket, folder) = place.split_once('/').unwrap_or((place, ""));
+    if bucket.is_empty()
+        || !bucket.chars().all(|it| it.is_ascii_alphanumeric() || "-._".contains(it))
+    {
+        return Err(wrong("that is not the name of a bucket".to_owned()));
+    }
+    let backoff = BackoffConfig { max_backoff: PAUSE_MAX, base: 3.0, ..BackoffConfig::default() };
+    let mut builder = AmazonS3Builder::new()
+        .with_client_options(options(env).map_err(wrong)?)
+        .with_http_connector(Connector)
+        .with_retry(RetryConfig { backoff, max_retries: usize::MAX, retry_timeout });
+    for (name, value) in
+        env.iter().filter(|(name, value)| name.starts_with("AWS_") && !value.is_empty())
+    {
+        let Ok(key) = name.to_ascii_lowercase().parse::<AmazonS3ConfigKey>() else { continue };
+        let value = value.trim();
+        let is_endpoint = name.starts_with("AWS_ENDPOINT");
+        // The library panics on these.
+        let is_url = || {
+            value
+                .parse::<hyper::Uri>()
+                .is_ok_and(|it| matches!(it.scheme_str(), Some("http" | "https")))
+        };
+        if is_endpoint && !is_url() {
+            return Err(wrong(format!("{name} is not a URL with https:// or http://")));
+        }
+        if value.contains(char::is_control) || name.ends_with("_REGION") && !is_region(value) {
+            return Err(wrong(format!("{name} has characters that it cannot have")));
+        }
+        if is_endpoint && value.starts_with("http://") {
+            // The library fails on a system without certificates, even if it needs none.
+            let no_roots = AmazonS3ConfigKey::Client(ClientConfigKey::NoSystemCertificates);
+            builder = builder
+                .with_allow_http(true)
+                .with_config(no_roots, (!access.cloud_credentials).to_string());
+        }
+        builder = builder.with_config(key, value);
+    }
+    let store = builder
+        .with_bucket_name(bucket)
+        .build()
+        .map_err(|error| wrong(plain(&error).to_string()))?;
+    Ok(S3(PrefixStore::new(store, Path::parse(folder).map_err(|error| wrong(error.to_string()))?)))
+}
+
+fn options(env: &Env) -> Result<ClientOptions, String> {
+    let options = ClientOptions::new().with_timeout_disabled();
+    let Some(file) = variable(env, "AWS_CA_BUNDLE") else { return Ok(options) };
+    let pem = std::fs::read(file.trim())
+        .map_err(|error| format!("AWS_CA_BUNDLE names {file}: {error}"))?;
+    let roots = Certificate::from_pem_bundle(&pem).ok().filter(|all| !all.is_empty());
+    let roots =
+        roots.ok_or_else(|| format!("AWS_CA_BUNDLE names {file}, which has no certificate"))?;
+    Ok(roots.into_iter().fold(options, ClientOptions::with_root_certificate))
+}
+
+fn listed(ObjectMeta { location, size, last_modified, .. }: ObjectMeta) -> (String, u64, u64) {
+    (location.into(), size, last_modified.timestamp_millis().unsigned_abs())
+}
+
+fn with_cure(error: &io::Error, cure: &str) -> io::Error {
+    io::Error::new(error.kind(), format!("{error}\n  hint: {cure}"))
+}
+
+fn is_region(text: &str) -> bool {
+    text.chars().all(|it| it.is_ascii_alphanumeric() || "-_".contains(it))
+}
+
+/// The last cause of `error`, or the sentence in the server's answer.
+fn plain(error: &Error) -> io::Error {
+    let first: &(dyn std::error::Error + 'static) = error;
+    let cause = std::iter::successors(Some(first), |it| it.source()).last().unwrap_or(first);
+    let text = error.to_string();
+    let tag = |name| super::transport::tag(&text, name);
+    let is_missing = matches!(error, Error::NotFound { .. }) && tag("Code") != Some("NoSuchBucket");
+    if is_missing {
+        return io::Error::new(ErrorKind::NotFound, "it is missing");
+    }
+    let is_refused = tag("Code").is_some_and(|code| REFUSALS.contains(&code))
+        || matches!(error, Error::PermissionDenied { .. } | Error::Unauthenticated { .. });
+    let kind = if is_refused { ErrorKind::PermissionDenied } else { ErrorKind::NotConnected };
+    let message = tag("Message").map_or_else(|| cause.to_string(), str::to_owned);
+    if tag("Code") == Some("InvalidObjectState") {
+        return io::Error::new(kind, InColdStorage(message));
+    }
+    let plain = io::Error::new(kind, message);
+    if plain.to_string().contains("UnknownIssuer") {
+        return with_cure(&plain, "name the file with the server's CA in AWS_CA_BUNDLE");
+    }
+    plain
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn s3_needs_credentials_unless_an_option_allows_to_ask_the_cloud() {
+        let env = Env::from([("AWS_ACCESS_KEY_ID".to_owned(), String::new())]);
+        let failure = open("bucket", &AccessArgs::default(), Duration::ZERO, &env).err().unwrap();
+        assert!(failure.to_string().contains("--cloud-credentials"), "{failure}");
+    }
+}

@@ -1,0 +1,113 @@
+//! Encrypts the objects of an archive with AES-256-GCM. The seal covers the name of the object too.
+//!
+//! An object is `PXA1`, the id of its key, a random nonce, the data and the tag. Without
+//! encryption, it is `PXA0` and the data.
+
+use std::io::{self, ErrorKind};
+use std::path::Path;
+
+use aws_lc_rs::aead::{AES_256_GCM, Aad, NONCE_LEN, Nonce, RandomizedNonceKey};
+use bytes::Bytes;
+use paxosd_http::access::hash;
+use paxosd_node::access::NamedFile;
+
+use crate::output::exit::{Exit, Failure};
+
+const PLAIN: &[u8] = b"PXA0";
+const SEALED: &[u8] = b"PXA1";
+
+/// A shorter key could be guessed.
+const KEY_CHARS_MIN: usize = 32;
+
+type KeyId = [u8; 4];
+
+/// The first key seals, and all open. Without any, objects are plain.
+#[derive(Default)]
+pub(super) struct Keys(Vec<(KeyId, RandomizedNonceKey)>);
+
+impl Keys {
+    pub(super) fn read(file: &Path) -> Result<Self, Failure> {
+        let text = NamedFile::new("--key-file", &file.to_string_lossy(), None).text();
+        Self::parse(&text.map_err(|error| Failure::new(Exit::Error, error))?).ok_or_else(|| {
+            let what = format!("one word of at least {KEY_CHARS_MIN} characters on each line");
+            Failure::new(
+                Exit::Error,
+                format!("{} is not a file of keys: it needs {what}", file.display()),
+            )
+            .hint("`paxosd token` prints a new key")
+        })
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        let key = |line: &str| {
+            (line.len() >= KEY_CHARS_MIN && !line.contains(char::is_whitespace)).then_some(())?;
+            // Not the plain hash: a token file would show that, if a token is used as the key.
+            let key = hash(format!("paxosd-archive {line}").as_bytes());
+            Some((*hash(&key).first_chunk()?, RandomizedNonceKey::new(&AES_256_GCM, &key).ok()?))
+        };
+        let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
+        lines.map(key).collect::<Option<Vec<_>>>().filter(|keys| !keys.is_empty()).map(Self)
+    }
+
+    /// The pieces of the object `name`.
+    pub(super) fn seal(&self, name: &str, data: Bytes) -> io::Result<Vec<Bytes>> {
+        let Some((id, key)) = self.0.first() else { return Ok(vec![PLAIN.into(), data]) };
+        let mut data = Vec::from(data);
+        let (nonce, tag) =
+            key.seal_in_place_separate_tag(Aad::from(name), &mut data).map_err(io::Error::other)?;
+        let head = [SEALED, id, nonce.as_ref()].concat();
+        Ok(vec![head.into(), data.into(), tag.as_ref().to_vec().into()])
+    }
+
+    /// The data of the object `name`. The error is `InvalidInput` if these are not its keys.
+    pub(super) fn open(&self, name: &str, object: &Bytes) -> io::Result<Bytes> {
+        let damaged = || io::Error::other("it is damaged, or was stored under another name");
+        let other = |why| io::Error::new(ErrorKind::InvalidInput, why);
+        if object.starts_with(PLAIN) {
+            // Whoever can write to the bucket could have made it.
+            let data = self.0.is_empty().then(|| object.slice(PLAIN.len()..));
+            return data.ok_or_else(|| other("it is not encrypted, but --key-file is given"));
+        }
+        let head = object.strip_prefix(SEALED).and_then(<[u8]>::split_first_chunk);
+        let (id, rest): (&KeyId, _) = head.ok_or_else(damaged)?;
+        let (nonce, data) = rest.split_first_chunk::<NONCE_LEN>().ok_or_else(damaged)?;
+        let Some((_, key)) = self.0.iter().find(|(own, _)| own == id) else {
+            return Err(other("it is encrypted, and --key-file does not give its key"));
+        };
+        let mut data = data.to_vec();
+        let opened = key.open_in_place(Nonce::from(nonce), Aad::from(name), &mut data);
+        let length = opened.map_err(|_| damaged())?.len();
+        Ok(Bytes::from(data).slice(..length))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_object_opens_only_unchanged_under_its_name_and_with_its_key() {
+        let [old, new] = ["o", "n"].map(|letter| letter.repeat(KEY_CHARS_MIN));
+        let [old, new, both] =
+            [&old, &new, &format!("{new}\r\n\r\n{old} ")].map(|it| Keys::parse(it).unwrap());
+        let sealed = |keys: &Keys| Bytes::from(keys.seal("a", "secret".into()).unwrap().concat());
+        assert_eq!(both.open("a", &sealed(&old)).unwrap(), "secret");
+        assert_eq!(new.open("a", &sealed(&both)).unwrap(), "secret");
+        assert!(sealed(&old) != sealed(&old) && old.open("a-end", &sealed(&old)).is_err());
+        for (reader, writer) in [(&new, &old), (&Keys::default(), &old), (&old, &Keys::default())] {
+            assert_eq!(
+                reader.open("a", &sealed(writer)).unwrap_err().kind(),
+                ErrorKind::InvalidInput
+            );
+        }
+        for at in 0..sealed(&old).len() {
+            let mut changed = sealed(&old).to_vec();
+            changed[at] ^= 1;
+            assert!(
+                old.open("a", &changed.into()).is_err()
+                    && old.open("a", &sealed(&old).slice(..at)).is_err()
+            );
+        }
+        assert!(Keys::parse("short").is_none() && Keys::parse("\n").is_none());
+    }
+}

@@ -1,0 +1,109 @@
+//! The CA in a directory, and the certificates that it signs.
+
+use std::fs::DirBuilder;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::Path;
+use std::time::SystemTime;
+
+use paxosd_http::tls::pem::Content;
+use rcgen::{
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyPair,
+    KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,
+};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
+use x509_parser::parse_x509_certificate;
+
+use super::{CA_DAYS, CA_FILE, CA_KEY_FILE, DAY, text_of};
+use crate::output::exit::{Exit, Failure};
+use crate::services::files::write;
+
+/// Writes a new key and a certificate with the common name `name`.
+pub(super) fn issue(
+    dir: &Path,
+    name: &str,
+    mut params: CertificateParams,
+    days: u32,
+    ca: &Issuer<'_, KeyPair>,
+) -> Result<(), Failure> {
+    params.distinguished_name = called(name);
+    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    params.use_authority_key_identifier_extension = true;
+    last(&mut params, days);
+    let key = new_key()?;
+    let certificate = params.signed_by(&key, ca).map_err(|error| failed(&error))?;
+    write(dir, &format!("{name}.key"), &key.serialize_pem())?;
+    write(dir, &format!("{name}.crt"), &certificate.pem())
+}
+
+/// Whether `dir` has a CA, or a part of one.
+pub(crate) fn has_authority(dir: &Path) -> bool {
+    dir.join(CA_FILE).exists() || dir.join(CA_KEY_FILE).exists()
+}
+
+/// The CA in `dir`, which is made if there is none.
+pub(crate) fn authority(dir: &Path, cluster: &str) -> Result<Issuer<'static, KeyPair>, Failure> {
+    DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(dir)
+        .map_err(|error| Failure::io(format_args!("make {}", dir.display()), &error))?;
+    if !has_authority(dir) {
+        let mut params = CertificateParams::default();
+        params.distinguished_name = called(&format!("paxosd CA of {cluster}"));
+        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        last(&mut params, CA_DAYS);
+        let key = new_key()?;
+        let certificate = params.self_signed(&key).map_err(|error| failed(&error))?;
+        write(dir, CA_KEY_FILE, &key.serialize_pem())?;
+        write(dir, CA_FILE, &certificate.pem())?;
+    }
+    let key = text_of(dir, CA_KEY_FILE, Content::Key).map_err(|failure| {
+        failure.hint(format!("renewing needs the {CA_KEY_FILE} that was made with {CA_FILE}"))
+    })?;
+    let key = KeyPair::from_pem(&key).map_err(|error| failed(&error))?;
+    let certificates = text_of(dir, CA_FILE, Content::Certificates).map_err(|failure| {
+        failure.hint(format!(
+            "copy {CA_FILE} from a node; if this CA was never used, delete {CA_KEY_FILE}"
+        ))
+    })?;
+    // While the authority is replaced, the file has the certificates of two.
+    let found = CertificateDer::pem_slice_iter(certificates.as_bytes())
+        .collect::<Result<Vec<_>, _>>()
+        .map_err(|error| Failure::new(Exit::Error, format!("{CA_FILE} is damaged: {error}")))?;
+    let is_of_key = |it: &&CertificateDer<'_>| {
+        parse_x509_certificate(it).is_ok_and(|(_, certificate)| {
+            *certificate.public_key().subject_public_key.data == *key.public_key_raw()
+        })
+    };
+    let certificate = found.iter().find(is_of_key).ok_or_else(|| {
+        let message = format!("{CA_KEY_FILE} belongs to no certificate in {CA_FILE}");
+        Failure::new(Exit::Refused, message)
+            .hint(format!("put the right {CA_KEY_FILE} into {}", dir.display()))
+            .also_hint("with a new directory, `paxosd certs DIR` makes a new CA")
+    })?;
+    Issuer::from_ca_cert_der(certificate, key).map_err(|error| failed(&error))
+}
+
+/// Every client knows this curve. With TLS 1.2, some refuse a certificate with another one.
+fn new_key() -> Result<KeyPair, Failure> {
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(|error| failed(&error))
+}
+
+fn called(name: &str) -> DistinguishedName {
+    let mut names = DistinguishedName::new();
+    names.push(DnType::CommonName, name);
+    names
+}
+
+/// Makes a certificate valid for so many days from now on, and for a day before: clocks differ.
+fn last(params: &mut CertificateParams, days: u32) {
+    let now = SystemTime::now();
+    params.not_before = (now - DAY).into();
+    params.not_after = (now + DAY * days).into();
+}
+
+pub(super) fn failed(error: &rcgen::Error) -> Failure {
+    Failure::new(Exit::Error, format!("cannot make a certificate: {error}"))
+}

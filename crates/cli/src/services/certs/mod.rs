@@ -1,0 +1,271 @@
+//! Issues the certificates of nodes, machines and callers, for `certs`, `init` and `dev --tls`.
+//!
+//! `authority` is the CA. `hosts` finds the additional host names of a certificate.
+
+pub(crate) mod authority;
+mod hosts;
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use paxosd_config::{Config, TlsMode};
+use paxosd_http::tls::pem::{Content, alternative_names};
+use paxosd_node::access::NamedFile;
+use rcgen::{CertificateParams, ExtendedKeyUsagePurpose};
+
+use self::authority::{authority, failed, issue};
+use self::hosts::LOOPBACK;
+use crate::output;
+use crate::output::exit::{Exit, Failure};
+
+pub(crate) const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// How long the authority is valid.
+pub(crate) const CA_DAYS: u32 = 10 * 365;
+
+pub(crate) const CA_FILE: &str = "ca.crt";
+pub(crate) const CA_KEY_FILE: &str = "ca.key";
+
+/// Makes certificates that are valid only for clients, so that none can be taken for a node's.
+pub(crate) fn make_for_callers(
+    dir: &Path,
+    config: &Config,
+    callers: &[String],
+    days: u32,
+) -> Result<(), Failure> {
+    let ca = authority(dir, &config.cluster.name)?;
+    callers.iter().try_for_each(|name| {
+        let mut params = CertificateParams::default();
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+        issue(dir, name, params, days, &ca)
+    })
+}
+
+/// Gives `nodes` the hosts of the earlier certificates in `dir`, and returns all of these.
+pub(crate) fn inherit(dir: &Path, config: &Config, nodes: &mut [Named<'_>]) -> Vec<String> {
+    let mut all = BTreeSet::new();
+    for node in nodes {
+        node.earlier = hosts::inherited(dir, config, node.name);
+        all.extend(node.earlier.iter().cloned());
+    }
+    all.into_iter().collect()
+}
+
+/// The alternative names in the certificate of `name`. That of a caller has none.
+pub(crate) fn names_in(dir: &Path, name: &str) -> Vec<String> {
+    let text = text_of(dir, &format!("{name}.crt"), Content::Certificates);
+    alternative_names(&text.unwrap_or_default())
+}
+
+/// The nodes, machines and callers that have a certificate and a key in `dir`.
+pub(crate) fn owners_in(dir: &Path) -> BTreeSet<String> {
+    let files = fs::read_dir(dir).into_iter().flatten().flatten();
+    let names =
+        files.filter_map(|it| Some(it.file_name().to_str()?.strip_suffix(".crt")?.to_owned()));
+    names.filter(|name| name != "ca" && dir.join(format!("{name}.key")).exists()).collect()
+}
+
+/// The text of the file `name` in `dir`, which must have this `content`.
+pub(crate) fn text_of(dir: &Path, name: &str, content: Content) -> Result<String, Failure> {
+    let file = NamedFile::new("", &dir.join(name).display().to_string(), Some(content));
+    let text = file.text().map_err(|error| Failure::new(Exit::Error, error))?;
+    file.content_fault(&text).map_or(Ok(text), |fault| Err(Failure::new(Exit::Error, fault)))
+}
+
+/// The certificates for a cluster on this machine, and the settings that name them.
+pub(crate) fn for_dev(dir: &Path, config: &Config) -> Result<paxosd_config::Tls, Failure> {
+    make(dir, config, &chosen(config, &[]), 365, &[])?;
+    let file = |name: &str| dir.join(name).display().to_string();
+    Ok(paxosd_config::Tls {
+        // Commands that know no CA still work.
+        mode: TlsMode::Optional,
+        ca_file: file(CA_FILE),
+        certificate_file: file("{name}.crt"),
+        key_file: file("{name}.key"),
+        ..config.tls.clone()
+    })
+}
+
+/// Makes the certificates that nodes of a local cluster lack, if it uses those of [`for_dev`].
+pub(crate) fn for_added(dir: &Path, config: &Config) -> Result<(), Failure> {
+    let mut added = chosen(config, &[]);
+    added.retain(|it| !dir.join(format!("{}.crt", it.name)).exists());
+    if added.is_empty() || Path::new(&config.tls.certificate_file) != dir.join("{name}.crt") {
+        return Ok(());
+    }
+    make(dir, config, &added, 365, &[])
+}
+
+/// Makes the certificates of `machines`, and a CA if there is none yet.
+pub(crate) fn for_machines(
+    dir: &Path,
+    config: &Config,
+    machines: &[String],
+) -> Result<(), Failure> {
+    let mut machines = chosen(config, machines);
+    let shared = inherit(dir, config, &mut machines).join(", ");
+    make(dir, config, &machines, 365, &[])?;
+    if shared.is_empty() {
+        return Ok(());
+    }
+    output::line(&format!("Like the others, the new certificates are valid for {shared}."))
+}
+
+/// A node or a machine, and the names and addresses at which others call it.
+pub(crate) struct Named<'a> {
+    pub(crate) name: &'a str,
+    /// The nodes of a machine. Its certificate is theirs too.
+    nodes: Vec<String>,
+    hosts: Vec<&'a str>,
+    /// The hosts that `--host` has added to earlier certificates.
+    earlier: Vec<String>,
+}
+
+/// The machines and nodes that `only` names. If it is empty: all machines of `config`, or all nodes
+/// if each node has files of its own.
+pub(crate) fn chosen<'a>(config: &'a Config, only: &'a [String]) -> Vec<Named<'a>> {
+    let find = |name: &'a String| {
+        let machine = config.machine(name);
+        let host = machine.map(|it| &*it.host).or_else(|| Some(&config.named(name)?.host));
+        let nodes = machine.map(|it| it.node_names().into()).unwrap_or_default();
+        Named { name, nodes, hosts: host.into_iter().collect(), earlier: Vec::new() }
+    };
+    if !only.is_empty() {
+        only.iter().map(find).collect()
+    } else if config.machines.is_empty() || config.tls.certificate_file.contains("{name}") {
+        config.nodes.iter().map(|node| find(&node.name)).collect()
+    } else {
+        config.machines.iter().map(|machine| find(&machine.name)).collect()
+    }
+}
+
+pub(crate) fn make(
+    dir: &Path,
+    config: &Config,
+    nodes: &[Named<'_>],
+    days: u32,
+    hosts: &[String],
+) -> Result<(), Failure> {
+    if nodes.iter().any(|it| it.name == "ca") {
+        let message =
+            format!("no node can be called `ca`: {CA_FILE} and {CA_KEY_FILE} are the CA's");
+        return Err(Failure::new(Exit::Refused, message).hint("give the node another name"));
+    }
+    let ca = authority(dir, &config.cluster.name)?;
+    for Named { name, nodes, hosts: own, earlier } in nodes {
+        let mut names = vec![*name];
+        let more = nodes.iter().map(String::as_str).chain(own.iter().copied()).chain(LOOPBACK);
+        for more in more.chain(earlier.iter().chain(hosts).map(String::as_str)) {
+            if !names.contains(&more) {
+                names.push(more);
+            }
+        }
+        let is_other = |it: &&str| {
+            it != name && !nodes.iter().any(|own| own == it) && config.named(it).is_some()
+        };
+        if let Some(other) = names.iter().copied().find(is_other) {
+            return Err(Failure::new(
+                Exit::Refused,
+                format!("with the host {other}, {name} could play the node {other}"),
+            )
+            .hint("leave it out of --host, or give the node another name"));
+        }
+        let names: Vec<String> = names.into_iter().map(str::to_owned).collect();
+        let mut params = CertificateParams::new(names).map_err(|error| failed(&error))?;
+        params.extended_key_usages =
+            vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+        issue(dir, name, params, days, &ca)?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use paxosd_core::types::NodeId;
+    use paxosd_node::access::read;
+
+    use super::*;
+    use crate::connect::config::shipped_dev;
+
+    #[test]
+    fn a_key_without_its_certificate_gets_advice_that_works() {
+        let dir = tempfile::tempdir().unwrap();
+        authority(dir.path(), "a").unwrap();
+        fs::remove_file(dir.path().join(CA_FILE)).unwrap();
+        let failure = authority(dir.path(), "a").unwrap_err();
+        assert!(format!("{failure:?}").contains("delete ca.key"), "{failure:?}");
+        fs::remove_file(dir.path().join(CA_KEY_FILE)).unwrap();
+        authority(dir.path(), "a").unwrap();
+    }
+
+    #[test]
+    fn each_node_gets_a_certificate_and_the_authority_stays() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut config = shipped_dev().unwrap();
+        config.tls = for_dev(dir.path(), &config).unwrap();
+        let ca = fs::read_to_string(dir.path().join(CA_FILE)).unwrap();
+        let found = read(&config, config.named("acceptor1")).unwrap().certificates.unwrap();
+        let own = found.own().unwrap();
+        assert!(own.is_of("acceptor1") && !own.is_of("acceptor2"), "{own}");
+        assert!((364 * DAY..=365 * DAY).contains(&own.left()), "{:?}", own.left());
+        let key = fs::metadata(dir.path().join("acceptor1.key")).unwrap();
+        assert_eq!(std::os::unix::fs::PermissionsExt::mode(&key.permissions()) & 0o777, 0o600);
+        for_dev(dir.path(), &config).unwrap();
+        assert_eq!(fs::read_to_string(dir.path().join(CA_FILE)).unwrap(), ca);
+        assert_ne!(read(&config, config.named("acceptor1")).unwrap().certificates.unwrap(), found);
+        // A node that joins, and a host that is another node.
+        let more = ["acceptor4".to_owned()];
+        make(dir.path(), &config, &chosen(&config, &more), 1, &[]).unwrap();
+        // While the configuration does not list it, the others know only its host.
+        let mut joined = config.named("acceptor1").unwrap().clone();
+        (joined.id, joined.name) = (NodeId::new(11).unwrap(), "acceptor4".to_owned());
+        "acceptor4".clone_into(&mut joined.host);
+        read(&config, Some(&joined)).unwrap();
+        "10.0.0.5".clone_into(&mut joined.host);
+        let refused = read(&config, Some(&joined)).unwrap_err();
+        assert!(refused.contains("is not valid for 10.0.0.5, but for acceptor4"), "{refused}");
+        (joined.name, joined.host) = ("acceptor2".to_owned(), "localhost".to_owned());
+        let refused = read(&config, Some(&joined)).unwrap_err();
+        assert!(refused.starts_with("tls: the certificate of this node is that of acceptor2 ("));
+        let host = ["client1".to_owned()];
+        let refused = make(dir.path(), &config, &chosen(&config, &more), 1, &host).unwrap_err();
+        assert!(refused.message.contains("acceptor4 could play the node client1"), "{refused}");
+        // A node whose files would be those of the CA.
+        let like_ca = ["acceptor4".to_owned(), "ca".to_owned()];
+        let new = dir.path().join("new");
+        let refused = make(&new, &config, &chosen(&config, &like_ca), 1, &[]).unwrap_err();
+        assert!(refused.message.contains("no node can be called `ca`"), "{refused}");
+        assert!(!new.exists());
+        // The files of another node.
+        let mut other = config.clone();
+        other.tls.certificate_file = config.tls.certificate_file.replace("{name}", "acceptor2");
+        other.tls.key_file = config.tls.key_file.replace("{name}", "acceptor2");
+        let refused = read(&other, other.named("acceptor1")).unwrap_err();
+        let why = "tls: the certificate of this node is not valid for acceptor1, but for acceptor2";
+        assert!(refused.starts_with(why), "{refused}");
+        // The certificate of one node with the key of another.
+        config.tls.key_file = config.tls.key_file.replace("{name}", "acceptor2");
+        let refused = read(&config, config.named("acceptor1")).unwrap_err();
+        assert!(refused.contains("acceptor2.key: the key does not belong to the"), "{refused}");
+    }
+
+    #[test]
+    fn the_key_of_the_authority_finds_its_certificate() {
+        let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let mut config = shipped_dev().unwrap();
+        config.tls = for_dev(dir.path(), &config).unwrap();
+        authority(other.path(), "another cluster").unwrap();
+        let ca = dir.path().join(CA_FILE);
+        let own = fs::read_to_string(&ca).unwrap();
+        let another = fs::read_to_string(other.path().join(CA_FILE)).unwrap();
+        fs::write(&ca, format!("{another}{own}")).unwrap();
+        for_dev(dir.path(), &config).unwrap();
+        read(&config, config.named("acceptor1")).unwrap();
+        // The key of neither.
+        fs::write(&ca, another).unwrap();
+        let refused = for_dev(dir.path(), &config).unwrap_err();
+        assert_eq!(refused.message, "ca.key belongs to no certificate in ca.crt");
+    }
+}

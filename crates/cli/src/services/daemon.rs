@@ -1,0 +1,94 @@
+//! Runs one or more nodes in this process until it is told to stop.
+
+use std::path::PathBuf;
+use std::thread;
+use std::time::Duration;
+
+use anyhow::Context;
+use paxosd_config::{Config, ConfigErrors, Env, NodeConfig, Origin};
+use paxosd_core::types::Role;
+use paxosd_node::{HugePages, telemetry};
+
+use crate::args::RunArgs;
+use crate::connect::config::{config_file, own_machine};
+use crate::output::exit::{Exit, Failure};
+use crate::process::die_with;
+use crate::services::start;
+
+/// The log target of this module. It differs from the module path, because users name it in their
+/// log filters.
+const LOG_TARGET: &str = "paxosd_cli::daemon";
+
+/// How long it may take to print why the node ended.
+const LAST_WORDS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Runs the nodes until it is told to stop. The log begins with the `warnings`.
+pub(crate) fn run(args: &RunArgs, env: &Env, warnings: &[String]) -> Result<(), Failure> {
+    if let Some(parent) = args.parent {
+        die_with(parent)?;
+    }
+    let huge_pages = HugePages::put_off();
+    let file = config_file(args.config.as_deref(), env);
+    let config = Config::load(&file, env)?;
+    let nodes = chosen(args, file, &config, env).map_err(|errors| {
+        Failure::from(errors).hint("`paxosd dev` runs all nodes on this machine")
+    })?;
+    let config = config.for_process(&nodes.iter().map(|(node, _)| node).collect::<Vec<_>>())?;
+    // `paxosd etcd` has decided already.
+    for (node, _) in
+        nodes.iter().filter(|(it, _)| it.role == Role::Client && !config.is_from_flags())
+    {
+        config.sharing_machine(&node.name).map_or(Ok(()), |it| start::prepare(&config, it))?;
+    }
+    let (log, last_lines) = telemetry::init(&config.log).context("start the log")?;
+    for warning in warnings {
+        tracing::warn!(target: LOG_TARGET, "{warning}");
+    }
+    let outcome = paxosd_api::daemon::run_blocking(config, nodes, log, huge_pages);
+    drop(last_lines);
+    outcome.map_err(|error| {
+        let failure = Failure::from(error);
+        end_soon(failure.exit);
+        failure
+    })
+}
+
+/// The nodes that `args` choose, each with what it needs to find itself in a changed file.
+fn chosen(
+    args: &RunArgs,
+    file: PathBuf,
+    config: &Config,
+    env: &Env,
+) -> Result<Vec<(NodeConfig, Origin)>, ConfigErrors> {
+    let nodes_of = |name: &String| {
+        config.machine(name).map_or_else(|| vec![name.clone()], |it| it.node_names().into())
+    };
+    let (machine, its_env) =
+        own_machine(config, args.name.first().map(String::as_str), env).unzip();
+    let unnamed = machine.filter(|_| args.name.is_empty()).map(|machine| &machine.name);
+    let names: Vec<String> = args.name.iter().chain(unnamed).flat_map(nodes_of).collect();
+    let env = its_env.as_ref().unwrap_or(env);
+    let origin = Origin::new(file, env.clone(), None);
+    let nodes = match (&args.host, names.as_slice()) {
+        (Some(host), _) => config.on_host(host, env)?,
+        (None, names @ [_, _, ..]) => config.together(names, env)?,
+        (None, names) => {
+            let origin = origin.named(names.first().cloned());
+            return Ok(vec![(origin.identify(config)?, origin)]);
+        }
+    };
+    let origin_of = |node: &NodeConfig| origin.clone().named(Some(node.name.clone()));
+    nodes.iter().map(|node| Ok((origin_of(node).identify(config)?, origin_of(node)))).collect()
+}
+
+/// Ends the process with `exit` in a moment. Usually it ends by itself before that. But if nobody
+/// reads standard error, printing the reason can block for ever.
+fn end_soon(exit: Exit) {
+    let end = move || {
+        thread::sleep(LAST_WORDS_TIMEOUT);
+        #[expect(clippy::exit, reason = "the main thread may hang for ever")]
+        std::process::exit(exit.code().into());
+    };
+    // Without this thread the process still ends, as long as somebody reads.
+    drop(thread::Builder::new().name("end".to_owned()).spawn(end));
+}

@@ -1,0 +1,229 @@
+//! The files that `paxosd etcd` keeps in the data directory, beside the directories of the nodes.
+
+use std::fs::{self, DirBuilder, File, TryLockError};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
+use std::path::{Path, PathBuf, absolute};
+
+use paxosd_config::{Config, Env, MachineConfig, variable};
+use paxosd_node::access::guessable_key_file;
+use paxosd_storage::{replace_private, roster};
+use serde_yaml::Value;
+
+use super::restored::Restored;
+use super::{Flags, Members};
+use crate::output::exit::{Exit, Failure};
+
+const MEMBERS: &str = "members.yaml";
+
+/// Begins the line of a join marker that has the members to ask.
+const LIST_LINE: &str = "initial-cluster: ";
+
+/// The image sets this variable.
+const DATA_DIR: &str = "PAXOSD__DATA_DIR";
+
+const WITHOUT_DATA: &str =
+    "this member has run before, but starts without data; version 0.2.0 kept that in";
+
+pub(super) struct DataDir {
+    path: PathBuf,
+    pub(super) restored: Option<Restored>,
+    /// Where version 0.2.0 may have put the data instead.
+    of_variable: Option<PathBuf>,
+}
+
+impl DataDir {
+    /// The directory of the flags, unless an etcd has run in it.
+    pub(super) fn of(flags: &Flags) -> Result<Self, Failure> {
+        let usual = || absolute(format!("{}.etcd", flags.text("name").unwrap_or("default")));
+        // The configuration is a text, and has this directory in its paths.
+        if std::env::current_dir().is_ok_and(|dir| dir.to_str().is_none()) {
+            return Err(super::wrong("the name of the working directory is not UTF-8"));
+        }
+        let path = flags.path("data-dir").map_or_else(usual, Ok);
+        let path = path.map_err(|error| Failure::io("find the working directory", &error))?;
+        Ok(Self { restored: Restored::find(&path, flags)?, path, of_variable: None })
+    }
+
+    pub(super) fn with_variable(self, env: &Env) -> Self {
+        Self { of_variable: variable(env, DATA_DIR).map(PathBuf::from), ..self }
+    }
+
+    /// Whether the machine `number` has data, or gets it from a restore.
+    pub(super) fn has_data(&self, number: u64) -> bool {
+        self.restored.is_some() && self.is_new()
+            || self.of_variable.iter().chain([&self.path]).any(|it| roster::has_data(it, number))
+    }
+
+    pub(super) fn roster_file(&self) -> PathBuf {
+        self.path.join(Config::ROSTER_OF_FLAGS)
+    }
+
+    /// Takes the image's directory out of `env` if a flag names this one. Version 0.2.0 obeyed the
+    /// variable, so it stays while only its directory has data of the machine `own`.
+    pub(super) fn win_over_variable(
+        &self,
+        env: &mut Env,
+        flags: &mut Flags,
+        config: &Config,
+        own: &str,
+    ) -> Result<(), Failure> {
+        let place = |dir: &Path| fs::metadata(dir).ok().map(|it| (it.dev(), it.ino()));
+        let is_same = |dir: &Path| {
+            dir == self.path || place(dir).is_some_and(|it| Some(it) == place(&self.path))
+        };
+        let other = variable(env, DATA_DIR).map(PathBuf::from).filter(|it| !is_same(it));
+        let nodes = config.machine(own).map(MachineConfig::node_names);
+        let stored_in = |dir: &Path| {
+            // A folder that cannot be listed may have data.
+            let has_data = |node: &&String| {
+                let folder = dir.join(node);
+                fs::read_dir(&folder).map_or(folder.exists(), |mut it| it.next().is_some())
+            };
+            nodes.iter().flatten().filter(has_data).cloned().collect::<Vec<_>>().join(" and ")
+        };
+        let Some(other) = other.filter(|_| flags.path("data-dir").is_some()) else {
+            if variable(env, DATA_DIR).is_none()
+                && !self.is_new()
+                && stored_in(&self.path).is_empty()
+            {
+                flags.warn(format!("{WITHOUT_DATA} the directory of {DATA_DIR}, if that was set"));
+            }
+            return Ok(());
+        };
+        let (folders, here, there) = (stored_in(&other), self.path.display(), other.display());
+        match (stored_in(&self.path).is_empty(), folders.is_empty()) {
+            (false, false) => {
+                let message =
+                    format!("both {here} (--data-dir) and {there} ({DATA_DIR}) have data");
+                let hint = format!("keep the data that ran last in {here}, and move the rest away");
+                return Err(Failure::new(Exit::Refused, message).hint(hint));
+            }
+            (true, false) => {
+                flags.warn(format!(
+                    "the data is in {there} ({DATA_DIR}), and is lost with a container unless \
+                     that is a volume; stop this member, and move {folders} to {here}"
+                ));
+                return Ok(());
+            }
+            (true, true) if !self.is_new() => {
+                flags.warn(format!("{WITHOUT_DATA} {there} ({DATA_DIR})"));
+            }
+            (_, true) => {}
+        }
+        if flags.is_on("print-config") {
+            flags.warn(format!("unset {DATA_DIR} when you use this file, or it replaces data_dir"));
+        }
+        env.remove(DATA_DIR);
+        Ok(())
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Each start writes it again.
+    pub(super) fn config_file(&self) -> PathBuf {
+        self.path.join(Config::FROM_FLAGS)
+    }
+
+    pub(super) fn key_file(&self) -> PathBuf {
+        self.path.join("node.key")
+    }
+
+    pub(super) fn is_new(&self) -> bool {
+        !self.path.join(MEMBERS).exists()
+    }
+
+    /// Whether a start has tried to join a cluster. Version 0.3.0 left only a guessed key.
+    pub(super) fn has_begun_to_join(&self) -> bool {
+        let has_guessed = self.key_file().exists() && guessable_key_file(&self.key_file()).exists();
+        self.join_markers().next().is_some() || has_guessed && !self.config_file().exists()
+    }
+
+    /// The `--initial-cluster` of that start. Some tools give it only while the directory is empty.
+    pub(super) fn join_list(&self) -> Option<String> {
+        let mut texts = self.join_markers().flat_map(fs::read_to_string);
+        texts.find_map(|text| Some(text.trim().strip_prefix(LIST_LINE)?.to_owned()))
+    }
+
+    /// Stores that the machine `own` joins a cluster, so that it never forms an empty one.
+    pub(super) fn mark_joining(&self, own: &str, flags: &Flags) -> io::Result<()> {
+        let list = flags.text("initial-cluster").map(|list| format!("{LIST_LINE}{list}\n"));
+        write(&self.path.join(Config::join_marker_name(own)), &list.unwrap_or_default())
+    }
+
+    /// A member gets its name from the cluster, so there can be several.
+    fn join_markers(&self) -> impl Iterator<Item = PathBuf> {
+        let files = fs::read_dir(&self.path).into_iter().flatten().flatten().map(|it| it.path());
+        files.filter(|it| it.to_string_lossy().ends_with(&Config::join_marker_name("")))
+    }
+
+    /// The `limits.frame_bytes_max` of the last start, if that has raised it.
+    pub(super) fn frame_bytes(&self) -> Option<u64> {
+        let last: Value = serde_yaml::from_slice(&fs::read(self.config_file()).ok()?).ok()?;
+        last.get("limits")?.get("frame_bytes_max")?.as_u64()
+    }
+
+    /// The members of the first start, if there was one.
+    pub(super) fn members(&self) -> Result<Option<Members>, Failure> {
+        let file = self.path.join(MEMBERS);
+        let bytes = match fs::read(&file) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            read => read.map_err(|it| Failure::io(format_args!("read {}", file.display()), &it))?,
+        };
+        serde_yaml::from_slice(&bytes).ok().filter(Members::is_sound).map(Some).ok_or_else(|| {
+            Failure::new(Exit::Error, format!("{} is damaged", file.display())).hint(
+                "delete it, and start with the --name and --initial-* flags of the first start",
+            )
+        })
+    }
+
+    /// Creates the directory. It belongs to this process while that has the result.
+    pub(super) fn lock(&self) -> Result<File, Failure> {
+        let failed = |error| self.unwritable(&error);
+        DirBuilder::new().recursive(true).mode(0o700).create(&self.path).map_err(failed)?;
+        let lock = File::open(&self.path).map_err(failed)?;
+        // Some file systems lock no directories. The nodes still lock their own files.
+        if let Err(TryLockError::WouldBlock) = lock.try_lock() {
+            let message = format!("another process uses {}", self.path.display());
+            return Err(Failure::new(Exit::Refused, message).hint("stop it, or change --data-dir"));
+        }
+        Ok(lock)
+    }
+
+    pub(super) fn unwritable(&self, error: &io::Error) -> Failure {
+        Failure::io(format_args!("write in {}", self.path.display()), error)
+    }
+
+    /// Writes what the nodes need.
+    pub(super) fn store(
+        &self,
+        members: &Members,
+        flags: &mut Flags,
+        (config, env): (&str, &Env),
+    ) -> Result<(), Failure> {
+        let failed = |error| self.unwritable(&error);
+        let own = members.own_machine();
+        if flags.joins()? && !self.path.join(Config::join_marker_name(&own)).exists() {
+            self.mark_joining(&own, flags).map_err(failed)?;
+        }
+        roster::store(&self.roster_file(), members.roster.as_ref()).map_err(anyhow::Error::new)?;
+        write(&self.config_file(), config).map_err(failed)?;
+        if let Some(restored) = &self.restored {
+            restored.import_once(self, &own, env, flags)?;
+        }
+        super::key::store(self, members, flags).map_err(failed)?;
+        // The list comes last, so an interrupted first start is repeated.
+        let list = serde_yaml::to_string(members).map_err(io::Error::other);
+        list.and_then(|list| write(&self.path.join(MEMBERS), &list)).map_err(failed)
+    }
+}
+
+/// Leaves a file alone that has this text, so that a machine with a full disk starts.
+pub(super) fn write(path: &Path, text: &str) -> io::Result<()> {
+    if fs::read(path).is_ok_and(|old| old == text.as_bytes()) {
+        return Ok(());
+    }
+    replace_private(path, text.as_bytes())
+}

@@ -1,0 +1,93 @@
+//! Reads the directory and the flags as the facts of a start, and explains a refusal.
+
+use paxosd_config::Url;
+use paxosd_core::paxos::machines::{
+    Directory, Intent, List, Order, StartRefusal, is_address_of_another,
+};
+use paxosd_storage::roster;
+
+use super::{DataDir, Flags, Members, wrong};
+use crate::output::exit::{Exit, Failure};
+
+const NO_DATA: &str = "check --data-dir. If the cluster has grown, list today's members in \
+    --initial-cluster, and copy node.key from one of them";
+
+/// The facts about a member whose flags have not moved anybody yet.
+pub(super) fn gather(
+    flags: &Flags,
+    members: &Members,
+    dir: &DataDir,
+) -> Result<(Directory, Order), Failure> {
+    let (directory, given) = (directory(members, dir), Members::given(flags).ok());
+    let listed = given.as_ref().filter(|_| flags.text("initial-cluster").is_some());
+    let is_alone = if directory.has_data() {
+        listed.is_none_or(Members::is_alone)
+    } else {
+        members.is_alone()
+    };
+    let list = match (is_alone, members.strangers.is_empty()) {
+        (true, _) => List::Alone,
+        (false, true) => List::Others,
+        (false, false) => List::Strangers,
+    };
+    let (own, others) = members.addresses();
+    // Without an address, the name tells which member the operator means.
+    let named = others
+        .iter()
+        .find(|(name, _)| flags.text("name") == Some(name) && directory == Directory::Restored);
+    let address = flags.advertised()?.map(Url::peer_address);
+    let address =
+        address.or_else(|| Some(listed?.addresses().0?.1)).or(named.map(|it| it.1.clone()));
+    let lines = listed.map(Members::first_list).unwrap_or_default();
+    let has_address_of_another = own
+        .zip(address)
+        .is_some_and(|(own, it)| is_address_of_another((&own, &others), &it, &lines));
+    let intent = if flags.joins()? { Intent::JoinByCall } else { Intent::New };
+    Ok((directory, Order { intent, list, has_address_of_another }))
+}
+
+fn directory(members: &Members, dir: &DataDir) -> Directory {
+    let number = members.own_number();
+    if dir.restored.is_some() && dir.is_new() {
+        if members.is_alone() { Directory::LoneRestore } else { Directory::Restored }
+    } else if dir.has_data(number) {
+        match &members.roster {
+            Some(roster) if roster.table().has_removed(number) => Directory::Removed,
+            None if members.is_alone() => Directory::LoneMember,
+            Some(_) | None => Directory::Member,
+        }
+    } else if dir.has_begun_to_join() {
+        Directory::Joining
+    } else if roster::load(&dir.roster_file()).is_some_and(|it| it.machines().len() > 1) {
+        Directory::Wiped
+    } else {
+        Directory::Empty
+    }
+}
+
+pub(super) fn explain(why: StartRefusal, members: &Members, dir: &DataDir) -> Failure {
+    let path = dir.path().display();
+    match why {
+        StartRefusal::NobodyToAsk => wrong(why.to_string()).hint(NO_DATA).also_hint(
+            "only an empty directory with the state `new` begins another, empty cluster",
+        ),
+        StartRefusal::NotListed => {
+            let url = members.first_url();
+            Failure::new(Exit::Refused, format!("the cluster has no such member at {url}")).hint(
+                format!("run `etcdctl member add NAME --peer-urls {url}`, and use what it prints"),
+            )
+        }
+        StartRefusal::AddressOfAnother => wrong(why.to_string())
+            .hint(format!(
+                "{path} is the directory of {}; start it with the flags of that member",
+                members.name
+            ))
+            .also_hint("to move members, write all new URLs into --initial-cluster"),
+        StartRefusal::LoneRestore => wrong(why.to_string()).hint(
+            "restore on each member with its --name, and with all members in --initial-cluster",
+        ),
+        StartRefusal::FormedAlone => wrong(why.to_string())
+            .hint("to join, give it an empty --data-dir; to grow, use `etcdctl member add`")
+            .also_hint("if the others have joined this member, start it once with the state `new`"),
+    }
+}

@@ -1,0 +1,215 @@
+//! Reads etcd's flags from the command line, from `ETCD_*` variables, or from `--config-file`.
+
+use std::collections::BTreeMap;
+use std::mem;
+use std::path::{PathBuf, absolute};
+use std::str::FromStr;
+
+use paxosd_config::{Env, Url, variable};
+use paxosd_node::access::NamedFile;
+use serde_yaml::Value;
+
+use super::table::{Fate, Flag};
+use super::wrong;
+use crate::output::exit::Failure;
+
+/// The flags that say what to do. They count beside a file too.
+const ORDERS: [&str; 2] = ["version", "print-config"];
+
+/// The flags that were given. An empty value counts as none.
+#[derive(Debug, Default, Clone)]
+pub(crate) struct Flags {
+    values: BTreeMap<&'static str, String>,
+    /// What the user should know about the translation.
+    pub(super) warnings: Vec<String>,
+}
+
+impl Flags {
+    pub(crate) fn read(words: &[String], env: &Env) -> Result<Self, Failure> {
+        let mut flags = Self::default();
+        flags.read_words(words)?;
+        if flags.is_on("version") {
+            return Ok(flags);
+        }
+        flags.read_variables(env)?;
+        if let Some(file) = flags.values.remove("config-file").filter(|it| !it.is_empty()) {
+            flags.replace_by_file(&file)?;
+        }
+        for Flag { name, neutral, fate, .. } in Flag::all() {
+            match flags.text(name).filter(|value| *value != neutral).map(|_| fate) {
+                Some(Fate::Ignored(why)) => flags.warn(format!("--{name} is ignored: {why}")),
+                Some(Fate::Refused(cure)) => {
+                    return Err(wrong(format!("paxosd does not take --{name}")).hint(cure));
+                }
+                Some(Fate::Translated | Fate::Restricts) | None => {}
+            }
+        }
+        Ok(flags)
+    }
+
+    pub(super) fn text(&self, name: &str) -> Option<&str> {
+        self.values.get(name).map(String::as_str).filter(|value| !value.is_empty())
+    }
+
+    /// Gives a flag the value that follows from others.
+    pub(super) fn replace(&mut self, name: &'static str, value: String) {
+        self.values.insert(name, value);
+    }
+
+    pub(crate) fn is_on(&self, name: &str) -> bool {
+        self.text(name) == Some("true")
+    }
+
+    /// Whether the state is `existing`. Unlike the list of members, it counts at each start.
+    pub(super) fn joins(&self) -> Result<bool, Failure> {
+        match self.text("initial-cluster-state") {
+            Some("new") | None => Ok(false),
+            Some("existing") => Ok(true),
+            Some(_) => Err(self.invalid("initial-cluster-state", "new or existing")),
+        }
+    }
+
+    /// The URL at which the other members call this one, if a flag names it.
+    pub(super) fn advertised(&self) -> Result<Option<Url>, Failure> {
+        Ok(self.urls("initial-advertise-peer-urls")?.into_iter().max_by_key(Url::rank))
+    }
+
+    /// The items between the commas of a value.
+    pub(super) fn list(&self, name: &str) -> Vec<&str> {
+        let items = self.text(name).unwrap_or_default().split(',');
+        items.map(str::trim).filter(|item| !item.is_empty()).collect()
+    }
+
+    pub(super) fn urls(&self, name: &str) -> Result<Vec<Url>, Failure> {
+        let urls: Result<_, String> = self.list(name).into_iter().map(str::parse).collect();
+        urls.map_err(|why| wrong(format!("--{name}: {why}")))
+    }
+
+    pub(super) fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>, Failure> {
+        let number = self.text(name).map(str::parse).transpose();
+        number.map_err(|_| self.invalid(name, "a whole number"))
+    }
+
+    /// A path that is valid in any working directory.
+    pub(super) fn path(&self, name: &str) -> Option<PathBuf> {
+        self.text(name).map(|path| absolute(path).unwrap_or_else(|_| path.into()))
+    }
+
+    /// The error for a flag whose value is not as `wanted`.
+    pub(super) fn invalid(&self, name: &str, wanted: &str) -> Failure {
+        let value = self.text(name).unwrap_or_default();
+        wrong(format!("--{name}: `{value}` is not valid; write {wanted}"))
+    }
+
+    pub(super) fn warn(&mut self, text: impl Into<String>) {
+        self.warnings.push(text.into());
+    }
+
+    /// As Go reads them: with one dash or two, and a switch takes its value only after `=`.
+    fn read_words(&mut self, words: &[String]) -> Result<(), Failure> {
+        let mut words = words.iter().map(String::as_str);
+        while let Some(word) = words.next() {
+            let (name, value) = word.split_once('=').map_or((word, None), |it| (it.0, Some(it.1)));
+            let flag = name.strip_prefix("--").or(name.strip_prefix('-')).and_then(Flag::named);
+            let flag = flag.ok_or_else(|| {
+                wrong(format!("`{name}` is not a flag of etcd")).hint(if name.starts_with('-') {
+                    "docs/operate/etcd-flags.md lists the flags"
+                } else {
+                    "a switch takes its value after `=`, as in --client-cert-auth=true"
+                })
+            })?;
+            // The next flag must not be lost because a variable of the shell was empty.
+            let next = || words.next().filter(|word| !word.starts_with("--"));
+            let value = value.or(flag.is_switch.then_some("true")).or_else(next);
+            self.set(flag, value.ok_or_else(|| wrong(format!("{name} needs a value")))?)?;
+        }
+        Ok(())
+    }
+
+    fn read_variables(&mut self, env: &Env) -> Result<(), Failure> {
+        for key in env.keys() {
+            let Some((name, value)) = key.strip_prefix("ETCD_").zip(variable(env, key)) else {
+                continue;
+            };
+            let flag = Flag::named(&name.to_ascii_lowercase().replace('_', "-"));
+            let Some(flag) = flag.filter(|flag| !ORDERS.contains(&flag.name)) else {
+                self.warn(format!("{key} is ignored: it stands for no flag of etcd"));
+                continue;
+            };
+            if self.set(flag, value)?.is_some_and(|given| Some(&*given) != self.text(flag.name)) {
+                return Err(wrong(format!("{key} contradicts --{}", flag.name)).hint("remove one"));
+            }
+        }
+        Ok(())
+    }
+
+    /// As in etcd, a file replaces all flags and variables.
+    fn replace_by_file(&mut self, file: &str) -> Result<(), Failure> {
+        let text = NamedFile::new("--config-file", file, None).text().map_err(wrong)?;
+        let document = serde_yaml::from_str(&text);
+        let others = mem::take(&mut self.values);
+        self.read_section(None, document.map_err(|error| wrong(format!("{file}: {error}")))?)?;
+        for Flag { name, fate, .. } in Flag::all() {
+            let Some(value) = others.get(name).filter(|it| !it.is_empty()) else { continue };
+            if ORDERS.contains(&name) || self.text(name) == Some(value) {
+                self.values.insert(name, value.clone());
+            } else if matches!(fate, Fate::Restricts | Fate::Refused(_)) {
+                return Err(wrong(format!("--{name} has no effect beside --config-file"))
+                    .hint("move it into the file, or remove the flag or its variable"));
+            } else {
+                self.warn(format!("--{name} is ignored: only --config-file counts"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads the top of the file, or a section whose flags have this `prefix`.
+    fn read_section(&mut self, prefix: Option<&str>, section: Value) -> Result<(), Failure> {
+        let refusal = |why: String| wrong(format!("--config-file: {why}"));
+        let section = serde_yaml::from_value::<Option<BTreeMap<String, Value>>>(section);
+        for (key, value) in section.map_err(|it| refusal(it.to_string()))?.unwrap_or_default() {
+            let name = format!("{}{key}", prefix.unwrap_or_default());
+            let flag = Flag::named(&name.replace("peer-allowed-", "peer-cert-allowed-"));
+            match (&*key, flag, text_of(&value)) {
+                ("client-transport-security" | "discovery-config", ..) => {
+                    self.read_section(Some(""), value)?;
+                }
+                ("peer-transport-security", ..) => self.read_section(Some("peer-"), value)?,
+                (.., Some(text)) if text.is_empty() => {}
+                (_, Some(flag), Some(text)) => {
+                    if self.set(flag, &text)?.is_some_and(|before| before != text) {
+                        return Err(refusal(format!("`{key}` has two values")));
+                    }
+                }
+                (_, None, _) if prefix.is_none() => {
+                    self.warn(format!("`{key}` of the file is ignored: it stands for no flag"));
+                }
+                _ => return Err(refusal(format!("paxosd does not take this `{key}`"))),
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the value that the flag had before.
+    fn set(&mut self, flag: Flag, value: &str) -> Result<Option<String>, Failure> {
+        let value = match &*value.to_ascii_lowercase() {
+            _ if !flag.is_switch => value,
+            "true" | "t" | "1" | "yes" | "on" => "true",
+            "false" | "f" | "0" | "no" | "off" => "false",
+            _ => return Err(wrong(format!("--{}: write true or false, not `{value}`", flag.name))),
+        };
+        Ok(self.values.insert(flag.name, value.to_owned()))
+    }
+}
+
+/// A value of the file as the command line would have it.
+fn text_of(value: &Value) -> Option<String> {
+    Some(match value {
+        Value::Null => String::new(),
+        Value::Bool(flag) => flag.to_string(),
+        Value::Number(number) => number.to_string(),
+        Value::String(text) => text.clone(),
+        Value::Sequence(items) => items.iter().map(text_of).collect::<Option<Vec<_>>>()?.join(","),
+        Value::Mapping(_) | Value::Tagged(_) => return None,
+    })
+}

@@ -1,0 +1,345 @@
+//! The members of the first start, and the machines that they become.
+
+use std::collections::BTreeMap;
+
+use paxosd_config::{MachineConfig, Url, not_a_label};
+use paxosd_core::paxos::machines::{NamedAddress, Roster};
+use paxosd_core::types::Role;
+use paxosd_core::types::machines::{self, PeerAddress};
+use paxosd_core::types::xxh3::xxh3_64;
+use paxosd_etcd::wal::RestoredMember;
+use paxosd_storage::roster;
+use serde::{Deserialize, Serialize};
+
+use super::restored::Restored;
+use super::{DataDir, Flags, wrong};
+use crate::output::exit::Failure;
+
+/// Where etcd listens for its peers, unless a flag says otherwise.
+pub(super) const PEER_URL: &str = "http://localhost:2380";
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Members {
+    /// The name of this member.
+    pub(super) name: String,
+    /// By the names of the members, whose order gives the machines their numbers.
+    peer_urls: BTreeMap<String, String>,
+    /// What `--initial-cluster` last said. Version 0.2.0 did not store it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    last_given: Option<BTreeMap<String, String>>,
+    /// What `--initial-advertise-peer-urls` last said.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    last_advertised: Option<PeerAddress>,
+    /// What the cluster has told a member that joined by call. Its own list decides nothing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    joined: Option<Joined>,
+    /// The machines of the log, which replace `peer_urls`. They have a file of their own.
+    #[serde(skip)]
+    pub(super) roster: Option<Roster>,
+    /// The members that `--initial-cluster` lists for the first time, and that this one never knew.
+    #[serde(skip)]
+    pub(super) strangers: Vec<PeerAddress>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Joined {
+    cluster: String,
+    own: machines::Machine,
+}
+
+/// One member as a machine.
+pub(super) struct Machine {
+    pub(super) name: String,
+    pub(super) member: String,
+    pub(super) number: u64,
+    pub(super) ids: Option<[u64; 4]>,
+    pub(super) url: Url,
+}
+
+impl Members {
+    /// The members that `dir` has stored, or else those of its restore or of the flags.
+    pub(super) fn of(flags: &Flags, dir: &DataDir) -> Result<Self, Failure> {
+        let given =
+            Self::given(flags).map(|it| Self { last_given: Some(it.peer_urls.clone()), ..it });
+        let Some(mut stored) = dir.members()? else {
+            let Some(restored) = &dir.restored else { return given };
+            return Ok(Self::restored(&restored.members, flags)?.beside(given.ok(), dir));
+        };
+        stored.roster = roster::load(&dir.roster_file());
+        if !dir.has_data(stored.own_number()) {
+            stored.roster = None;
+            // It must ask again, and only the flags say whom.
+            let lists_more = stored.is_alone() && given.as_ref().is_ok_and(|it| !it.is_alone());
+            if stored.joined.is_some() || lists_more {
+                return given;
+            }
+        }
+        if let Ok(given) = &given {
+            stored.find_strangers(given);
+        }
+        Ok(stored)
+    }
+
+    /// Takes the addresses that have changed in the flags since the last start.
+    pub(super) fn follow_flags(&mut self, flags: &mut Flags) -> Result<(), Failure> {
+        if flags.text("initial-cluster").is_some() {
+            self.follow_list(Self::given(flags).ok(), flags);
+        }
+        if let Some(new) = flags.advertised()?.map(Url::peer_address)
+            && self.last_advertised.replace(new.clone()).is_some_and(|old| old != new)
+        {
+            self.move_itself(new);
+        }
+        Ok(())
+    }
+
+    fn follow_list(&mut self, given: Option<Self>, flags: &mut Flags) {
+        if self.roster.is_some() || self.joined.is_some() {
+            if let Some(given) = given {
+                self.move_in_table(given, flags);
+            }
+            return;
+        }
+        let given = given.filter(|it| self.has_names_of(it));
+        if let Some(given) = &given {
+            self.move_to(&given.peer_urls, flags);
+        }
+        if given.is_none_or(|it| it.peer_urls != self.peer_urls) {
+            flags.warn("--name and --initial-cluster are ignored: those of the first start count");
+        }
+    }
+
+    fn has_names_of(&self, other: &Self) -> bool {
+        self.name == other.name && self.peer_urls.keys().eq(other.peer_urls.keys())
+    }
+
+    /// Takes the addresses that somebody has changed in the flags. Addresses decide no quorum.
+    fn move_to(&mut self, given: &BTreeMap<String, String>, flags: &mut Flags) {
+        let Some(before) = self.last_given.replace(given.clone()) else { return };
+        for (name, url) in given.iter().filter(|(name, url)| before.get(*name) != Some(url)) {
+            if let Some(old) =
+                self.peer_urls.insert(name.clone(), url.clone()).filter(|it| it != url)
+            {
+                flags.warn(format!("by --initial-cluster, {name} has moved from {old} to {url}"));
+            }
+        }
+    }
+
+    /// The same with a table. The other machines follow when most of them have the same change.
+    fn move_in_table(&mut self, given: Self, flags: &mut Flags) {
+        let Some(roster) = &mut self.roster else { return };
+        let last = self.last_given.get_or_insert_with(|| given.peer_urls.clone());
+        let Some(moved) = roster.on_list(&given.name, &parsed(last), &given.first_list()) else {
+            return flags.warn(
+                "--initial-cluster is ignored: it gives a member the name or the URL of another",
+            );
+        };
+        let known = roster.machines();
+        for (name, url) in given.peer_urls {
+            if moved.iter().any(|it| it.etcd_name() == name) {
+                flags.warn(format!("by --initial-cluster, {name} has moved to {url}"));
+            }
+            if known.iter().any(|it| it.etcd_name() == name) {
+                last.insert(name, url);
+            }
+        }
+    }
+
+    /// This member listens at `address`. That changes the table only if it is alone.
+    fn move_itself(&mut self, address: PeerAddress) {
+        if let Some(roster) = &mut self.roster {
+            roster.on_own_address(address);
+        }
+    }
+
+    /// A lone member calls itself at `address`. Loopback replaces no address that others can call.
+    pub(super) fn follow_listener(&mut self, address: PeerAddress) {
+        let new = Url::at(&address, false);
+        if let [old] = &self.machines(false)[..]
+            && old.url != new
+            && (old.url.is_loopback() || !new.is_loopback())
+        {
+            self.move_itself(address);
+        }
+    }
+
+    fn find_strangers(&mut self, given: &Self) {
+        let (known, last) =
+            (self.machines(false), self.last_given.as_ref().unwrap_or(&self.peer_urls));
+        let is_new = |new: &Machine| {
+            new.member != given.name
+                && last.get(&new.member) != Some(&new.url.to_string())
+                && known
+                    .iter()
+                    .all(|it| (&it.url.host, it.url.port) != (&new.url.host, new.url.port))
+        };
+        self.strangers =
+            given.first_machines().filter(is_new).map(|it| it.url.peer_address()).collect();
+    }
+
+    /// Takes what the cluster has answered. A member with a roster keeps its notes.
+    pub(super) fn join(&mut self, told: Roster) {
+        self.joined =
+            Some(Joined { cluster: told.epoch().cluster.clone(), own: told.own().clone() });
+        match &mut self.roster {
+            Some(roster) => roster.on_epoch(told.epoch()),
+            None => self.roster = Some(told),
+        }
+    }
+
+    pub(super) fn given(flags: &Flags) -> Result<Self, Failure> {
+        let name = flags.text("name").unwrap_or("default").to_owned();
+        let advertised = flags.urls("initial-advertise-peer-urls")?;
+        let mut listed = Vec::new();
+        for entry in flags.list("initial-cluster") {
+            let pair =
+                entry.split_once('=').and_then(|(name, url)| Some((name, url.parse().ok()?)));
+            listed.push(
+                pair.ok_or_else(|| flags.invalid("initial-cluster", "NAME=http://HOST:PORT,…"))?,
+            );
+        }
+        if listed.is_empty() {
+            let usual = PEER_URL.parse().map_err(wrong)?;
+            listed.push((&name, advertised.first().cloned().unwrap_or(usual)));
+        }
+        let is_mine = |(its, url): &(&str, Url)| {
+            *its == name
+                && (advertised.is_empty() || advertised.iter().any(|it| it.port == url.port))
+        };
+        if !listed.iter().any(is_mine) {
+            return Err(wrong(format!("--initial-cluster does not list this member, `{name}`"))
+                .hint("it must have --name with the URL of --initial-advertise-peer-urls"));
+        }
+        Self::new(&name, listed)
+    }
+
+    /// The members of a restore. As in etcd, the flags need not list them.
+    fn restored(all: &[RestoredMember], flags: &Flags) -> Result<Self, Failure> {
+        let own = all.iter().find(|it| it.is_own).map_or("default", |it| &it.name);
+        // A lone member is often restored with the default name and URL.
+        if let ([_], Some(url)) = (all, flags.urls("initial-advertise-peer-urls")?.pop()) {
+            let name = flags.text("name").unwrap_or(own);
+            return Self::new(name, vec![(name, url)]);
+        }
+        let urls =
+            all.iter().flat_map(|it| it.peer_urls.iter().map(|url| Ok((&*it.name, url.parse()?))));
+        Self::new(own, urls.collect::<Result<_, String>>().map_err(wrong)?)
+    }
+
+    /// Restored members, whose flags are `given`.
+    fn beside(self, given: Option<Self>, dir: &DataDir) -> Self {
+        let Some(given) = given.filter(|it| !it.is_alone() && self.has_names_of(it)) else {
+            return self;
+        };
+        // If the stored list was deleted, members may have moved since the restore.
+        if Restored::is_recorded_in(dir) {
+            given
+        } else {
+            Self { last_given: given.last_given, ..self }
+        }
+    }
+
+    fn new(name: &str, mut listed: Vec<(&str, Url)>) -> Result<Self, Failure> {
+        listed.sort_by_key(|(_, url)| url.rank());
+        let peer_urls = listed.iter().map(|(name, url)| ((*name).to_owned(), url.to_string()));
+        let members =
+            Self { peer_urls: peer_urls.collect(), name: name.to_owned(), ..Self::default() };
+        if members.first_machines().any(|machine| machine.number > MachineConfig::NUMBER_MAX) {
+            return Err(wrong("--initial-cluster has too many members; five are enough"));
+        }
+        Ok(members)
+    }
+
+    /// Whether a stored list can be used.
+    pub(super) fn is_sound(&self) -> bool {
+        self.peer_urls.contains_key(&self.name)
+            && self.first_machines().count() == self.peer_urls.len()
+    }
+
+    pub(super) fn is_alone(&self) -> bool {
+        match &self.roster {
+            Some(roster) => roster.machines().len() == 1,
+            None => self.peer_urls.len() == 1 && self.joined.is_none(),
+        }
+    }
+
+    /// A table has no schemes, so its machines use TLS if this one does.
+    pub(super) fn machines(&self, is_https: bool) -> Vec<Machine> {
+        // If the roster is lost, the acceptor and the learner still have the other machines.
+        let alone = || Some(vec![self.joined.as_ref()?.own.clone()]);
+        let Some(lines) = self.roster.as_ref().map(Roster::machines).or_else(alone) else {
+            return self.first_machines().collect();
+        };
+        let machine = |it: &machines::Machine| Machine {
+            name: it.name.clone(),
+            member: it.etcd_name().to_owned(),
+            number: it.number,
+            ids: MachineConfig::ids_for(it),
+            url: Url::at(&it.address, is_https),
+        };
+        lines.iter().map(machine).collect()
+    }
+
+    /// This member and the others, where they are now.
+    pub(super) fn addresses(&self) -> (Option<NamedAddress>, Vec<NamedAddress>) {
+        let (mut all, number) = (self.machines(false), self.own_number());
+        let own = all.extract_if(.., |it| it.number == number).next();
+        let named = |it: Machine| (it.member, it.url.peer_address());
+        let added =
+            self.roster.iter().flat_map(|it| &it.table().entries).filter(|it| !it.has_started);
+        let added = added.map(|it| (it.machine.name.clone(), it.machine.address.clone()));
+        (own.map(named), all.into_iter().map(named).chain(added).collect())
+    }
+
+    pub(super) fn first_list(&self) -> Vec<NamedAddress> {
+        parsed(&self.peer_urls)
+    }
+
+    /// The URL of this member in that list.
+    pub(super) fn first_url(&self) -> &str {
+        self.peer_urls.get(&self.name).map_or("", String::as_str)
+    }
+
+    fn first_machines(&self) -> impl Iterator<Item = Machine> {
+        let is_a_node =
+            |name: &str| name.trim_end_matches(char::is_numeric).parse::<Role>().is_ok();
+        let keeps_names =
+            self.peer_urls.keys().all(|it| not_a_label(it).is_none() && !is_a_node(it));
+        (1..).zip(&self.peer_urls).filter_map(move |(number, (member, url))| {
+            let name = if keeps_names { member.clone() } else { format!("machine{number}") };
+            Some(Machine {
+                name,
+                member: member.clone(),
+                number,
+                ids: None,
+                url: url.parse().ok()?,
+            })
+        })
+    }
+
+    pub(super) fn own_machine(&self) -> String {
+        let own = self.machines(false).into_iter().find(|it| it.number == self.own_number());
+        own.map(|it| it.name).unwrap_or_default()
+    }
+
+    pub(super) fn own_number(&self) -> u64 {
+        let listed = || Some(self.first_machines().find(|it| it.member == self.name)?.number);
+        let told = self.roster.as_ref().map(Roster::own).or(self.joined.as_ref().map(|it| &it.own));
+        told.map(|it| it.number).or_else(listed).unwrap_or(1)
+    }
+
+    /// With other names in its list, a member would give the machines other numbers. Then it counts
+    /// as a node of another cluster, and cannot take the place of one in this.
+    pub(super) fn cluster_name(&self) -> String {
+        if let Some(joined) = &self.joined {
+            return joined.cluster.clone();
+        }
+        let names: Vec<&str> = self.peer_urls.keys().map(String::as_str).collect();
+        format!("etcd-{:08x}", xxh3_64(names.join(",").as_bytes()) >> 32)
+    }
+}
+
+fn parsed(urls: &BTreeMap<String, String>) -> Vec<NamedAddress> {
+    let address = |url: &String| url.parse().ok().map(Url::peer_address);
+    urls.iter().filter_map(|(name, url)| Some((name.clone(), address(url)?))).collect()
+}

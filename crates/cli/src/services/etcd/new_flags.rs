@@ -1,0 +1,46 @@
+//! Prints the flags with which the members of a restored cluster start.
+
+use paxosd_config::Url;
+use paxosd_core::backup::archive::DRILL;
+
+use crate::output::exit::{Exit, Failure};
+use crate::services::token;
+
+/// The flags for the members of `list`. All but the first only join, so no empty cluster forms.
+pub(crate) fn new_flags(list: &str, is_drill: bool) -> Result<String, Failure> {
+    let token = token::secret();
+    let mut lines = vec![
+        "Give each member an empty --data-dir, and these flags in place of the old ones.\n\
+         The token is a secret. Keep the other flags. But on another host, change\n\
+         --advertise-client-urls, the certificates, and the URLs at which it listens."
+            .to_owned(),
+    ];
+    let mut members: Vec<(&str, Url)> = Vec::new();
+    for entry in list.split(',') {
+        let wrong = |why| Failure::new(Exit::Usage, format!("`{entry}` {why}"));
+        let member = entry.split_once('=').filter(|(name, _)| !name.is_empty());
+        let member = member.and_then(|(name, url)| Some((name, url.parse::<Url>().ok()?)));
+        let (name, url) = member.ok_or_else(|| wrong("is not like m1=https://10.0.0.1:2380"))?;
+        if members.iter().any(|it| it.0 == name || it.1 == url) {
+            return Err(wrong("has the name or the URL of another member"));
+        }
+        let state = if members.is_empty() { "new" } else { "existing" };
+        lines.push(format!(
+            "\n{name}:\n  --name={name} --initial-advertise-peer-urls={url}\n  \
+             --initial-cluster={list}\n  --initial-cluster-state={state}\n  \
+             --initial-cluster-token={token}"
+        ));
+        members.push((name, url));
+    }
+    if is_drill {
+        lines.push(format!(
+            "\nSet this for each member, and for the restore:\n  PAXOSD__CLUSTER__NAME=etcd{DRILL}"
+        ));
+    }
+    lines.push(String::from(
+        "\nRestore on the first member, and then start all. Line 2 of the file has its NAME.\n  \
+         paxosd etcd FLAGS --print-config > member.yaml\n  \
+         paxosd restore BACKUP --skip-to auto --config member.yaml --name NAME",
+    ));
+    Ok(lines.join("\n"))
+}

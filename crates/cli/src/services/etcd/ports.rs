@@ -1,0 +1,234 @@
+//! Translates the flags for addresses and certificates.
+
+use std::net::{IpAddr, SocketAddr, TcpListener, ToSocketAddrs as _, UdpSocket};
+
+use paxosd_config::{Config, Url};
+
+use super::members::{Machine, PEER_URL};
+use super::settings::Document;
+use super::urls::take_sockets;
+use super::{DataDir, Flags, Members, key, wrong};
+use crate::output::exit::Failure;
+
+const CLIENT_URL: &str = "http://localhost:2379";
+
+/// All that paxosd offers with TLS 1.2, after `TLS_ECDHE_RSA_WITH_` and `TLS_ECDHE_ECDSA_WITH_`.
+const CIPHERS: [&str; 3] = ["AES_128_GCM_SHA256", "AES_256_GCM_SHA384", "CHACHA20_POLY1305"];
+
+pub(super) fn translate(
+    flags: &mut Flags,
+    members: &Members,
+    dir: &DataDir,
+    document: &mut Document,
+) -> Result<(), Failure> {
+    let sockets = take_sockets(flags);
+    let usual = sockets.is_empty().then_some(CLIENT_URL);
+    let mut callers = listen_urls(flags, "listen-client-urls", usual)?;
+    callers.extend(listen_urls(flags, "listen-client-http-urls", None)?);
+    let peers = listen_urls(flags, "listen-peer-urls", Some(PEER_URL))?;
+    let monitors = listen_urls(flags, "listen-metrics-urls", None)?;
+    let mut advertised = flags.urls("advertise-client-urls")?;
+    if advertised.is_empty() {
+        advertised.extend(callers.first().map(reachable));
+    }
+    let peers_encrypt = peers.iter().any(|url| url.is_https);
+    let mut machines = Vec::new();
+    for Machine { name, member, number, ids, url } in members.machines(peers_encrypt) {
+        // One member alone calls only itself, and may have moved since its first start.
+        let is_advertised = flags.advertised()?.as_ref() == Some(&url);
+        let moved =
+            peers.first().filter(|_| members.is_alone() && !leads_to(&url, is_advertised, &peers));
+        let url = reachable(moved.unwrap_or(&url));
+        if peers.iter().chain([&url]).any(|url| url.is_https != peers_encrypt) {
+            return Err(wrong(format!(
+                "the peer URLs mix http and https; that of {member} is {url}"
+            ))
+            .hint("use one of them in --listen-peer-urls and --initial-cluster")
+            .also_hint("the stored URLs count unless that list has the names of the first start"));
+        }
+        let mut entry = Document::default();
+        entry.top("name", &name);
+        entry.top("number", number);
+        entry.top("ids", ids);
+        entry.top("host", url.host);
+        entry.top("peer_port", url.port);
+        entry.top("member_name", (name != member).then_some(member));
+        for (key, urls) in [
+            ("client_urls", &advertised),
+            ("listen_urls", &callers),
+            ("peer_listen_urls", &peers),
+            ("monitor_listen_urls", &monitors),
+        ] {
+            if number == members.own_number() && !urls.is_empty() {
+                entry.top(key, urls.iter().map(Url::to_string).collect::<Vec<_>>());
+            }
+        }
+        machines.push(entry);
+    }
+    document.top("machines", machines);
+    if peers_encrypt || callers.iter().chain(&monitors).any(|url| url.is_https) {
+        document.set("tls", "cipher_suites", cipher_suites(flags)?);
+    }
+    translate_callers(flags, (&callers, &monitors), document)?;
+    if !sockets.is_empty() && flags.text("trusted-ca-file").is_some() {
+        flags.warn("callers need no certificate at a Unix socket, as in etcd");
+    }
+    document.set("callers", "sockets", Some(sockets).filter(|it| !it.is_empty()));
+    translate_peers(flags, (members, &peers), dir, document)
+}
+
+fn translate_peers(
+    flags: &mut Flags,
+    (members, peers): (&Members, &[Url]),
+    dir: &DataDir,
+    document: &mut Document,
+) -> Result<(), Failure> {
+    if peers.iter().any(|url| url.is_https) {
+        for (key, flag) in [
+            ("ca_file", "peer-trusted-ca-file"),
+            ("certificate_file", "peer-cert-file"),
+            ("key_file", "peer-key-file"),
+        ] {
+            let missing = || wrong(format!("a peer URL with https needs --{flag}"));
+            document.set("tls", key, flags.path(flag).ok_or_else(missing)?);
+        }
+        for (key, flag) in [
+            ("peer_common_names", "peer-cert-allowed-cn"),
+            ("peer_hostnames", "peer-cert-allowed-hostname"),
+        ] {
+            document.set("tls", key, Some(flags.list(flag)).filter(|it| !it.is_empty()));
+        }
+        if !flags.is_on("peer-auto-tls") {
+            return Ok(());
+        }
+    } else {
+        refuse_unused(flags, "peer-", "listen-peer-urls")?;
+    }
+    if key::is_default(dir, members, flags) && !peers.iter().all(Url::is_loopback) {
+        flags.warn(
+            "the peer port has no CA and no secret token: who reaches it has all permissions",
+        );
+    }
+    document.set("api", "node_key_file", dir.key_file());
+    Ok(())
+}
+
+/// Tries the ports. A first start beside a running etcd must not store its list of members.
+pub(super) fn check_free(config: &Config) -> Result<(), Failure> {
+    let lists = config.machines.iter().flat_map(|it| [&it.listen_urls, &it.peer_listen_urls]);
+    for url in lists.flat_map(|urls| Url::all_in(urls)) {
+        let host = if url.is_everywhere() { "0.0.0.0" } else { &url.host };
+        let bound = TcpListener::bind((host, url.port));
+        bound.map_err(|error| Failure::io(format_args!("listen at {url}"), &error))?;
+    }
+    Ok(())
+}
+
+fn translate_callers(
+    flags: &mut Flags,
+    (callers, monitors): (&[Url], &[Url]),
+    document: &mut Document,
+) -> Result<(), Failure> {
+    document.set("callers", "separate", true);
+    let only_grpc = flags.text("enable-grpc-gateway") == Some("false");
+    document.set("callers", "only_grpc", only_grpc.then_some(true));
+    if !callers.iter().chain(monitors).any(|url| url.is_https) {
+        return refuse_unused(flags, "", "listen-client-urls");
+    }
+    for (key, flag) in [("certificate_file", "cert-file"), ("key_file", "key-file")] {
+        let missing = || wrong(format!("a URL with https needs --{flag}"));
+        document.set("callers", key, flags.path(flag).ok_or_else(missing)?);
+    }
+    let common_names = flags.is_on("client-cert-auth");
+    if let Some(ca) = flags.path("trusted-ca-file") {
+        document.set("callers", "ca_file", ca);
+        document.set("callers", "common_names", common_names);
+        for url in callers.iter().filter(|url| !url.is_https) {
+            flags.warn(format!("callers need no certificate at {url}, as in etcd"));
+        }
+    } else if common_names {
+        return Err(wrong("--client-cert-auth needs --trusted-ca-file"));
+    }
+    Ok(())
+}
+
+/// Refuses the flags for TLS with this `prefix`, because no URL of the flag `urls` has it.
+fn refuse_unused(flags: &Flags, prefix: &str, urls: &str) -> Result<(), Failure> {
+    for name in [
+        "client-cert-auth",
+        "trusted-ca-file",
+        "cert-file",
+        "key-file",
+        "cert-allowed-cn",
+        "cert-allowed-hostname",
+    ] {
+        if flags.text(&format!("{prefix}{name}")).is_some_and(|value| value != "false") {
+            return Err(wrong(format!("--{prefix}{name} would protect nothing"))
+                .hint(format!("write https in --{urls}, or remove the flag")));
+        }
+    }
+    Ok(())
+}
+
+/// The cipher suites that are left for TLS 1.2, if the flags limit them.
+fn cipher_suites(flags: &Flags) -> Result<Option<Vec<String>>, Failure> {
+    match flags.text("tls-min-version") {
+        Some("TLS1.3") => return Ok(Some(vec!["none".to_owned()])),
+        Some("TLS1.2") | None => {}
+        Some(_) => return Err(flags.invalid("tls-min-version", "TLS1.2 or TLS1.3")),
+    }
+    let allowed: Vec<String> = flags.list("cipher-suites").into_iter().map(str::to_owned).collect();
+    let of = |key| CIPHERS.map(|cipher| format!("TLS_ECDHE_{key}_WITH_{cipher}"));
+    let offered = [of("ECDSA"), of("RSA")].concat();
+    // A list may have only those of TLS 1.3, whose names lack the key exchange.
+    let is_usable = |it: &String| {
+        offered.iter().any(|name| it.starts_with(name))
+            || it.starts_with("TLS_") && !it.contains("_WITH_")
+    };
+    if allowed.is_empty() || allowed.iter().any(is_usable) {
+        return Ok(Some(allowed).filter(|it| !it.is_empty()));
+    }
+    Err(wrong("--cipher-suites has none that paxosd offers")
+        .hint(format!("add some of these:\n    {}", offered.join("\n    "))))
+}
+
+fn listen_urls(flags: &Flags, name: &str, usual: Option<&str>) -> Result<Vec<Url>, Failure> {
+    let given = flags.urls(name)?;
+    let usual = usual.filter(|_| given.is_empty()).and_then(|url| url.parse().ok());
+    let mut urls = Vec::new();
+    for mut url in given.into_iter().chain(usual) {
+        // etcd takes the IPv4 address, whatever comes first in /etc/hosts.
+        if url.host == "localhost" {
+            "127.0.0.1".clone_into(&mut url.host);
+        }
+        if !urls.contains(&url) {
+            urls.push(url);
+        }
+    }
+    Ok(urls)
+}
+
+/// `url` with an address that can be called.
+fn reachable(url: &Url) -> Url {
+    let host = if url.is_everywhere() { "127.0.0.1" } else { &url.host };
+    Url { host: host.to_owned(), ..url.clone() }
+}
+
+/// Whether a call of `url` arrives at one of the `listeners` of this machine.
+fn leads_to(url: &Url, is_advertised: bool, listeners: &[Url]) -> bool {
+    let addresses = |url: &Url| -> Vec<SocketAddr> {
+        (&*url.host, url.port).to_socket_addrs().into_iter().flatten().collect()
+    };
+    let mut alike =
+        listeners.iter().filter(|it| (it.is_https, it.port) == (url.is_https, url.port));
+    // A name may come into DNS later, or lead to a proxy. The member reaches itself without it.
+    let is_trusted = is_advertised && url.host.parse::<IpAddr>().is_err() && !url.is_loopback();
+    let called = if is_trusted { Vec::new() } else { addresses(url) };
+    if called.is_empty() {
+        return alike.next().is_some();
+    }
+    let is_here = called.iter().any(|it| UdpSocket::bind((it.ip(), 0)).is_ok());
+    alike.any(|it| {
+        it.is_everywhere() && is_here || addresses(it).iter().any(|it| called.contains(it))
+    })
+}

@@ -1,0 +1,181 @@
+//! Translates the flags for sizes, times and logs.
+
+use std::ops::RangeInclusive;
+
+use paxosd_config::Unit;
+use serde::Serialize;
+use serde_yaml::{Mapping, Value};
+
+use super::{DataDir, Flags};
+use crate::output::exit::Failure;
+
+const MIB: u64 = 1 << 20;
+
+/// The highest `keys.history_minutes`: ten years. The history then ends only by size.
+const FOR_EVER: u64 = 5_256_000;
+
+/// The highest `etcd.history_revisions`.
+const REVISIONS_MAX: u64 = 1_000_000_000_000;
+
+/// Settings in the order in which they are set. Those without a value are left out.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Document(Mapping);
+
+impl Document {
+    pub(super) fn top(&mut self, key: &str, value: impl Serialize) {
+        self.0.extend(entry(key, value));
+    }
+
+    pub(super) fn set(&mut self, section: &str, key: &str, value: impl Serialize) {
+        let Some((key, value)) = entry(key, value) else { return };
+        let section = self.0.entry(section.into()).or_insert_with(|| Mapping::new().into());
+        section.as_mapping_mut().expect("no other key has a section's name").insert(key, value);
+    }
+
+    pub(super) fn text(&self) -> String {
+        serde_yaml::to_string(&self.0).expect("it is YAML already")
+    }
+}
+
+fn entry(key: &str, value: impl Serialize) -> Option<(Value, Value)> {
+    let value = serde_yaml::to_value(value).expect("settings are texts and numbers");
+    (!value.is_null()).then(|| (key.into(), value))
+}
+
+pub(super) fn translate(
+    flags: &mut Flags,
+    dir: &DataDir,
+    document: &mut Document,
+) -> Result<(), Failure> {
+    // Until `auth enable`, etcd lets every caller do everything.
+    document.set("api", "users", true);
+    document.set("api", "admin_calls", true);
+    // etcdctl lists the members before it logs in.
+    document.set("api", "open_member_list", true);
+    document.set("etcd", "metrics", true);
+    document.set("etcd", "quorum_health", true);
+    document.set("etcd", "login_s", login_s(flags)?);
+    document.set("etcd", "prolong_logins", flags.list("auth-token").first() != Some(&"jwt"));
+    if flags.list("cors").contains(&"*") {
+        flags.warn("--cors '*' is ignored: list the websites");
+    } else {
+        document.set("api", "cors_origins", Some(flags.list("cors")).filter(|it| !it.is_empty()));
+    }
+    let heartbeat = within(flags, "heartbeat-interval", 1..=60_000)?;
+    let timeout = within(flags, "election-timeout", 2..=600_000)?;
+    // As long as etcd lets a call wait for slow disks.
+    document.set("client", "timeout_ms", 5000 + 2 * timeout.unwrap_or(1000));
+    if heartbeat.or(timeout).is_some() {
+        let (heartbeat, timeout) = (heartbeat.unwrap_or(100), timeout.unwrap_or(1000));
+        if timeout < 2 * heartbeat {
+            return Err(super::wrong(
+                "--election-timeout must be at least twice --heartbeat-interval",
+            ));
+        }
+        document.set("election", "heartbeat_ms", heartbeat);
+        document.set("election", "timeout_ms", timeout);
+    }
+    translate_history(flags, document)?;
+    translate_sizes(flags, dir, document)?;
+    translate_log(flags, document)
+}
+
+fn translate_sizes(
+    flags: &mut Flags,
+    dir: &DataDir,
+    document: &mut Document,
+) -> Result<(), Failure> {
+    let quota = match flags.number::<i64>("quota-backend-bytes")? {
+        Some(..0) => Some(MIB * MIB),
+        Some(0) | None => None,
+        Some(_) => within(flags, "quota-backend-bytes", MIB..=MIB * MIB)?,
+    };
+    document.set("keys", "max_bytes", quota);
+    document.set("txn", "operations", within(flags, "max-txn-ops", 1..=16_384)?);
+    document.set("txn", "answer_bytes", 64 * MIB);
+    let write = within(flags, "max-request-bytes", 1..=32 * MIB)?;
+    document.set("etcd", "write_bytes", write);
+    // A write must fit into a request in JSON, that into a message, and that into a segment.
+    let request = (write.unwrap_or(0) / 3 * 4).next_multiple_of(MIB) + MIB;
+    let frame = Some(request + MIB).filter(|bytes| *bytes > 16 * MIB);
+    // The values of earlier starts must still fit.
+    let frame = frame.max(dir.frame_bytes());
+    document.set("limits", "request_bytes", Some(request).filter(|bytes| *bytes > 8 * MIB));
+    document.set("limits", "frame_bytes_max", frame);
+    document.set("journal", "segment_bytes", frame);
+    document.set("journal", "max_bytes", frame.map(|bytes| 16 * bytes));
+    Ok(())
+}
+
+fn translate_log(flags: &Flags, document: &mut Document) -> Result<(), Failure> {
+    let level = match flags.text("log-level").map(str::to_ascii_lowercase).as_deref() {
+        None => flags.is_on("debug").then(|| "debug".to_owned()),
+        Some(level @ ("debug" | "info" | "warn" | "error")) => Some(level.to_owned()),
+        Some("dpanic" | "panic" | "fatal") => Some("error".to_owned()),
+        Some(_) => return Err(flags.invalid("log-level", "debug, info, warn or error")),
+    };
+    document.set("log", "level", level);
+    match flags.text("log-format") {
+        Some("json") => document.set("log", "format", "json"),
+        Some("console") | None => {}
+        Some(_) => return Err(flags.invalid("log-format", "json or console")),
+    }
+    Ok(())
+}
+
+fn translate_history(flags: &mut Flags, document: &mut Document) -> Result<(), Failure> {
+    const RETENTION: &str = "auto-compaction-retention";
+    let retention = flags.text(RETENTION).unwrap_or("0");
+    let hours = retention.parse::<u64>().map(|hours| hours.saturating_mul(3_600_000));
+    let ms = hours.or_else(|_| Unit::Milliseconds.read(retention));
+    let ms = ms.map_err(|_| flags.invalid(RETENTION, "a number, or a duration such as 30m"))?;
+    let is_count = retention.parse::<u64>().is_ok();
+    let minutes = match flags.text("auto-compaction-mode").unwrap_or("periodic") {
+        "periodic" | "revision" if ms == 0 => FOR_EVER,
+        "periodic" => ms.div_ceil(60_000).min(FOR_EVER),
+        "revision" if is_count => {
+            document.set("etcd", "history_revisions", within(flags, RETENTION, 1..=REVISIONS_MAX)?);
+            FOR_EVER
+        }
+        // etcd takes the nanoseconds for revisions, and so never compacts.
+        "revision" => {
+            flags.warn(format!("--{RETENTION} is ignored: the mode `revision` needs a number"));
+            FOR_EVER
+        }
+        _ => return Err(flags.invalid("auto-compaction-mode", "periodic or revision")),
+    };
+    document.set("keys", "history_minutes", minutes);
+    Ok(())
+}
+
+/// How long a login lasts, if a flag limits that.
+fn login_s(flags: &mut Flags) -> Result<Option<u64>, Failure> {
+    let options = flags.list("auth-token");
+    match options.first() {
+        Some(&"simple") | None if flags.text("auth-token-ttl") == Some("0") => Ok(None),
+        Some(&"simple") | None => within(flags, "auth-token-ttl", 1..=31_536_000),
+        Some(&"jwt") => {
+            let ttl = options.iter().find_map(|it| it.strip_prefix("ttl=")).unwrap_or("5m");
+            let ttl = Unit::Seconds
+                .read(ttl)
+                .map_err(|_| flags.invalid("auth-token", "a ttl such as 10m"))?;
+            flags.warn("only the ttl of --auth-token counts: paxosd makes and takes no JWT");
+            Ok(Some(ttl))
+        }
+        Some(_) => Err(flags.invalid("auth-token", "simple or jwt")),
+    }
+}
+
+/// The number of a flag, or the nearest one that paxosd takes.
+fn within(
+    flags: &mut Flags,
+    name: &str,
+    range: RangeInclusive<u64>,
+) -> Result<Option<u64>, Failure> {
+    let Some(given) = flags.number::<u64>(name)? else { return Ok(None) };
+    let taken = given.clamp(*range.start(), *range.end());
+    if taken != given {
+        flags.warn(format!("--{name} counts as {taken}, the nearest value that paxosd takes"));
+    }
+    Ok(Some(taken))
+}

@@ -1,0 +1,25 @@
+//! Writes the files and directories that hold secrets, for `init` and `certs`.
+
+use std::fs::DirBuilder;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::Path;
+
+use paxosd_storage::replace_private;
+
+use crate::output::exit::Failure;
+
+/// Where the machines have their files.
+pub(crate) const ETC: &str = "/etc/paxosd";
+
+/// Writes a file that only its owner may read. A node that reads it at this moment finds the old
+/// text or the new one.
+pub(crate) fn write(dir: &Path, name: &str, text: &str) -> Result<(), Failure> {
+    let file = dir.join(name);
+    replace_private(&file, text.as_bytes())
+        .map_err(|error| Failure::io(format_args!("write {}", file.display()), &error))
+}
+
+pub(crate) fn create_dir(dir: &Path) -> Result<(), Failure> {
+    let made = DirBuilder::new().recursive(true).mode(0o700).create(dir);
+    made.map_err(|error| Failure::io(format_args!("make {}", dir.display()), &error))
+}

@@ -1,0 +1,167 @@
+//! Serves the ports of a machine that waits to join: it answers probes, and the member that calls
+//! back. Without an answer to its liveness probe, Kubernetes would kill it while it waits.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use hyper::body::Incoming;
+use hyper::{Method, Request, Response, StatusCode};
+use paxosd_config::{Config, MachineConfig, Url};
+use paxosd_core::types::Role;
+use paxosd_http::body::{json as json_answer, parse_json, read_json};
+use paxosd_http::{
+    self, Address, Body, BodyLimit, Listener, Problem, Query, ServerLimits, Service, Tls,
+};
+use paxosd_node::access::Access;
+use paxosd_node::machines::joins::{CALL_TIMEOUT, CHECK_PATH, KeyDelivery, proof};
+use paxosd_storage::replace_private;
+use serde_json::json;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use super::PAUSE;
+use crate::connect::nodes::reports::WAITS_BECAUSE;
+
+const WAITS: &str = "This machine waits to join its cluster";
+
+const LIMITS: ServerLimits = ServerLimits {
+    connections_max: 256,
+    header_read_timeout: CALL_TIMEOUT,
+    stall_timeout: CALL_TIMEOUT,
+    drain_timeout: Duration::ZERO,
+};
+
+/// Answers the member that calls back.
+pub(super) struct Callback {
+    pub(super) secret: String,
+    /// Where to store the nodes' key, if the cluster sends it.
+    pub(super) key_file: Option<PathBuf>,
+}
+
+struct Port {
+    tls: Tls,
+    /// Why the machine still waits.
+    reason: watch::Receiver<String>,
+    /// Only the peer port has it.
+    callback: Option<Arc<Callback>>,
+}
+
+/// Serves all ports of `own` for as long as this runtime lives.
+pub(super) async fn serve(
+    (config, own, access): (&Config, &MachineConfig, &Access),
+    callback: Callback,
+    reason: &watch::Sender<String>,
+) -> anyhow::Result<()> {
+    let client = config.named(&own.node_name(Role::Client));
+    let host = client.and_then(|it| config.listen_host(it)).unwrap_or("::");
+    let caller_port = config.callers.sockets.is_empty().then(|| own.caller_port());
+    for (name, port, listed, callback) in [
+        ("peer", own.open_peer_port(), &own.peer_listen_urls, Some(Arc::new(callback))),
+        ("api", caller_port, &own.listen_urls, None),
+        ("monitor", own.monitor_port, &own.monitor_listen_urls, None),
+    ] {
+        let usual = |port| Url { is_https: config.callers_encrypt(), host: host.to_owned(), port };
+        for url in Url::all_in(listed).chain(port.filter(|_| listed.is_empty()).map(usual)) {
+            let tls = match (config.callers.separate && callback.is_none(), url.is_https) {
+                (false, _) => access.tls(),
+                (true, true) => access.callers_tls.clone(),
+                (true, false) => Tls::default(),
+            };
+            let listener = bind(url).await.with_context(|| format!("open the {name} port"))?;
+            let port = Port { tls, reason: reason.subscribe(), callback: callback.clone() };
+            port.serve(listener);
+        }
+    }
+    for path in &config.callers.sockets {
+        let listener = Listener::unix(path).with_context(|| format!("listen at {path}"))?;
+        Port { tls: Tls::default(), reason: reason.subscribe(), callback: None }.serve(listener);
+    }
+    Ok(())
+}
+
+async fn bind(url: Url) -> Result<Listener, paxosd_http::BindError> {
+    Ok(Listener::Tcp(if url.is_everywhere() {
+        paxosd_http::bind_all(url.port).await?
+    } else {
+        paxosd_http::bind(&Address::new(url.host, url.port)).await?
+    }))
+}
+
+impl Port {
+    fn serve(self, listener: Listener) {
+        let ends = (CancellationToken::new(), TaskTracker::new());
+        tokio::spawn(paxosd_http::serve_fairly(listener, || LIMITS, Arc::new(self), None, ends));
+    }
+
+    /// As a running node without a quorum answers. etcd's options leave the quorum out.
+    fn health(&self, query: Query<'_>) -> Response<Body> {
+        let is_well = query.get("serializable") == Some("true")
+            || query.get("exclude") == Some("linearizable_read");
+        let (status, word) = if is_well {
+            (StatusCode::OK, "healthy")
+        } else {
+            (StatusCode::SERVICE_UNAVAILABLE, "unhealthy")
+        };
+        let checks = [json!({ "name": "quorum", "ok": false, "detail": self.detail() })];
+        let checks = if is_well { &[] } else { &checks[..] };
+        json_answer(
+            status,
+            &json!({ "status": word, "health": is_well.to_string(), "checks": checks }),
+        )
+    }
+
+    fn detail(&self) -> String {
+        format!("{WAITS_BECAUSE}: {}", *self.reason.borrow())
+    }
+}
+
+impl Service for Port {
+    async fn call(self: Arc<Self>, mut request: Request<Incoming>) -> Response<Body> {
+        let result = match (request.uri().path(), &self.callback) {
+            // A probe may name a role, as in `/learner/livez`.
+            (path, _) if path.ends_with("/livez") => Ok(json_answer(StatusCode::OK, &json!({}))),
+            ("/health" | "/readyz", _) => Ok(self.health(Query::of(request.uri()))),
+            // No node runs yet, so it has none.
+            ("/metrics", _) => Ok(Response::new(Body::empty())),
+            (CHECK_PATH, Some(callback)) => callback.answer(&mut request).await,
+            _ => Err(Problem::unavailable(WAITS, Duration::from_secs(1))
+                .member("joining", true)
+                .detail(self.detail())
+                .hint("start the other members, or correct their addresses on this machine")),
+        };
+        result.unwrap_or_else(Problem::into_response)
+    }
+
+    fn tls(&self) -> Tls {
+        self.tls.clone()
+    }
+}
+
+impl Callback {
+    async fn answer(&self, request: &mut Request<Incoming>) -> Result<Response<Body>, Problem> {
+        if request.method() == Method::POST {
+            self.take_key(request).await?;
+        }
+        Ok(json_answer(StatusCode::OK, &proof(&self.secret)))
+    }
+
+    /// The key is on disk before the response leaves, because the cluster sends it only once.
+    async fn take_key(&self, request: &mut Request<Incoming>) -> Result<(), Problem> {
+        let limit = BodyLimit {
+            name: "the limit of this call",
+            bytes_max: 16 << 10,
+            read_timeout: CALL_TIMEOUT,
+        };
+        let KeyDelivery { secret, keys } = parse_json(&read_json(request, &limit).await?)?;
+        if proof(&secret) != proof(&self.secret) {
+            return Err(Problem::forbidden("This machine has not asked you"));
+        }
+        let Some(file) = &self.key_file else { return Ok(()) };
+        replace_private(file, keys.as_bytes()).map_err(|error| {
+            Problem::unavailable("The key cannot be stored", PAUSE).detail(error.to_string())
+        })
+    }
+}

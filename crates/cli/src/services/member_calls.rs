@@ -1,0 +1,104 @@
+//! Asks a cluster to change its table of machines.
+
+use std::time::Duration;
+
+use hyper::StatusCode;
+use paxosd_core::paxos::machines::{CallRefusal, MemberCall};
+use paxosd_http::{ClientError, HttpClient};
+use paxosd_node::client::reason;
+use paxosd_node::machines::calls::{CallRequest, CallResponse, PATH};
+use paxosd_storage::roster::TableEpoch;
+use serde_json::json;
+
+use crate::endpoint::Endpoint;
+use crate::output::exit::{Exit, Failure};
+
+/// How long a machine may take to show that it reaches a leader, and its response to arrive.
+const MARGIN: Duration = Duration::from_secs(2);
+
+/// Why a call has no result.
+pub(crate) enum CallFailure {
+    /// The cluster takes no such call now, and has certainly not applied it.
+    NotApplied(String),
+    /// The leader does not allow this change.
+    Refused(String),
+    NoSuchMachine,
+    Unknown(String),
+}
+
+/// Makes `call` at the first of the `proposers` that reaches a leader.
+pub(crate) async fn call(
+    client: &HttpClient,
+    proposers: &[Endpoint],
+    call: MemberCall,
+    timeout: Duration,
+) -> Result<TableEpoch, CallFailure> {
+    let at = connected(client, proposers).await?;
+    let path = at.path(&format!("{PATH}?timeout_ms={}", timeout.as_millis().max(1)));
+    let body = json!(CallRequest { call, has_begun: None }).to_string();
+    let reply = match client.post_json(&at.address, &path, body.into(), timeout + MARGIN).await {
+        Ok(reply) => reply,
+        Err(error @ ClientError::NotSent { .. }) => {
+            return Err(CallFailure::NotApplied(error.to_string()));
+        }
+        Err(error) => return Err(CallFailure::Unknown(error.to_string())),
+    };
+    let Ok(response) = serde_json::from_slice::<CallResponse>(&reply.body) else {
+        let why = reason(&reply.body).unwrap_or(reply.status.to_string());
+        return Err(match reply.status {
+            StatusCode::NOT_FOUND => CallFailure::NotApplied(CallRefusal::Format.to_string()),
+            StatusCode::UNPROCESSABLE_ENTITY => CallFailure::Refused(why),
+            status if status.is_client_error() => CallFailure::NotApplied(why),
+            _ => CallFailure::Unknown(why),
+        });
+    };
+    match response.result {
+        Err(why) if response.is_unknown() => Err(CallFailure::Unknown(why.to_string())),
+        Err(
+            why @ (CallRefusal::NotLeader
+            | CallRefusal::Timeout
+            | CallRefusal::Format
+            | CallRefusal::FilesDiffer),
+        ) => Err(CallFailure::NotApplied(why.to_string())),
+        Err(CallRefusal::NotFound) => Err(CallFailure::NoSuchMachine),
+        Err(why) => Err(CallFailure::Refused(why.to_string())),
+        Ok(epoch) => {
+            epoch.ok_or_else(|| CallFailure::NotApplied("it has changed nothing".to_owned()))
+        }
+    }
+}
+
+async fn connected<'e>(
+    client: &HttpClient,
+    proposers: &'e [Endpoint],
+) -> Result<&'e Endpoint, CallFailure> {
+    let mut why = "no machine answers";
+    for at in proposers {
+        match client.get(&at.address, &at.path("/readyz?connected=true"), MARGIN).await {
+            Ok(reply) if reply.status.is_success() => return Ok(at),
+            Ok(_) => why = "no machine reaches a leader",
+            Err(_) => {}
+        }
+    }
+    Err(CallFailure::NotApplied(why.to_owned()))
+}
+
+impl From<CallFailure> for Failure {
+    fn from(failure: CallFailure) -> Self {
+        match failure {
+            CallFailure::NotApplied(why) => {
+                Self::new(Exit::Unavailable, why).hint("`paxosd why` says what is wrong")
+            }
+            CallFailure::Refused(why) => {
+                Self::new(Exit::Refused, why).hint("`paxosd members` shows the machines")
+            }
+            CallFailure::NoSuchMachine => {
+                CallFailure::Refused(CallRefusal::NotFound.to_string()).into()
+            }
+            CallFailure::Unknown(why) => {
+                Self::new(Exit::Unknown, format!("the machines may have changed: {why}"))
+                    .hint("run the same command again")
+            }
+        }
+    }
+}

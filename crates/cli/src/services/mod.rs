@@ -1,0 +1,31 @@
+//! The work behind the commands: long-running processes, and code that several commands share.
+//!
+//! Running a machine:
+//! - `daemon`: runs the nodes of this process, for `run` and `etcd`.
+//! - `start`: decides whether a machine forms, joins or resumes a cluster. `join`: asks the cluster.
+//! - `etcd`: translates the flags of etcd into a configuration, and starts a machine with it.
+//!
+//! Inspecting and changing a cluster:
+//! - `survey`: collects and formats the state of all nodes.
+//! - `member_calls`: adds and removes machines.
+//!
+//! Credentials:
+//! - `certs`: issues certificates. `token`: generates tokens. `files`: writes secret files.
+//!
+//! Backups:
+//! - `backup_file`: opens, writes and describes backup files.
+//! - `archive`: the archiver, and replay of an archive.
+//! - `restore`: creates the first learner of a new cluster from saved data.
+
+pub(crate) mod archive;
+pub(crate) mod backup_file;
+pub(crate) mod certs;
+pub(crate) mod daemon;
+pub(crate) mod etcd;
+pub(crate) mod files;
+pub(crate) mod join;
+pub(crate) mod member_calls;
+pub(crate) mod restore;
+pub(crate) mod start;
+pub(crate) mod survey;
+pub(crate) mod token;

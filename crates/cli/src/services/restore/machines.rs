@@ -1,0 +1,78 @@
+//! Compares the configuration of a restore with the newest members that the data knows.
+
+use paxosd_config::Config;
+use paxosd_core::backup::archive::is_drill;
+use paxosd_core::types::machines::Machine;
+use paxosd_core::types::{AcceptorId, Epoch, Role};
+
+use crate::output::printable;
+
+/// Each member has flags of its own, and the data does not tell whether the token is a new one.
+pub(crate) const FLAGS: &str = "note: all members need the same --initial-cluster, and a new
+  --initial-cluster-token. The old token brings back the nodes' first key.
+  Flags from `paxosd init --restore` have both.";
+
+/// A warning if the machines, or their secrets, may be those of an earlier day.
+pub(super) fn warning(config: &Config, has_flags: bool, epoch: &Epoch) -> Option<String> {
+    other_machines(config, has_flags, epoch).or_else(|| has_flags.then(|| FLAGS.to_owned()))
+}
+
+fn other_machines(config: &Config, has_flags: bool, epoch: &Epoch) -> Option<String> {
+    let Some(table) = &epoch.machines else { return other_acceptors(config, epoch) };
+    let saved: Vec<&Machine> =
+        table.entries.iter().filter(|it| it.has_started).map(|it| &it.machine).collect();
+    let found = differences(&saved, &config.lines().unwrap_or_default())?;
+    let text = format!("the data knows other machines. The configuration {found}");
+    if is_drill(&config.cluster.name) {
+        return Some(format!("warning: {}", printable(&text)));
+    }
+    if !has_flags {
+        return Some(format!(
+            "warning: {}\n  hint: unless you mean that, correct paxosd-cluster/admin/cluster.yaml, \
+             run `paxosd init --restore`, and install its files",
+            printable(&text)
+        ));
+    }
+    let list =
+        saved.iter().map(|it| format!("{}={}", it.etcd_name(), config.peer_url(&it.address)));
+    Some(format!(
+        "warning: {}\n  hint: all need the same --initial-cluster, and a new \
+         --initial-cluster-token. Unless they have that, restore with the flags from\n    \
+         paxosd init --restore {}",
+        printable(&text),
+        printable(&list.collect::<Vec<_>>().join(","))
+    ))
+}
+
+/// How the `listed` machines differ. If all have other addresses, somebody has meant that.
+fn differences(saved: &[&Machine], listed: &[Machine]) -> Option<String> {
+    let line = |of: &Machine| listed.iter().find(|it| it.etcd_name() == of.etcd_name());
+    let has_stayed = |it: &Machine| line(it).map(|line| line.address.is(&it.address));
+    let with = |wanted| saved.iter().copied().filter(move |it| has_stayed(it) == wanted);
+    let is_more = |it: &&Machine| saved.iter().all(|old| old.etcd_name() != it.etcd_name());
+    let moved = with(Some(false)).filter(|_| with(Some(true)).next().is_some());
+    let parts: [(_, Vec<_>); 3] = [
+        ("lacks", with(None).map(Machine::etcd_name).collect()),
+        ("also lists", listed.iter().filter(is_more).map(Machine::etcd_name).collect()),
+        ("has another address for", moved.map(Machine::etcd_name).collect()),
+    ];
+    let parts = parts.iter().filter(|(_, names)| !names.is_empty());
+    let parts: Vec<_> = parts.map(|(how, names)| format!("{how} {}", names.join(", "))).collect();
+    (!parts.is_empty()).then(|| parts.join("; it "))
+}
+
+/// Without a table, the data has only the ids of its members.
+fn other_acceptors(config: &Config, epoch: &Epoch) -> Option<String> {
+    let listed = || config.nodes.iter().filter(|it| it.role == Role::Acceptor);
+    let more = listed().filter(|it| !epoch.acceptors.contains_key(&AcceptorId(it.id)));
+    let lacking = epoch.acceptors.keys().filter(|id| listed().all(|it| it.id != id.node()));
+    let lacking = lacking.map(|id| format!("the one with id {}", id.node()));
+    let names: Vec<String> = more.map(|it| it.name.clone()).chain(lacking).collect();
+    (epoch.number() > 1 && !names.is_empty()).then(|| {
+        format!(
+            "warning: the data and the configuration differ in these acceptors: {}\n  hint: unless \
+             you mean that, give all machines the newest file before you start them",
+            names.join(", ")
+        )
+    })
+}

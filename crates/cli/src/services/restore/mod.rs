@@ -1,0 +1,218 @@
+//! Creates the directory of the first learner of a new cluster, for `restore`, `recover` and
+//! `etcd`.
+//!
+//! `etcd` reads a snapshot of etcd. `machines` compares the saved machines with the configuration.
+
+pub(crate) mod etcd;
+pub(crate) mod machines;
+
+use std::io::Read;
+use std::path::PathBuf;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use paxosd_config::{Config, Env};
+use paxosd_core::kv::Store;
+use paxosd_core::kv::users::Table;
+use paxosd_core::paxos::state_machine::Jump;
+use paxosd_core::types::{Epoch, Index, Revision, Role};
+use paxosd_storage::{
+    Backup, BackupError, Continuation, Identity, RestoreError, begin_restore, check_target,
+    restore_directory, roster,
+};
+
+pub(crate) use self::etcd::import;
+use crate::args::FounderArgs;
+use crate::connect::config::{config_file, own_machine};
+use crate::output;
+use crate::output::exit::{Exit, Failure};
+use crate::output::progress::showing;
+use crate::services::backup_file::keys_in;
+
+/// The learner with which a new cluster begins.
+pub(crate) struct Founder {
+    name: String,
+    pub(crate) path: PathBuf,
+    pub(crate) identity: Identity,
+    /// The size of a segment, and the time.
+    pub(crate) settings: (u64, u64),
+    pub(crate) continuation: Continuation,
+    /// The highest revision that callers have seen, if the operator has named it.
+    above: Option<Revision>,
+    /// The configuration of the new cluster.
+    pub(crate) config: Config,
+}
+
+impl Founder {
+    /// Finds it in the configuration of the new cluster.
+    pub(crate) fn of(args: &FounderArgs, env: &Env) -> Result<Self, Failure> {
+        let file = config_file(args.config.as_deref(), env);
+        let config = Config::load(&file, env)?;
+        let node = match own_machine(&config, args.name.as_deref(), env) {
+            Some((machine, env)) => {
+                config.identify(Some(&machine.node_name(Role::Learner)), &env)?
+            }
+            None => config.identify(args.name.as_deref(), env)?,
+        };
+        if node.role != Role::Learner {
+            let message = format!("{} is no learner", node.name);
+            return Err(Failure::new(Exit::Usage, message).hint("name a learner with --name"));
+        }
+        let path = config.node_dir(&node);
+        let cluster = config.cluster.name.clone();
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let now_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
+        Ok(Self {
+            name: node.name,
+            path,
+            identity: Identity { cluster, node: node.id, role: node.role },
+            settings: (config.journal.segment_bytes, now_ms),
+            continuation: Continuation {
+                skip_to: args.skip_to.map(Index::new),
+                keeps_revisions: args.keep_revisions,
+            },
+            above: args.above.map(Revision::new),
+            config,
+        })
+    }
+
+    /// Checks whether it can begin with values up to the index `newest`.
+    pub(crate) fn check(&self, newest: Index) -> Result<(), Failure> {
+        check_target(&self.path, newest, self.continuation.skip_to)
+            .map_err(|error| refused(error, |error| Failure::from(anyhow::Error::new(error))))
+    }
+
+    /// Comes before a long step. If that fails, the learner must not begin an empty cluster.
+    pub(crate) fn begin(&self) -> Result<(), Failure> {
+        self.check(Index::ZERO)?;
+        Ok(begin_restore(&self.path).map_err(anyhow::Error::new)?)
+    }
+
+    /// The index of the first value that the new cluster gets, if the newest one has `newest`.
+    pub(crate) fn next(&self, newest: Index) -> Index {
+        self.continuation.skip_to.unwrap_or_else(|| newest.next())
+    }
+
+    /// Says with which revisions the keys continue, if the newest one is `newest`. `redo` is what
+    /// the operator must do before another option can take effect.
+    pub(crate) fn revisions(&self, newest: Revision, redo: &str) -> String {
+        self.revisions_above(self.above, newest, redo)
+    }
+
+    fn revisions_above(&self, seen: Option<Revision>, newest: Revision, redo: &str) -> String {
+        if self.continuation.keeps_revisions {
+            return "The keys continue with the next revision, which callers may have seen before."
+                .to_owned();
+        }
+        let above = seen.map(|it| format!(" above {it}")).unwrap_or_default();
+        let mut text = format!(
+            "The keys continue at a far higher revision{above}, and all earlier ones are compacted."
+        );
+        if self.above.is_none() {
+            text = format!(
+                "{text}\nPrograms may have seen even higher ones if the cluster had a restore, a \
+                 recovery or an import after this data was saved. Then {redo}, and run this again \
+                 with --above REVISION."
+            );
+        }
+        if Jump::may_be_long(seen.unwrap_or_default().max(newest), self.settings.1) {
+            text += "\nRevisions can have more than 14 digits, so programs in Lua, such as \
+                     APISIX, can miss changes.";
+        }
+        text
+    }
+
+    /// Gives it everything that `backup` contains. `broken` makes the failure for a bad backup.
+    pub(crate) fn begin_with<R: Read>(
+        &self,
+        backup: Backup<R>,
+        broken: impl Fn(BackupError) -> Failure,
+    ) -> Result<(), Failure> {
+        let next = self.next(backup.contents().index);
+        let backup = backup.continuing_above(self.above.unwrap_or_default());
+        let seen = backup.seen().or(self.above);
+        let keys = self.write(backup, broken)?;
+        output::line(&format!(
+            "{} has everything now. Start all nodes of the new cluster; the next value gets index \
+             {next}.\nIt has {}. {}",
+            self.name,
+            keys_in(&keys),
+            self.revisions_above(seen, keys.revision(), &format!("delete {}", self.path.display()))
+        ))?;
+        self.tell_users(keys.users())
+    }
+
+    /// Whether `paxosd etcd` has printed the configuration.
+    pub(crate) fn has_flags(&self) -> bool {
+        self.config.callers.separate && self.identity.cluster.starts_with("etcd-")
+    }
+
+    /// Says what to check before the start. `newest` has the last members that the data knows.
+    pub(crate) fn advise(&self, newest: &Epoch) -> Result<(), Failure> {
+        match self.continuation.skip_to {
+            Some(to) => output::line(&format!(
+                "`paxosd read --all` shows the old values. A restore on another learner needs \
+                 --skip-to {to}."
+            ))?,
+            None => output::complain(&format!(
+                "warning: the indices of lost values are used again, so readers of the list can \
+                 miss new ones\n  hint: to prevent that, delete {}, and add --skip-to auto",
+                self.path.display()
+            )),
+        }
+        if let Some(warning) = machines::warning(&self.config, self.has_flags(), newest) {
+            output::complain(&warning);
+        }
+        Ok(())
+    }
+
+    fn write<R: Read>(
+        &self,
+        backup: Backup<R>,
+        broken: impl Fn(BackupError) -> Failure,
+    ) -> Result<Store, Failure> {
+        let restored = showing("writing the directory", None, || {
+            restore_directory(&self.path, &self.identity, backup, self.continuation, self.settings)
+        });
+        let keys = restored.map_err(|error| refused(error, broken))?;
+        // The new cluster has the machines of its file.
+        if let Some(machine) = self.config.machine_of(&self.name) {
+            let file = self.config.roster_file(&machine.name);
+            if roster::load(&file).is_some() {
+                output::complain(
+                    "warning: calls have changed the machines, so their files may be old\n  hint: \
+                     give all machines the same, current file before you start them",
+                );
+            }
+            roster::store(&file, None).map_err(anyhow::Error::new)?;
+        }
+        Ok(keys)
+    }
+
+    fn tell_users(&self, table: &Table) -> Result<(), Failure> {
+        if table.users.is_empty() {
+            return Ok(());
+        }
+        if !self.config.api.users {
+            output::complain(
+                "warning: the data has users, and the configuration ignores them\n  hint: write \
+                 `users: true` under `api:` before you start the nodes",
+            );
+        }
+        output::line(
+            "The users and roles are as they were saved, without their logins. Repeat later \
+             revocations and changes of passwords; `paxosd users list` shows the users.",
+        )
+    }
+}
+
+fn refused(error: RestoreError, broken: impl Fn(BackupError) -> Failure) -> Failure {
+    match error {
+        RestoreError::Occupied { .. } => Failure::new(Exit::Refused, error.to_string())
+            .hint("a new cluster begins without data: move the directories of all nodes away"),
+        RestoreError::Behind { .. } => Failure::new(Exit::Usage, error.to_string()),
+        RestoreError::Backup(error) => broken(error),
+        RestoreError::Disk(_) | RestoreError::Log(_) | RestoreError::Checkpoint(_) => {
+            Failure::from(anyhow::Error::new(error))
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! Shows the state of a cluster by machine, for `paxosd status`.
+
+use paxosd_core::types::Role;
+use paxosd_survey::Cluster;
+use paxosd_survey::cluster::{Machine, Node};
+
+use super::{SILENT, below_table, tone};
+use crate::output::{Cell, NOTHING, Table, Tone, printable};
+
+/// How many machines are healthy, in words. `None` if the configuration has no machines.
+pub(crate) fn health(cluster: &Cluster) -> Option<String> {
+    let is_healthy = |it: &&Machine| nodes_of(cluster, it).iter().all(|node| node.healthy);
+    let (healthy, all) =
+        (cluster.machines.iter().filter(is_healthy).count(), cluster.machines.len());
+    (all > 0).then(|| format!("{healthy} of {all} machines healthy"))
+}
+
+/// A table with a row for each machine, and for each node that belongs to none.
+pub(crate) fn table(cluster: &Cluster, colour: bool, width: Option<usize>) -> String {
+    let mut table = Table::new([("MACHINE", 0), ("API", 2), ("STATE", 0), ("SLOT", 1)]);
+    for machine in &cluster.machines {
+        let nodes = nodes_of(cluster, machine);
+        let with_role = |role| nodes.iter().copied().find(|node| node.role == role);
+        table.row([
+            printable(&machine.name).into_owned().into(),
+            address(with_role(Role::Client)),
+            state(&nodes),
+            Cell::number(with_role(Role::Learner).and_then(|learner| learner.slot)),
+        ]);
+    }
+    let is_alone = |node: &&Node| cluster.machines.iter().all(|it| !it.nodes.contains(&node.name));
+    for node in cluster.nodes.iter().filter(is_alone) {
+        let (name, state) = (printable(&node.name), Cell::new(printable(&node.state), tone(node)));
+        table.row([name.into_owned().into(), address(Some(node)), state, Cell::number(node.slot)]);
+    }
+    table.render(colour, width) + &below_table(cluster, width)
+}
+
+fn nodes_of<'c>(cluster: &'c Cluster, machine: &Machine) -> Vec<&'c Node> {
+    cluster.nodes.iter().filter(|node| machine.nodes.contains(&node.name)).collect()
+}
+
+fn address(node: Option<&Node>) -> Cell {
+    let address = node.and_then(|node| node.api.split_once("://"));
+    printable(address.map_or(NOTHING, |(_, address)| address)).into_owned().into()
+}
+
+/// The state of a machine. If only some of its `nodes` have a problem, it names them.
+fn state(nodes: &[&Node]) -> Cell {
+    if nodes.iter().all(|node| SILENT.contains(&&*node.state)) {
+        return Cell::new("down", Tone::Bad);
+    }
+    let ill = nodes.iter().filter(|node| !node.healthy);
+    let ill: Vec<String> = ill.map(|node| format!("{} {}", node.name, node.state)).collect();
+    if !ill.is_empty() {
+        Cell::new(printable(&ill.join(", ")), Tone::Bad)
+    } else if nodes.iter().any(|node| node.state == "leader") {
+        Cell::new("leader", Tone::Good)
+    } else {
+        "healthy".into()
+    }
+}

@@ -1,0 +1,549 @@
+//! Gets the state of the cluster, and shows it as a table or as records for scripts.
+
+pub(crate) mod machines;
+
+use paxosd_config::{Config, Env, NodeConfig, variable};
+use paxosd_core::types::{NodeId, Role};
+use paxosd_http::HttpClient;
+use paxosd_node::clock::rfc3339;
+use paxosd_survey::capacity::size;
+use paxosd_survey::cluster::{Node, Severity, Votes};
+use paxosd_survey::{Cluster, Kind, Plan, Surveyor, Target, closed_entrance};
+
+use crate::connect::config::host_of;
+use crate::connect::nodes::reports::Answers;
+use crate::connect::nodes::{FoundIn, Nodes};
+use crate::endpoint::Endpoint;
+use crate::output::exit::{Exit, Failure, IS_IT_RUNNING};
+use crate::output::{Cell, NOTHING, Table, Tone, printable, wrapped};
+
+/// The states of a node that does not answer.
+pub(crate) const SILENT: [&str; 2] = ["down", "no answer"];
+
+/// The state of the cluster. One node answers for all. If it misses other nodes, or says that
+/// nothing can be written, the network between them may be cut; then this process asks all nodes
+/// itself.
+///
+/// Fails if the nodes refuse the caller, because then nothing is known about the cluster.
+pub(crate) async fn state_of(nodes: &Nodes, env: &Env) -> Result<Cluster, Failure> {
+    let mut cluster = told_or_seen(nodes, env).await?;
+    // Nodes whose links stand look up no names.
+    if !has(&cluster, Kind::HostUnresolved) {
+        cluster.findings.extend(paxosd_survey::own_slow_lookups());
+        cluster.findings.sort_by_key(|finding| finding.severity);
+    }
+    Ok(cluster)
+}
+
+async fn told_or_seen(nodes: &Nodes, env: &Env) -> Result<Cluster, Failure> {
+    let (told, mut plan) = match &nodes.source {
+        FoundIn::File(config) => {
+            let (told, mut plan) = (told(nodes, config, env).await?, plan_of(config, env));
+            match told {
+                // The file may lag behind the log.
+                Some(told) if told.machines_in_log => {
+                    plan.nodes.retain(|target| told.nodes.iter().any(|it| it.name == target.name));
+                    plan.machines.clear();
+                    (Some(told), plan)
+                }
+                // The file is newer than that of the nodes. Those that it removes may still lead.
+                Some(told) if !lists(&told, config) => {
+                    if config.nodes.iter().any(|node| has_node(&told, node)) {
+                        add_joined(&mut plan, &told);
+                    }
+                    (None, plan)
+                }
+                told => (told, plan),
+            }
+        }
+        FoundIn::Report(report) => (Some((**report).clone()), plan_for(nodes, &report.cluster)),
+        FoundIn::Gossip(cluster) => (None, plan_for(nodes, cluster)),
+    };
+    let Some(mut told) = told else {
+        return Ok(Surveyor::new(nodes.client.clone()).look(&plan).await);
+    };
+    if plan.machines.is_empty() {
+        plan.machines.clone_from(&told.machines);
+    }
+    // An older node counts the nodes of its file instead of the members.
+    let is_old = told.asked.is_some() && told.learners.is_none();
+    let is_silent = |node: &Node| SILENT.contains(&&*node.state) && !node.api.is_empty();
+    if told.can_write && !is_old && !told.nodes.iter().any(is_silent) {
+        told.findings.extend(closed_entrance(&nodes.client, &plan).await);
+        return Ok(told);
+    }
+    add_joined(&mut plan, &told);
+    let mut seen = Surveyor::new(nodes.client.clone()).look(&plan).await;
+    if !is_better(&seen, &told, is_old) {
+        return Ok(told);
+    }
+    // Only a node knows what happened in the last minutes, and how large journals may be.
+    for kind in [Kind::Restarts, Kind::LeaderChanges, Kind::JournalsFilling] {
+        if !has(&seen, kind) {
+            seen.findings.extend(told.findings.iter().filter(|it| it.kind == kind.word()).cloned());
+        }
+    }
+    seen.findings.sort_by_key(|finding| finding.severity);
+    Ok(Cluster { rates: told.rates, ..seen })
+}
+
+/// Whether what this process has `seen` is closer to the truth than what a node has `told`.
+fn is_better(seen: &Cluster, told: &Cluster, is_old: bool) -> bool {
+    let answers = |it: &Cluster| it.nodes.iter().filter(|it| !SILENT.contains(&&*it.state)).count();
+    let rank = |cluster: &Cluster| (cluster.can_choose(), cluster.healthy());
+    // If the nodes miss one that answers here, all is not well.
+    let hides = told.can_write
+        && answers(seen) > answers(told)
+        && seen.findings.iter().all(|finding| finding.severity == Severity::Info);
+    // Without a file, this process does not know when the journals are full.
+    let is_blind = has(told, Kind::JournalsFull) && !has(seen, Kind::JournalsFull);
+    let knows_more = rank(seen) > rank(told) || is_old && answers(seen) >= answers(told);
+    knows_more && !hides && !is_blind
+}
+
+fn has(cluster: &Cluster, kind: Kind) -> bool {
+    cluster.findings.iter().any(|finding| finding.kind == kind.word())
+}
+
+/// Adds the nodes that `told` knows and `plan` does not, such as those that joined by gossip.
+fn add_joined(plan: &mut Plan, told: &Cluster) {
+    for node in &told.nodes {
+        let (Ok(id), Ok(api)) = (NodeId::new(node.id.into()), node.api.parse()) else { continue };
+        if plan.nodes.iter().all(|target| target.id != id) {
+            plan.nodes.push(Target { votes: false, ..target(id, &node.name, node.role, &api) });
+        }
+    }
+}
+
+/// A node of which only the API port is known.
+fn target(id: NodeId, name: &str, role: Role, api: &Endpoint) -> Target {
+    Target {
+        id,
+        name: name.to_owned(),
+        role,
+        scheme: if api.is_https { "https" } else { "http" },
+        api: api.address.clone(),
+        monitor: None,
+        ask_at: api.address.clone(),
+        prefix: api.prefix.clone(),
+        votes: true,
+        is_paused: false,
+    }
+}
+
+/// Asks all nodes of `config`.
+pub(crate) async fn survey(client: &HttpClient, config: &Config, env: &Env) -> Cluster {
+    Surveyor::new(client.clone()).look(&plan_of(config, env)).await
+}
+
+fn plan_of(config: &Config, env: &Env) -> Plan {
+    let mut plan = Plan::of(config, rfc3339(unix_ms()));
+    for (target, node) in plan.nodes.iter_mut().zip(&config.nodes) {
+        target.ask_at.host = host_of(node, env);
+    }
+    plan
+}
+
+/// The plan for nodes that were found by a URL.
+fn plan_for(nodes: &Nodes, cluster: &str) -> Plan {
+    let nodes = nodes.all.iter().map(|it| target(it.id, &it.name, it.role, &it.api)).collect();
+    Plan { cluster: cluster.to_owned(), at: rfc3339(unix_ms()), nodes, ..Plan::default() }
+}
+
+pub(crate) fn unix_ms() -> u64 {
+    let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
+    u64::try_from(now.unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Asks one node after another until one answers for the whole cluster. Nodes of older versions
+/// cannot do that; `None` if there are no others.
+async fn told(nodes: &Nodes, config: &Config, env: &Env) -> Result<Option<Cluster>, Failure> {
+    // If this process runs beside a node, such as in its container, that node is asked first.
+    let beside = nodes.all.iter().filter(|node| variable(env, "PAXOSD_NAME") == Some(&node.name));
+    let roles = [Role::Client, Role::Learner, Role::Proposer, Role::Acceptor];
+    let others = roles.into_iter().flat_map(|role| nodes.with_role(role));
+    let monitors = beside.chain(others).map(|node| node.monitor.clone()).collect();
+    // A removed machine may still answer.
+    let is_enough =
+        |it: &Cluster| if it.machines_in_log { it.can_write } else { lists(it, config) };
+    let mut answers = Answers::collect(&nodes.client, monitors, is_enough).await;
+    let Some((_, mut cluster)) = answers.reports.pop() else {
+        return answers.refusal.map_or(Ok(None), Err);
+    };
+    for node in &mut cluster.nodes {
+        // The nodes may use addresses that do not work from here.
+        if let Some(known) = config.nodes.iter().find(|known| {
+            known.id.get() == node.id && (known.name == node.name || !cluster.machines_in_log)
+        }) {
+            let known = Target::listed(config, known);
+            node.api = known.url(&known.api);
+            node.monitor = known.monitor.as_ref().map(|monitor| known.url(monitor));
+        }
+    }
+    Ok(Some(cluster))
+}
+
+/// Whether `cluster` has all nodes of the user's file. If not, the file is about other nodes.
+fn lists(cluster: &Cluster, config: &Config) -> bool {
+    !cluster.nodes.is_empty() && config.nodes.iter().all(|node| has_node(cluster, node))
+}
+
+fn has_node(cluster: &Cluster, node: &NodeConfig) -> bool {
+    cluster.nodes.iter().any(|it| it.id == node.id.get() && it.name == node.name)
+}
+
+/// Fails if the cluster cannot take writes, and says what to do. The headline says what is missing.
+pub(crate) fn check_writes(cluster: &Cluster) -> Result<(), Failure> {
+    if cluster.can_choose() {
+        return Ok(());
+    }
+    if cluster.nodes.iter().all(|node| node.state == "down") {
+        return Err(all_down(cluster));
+    }
+    let failure = Failure::new(Exit::Unavailable, "the cluster cannot take writes now");
+    let worst = cluster.findings.iter().find(|finding| finding.severity == Severity::Error);
+    Err(match worst {
+        Some(finding) => failure.hint(as_hint(&finding.advice)),
+        None => failure,
+    })
+}
+
+/// The failure if no node of `cluster` answers.
+pub(crate) fn all_down(cluster: &Cluster) -> Failure {
+    match cluster.findings.iter().find(|it| it.kind == Kind::HostUnresolved.word()) {
+        Some(finding) => Failure::new(Exit::Unavailable, printable(&finding.text))
+            .about("no node answers")
+            .hint(as_hint(&finding.advice)),
+        None => Failure::new(Exit::Unavailable, "no node answers").hint(IS_IT_RUNNING),
+    }
+}
+
+/// Writes a sentence as a hint: it begins with a small letter and has no full stop.
+fn as_hint(advice: &str) -> String {
+    let mut letters = advice.strip_suffix('.').unwrap_or(advice).chars();
+    let first = letters.next().map(|letter| letter.to_ascii_lowercase());
+    first.into_iter().chain(letters).collect()
+}
+
+/// One line: the leader, how many acceptors vote, and how many nodes are healthy.
+pub(crate) fn headline(cluster: &Cluster, colour: bool) -> String {
+    let leader = match &cluster.leader {
+        Some(leader) => {
+            let machine = cluster.machines.iter().find(|it| it.nodes.contains(&leader.name));
+            let name = machine.map_or(&leader.name, |machine| &machine.name);
+            Tone::Good.paint(&format!("leader: {name}"), colour)
+        }
+        None => Tone::Bad.paint("no leader elected", colour),
+    };
+    let votes = &cluster.quorum;
+    let tone = if votes.have >= votes.need { Tone::Plain } else { Tone::Bad };
+    let (have, of) = (votes.have, votes.have + votes.missing.len());
+    let votes =
+        tone.paint(&format!("{have} of {of} acceptors vote, {} needed", votes.need), colour);
+    let health = machines::health(cluster).unwrap_or_else(|| {
+        format!("{} of {} nodes healthy", cluster.healthy(), cluster.nodes.len())
+    });
+    format!("{leader}; {votes}; {health}")
+}
+
+/// The nodes that belong to other clusters, one per line, and what to do about them. `None` if
+/// there are none.
+pub(crate) fn strangers(cluster: &Cluster) -> Option<String> {
+    let mixed = cluster.findings.iter().find(|it| it.kind == Kind::MixedDirectories.word());
+    let is_explained = |node: &Node| mixed.is_some_and(|it| it.nodes.contains(&node.name));
+    let strangers =
+        cluster.nodes.iter().filter(|it| it.state == "other cluster" && !is_explained(it));
+    let line = |node: &Node| {
+        let reason = node.reason.as_deref().unwrap_or_default();
+        let reason = reason.strip_prefix("the node there ").unwrap_or(reason);
+        format!("{} {}.\n", node.name, printable(reason))
+    };
+    let lines: String = strangers.map(line).collect();
+    let advice = "Correct the addresses in the configuration, or name another file.";
+    (!lines.is_empty()).then(|| format!("{lines}{advice}"))
+}
+
+/// The findings that the table does not show, each in a line with what to do.
+pub(crate) fn remarks(cluster: &Cluster) -> impl Iterator<Item = String> {
+    let shown = [Kind::NodeUnhealthy, Kind::OtherCluster].map(Kind::word);
+    // If nothing can be written, the last line has the advice for the worst finding.
+    let is_hint = |at: usize| at == 0 && !cluster.can_choose();
+    let findings = cluster.findings.iter().enumerate();
+    let findings = findings.filter(move |(_, finding)| !shown.contains(&finding.kind.as_str()));
+    findings.map(move |(at, finding)| {
+        let advice = if is_hint(at) { "" } else { &finding.advice };
+        let line = format!("{}: {} {advice}", word(finding.severity).0, finding.text);
+        printable(line.trim_end()).into_owned()
+    })
+}
+
+/// What a finding of this severity is called, and its colour.
+pub(crate) const fn word(severity: Severity) -> (&'static str, Tone) {
+    match severity {
+        Severity::Error => ("Error", Tone::Bad),
+        Severity::Warning => ("Warning", Tone::Uneasy),
+        Severity::Info => ("Note", Tone::Strong),
+    }
+}
+
+/// A table with a row for each node that fits into `width` columns. Below it are the reasons of
+/// unhealthy nodes, what learners have deleted, and the size of the store.
+pub(crate) fn table(cluster: &Cluster, colour: bool, width: Option<usize>) -> String {
+    let mut table = Table::new([
+        ("NAME", 0),
+        ("ID", 3),
+        ("ROLE", 5),
+        ("API", 4),
+        ("MONITOR", 6),
+        ("STATE", 0),
+        ("LEADER", 7),
+        ("SLOT", 1),
+        ("INDEX", 2),
+    ]);
+    for node in &cluster.nodes {
+        let monitor = node.monitor.as_deref().and_then(|url| url.parse::<Endpoint>().ok());
+        let leader = node.current_leader.map(|id| cluster.name_of(id));
+        table.row([
+            printable(&node.name).into_owned().into(),
+            node.id.to_string().into(),
+            node.role.as_str().into(),
+            printable(node.api.split_once("://").map_or(NOTHING, |(_, it)| it)).into_owned().into(),
+            monitor.map_or_else(|| NOTHING.to_owned(), |it| format!(":{}", it.address.port)).into(),
+            Cell::new(printable(&node.state), tone(node)),
+            leader.unwrap_or_else(|| NOTHING.to_owned()).into(),
+            Cell::number(node.slot),
+            Cell::number(node.delivered_index),
+        ]);
+    }
+    table.render(colour, width) + &below_table(cluster, width)
+}
+
+/// What follows a table of nodes or machines, after an empty line. It may be nothing.
+pub(crate) fn below_table(cluster: &Cluster, width: Option<usize>) -> String {
+    let mut reasons = String::new();
+    for node in &cluster.nodes {
+        if let Some(reason) = node.reason.as_deref().filter(|_| node.state == "unhealthy") {
+            let reason = format!("{} is unhealthy: {}", node.name, printable(reason));
+            reasons.push('\n');
+            reasons.push_str(&wrapped(&reason, width));
+        }
+    }
+    for node in &cluster.nodes {
+        if let Some(oldest) = node.oldest_index.filter(|oldest| *oldest > 1) {
+            let kept = format!("{} keeps the values from index {oldest} on.", node.name);
+            reasons.push('\n');
+            reasons.push_str(&wrapped(&kept, width));
+        }
+    }
+    let place = cluster.archives.first().map(|it| format!(" It is in {}", printable(&it.url)));
+    let archive = cluster.archive.map(|it| it.sentence() + &place.unwrap_or_default());
+    for line in copies(cluster).into_iter().chain(archive).chain(store_size(cluster)) {
+        reasons.push('\n');
+        reasons.push_str(&wrapped(&line, width));
+    }
+    let gap = if reasons.is_empty() { "" } else { "\n" };
+    format!("{gap}{reasons}")
+}
+
+/// How many disks have a write at least.
+fn copies(cluster: &Cluster) -> Option<String> {
+    let learners = cluster.learners.as_ref().filter(|_| cluster.epoch.is_some())?;
+    let [acceptors, learners] = [&cluster.quorum, learners]
+        .map(|it| format!("{} of {}", it.need, it.have + it.missing.len()));
+    Some(format!(
+        "Copies of a write: at least {acceptors} acceptors at first, later {learners} learners."
+    ))
+}
+
+/// The size of the key-value store and the free disk, if the store is used.
+fn store_size(cluster: &Cluster) -> Option<String> {
+    let keys = cluster.keys.filter(|keys| keys.bytes + keys.history_bytes > 0)?;
+    let free = cluster.nodes.iter().filter_map(|node| Some(node.disk?.free_bytes)).min();
+    Some(format!(
+        "Keys: {}, leases: {}, together {} of {}. History: {}, revisions {} to {}.{}",
+        keys.count,
+        keys.leases,
+        size(keys.bytes),
+        size(keys.bytes_max),
+        size(keys.history_bytes),
+        keys.compacted_revision.max(1),
+        keys.revision,
+        free.map(|free| format!(" Free disk: at least {}.", size(free))).unwrap_or_default(),
+    ))
+}
+
+/// The state for shell scripts, in the format that `docs/reference/cli.md` promises. New fields go
+/// to the end of a record.
+pub(crate) fn records(cluster: &Cluster) -> String {
+    let number = |number: Option<u64>| number.map(|it| it.to_string()).unwrap_or_default();
+    let Votes { need, have, missing } = &cluster.quorum;
+    let leader = cluster.leader.iter().map(|leader| record(&["leader", &leader.name]));
+    let quorum = record(&["quorum", &need.to_string(), &have.to_string()]);
+    let missing = missing.iter().map(|name| record(&["missing", name]));
+    let nodes = cluster.nodes.iter().map(|node| {
+        record(&[
+            "node",
+            &node.name,
+            &node.id.to_string(),
+            node.role.as_str(),
+            &node.api,
+            node.monitor.as_deref().unwrap_or_default(),
+            &node.healthy.to_string(),
+            &node.state,
+            &number(node.slot),
+            &number(node.trimmed_slot),
+            &number(node.delivered_index),
+            &number(node.in_flight),
+            node.reason.as_deref().unwrap_or_default(),
+        ])
+    });
+    leader.chain([quorum]).chain(missing).chain(nodes).collect()
+}
+
+/// One line with tabs between `fields`. No field is empty, because a shell's `read` would skip it.
+fn record(fields: &[&str]) -> String {
+    let fields =
+        fields.iter().map(|field| printable(if field.is_empty() { NOTHING } else { field }));
+    fields.collect::<Vec<_>>().join("\t") + "\n"
+}
+
+pub(crate) fn tone(node: &Node) -> Tone {
+    match node.state.as_str() {
+        _ if !node.healthy => Tone::Bad,
+        "leader" => Tone::Good,
+        "electing" => Tone::Uneasy,
+        _ => Tone::Plain,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use paxosd_survey::cluster::Leader;
+
+    use super::*;
+    use crate::connect::config::shipped_dev;
+
+    /// The shipped nodes, each with its state, its slot and its index; those not listed are down.
+    fn cluster(states: &[(&str, &str, u64, Option<u64>)]) -> Cluster {
+        let config = shipped_dev().unwrap();
+        let node = |node: &NodeConfig| {
+            let known = states.iter().find(|(name, ..)| *name == node.name);
+            let state = known.map_or("down", |(_, state, ..)| state);
+            Node {
+                name: node.name.clone(),
+                id: node.id.get(),
+                role: node.role,
+                api: format!("http://{}:{}", node.host, node.api_port),
+                monitor: Some(format!("http://{}:{}", node.host, node.monitor_port)),
+                healthy: !["down", "unhealthy"].contains(&state),
+                state: state.to_owned(),
+                reason: (state == "unhealthy").then(|| "journal: no room".to_owned()),
+                version: None,
+                current_leader: known
+                    .and_then(|(_, state, ..)| (*state != "electing").then_some(1)),
+                slot: known.map(|(_, _, slot, _)| *slot),
+                trimmed_slot: None,
+                delivered_index: known.and_then(|(.., index)| *index),
+                oldest_index: known.and_then(|(.., index)| index.map(|_| 1)),
+                in_flight: None,
+                sync_ms: None,
+                disk: None,
+            }
+        };
+        let missing = vec!["acceptor2".to_owned(), "acceptor3".to_owned()];
+        Cluster {
+            leader: Some(Leader { id: 1, name: "proposer1".to_owned(), proposal_number: None }),
+            quorum: Votes { need: 2, have: 1, missing },
+            nodes: config.nodes.iter().map(node).collect(),
+            ..Cluster::default()
+        }
+    }
+
+    #[test]
+    fn the_records_for_scripts_keep_their_format() {
+        let mut cluster = cluster(&[("proposer1", "unhealthy", 12, Some(17))]);
+        cluster.nodes.truncate(2);
+        let [first, second] = &mut cluster.nodes[..] else { panic!("two nodes") };
+        (first.trimmed_slot, first.in_flight) = (Some(3), Some(4));
+        first.reason = Some("a \"b\"\tc\n".to_owned());
+        (second.api, second.monitor) = (String::new(), None);
+        assert_eq!(
+            records(&cluster),
+            "leader\tproposer1\nquorum\t2\t1\nmissing\tacceptor2\nmissing\tacceptor3\n\
+             node\tproposer1\t1\tproposer\thttp://127.0.0.1:3001\thttp://127.0.0.1:8001\tfalse\t\
+             unhealthy\t12\t3\t17\t4\ta \"b\"\\u0009c\\u000a\n\
+             node\tproposer2\t2\tproposer\t-\t-\tfalse\tdown\t-\t-\t-\t-\t-\n"
+        );
+        assert_eq!(records(&Cluster::default()), "quorum\t0\t0\n");
+    }
+
+    #[test]
+    fn a_survey_shows_who_leads_and_who_is_down() {
+        let cluster = cluster(&[
+            ("proposer1", "leader", 12, None),
+            ("proposer2", "electing", 12, None),
+            ("acceptor1", "voting", 12, None),
+            ("acceptor2", "unhealthy", 9, None),
+            ("learner1", "learning", 12, Some(17)),
+            ("client1", "serving", 0, None),
+        ]);
+        assert_eq!(
+            headline(&cluster, false),
+            "leader: proposer1; 1 of 3 acceptors vote, 2 needed; 5 of 10 nodes healthy"
+        );
+        let shown = table(&cluster, false, None);
+        let rows: Vec<&str> = shown.lines().collect();
+        for (at, row) in [
+            (
+                0,
+                "NAME       ID  ROLE      API             MONITOR  STATE      LEADER     SLOT  INDEX",
+            ),
+            (1, "proposer1  1   proposer  127.0.0.1:3001  :8001    leader     proposer1  12    -"),
+            (2, "proposer2  2   proposer  127.0.0.1:3002  :8002    electing   -          12    -"),
+            (3, "proposer3  3   proposer  127.0.0.1:3003  :8003    down       -          -     -"),
+            (5, "acceptor2  5   acceptor  127.0.0.1:4002  :8005    unhealthy  proposer1  9     -"),
+            (7, "learner1   7   learner   127.0.0.1:5001  :8007    learning   proposer1  12    17"),
+            (11, ""),
+            (12, "acceptor2 is unhealthy: journal: no room"),
+        ] {
+            assert_eq!(rows[at], row);
+        }
+        assert_eq!(rows.len(), 13);
+        for width in [30, 60, 80, 100] {
+            let table = table(&cluster, false, Some(width));
+            assert!(table.lines().all(|row| row.chars().count() <= width), "{table}");
+        }
+    }
+
+    #[test]
+    fn deleted_values_are_told_below_the_table() {
+        let mut cluster = cluster(&[("learner1", "learning", 12, Some(17))]);
+        assert!(!table(&cluster, false, None).contains("keeps"));
+        let learner = cluster.nodes.iter_mut().find(|node| node.name == "learner1").unwrap();
+        learner.oldest_index = Some(9);
+        let shown = table(&cluster, false, None);
+        assert!(shown.ends_with("\n\nlearner1 keeps the values from index 9 on."), "{shown}");
+    }
+
+    #[test]
+    fn a_node_of_another_cluster_is_told_with_its_reason() {
+        let mut cluster = cluster(&[]);
+        assert_eq!(strangers(&cluster), None);
+        cluster.nodes[3].state = "other cluster".to_owned();
+        cluster.nodes[3].reason = Some("the node there belongs to cluster `b`, not `a`".to_owned());
+        let told = strangers(&cluster).unwrap();
+        let lines: Vec<&str> = told.lines().collect();
+        assert_eq!(lines[0], "acceptor1 belongs to cluster `b`, not `a`.");
+        assert_eq!(lines.len(), 2);
+    }
+
+    #[test]
+    fn a_node_that_knows_other_nodes_does_not_answer_for_the_file() {
+        let config = shipped_dev().unwrap();
+        let mut cluster = cluster(&[]);
+        assert!(lists(&cluster, &config));
+        cluster.nodes.pop();
+        assert!(!lists(&cluster, &config));
+        assert!(!lists(&Cluster::default(), &config));
+    }
+}

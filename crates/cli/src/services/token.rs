@@ -1,0 +1,78 @@
+//! Generates tokens and node keys, and adds callers to a token file.
+
+use std::fs::{self, File};
+use std::io::{ErrorKind, Write as _};
+use std::path::Path;
+
+use paxosd_http::access::Tokens;
+use uuid::Uuid;
+
+use crate::output::exit::{Exit, Failure};
+
+/// The first lines of a new file.
+const HEAD: &str = "\
+# Who may call the nodes of the cluster. The setting api.tokens_file names this file, and running
+# nodes follow it. `paxosd token` adds an entry; remove one, and its token is worth nothing.
+#
+# may: read (values, and the state of the nodes), write, administer, backup, monitor
+# prefixes, read_prefixes: the only keys that the caller reaches
+";
+
+/// A new token or key.
+pub(crate) fn secret() -> String {
+    // Each has 122 random bits from the operating system.
+    format!("{}{}", Uuid::new_v4().simple(), Uuid::new_v4().simple())
+}
+
+/// Adds `line` to the tokens in `file`, which may not exist yet.
+pub(crate) fn add(file: &Path, line: &str) -> Result<(), Failure> {
+    let failure = |act: &str, error| Failure::io(format_args!("{act} {}", file.display()), &error);
+    let old = match fs::read_to_string(file) {
+        Ok(text) => text.replace('\u{feff}', ""),
+        Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
+        Err(error) if error.kind() == ErrorKind::InvalidData => {
+            let message = format!("{}: it is not a text in UTF-8", file.display());
+            return Err(Failure::new(Exit::Error, message).hint("save it as UTF-8, and try again"));
+        }
+        Err(error) => return Err(failure("read", error)),
+    };
+    let refuse = |error: &dyn std::fmt::Display| {
+        Failure::new(Exit::Refused, format!("{}: {error}", file.display()))
+    };
+    Tokens::parse(&old).map_err(|error| refuse(&error))?;
+    let head = if old.is_empty() { HEAD } else { "" };
+    let gap = if old.is_empty() || old.ends_with('\n') { "" } else { "\n" };
+    let new = format!("{head}{gap}{line}");
+    Tokens::parse(&format!("{old}{new}")).map_err(|error| refuse(&error))?;
+    // A node that reads the file at this moment finds it with or without the line.
+    let mut opened =
+        File::options().append(true).create(true).open(file).map_err(|it| failure("open", it))?;
+    opened
+        .write_all(new.as_bytes())
+        .and_then(|()| opened.sync_all())
+        .map_err(|error| failure("write", error))
+}
+
+#[cfg(test)]
+mod tests {
+    use paxosd_http::Right;
+
+    use super::*;
+
+    #[test]
+    fn an_entry_is_added_and_the_rest_of_the_file_stays() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("tokens.yaml");
+        add(&file, &Tokens::line("one", "1", &[Right::Read])).unwrap();
+        let text = fs::read_to_string(&file).unwrap();
+        assert!(text.starts_with(HEAD), "{text}");
+        // Somebody edits it, and forgets the last newline.
+        fs::write(&file, format!("{text}# mine")).unwrap();
+        add(&file, &Tokens::line("two", "2", &[Right::Write])).unwrap();
+        let text = fs::read_to_string(&file).unwrap();
+        assert!(text.contains("# mine\n- {name: \"two\""), "{text}");
+        let again = add(&file, &Tokens::line("one", "3", &[Right::Read])).unwrap_err();
+        assert!(again.exit == Exit::Refused && again.message.contains("called `one`"), "{again}");
+        assert_eq!(fs::read_to_string(&file).unwrap(), text);
+    }
+}
