@@ -36,7 +36,8 @@ use std::path::Path;
 
 use paxosd_config::Env;
 
-use self::args::{Cli, tips};
+use self::args::command_line::{self, CommandLine};
+use self::args::tips;
 use self::commands::dispatch;
 pub use self::output::exit::Exit;
 
@@ -51,8 +52,8 @@ pub fn run(args: impl IntoIterator<Item = OsString>, env: &Env) -> Exit {
     if args.get(1).is_some_and(|verb| verb == "etcd") && args.iter().any(is_help) {
         args.splice(2.., ["--help".into()]);
     }
-    let cli = match Cli::parse_line(&args) {
-        Ok(cli) => cli,
+    let subcommand = match command_line::parse(&args) {
+        Ok(CommandLine { subcommand }) => subcommand,
         Err(mut error) => {
             if error.use_stderr() {
                 let verb = args.get(1).and_then(|verb| verb.to_str()).unwrap_or_default();
@@ -65,8 +66,7 @@ pub fn run(args: impl IntoIterator<Item = OsString>, env: &Env) -> Exit {
             return Exit::Done;
         }
     };
-    let has = |switch: &str| args.iter().take_while(|it| *it != "--").any(|it| it == switch);
-    match dispatch(cli.verb, has, env) {
+    match dispatch(subcommand, env) {
         Ok(()) => Exit::Done,
         Err(failure) => {
             if !failure.message.is_empty() {

@@ -20,12 +20,18 @@ pub struct UrlArgs {
     pub urls: Vec<Endpoint>,
 }
 
+/// All options of `paxosd members`: the exported ones, and the flags that were added later.
+#[derive(Debug, Args)]
+pub(crate) struct MembersOptions {
+    #[command(flatten)]
+    pub(crate) released: MembersArgs,
+    /// Remove a stopped learner although only it may have some values.
+    #[arg(long, global = true)]
+    pub(crate) force: bool,
+}
+
 /// Who votes.
 #[derive(Debug, Args)]
-// A new field would break programs that build this type, so `run` reads this option.
-#[command(arg = clap::arg!(
-    --force "Remove a stopped learner although only it may have some values"
-).global(true))]
 pub struct MembersArgs {
     /// The cluster to ask.
     #[command(flatten)]

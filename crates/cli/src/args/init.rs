@@ -2,20 +2,41 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, arg};
+use clap::{Arg, Args};
+
+/// All options of `paxosd init`: the exported ones, and the flags that were added later.
+#[derive(Debug, Args)]
+#[command(mut_args = make_hosts_optional_for_restore)]
+pub(crate) struct InitOptions {
+    #[command(flatten)]
+    pub(crate) released: InitArgs,
+    #[arg(
+        long,
+        conflicts_with_all = ["add", "replace", "cluster"],
+        help = "Write today's files for a restore, for the same hosts or for these. \
+                With NAME=PEER_URL for each HOST, print etcd's flags"
+    )]
+    pub(crate) restore: bool,
+    /// Try that beside the running cluster, in DIR-drill.
+    #[arg(long, requires = "restore")]
+    pub(crate) drill: bool,
+}
+
+/// Lets `--restore` go without hosts. `InitArgs` cannot declare that, because it has no such flag.
+/// `Command::mut_arg` would do too, but it changes the order of the arguments.
+fn make_hosts_optional_for_restore(arg: Arg) -> Arg {
+    if arg.get_id() == "hosts" {
+        arg.required(false).required_unless_present("restore")
+    } else {
+        arg
+    }
+}
 
 /// Which machines to prepare.
 #[derive(Debug, Args)]
-// New fields would break programs that build this type, so `run` reads these options.
-#[command(args = [
-    arg!(--restore "Write today's files for a restore, for the same hosts or for these. \
-        With NAME=PEER_URL for each HOST, print etcd's flags")
-        .conflicts_with_all(["add", "replace", "cluster"]),
-    arg!(--drill "Try that beside the running cluster, in DIR-drill").requires("restore"),
-])]
 pub struct InitArgs {
     /// The DNS name or IP address of each machine. Three machines survive the loss of one.
-    #[arg(required_unless_present = "restore", value_name = "HOST")]
+    #[arg(required = true, value_name = "HOST")]
     pub hosts: Vec<String>,
     /// The directory for the files. It contains secrets.
     #[arg(long, value_name = "DIR", default_value = "paxosd-cluster")]

@@ -5,6 +5,20 @@ use paxosd_config::Unit;
 
 use super::{GatewayArgs, ImportArgs, InUnit};
 
+/// All options of `paxosd keys`. The binary parses this type in place of `KeysArgs`.
+#[derive(Debug, Args)]
+pub(crate) struct KeysOptions {
+    #[command(subcommand)]
+    pub(crate) command: AnyKeysCommand,
+}
+
+/// Every subcommand of `paxosd keys`. New ones go here, because `KeysCommand` is exported.
+#[derive(Debug, Subcommand)]
+pub(crate) enum AnyKeysCommand {
+    #[command(flatten)]
+    Released(KeysCommand),
+}
+
 /// What to do with keys.
 #[derive(Debug, Args)]
 pub struct KeysArgs {
@@ -177,6 +191,20 @@ pub enum KeysCommand {
         "paxosd keys get config/port --revision 7 > old   # the bytes of one version"
     ))]
     History(HistoryArgs),
+}
+
+/// All options of `paxosd leases`. The binary parses this type in place of `LeasesArgs`.
+#[derive(Debug, Args)]
+pub(crate) struct LeasesOptions {
+    #[command(subcommand)]
+    pub(crate) command: AnyLeasesCommand,
+}
+
+/// Every subcommand of `paxosd leases`. New ones go here, because `LeasesCommand` is exported.
+#[derive(Debug, Subcommand)]
+pub(crate) enum AnyLeasesCommand {
+    #[command(flatten)]
+    Released(LeasesCommand),
 }
 
 /// What to do with leases.

@@ -1,7 +1,22 @@
-//! Defines the command line: every verb with its examples, and the exit codes.
+//! Defines the command line: every subcommand with its options, examples and exit codes.
+//!
+//! # Adding a subcommand or a flag
+//!
+//! The exported types must not grow: a new field or variant would break other crates that build or
+//! match them. So the binary parses into private types, which wrap the exported ones. Their root is
+//! `CommandLine`. Add to the private types only:
+//!
+//! - A subcommand: add a variant to `AnySubcommand`, and list it in `groups` and `repeating`.
+//! - A flag: wrap the exported `…Args` type in a private `…Options` type that flattens it, as
+//!   `InitOptions` does, and add a field there.
+//! - A subcommand of `keys` or `leases`: add a variant to `AnyKeysCommand` or `AnyLeasesCommand`.
+//!   To add a flag to a variant that is exported, list the variants in the private enum instead of
+//!   flattening the exported one, as `AnySubcommand` does.
+//! - A subcommand of `members`: give `MembersOptions` an optional `#[command(subcommand)]` field
+//!   with a private enum. clap offers its variants beside the exported ones.
 
-/// The section with examples in the help of a verb. It is a macro because `concat!` takes only
-/// literals.
+/// The section with examples in the help of a subcommand. It is a macro because `concat!` takes
+/// only literals.
 macro_rules! example {
     ($($line:literal)+) => {
         concat!("Example:", $("\n  ", $line,)+)
@@ -12,6 +27,7 @@ pub(crate) mod archive;
 mod backup;
 mod bench;
 mod cluster;
+pub(crate) mod command_line;
 mod config;
 mod credentials;
 mod daemon;
@@ -21,57 +37,36 @@ mod init;
 mod keys;
 mod lock;
 pub(crate) mod manual;
+mod released;
 mod repeating;
 pub(crate) mod tips;
 mod units;
 
-use std::ffi::OsString;
-
-use clap::{Command, CommandFactory, FromArgMatches, Parser, Subcommand};
-use paxosd_config::Unit;
-
+pub use self::archive::{ArchiveArgs, MomentArgs};
 pub use self::backup::*;
+pub use self::bench::{Api, BenchArgs, Work};
 pub use self::cluster::*;
+pub use self::config::{DiffArgs, ManifestsArgs};
 pub use self::credentials::*;
 pub use self::daemon::*;
 pub use self::data::*;
+pub use self::init::InitArgs;
+pub(crate) use self::init::InitOptions;
 pub use self::keys::*;
+pub use self::lock::{LockArgs, LockChildArgs};
+#[doc(hidden)]
+pub use self::released::CliSubcommand as Verb;
+pub use self::released::{Cli, CliSubcommand};
 pub(super) use self::units::InUnit;
 // The names of earlier versions.
-pub use self::archive::{ArchiveArgs, MomentArgs};
-pub use self::bench::{Api, BenchArgs, Work};
-pub use self::config::{DiffArgs, ManifestsArgs};
-pub use self::init::InitArgs;
-pub use self::lock::{LockArgs, LockChildArgs};
-use self::manual::{CompletionsArgs, ManArgs};
 pub use self::{
     KeysCommand as KeysOrder, LeasesCommand as LeasesOrder, LockChildArgs as UnderArgs,
     MembersCommand as MembersOrder,
 };
 pub use crate::output::Format;
 
-/// The end of every `--help`.
-const EXIT_CODES: &str = "\
-Exit codes:
-  0  done
-  1  an error, or a node is unhealthy
-  2  the command line is wrong
-  3  not possible now: no node was reached, there is no leader or no quorum,
-     or the nodes are too busy (503, 429). Nothing was changed. Try again later.
-  4  refused by a node (any other 4xx), or a port or a directory is in use
-  5  unknown: a change may have been made (504, or the connection broke).";
-
 /// Whether this is the build of the tests and of `./run.sh --quick`.
 pub(super) const IS_QUICK_BUILD: bool = cfg!(debug_assertions);
-
-/// What `--version` prints. It names any other build than the plain release.
-const VERSION: &str = if cfg!(profiled) {
-    concat!(env!("CARGO_PKG_VERSION"), " (optimised by a profile)")
-} else if IS_QUICK_BUILD {
-    concat!(env!("CARGO_PKG_VERSION"), " (quick build, slower than a release)")
-} else {
-    env!("CARGO_PKG_VERSION")
-};
 
 /// Where `paxosd dev` keeps the data of its cluster.
 pub(super) const DATA_DEFAULT: &str = "./data";
@@ -79,342 +74,15 @@ pub(super) const DATA_DEFAULT: &str = "./data";
 /// The usual path of the configuration file.
 pub(super) const USUAL_FILE: &str = "config/cluster.yaml";
 
-/// The greatest width of a help text: longer lines are hard to read.
-const HELP_COLUMNS_MAX: usize = 100;
-
-/// A replicated log and key-value store on Multi-Paxos, with etcd's API.
-#[derive(Debug, Parser)]
-#[command(
-    name = "paxosd",
-    version = VERSION,
-    arg_required_else_help = true,
-    disable_help_subcommand = true,
-    max_term_width = HELP_COLUMNS_MAX,
-    after_help = example!(
-        "paxosd dev                       # start ten nodes here; Ctrl-C stops them"
-        "paxosd send hello; paxosd read   # in another terminal: write and read"
-        "paxosd keys put color blue       # write a key; also get, list and watch"
-        "paxosd lock job -- ./job.sh      # run a command on one machine at a time"
-        "paxosd help read                 # explain a command"
-    )
-)]
-pub struct Cli {
-    /// What to do.
-    #[command(subcommand)]
-    pub verb: Verb,
-}
-
-impl Cli {
-    /// Parses the command line `args`. The first of them is the name of the program.
-    ///
-    /// # Errors
-    /// When the command line is wrong, and when it asks for help or the version.
-    pub fn parse_line(
-        args: impl IntoIterator<Item = impl Into<OsString> + Clone>,
-    ) -> Result<Self, clap::Error> {
-        let mut command = Self::definition();
-        let matches = command.try_get_matches_from_mut(args)?;
-        Self::from_arg_matches(&matches).map_err(|error| error.format(&mut command))
-    }
-
-    /// The definition of the command line. `-h` prints the options and examples, in short; `--help`
-    /// and the manual pages have all details and the exit codes.
-    #[must_use]
-    pub fn definition() -> Command {
-        let root = with_exit_codes("", Self::command());
-        let template = groups::help_template(&root);
-        root.help_template(template)
-    }
-}
-
-/// `line` has the words that lead to `command`, such as `keys put`.
-fn with_exit_codes(line: &str, command: Command) -> Command {
-    let example = command.get_after_help().map(|example| format!("{example}\n\n"));
-    let advice = repeating::advice(line).map(|advice| format!("\n\nRepeating:\n  {advice}"));
-    let help = format!("{}{EXIT_CODES}{}", example.unwrap_or_default(), advice.unwrap_or_default());
-    command.after_long_help(help).mut_subcommands(|sub| {
-        with_exit_codes(format!("{line} {}", sub.get_name()).trim_start(), sub)
-    })
-}
-
-/// What to do.
-#[derive(Debug, Subcommand)]
-pub enum Verb {
-    /// Run a whole cluster on this machine, for development and tests.
-    #[command(after_help = example!(
-        "paxosd dev                   # start all nodes; Ctrl-C stops them"
-        "paxosd dev kill acceptor1    # in another terminal: kill a node"
-        "paxosd dev start acceptor1   # start it again with its data"
-    ))]
-    Dev(DevArgs),
-    /// Write a value and wait until the cluster has stored it.
-    #[command(after_help = example!(
-        "paxosd send 'any text, \"quoted\" or not'"
-        "paxosd send --json '{\"rack\": 7}'"
-        "printf 'two\\nlines' | paxosd send -"
-        "paxosd send --lines --json values.ndjson    # one value per line"
-    ))]
-    Send(SendArgs),
-    /// Print values in order, one JSON text per line.
-    #[command(after_help = example!(
-        "paxosd read                        # the newest 1000 values"
-        "paxosd read --from 1 --limit 10    # the first ten"
-        "paxosd read --all > values.ndjson  # all values"
-        "paxosd read --follow               # and new values as they come"
-    ))]
-    Read(ReadArgs),
-    /// Write, print, list, watch and delete keys.
-    #[command(after_help = example!(
-        "paxosd keys put config/greeting hello"
-        "paxosd keys get config/greeting"
-        "paxosd keys list config/"
-        "paxosd keys watch config/"
-        "paxosd keys delete config/greeting"
-    ))]
-    Keys(KeysArgs),
-    /// Change keys and append values together, if conditions hold.
-    ///
-    /// If a condition does not hold, only the operations of `else` run, and the exit code is 4.
-    #[command(after_help = example!(
-        "paxosd txn '{\"if\": [{\"key\": \"order/7\", \"exists\": false}],"
-        "  \"then\": [{\"put\": {\"key\": \"order/7\", \"value\": \"paid\"}},"
-        "           {\"append\": {\"key\": \"order/7\", \"value\": {\"paid\": 7}}}]}'"
-        "paxosd txn --key order-7 - < transaction.json"
-    ))]
-    Txn(TxnArgs),
-    /// Print the values of the list that have a name, with index and time.
-    ///
-    /// With --output json, each line is one response, with any number of events.
-    #[command(after_help = example!(
-        "paxosd events order/7 --exact"
-        "paxosd events order/ --follow"
-        "paxosd txn '{\"then\": [{\"append\": {\"key\": \"order/7\", \"value\": \"paid\"}}]}'"
-    ))]
-    Events(EventsArgs),
-    /// Grant, list, renew and revoke leases, which let keys expire.
-    #[command(after_help = example!(
-        "paxosd leases grant 30                       # prints an id, such as 4711"
-        "paxosd keys put workers/a up --lease 4711"
-        "paxosd leases list"
-        "paxosd leases revoke 4711                    # deletes workers/a"
-    ))]
-    Leases(LeasesArgs),
-    /// Run a command while holding a lock of the cluster.
-    ///
-    /// At any time, only one command runs under a lock, on all machines together. If the cluster
-    /// does not confirm the lock in time, the command gets SIGTERM, and later SIGKILL. The exit
-    /// code is that of the command.
-    #[command(after_help = example!(
-        "paxosd lock nightly-report -- ./report.sh"
-        "paxosd lock deploy --wait 0 -- ./deploy.sh   # not if another one runs"
-    ))]
-    Lock(LockArgs),
-    /// List the locks and elections, with their holders and waiters.
-    #[command(after_help = example!(
-        "paxosd locks"
-        "paxosd locks team-a/ --output json"
-    ))]
-    Locks(OverviewArgs),
-    /// Show what the nodes did: elections, votes, values.
-    #[command(after_help = example!(
-        "paxosd logs                              # the newest events of all nodes"
-        "paxosd logs --limit 50                   # more of them"
-        "paxosd logs acceptor1 learner1 --follow  # two nodes, as it happens"
-    ))]
-    Logs(LogsArgs),
-    /// Send a GET request to one node and print the response.
-    #[command(after_help = example!(
-        "paxosd get client1 /get-responses"
-        "paxosd get client1 /get-responses --pick /responses  # one per line"
-        "paxosd get acceptor2 '/view-logs?limit=0'            # the state of a node"
-        "paxosd get learner1 '/watch?from=1'                  # values as they come"
-    ))]
-    Get(GetArgs),
-    /// Show all nodes, their state, and the leader.
-    #[command(after_help = example!("paxosd status --output json"))]
-    Status(StatusArgs),
-    /// Say what is wrong with the cluster, and what to do.
-    ///
-    /// The exit code is 0 if all is well, 3 if nothing can be written now, and 1 if something else
-    /// is wrong. It is 4 if the nodes do not accept your token. A note, such as about an upgrade
-    /// that is not complete, is no trouble.
-    #[command(after_help = example!(
-        "paxosd why"
-        "paxosd why --output json"
-    ))]
-    Why(WhyArgs),
-    /// Show which acceptors vote and which learners count, and change that.
-    ///
-    /// The cluster goes on while the members change. You need a token that may administer. Without
-    /// tokens, the proposers must allow such changes, with `api.admin_calls` in the configuration;
-    /// `paxosd dev` does.
-    #[command(after_help = example!(
-        "paxosd members"
-        "paxosd members replace acceptor1             # its disk is new and empty"
-        "paxosd members replace acceptor1 acceptor4   # another node takes its place"
-        "paxosd members add acceptor4 acceptor5       # from three to five, at once"
-        "paxosd members remove acceptor5 learner5     # its machine goes away"
-        "paxosd members remove machine5               # the same, with `machines:`"
-        "paxosd members lead proposer2                # moves the leader"
-    ))]
-    Members(MembersArgs),
-    /// Check whether one node, or all nodes of a host, are healthy: exit code 0 or 1.
-    #[command(after_help = example!(
-        "paxosd health --name acceptor1   # a node of the local cluster"
-        "paxosd health --url http://127.0.0.1:8001"
-        "paxosd health                    # in a container: the node that runs there"
-    ))]
-    Health(HealthArgs),
-    /// Write everything that the cluster has into one file, while it runs.
-    ///
-    /// The backup contains all values with their indices, idempotency keys and the outcomes of
-    /// requests, as they were at one moment. Every write that was answered before is in it.
-    #[command(after_help = example!(
-        "paxosd backup monday.backup          # write it, and check it"
-        "paxosd backup --check monday.backup  # check it again, without a cluster"
-        "paxosd backup - | gpg -e -r ops > monday.gpg"
-    ))]
-    Backup(BackupArgs),
-    /// Back up continuously to S3 or a directory, and go back to any moment.
-    ///
-    /// S3 needs `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`, and `AWS_REGION` or
-    /// `AWS_ENDPOINT_URL`.
-    #[command(after_help = example!(
-        "paxosd archive run s3://backups/paxos --key-file a.key"
-        "paxosd archive extract s3://backups/paxos old --key-file a.key --at 14:05"
-        "paxosd archive extract s3://backups/paxos old --key-file a.key --before 42"
-    ))]
-    Archive(ArchiveArgs),
-    /// Begin a new cluster with a backup, an archive, or a snapshot of etcd.
-    ///
-    /// Run it once, for one learner, before the first start of the nodes. The other learners get
-    /// everything from that one.
-    ///
-    /// The keys of an etcd keep their revisions, versions and leases. Its users and roles are taken
-    /// over if the configuration has `api.users: true`.
-    #[command(after_help = example!(
-        "paxosd restore monday.backup --config new.yaml --name learner1"
-        "paxosd restore monday.backup --skip-to auto"
-        "paxosd restore s3://backups/paxos --key-file archive.key --at 14:05"
-        "paxosd restore etcd.db --config new.yaml --name learner1"
-    ))]
-    Restore(RestoreArgs),
-    /// Begin a new cluster with what is left, after most acceptors were lost for good.
-    ///
-    /// It reads the directories of all learners and acceptors that are left, says what the new
-    /// cluster will have and what may be missing, and asks before it begins. Stop the old nodes
-    /// first. Then continue as after a restore.
-    #[command(after_help = example!(
-        "paxosd recover /var/lib/paxosd/old --config new.yaml --name learner1"
-    ))]
-    Recover(RecoverArgs),
-    /// Check all files of the cluster for damage now, and wait for their repair.
-    ///
-    /// The nodes do this by themselves after a start and once a day, more slowly. The exit code is
-    /// 0 if all files are intact in the end, 1 if damage is left, and 3 if a node does not answer.
-    #[command(after_help = example!(
-        "paxosd scrub            # all acceptors and learners"
-        "paxosd scrub learner2   # one node, or one machine"
-    ))]
-    Scrub(ScrubArgs),
-    /// Load-test a cluster and report throughput and latency.
-    #[command(after_help = example!(
-        "paxosd bench write --clients 64"
-        "paxosd bench mixed --rate 1000 --seconds 60     # 1000 requests a second"
-        "paxosd bench write --values 1000 --clients 8    # 1000 values a request"
-    ))]
-    Bench(BenchArgs),
-    /// Write the files of a cluster with TLS and tokens, for each machine.
-    ///
-    /// It prints the commands that start the machines. It changes nothing outside of its directory.
-    #[command(after_help = example!(
-        "paxosd init 10.0.0.1 10.0.0.2 10.0.0.3"
-        "paxosd init 10.0.0.4 10.0.0.5 --add       # grow to five machines"
-        "paxosd init 10.0.0.6 --replace machine2   # machine2 is lost"
-        "paxosd init --restore                     # all machines are lost"
-    ))]
-    Init(InitArgs),
-    /// Check a configuration file and print every mistake with its line.
-    #[command(after_help = example!("paxosd check config/cluster.yaml"))]
-    Check(CheckArgs),
-    /// Show what running nodes would do with an edited configuration.
-    #[command(after_help = example!("paxosd diff /etc/paxosd/cluster.yaml cluster.yaml"))]
-    Diff(DiffArgs),
-    /// Write the Kubernetes manifests for a configuration.
-    #[command(after_help = example!("paxosd manifests    # from config/cluster.yaml, into k8s/"))]
-    Manifests(ManifestsArgs),
-    /// Add, list and revoke the callers of a running cluster.
-    ///
-    /// It needs `api.users: true`, which `paxosd init` writes, and the permission to administer.
-    #[command(after_help = example!(
-        "paxosd users add orders --may read,write   # prints its token"
-        "paxosd users list"
-        "paxosd users revoke orders"
-    ))]
-    Users(UsersArgs),
-    /// Make a token for a caller, or a key for the nodes, and print it.
-    ///
-    /// Other commands show the token in `PAXOSD_TOKEN`, or in the file `PAXOSD_TOKEN_FILE`.
-    #[command(after_help = example!(
-        "paxosd token orders --may read,write --file tokens.yaml"
-        "paxosd token team-a --may read,write --prefix a/ --file tokens.yaml"
-        "paxosd token > node.key    # a key that all nodes have"
-    ))]
-    Token(TokenArgs),
-    /// Make certificates for the nodes or for callers, and a CA that vouches for them.
-    ///
-    /// If the directory has a CA, it is used again. So this also renews the certificates. Other
-    /// commands show the certificate in `PAXOSD_CERT_FILE`, with the key in `PAXOSD_KEY_FILE`.
-    #[command(after_help = example!(
-        "paxosd certs paxosd-cluster            # renew those that init has made"
-        "paxosd certs paxosd-cluster --new-ca   # replace their CA, step by step"
-        "paxosd certs tls --config config/cluster.yaml"
-        "paxosd certs callers --caller orders"
-    ))]
-    Certs(CertsArgs),
-    /// Run one node of a cluster, or all nodes of a machine, until SIGTERM or SIGINT.
-    #[command(after_help = example!(
-        "paxosd run --config config/cluster.yaml --name acceptor1"
-        "paxosd run --config /etc/paxosd/cluster.yaml --host machine1"
-    ))]
-    Run(RunArgs),
-    /// Run one machine with the flags and variables of etcd.
-    ///
-    /// The binary does the same if its name is `etcd`. Each flag is translated, ignored with a
-    /// warning, or refused; docs/operate/etcd-flags.md has the table.
-    #[command(after_help = example!(
-        "paxosd etcd                  # one process, on port 2379"
-        "paxosd etcd --config-file /etc/etcd/etcd.yaml"
-        "paxosd etcd --print-config   # the same as a file for `paxosd run`"
-    ))]
-    Etcd(EtcdArgs),
-    /// Print the completions of a shell, for it to load.
-    #[command(after_help = example!(
-        "paxosd completions bash > ~/.local/share/bash-completion/completions/paxosd"
-    ))]
-    Completions(CompletionsArgs),
-    /// Write the manual pages into a directory, for a package to install.
-    #[command(hide = true, after_help = example!("paxosd man target/man"))]
-    Man(ManArgs),
-    /// Run a command that is killed when the process PID ends. `paxosd lock` uses it.
-    #[command(hide = true, after_help = example!("paxosd under 4711 -- ./report.sh"))]
-    Under(LockChildArgs),
-    /// Wait, and do nothing else. Kubernetes runs it before it stops a pod.
-    #[command(hide = true, after_help = example!("paxosd sleep 3"))]
-    Sleep {
-        /// How long.
-        #[arg(value_parser = InUnit(Unit::Seconds, clap::value_parser!(u64).range(..=3_600)))]
-        seconds: u64,
-    },
-}
-
 #[cfg(test)]
 mod tests {
     use std::path::PathBuf;
 
+    use clap::Command;
+
     use super::*;
 
-    fn parse(args: &[&str]) -> Result<Verb, clap::Error> {
+    fn parse(args: &[&str]) -> Result<CliSubcommand, clap::Error> {
         Cli::parse_line(["paxosd"].iter().chain(args)).map(|cli| cli.verb)
     }
 
@@ -452,10 +120,10 @@ mod tests {
     #[test]
     fn options_stand_before_and_after_a_value() {
         for args in [["send", "--key", "k", "x"], ["send", "x", "--key", "k"]] {
-            let Verb::Send(send) = parse(&args).unwrap() else { panic!("not send") };
+            let CliSubcommand::Send(send) = parse(&args).unwrap() else { panic!("not send") };
             assert_eq!((send.value.as_str(), send.key.as_deref()), ("x", Some("k")));
         }
-        let Verb::Send(send) = parse(&["send", "-5", "--json"]).unwrap() else {
+        let CliSubcommand::Send(send) = parse(&["send", "-5", "--json"]).unwrap() else {
             panic!("not send")
         };
         assert_eq!((send.value.as_str(), send.json), ("-5", true));
@@ -464,10 +132,12 @@ mod tests {
     #[test]
     fn a_value_arrives_as_it_was_typed() {
         for value in ["-", "", "two words", "\"it's\" $(ok)", "größer ✓", "{\"a\":1}"] {
-            let Verb::Send(send) = parse(&["send", value]).unwrap() else { panic!("not send") };
+            let CliSubcommand::Send(send) = parse(&["send", value]).unwrap() else {
+                panic!("not send")
+            };
             assert_eq!((send.value.as_str(), send.json), (value, false));
         }
-        let Verb::Send(send) = parse(&["send", "--json", "--", "-5"]).unwrap() else {
+        let CliSubcommand::Send(send) = parse(&["send", "--json", "--", "-5"]).unwrap() else {
             panic!("not send")
         };
         assert_eq!((send.value.as_str(), send.json), ("-5", true));
@@ -476,7 +146,7 @@ mod tests {
     #[test]
     fn urls_may_be_given_again_but_not_beside_a_file() {
         let args = ["read", "--url", "http://a:1", "--url", "b:2", "--from", "3", "--stale"];
-        let Verb::Read(read) = parse(&args).unwrap() else { panic!("not read") };
+        let CliSubcommand::Read(read) = parse(&args).unwrap() else { panic!("not read") };
         let urls: Vec<String> = read.gateways.urls.iter().map(ToString::to_string).collect();
         assert_eq!(urls, ["http://a:1", "http://b:2"]);
         assert_eq!((read.from, read.limit, read.stale), (Some(3), None, true));
@@ -490,11 +160,13 @@ mod tests {
     fn dev_takes_its_directory_before_and_after_an_order() {
         for args in [&["dev", "--data", "d", "kill", "a"][..], &["dev", "kill", "a", "--data", "d"]]
         {
-            let Verb::Dev(dev) = parse(args).unwrap() else { panic!("not dev") };
+            let CliSubcommand::Dev(dev) = parse(args).unwrap() else { panic!("not dev") };
             assert_eq!(dev.data, PathBuf::from("d"));
             assert!(matches!(dev.order, Some(Order::Kill { name }) if name == "a"));
         }
-        let Verb::Dev(dev) = parse(&["dev", "--nodes", "a,b"]).unwrap() else { panic!("not dev") };
+        let CliSubcommand::Dev(dev) = parse(&["dev", "--nodes", "a,b"]).unwrap() else {
+            panic!("not dev")
+        };
         assert_eq!(dev.nodes, ["a", "b"]);
     }
 

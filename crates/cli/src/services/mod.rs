@@ -2,7 +2,8 @@
 //!
 //! Running a machine:
 //! - `daemon`: runs the nodes of this process, for `run` and `etcd`.
-//! - `start`: decides whether a machine forms, joins or resumes a cluster. `join`: asks the cluster.
+//! - `start`: decides whether a machine forms, joins or resumes a cluster.
+//! - `join`: asks a running cluster to admit this machine.
 //! - `etcd`: translates the flags of etcd into a configuration, and starts a machine with it.
 //!
 //! Inspecting and changing a cluster:

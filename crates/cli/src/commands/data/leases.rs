@@ -6,16 +6,19 @@ use paxosd_client::{LeaseStatus, Notice};
 use paxosd_config::Env;
 use serde_json::json;
 
-use crate::args::{Format, GatewayArgs, LeaseArgs, LeasesArgs, LeasesCommand, OverviewArgs};
+use crate::args::{
+    AnyLeasesCommand, Format, GatewayArgs, LeaseArgs, LeasesCommand, LeasesOptions, OverviewArgs,
+};
 use crate::connect::client::hints::{TIMEOUT, of_read};
 use crate::connect::{connect, overview};
 use crate::output::changes::{confirmation, doubting};
 use crate::output::exit::Failure;
 use crate::output::{self, Cell, NOTHING, Table, shown};
 
-/// Does what `args` say.
-pub(crate) async fn leases(args: LeasesArgs, env: &Env) -> Result<(), Failure> {
-    match args.order {
+/// Runs a subcommand of `paxosd leases`.
+pub(crate) async fn leases(options: LeasesOptions, env: &Env) -> Result<(), Failure> {
+    let AnyLeasesCommand::Released(command) = options.command;
+    match command {
         LeasesCommand::Grant { ttl, gateways } => {
             let granted = connect(&gateways, env).await?.grant(Duration::from_secs(ttl)).await;
             let doubt =

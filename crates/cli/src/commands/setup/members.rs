@@ -13,7 +13,7 @@ use paxosd_survey::{Kind, MachineStage, PendingEdit, TableMachine, id_in};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::args::{Format, MembersArgs, MembersCommand};
+use crate::args::{Format, MembersCommand, MembersOptions};
 use crate::connect::client::client_of;
 use crate::connect::nodes::{Node, Nodes};
 use crate::endpoint::Endpoint;
@@ -67,7 +67,8 @@ struct Change {
 type Known<'n> = [(&'n str, u64, Role)];
 
 /// Prints who votes. If there is an order, carries it out first.
-pub(crate) async fn members(args: MembersArgs, is_forced: bool, env: &Env) -> Result<(), Failure> {
+pub(crate) async fn members(options: MembersOptions, env: &Env) -> Result<(), Failure> {
+    let MembersOptions { released: args, force: is_forced } = options;
     let nodes = Nodes::find(&args.at.urls, args.config.as_deref(), env).await?;
     let proposers: Vec<Endpoint> =
         nodes.with_role(Role::Proposer).map(|it| it.api.clone()).collect();

@@ -13,16 +13,17 @@ use std::time::Duration;
 use paxosd_client::Keys;
 use paxosd_config::Env;
 
-use crate::args::{Format, KeysArgs, KeysCommand};
+use crate::args::{AnyKeysCommand, Format, KeysCommand, KeysOptions};
 use crate::connect::client::hints::of_read;
 use crate::connect::connect;
 use crate::input::standard_input;
 use crate::output::exit::Failure;
 use crate::output::{self, shown};
 
-/// Does what `args` say.
-pub(crate) async fn keys(args: KeysArgs, env: &Env) -> Result<(), Failure> {
-    match args.order {
+/// Runs a subcommand of `paxosd keys`.
+pub(crate) async fn keys(options: KeysOptions, env: &Env) -> Result<(), Failure> {
+    let AnyKeysCommand::Released(command) = options.command;
+    match command {
         KeysCommand::Put { key, value, if_absent, if_revision, lease, ttl, gateways } => {
             let value = if value == "-" { standard_input()? } else { value.into_bytes().into() };
             let client = connect(&gateways, env).await?;

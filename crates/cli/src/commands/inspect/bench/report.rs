@@ -252,11 +252,11 @@ mod tests {
 
     use super::super::tally::Tally;
     use super::*;
-    use crate::args::{Cli, Verb};
+    use crate::args::{Cli, CliSubcommand};
 
     fn args(options: &[&str]) -> BenchArgs {
         let cli = Cli::parse_line(["paxosd", "bench"].iter().chain(options)).unwrap();
-        let Verb::Bench(args) = cli.verb else { panic!("not bench") };
+        let CliSubcommand::Bench(args) = cli.verb else { panic!("not bench") };
         args
     }
 

@@ -22,8 +22,7 @@ use paxosd_config::{Config, Env, MachineConfig};
 use paxosd_http::Right;
 use paxosd_http::access::Tokens;
 
-pub(crate) use self::restore::prepare;
-use crate::args::InitArgs;
+use crate::args::{InitArgs, InitOptions};
 use crate::output::exit::{Exit, Failure};
 use crate::output::{self, for_shell};
 use crate::services::certs::{self, CA_FILE};
@@ -46,7 +45,16 @@ const JOINS: &str = "While this file lies beside the configuration, this machine
                      cluster.\nIt forms no empty one. A backup can be restored on it.\n";
 
 /// Writes the files, and prints the next commands.
-pub(crate) fn init(args: &InitArgs) -> Result<(), Failure> {
+pub(crate) fn init(options: &InitOptions) -> Result<(), Failure> {
+    if options.restore {
+        restore::prepare(&options.released, options.drill)
+    } else {
+        create_or_extend(&options.released)
+    }
+}
+
+/// Writes the files of a new cluster, or of the machines that `--add` or `--replace` adds.
+fn create_or_extend(args: &InitArgs) -> Result<(), Failure> {
     let admin = args.dir.join("admin");
     let file = admin.join(CONFIG).display().to_string();
     let is_new = !args.add && args.replace.is_none();

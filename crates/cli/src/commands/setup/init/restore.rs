@@ -19,7 +19,7 @@ use crate::services::{certs, token};
 const BEFORE: &str = "before.yaml";
 
 /// Writes the files, and prints the next commands.
-pub(crate) fn prepare(args: &InitArgs, is_drill: bool) -> Result<(), Failure> {
+pub(super) fn prepare(args: &InitArgs, is_drill: bool) -> Result<(), Failure> {
     if args.hosts.iter().any(|it| it.contains('=')) {
         return output::line(&new_flags(&args.hosts.join(","), is_drill)?);
     }
