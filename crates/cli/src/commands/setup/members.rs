@@ -11,7 +11,7 @@ use paxosd_core::types::machines::MemberId;
 use paxosd_survey::cluster::Machine;
 use paxosd_survey::{Kind, MachineStage, PendingEdit, TableMachine, id_in};
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::args::{Format, MembersCommand, MembersOptions};
 use crate::connect::client::client_of;
@@ -66,86 +66,145 @@ struct Change {
 /// The name, id and role of each node that this command knows itself.
 type Known<'n> = [(&'n str, u64, Role)];
 
-/// Prints who votes. If there is an order, carries it out first.
-pub(crate) async fn members(options: MembersOptions, env: &Env) -> Result<(), Failure> {
-    let MembersOptions { released: args, force: is_forced } = options;
-    let nodes = Nodes::find(&args.at.urls, args.config.as_deref(), env).await?;
-    let proposers: Vec<Endpoint> =
-        nodes.with_role(Role::Proposer).map(|it| it.api.clone()).collect();
-    let (client, machines) = (&nodes.client, nodes.machines());
-    let get = Call::get(PATH).untimed();
-    let mut reply = client_of(client, &proposers, ANSWER_MAX)?.ask(&get).await?;
-    let seen = read(&reply)?;
-    let mut leader =
-        nodes.with_role(Role::Proposer).filter(|it| Some(&it.name) == seen.leader.as_ref());
-    if matches!(args.order, None | Some(MembersCommand::Apply))
-        && seen.unused_acceptors.is_none()
-        && let Some(leader) = leader.next()
-        && let Ok(better) = client_of(client, [&leader.api], ANSWER_MAX)?.ask(&get).await
-    {
-        reply = better;
-    }
-    if let Some(order) = args.order.as_ref().filter(|_| !is_forced) {
-        check_last_copies(order, &seen, &nodes, env).await?;
-    }
-    if let Some(MembersCommand::Remove { names }) = &args.order
-        && let Some(ids) = seen.member_ids(names)
-    {
-        let staying = remove(&nodes, ids, Duration::from_millis(args.timeout_ms)).await?;
-        reply = client_of(client, &staying, ANSWER_MAX)?.ask(&get).await?;
-    } else if let Some(order) = &args.order {
-        let (path, body) = if let MembersCommand::Apply = order {
-            if args.config.is_some() && args.at.urls.is_empty() {
-                check_same_file(&read(&reply)?, &nodes)?;
+/// What one run of `paxosd members` does.
+enum Action<'a> {
+    /// Changes nothing.
+    Show,
+    /// Confirms the edit of the leader's configuration file.
+    ApplyFile,
+    /// Makes the proposer or the machine `to` the leader.
+    MoveLeader { to: &'a str },
+    /// Removes the machines `names` from the cluster's table of machines, where they have `ids`.
+    RemoveMachines { names: &'a [String], ids: Vec<MemberId> },
+    /// Adds, removes or replaces acceptors and learners in one request. `leaving` names the nodes
+    /// or machines that `command` takes out of the cluster.
+    ChangeNodes { command: &'a MembersCommand, leaving: &'a [String] },
+}
+
+impl<'a> Action<'a> {
+    /// Returns the action for `command`. The `current` members decide how `remove` works: through
+    /// the table of machines if that table has every name, and otherwise node by node.
+    fn resolve(command: Option<&'a MembersCommand>, current: &MembersAnswer) -> Self {
+        let Some(command) = command else { return Self::Show };
+        match command {
+            MembersCommand::Apply => Self::ApplyFile,
+            MembersCommand::Lead { name } => Self::MoveLeader { to: name },
+            MembersCommand::Remove { names } => match current.member_ids(names) {
+                Some(ids) => Self::RemoveMachines { names, ids },
+                None => Self::ChangeNodes { command, leaving: names },
+            },
+            MembersCommand::Replace { old, new: Some(_) } => {
+                Self::ChangeNodes { command, leaving: std::slice::from_ref(old) }
             }
-            ("/members/apply", json!({}))
-        } else if let MembersCommand::Lead { name } = order {
-            ("/members/leader", json!({ "leader": name }))
-        } else {
-            let orders = by_node(order, &machines)?;
-            let change = change(&orders, &seen, &nodes, env).await?;
-            if let MembersCommand::Replace { new: Some(new), .. } = order
-                && change.acceptors.len() < seen.acceptors.len()
-            {
-                output::complain(&format!(
-                    "warning: {new} votes already, so the cluster gets one acceptor fewer"
-                ));
+            MembersCommand::Replace { new: None, .. } | MembersCommand::Add { .. } => {
+                Self::ChangeNodes { command, leaving: &[] }
             }
-            (PATH, json!(change))
-        };
-        let post = Call::post(Effect::Write, path, &body)?.for_leader();
-        let timeout = Duration::from_millis(args.timeout_ms);
-        reply = client_of(client, &proposers, timeout)?.ask(&post).await?;
-    }
-    match args.output {
-        Format::Json => output::raw(Ok(&reply.body)),
-        Format::Text if matches!(args.order, Some(MembersCommand::Lead { .. })) => {
-            let leader = read(&reply)?.leader.unwrap_or_default();
-            let machine = machines.iter().find(|machine| machine.nodes.contains(&leader));
-            output::line(&format!("leader: {}", machine.map_or(&leader, |it| &it.name)))
-        }
-        Format::Text => {
-            let seen = read(&reply)?;
-            output::line(&(seen.machines(&machines) + &seen.text()))
         }
     }
 }
 
-/// The others fill their holes from a learner before it leaves, but only if it runs.
+/// Makes the change that `options` request, if any, and prints the members or the new leader.
+pub(crate) async fn members(options: MembersOptions, env: &Env) -> Result<(), Failure> {
+    let MembersOptions { released: args, force } = options;
+    let nodes = Nodes::find(&args.at.urls, args.config.as_deref(), env).await?;
+    let proposers: Vec<Endpoint> =
+        nodes.with_role(Role::Proposer).map(|it| it.api.clone()).collect();
+    let machines = nodes.machines();
+    let timeout = Duration::from_millis(args.timeout_ms);
+    let first_response = get_members(&nodes, &proposers).await?;
+    let current = read(&first_response)?;
+    let post_to_leader = async |path: &str, body: Value| {
+        let post = Call::post(Effect::Write, path, &body)?.for_leader();
+        Ok::<_, Failure>(client_of(&nodes.client, &proposers, timeout)?.ask(&post).await?)
+    };
+    let response = match Action::resolve(args.order.as_ref(), &current) {
+        Action::Show => get_from_leader(&nodes, &current).await?.unwrap_or(first_response),
+        Action::ApplyFile => {
+            let response = get_from_leader(&nodes, &current).await?.unwrap_or(first_response);
+            if args.config.is_some() && args.at.urls.is_empty() {
+                check_same_file(&read(&response)?, &nodes)?;
+            }
+            post_to_leader("/members/apply", json!({})).await?
+        }
+        Action::MoveLeader { to } => {
+            let response = post_to_leader("/members/leader", json!({ "leader": to })).await?;
+            return print_response(&response, args.output, |members| {
+                members.leader_line(&machines)
+            });
+        }
+        Action::RemoveMachines { names, ids } => {
+            if !force {
+                check_last_copies(names, &current, &nodes, env).await?;
+            }
+            let staying = remove(&nodes, ids, timeout).await?;
+            get_members(&nodes, &staying).await?
+        }
+        Action::ChangeNodes { command, leaving } => {
+            if !force {
+                check_last_copies(leaving, &current, &nodes, env).await?;
+            }
+            let next = change(&by_node(command, &machines)?, &current, &nodes, env).await?;
+            warn_if_replacement_votes(command, &current, &next);
+            post_to_leader(PATH, json!(next)).await?
+        }
+    };
+    print_response(&response, args.output, |members| members.machines(&machines) + &members.text())
+}
+
+/// Requests the current members from the first of `proposers` that responds.
+async fn get_members(nodes: &Nodes, proposers: &[Endpoint]) -> Result<Answer, Failure> {
+    Ok(client_of(&nodes.client, proposers, ANSWER_MAX)?.ask(&Call::get(PATH).untimed()).await?)
+}
+
+/// Requests the members again from the leader, if `current` lacks what only the leader knows.
+/// Returns `None` if `current` is complete, or if the leader is unknown or does not respond.
+async fn get_from_leader(
+    nodes: &Nodes,
+    current: &MembersAnswer,
+) -> Result<Option<Answer>, Failure> {
+    if current.unused_acceptors.is_some() {
+        return Ok(None);
+    }
+    let is_leader = |node: &&Node| Some(&node.name) == current.leader.as_ref();
+    let Some(leader) = nodes.with_role(Role::Proposer).find(is_leader) else { return Ok(None) };
+    let client = client_of(&nodes.client, [&leader.api], ANSWER_MAX)?;
+    Ok(client.ask(&Call::get(PATH).untimed()).await.ok())
+}
+
+/// Prints `response` unchanged for JSON output, and otherwise as `describe` formats it.
+fn print_response(
+    response: &Answer,
+    format: Format,
+    describe: impl FnOnce(&MembersAnswer) -> String,
+) -> Result<(), Failure> {
+    match format {
+        Format::Json => output::raw(Ok(&response.body)),
+        Format::Text => output::line(&describe(&read(response)?)),
+    }
+}
+
+/// Warns if `command` replaces an acceptor with another that is already a member.
+fn warn_if_replacement_votes(command: &MembersCommand, current: &MembersAnswer, next: &Change) {
+    if let MembersCommand::Replace { new: Some(new), .. } = command
+        && next.acceptors.len() < current.acceptors.len()
+    {
+        output::complain(&format!(
+            "warning: {new} votes already, so the cluster gets one acceptor fewer"
+        ));
+    }
+}
+
+/// Fails if values are lost and `names` includes a learner that is down, because that learner may
+/// have their last copy. Other learners can repair from a leaving learner only while it runs.
 async fn check_last_copies(
-    order: &MembersCommand,
+    names: &[String],
     seen: &MembersAnswer,
     nodes: &Nodes,
     env: &Env,
 ) -> Result<(), Failure> {
-    let names = match order {
-        MembersCommand::Remove { names } => &names[..],
-        MembersCommand::Replace { old, new: Some(_) } => std::slice::from_ref(old),
-        MembersCommand::Replace { .. }
-        | MembersCommand::Add { .. }
-        | MembersCommand::Apply
-        | MembersCommand::Lead { .. } => return Ok(()),
-    };
+    if names.is_empty() {
+        return Ok(());
+    }
     let cluster = state_of(nodes, env).await?;
     let Some(lost) = cluster.findings.iter().find(|it| it.kind == Kind::ValuesLost.word()) else {
         return Ok(());
@@ -274,6 +333,13 @@ impl MembersAnswer {
             u64::from_str_radix(&machine.id, 16).ok().map(MemberId)
         };
         names.iter().map(id).collect()
+    }
+
+    /// Returns a line that names the leader's machine, or the leader itself if no machine has it.
+    fn leader_line(&self, machines: &[Machine]) -> String {
+        let leader = self.leader.as_deref().unwrap_or_default();
+        let machine = machines.iter().find(|it| it.nodes.iter().any(|node| node == leader));
+        format!("leader: {}", machine.map_or(leader, |it| &it.name))
     }
 
     /// A line with the machines whose acceptor votes and whose learner counts, if there are any.
