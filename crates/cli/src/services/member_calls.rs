@@ -68,6 +68,11 @@ pub(crate) async fn call(
     }
 }
 
+/// Returns the first of `proposers` that reaches a leader.
+///
+/// The client library's failover is not used here. The call goes to a single proposer and is never
+/// resent, so that `call` can tell whether the change may have been applied. Only this probe moves
+/// on to the next proposer.
 async fn connected<'e>(
     client: &HttpClient,
     proposers: &'e [Endpoint],

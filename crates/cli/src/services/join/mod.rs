@@ -148,6 +148,11 @@ impl Joining<'_> {
         })
     }
 
+    /// Sends `request` to the other peers, one more after each `PAUSE`, and returns the verdict
+    /// with the highest weight.
+    ///
+    /// Unlike a client's failover, this round does not end at the first response: a peer that lags
+    /// may refuse a machine that another peer already admits.
     async fn ask_all(&self, request: &JoinRequest) -> Result<Verdict, Failure> {
         let tls = &self.access()?.tls();
         let others = self.peers.iter().filter(|it| !it.is(&request.address));
