@@ -2,6 +2,7 @@
 //! checks.
 
 mod build;
+mod cli;
 
 use std::collections::BTreeSet;
 use std::fs;
