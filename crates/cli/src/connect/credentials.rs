@@ -104,7 +104,6 @@ mod tests {
     use hyper::header::{AUTHORIZATION, HeaderMap};
 
     use super::*;
-    use crate::connect::config::shipped_dev;
 
     #[test]
     fn a_token_comes_from_the_environment_or_from_a_file() {
@@ -113,7 +112,8 @@ mod tests {
         fs::write(&file, "in-the-file\n").unwrap();
         let file = file.display().to_string();
         let (key, key_file) = ("k".repeat(32), dir.path().join("node.key"));
-        let mut config = shipped_dev().unwrap();
+        let shipped = testkit::documents::path("config/cluster.yaml");
+        let mut config = Config::load(&shipped, &Env::new()).unwrap();
         config.api.node_key_file = key_file.display().to_string();
         let shown = |pairs: &[(&str, &str)]| {
             let pairs = pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
