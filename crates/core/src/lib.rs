@@ -1,15 +1,16 @@
-//! The pure core of paxosd: every decision, without a clock, sockets or files. The daemon and the
-//! simulator both run it.
+//! The pure core of paxosd. It makes every decision of the protocol, but uses no clock, socket or
+//! file: the caller passes in the time and the inputs, and carries out the returned effects. So the
+//! daemon and the simulator run the same code, and a simulation replays exactly from its seed.
 //!
-//! The modules, the lowest layer first. Each uses only modules that come earlier in this list:
+//! The modules are listed from the lowest layer up. Each uses only modules that precede it:
 //!
 //! - [`types`]: ballots, slots, values, ids and epochs.
 //! - [`kv`]: the key-value store, with its history, transactions and leases.
-//! - [`watch`]: how changes of keys get to their watchers.
-//! - [`reads`]: how a client node finds a learner that answers a read.
+//! - [`watch`]: delivers changes of keys to their watchers.
+//! - [`reads`]: chooses the learner that serves a read for a client node.
 //! - [`paxos`]: the protocol: proposers, acceptors, learners, gateways and the journal.
-//! - [`backup`]: backups and archives, and how a new cluster begins with one.
-//! - [`gossip`]: which nodes exist and who seems to lead. Safety never depends on it.
+//! - [`backup`]: backups and archives, and how a new cluster starts from them.
+//! - [`gossip`]: which nodes exist, and which one seems to lead. Safety never depends on gossip.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 pub mod backup;

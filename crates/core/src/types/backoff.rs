@@ -1,32 +1,33 @@
-//! A wait that doubles after each failure.
+//! Exponential backoff: a wait that doubles after each failure.
 
 use std::time::Duration;
 
-/// Counts the failures. The default has seen none.
+/// Counts failures, up to `DOUBLINGS_MAX`, and derives the wait from that count. The default value
+/// stands for no failures.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Backoff<const DOUBLINGS_MAX: u8>(u8);
 
 impl<const DOUBLINGS_MAX: u8> Backoff<DOUBLINGS_MAX> {
-    /// The backoff after so many `failures`.
+    /// Returns the backoff after this number of `failures`.
     #[must_use]
     pub fn after(failures: usize) -> Self {
         Self(u8::try_from(failures).unwrap_or(u8::MAX).min(DOUBLINGS_MAX))
     }
 
-    /// The present wait, if the one before any failure is `first`.
+    /// Returns the current wait, given that the wait before any failure is `first`.
     #[must_use]
     pub const fn wait(self, first: Duration) -> Duration {
         first.saturating_mul(1 << self.0)
     }
 
-    /// Doubles the wait, unless it is the longest.
+    /// Doubles the wait, unless it has reached its maximum.
     pub const fn grow(&mut self) {
         if !self.is_longest() {
             self.0 += 1;
         }
     }
 
-    /// Whether the wait grows no more.
+    /// Whether the wait has reached its maximum.
     #[must_use]
     pub const fn is_longest(self) -> bool {
         self.0 == DOUBLINGS_MAX

@@ -21,8 +21,8 @@ pub struct Ballot {
     pub round: u64,
     /// The proposer that uses this ballot. Two proposers never share one.
     pub proposer: ProposerId,
-    /// The start of that proposer at which it drew this ballot. So a proposer never uses a ballot
-    /// of an earlier start.
+    /// Distinguishes the runs of one proposer, so that a restarted proposer never reuses a ballot
+    /// from before the restart.
     pub incarnation: Incarnation,
 }
 

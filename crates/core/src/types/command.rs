@@ -1,5 +1,8 @@
-//! Commands: what a caller wants done, such as writing values. Each has an id that never changes.
-//! Also batches of commands.
+//! Commands, which are the operations that the log orders, and the batches that hold them.
+//!
+//! Messages can be lost, so a gateway may send a command several times. Each command has an id that
+//! is the same in every retry, by which learners recognise a repetition and apply the command only
+//! once.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -19,7 +22,8 @@ use super::{Epoch, FileRecord, FormatVersion, Index, NodeId};
 pub struct SessionId(pub Uuid);
 
 impl Ord for SessionId {
-    /// The order of the bytes. Comparing them as one number is faster.
+    /// Orders ids by their bytes. Comparing the bytes as one number is faster than the derived
+    /// order.
     fn cmp(&self, other: &Self) -> Ordering {
         self.0.as_u128().cmp(&other.0.as_u128())
     }
@@ -31,7 +35,7 @@ impl PartialOrd for SessionId {
     }
 }
 
-/// The bits that count the sessions since the gateway started.
+/// The bits of a session id that count the sessions since the gateway started.
 const OPENING_BITS: u128 = 0xffff_ffff;
 
 impl SessionId {
@@ -41,8 +45,8 @@ impl SessionId {
         Self(uuid::Builder::from_random_bytes(bytes).into_uuid()).life()
     }
 
-    /// The session of a value that a person proposes by hand. No gateway owns it. Different digests
-    /// give different sessions.
+    /// Returns the session for a value that a person proposes by hand through `POST /accept`. No
+    /// gateway owns such a session. Different digests give different sessions.
     #[must_use]
     pub fn by_hand(digest: u128) -> Self {
         Self(uuid::Builder::from_custom_bytes(digest.to_be_bytes()).into_uuid()).life()
@@ -54,14 +58,14 @@ impl SessionId {
         self.0.get_version() == Some(uuid::Version::Custom)
     }
 
-    /// The first session since the gateway started. Callers always see this one, even after the
-    /// gateway has replaced it.
+    /// Returns the first session that this session's gateway opened after its start. Callers always
+    /// see that first session in request ids, even after the gateway has replaced it.
     #[must_use]
     pub fn life(self) -> Self {
         Self(Uuid::from_u128(self.0.as_u128() & !OPENING_BITS))
     }
 
-    /// The session that replaces this one.
+    /// Returns the session that the gateway opens to replace this session.
     ///
     /// # Panics
     /// After 2^32 sessions since the gateway started.
@@ -71,7 +75,8 @@ impl SessionId {
         Self(Uuid::from_u128(self.0.as_u128() + 1))
     }
 
-    /// An id that no command has. With it, a proposer names the gateway that it speaks to.
+    /// Returns an id that no real command has. A proposer puts it into `Abandoned` to address the
+    /// gateway of this session itself, and not one of the gateway's commands.
     pub(crate) fn probe(self) -> CommandId {
         CommandId { session: self.life(), sequence: Sequence(u64::MAX) }
     }
@@ -91,9 +96,9 @@ pub struct Sequence(pub u64);
 /// The id of a command, the same in every retry. Callers see [`CommandId::request_id`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CommandId {
-    /// The session that sent it.
+    /// The session that sent the command.
     pub session: SessionId,
-    /// Its number within the session.
+    /// The command's number within the session.
     pub sequence: Sequence,
 }
 
@@ -167,7 +172,7 @@ pub enum Operation {
     },
     /// Puts a format version in force. The leader proposes it when all nodes can read that version.
     RaiseFormat {
-        /// The version.
+        /// The version to put in force.
         version: FormatVersion,
     },
     /// Ends the epoch, and begins the next one. See [`Batch::seal`].
@@ -175,45 +180,52 @@ pub enum Operation {
         /// The next epoch.
         epoch: Epoch,
     },
-    /// Leaves out all free indices before `to`. Only `paxosd restore` writes this.
+    /// Skips all unused indices of the list before `to`. Only `paxosd restore` writes this.
     Skip {
         /// The index of the next value.
         to: Index,
     },
-    /// Reads or changes the keys. They have revisions of their own, and take no index.
+    /// Reads or changes the key-value store. The store has its own revisions, and uses no index of
+    /// the list.
     Keys {
         /// The encoded request.
         request: Bytes,
     },
-    /// Records a configuration file that changes no member. A seal records the others.
+    /// Records a configuration file that changes no member. A file that does change members is
+    /// recorded by the seal.
     RecordFile {
-        /// It counts only if it is the next one of the log.
+        /// Learners ignore the record unless its number follows that of the log's last record.
         record: FileRecord,
     },
-    /// A write or a request to the keys that counts only while its caller's pass is valid.
+    /// A write or a key-value request that is applied only if its caller's pass is still valid.
     WithPass {
-        /// By what the gateway has admitted the caller.
+        /// The pass under which the gateway authorized the caller.
         pass: Pass,
         /// [`Operation::Write`] or [`Operation::Keys`].
         operation: Box<Operation>,
     },
 }
 
-/// By what a node has admitted a caller. An anonymous caller has no pass.
+/// Identifies the permissions under which a node authorized a caller. An anonymous caller has no
+/// pass.
+///
+/// A node checks permissions against a copy of the user table, which may be stale. So each request
+/// carries the pass, and learners refuse a pass that has been revoked (ADR 0052).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 #[doc(alias = "auth context")]
 pub enum Pass {
-    /// By the token file, or as a node. The table of users does not matter.
+    /// The caller is in the token file, or is a node. This pass is valid whatever the user table
+    /// says.
     File,
-    /// As the user that has this number in the table. It is never 0.
+    /// The caller is the user that has this pass number in the user table. The number is never 0.
     User(u64),
 }
 
 /// An operation with its id and its sender.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Command {
-    /// Its id, the same in every retry.
+    /// The command's id, which is the same in every retry.
     pub id: CommandId,
     /// The lowest sequence of this session that still has no known outcome. Learners may forget the
     /// outcomes below it.
@@ -225,7 +237,7 @@ pub struct Command {
 }
 
 impl Operation {
-    /// The operation of a caller that has `pass`.
+    /// Wraps the operation in [`Operation::WithPass`], unless `pass` is `None`.
     #[must_use]
     pub fn with_pass(self, pass: Option<Pass>) -> Self {
         match pass {
@@ -234,7 +246,7 @@ impl Operation {
         }
     }
 
-    /// The pass, and the operation itself.
+    /// Undoes [`Operation::with_pass`]: returns the pass, if there is one, and the inner operation.
     #[must_use]
     pub fn split(self) -> (Option<Pass>, Self) {
         if let Self::WithPass { pass, operation } = self {
@@ -244,7 +256,8 @@ impl Operation {
         }
     }
 
-    /// The values of a write, or the encoded request to the keys.
+    /// Returns the values of a write, or the encoded key-value request. Other operations have no
+    /// payload.
     pub(crate) fn payload(&self) -> &[Bytes] {
         match self {
             Self::Write { values, .. } => values,
@@ -325,7 +338,7 @@ impl Batch {
         self.0.len()
     }
 
-    /// The same as [`Batch::is_noop`].
+    /// Whether the batch contains no command, like [`Batch::is_noop`].
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.is_noop()

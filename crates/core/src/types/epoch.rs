@@ -1,4 +1,7 @@
-//! Epochs: who votes, and since when.
+//! Epochs: which acceptors vote, and from which slot on.
+//!
+//! Quorums intersect only if all nodes agree on the set of acceptors. So that set is fixed for an
+//! epoch, and nodes do not act on Paxos messages of another epoch.
 //!
 //! The first epoch begins when the cluster is formed. Later, a leader can replace the members: it
 //! ends the epoch with a *seal*, a command that contains the next epoch.
@@ -27,10 +30,11 @@ pub struct Epoch {
     /// How long learners remember commands. It must be the same for all learners, or their states
     /// would differ.
     pub limits: LogLimits,
-    /// How the epoch before this one ended. The first epoch has none, unless the cluster was
-    /// restored from a backup.
+    /// How the previous epoch ended. `None` in the first epoch, unless the cluster was restored
+    /// from a backup.
     pub succession: Option<Succession>,
-    /// The machines and their addresses, from the first call that has changed them.
+    /// The machines and their addresses. `None` until a membership call, such as etcd's
+    /// `MemberAdd`, first changes the machines.
     pub machines: Option<SealedTable>,
 }
 
@@ -47,19 +51,20 @@ pub struct Succession {
     pub seal: Slot,
     /// The ballot at which that slot was first proposed.
     pub ballot: Ballot,
-    /// The configuration file that the seal has applied. The seal of a command has none.
+    /// The configuration file that the seal applied. `None` if an administrator's command, and not
+    /// an edited file, caused the seal.
     pub file: Option<Listing>,
 }
 
-/// How long learners remember keys and sessions. Learners have different clocks, so the limits
-/// count delivered indices, not time.
+/// How long learners remember idempotency keys and sessions. Learners have different clocks, so the
+/// limits count delivered indices, not time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogLimits {
     /// Learners remember an idempotency key for this many indices after its use.
     pub idempotency_window: u64,
     /// Learners evict a session when this many indices have passed since its last command.
     pub session_window: u64,
-    /// The maximum number of sessions. A further one evicts the session that has been idle for
+    /// The maximum number of sessions. Opening one more evicts the session that has been idle
     /// longest.
     pub sessions_max: u64,
 }
@@ -71,7 +76,7 @@ pub struct EpochDigest(pub u64);
 /// Identifies an epoch. Every message carries the id of the epoch in which it was created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct EpochId {
-    /// The digest of the first epoch. It identifies the cluster for ever.
+    /// The digest of the first epoch. It identifies the cluster permanently.
     pub founded: EpochDigest,
     /// The number of the epoch: 1, 2, 3, …
     pub number: u64,
@@ -82,7 +87,7 @@ pub struct EpochId {
 /// How the epoch of a message relates to that of its receiver.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Relation {
-    /// Both are in the same epoch.
+    /// Sender and receiver are in the same epoch.
     Same,
     /// The sender has not heard yet that a later epoch has begun.
     Older,
@@ -142,8 +147,9 @@ impl Epoch {
         self.succession.map_or(1, |it| it.number)
     }
 
-    /// What a restored learner knows of the first epoch of its new cluster, before that is formed:
-    /// everything but the members. `restored` is the digest of its state after the slot `seal`.
+    /// Returns the first epoch of a restored cluster without its members, which is all that a
+    /// restored learner has until the cluster is formed. `restored` is the digest of the learner's
+    /// state after the slot `seal`.
     #[must_use]
     pub fn restored(
         cluster: String,
@@ -153,18 +159,31 @@ impl Epoch {
     ) -> Self {
         let succession =
             Some(Succession { number: 1, founded: restored, seal, ballot, file: None });
-        let (acceptors, learners) = (BTreeMap::new(), BTreeSet::new());
-        Self { cluster, acceptors, learners, limits, succession, machines: None }
+        Self {
+            cluster,
+            acceptors: BTreeMap::new(),
+            learners: BTreeSet::new(),
+            limits,
+            succession,
+            machines: None,
+        }
     }
 
-    /// The same without the members, as [`Epoch::restored`] makes it.
+    /// Returns a copy without acceptors, learners and machines, for comparison with the result of
+    /// [`Epoch::restored`].
     #[must_use]
     pub fn without_members(&self) -> Self {
-        let (acceptors, learners) = (BTreeMap::new(), BTreeSet::new());
-        Self { acceptors, learners, cluster: self.cluster.clone(), machines: None, ..*self }
+        Self {
+            acceptors: BTreeMap::new(),
+            learners: BTreeSet::new(),
+            cluster: self.cluster.clone(),
+            machines: None,
+            ..*self
+        }
     }
 
-    /// Whether this epoch has members. Without them it is not formed yet.
+    /// Whether this epoch has members. A restored cluster's epoch has none until the cluster is
+    /// formed.
     #[must_use]
     pub fn has_members(&self) -> bool {
         !self.acceptors.is_empty()
@@ -174,8 +193,8 @@ impl Epoch {
     #[must_use]
     pub fn id(&self) -> EpochId {
         let digest = self.digest();
-        let later = self.succession.filter(|it| it.number > 1);
-        let founded = later.map_or(digest, |it| it.founded);
+        let later = self.succession.filter(|succession| succession.number > 1);
+        let founded = later.map_or(digest, |succession| succession.founded);
         EpochId { founded, number: self.number(), digest }
     }
 
@@ -185,13 +204,13 @@ impl Epoch {
         self.succession.map_or(Slot::ZERO, |it| it.seal)
     }
 
-    /// The configuration file that the seal before this epoch has applied, if it has.
+    /// Returns the configuration file that the seal before this epoch applied, if there was one.
     #[must_use]
     pub const fn file(&self) -> Option<Listing> {
         if let Some(succession) = self.succession { succession.file } else { None }
     }
 
-    /// The first format version that has the seal of this epoch.
+    /// Returns the lowest format version that can encode the seal that begins this epoch.
     pub(crate) const fn format(&self) -> FormatVersion {
         if self.machines.is_some() {
             FormatVersion::MACHINES
@@ -202,13 +221,13 @@ impl Epoch {
         }
     }
 
-    /// Whether the acceptor with this directory votes in this epoch.
+    /// Whether `acceptor` votes in this epoch with the storage directory `storage`.
     #[must_use]
     pub fn names(&self, acceptor: AcceptorId, storage: StorageId) -> bool {
         self.acceptors.get(&acceptor) == Some(&storage)
     }
 
-    /// Simple majorities of the acceptors.
+    /// Returns the quorums of this epoch, which are simple majorities of its acceptors.
     ///
     /// # Errors
     /// If there is no acceptor.
@@ -252,7 +271,7 @@ impl fmt::Display for EpochId {
     }
 }
 
-/// The epoch that a node counts by, with everything that follows from it. Copies are cheap.
+/// The epoch that a node is in, with the epoch's id and quorums computed once. Clones are cheap.
 #[derive(Debug, Clone)]
 pub struct Membership {
     epoch: Arc<Epoch>,
@@ -276,19 +295,19 @@ impl Membership {
         &self.epoch
     }
 
-    /// Its id.
+    /// The id of the epoch.
     #[must_use]
     pub const fn id(&self) -> EpochId {
         self.id
     }
 
-    /// The quorums of its acceptors.
+    /// The quorums of the epoch's acceptors.
     #[must_use]
     pub fn quorum(&self) -> &Quorum {
         &self.quorum
     }
 
-    /// How the epoch of a message relates to this one.
+    /// Compares the epoch in which a message was sent with this node's epoch.
     #[must_use]
     pub fn relation(&self, sender: Option<EpochId>) -> Relation {
         match sender {
@@ -296,6 +315,7 @@ impl Membership {
             Some(theirs) if !theirs.shares_cluster(&self.id) => Relation::Foreign,
             Some(theirs) if theirs.number < self.id.number => Relation::Older,
             Some(theirs) if theirs.number > self.id.number => Relation::Newer,
+            // The sender has no epoch, or has a different epoch with the same number.
             Some(_) | None => Relation::Foreign,
         }
     }

@@ -1,13 +1,13 @@
-//! The format version: which operations, records and message fields a program can read.
+//! The format version: which operations, records and message fields a binary can read.
 
 use std::fmt;
 
 /// A version of the format in which nodes store and exchange data. Version 1 is that of the first
 /// release.
 ///
-/// A program reads its own version and all earlier ones. The log says which version is *in force*:
-/// nodes write nothing that needs a later one, so an older program can still take over. See
-/// docs/internals/protocol.md, "Format versions".
+/// A binary reads its own version and all earlier ones. The log says which version is *in force*:
+/// nodes write nothing that needs a later version, so an older binary can still take over during a
+/// rolling upgrade. See docs/internals/protocol.md, "Format versions".
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FormatVersion(u32);
 
@@ -15,22 +15,23 @@ impl FormatVersion {
     /// The version of the first release.
     pub const FIRST: Self = Self(1);
 
-    /// The version that contains changes of the members.
+    /// The version that adds membership changes.
     pub const MEMBERS: Self = Self(3);
 
     /// The version in which learners delete old values, and get snapshots from each other.
     pub const SNAPSHOTS: Self = Self(4);
 
-    /// The version that contains requests to the keys.
+    /// The version that adds the key-value store.
     pub const KEYS: Self = Self(5);
 
-    /// The version in which the keys may take 512 MiB, and gateways look them up over links.
+    /// The version in which the key-value store may take 512 MiB, and gateways read keys over the
+    /// links between nodes.
     pub const MANY_KEYS: Self = Self(6);
 
-    /// The version in which the revision of the keys can jump.
+    /// The version in which the revision of the key-value store can jump ahead, as after an import.
     pub const JUMPS: Self = Self(7);
 
-    /// The version in which messages can take detours.
+    /// The version in which messages to and from the leader can go through a relay.
     pub const DETOURS: Self = Self(7);
 
     /// The version in which the log sets the size of the store, and expires its history.
@@ -42,16 +43,16 @@ impl FormatVersion {
     /// The version in which learners serve watches from a hub, and decline long lookups on links.
     pub const HUBS: Self = Self(7);
 
-    /// The version in which old values of the list move into volumes.
+    /// The version in which old values of the list move into value files.
     pub const VOLUMES: Self = Self(7);
 
-    /// The version in which journals have a salt, and learners repair each other.
+    /// The version in which journals have a salt, and learners repair each other's damaged files.
     pub const REPAIRS: Self = Self(8);
 
     /// The version in which the log records the configuration file.
     pub const RECORDS: Self = Self(8);
 
-    /// The version in which the log has users, and requests carry passes.
+    /// The version in which the log stores users, and requests carry their caller's pass.
     pub const USERS: Self = Self(8);
 
     /// The version in which a transaction can have limits of its own.
@@ -60,7 +61,7 @@ impl FormatVersion {
     /// The version in which a new store gets a cluster id of its own.
     pub const OWN_IDS: Self = Self(8);
 
-    /// The version in which the use of a login can prolong it.
+    /// The version in which using a login token can extend its lifetime.
     pub const PROLONGED_LOGINS: Self = Self(9);
 
     /// The version in which an epoch can have a table of machines.
@@ -69,28 +70,29 @@ impl FormatVersion {
     /// The version in which a transaction can append to the list, and have an idempotency key.
     pub const TXN_EXTRAS: Self = Self(9);
 
-    /// The version in which the table keeps the old address of a machine that moves.
+    /// The version in which the table of machines keeps the old address of a machine that moves.
     pub const OPEN_MOVES: Self = Self(10);
 
     /// The version in which the log counts its leaders.
     pub const TERMS: Self = Self(10);
 
-    /// The version in which values of the list can have names, and have the leader's time.
+    /// The version in which values of the list can have names, and carry the leader's timestamp.
     pub const EVENTS: Self = Self(10);
 
-    /// The version in which a user can have two tokens.
+    /// The version in which a user can have two tokens during a token rotation.
     pub const ROTATIONS: Self = Self(10);
 
-    /// The highest version that this program reads and writes.
+    /// The highest version that this binary reads and writes.
     pub const NEWEST: Self = Self(10);
 
-    /// The version that has this number. Programs of the first release name none, which reads as 0.
+    /// Returns the version with this number. Binaries of the first release send no version, which
+    /// decodes as 0, so 0 means [`Self::FIRST`].
     #[must_use]
     pub const fn new(number: u32) -> Self {
         if number == 0 { Self::FIRST } else { Self(number) }
     }
 
-    /// Its number.
+    /// The version as a plain number.
     #[must_use]
     pub const fn get(self) -> u32 {
         self.0

@@ -6,36 +6,38 @@ use std::fmt;
 
 use super::{EpochDigest, NodeId, Role};
 
-/// The roles that a listing has, in the order of their codes from 1 on.
+/// The roles that a listing can hold. The code of a role is its position here plus 1, and code 0
+/// means that the node is not listed.
 const ROLES: [Role; 3] = [Role::Proposer, Role::Acceptor, Role::Learner];
 
 /// The proposers, acceptors and learners of a configuration file, by their ids.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 pub struct Listing([u8; Self::BYTES]);
 
-/// The file whose edits the members have.
+/// The log's record of the configuration file that was last applied to the membership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FileRecord {
-    /// The digest of the cluster's first epoch. A restored log has the record of another cluster.
+    /// The digest of the cluster's first epoch. After a restore, the log still has the record of
+    /// the old cluster, which this field reveals.
     pub founded: EpochDigest,
     /// The position among the records of the log: 1, 2, 3, …
     pub number: u64,
-    /// What the file lists.
+    /// The nodes that the file lists.
     pub listing: Listing,
 }
 
 impl Listing {
-    /// The size of its encoding: two bits for each id.
+    /// The size of an encoded listing, in bytes: two bits for each node id.
     pub const BYTES: usize = 25;
 
-    /// The listing with this encoding.
+    /// Decodes a listing.
     #[must_use]
     pub const fn from_bytes(bytes: [u8; Self::BYTES]) -> Self {
         Self(bytes)
     }
 
-    /// Its encoding.
+    /// The encoded listing.
     #[must_use]
     pub const fn bytes(&self) -> &[u8; Self::BYTES] {
         &self.0
@@ -44,8 +46,8 @@ impl Listing {
     /// The role of `node`, if it is listed.
     #[must_use]
     pub fn role_of(&self, node: NodeId) -> Option<Role> {
-        let (at, shift) = position(node);
-        let code = usize::from(self.0.get(at)? >> shift & 3);
+        let (offset, shift) = position(node);
+        let code = usize::from(self.0.get(offset)? >> shift & 3);
         ROLES.get(code.checked_sub(1)?).copied()
     }
 
@@ -55,16 +57,18 @@ impl Listing {
         all_ids().filter(|node| self.role_of(*node) == Some(role)).collect()
     }
 
-    /// The nodes that have another role in `other`, or that only one of the two lists.
+    /// Returns the nodes that have a different role in `other`, or that are in only one of the two
+    /// listings.
     pub fn differences(self, other: Self) -> impl Iterator<Item = NodeId> {
         all_ids().filter(move |node| self.role_of(*node) != other.role_of(*node))
     }
 
-    /// Lists `node` with `role`. A client is left out, as is a node without a role.
+    /// Sets the role of `node`. With `None` or the client role, the node is not listed.
     pub fn set(&mut self, node: NodeId, role: Option<Role>) {
-        let code = (1_u8..).zip(ROLES).find(|(_, it)| Some(*it) == role).map_or(0, |it| it.0);
-        let (at, shift) = position(node);
-        if let Some(byte) = self.0.get_mut(at) {
+        let code =
+            (1_u8..).zip(ROLES).find(|(_, known)| Some(*known) == role).map_or(0, |(code, _)| code);
+        let (offset, shift) = position(node);
+        if let Some(byte) = self.0.get_mut(offset) {
             *byte = *byte & !(3 << shift) | code << shift;
         }
     }
@@ -88,14 +92,16 @@ impl fmt::Debug for Listing {
 }
 
 impl FileRecord {
-    /// The record of `listing` that follows `last` in the log of the cluster `founded`.
+    /// Returns the record for `listing` that follows the record `last`, in the cluster whose first
+    /// epoch has the digest `founded`.
     #[must_use]
     pub fn after(last: Option<Self>, founded: EpochDigest, listing: Listing) -> Self {
         Self { founded, number: last.map_or(1, |last| last.number.wrapping_add(1)), listing }
     }
 }
 
-/// The byte with the bits of `node`, and where they are in it.
+/// Returns the offset of the byte that holds the two bits of `node`, and their shift within that
+/// byte.
 fn position(node: NodeId) -> (usize, u8) {
     (usize::from(node.get() / 4), node.get() % 4 * 2)
 }

@@ -1,7 +1,8 @@
 //! The mutex and the read-write lock of the layers above the core.
 //!
-//! They ignore poisoning: a panic stops the process, and its other threads must still reach their
-//! end. Those of `parking_lot` do that too, but exported types would lose `RefUnwindSafe`.
+//! Both ignore poisoning: a panic stops the process, and the other threads must still be able to
+//! finish. The locks of `parking_lot` have no poisoning either, but exported types that contain
+//! them would lose `RefUnwindSafe`.
 
 use std::sync::{self, MutexGuard, PoisonError, RwLockReadGuard, RwLockWriteGuard, TryLockResult};
 
@@ -10,7 +11,7 @@ use std::sync::{self, MutexGuard, PoisonError, RwLockReadGuard, RwLockWriteGuard
 pub struct Mutex<T>(sync::Mutex<T>);
 
 impl<T> Mutex<T> {
-    /// An unlocked one.
+    /// Creates an unlocked mutex.
     pub const fn new(value: T) -> Self {
         Self(sync::Mutex::new(value))
     }
@@ -23,12 +24,12 @@ impl<T> Mutex<T> {
     /// Takes the lock without waiting.
     ///
     /// # Errors
-    /// If another thread has it, or has panicked with it.
+    /// If another thread holds the lock, or panicked while holding it.
     pub fn try_lock(&self) -> TryLockResult<MutexGuard<'_, T>> {
         self.0.try_lock()
     }
 
-    /// The value.
+    /// Consumes the mutex, and returns its value.
     pub fn into_inner(self) -> T {
         self.0.into_inner().unwrap_or_else(PoisonError::into_inner)
     }
@@ -39,7 +40,7 @@ impl<T> Mutex<T> {
 pub struct RwLock<T>(sync::RwLock<T>);
 
 impl<T> RwLock<T> {
-    /// An unlocked one.
+    /// Creates an unlocked read-write lock.
     pub const fn new(value: T) -> Self {
         Self(sync::RwLock::new(value))
     }

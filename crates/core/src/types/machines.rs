@@ -1,4 +1,9 @@
-//! The table of machines that an epoch can have: who belongs to the cluster, and where.
+//! The table of machines in an epoch: which machines belong to the cluster, and their addresses.
+//!
+//! A *machine* runs four nodes: a proposer, an acceptor, a learner and a client node. A machine is
+//! added either by a line in the configuration file, or by a membership *call* such as etcd's
+//! `MemberAdd`. Each call produces a new table, and a seal puts that table into the next epoch (ADR
+//! 0061).
 
 use std::fmt;
 use std::ops::{Deref, RangeInclusive};
@@ -9,7 +14,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{AcceptorId, Epoch, LearnerId, NodeId, ProposerId};
 
-/// A [`Table`] with its encoding. Digests cover these bytes, so no program encodes it again.
+/// A [`Table`] together with its encoding. The epoch's digest covers these exact bytes, so no
+/// binary ever re-encodes the table.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SealedTable(Arc<(Bytes, Table)>);
 
@@ -18,32 +24,36 @@ pub struct SealedTable(Arc<(Bytes, Table)>);
 pub struct Table {
     /// The machines, the oldest first.
     pub entries: Vec<Entry>,
-    /// Those that the last change has removed.
+    /// The machines that the last change removed.
     pub removed: Vec<Entry>,
     /// The node ids for new machines, the longest unused first.
     pub free: Vec<[NodeId; 4]>,
     /// The highest number that a machine has had.
     pub last_number: u64,
-    /// The numbers that calls have given out. No file can add a machine with one of them.
+    /// The range of machine numbers that membership calls have assigned. A configuration file
+    /// cannot add a machine with one of these numbers.
     pub called: Option<RangeInclusive<u64>>,
-    /// A fingerprint of the nodes' key, if somebody outside the cluster may have that key.
+    /// A fingerprint of the key that the nodes share, if a party outside the cluster may have that
+    /// key.
     pub exposed_key: Option<u32>,
 }
 
 /// A machine in the table.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// Its id in etcd's API.
+    /// The machine's member id in etcd's API.
     pub id: MemberId,
-    /// Its names and ports.
+    /// The machine's names and ports.
     pub machine: Machine,
-    /// Whether it has joined. Until then nobody dials it, because each dial shows the key.
+    /// Whether the machine has joined. No node connects to it before that, because each connection
+    /// would reveal the nodes' shared key.
     pub has_started: bool,
-    /// Whether it gets its vote as soon as it has caught up.
+    /// Whether the machine is promoted to a voter automatically, as soon as it has caught up.
     pub is_automatic: bool,
-    /// The numbers of the machines that leave when it gets its vote.
+    /// The numbers of the machines that are removed when this machine becomes a voter.
     pub replaces: Vec<u64>,
-    /// Its old address, until it has answered at the one that a call gave it. From format 10 on.
+    /// The machine's old address, kept until the machine has responded at the address that a
+    /// membership call gave it. Set only from format version 10 on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub former: Option<PeerAddress>,
 }
@@ -51,19 +61,19 @@ pub struct Entry {
 /// What a line of a configuration file says about a machine.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Machine {
-    /// Identifies it, also in certificates.
+    /// Identifies the machine, also in certificates.
     pub number: u64,
-    /// Its name in files and messages.
+    /// The machine's name in files and messages.
     pub name: String,
-    /// Its name in etcd's API, if that differs.
+    /// The machine's name in etcd's API, if that differs from `name`.
     pub member_name: Option<String>,
-    /// Its proposer, acceptor, learner and client.
+    /// The ids of the machine's proposer, acceptor, learner and client node, in this order.
     pub nodes: [NodeId; 4],
-    /// Where other machines call it.
+    /// The address at which other machines reach this machine.
     pub address: PeerAddress,
-    /// Its port for callers, unless that is the default.
+    /// The port for callers of the API. `None` means the default port.
     pub caller_port: Option<u16>,
-    /// Its port for monitoring.
+    /// The port for monitoring, if the machine has one.
     pub monitor_port: Option<u16>,
 }
 
@@ -76,12 +86,13 @@ pub struct PeerAddress {
     pub port: u16,
 }
 
-/// A machine's id in etcd's API. That of a machine from a file is the id of its client node.
+/// A machine's member id in etcd's API. For a machine from a configuration file, it equals the id
+/// of the machine's client node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberId(pub u64);
 
 impl SealedTable {
-    /// Reads what [`SealedTable::bytes`] has returned.
+    /// Decodes the result of [`SealedTable::bytes`]. Returns `None` if the bytes are not a table.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         Some(Self(Arc::new((Bytes::copy_from_slice(bytes), serde_json::from_slice(bytes).ok()?))))
@@ -116,12 +127,14 @@ impl fmt::Debug for SealedTable {
 }
 
 impl Table {
-    /// The machines of a file. Later ones take the unused of the `groups` of node ids, in turn.
+    /// Builds the table for the machines of a configuration file. The `groups` of node ids that no
+    /// machine uses become the free list, in order, starting after the group of the newest machine.
     #[must_use]
     pub fn of_file(file: &[Machine], mut groups: Vec<[NodeId; 4]>) -> Self {
         let newest = file.iter().max_by_key(|it| it.number);
-        let turn = groups.iter().position(|ids| newest.is_some_and(|it| it.has_any(*ids)));
-        groups.rotate_left(turn.unwrap_or(0));
+        let newest_group =
+            groups.iter().position(|ids| newest.is_some_and(|machine| machine.has_any(*ids)));
+        groups.rotate_left(newest_group.unwrap_or(0));
         let mut table = Self { free: groups, ..Self::default() };
         for machine in file {
             table.insert(Entry::of_file(machine.clone()));
@@ -132,48 +145,52 @@ impl Table {
     /// The entry with this id.
     #[must_use]
     pub fn member(&self, id: MemberId) -> Option<&Entry> {
-        self.entries.iter().find(|it| it.id == id)
+        self.entries.iter().find(|entry| entry.id == id)
     }
 
     /// The entry of the machine with this number.
     #[must_use]
     pub fn numbered(&self, number: u64) -> Option<&Entry> {
-        self.entries.iter().find(|it| it.machine.number == number)
+        self.entries.iter().find(|entry| entry.machine.number == number)
     }
 
     /// The entry of the machine that runs `node`.
     #[must_use]
     pub fn of_node(&self, node: NodeId) -> Option<&Entry> {
-        self.entries.iter().find(|it| it.machine.nodes.contains(&node))
+        self.entries.iter().find(|entry| entry.machine.nodes.contains(&node))
     }
 
-    /// The newest entry with this address. It may wait to replace an older one there.
+    /// Returns the newest entry with this address. Two entries share an address while a new machine
+    /// waits to replace an old one.
     #[must_use]
     pub fn at(&self, address: &PeerAddress) -> Option<&Entry> {
-        self.entries.iter().rfind(|it| it.machine.address.is(address))
+        self.entries.iter().rfind(|entry| entry.machine.address.is(address))
     }
 
-    /// Whether the machine `number` has left. A new machine of a file has a higher number.
+    /// Whether the machine `number` has been removed. A number above all that were ever used
+    /// belongs to a new machine of a configuration file, and does not count as removed.
     #[must_use]
     pub fn has_removed(&self, number: u64) -> bool {
         number <= self.last_number && self.numbered(number).is_none()
     }
 
-    /// Asserts what holds for every table.
+    /// Asserts the invariants of the table: machine numbers and node ids are unique, and none that
+    /// is in use can be assigned again.
     pub(crate) fn check(&self) {
-        for (place, Entry { machine, .. }) in self.entries.iter().enumerate() {
+        for (position, Entry { machine, .. }) in self.entries.iter().enumerate() {
             assert!(
                 machine.number <= self.last_number,
                 "no call gives out a number that is in use"
             );
-            assert!(self.free.iter().all(|it| !machine.has_any(*it)), "free ids are not in use");
-            for Entry { machine: other, .. } in self.entries.iter().take(place) {
+            assert!(self.free.iter().all(|ids| !machine.has_any(*ids)), "free ids are not in use");
+            for Entry { machine: other, .. } in self.entries.iter().take(position) {
                 assert_ne!(machine.number, other.number, "each machine has its own number");
                 assert!(!machine.has_any(other.nodes), "each machine has its own node ids");
             }
         }
     }
 
+    /// Appends `entry`, and marks its machine number and node ids as used.
     pub(crate) fn insert(&mut self, entry: Entry) {
         self.free.retain(|ids| !entry.machine.has_any(*ids));
         self.last_number = self.last_number.max(entry.machine.number);
@@ -182,6 +199,7 @@ impl Table {
 }
 
 impl Entry {
+    /// Returns the entry for a machine of a configuration file, which counts as already started.
     pub(crate) fn of_file(machine: Machine) -> Self {
         let id = MemberId(machine.client().get().into());
         Self {
@@ -194,7 +212,8 @@ impl Entry {
         }
     }
 
-    /// Whether it waits for a call that promotes it. etcd calls such a member a learner.
+    /// Whether the machine has no vote, and waits for a membership call to promote it. etcd calls
+    /// such a member a learner.
     #[must_use]
     pub fn is_learner_in(&self, epoch: &Epoch) -> bool {
         !self.is_automatic && !self.machine.votes_in(epoch)
@@ -202,43 +221,44 @@ impl Entry {
 }
 
 impl Machine {
-    /// Its proposer.
+    /// The id of the machine's proposer.
     #[must_use]
     pub const fn proposer(&self) -> ProposerId {
         ProposerId(self.nodes[0])
     }
 
-    /// Its acceptor.
+    /// The id of the machine's acceptor.
     #[must_use]
     pub const fn acceptor(&self) -> AcceptorId {
         AcceptorId(self.nodes[1])
     }
 
-    /// Its learner.
+    /// The id of the machine's learner.
     #[must_use]
     pub const fn learner(&self) -> LearnerId {
         LearnerId(self.nodes[2])
     }
 
-    /// Its client node.
+    /// The id of the machine's client node.
     #[must_use]
     pub const fn client(&self) -> NodeId {
         self.nodes[3]
     }
 
-    /// Its name in etcd's API.
+    /// The machine's name in etcd's API.
     #[must_use]
     pub fn etcd_name(&self) -> &str {
         self.member_name.as_ref().unwrap_or(&self.name)
     }
 
-    /// Whether `epoch` has its acceptor.
+    /// Whether the machine's acceptor votes in `epoch`.
     #[must_use]
     pub fn votes_in(&self, epoch: &Epoch) -> bool {
         epoch.acceptors.contains_key(&self.acceptor())
     }
 
-    /// Whether no cluster can have both machines.
+    /// Whether these are two different machines that share a name, an address or a node id. No
+    /// cluster can contain both.
     pub(crate) fn clashes_with(&self, other: &Self) -> bool {
         self.number != other.number
             && (self.name == other.name
@@ -252,7 +272,7 @@ impl Machine {
 }
 
 impl PeerAddress {
-    /// Whether both are the same. DNS ignores the case of letters.
+    /// Whether both addresses are equal. As in DNS, the case of letters is ignored.
     #[must_use]
     pub fn is(&self, other: &Self) -> bool {
         self.port == other.port && self.host.eq_ignore_ascii_case(&other.host)
@@ -260,13 +280,14 @@ impl PeerAddress {
 }
 
 impl MemberId {
-    /// The id for a new machine. It fits a signed integer, and is no id of a node.
+    /// Makes the id for a new machine from random `bits`. The id fits into an `i64`, and is too
+    /// large to be a node id.
     #[must_use]
     pub const fn from_random(bits: u64) -> Self {
         Self(bits >> 1 | 1 << 60)
     }
 
-    /// Whether a call has added its machine.
+    /// Whether a membership call, and not a configuration file, added the machine with this id.
     #[must_use]
     pub fn is_from_call(self) -> bool {
         NodeId::new(self.0).is_err()
@@ -274,7 +295,7 @@ impl MemberId {
 }
 
 impl fmt::Display for MemberId {
-    /// As `etcdctl` shows it.
+    /// Formats the id in hexadecimal, as `etcdctl` does.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:x}", self.0)
     }

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use super::{AcceptorId, Bug, planted};
 
-/// The acceptors, and how many of them must answer in each phase. It can only be created if every
-/// phase-1 quorum and every phase-2 quorum have a member in common (Flexible Paxos §3, which Paxos
-/// Made Simple §2.2 P2c needs).
+/// The acceptors, and how many of them must reply in each phase. A `Quorum` can only be created if
+/// every phase-1 quorum and every phase-2 quorum have a member in common (Flexible Paxos §3, which
+/// Paxos Made Simple §2.2 P2c needs).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Quorum {
     acceptors: BTreeSet<AcceptorId>,
@@ -14,7 +14,7 @@ pub struct Quorum {
     phase2: usize,
 }
 
-/// The quorum sizes are not safe, or no set of answers can reach them.
+/// The quorum sizes are not safe, or no set of replies can reach them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum QuorumError {
     /// There are no acceptors.
@@ -23,9 +23,9 @@ pub enum QuorumError {
     /// A size is 0 or larger than the number of acceptors.
     #[error("quorum sizes {phase1} and {phase2} are impossible with {acceptors} acceptors")]
     Impossible {
-        /// Answers needed in phase 1.
+        /// Replies needed in phase 1.
         phase1: usize,
-        /// Answers needed in phase 2.
+        /// Replies needed in phase 2.
         phase2: usize,
         /// Number of acceptors.
         acceptors: usize,
@@ -33,9 +33,9 @@ pub enum QuorumError {
     /// A phase-1 quorum and a phase-2 quorum might have no member in common.
     #[error("quorums of {phase1} and {phase2} among {acceptors} acceptors might not intersect")]
     Disjoint {
-        /// Answers needed in phase 1.
+        /// Replies needed in phase 1.
         phase1: usize,
-        /// Answers needed in phase 2.
+        /// Replies needed in phase 2.
         phase2: usize,
         /// Number of acceptors.
         acceptors: usize,
@@ -70,21 +70,21 @@ impl Quorum {
     /// # Errors
     /// If `acceptors` is empty.
     pub fn majority(acceptors: BTreeSet<AcceptorId>) -> Result<Self, QuorumError> {
-        let most = acceptors.len() / 2 + 1;
+        let majority = acceptors.len() / 2 + 1;
         if planted(Bug::HalfIsQuorum) {
             let half = acceptors.len().div_ceil(2);
             return Ok(Self { acceptors, phase1: half, phase2: half });
         }
-        Self::new(acceptors, most, most)
+        Self::new(acceptors, majority, majority)
     }
 
-    /// The acceptors whose answers count.
+    /// The acceptors whose replies count towards a quorum.
     #[must_use]
     pub fn acceptors(&self) -> &BTreeSet<AcceptorId> {
         &self.acceptors
     }
 
-    /// Answers needed for phase 1, and for a linearizable read.
+    /// Replies needed for phase 1, and for a linearizable read.
     #[must_use]
     pub fn phase1(&self) -> usize {
         self.phase1
@@ -96,7 +96,7 @@ impl Quorum {
         self.phase2
     }
 
-    /// Whether `tally` has enough answers for phase 1.
+    /// Whether `tally` has enough replies for phase 1.
     #[must_use]
     pub fn is_phase1(&self, tally: &Tally) -> bool {
         tally.count(self) >= self.phase1
@@ -109,34 +109,35 @@ impl Quorum {
     }
 }
 
-/// The acceptors that have answered. Each counts once. Acceptors that are not in the quorum can be
-/// added, but never count.
+/// The set of acceptors that have replied, with one bit for each node id, so a repeated reply
+/// counts once. Acceptors outside the [`Quorum`] can be added, but never count towards it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Tally(u128);
 
 impl Tally {
-    /// Adds `acceptor`. Returns whether this was its first answer.
+    /// Adds `acceptor`. Returns whether this was its first reply.
     pub fn insert(&mut self, acceptor: AcceptorId) -> bool {
         let bit = 1_u128 << acceptor.node().get();
-        let first = self.0 & bit == 0;
+        let is_first = self.0 & bit == 0;
         self.0 |= bit;
-        if !first && planted(Bug::CountTwice) {
+        if !is_first && planted(Bug::CountTwice) {
             self.0 |= bit << 1;
         }
-        first
+        is_first
     }
 
-    /// Whether `acceptor` has answered.
+    /// Whether `acceptor` has replied.
     #[must_use]
     pub fn contains(self, acceptor: AcceptorId) -> bool {
         self.0 & (1_u128 << acceptor.node().get()) != 0
     }
 
-    /// How many acceptors have answered, also those that do not count.
+    /// Returns how many acceptors have replied, including acceptors outside the quorum.
     pub(crate) fn answers(self) -> usize {
         self.0.count_ones().try_into().unwrap_or(usize::MAX)
     }
 
+    /// Returns how many of the acceptors of `quorum` have replied.
     fn count(self, quorum: &Quorum) -> usize {
         quorum.acceptors.iter().filter(|&&acceptor| self.contains(acceptor)).count()
     }

@@ -11,8 +11,8 @@ pub struct Slot(u64);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Index(u64);
 
-/// A state of the keys: each transaction that changes something creates the next one. The empty
-/// state has revision 1.
+/// A state of the key-value store. Each transaction that changes something creates the next
+/// revision. The empty store has revision 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Revision(u64);
 
@@ -48,7 +48,7 @@ macro_rules! position {
                 Self(self.0.saturating_sub(1))
             }
 
-            /// The position `count` later, at most the largest one.
+            /// The position `count` later. Saturates at the largest position.
             #[must_use]
             pub const fn plus(self, count: u64) -> Self {
                 Self(self.0.saturating_add(count))

@@ -18,7 +18,7 @@ pub fn xxh3_128(bytes: &[u8]) -> u128 {
     XxHash3_128::oneshot(bytes)
 }
 
-/// Computes [`xxh3_64`] of bytes that come in parts.
+/// Computes [`xxh3_64`] incrementally.
 #[derive(Default)]
 pub(crate) struct Hash64(XxHash3_64);
 
@@ -32,7 +32,7 @@ impl Hash64 {
     }
 }
 
-/// Computes [`xxh3_128`] of bytes that come in parts. It allocates nothing.
+/// Computes [`xxh3_128`] incrementally, without allocating.
 pub(crate) struct Hash128(RawHasher<&'static [u8; DEFAULT_SECRET_LENGTH]>);
 
 impl Default for Hash128 {
