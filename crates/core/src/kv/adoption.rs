@@ -1,6 +1,6 @@
-//! Builds a store from the keys and leases of another one, such as an etcd.
+//! Imports the keys and leases of another store, such as an etcd, into a new store.
 //!
-//! The keys keep their revisions, versions and leases. The store can get their history too.
+//! The keys keep their revisions, versions and leases. Their history can be imported too.
 
 use super::leases::Leases;
 use super::{Entry, Grant, Head, Key, LeaseId, NamedQuota, Quota, SKIP_MAX, Store, TTL_MAX};
@@ -8,38 +8,41 @@ use super::{hash_into, versions};
 use crate::types::Revision;
 use crate::types::xxh3::Hash128;
 
-/// The highest revision of the other store. The jumps of a restored cluster must fit above it.
+/// The highest revision that an imported store may have. The revision jumps of a restored cluster
+/// must fit above it.
 const REVISION_MAX: u64 = SKIP_MAX / 2;
 
-/// A quota that nobody has named grows in steps of so many bytes.
+/// If the configuration sets no quota, the computed quota is rounded up to a multiple of this many
+/// bytes.
 const QUOTA_STEP_BYTES: u64 = 1 << 30;
 
-/// Why the keys of another store cannot be taken over.
+/// Why the keys of another store cannot be imported.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AdoptionError {
-    /// Too few revisions are left.
+    /// The revision is so high that too few revisions are left above it.
     #[error("its revision {0} is too high")]
     Revision(Revision),
-    /// A lease lasts longer than any may.
+    /// A lease's time to live is above the maximum.
     #[error("its lease {0} has an impossible time to live")]
     Lease(LeaseId),
-    /// A key is empty, comes twice or out of order, or has impossible revisions.
+    /// A key is empty, occurs twice or out of order, or has impossible revisions.
     #[error("its key {0:?} has an impossible name, revision or version")]
     Key(Key),
-    /// A key of the newest revision comes twice.
+    /// A key occurs twice in the newest revision.
     #[error("its newest revision has a key twice")]
     Twice,
-    /// The store would refuse all writes.
+    /// The keys fill the quota, so the store would refuse all writes.
     #[error("its keys take {bytes} bytes, and do not fit into the quota")]
     NoSpace {
         /// The memory that the keys and leases take.
         bytes: u64,
-        /// A quota that leaves room for more.
+        /// A quota that would leave space for more keys, in bytes.
         enough_bytes: u64,
     },
 }
 
-/// A store that gets its keys one by one.
+/// An import in progress. Call [`Adoption::begin`], then [`Adoption::add`] for each key, and then
+/// [`Adoption::finish`] to get the store.
 #[derive(Debug)]
 pub struct Adoption {
     revision: Revision,
@@ -48,10 +51,11 @@ pub struct Adoption {
 }
 
 impl Adoption {
-    /// Begins a store at `revision`. The time of its `leases` begins when the cluster runs.
+    /// Begins to import a store at `revision`, with the leases in `grants`. The leases start to run
+    /// down only once the cluster runs.
     ///
     /// # Errors
-    /// When no store can have this revision, or one of the leases.
+    /// When the revision or the time to live of a lease is too high.
     pub fn begin(
         revision: Revision,
         grants: impl IntoIterator<Item = Grant>,
@@ -60,8 +64,8 @@ impl Adoption {
         Self::with_history(revision, revision, grants)
     }
 
-    /// The same for a store that can be read from the revision `compacted` on. Add one version of
-    /// each key from before that revision, and then all changes in their order.
+    /// Like [`Self::begin`], but for a store that can be read from the revision `compacted` on.
+    /// First add one version of each key from before that revision, and then all changes in order.
     ///
     /// # Errors
     /// As [`Self::begin`].
@@ -85,28 +89,29 @@ impl Adoption {
         Ok(Self { revision, leases, versions })
     }
 
-    /// Adds a key. Those of the newest revision must come last. A key whose lease does not exist
-    /// gets none, because nothing would ever delete it in the other store either.
+    /// Adds the current version of a key. The keys of the newest revision must be added last. If
+    /// the key's lease does not exist, the key gets no lease, because nothing would ever have
+    /// deleted it in the other store either.
     ///
     /// # Errors
-    /// When no store can have this key. The adoption is of no use then.
+    /// When the key or its metadata is invalid. The import cannot be continued then.
     pub fn add(&mut self, key: &[u8], head: Head, value: &[u8]) -> Result<(), AdoptionError> {
         let Head { created, modified, version, lease } = head;
-        let is_possible = !key.is_empty()
+        let is_valid = !key.is_empty()
             && (Revision::FIRST..=modified).contains(&created)
             && modified <= self.revision
             && (1..=REVISION_MAX).contains(&version);
         let lease = lease.filter(|lease| self.leases.get(*lease).is_some());
         let key = Key::new(key);
         let entry = Entry::new(key.clone(), Head { lease, ..head }, value);
-        if !is_possible || self.versions.add(entry).is_none() {
+        if !is_valid || self.versions.add(entry).is_none() {
             return Err(AdoptionError::Key(key));
         }
         self.leases.attach(&key, None, lease);
         Ok(())
     }
 
-    /// Adds a version that a later one replaces, or with the version number 0 a deletion.
+    /// Adds a version that a later version replaces. Version number 0 stands for a deletion.
     ///
     /// # Errors
     /// As [`Self::add`].
@@ -116,11 +121,11 @@ impl Adoption {
         self.versions.add(Entry::new(key.clone(), head, value)).ok_or(AdoptionError::Key(key))
     }
 
-    /// The store, with the quota that the configuration has `named`. If that names no size, the
-    /// store gets the size of a new one, or more if its keys need it.
+    /// Returns the imported store, with the quota settings of the configuration in `named`. If
+    /// `named` has no size, the store gets the default size, or more if its keys need it.
     ///
     /// # Errors
-    /// When the keys do not fit into the named size.
+    /// When the keys do not fit into the configured size.
     pub fn finish(self, named: NamedQuota) -> Result<Store, AdoptionError> {
         let versions = self.versions.finish().ok_or(AdoptionError::Twice)?;
         let mut store = Store { versions, leases: self.leases, ..Store::default() };
@@ -136,7 +141,8 @@ impl Adoption {
 }
 
 impl Store {
-    /// One version of each key from before the compacted revision, and then all changes.
+    /// Returns one version of each key from before the compacted revision, and then all changes in
+    /// order.
     #[doc(hidden)]
     pub fn all_versions(&self) -> impl Iterator<Item = Entry> + use<> {
         self.versions.clone().into_entries()
@@ -145,7 +151,7 @@ impl Store {
     /// A hash over the newest keys, the leases, the quota, the users and the extent of the history.
     pub(crate) fn digest(&self) -> u128 {
         let mut hash = Hash128::default();
-        let quota = self.quota.map_or([0, 0], |it| [it.max_bytes, it.history_ms]);
+        let quota = self.quota.map_or([0, 0], |quota| [quota.max_bytes, quota.history_ms]);
         let users = self.users().is_used().then(|| self.users.digest());
         for number in [self.revision().get()].into_iter().chain(quota).chain(users) {
             hash.update(&number.to_le_bytes());
@@ -165,7 +171,7 @@ impl Store {
     }
 }
 
-/// A quota of which `bytes` take at most two thirds.
+/// Returns a quota, in bytes, of which `bytes` take at most two thirds.
 fn enough_for(bytes: u64) -> u64 {
     (bytes + bytes / 2).next_multiple_of(QUOTA_STEP_BYTES).max(Quota::NEW.max_bytes)
 }
@@ -256,7 +262,10 @@ mod tests {
 
     #[test]
     fn a_quota_that_nobody_has_named_grows_with_the_keys() {
-        assert_eq!([0, 1 << 30, 2 << 30, 7 << 30].map(|it| enough_for(it) >> 30), [2, 2, 3, 11]);
+        assert_eq!(
+            [0, 1 << 30, 2 << 30, 7 << 30].map(|bytes| enough_for(bytes) >> 30),
+            [2, 2, 3, 11]
+        );
     }
 
     #[test]

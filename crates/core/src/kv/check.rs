@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use super::versions::count;
 use super::{Delete, KeyRange, Op, Put, RAISE_MAX, Refusal, Request, SKIP_MAX, Txn};
 
-/// How large a transaction may be. One that needs more than [`Self::USUAL`] carries its limits
-/// through the log, so all learners decide the same, whatever their own settings are.
+/// The size limits of a transaction. A transaction that needs more than [`Self::USUAL`] carries its
+/// limits through the log, so all learners decide alike, whatever their own settings are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TxnLimits {
     pub(crate) operations: u64,
@@ -17,14 +17,15 @@ impl TxnLimits {
     /// The limits of [`Request::Txn`].
     pub const USUAL: Self = Self::new(128, 4 << 20);
 
-    /// `operations` limits the compares, and the operations of each branch. A transaction inside
-    /// another one has so many less as that one has. `answer_bytes` counts keys and values.
+    /// `operations` limits the number of compares, and the number of operations in each branch. A
+    /// nested transaction gets what its parent leaves of that limit. `answer_bytes` limits the keys
+    /// and values in the result.
     #[must_use]
     pub const fn new(operations: u64, answer_bytes: u64) -> Self {
         Self { operations, answer_bytes }
     }
 
-    /// Whether these limits may let a transaction through that the usual ones have refused.
+    /// Whether a transaction that got `refusal` under the usual limits might succeed under these.
     #[must_use]
     pub fn may_lift(self, refusal: Refusal) -> bool {
         refusal == Refusal::TooManyOperations && self.operations > Self::USUAL.operations
@@ -33,11 +34,11 @@ impl TxnLimits {
 }
 
 impl Request {
-    /// Checks the request itself. Gateways do so before they send it, and learners before they
-    /// apply it.
+    /// Checks whatever does not depend on the contents of the store. Gateways do so before they
+    /// send the request, and learners before they apply it.
     ///
     /// # Errors
-    /// When it can never be applied.
+    /// When the request can never be applied.
     pub fn check(&self) -> Result<(), Refusal> {
         match self {
             Self::Txn(txn) => txn.check(),
@@ -45,16 +46,16 @@ impl Request {
             Self::Skip(to) if to.get() > SKIP_MAX => Err(Refusal::Malformed),
             Self::Raise(above) if above.get() > RAISE_MAX => Err(Refusal::Malformed),
             Self::Within(_, request) => {
-                let is_known = matches!(
+                let can_be_wrapped = matches!(
                     **request,
                     Self::Txn(_) | Self::LargeTxn(..) | Self::Renew(_) | Self::Revoke(_)
                 );
-                if is_known { request.check() } else { Err(Refusal::Malformed) }
+                if can_be_wrapped { request.check() } else { Err(Refusal::Malformed) }
             }
             Self::WithExtras(_, request) => {
-                let is_known =
+                let can_be_wrapped =
                     request.txn().is_some() && !matches!(**request, Self::WithExtras(..));
-                if is_known { request.check() } else { Err(Refusal::Malformed) }
+                if can_be_wrapped { request.check() } else { Err(Refusal::Malformed) }
             }
             Self::Compact(_)
             | Self::Grant(_)
@@ -75,17 +76,18 @@ impl Txn {
     /// Checks both branches.
     ///
     /// # Errors
-    /// When it has too many operations, an empty key, or two operations that change the same key.
+    /// When the transaction has too many operations, an empty key, or two operations that change
+    /// the same key.
     pub fn check(&self) -> Result<(), Refusal> {
         self.check_within(TxnLimits::USUAL)
     }
 
-    /// The same with other limits.
+    /// Like [`Self::check`], but with the given `limits`.
     ///
     /// # Errors
     /// As [`Self::check`].
     pub fn check_within(&self, limits: TxnLimits) -> Result<(), Refusal> {
-        // A write alone is by far the most frequent transaction.
+        // Fast path for a single put, which is by far the most frequent transaction.
         if let ([], [Op::Put(Put { key, .. })], []) =
             (&self.compares[..], &self.then[..], &self.or_else[..])
             && !key.is_empty()
@@ -98,29 +100,31 @@ impl Txn {
         Ok(())
     }
 
-    fn check_size(&self, most: u64) -> Result<(), Refusal> {
+    /// Checks the number of operations, and that no key is empty, also in nested transactions.
+    fn check_size(&self, operations_max: u64) -> Result<(), Refusal> {
         let size = self.compares.len().max(self.then.len()).max(self.or_else.len());
-        let rest = most.checked_sub(count(size)).ok_or(Refusal::TooManyOperations)?;
+        let nested_max =
+            operations_max.checked_sub(count(size)).ok_or(Refusal::TooManyOperations)?;
         if self.compares.iter().any(|compare| compare.keys.first().is_empty()) {
             return Err(Refusal::EmptyKey);
         }
-        self.then.iter().chain(&self.or_else).try_for_each(|op| op.check_size(rest))
+        self.then.iter().chain(&self.or_else).try_for_each(|op| op.check_size(nested_max))
     }
 }
 
 impl Op {
-    fn check_size(&self, most: u64) -> Result<(), Refusal> {
+    fn check_size(&self, operations_max: u64) -> Result<(), Refusal> {
         let key = match self {
             Self::Range(range) => range.keys.first(),
             Self::Put(put) => &put.key,
             Self::Delete(delete) => delete.keys.first(),
-            Self::Txn(txn) => return txn.check_size(most),
+            Self::Txn(txn) => return txn.check_size(operations_max),
         };
         if key.is_empty() { Err(Refusal::EmptyKey) } else { Ok(()) }
     }
 }
 
-/// What operations may write.
+/// The keys that a list of operations may put or delete, whichever branches are taken.
 #[derive(Debug, Default)]
 struct Writes<'a> {
     puts: BTreeSet<&'a [u8]>,
@@ -128,7 +132,8 @@ struct Writes<'a> {
 }
 
 impl<'a> Writes<'a> {
-    /// Refuses operations that may change a key twice: history has one version of it in a revision.
+    /// Collects the writes of `ops`. Refuses operations that may change a key twice, because the
+    /// history holds only one version of a key for each revision.
     fn of(ops: &'a [Op]) -> Result<Self, Refusal> {
         let mut all = Self::default();
         for op in ops {
@@ -140,7 +145,8 @@ impl<'a> Writes<'a> {
                 }
                 Op::Txn(txn) => {
                     // Only one of the branches is applied, but etcd refuses this too.
-                    let (mut then, or_else) = (Self::of(&txn.then)?, Self::of(&txn.or_else)?);
+                    let mut then = Self::of(&txn.then)?;
+                    let or_else = Self::of(&txn.or_else)?;
                     if then.deletes_any(&or_else) || or_else.deletes_any(&then) {
                         return Err(Refusal::DuplicateKey);
                     }
@@ -153,6 +159,7 @@ impl<'a> Writes<'a> {
         if all.deletes_any(&all) { Err(Refusal::DuplicateKey) } else { Ok(all) }
     }
 
+    /// Adds the writes of another operation. Refuses a second put of the same key.
     fn add(&mut self, more: Self) -> Result<(), Refusal> {
         if more.puts.iter().any(|key| self.puts.contains(key)) {
             return Err(Refusal::DuplicateKey);
@@ -162,7 +169,7 @@ impl<'a> Writes<'a> {
         Ok(())
     }
 
-    /// Whether this deletes a key that `other` writes.
+    /// Whether `self` deletes a key that `other` puts.
     fn deletes_any(&self, other: &Self) -> bool {
         let is_written = |keys: &&KeyRange| match keys.bounds() {
             Some(bounds) => other.puts.range::<[u8], _>(bounds).next().is_some(),

@@ -1,4 +1,4 @@
-//! A key with one of its versions. Histories, answers and events share its memory.
+//! An entry: one version of one key. The history, results and events all share an entry's memory.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -10,7 +10,7 @@ use triomphe::ThinArc;
 use crate::types::Revision;
 use crate::types::xxh3::xxh3_64;
 
-/// Memory that a key takes besides its bytes and those of its value.
+/// The memory that is counted for an entry in addition to its key and value, in bytes.
 const ENTRY_BYTES: usize = 128;
 
 /// The id of a lease.
@@ -18,7 +18,7 @@ const ENTRY_BYTES: usize = 128;
 pub struct LeaseId(NonZeroI64);
 
 impl LeaseId {
-    /// The first one in their order.
+    /// The smallest lease id, for use as the lower bound of a range.
     pub(super) const LEAST: Self = Self(NonZeroI64::MIN);
 
     /// The lease with this number. Returns `None` for 0, which means "no lease".
@@ -27,7 +27,7 @@ impl LeaseId {
         NonZeroI64::new(number).map(Self)
     }
 
-    /// Its number.
+    /// The id as a plain number.
     #[must_use]
     pub const fn get(self) -> i64 {
         self.0.get()
@@ -40,18 +40,18 @@ impl fmt::Display for LeaseId {
     }
 }
 
-/// A key. All its versions share it.
+/// A key. Clones share their memory, so all versions of a key store its bytes once.
 #[derive(Clone)]
 pub struct Key(ThinArc<(), u8>);
 
 impl Key {
-    /// Copies `bytes`, so that the command from which they come can be freed.
+    /// Copies `bytes`, so that the command that contains them can be freed.
     #[must_use]
     pub fn new(bytes: &[u8]) -> Self {
         Self(ThinArc::from_header_and_slice((), bytes))
     }
 
-    /// Its bytes.
+    /// The bytes of the key.
     #[must_use]
     pub fn as_bytes(&self) -> &[u8] {
         &self.0.slice
@@ -90,7 +90,7 @@ impl fmt::Debug for Key {
     }
 }
 
-/// What a version has besides its value.
+/// The metadata of one version of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Head {
     /// The revision in which the key was created. 0 for a deletion.
@@ -99,11 +99,11 @@ pub struct Head {
     pub modified: Revision,
     /// How many times the key was written since it was created. 0 for a deletion.
     pub version: u64,
-    /// The lease that deletes the key when it ends.
+    /// The lease whose expiry or revocation deletes the key.
     pub lease: Option<LeaseId>,
 }
 
-/// A key with one of its versions, or with its deletion. It is one pointer, so maps stay small.
+/// One version of a key, or the key's deletion. An entry is a single pointer, so maps stay small.
 #[derive(Clone)]
 pub struct Entry(ThinArc<(Key, Head), u8>);
 
@@ -132,7 +132,7 @@ impl Entry {
         &self.0.slice
     }
 
-    /// Everything but the key and the value.
+    /// The metadata: revisions, version number and lease.
     #[must_use]
     pub fn head(&self) -> &Head {
         &self.0.header.header.1
@@ -150,22 +150,24 @@ impl Entry {
         self.head().version == 0
     }
 
-    /// The same version without its value.
+    /// Returns a copy of this version with an empty value.
     #[must_use]
     pub fn without_value(&self) -> Self {
         Self::new(self.key().clone(), *self.head(), &[])
     }
 
-    /// A digest of everything in it.
+    /// Returns a digest of the key, the value and the metadata.
     pub(super) fn digest(&self) -> u64 {
         let Head { created, modified, version, lease } = *self.head();
         let lease = lease.map_or(0, LeaseId::get).cast_unsigned();
-        let (key, value) = (xxh3_64(self.key().as_bytes()), xxh3_64(self.value()));
+        let key = xxh3_64(self.key().as_bytes());
+        let value = xxh3_64(self.value());
         let fields = [created.get(), modified.get(), version, lease, key, value];
         xxh3_64(fields.map(u64::to_le_bytes).as_flattened())
     }
 
-    /// The memory that it takes, in bytes. All learners must agree on it.
+    /// Returns the memory that is counted for this entry, in bytes. The quota uses this number, so
+    /// it must be the same on all learners.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.key().as_bytes().len() + self.value().len() + ENTRY_BYTES

@@ -1,6 +1,8 @@
-//! Evaluates a transaction without changing the store: what it writes lies over the state before it
-//! until the store commits it. So a refused transaction leaves no trace, and the answer to an
-//! applied one can be built again from history.
+//! Evaluates a transaction without changing the store.
+//!
+//! The writes of the transaction are kept in an overlay on the previous state until the store
+//! commits them. So a refused transaction leaves no trace, and the result of an applied transaction
+//! can be rebuilt from the history.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -14,23 +16,29 @@ use super::{
 };
 use crate::types::Revision;
 
-/// The state at one revision, with the writes of one transaction over it.
+/// The store at one revision, overlaid with the writes of one transaction.
 pub(super) struct Evaluation<'a> {
     versions: &'a Versions,
+    /// The revision that the transaction reads. Its writes get the next revision.
     at: Revision,
     /// Whether a lease exists.
     is_alive: &'a dyn Fn(LeaseId) -> bool,
-    /// The keys that it has written or deleted one by one.
+    /// The overlay: the keys that the transaction has written or deleted individually.
     written: BTreeMap<Key, Entry>,
-    /// The ranges that it has deleted. They may have millions of keys, and it writes none of them.
+    /// The ranges in which the transaction has deleted several keys. A range may have millions of
+    /// keys, so they are not entered into `written`. A checked transaction never puts a key in such
+    /// a range.
     deleted: Vec<KeyRange>,
     /// All changes, in the order in which they were made.
     changes: Vec<Entry>,
-    /// By how much the writes let the store grow, and how much they free.
+    /// The memory of the versions that the transaction adds, in bytes.
     grown: u64,
+    /// The memory of the versions that the transaction replaces or deletes, in bytes.
     freed: u64,
+    /// How many more bytes of entries the result may contain.
     answer_bytes_left: u64,
-    /// Whether the answer counts only keys and values, without the memory around them.
+    /// Whether the size limit of the result counts only keys and values, without the overhead of
+    /// each entry.
     is_read: bool,
 }
 
@@ -40,14 +48,13 @@ impl<'a> Evaluation<'a> {
         at: Revision,
         is_alive: &'a dyn Fn(LeaseId) -> bool,
     ) -> Self {
-        let (written, changes) = (BTreeMap::new(), Vec::new());
         Self {
             versions,
             at,
             is_alive,
-            written,
+            written: BTreeMap::new(),
             deleted: Vec::new(),
-            changes,
+            changes: Vec::new(),
             grown: 0,
             freed: 0,
             answer_bytes_left: TxnLimits::USUAL.answer_bytes,
@@ -55,8 +62,9 @@ impl<'a> Evaluation<'a> {
         }
     }
 
-    /// For a transaction that does not go through the log. Those in the log must keep their way of
-    /// counting the answer, or learners of different versions would differ.
+    /// Counts only keys and values towards the size limit of the result. Only for a transaction
+    /// that does not go through the log: transactions in the log must keep counting the overhead
+    /// too, or learners of different releases would diverge.
     pub(super) fn only_reading(self) -> Self {
         Self { is_read: true, ..self }
     }
@@ -65,7 +73,7 @@ impl<'a> Evaluation<'a> {
         Self { answer_bytes_left: limits.answer_bytes, ..self }
     }
 
-    /// Evaluates a transaction. It must have passed [`Txn::check`].
+    /// Evaluates a transaction, which must have passed [`Txn::check`].
     pub(super) fn run(&mut self, txn: &Txn) -> Result<TxnAnswer, Refusal> {
         let succeeded = txn.compares.iter().all(|compare| self.holds(compare));
         let branch = if succeeded { &txn.then } else { &txn.or_else };
@@ -73,7 +81,7 @@ impl<'a> Evaluation<'a> {
         Ok(TxnAnswer { succeeded, answers })
     }
 
-    /// What was written, in order, and the size that the store would have, if it has `bytes` now.
+    /// Returns the changes in order, and the size in bytes that a store of `bytes` has after them.
     pub(super) fn into_changes(self, bytes: u64) -> (Vec<Entry>, u64) {
         (self.changes, (bytes + self.grown).saturating_sub(self.freed))
     }
@@ -91,7 +99,8 @@ impl<'a> Evaluation<'a> {
         })
     }
 
-    /// Compares see the state before the transaction, also those of a transaction inside it.
+    /// Whether `compare` holds for all keys in its range. Compares see the state before the
+    /// transaction, even in a nested transaction.
     fn holds(&self, compare: &Compare) -> bool {
         let mut entries = self.versions.range(&compare.keys, self.at).peekable();
         if entries.peek().is_none() {
@@ -100,6 +109,7 @@ impl<'a> Evaluation<'a> {
         entries.all(|entry| compare.holds(Some(entry)))
     }
 
+    /// Writes one key. Returns the previous version if `put` requests it.
     fn put(&mut self, put: &Put) -> Result<Option<Entry>, Refusal> {
         let before = self.versions.get(&put.key, self.at).cloned();
         let value = match (&put.value, &before) {
@@ -118,7 +128,7 @@ impl<'a> Evaluation<'a> {
         };
         let modified = self.at.next();
         let (created, version) =
-            before.as_ref().map_or((modified, 0), |it| (it.head().created, it.head().version));
+            before.as_ref().map_or((modified, 0), |old| (old.head().created, old.head().version));
         let head = Head { created, modified, version: version + 1, lease };
         let key = before.as_ref().map_or_else(|| Key::new(&put.key), |it| it.key().clone());
         self.write(Entry::new(key, head, value), before.as_ref());
@@ -128,21 +138,24 @@ impl<'a> Evaluation<'a> {
     }
 
     fn delete(&mut self, delete: &Delete) -> Result<DeleteAnswer, Refusal> {
-        let (mut changes, mut freed) = (mem::take(&mut self.changes), 0);
-        let (first, mut previous) = (changes.len(), Vec::new());
+        let mut changes = mem::take(&mut self.changes);
+        let first_deletion = changes.len();
+        let mut freed = 0;
+        let mut previous = Vec::new();
         for entry in self.entries(&delete.keys) {
             changes.push(Entry::deletion(entry.key().clone(), self.at.next()));
             freed += count(entry.bytes());
             previous.extend(delete.returns_previous.then(|| entry.clone()));
         }
-        let deletions = changes.get(first..).unwrap_or_default();
+        let deletions = changes.get(first_deletion..).unwrap_or_default();
         let count = count(deletions.len());
         match deletions {
             [] => {}
             [only] => self.cover(only.clone()),
             [..] => self.deleted.push(delete.keys.clone()),
         }
-        (self.changes, self.freed) = (changes, self.freed + freed);
+        self.changes = changes;
+        self.freed += freed;
         previous.iter().try_for_each(|entry| self.answer(entry))?;
         Ok(DeleteAnswer { count, previous })
     }
@@ -154,13 +167,14 @@ impl<'a> Evaluation<'a> {
         self.cover(entry);
     }
 
-    /// Lets later operations see `entry` in place of the version below it.
+    /// Puts `entry` into the overlay, so that later operations see it in place of the stored
+    /// version.
     fn cover(&mut self, entry: Entry) {
         let former = self.written.insert(entry.key().clone(), entry);
         assert!(former.is_none(), "a transaction that was checked changes a key once");
     }
 
-    /// Reads keys. An operation sees the writes before it, unless it names a revision.
+    /// Reads keys. The read sees the earlier writes of the transaction, unless it names a revision.
     pub(super) fn range(&self, range: &Range) -> Result<RangeAnswer, Refusal> {
         match range.at {
             None => Ok(range.select(self.entries(&range.keys))),
@@ -170,20 +184,22 @@ impl<'a> Evaluation<'a> {
         }
     }
 
-    /// The keys in `keys`, with what the transaction has written so far.
+    /// Returns the keys in `keys`, including the effect of the transaction's writes so far.
     fn entries<'b>(&'b self, keys: &'b KeyRange) -> Box<dyn Iterator<Item = &'b Entry> + 'b> {
-        let below = self.versions.range(keys, self.at);
+        let stored = self.versions.range(keys, self.at);
         if self.written.is_empty() && self.deleted.is_empty() {
-            return below;
+            return stored;
         }
         let Some(bounds) = keys.bounds() else { return Box::new(iter::empty()) };
         let written = self.written.range::<[u8], _>(bounds).map(|(_, entry)| entry);
-        let is_gone = |entry: &Entry| {
-            entry.is_deletion() || self.deleted.iter().any(|it| it.contains(entry.key().as_bytes()))
+        let is_deleted = |entry: &Entry| {
+            entry.is_deletion()
+                || self.deleted.iter().any(|range| range.contains(entry.key().as_bytes()))
         };
-        Box::new(overlaid(below, written).filter(move |entry| !is_gone(entry)))
+        Box::new(overlaid(stored, written).filter(move |entry| !is_deleted(entry)))
     }
 
+    /// Counts `entry` towards the size limit of the result.
     fn answer(&mut self, entry: &Entry) -> Result<(), Refusal> {
         let content = entry.key().as_bytes().len() + entry.value().len();
         let bytes = count(if self.is_read { content } else { entry.bytes() });
@@ -194,7 +210,7 @@ impl<'a> Evaluation<'a> {
 }
 
 impl Range {
-    /// Whether the filters let `entry` through.
+    /// Whether `entry` passes the filters on its creation and modification revisions.
     pub(super) fn lets_through(&self, entry: &Entry) -> bool {
         self.created.contains(entry.head().created) && self.modified.contains(entry.modified())
     }
@@ -205,10 +221,11 @@ impl Range {
         let needed = match (self.content, self.sort) {
             (Content::Count, _) => 0,
             (_, Some(_)) => usize::MAX,
-            // One more shows that there is more.
+            // One entry beyond the limit is enough to set `has_more`.
             (_, None) => limit.saturating_add(1),
         };
-        let (mut count, mut found) = (0, Vec::new());
+        let mut count = 0;
+        let mut found = Vec::new();
         for entry in entries {
             count += 1;
             if found.len() < needed && self.lets_through(entry) {
@@ -242,16 +259,16 @@ impl Sort {
 }
 
 impl Compare {
-    /// Whether the condition holds for a key; `None` stands for one that does not exist.
+    /// Whether the condition holds for one key. `None` stands for a key that does not exist.
     fn holds(&self, entry: Option<&Entry>) -> bool {
         let head = entry.map(Entry::head);
         let number = |number: Option<u64>| i64::try_from(number.unwrap_or(0)).unwrap_or(i64::MAX);
         let order = match &self.target {
             Target::Version(other) => number(head.map(|it| it.version)).cmp(other),
-            Target::Created(other) => number(head.map(|it| it.created.get())).cmp(other),
-            Target::Modified(other) => number(head.map(|it| it.modified.get())).cmp(other),
+            Target::Created(other) => number(head.map(|head| head.created.get())).cmp(other),
+            Target::Modified(other) => number(head.map(|head| head.modified.get())).cmp(other),
             Target::Lease(other) => head.and_then(|it| it.lease).map_or(0, LeaseId::get).cmp(other),
-            // No value is not the empty value, so nothing can be said about it.
+            // A missing key has no value, not even the empty one, so every comparison fails.
             Target::Value(other) => match entry {
                 None => return false,
                 Some(entry) => entry.value().cmp(other.as_ref()),

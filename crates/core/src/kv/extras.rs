@@ -1,5 +1,5 @@
-//! What a transaction can have besides its keys: values for the list, a condition on the list, and
-//! an idempotency key. The state machine obeys these, and the store never sees them (ADR 0063).
+//! The *extras* of a transaction: values to append to the list, a condition on the list, and an
+//! idempotency key. The state machine handles these, and the store never sees them (ADR 0063).
 
 use bytes::Bytes;
 
@@ -11,17 +11,18 @@ use crate::types::{IdempotencyKey, Index, Revision};
 #[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Extras {
-    /// Appended to the list if all conditions hold. Each is a JSON text, or [`Named`].
+    /// The values to append to the list if all conditions hold. Each is a JSON text, or [`Named`].
     pub then: Vec<Bytes>,
-    /// Appended otherwise.
+    /// The values to append if a condition fails.
     pub or_else: Vec<Bytes>,
-    /// A further condition: the list ends at this index.
+    /// An additional condition: the last index of the list must be this one.
     pub last_index: Option<Index>,
     /// Of all transactions with this key, only the first one is applied.
     pub once: Option<Once>,
 }
 
-/// An idempotency key, and the request that it belongs to.
+/// An idempotency key, with a digest of the transaction that uses it. The digest reveals when a key
+/// is reused for a different transaction.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Once {
@@ -29,25 +30,26 @@ pub struct Once {
     pub(crate) digest: u64,
 }
 
-/// The outcome of a transaction with extras. It has no keys and no values.
+/// The outcome of a transaction with extras, without any keys or values.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Receipt {
     /// Whether all conditions held.
     pub succeeded: bool,
-    /// The revision before it.
+    /// The revision before the transaction.
     pub before: Revision,
-    /// The revision after it.
+    /// The revision after the transaction.
     pub after: Revision,
-    /// The last index of the list after it. The values that it has appended end there.
+    /// The last index of the list after the transaction. The appended values end at this index.
     pub last_index: Index,
     /// Whether this is the outcome of an earlier transaction with the same idempotency key.
     pub is_repeat: bool,
 }
 
 impl Extras {
-    /// Gives `txn` an idempotency key. Call this last: the digest covers the other extras. It does
-    /// not cover limits and prefixes, which may differ between the nodes that get a retry.
+    /// Adds an idempotency key for `txn`. Call this last, because the digest covers the other
+    /// extras. The digest does not cover limits and prefixes, which may differ between the nodes
+    /// that receive a retry.
     #[must_use]
     pub fn once(self, key: IdempotencyKey, txn: &Txn) -> Self {
         let mut digest = Hash64::default();
@@ -68,9 +70,9 @@ impl Extras {
         !self.then.is_empty() || !self.or_else.is_empty()
     }
 
-    /// The name of each value in both branches, or `None` for one without a name.
+    /// Returns the name of each value in both branches, or `None` for an unnamed value.
     pub fn names(&self) -> impl Iterator<Item = Option<Bytes>> {
-        self.then.iter().chain(&self.or_else).map(|it| Some(Named::of(it)?.name))
+        self.then.iter().chain(&self.or_else).map(|value| Some(Named::of(value)?.name))
     }
 
     /// Whether any value has a name. That needs format version 10.
@@ -85,7 +87,8 @@ impl Extras {
         self.appends() || self.last_index.is_some()
     }
 
-    /// The request for the log. `txn` must be a transaction, perhaps within prefixes.
+    /// Wraps `txn` with these extras into a request for the log. `txn` must be a transaction, which
+    /// may itself be wrapped in [`Request::Within`].
     #[must_use]
     pub fn around(self, txn: Request) -> Request {
         Request::WithExtras(Box::new(self), Box::new(txn))
@@ -93,7 +96,8 @@ impl Extras {
 }
 
 impl Request {
-    /// Its transaction, if it has one.
+    /// Returns the transaction in this request, looking through wrappers. `None` for other
+    /// requests.
     #[doc(hidden)]
     #[must_use]
     pub fn txn(&self) -> Option<&Txn> {
@@ -111,10 +115,11 @@ impl Request {
     #[must_use]
     #[expect(clippy::wildcard_enum_match_arm, reason = "only transactions have branches")]
     pub fn branch(&self, succeeded: bool) -> Self {
-        let of = |txn: &Txn| Txn::of(if succeeded { &txn.then } else { &txn.or_else }.clone());
+        let branch_of =
+            |txn: &Txn| Txn::of(if succeeded { &txn.then } else { &txn.or_else }.clone());
         match self {
-            Self::Txn(txn) => Self::Txn(of(txn)),
-            Self::LargeTxn(limits, txn) => Self::LargeTxn(*limits, of(txn)),
+            Self::Txn(txn) => Self::Txn(branch_of(txn)),
+            Self::LargeTxn(limits, txn) => Self::LargeTxn(*limits, branch_of(txn)),
             Self::Within(keys, inner) => Self::Within(keys.clone(), inner.branch(succeeded).into()),
             Self::WithExtras(_, inner) => inner.branch(succeeded),
             other => other.clone(),

@@ -8,7 +8,7 @@ use super::Entry;
 use super::versions::count;
 use crate::types::Revision;
 
-/// Memory that history takes for each change, besides the versions that it keeps.
+/// The memory that is counted for each change in addition to the versions that it keeps, in bytes.
 pub(super) const CHANGE_BYTES: u64 = 128;
 
 /// The changes of one revision.
@@ -18,12 +18,13 @@ pub(super) struct Revised {
     pub(super) entries: Arc<[Entry]>,
     /// [`History::added_bytes`] before this revision.
     bytes_before: u64,
-    /// Memory of the versions that it has replaced. Only reads of earlier revisions need them.
+    /// The memory of the versions that this revision replaced, in bytes. Only reads of earlier
+    /// revisions need those versions.
     replaced_bytes: u64,
 }
 
-/// The revisions in order. It keeps a running sum of their bytes, so a compaction of any length
-/// knows at once how many bytes are left.
+/// The changes of each revision, in order. A running sum of their bytes gives the size of the
+/// history after any compaction, without visiting the compacted revisions.
 #[derive(Debug, Clone, Default)]
 pub(super) struct History {
     revisions: Vector<Revised>,
@@ -32,9 +33,12 @@ pub(super) struct History {
 }
 
 impl History {
-    /// Adds the next revision, which has replaced versions of `replaced_bytes`.
+    /// Appends the next revision. `replaced_bytes` is the memory of the versions that it replaced.
     pub(super) fn push(&mut self, revision: Revision, entries: Vec<Entry>, replaced_bytes: u64) {
-        assert!(self.revisions.back().is_none_or(|it| revision > it.revision), "revisions rise");
+        assert!(
+            self.revisions.back().is_none_or(|last| revision > last.revision),
+            "revisions rise"
+        );
         let deletions = entries.iter().filter(|entry| entry.is_deletion());
         let deletions_bytes: u64 = deletions.map(|entry| count(entry.bytes())).sum();
         let bytes_before = self.added_bytes;
@@ -43,9 +47,10 @@ impl History {
         self.revisions.push_back(Revised { revision, entries, bytes_before, replaced_bytes });
     }
 
-    /// The least memory that a revision with these changes adds, whatever they replace.
+    /// Returns a lower bound for the bytes that a revision with these changes adds to the history.
     pub(super) fn least_bytes_of(entries: &[Entry]) -> u64 {
-        // A deleted version has the same key as its deletion.
+        // A deletion counts twice: the deleted version has the same key, so it is at least as
+        // large.
         let deletions = entries.iter().filter(|entry| entry.is_deletion());
         deletions.map(|entry| 2 * count(entry.bytes()) + CHANGE_BYTES).sum()
     }
@@ -65,38 +70,43 @@ impl History {
         self.added_bytes
     }
 
-    /// Memory that reads and watches from the revision `first` on need, in bytes.
+    /// Returns the memory that is needed to serve reads and watches from the revision `first` on,
+    /// in bytes.
     pub(super) fn bytes_from(&self, first: Revision) -> u64 {
-        // A learner asks in each turn, and usually for all that is in memory.
-        let oldest = self.oldest().filter(|it| it.revision >= first);
-        oldest.or_else(|| self.revisions.get(self.place_of(first))).map_or(0, |it| {
-            let unneeded = if it.revision == first { it.replaced_bytes } else { 0 };
-            self.added_bytes - it.bytes_before - unneeded
+        // Fast path: a learner calls this in each turn of its loop, usually for the whole history.
+        let oldest = self.oldest().filter(|oldest| oldest.revision >= first);
+        oldest.or_else(|| self.revisions.get(self.place_of(first))).map_or(0, |changes| {
+            let unneeded = if changes.revision == first { changes.replaced_bytes } else { 0 };
+            self.added_bytes - changes.bytes_before - unneeded
         })
     }
 
     /// The revisions from `first` on.
     pub(super) fn from(&self, first: Revision) -> impl Iterator<Item = &Revised> {
-        (self.place_of(first)..self.revisions.len()).filter_map(|place| self.revisions.get(place))
+        (self.place_of(first)..self.revisions.len())
+            .filter_map(|position| self.revisions.get(position))
     }
 
-    /// The changes from the revision `first` on. The iterator releases what it has passed.
+    /// Returns the changed entries from the revision `first` on. The iterator drops each revision
+    /// once it has passed it.
     pub(super) fn into_entries(self, first: Revision) -> impl Iterator<Item = Entry> {
-        let revisions = self.revisions.into_iter().filter(move |it| it.revision >= first);
+        let revisions = self.revisions.into_iter().filter(move |changes| changes.revision >= first);
         revisions.flat_map(|it| it.entries.to_vec())
     }
 
-    /// How many revisions are earlier than `first`.
+    /// Returns the position of the first revision at or after `first`.
     fn place_of(&self, first: Revision) -> usize {
         let Some(last) = self.revisions.back() else { return 0 };
-        // This is right unless revisions were skipped.
-        let most = usize::try_from(last.revision.next().beyond(first)).unwrap_or(usize::MAX);
-        let place = self.revisions.len().saturating_sub(most);
-        if self.revisions.get(place).is_none_or(|it| it.revision >= first) {
-            return place;
+        // Revisions are consecutive unless some were skipped, so try to compute the position before
+        // searching for it.
+        let distance_from_end =
+            usize::try_from(last.revision.next().beyond(first)).unwrap_or(usize::MAX);
+        let position = self.revisions.len().saturating_sub(distance_from_end);
+        if self.revisions.get(position).is_none_or(|changes| changes.revision >= first) {
+            return position;
         }
-        let (Ok(place) | Err(place)) =
-            self.revisions.binary_search_by_key(&first, |it| it.revision);
-        place
+        let (Ok(position) | Err(position)) =
+            self.revisions.binary_search_by_key(&first, |changes| changes.revision);
+        position
     }
 }

@@ -1,6 +1,13 @@
-//! Leases, which make keys expire unless they are renewed, and the agreed time by which they end.
-//! No learner reads a clock while it applies a command: time passes with ticks, which learners
-//! propose.
+//! Leases, which delete their keys unless they are renewed, and the agreed time by which they
+//! expire.
+//!
+//! All learners must expire a lease at the same point of the log, so no learner reads a clock while
+//! it applies a command. Instead, learners propose *ticks* that contain a reading of their clock.
+//! The *log time* advances by the difference between two consecutive readings of the same clock.
+//!
+//! A lease must never expire earlier than its holder believes, or two holders could own one lock.
+//! So every rule here errs towards a later expiry, and [`told_ttl`] errs towards telling the holder
+//! a shorter time.
 
 use std::ops::Bound;
 use std::time::Duration;
@@ -10,66 +17,70 @@ use imbl::{OrdMap, OrdSet};
 use super::{Key, KeyRange, LeaseId};
 use crate::types::{Bug, planted};
 
-/// The most that one tick lets the time pass, in microseconds. So an outage does not end every
-/// lease at once.
+/// The most that one tick advances the log time, in microseconds. The cap keeps an outage of the
+/// cluster from expiring every lease at once.
 const TICK_US_MAX: u64 = 1_000_000;
 
 /// How much longer a lease lasts than its holder may believe, in microseconds. Some clients notice
-/// its end a second late.
+/// the expiry a second late.
 const GRACE_US: u64 = 1_300_000;
 
-/// Clocks run apart by less than one part in this many. A lease lasts so much longer.
+/// The rates of two clocks are assumed to differ by less than one part in this many. Each lease is
+/// extended by that fraction.
 const DRIFT: u64 = 1_000;
 
-/// How long an answer may take before its holder is told a shorter time.
+/// If a grant or renewal takes longer than this, the holder is told a shorter time to live.
 const ANSWER_DELAY: Duration = Duration::from_millis(300);
 
-/// A learner proposes that time has passed. It counts only if no other tick came before it.
+/// A learner's proposal to advance the log time. Of all ticks with the same `after`, only the first
+/// in the log is accepted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Tick {
-    /// The number of the last tick that its proposer has applied.
+    /// The number of the last tick that the proposing learner had applied.
     pub after: u64,
-    /// The clock that was read: a random number from the start of the process.
+    /// Identifies the clock that was read: a random number that the process draws at its start.
     pub clock: u64,
-    /// What it showed when the tick was proposed, in microseconds. It must run at a steady rate.
+    /// The clock's reading when the tick was proposed, in microseconds. The clock must run at a
+    /// steady rate.
     pub reading_us: u64,
 }
 
-/// When a lease ends.
+/// The next thing that is due for a lease. Every `Tick` sorts before every `Time`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Due {
-    /// Its time begins with this tick.
+    /// The lease's countdown has not started yet. It starts at the tick with this number.
     Tick(u64),
-    /// It ends at this time.
+    /// The lease expires at this log time, in microseconds.
     Time(u64),
 }
 
 /// A lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Lease {
-    /// How long it lasts, in seconds.
+    /// The time to live, in seconds.
     pub(super) ttl: u64,
     pub(super) due: Due,
 }
 
-/// The leases that exist, and the time of the log.
+/// All leases with their keys, and the log time by which they expire.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Leases {
-    /// The time of the log, in microseconds.
+    /// The log time, in microseconds.
     pub(super) time_us: u64,
-    /// The last tick that counted. Its number is in `ticks`.
+    /// The last tick that was accepted. Its number is `ticks`.
     pub(super) last: Option<Tick>,
-    /// How many ticks have counted.
+    /// How many ticks have been accepted.
     pub(super) ticks: u64,
     granted: OrdMap<LeaseId, Lease>,
-    /// In the order in which something happens to them.
+    /// The leases of `granted` in the order in which they are due: first those that wait for their
+    /// countdown to start, then the others by their expiry.
     due: OrdSet<(Due, LeaseId)>,
     /// The keys of each lease.
     attached: OrdSet<(LeaseId, Key)>,
 }
 
 impl Leases {
-    /// No leases, at this time of the log.
+    /// Returns an empty set of leases with this log time and tick state.
     pub(super) fn at(time_us: u64, ticks: u64, last: Option<Tick>) -> Self {
         Self { time_us, last, ticks, ..Self::default() }
     }
@@ -94,11 +105,12 @@ impl Leases {
         self.granted.iter().map(|(id, lease)| (*id, lease))
     }
 
-    /// Creates a lease, or lets it begin again.
+    /// Creates a lease, or restarts its countdown.
     ///
-    /// Its time begins with the *second* tick after this one. The next one may have been proposed
-    /// long ago. But the one after that was proposed by a learner that had applied it, so its
-    /// reading is later than this.
+    /// The countdown starts at the *second* tick from now. The next tick may have been proposed
+    /// long ago, so its reading may be older than this request. But the tick after that is proposed
+    /// by a learner that has applied the next tick, and with it this request, so its reading is
+    /// later than the request.
     pub(super) fn begin(&mut self, id: LeaseId, ttl: u64) {
         let due = if planted(Bug::LeaseFromGrant) {
             self.end_of(ttl)
@@ -114,11 +126,12 @@ impl Leases {
         }
     }
 
-    /// When a lease of `ttl` seconds ends whose time begins now.
+    /// Returns the expiry of a lease of `ttl` seconds whose countdown starts now.
     fn end_of(&self, ttl: u64) -> Due {
         Due::Time(self.time_us + lasts_us(ttl))
     }
 
+    /// Inserts or replaces a lease, and keeps the `due` index in step.
     pub(super) fn set(&mut self, id: LeaseId, lease: Lease) {
         if let Some(before) = self.granted.insert(id, lease) {
             self.due.remove(&(before.due, id));
@@ -126,7 +139,7 @@ impl Leases {
         self.due.insert((lease.due, id));
     }
 
-    /// Ends a lease, but leaves its keys attached. The caller deletes them.
+    /// Removes a lease, but leaves its keys attached. The caller deletes the keys.
     pub(super) fn forget(&mut self, id: LeaseId) {
         if let Some(lease) = self.granted.remove(&id) {
             self.due.remove(&(lease.due, id));
@@ -151,8 +164,8 @@ impl Leases {
         self.attached.iter().map(|(lease, key)| (*lease, key))
     }
 
-    /// Whether a lease has a key that none of `ranges` contains. It skips to the end of each
-    /// range, because a lease may have thousands of keys.
+    /// Whether the lease has a key outside all of `ranges`. After a key inside a range, the search
+    /// skips to the end of that range, because a lease may have thousands of keys.
     pub(super) fn has_keys_outside(&self, id: LeaseId, ranges: &[KeyRange]) -> bool {
         let mut from = Bound::Included((id, Key::new(&[])));
         loop {
@@ -167,7 +180,7 @@ impl Leases {
         }
     }
 
-    /// A key belongs to the lease `to` now, and no longer to `from`.
+    /// Moves `key` from the lease `from` to the lease `to`. `None` stands for no lease.
     pub(super) fn attach(&mut self, key: &Key, from: Option<LeaseId>, to: Option<LeaseId>) {
         if from == to {
             return;
@@ -180,18 +193,22 @@ impl Leases {
         }
     }
 
-    /// Lets time pass, and returns the leases that end.
+    /// Advances the log time, and returns the leases that have expired. The caller removes them.
     pub(super) fn tick(&mut self, tick: Tick) -> Vec<LeaseId> {
+        // Another tick got in first, so this tick's reading may be older than requests that have
+        // been applied since.
         if tick.after != self.ticks {
             return Vec::new();
         }
-        // What two clocks show cannot be compared.
+        // Readings of different clocks cannot be compared, so no time passes when the clock
+        // changes.
         if let Some(last) = self.last.filter(|last| last.clock == tick.clock) {
-            let most = if planted(Bug::JumpOverOutage) { u64::MAX } else { TICK_US_MAX };
-            self.time_us += tick.reading_us.saturating_sub(last.reading_us).min(most);
+            let step_max_us = if planted(Bug::JumpOverOutage) { u64::MAX } else { TICK_US_MAX };
+            self.time_us += tick.reading_us.saturating_sub(last.reading_us).min(step_max_us);
         }
         self.last = Some(tick);
         self.ticks += 1;
+        // Start the countdown of the leases that have waited for this tick.
         while let Some(&(Due::Tick(number), id)) = self.due.get_min()
             && number <= self.ticks
             && let Some(&Lease { ttl, .. }) = self.granted.get(&id)
@@ -201,54 +218,61 @@ impl Leases {
         self.ending_by(self.time_us).collect()
     }
 
-    /// The leases that the next tick can end.
+    /// Returns the leases that the next tick could expire.
     pub(super) fn ending_soon(&self) -> impl Iterator<Item = LeaseId> {
         self.ending_by(self.time_us + TICK_US_MAX)
     }
 
-    /// Whether no lease waits for its time to begin, and none ends within the next tick.
+    /// Whether no lease waits for its countdown to start, and none can expire at the next tick.
     pub(super) fn are_quiet(&self) -> bool {
         self.due.get_min().is_none_or(|(due, _)| *due > Due::Time(self.time_us + TICK_US_MAX))
     }
 
+    /// Returns the leases that expire at or before the log time `time_us`.
     fn ending_by(&self, time_us: u64) -> impl Iterator<Item = LeaseId> {
         let first = (Due::Time(0), LeaseId::LEAST);
         self.due.range(first..).map_while(move |&(due, id)| match due {
-            Due::Time(at) if at <= time_us => Some(id),
+            Due::Time(expiry_us) if expiry_us <= time_us => Some(id),
             Due::Time(_) | Due::Tick(_) => None,
         })
     }
 
-    /// How long nobody has renewed a lease, in seconds, rounded down.
+    /// Returns the log time since the lease's countdown last started, in seconds, rounded down.
     pub(super) fn idle(&self, lease: &Lease) -> u64 {
-        let Due::Time(at) = lease.due else { return 0 };
-        lasts_us(lease.ttl).saturating_sub(at.saturating_sub(self.time_us)) / 1_000_000
+        let Due::Time(expiry_us) = lease.due else { return 0 };
+        lasts_us(lease.ttl).saturating_sub(expiry_us.saturating_sub(self.time_us)) / 1_000_000
     }
 
-    /// How much is left of a lease, in seconds, rounded down.
+    /// Returns the remaining time to live of a lease, in seconds, rounded down. The safety margins
+    /// are not reported: the result is at most the granted time.
     pub(super) fn left(&self, lease: &Lease) -> u64 {
         match lease.due {
             Due::Tick(_) => lease.ttl,
-            Due::Time(at) => (at.saturating_sub(self.time_us) / 1_000_000).min(lease.ttl),
+            Due::Time(expiry_us) => {
+                (expiry_us.saturating_sub(self.time_us) / 1_000_000).min(lease.ttl)
+            }
         }
     }
 }
 
+/// Returns how long a lease of `ttl` seconds really lasts, with the margins for clock drift and
+/// slow clients, in microseconds.
 fn lasts_us(ttl: u64) -> u64 {
     (ttl * 1_000_000).saturating_add(ttl * 1_000_000 / DRIFT) + GRACE_US
 }
 
-/// What a gateway may tell the holder of a lease `elapsed` after it received the request. It
-/// measures through all retries, with a clock that also runs while the machine sleeps.
+/// Returns the time to live, in seconds, that a gateway may report to the holder of a lease of
+/// `ttl` seconds. `elapsed` is the time since the gateway received the request. It must include all
+/// retries, and come from a clock that also runs while the machine is suspended.
 ///
-/// Returns `None` if nothing is left. Then the gateway must not say that the lease was granted or
-/// renewed, and not that it has ended.
+/// Returns `None` if no time is left. The gateway must then report neither that the lease was
+/// granted or renewed, nor that it has expired.
 #[must_use]
 pub fn told_ttl(ttl: u64, elapsed: Duration) -> Option<u64> {
     if planted(Bug::TellFullTime) {
         return Some(ttl);
     }
-    let late = elapsed.saturating_sub(ANSWER_DELAY);
-    let seconds = late.as_secs() + u64::from(late.subsec_nanos() > 0);
-    ttl.checked_sub(seconds).filter(|left| *left > 0)
+    let excess = elapsed.saturating_sub(ANSWER_DELAY);
+    let excess_seconds = excess.as_secs() + u64::from(excess.subsec_nanos() > 0);
+    ttl.checked_sub(excess_seconds).filter(|left| *left > 0)
 }

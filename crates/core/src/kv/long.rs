@@ -1,44 +1,47 @@
-//! Finds out cheaply whether a request of the log is long work, such as a large deletion.
+//! Estimates cheaply whether a request of the log is slow to apply, such as a large deletion. A
+//! learner applies such requests on another thread, so that its task stays responsive.
 
 use super::history::CHANGE_BYTES;
 use super::versions::count;
 use super::{KeyRange, LeaseId, Op, Request, Store, Txn};
 use crate::types::Revision;
 
-/// Work is long if it visits more keys and leases than this. So many take a few milliseconds.
+/// A request is slow if it visits more keys and leases than this, which takes a few milliseconds.
 const VISITS_MAX: usize = 4096;
 
-/// How many visits the requests of one slot may still make. Its check makes just as few.
+/// A budget for the keys and leases that the requests of one slot may visit. The check stops when
+/// the budget is used up, so the check itself is never slow.
 #[derive(Debug)]
 pub(crate) struct Effort<'a> {
     store: &'a Store,
     visits_left: usize,
-    /// Whether the request was applied before. Its answer then comes from the history.
+    /// Whether the request was applied before. Its result is then rebuilt from the history.
     pub(crate) is_repeat: bool,
 }
 
 impl Store {
-    /// Returns `None` if the store is so small that no request takes long.
+    /// Returns a fresh budget, or `None` if the store is so small that no request can be slow.
     pub(crate) fn effort(&self) -> Option<Effort<'_>> {
         let is_large = self.len() + self.leases.len() > VISITS_MAX
             || self.history_bytes() > CHANGE_BYTES * count(VISITS_MAX);
         is_large.then_some(Effort { store: self, visits_left: VISITS_MAX, is_repeat: false })
     }
 
-    /// Whether it is short work to answer `request` again from the history.
+    /// Whether the result of `request` can be rebuilt quickly from the history.
     pub(crate) fn recalls_quickly(&self, request: &Request) -> bool {
-        self.effort().is_none_or(|it| Effort { is_repeat: true, ..it }.request(request).is_some())
+        self.effort()
+            .is_none_or(|effort| Effort { is_repeat: true, ..effort }.request(request).is_some())
     }
 }
 
-/// Each function returns `None` when the work has become long.
+/// Each method charges the budget, and returns `None` if the work turns out to be slow.
 impl Effort<'_> {
     pub(crate) fn request(&mut self, request: &Request) -> Option<()> {
         match request {
             Request::Txn(txn) | Request::LargeTxn(_, txn) => self.txn(txn),
             Request::Within(_, request) | Request::WithExtras(_, request) => self.request(request),
             Request::Revoke(lease) => self.lease(*lease),
-            Request::Tick(_) => self.store.leases.ending_soon().try_for_each(|it| self.lease(it)),
+            Request::Tick(_) => self.store.leases.ending_soon().try_for_each(|id| self.lease(id)),
             Request::Compact(_)
             | Request::Grant(_)
             | Request::Renew(_)
@@ -51,7 +54,7 @@ impl Effort<'_> {
         }
     }
 
-    /// Both branches count, so that no condition needs to be evaluated.
+    /// Charges for both branches, so that no condition needs to be evaluated.
     fn txn(&mut self, txn: &Txn) -> Option<()> {
         txn.compares.iter().try_for_each(|compare| self.range(&compare.keys, None))?;
         txn.then.iter().chain(&txn.or_else).try_for_each(|op| match op {
@@ -64,11 +67,12 @@ impl Effort<'_> {
 
     fn range(&mut self, keys: &KeyRange, at: Option<Revision>) -> Option<()> {
         if let KeyRange::One(_) = keys {
-            // The size of a batch limits how many of these it has.
+            // Single keys are free, because the size of a batch already limits their number.
             return Some(());
         }
         if at.is_some() || self.is_repeat {
-            // Any number of newer keys can lie between two of that revision.
+            // A range at an old revision has no cheap estimate: it must step over every key that
+            // was created since.
             return None;
         }
         self.store.entries(keys, None).ok()?.try_for_each(|_| self.visit())

@@ -1,4 +1,4 @@
-//! What gateways ask a learner about the keys, and its answers. Nothing here changes a key.
+//! Lookups: the read-only queries that gateways send to a learner's store, and their results.
 
 use super::users::{Fetched, TokenHash};
 use super::{
@@ -7,15 +7,15 @@ use super::{
 };
 use crate::types::{Bug, Pass, Revision, planted};
 
-/// The most bytes of keys and values in the answer to a read, or in the events of one revision.
+/// The maximum bytes of entries in the result of a read, or in the events of one revision.
 const FOUND_BYTES_MAX: usize = 64 << 20;
 
-/// A question about the keys.
+/// A read-only query of the store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Lookup {
-    /// Read keys. Unlike a transaction, the answer may be long.
+    /// Reads keys. The result may be much larger than that of a transaction.
     Range(Range),
-    /// Evaluate a transaction that only reads.
+    /// Evaluates a read-only transaction.
     Txn(Txn),
     /// The state of a lease.
     Lease(LeaseId),
@@ -25,50 +25,50 @@ pub enum Lookup {
     Size,
     /// A checksum of all keys at this revision, or as they are now.
     Hash(Option<Revision>),
-    /// The table of users unless it has this digest, and the logins of these tokens.
+    /// The user table, unless it still has this digest, and the logins for these tokens.
     Users(Option<u64>, Vec<TokenHash>),
-    /// Another question, if this pass is valid. It needs format version 8.
+    /// Runs the inner lookup only if this pass is valid. Needs format version 8.
     WithPass(Pass, Box<Lookup>),
     /// [`Lookup::Txn`] with limits of its own. It needs format version 8.
     LargeTxn(TxnLimits, Txn),
 }
 
-/// An answer, with the revisions that the keys had then.
+/// The result of a lookup, with the store's revisions at the time of the lookup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LookupResult {
     /// The newest revision.
     pub revision: Revision,
     /// The first revision that can be read and watched.
     pub compacted: Revision,
-    /// The answer itself.
+    /// The result itself.
     pub content: LookupContent,
 }
 
-/// The answer to a [`Lookup`], or the next events of a [`Watch`].
+/// The result of a [`Lookup`], or the next events of a [`Watch`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LookupContent {
-    /// Keys.
+    /// The keys of a range.
     Range(RangeAnswer),
-    /// The answer to a transaction.
+    /// The result of a transaction.
     Txn(TxnAnswer),
-    /// A lease. Absent if it does not exist, or has ended.
+    /// A lease, or `None` if it does not exist or has expired.
     Lease(Option<LeaseStatus>),
     /// The ids of the leases, in order.
     Leases(Vec<LeaseId>),
-    /// What has changed.
+    /// The next events of a watch.
     Events(Events),
-    /// The bytes that keys and leases take, and those of earlier versions.
+    /// The bytes of keys and leases, and the bytes of the history.
     Size(u64, u64),
     /// The checksum, which has 32 bits.
     Hash(u64),
-    /// The question cannot be answered.
+    /// The lookup was refused.
     Refused(Refusal),
-    /// The users.
+    /// The user table and logins.
     Users(Fetched),
 }
 
 impl Lookup {
-    /// The question of a caller that has `pass`.
+    /// Wraps the lookup in [`Lookup::WithPass`], unless `pass` is `None`.
     #[must_use]
     pub fn with_pass(self, pass: Option<Pass>) -> Self {
         match pass {
@@ -77,13 +77,13 @@ impl Lookup {
         }
     }
 
-    /// The pass, and the question itself.
+    /// Undoes [`Lookup::with_pass`]: returns the pass, if there is one, and the inner lookup.
     #[must_use]
     pub fn split(&self) -> (Option<Pass>, &Self) {
         if let Self::WithPass(pass, lookup) = self { (Some(*pass), lookup) } else { (None, self) }
     }
 
-    /// Whether the answer is found at once. Others look at many keys.
+    /// Whether this kind of lookup is always cheap. The other kinds may visit many keys.
     #[must_use]
     pub fn is_quick(&self) -> bool {
         match self {
@@ -102,15 +102,15 @@ impl Lookup {
 }
 
 impl Store {
-    /// Answers a question.
+    /// Runs a lookup against the current state.
     #[must_use]
     pub fn look_up(&self, lookup: &Lookup) -> LookupResult {
         let (pass, lookup) = lookup.split();
         self.found(match lookup {
-            // Nodes ask these two for themselves.
+            // Nodes make these two lookups on their own behalf, so they need no pass.
             Lookup::Size => Ok(LookupContent::Size(self.bytes(), self.history_bytes())),
-            Lookup::Users(known, tokens) => {
-                Ok(LookupContent::Users(self.users.fetch(*known, tokens)))
+            Lookup::Users(known_digest, tokens) => {
+                Ok(LookupContent::Users(self.users.fetch(*known_digest, tokens)))
             }
             _ if !self.admits(pass) && !planted(Bug::ReadWithOldTable) => Err(Refusal::NotAdmitted),
             Lookup::Range(range) => self.range(range).and_then(|answer| {
@@ -126,12 +126,13 @@ impl Store {
             Lookup::Lease(id) => Ok(LookupContent::Lease(self.lease(*id))),
             Lookup::Leases => Ok(LookupContent::Leases(self.leases().collect())),
             Lookup::Hash(at) => self.hash(*at).map(|hash| LookupContent::Hash(hash.into())),
+            // `split` has removed one pass, and passes cannot be nested.
             Lookup::WithPass(..) => Err(Refusal::Malformed),
         })
     }
 
-    /// The next events of a watch, as [`Store::events`] returns them. A revision that is too large
-    /// for one message counts as compacted, so that the caller reads the keys again.
+    /// Returns the next events of a watch, like [`Store::events`]. A revision that is too large for
+    /// one message is reported as compacted, so that the caller reads the keys again.
     #[must_use]
     pub fn events_from(&self, watch: &Watch, from: Revision, bytes_max: usize) -> LookupResult {
         match self.events(watch, from, bytes_max) {
@@ -149,6 +150,7 @@ impl Store {
         self.events_from(watch, from, bytes_max)
     }
 
+    /// Returns a CRC-32C of all keys at the revision `at`, or at the newest revision.
     fn hash(&self, at: Option<Revision>) -> Result<u32, Refusal> {
         let all = KeyRange::From(vec![0].into());
         Ok(self.entries(&all, at)?.fold(0, |hash, entry| {
@@ -160,6 +162,7 @@ impl Store {
         }))
     }
 
+    /// Adds the store's current revisions to the result or refusal of a lookup.
     fn found(&self, content: Result<LookupContent, Refusal>) -> LookupResult {
         LookupResult {
             revision: self.revision(),

@@ -1,15 +1,24 @@
-//! The keys: a map with a history, transactions, leases and watches. They mean the same as in etcd.
+//! The key-value store: a map with history, transactions, leases and watches, all with the
+//! semantics of etcd.
 //!
-//! A [`Store`] depends only on the requests that it has applied, so all learners have the same one.
-//! `versions` has the keys with their history, and `leases` the leases with the time of the log.
-//! `evaluation` finds out what a transaction does, `watch` reads events off the history, `lookup`
-//! answers gateways, and `check` says what is wrong with a request that no store would apply.
-//! `short` finds the lookups that are cheap, and `scan` reads ranges of any size. `quota` limits
-//! the size of the store, and `history` counts the bytes of its revisions. `scope` limits a
-//! caller to prefixes. `adoption` builds a store from the keys of an etcd.
-//! `overview` lists folders, leases and locks for people. `long` finds the requests that take long,
-//! and `renewals` keeps leases alive meanwhile. [`users`] has the callers and their rights.
-//! `extras` joins a transaction to the list.
+//! Every learner holds a [`Store`], and applies the chosen requests to it in the order of the log.
+//! The store must depend on nothing but those requests, or learners would diverge. So it reads no
+//! clock and no local setting: the time of leases and the size limits arrive through the log too
+//! (ADR 0025).
+//!
+//! - `request`, `answer`: the requests, their results and their refusals.
+//! - `check`: rejects requests that are invalid whatever the store contains.
+//! - `evaluation`: computes the result and the writes of a transaction.
+//! - `versions`, `history`: the versions of all keys, and the changes of each revision.
+//! - `leases`: the leases, and the agreed time by which they expire.
+//! - `quota`: limits the size of the store.
+//! - `lookup`, `scan`, `watch`: serve reads, ranges of any size, and events from the history.
+//! - `overview`: lists folders, leases and locks for people.
+//! - `short`, `long`: estimate whether a lookup or a request is too slow for the learner's task.
+//! - `renewals`: renews leases while a slow request is applied.
+//! - `scope`, [`users`]: limit callers to prefixes, and store users and their permissions.
+//! - `extras`, `named`: let a transaction append values to the list.
+//! - `snapshot`, `adoption`: save and load a store, and import one from etcd.
 
 mod adoption;
 mod answer;
@@ -62,46 +71,48 @@ pub use self::watch::{Changes, Event, Events, Watch};
 use crate::types::xxh3::{Hash128, xxh3_64};
 use crate::types::{Bug, Epoch, Revision, planted};
 
-/// The longest time that a lease can last, in seconds.
+/// The maximum time to live of a lease, in seconds.
 const TTL_MAX: u64 = 9_000_000_000;
 
-/// The highest revision that can be skipped to. Far more can follow than a store ever has.
+/// The highest revision that [`Request::Skip`] may name. It leaves far more revisions above it than
+/// a store will ever use.
 const SKIP_MAX: u64 = u64::MAX / 4;
 
-/// The highest revision of another store above which the revision can be raised. With all later
-/// jumps it stays below 2^53, which programs that read JSON can still tell from the next number.
+/// The highest revision that [`Request::Raise`] may name. Even with all later jumps, the revision
+/// then stays below 2^53, up to which JSON parsers represent every integer exactly.
 pub const RAISE_MAX: u64 = 1 << 52;
 
-/// How many revisions a restore or an import leaves out. More were hardly written since the file
-/// was saved.
+/// How many revisions a restore or an import skips. The old cluster is unlikely to have written
+/// more since the file was saved, so no revision that a client has seen is reused (ADR 0032).
 pub(super) const REVISIONS_SKIPPED: u64 = 1_000_000_000;
 
-/// Memory that a lease takes, in bytes.
+/// The memory that is counted for each lease, in bytes.
 #[doc(hidden)]
 pub const LEASE_BYTES: u64 = 256;
 
-/// Each request frees compacted versions for so many steps, and for one more step for each
-/// [`FREE_STEP_BYTES`] that it adds. Two steps free at least 128 bytes, so what waits to be freed
-/// never lets the memory grow.
+/// Each applied request frees compacted versions for this many steps, plus one step for each
+/// [`FREE_STEP_BYTES`] that the request adds. Two steps free at least 128 bytes, so freeing keeps
+/// up with the writes.
 const FREE_STEPS: u64 = 4;
+/// A request runs one extra step of freeing each time it adds this many bytes.
 const FREE_STEP_BYTES: u64 = 32;
 
-/// How large the store may become. The log sets it, because all learners must refuse the same
+/// The size limits of the store. The log sets them, because all learners must refuse the same
 /// requests. From format version 7 on, these limits follow from the [`Quota`], and the history may
-/// exceed its two limits for a time.
+/// temporarily exceed its two limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// The most bytes that keys, values and leases may take in memory, without their history.
+    /// The maximum memory of keys, values and leases without their history, in bytes.
     pub bytes: u64,
     /// How many revisions can be read and watched.
     pub history_revisions: u64,
-    /// The most bytes that earlier versions may take in memory.
+    /// The maximum memory of earlier versions, in bytes.
     pub history_bytes: u64,
 }
 
 impl Limits {
-    /// The limits from format version 6 on. They cannot change in place: a learner that replays its
-    /// log must refuse the same requests again.
+    /// Returns the limits from format version 6 on. The numbers must never be edited: a learner
+    /// that replays its log must refuse the same requests again.
     #[must_use]
     pub fn raised() -> Self {
         Self { bytes: 512 << 20, ..Self::default() }
@@ -114,28 +125,41 @@ impl Default for Limits {
     }
 }
 
-/// A lease, as it is now.
+/// The current state of a lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeaseStatus {
-    /// How long it lasts without a renewal, in seconds.
+    /// The time to live that the lease was granted with, in seconds.
     pub ttl: u64,
-    /// How long it still lasts, in seconds.
+    /// The remaining time to live, in seconds.
     pub left: u64,
-    /// Its keys, in order.
+    /// The keys that are attached to the lease, in order.
     pub keys: Vec<Key>,
 }
 
-/// All keys and leases. A copy shares the memory, so it costs nothing to keep one for a snapshot.
+/// All keys with their history, the leases and the users.
+///
+/// The owner calls [`Store::apply`] once for each chosen request, in the order of the log. A
+/// request either takes effect completely, or is refused and changes nothing. The store does not
+/// detect repeated requests. The state machine does, and gets the earlier result from
+/// [`Store::recall`].
+///
+/// A compaction only hides old versions. Each request frees the memory of a few of them, and the
+/// owner frees the rest with [`Store::free`] while [`Store::has_unfreed`] is true.
+///
+/// A clone shares its memory with the original, and is not affected by later writes. So snapshots
+/// and long reads can cheaply work on a clone.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Store {
     versions: Versions,
     leases: Leases,
     limits: Limits,
+    /// `None` before format version 7. Once there is a quota, `limits` is derived from it.
     quota: Option<Quota>,
     users: Users,
     /// Whether the store began in format version 8 or later. See [`Store::cluster_id`].
     has_own_id: bool,
-    /// Whether this is a copy [for renewals](Store::for_renewals).
+    /// Whether this is a [copy for renewals](Store::for_renewals), which tracks leases but has no
+    /// keys.
     only_renews: bool,
 }
 
@@ -176,12 +200,14 @@ impl Store {
         self.versions.history_bytes()
     }
 
-    /// The sum of the digests of all keys with their values. Each change updates it.
+    /// Returns the wrapping sum of the digests of all current keys with their values. Each write
+    /// updates the sum, and learners compare it to detect corruption.
     pub(crate) const fn sum(&self) -> u64 {
         self.versions.sum()
     }
 
-    /// Whether all keys and values are in memory as they were written. It reads all of them.
+    /// Recomputes the checksum of all keys and values, and returns whether it matches the running
+    /// sum. `false` means that memory is corrupt. This reads the whole store.
     #[must_use]
     pub fn is_intact(&self) -> bool {
         self.versions.newest().map(Entry::digest).fold(0, u64::wrapping_add) == self.sum()
@@ -193,8 +219,8 @@ impl Store {
         self.limits
     }
 
-    /// The number by which clients of etcd tell clusters apart. A store of an earlier version keeps
-    /// the hash of its cluster's name, which its callers have seen.
+    /// Returns the cluster id in etcd's API. A store from before format version 8 keeps using the
+    /// hash of the cluster's name, because its clients have already seen that id.
     #[must_use]
     pub fn cluster_id(&self, epoch: &Epoch) -> u64 {
         if self.has_own_id { epoch.id().founded.0 } else { xxh3_64(epoch.cluster.as_bytes()) }
@@ -204,37 +230,39 @@ impl Store {
         self.has_own_id
     }
 
-    /// Gives a store that no caller has seen a cluster id of its own. It needs format version 8.
+    /// Makes the cluster id derive from the first epoch, and not from the cluster's name. Call this
+    /// only on a store that no client has seen, and only from format version 8 on.
     pub const fn begin_with_own_id(&mut self) {
         self.has_own_id = true;
     }
 
-    /// How many ticks have counted. The next one must name this number.
+    /// How many ticks have been accepted. The next tick must have this number in [`Tick::after`].
     #[must_use]
     pub const fn ticks(&self) -> u64 {
         self.leases.ticks
     }
 
-    /// The last tick that counted.
+    /// The last tick that was accepted.
     #[must_use]
     pub const fn last_tick(&self) -> Option<Tick> {
         self.leases.last
     }
 
-    /// Applies a request of the log.
+    /// Applies the next request of the log.
     ///
     /// # Errors
-    /// When it cannot be applied. It has changed nothing then.
+    /// When the request is refused. The store is then unchanged.
     pub fn apply(&mut self, request: &Request) -> Result<Answer, Refusal> {
         self.apply_recording(request, &mut Vec::new())
     }
 
-    /// The same, and appends the revisions that it writes to `record`. Watches cannot rely on the
-    /// history for these: the next request may compact it.
+    /// Applies a request like [`Store::apply`], and appends the revisions that it writes to
+    /// `recorded`. Watches cannot read these revisions from the history, because the next request
+    /// may compact them.
     pub(crate) fn apply_recording(
         &mut self,
         request: &Request,
-        record: &mut Vec<Changes>,
+        recorded: &mut Vec<Changes>,
     ) -> Result<Answer, Refusal> {
         request.check()?;
         if self.only_renews {
@@ -242,19 +270,19 @@ impl Store {
         }
         let bytes_before = self.versions.grown_bytes();
         let answer = match request {
-            Request::Txn(txn) => Answer::Txn(self.commit(txn, TxnLimits::USUAL, record)?),
-            Request::LargeTxn(limits, txn) => Answer::Txn(self.commit(txn, *limits, record)?),
+            Request::Txn(txn) => Answer::Txn(self.commit(txn, TxnLimits::USUAL, recorded)?),
+            Request::LargeTxn(limits, txn) => Answer::Txn(self.commit(txn, *limits, recorded)?),
             Request::Compact(to) => self.compact(*to)?,
             Request::Grant(grant) => self.grant(*grant)?,
             Request::Renew(lease) => Answer::Lease(self.renew(*lease)),
             Request::Revoke(lease) => {
                 self.leases.get(*lease).ok_or(Refusal::LeaseNotFound)?;
-                self.end(*lease, record);
+                self.end(*lease, recorded);
                 Answer::Done
             }
             Request::Tick(tick) => {
                 for lease in self.leases.tick(*tick) {
-                    self.end(lease, record);
+                    self.end(lease, recorded);
                 }
                 Answer::Done
             }
@@ -263,6 +291,7 @@ impl Store {
                 Answer::Done
             }
             Request::Skip(to) => self.skip_to(*to),
+            // The store is already above that revision, so a repeated import skips nothing more.
             Request::Raise(above) if self.revision() > *above && !planted(Bug::RaiseAgain) => {
                 Answer::Done
             }
@@ -272,6 +301,7 @@ impl Store {
                 Answer::Done
             }
             Request::Expire(to) => {
+                // Age alone never compacts the reserved part of the history.
                 self.versions.compact(self.reserved_from().min(*to));
                 Answer::Done
             }
@@ -280,12 +310,15 @@ impl Store {
                 Answer::Done
             }
             Request::Within(keys, request) => {
+                // The gateway has checked the keys of the request. Only the store can check which
+                // other keys are attached to its leases.
                 let is_shared = |lease| self.leases.has_keys_outside(lease, keys);
                 if request.uses_lease(&is_shared) && !planted(Bug::UseSharedLease) {
                     return Err(Refusal::SharedLease);
                 }
-                return self.apply_recording(request, record);
+                return self.apply_recording(request, recorded);
             }
+            // The state machine unwraps the extras, and passes only the inner transaction on.
             Request::WithExtras(..) => return Err(Refusal::Malformed),
         };
         self.trim_history();
@@ -300,27 +333,28 @@ impl Store {
         self.versions.has_unfreed()
     }
 
-    /// Frees the memory of compacted versions. A step takes about as long as a lookup. No request,
-    /// read or snapshot can tell how much is freed.
+    /// Frees the memory of compacted versions, for at most `steps` steps. A step takes about as
+    /// long as a lookup. How much has been freed affects no request, read or snapshot.
     pub fn free(&mut self, steps: u64) {
         self.versions.free(steps);
     }
 
-    /// The answer that `request` got when it was applied after the revision `before`. A gateway
-    /// that has lost the first answer asks for it.
+    /// Reconstructs the result that `request` had when it was applied right after the revision
+    /// `before`. A gateway that did not receive the result repeats the request, and gets this.
     ///
-    /// Returns `None` if history does not go back so far.
+    /// Returns `None` if the history no longer goes back that far.
     #[must_use]
     pub fn recall(&self, request: &Request, before: Revision) -> Option<Answer> {
-        let again = |txn, limits| {
+        // The transaction was applied, so every lease that it used existed at the time.
+        let reevaluate = |txn, limits| {
             let mut evaluation = Evaluation::new(&self.versions, before, &|_| true).within(limits);
             evaluation.run(txn).ok().map(Answer::Txn)
         };
         match request {
             Request::Txn(_) | Request::LargeTxn(..) if before < self.compacted() => None,
             Request::WithExtras(..) => None,
-            Request::Txn(txn) => again(txn, TxnLimits::USUAL),
-            Request::LargeTxn(limits, txn) => again(txn, *limits),
+            Request::Txn(txn) => reevaluate(txn, TxnLimits::USUAL),
+            Request::LargeTxn(limits, txn) => reevaluate(txn, *limits),
             Request::Within(_, request) => self.recall(request, before),
             Request::Grant(Grant { lease, .. }) | Request::Renew(lease) => {
                 Some(Answer::Lease(self.leases.get(*lease).map_or(0, |lease| lease.ttl)))
@@ -348,8 +382,8 @@ impl Store {
         Evaluation::new(&self.versions, self.revision(), &|_| false).range(range)
     }
 
-    /// The keys in `keys` as they were at the revision `at`, or as they are now, in order. They are
-    /// looked up one by one, so the first ones cost little.
+    /// Returns the keys in `keys` as they were at the revision `at`, or as they are now, in order.
+    /// The iterator is lazy, so reading only the first few keys is cheap.
     ///
     /// # Errors
     /// When the revision does not exist, or not any more.
@@ -365,20 +399,20 @@ impl Store {
         }
     }
 
-    /// The versions of one key that the history has, the newest first, with its deletions. All
-    /// were written `before` this revision.
+    /// Returns the versions and deletions of `key` that were written before the revision `before`,
+    /// newest first, as far back as the history goes.
     #[doc(hidden)]
     pub fn versions_of(&self, key: &[u8], before: Revision) -> impl Iterator<Item = &Entry> {
         self.versions.of_key(Key::new(key), before.previous())
     }
 
-    /// Evaluates a transaction that only reads.
+    /// Evaluates a read-only transaction.
     ///
     /// # Errors
-    /// When it is not valid.
+    /// When the transaction is not valid.
     ///
     /// # Panics
-    /// When it could write. Such a transaction goes through the log.
+    /// When the transaction could write. Such a transaction must go through the log.
     pub fn read(&self, txn: &Txn) -> Result<TxnAnswer, Refusal> {
         self.read_within(txn, TxnLimits::USUAL)
     }
@@ -392,7 +426,8 @@ impl Store {
             .run(txn)
     }
 
-    /// The events of a watch from the revision `from` on, until they have `bytes_max` bytes.
+    /// Returns the events of `watch` from the revision `from` on, up to about `bytes_max` bytes. A
+    /// revision is never split.
     ///
     /// # Errors
     /// When `from` is compacted.
@@ -405,15 +440,17 @@ impl Store {
         watch.read(&self.versions, from, bytes_max)
     }
 
-    /// What each revision of the history from `from` on has written, in order.
+    /// Returns the entries that each revision from `from` on wrote, in order.
     pub(crate) fn history(&self, from: Revision) -> impl Iterator<Item = (Revision, &[Entry])> {
         self.versions.changes_from(from).map(|(revision, entries)| (revision, &**entries))
     }
 
-    /// A revision of the history, with the previous versions that are not compacted.
+    /// Turns the `entries` of a revision of the history into events. Each event has the previous
+    /// version of its key, unless that version is compacted.
     pub(crate) fn changes(&self, revision: Revision, entries: &[Entry]) -> Changes {
         let previous = |entry| self.versions.previous(entry).cloned();
-        let events = entries.iter().map(|it| Event { entry: it.clone(), previous: previous(it) });
+        let events =
+            entries.iter().map(|entry| Event { entry: entry.clone(), previous: previous(entry) });
         Changes { revision, events: events.collect() }
     }
 
@@ -425,12 +462,12 @@ impl Store {
         Some(LeaseStatus { ttl: lease.ttl, left: self.leases.left(lease), keys })
     }
 
-    /// Whether a late tick delays no expiry.
+    /// Whether the next tick can be late without delaying the expiry of any lease.
     pub(crate) fn has_quiet_leases(&self) -> bool {
         self.leases.are_quiet()
     }
 
-    /// Whether there is a lease. Only then time must pass.
+    /// Whether any lease exists. Learners propose ticks only while one does.
     #[must_use]
     pub fn has_leases(&self) -> bool {
         self.leases.len() > 0
@@ -441,7 +478,8 @@ impl Store {
         self.leases.iter().map(|(id, _)| id)
     }
 
-    /// Continues `hash` with everything that has changed after the revision `before`.
+    /// Extends the running `hash` with all changes after the revision `before`. Returns `hash`
+    /// itself if there are none.
     pub(super) fn chain(&self, hash: u128, before: Revision) -> u128 {
         let mut changes = self.versions.changes_from(before.next()).peekable();
         if changes.peek().is_none() {
@@ -455,27 +493,31 @@ impl Store {
         chained.digest()
     }
 
+    /// Evaluates `txn`, and writes its changes as the next revision unless they exceed the size
+    /// limit.
     fn commit(
         &mut self,
         txn: &Txn,
         limits: TxnLimits,
-        record: &mut Vec<Changes>,
+        recorded: &mut Vec<Changes>,
     ) -> Result<TxnAnswer, Refusal> {
-        let is_alive = |lease| self.leases.get(lease).is_some();
+        let lease_exists = |lease| self.leases.get(lease).is_some();
         let mut evaluation =
-            Evaluation::new(&self.versions, self.revision(), &is_alive).within(limits);
+            Evaluation::new(&self.versions, self.revision(), &lease_exists).within(limits);
         let answer = evaluation.run(txn)?;
-        let before = self.bytes();
-        let (changes, after) = evaluation.into_changes(before);
-        if after > before && after > self.limits.bytes {
+        let bytes_before = self.bytes();
+        let (changes, bytes_after) = evaluation.into_changes(bytes_before);
+        // A transaction that does not grow the store is allowed even above the limit, so that
+        // callers can free space.
+        if bytes_after > bytes_before && bytes_after > self.limits.bytes {
             return Err(Refusal::NoSpace);
         }
-        self.write(changes, record);
+        self.write(changes, recorded);
         Ok(answer)
     }
 
     /// Writes the changes of the next revision, if there are any.
-    fn write(&mut self, mut changes: Vec<Entry>, record: &mut Vec<Changes>) {
+    fn write(&mut self, mut changes: Vec<Entry>, recorded: &mut Vec<Changes>) {
         if changes.is_empty() {
             return;
         }
@@ -484,12 +526,12 @@ impl Store {
         }
         let revision = self.revision().next();
         let mut events = Vec::with_capacity(changes.len());
-        self.versions.commit((revision, changes), self.history_bytes_max(), |entry, previous| {
+        self.versions.commit(revision, changes, self.history_bytes_max(), |entry, previous| {
             let lease_before = previous.as_ref().and_then(|it| it.head().lease);
             self.leases.attach(entry.key(), lease_before, entry.head().lease);
             events.push(Event { entry: entry.clone(), previous });
         });
-        record.push(Changes { revision, events });
+        recorded.push(Changes { revision, events });
     }
 
     fn compact(&mut self, to: Revision) -> Result<Answer, Refusal> {
@@ -503,7 +545,8 @@ impl Store {
         Ok(Answer::Done)
     }
 
-    /// Continues after `to`, unless the revision is higher. Everything earlier is compacted.
+    /// Raises the revision to `to`, unless it is already higher, and compacts all earlier
+    /// revisions.
     fn skip_to(&mut self, to: Revision) -> Answer {
         self.versions.skip_to(to);
         self.versions.compact(self.revision());
@@ -524,6 +567,8 @@ impl Store {
         Ok(Answer::Lease(ttl))
     }
 
+    /// Restarts the time to live of a lease. Returns that time in seconds, or 0 if the lease does
+    /// not exist.
     fn renew(&mut self, id: LeaseId) -> u64 {
         let Some(ttl) = self.leases.get(id).map(|lease| lease.ttl) else { return 0 };
         if !planted(Bug::KeepOldDeadline) {
@@ -532,15 +577,16 @@ impl Store {
         ttl
     }
 
-    /// Ends a lease, and deletes its keys in one revision.
-    fn end(&mut self, lease: LeaseId, record: &mut Vec<Changes>) {
+    /// Removes a revoked or expired lease, and deletes all its keys in one revision.
+    fn end(&mut self, lease: LeaseId, recorded: &mut Vec<Changes>) {
         self.leases.forget(lease);
         let revision = self.revision().next();
         let deletions = self.leases.keys(lease).map(|key| Entry::deletion(key.clone(), revision));
-        self.write(deletions.collect(), record);
+        self.write(deletions.collect(), recorded);
     }
 }
 
+/// Feeds the metadata, key and value of `entry` into `hash`.
 fn hash_into(hash: &mut Hash128, entry: &Entry) {
     let Head { created, modified, version, lease } = *entry.head();
     let lease = lease.map_or(0, LeaseId::get).unsigned_abs();

@@ -1,25 +1,28 @@
-//! A value of the list with a name in the key space: an event (ADR 0072).
+//! Named values: values of the list that have a name in the key space, also called events (ADR
+//! 0072).
 //!
-//! The name is a part of the stored value: a zero, its length, the name, and then the JSON. No JSON
-//! begins with a zero.
+//! The name is part of the stored value: a zero byte, the name's length as a little-endian `u16`,
+//! the name, and then the JSON. No JSON text begins with a zero byte, so named and unnamed values
+//! cannot be confused.
 
 use bytes::Bytes;
 
-/// A stored value, taken apart.
+/// A stored value, split into its name and its JSON.
 #[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Named {
-    /// It is not empty.
+    /// The name, which is never empty.
     pub name: Bytes,
     /// The value itself.
     pub json: Bytes,
 }
 
 impl Named {
-    /// The longest name.
+    /// The maximum length of a name, in bytes.
     pub const NAME_BYTES_MAX: u16 = 1024;
 
-    /// The value to store. `None` if the name is empty or too long.
+    /// Encodes `name` and `json` as one stored value. Returns `None` if the name is empty or too
+    /// long.
     #[must_use]
     pub fn join(name: &[u8], json: &[u8]) -> Option<Bytes> {
         let length = u16::try_from(name.len()).ok()?;
@@ -27,7 +30,7 @@ impl Named {
         (1..=Self::NAME_BYTES_MAX).contains(&length).then(stored)
     }
 
-    /// `None` if the `stored` value has no name.
+    /// Splits a `stored` value. Returns `None` if it has no name.
     #[must_use]
     pub fn of(stored: &Bytes) -> Option<Self> {
         let [0, low, high, rest @ ..] = &**stored else { return None };
@@ -36,7 +39,7 @@ impl Named {
         (!name.is_empty()).then(named)
     }
 
-    /// The JSON of a `stored` value, with a name or without.
+    /// Returns the JSON of a `stored` value, whether or not the value has a name.
     #[must_use]
     pub fn json_of(stored: Bytes) -> Bytes {
         Self::of(&stored).map_or(stored, |it| it.json)

@@ -9,30 +9,30 @@ use bytes::Bytes;
 use super::{Entry, Key, KeyRange, LeaseId, Refusal, Store};
 use crate::types::Revision;
 
-/// How many keys of a lease, and how many waiters of a lock, an overview names.
+/// The maximum number of a lease's keys, or of a lock's waiters, that a summary lists.
 const NAMED_MAX: usize = 10;
 
-/// What is directly below a prefix.
+/// A key or folder directly below a prefix.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Child {
-    /// A key without a further slash.
+    /// A key with no further slash after the prefix.
     Key(Entry),
-    /// The common beginning of some keys, through their next slash.
+    /// The common prefix of some keys, up to and including their next slash.
     Folder(Bytes),
 }
 
-/// A lease, with those of its keys that have a prefix.
+/// A lease, with those of its keys that match a requested prefix.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeaseSummary {
-    /// Its id.
+    /// The id of the lease.
     pub id: LeaseId,
-    /// How long it lasts without a renewal, in seconds.
+    /// The time to live that the lease was granted with, in seconds.
     pub ttl: u64,
-    /// How long it still lasts, in seconds.
+    /// The remaining time to live, in seconds.
     pub left: u64,
-    /// How many such keys it has.
+    /// How many of the lease's keys match the prefix.
     pub key_count: usize,
-    /// The first ten of them.
+    /// The first ten keys that match the prefix.
     pub keys: Vec<Key>,
 }
 
@@ -51,30 +51,32 @@ pub struct LockSummary<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Share<'a> {
-    /// The prefix, or the only key.
+    /// The prefix, or the key if the share is that of a single key.
     pub name: &'a [u8],
     /// How many keys there are.
     pub count: usize,
-    /// Their bytes, as the quota counts them.
+    /// The size of these keys as the quota counts it, in bytes.
     pub bytes: usize,
 }
 
 impl Store {
-    /// The share of `prefix`, and those of the `limit` largest keys and folders directly below it,
-    /// the largest first. It visits each key once.
+    /// Returns the share of `prefix` as a whole, and the shares of the `limit` largest keys and
+    /// folders directly below it, largest first. Visits each key with the prefix once.
     #[must_use]
     pub fn shares<'a>(&'a self, prefix: &'a [u8], limit: usize) -> (Share<'a>, Vec<Share<'a>>) {
-        let (mut total, mut largest) =
-            (Share { name: prefix, count: 0, bytes: 0 }, BTreeMap::new());
+        let mut total = Share { name: prefix, count: 0, bytes: 0 };
+        let mut largest = BTreeMap::new();
         let name_of = |entry: &'a Entry| {
             let key = entry.key().as_bytes();
             folder_of(prefix, key).unwrap_or(key)
         };
         let mut entries = self.versions.newest_with(prefix).peekable();
         while let Some(name) = entries.peek().copied().map(name_of) {
-            let own = iter::from_fn(|| entries.next_if(|entry| name_of(entry) == name));
-            let (count, bytes) = own.fold((0, 0), |(count, sum), it| (count + 1, sum + it.bytes()));
-            (total.count, total.bytes) = (total.count + count, total.bytes + bytes);
+            let group = iter::from_fn(|| entries.next_if(|entry| name_of(entry) == name));
+            let (count, bytes) =
+                group.fold((0, 0), |(count, sum), entry| (count + 1, sum + entry.bytes()));
+            total.count += count;
+            total.bytes += bytes;
             largest.insert((Reverse(bytes), name), Share { name, count, bytes });
             if largest.len() > limit {
                 largest.pop_last();
@@ -95,6 +97,7 @@ impl Store {
         at: Option<Revision>,
     ) -> Result<impl Iterator<Item = Child> + use<'_>, Refusal> {
         let all = KeyRange::prefix(prefix.clone());
+        // Only check that the revision can be read.
         drop(self.entries(&all, at)?);
         let at = at.unwrap_or(self.revision());
         let mut first = next_after(&prefix, after);
@@ -117,28 +120,29 @@ impl Store {
         self.leases.after(after).filter_map(move |(id, lease)| {
             let mut all = self.leases.keys_with(id, prefix);
             let keys: Vec<Key> = all.by_ref().take(NAMED_MAX).cloned().collect();
-            let (key_count, left) = (keys.len() + all.count(), self.leases.left(lease));
+            let key_count = keys.len() + all.count();
+            let left = self.leases.left(lease);
             let is_wanted = key_count > 0 || prefix.is_empty();
             is_wanted.then_some(LeaseSummary { id, ttl: lease.ttl, left, key_count, keys })
         })
     }
 
-    /// How long nobody has renewed `lease`, in seconds.
+    /// Returns how long ago `lease` was last renewed, in seconds, or 0 if it does not exist.
     #[doc(hidden)]
     #[must_use]
     pub fn idle_seconds(&self, lease: LeaseId) -> u64 {
-        self.leases.get(lease).map_or(0, |it| self.leases.idle(it))
+        self.leases.get(lease).map_or(0, |found| self.leases.idle(found))
     }
 
-    /// The first `limit` locks after the name `after` whose keys have `prefix`. It looks only at
-    /// keys with a lease.
+    /// Returns the first `limit` locks whose names sort after `after`, and whose keys begin with
+    /// `prefix`. Visits only keys that have a lease.
     #[must_use]
     pub fn locks(&self, prefix: &[u8], after: &[u8], limit: usize) -> Vec<LockSummary<'_>> {
         let mut locks = BTreeMap::new();
         for (id, key) in self.leases.attached() {
             let key = key.as_bytes();
             let name = key.starts_with(prefix).then(|| lock_name(key, id)).flatten();
-            // A longer prefix would hide a part of the queue.
+            // A prefix longer than `NAME/` would match only a part of the lock's queue.
             let name = name.filter(|name| prefix.len() <= name.len() + 1);
             let Some(name) = name.filter(|name| after.is_empty() || *name > after) else {
                 continue;
@@ -163,7 +167,8 @@ fn folder_of<'a>(prefix: &[u8], key: &'a [u8]) -> Option<&'a [u8]> {
     key.get(..=prefix.len() + slash)
 }
 
-/// The first key after `key` and its folder. `None` if there can be none.
+/// Returns the smallest key that sorts after `key`, and after the whole folder below `prefix` that
+/// contains `key`. Returns `None` if there is no such key.
 fn next_after(prefix: &[u8], key: &[u8]) -> Option<Bytes> {
     match folder_of(prefix, key).map(Bytes::copy_from_slice).map(KeyRange::prefix) {
         None => Some([key, &[0]].concat().into()),
@@ -172,8 +177,8 @@ fn next_after(prefix: &[u8], key: &[u8]) -> Option<Bytes> {
     }
 }
 
-/// The name of the lock, if `key` is `NAME/LEASE` with its own lease in hexadecimal. `paxosd lock`,
-/// etcd's API and etcd's clients all write it so.
+/// Returns the name of the lock if `key` has the form `NAME/LEASE`, where `LEASE` is the key's own
+/// lease in hexadecimal. `paxosd lock`, etcd's lock API and etcd's clients all use this form.
 fn lock_name(key: &[u8], lease: LeaseId) -> Option<&[u8]> {
     let (name, id) = key.split_at(key.iter().rposition(|byte| *byte == b'/')?);
     let id = i64::from_str_radix(str::from_utf8(id.get(1..)?).ok()?, 16).ok()?;

@@ -1,26 +1,31 @@
-//! How large the store may become, how long it keeps its history, and how full it is.
+//! The quota: how large the store may become, and how long it keeps its history (ADR 0035).
+//!
+//! A part of the quota, the *reserve*, is only for the history. Keys may fill the rest. The history
+//! also uses whatever the keys leave free, but that part is compacted when it grows old or when
+//! keys need the space.
 
 use super::versions::count;
 use super::{Limits, Store};
 use crate::types::{Bug, Revision, planted};
 
-/// The most bytes that are reserved for the history.
+/// The maximum size of the history's reserve, in bytes.
 const RESERVE_BYTES_MAX: u64 = 64 << 20;
 
-/// A smaller store reserves one of so many parts.
+/// The reserve is the quota divided by this number, up to [`RESERVE_BYTES_MAX`].
 const RESERVE_PART: u64 = 8;
 
-/// The store counts as full when fewer bytes are free: the largest values no longer fit.
+/// The store counts as full when fewer bytes than this are free, because the largest values no
+/// longer fit.
 const FULL_BYTES: u64 = 2 << 20;
 
-/// A smaller store counts as full when less than one of so many parts is free.
+/// A small store counts as full only when less than its limit divided by this number is free.
 const FULL_PART: u64 = 20;
 
 /// The settings of the store that are in force, from format version 7 on. The log sets them,
 /// because all learners must refuse the same requests and keep the same history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Quota {
-    /// The most bytes of keys, values, leases and history together.
+    /// The maximum bytes of keys, values, leases and history together.
     pub max_bytes: u64,
     /// How long the history beyond the reserve is kept, in milliseconds.
     pub history_ms: u64,
@@ -30,11 +35,12 @@ impl Quota {
     /// The quota of a store that has no revisions when format version 7 begins.
     pub const NEW: Self = Self { max_bytes: 2 << 30, history_ms: 15 * 60_000 };
 
-    /// The quota of every other store. Its machines were sized for format version 6.
+    /// The quota of a store that already has data when format version 7 begins. It equals the
+    /// limits of format version 6, for which that store's machines were sized.
     pub const UPGRADED: Self = Self { max_bytes: 576 << 20, ..Self::NEW };
 
-    /// The limits of the keys and of the history's reserve. Without the reserve, a full store could
-    /// not answer a repeated request or the second page of a range.
+    /// Splits the quota into the limit for the keys and the reserve for the history. Without the
+    /// reserve, a full store could not serve a repeated request or the second page of a range.
     pub(super) fn limits(self) -> Limits {
         let history_bytes = (self.max_bytes / RESERVE_PART).min(RESERVE_BYTES_MAX);
         let reserved = if planted(Bug::TakeHistoryReserve) { 0 } else { history_bytes };
@@ -42,17 +48,18 @@ impl Quota {
     }
 }
 
-/// The parts of a quota that a configuration file names.
+/// The quota settings of a configuration file, each of which may be left out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct NamedQuota {
-    /// [`Quota::max_bytes`], if the file names it.
+    /// [`Quota::max_bytes`], if the file sets it.
     pub max_bytes: Option<u64>,
-    /// [`Quota::history_ms`], if the file names it.
+    /// [`Quota::history_ms`], if the file sets it.
     pub history_ms: Option<u64>,
 }
 
 impl NamedQuota {
-    /// The quota that the file asks for. What it does not name stays as it is `in_force`.
+    /// Returns the quota that the file asks for. A setting that the file leaves out keeps its value
+    /// from `in_force`.
     #[must_use]
     pub fn over(self, in_force: Quota) -> Quota {
         Quota {
@@ -71,11 +78,11 @@ pub struct Usage {
     pub leases: u64,
     /// The bytes of keys, values and leases.
     pub bytes: u64,
-    /// The most bytes that they may take.
+    /// The maximum bytes of keys, values and leases.
     pub bytes_max: u64,
     /// The bytes of the history.
     pub history_bytes: u64,
-    /// The most bytes of keys, values, leases and history together.
+    /// The maximum bytes of keys, values, leases and history together.
     pub total_bytes_max: u64,
     /// The first revision that can be read and watched.
     pub compacted: Revision,
@@ -90,7 +97,7 @@ impl Usage {
 }
 
 impl Store {
-    /// The quota in force. Absent before format version 7.
+    /// The quota in force. `None` before format version 7.
     #[must_use]
     pub const fn quota(&self) -> Option<Quota> {
         self.quota
@@ -110,22 +117,22 @@ impl Store {
         }
     }
 
-    /// Format version 7 begins.
+    /// Gives the store its first quota. Called in the slot that puts format version 7 in force.
     pub(crate) fn begin_quota(&mut self) {
         let is_new = self.revision() == Revision::FIRST;
         self.set_quota(if is_new { Quota::NEW } else { Quota::UPGRADED });
     }
 
-    /// Replaces the quota, if it still is `from`. A leader that does not know of the last change
-    /// must not undo it.
+    /// Replaces the quota with `to`, but only if it still equals `from`. A leader that has not seen
+    /// the latest change must not undo that change.
     pub(super) fn resize(&mut self, from: Quota, to: Quota) {
         if self.quota == Some(from) || planted(Bug::ReplaceChangedQuota) {
             self.set_quota(to);
         }
     }
 
-    /// The first revision that is kept however old it is: the history from there on fits into the
-    /// reserve, and has no more revisions than [`Limits::history_revisions`].
+    /// Returns the first revision that is kept regardless of its age: the history from there on
+    /// fits into the reserve, and has at most [`Limits::history_revisions`] revisions.
     #[must_use]
     pub fn reserved_from(&self) -> Revision {
         let Limits { history_revisions, history_bytes, .. } = self.limits;
@@ -133,24 +140,27 @@ impl Store {
         self.versions.first_within(history_bytes).max(oldest)
     }
 
-    /// [`Store::trim_history`] keeps no more than this, even in an empty store.
+    /// Returns an upper bound for the bytes of history that [`Store::trim_history`] keeps, even in
+    /// a store without keys.
     pub(super) fn history_bytes_max(&self) -> u64 {
         self.quota.map_or(0, |quota| quota.max_bytes).max(self.limits.history_bytes)
     }
 
-    /// Compacts the history that the store has no room for.
+    /// Compacts the oldest revisions until the history fits into the space that it may use.
     pub(super) fn trim_history(&mut self) {
-        let first = match self.quota {
+        let first_kept = match self.quota {
             Some(Quota { max_bytes, history_ms: 1.. }) => {
-                let left = max_bytes.saturating_sub(self.bytes());
-                self.versions.first_within(left.max(self.limits.history_bytes))
+                let free_bytes = max_bytes.saturating_sub(self.bytes());
+                self.versions.first_within(free_bytes.max(self.limits.history_bytes))
             }
+            // Without a quota, or with a retention time of zero, only the reserve is kept.
             Some(_) | None => self.reserved_from(),
         };
-        self.versions.compact(first);
+        self.versions.compact(first_kept);
     }
 
     pub(super) fn set_quota(&mut self, quota: Quota) {
-        (self.quota, self.limits) = (Some(quota), quota.limits());
+        self.quota = Some(quota);
+        self.limits = quota.limits();
     }
 }

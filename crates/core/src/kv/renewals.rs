@@ -1,26 +1,35 @@
-//! A copy of a store that follows only its leases, and so can answer renewals during long work.
+//! A copy of the store that tracks only leases, so that renewals are not held up by a slow request.
 //!
-//! It cannot evaluate transactions, so it errs to one side. Each of its leases exists in the true
-//! store too, and ends no earlier there. And it attaches every key that the true store might. So if
-//! it renews a lease, the true store does.
+//! While a learner applies a slow slot on another thread, later renewals would have to wait, and
+//! their holders could give up their leases. The renewal responder applies the later slots to this
+//! copy instead, and replies to the renewals early.
+//!
+//! The copy has no keys and cannot evaluate transactions, so it is conservative. Each of its leases
+//! also exists in the real store, and expires no earlier there. It attaches every key that the real
+//! store might attach. So whenever the copy renews a lease, the real store will renew it too.
 
 use super::{Answer, Attach, Key, Op, Refusal, Request, Store, Txn};
 use crate::types::{Bug, planted};
 
 impl Store {
-    /// A copy without the keys. It stays at this revision, and refuses all but certain renewals.
+    /// Returns a copy without the keys. The copy stays at this revision, and refuses every request
+    /// except renewals that are sure to succeed in the real store.
     pub(crate) fn for_renewals(&self) -> Self {
-        let (leases, users) = (self.leases.clone(), self.users.clone());
+        let leases = self.leases.clone();
+        let users = self.users.clone();
         let mut copy = Self { leases, users, only_renews: true, ..Self::default() };
         copy.versions.skip_to(self.revision());
         copy
     }
 
-    /// Whether it is such a copy.
+    /// Whether this store is a copy from [`Store::for_renewals`].
     pub(crate) const fn only_renews(&self) -> bool {
         self.only_renews
     }
 
+    /// Applies the effect of `request` on the leases and users of a copy for renewals. Only a
+    /// renewal gets a result. Every other request returns an error, even if it has changed the
+    /// copy.
     pub(super) fn follow_leases(&mut self, request: &Request) -> Result<Answer, Refusal> {
         match request {
             Request::Renew(lease) => return Ok(Answer::Lease(self.renew(*lease))),
@@ -40,7 +49,8 @@ impl Store {
                     self.leases.forget(lease);
                 }
             }
-            // Whether a grant finds space depends on the keys.
+            // A grant may fail for lack of space, which depends on the keys, so the copy ignores
+            // grants.
             Request::Grant(_)
             | Request::Txn(_)
             | Request::LargeTxn(..)
@@ -57,6 +67,7 @@ impl Store {
         Err(Refusal::Malformed)
     }
 
+    /// Attaches every key that `txn` might put with a lease, in either branch.
     fn attach_all(&mut self, txn: &Txn) {
         for op in txn.then.iter().chain(&txn.or_else) {
             if let Op::Txn(inner) = op {

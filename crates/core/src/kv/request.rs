@@ -1,4 +1,4 @@
-//! What callers ask of the keys: transactions, ranges, leases and compaction.
+//! The requests to the key-value store: transactions, ranges, leases and compaction.
 
 use std::ops::Bound;
 
@@ -8,43 +8,44 @@ use super::users::Edit;
 use super::{Extras, LeaseId, Limits, Quota, Tick, TxnLimits};
 use crate::types::Revision;
 
-/// A command for the keys. Learners apply it in the order of the log.
+/// A request to the key-value store. Learners apply requests in the order of the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Request {
-    /// Every write is a transaction.
+    /// A transaction. Every put and delete is part of one.
     Txn(Txn),
-    /// Forgets what only reads of earlier revisions need.
+    /// Discards the history before this revision.
     Compact(Revision),
     /// Creates a lease.
     Grant(Grant),
-    /// Lets a lease begin again.
+    /// Restarts the time to live of a lease.
     Renew(LeaseId),
-    /// Ends a lease, and deletes its keys.
+    /// Removes a lease, and deletes its keys.
     Revoke(LeaseId),
-    /// Lets the time of the log pass.
+    /// Advances the time by which leases expire.
     Tick(Tick),
     /// Sets how large the store may become.
     Limit(Limits),
-    /// The next revision is higher than this one, and everything before it is forgotten. Only a
-    /// restored cluster begins with this.
+    /// Raises the revision to at least this one, and discards all history. Only a restored cluster
+    /// begins with this request.
     Skip(Revision),
-    /// Skips to far above this revision of another store, unless the revision is higher already.
-    /// It needs format version 7.
+    /// Skips far beyond this revision of an imported store, unless the store's revision is already
+    /// higher. Needs format version 7.
     Raise(Revision),
-    /// Replaces the quota, unless it has changed. The leader proposes it in format version 7.
+    /// Replaces the quota, unless it has changed meanwhile. The leader proposes this from format
+    /// version 7 on.
     Resize {
-        /// The quota that the leader knows to be in force.
+        /// The quota that the leader believes to be in force.
         from: Quota,
-        /// The new one.
+        /// The new quota.
         to: Quota,
     },
-    /// The history before this revision is old. It is compacted, as far as it exceeds the reserve.
-    /// Learners propose it. It needs format version 7.
+    /// Compacts the history before this revision because of its age, except for the part within the
+    /// reserve. Learners propose this. Needs format version 7.
     Expire(Revision),
-    /// A transaction, renewal or revocation of a caller that may write only these keys. It is
-    /// refused if it uses a lease that has other keys. It needs format version 7.
+    /// A transaction, renewal or revocation from a caller that may write only these ranges. The
+    /// request is refused if it uses a lease that has keys outside them. Needs format version 7.
     Within(Vec<KeyRange>, Box<Request>),
-    /// Changes the users. It takes no revision, and needs format version 8.
+    /// Changes the users, without creating a revision. Needs format version 8.
     Users(Box<Edit>),
     /// A transaction with limits of its own. It needs format version 8.
     LargeTxn(TxnLimits, Txn),
@@ -55,8 +56,8 @@ pub enum Request {
 }
 
 impl Request {
-    /// Whether a gateway sends it in its session. The others come from learners, from the leader
-    /// and from a restore.
+    /// Whether a gateway sends this request as part of its session. The other requests come from
+    /// learners, from the leader or from a restore.
     #[must_use]
     pub const fn has_session(&self) -> bool {
         if let Self::Users(edit) = self {
@@ -65,17 +66,17 @@ impl Request {
         !matches!(self, Self::Tick(_) | Self::Skip(_) | Self::Resize { .. } | Self::Expire(_))
     }
 
-    /// Whether it can add keys, values or leases.
+    /// Whether the request can add keys, values or leases.
     pub(crate) fn adds_data(&self) -> bool {
-        fn puts(txn: &Txn) -> bool {
+        fn has_put(txn: &Txn) -> bool {
             txn.then.iter().chain(&txn.or_else).any(|op| match op {
                 Op::Put(_) => true,
-                Op::Txn(inner) => puts(inner),
+                Op::Txn(inner) => has_put(inner),
                 Op::Range(_) | Op::Delete(_) => false,
             })
         }
         match self {
-            Self::Txn(txn) | Self::LargeTxn(_, txn) => puts(txn),
+            Self::Txn(txn) | Self::LargeTxn(_, txn) => has_put(txn),
             Self::Within(_, request) => request.adds_data(),
             Self::WithExtras(extras, request) => extras.appends() || request.adds_data(),
             Self::Grant(_) => true,
@@ -93,14 +94,14 @@ impl Request {
     }
 }
 
-/// The operations of one branch are applied together, in one revision.
+/// A transaction. The operations of one branch are applied atomically, in one revision.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Txn {
-    /// What must hold before the transaction.
+    /// The conditions, which are evaluated against the state before the transaction.
     pub compares: Vec<Compare>,
-    /// Applied if everything holds.
+    /// The operations to apply if all conditions hold.
     pub then: Vec<Op>,
-    /// Applied otherwise.
+    /// The operations to apply if a condition fails.
     pub or_else: Vec<Op>,
 }
 
@@ -113,7 +114,7 @@ pub enum Op {
     Put(Put),
     /// Deletes keys.
     Delete(Delete),
-    /// A transaction inside this one. Its compares see the state before the whole transaction.
+    /// A nested transaction. Its compares see the state before the outermost transaction.
     Txn(Txn),
 }
 
@@ -128,16 +129,16 @@ pub struct Compare {
     pub target: Target,
 }
 
-/// How a key's property must relate to the given one.
+/// How a key's property must compare with the target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Relation {
-    /// They are equal.
+    /// The property equals the target.
     Equal,
-    /// The key's is greater.
+    /// The property is greater than the target.
     Greater,
-    /// The key's is less.
+    /// The property is less than the target.
     Less,
-    /// They differ.
+    /// The property differs from the target.
     NotEqual,
 }
 
@@ -145,15 +146,15 @@ pub enum Relation {
 /// no value, and 0 for everything else.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Target {
-    /// How many times it was written.
+    /// How many times the key was written since its creation.
     Version(i64),
-    /// The revision that created it.
+    /// The revision that created the key.
     Created(i64),
-    /// The revision that wrote it last.
+    /// The revision that last wrote the key.
     Modified(i64),
-    /// Its value.
+    /// The key's value.
     Value(Bytes),
-    /// Its lease.
+    /// The id of the key's lease.
     Lease(i64),
 }
 
@@ -166,18 +167,18 @@ pub struct Put {
     pub value: Option<Bytes>,
     /// The lease.
     pub lease: Attach,
-    /// Whether the answer contains the version before.
+    /// Whether the result contains the previous version.
     pub returns_previous: bool,
 }
 
-/// To which lease a key belongs after it was written.
+/// The lease that a key is attached to after a put.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Attach {
-    /// To none.
+    /// No lease.
     None,
-    /// To the same as before. The key must exist.
+    /// The key's current lease. The key must exist.
     Keep,
-    /// To this one.
+    /// This lease, which must exist.
     To(LeaseId),
 }
 
@@ -186,16 +187,16 @@ pub enum Attach {
 pub struct Delete {
     /// The keys.
     pub keys: KeyRange,
-    /// Whether the answer contains the versions before.
+    /// Whether the result contains the deleted versions.
     pub returns_previous: bool,
 }
 
 /// Creates a lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Grant {
-    /// Its id. The gateway draws one if the caller gives none.
+    /// The id of the lease. The gateway draws a random id if the caller gives none.
     pub lease: LeaseId,
-    /// How long it lasts without a renewal, in seconds.
+    /// The time to live, in seconds.
     pub ttl: u64,
 }
 
@@ -204,11 +205,11 @@ pub struct Grant {
 pub struct Range {
     /// The keys.
     pub keys: KeyRange,
-    /// The revision to read. If absent, the current one.
+    /// The revision to read. `None` means the newest revision.
     pub at: Option<Revision>,
-    /// The most keys to return. If absent, all.
+    /// The maximum number of keys to return. `None` means no limit.
     pub limit: Option<u64>,
-    /// The order, if not that of the keys.
+    /// The sort order. `None` means ascending by key.
     pub sort: Option<Sort>,
     /// Only keys that were last written in these revisions.
     pub modified: Window,
@@ -229,21 +230,21 @@ pub enum Content {
     Count,
 }
 
-/// Revisions, from the first through the last. Without a bound, all.
+/// An inclusive range of revisions. A bound of `None` leaves that end open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Window {
-    /// The first.
+    /// The lowest revision in the range.
     pub first: Option<Revision>,
-    /// The last.
+    /// The highest revision in the range.
     pub last: Option<Revision>,
 }
 
-/// The order of the keys in an answer.
+/// The order of the keys in a result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Sort {
-    /// The property by which they are sorted. Equal ones are in the order of the keys.
+    /// The property to sort by. Ties are in ascending order of the keys.
     pub by: SortBy,
-    /// Whether the greatest one is first.
+    /// Whether the greatest comes first.
     pub is_descending: bool,
 }
 
@@ -252,33 +253,33 @@ pub struct Sort {
 pub enum SortBy {
     /// The key itself.
     Key,
-    /// How many times it was written.
+    /// How many times the key was written since its creation.
     Version,
-    /// The revision that created it.
+    /// The revision that created the key.
     Created,
-    /// The revision that wrote it last.
+    /// The revision that last wrote the key.
     Modified,
-    /// Its value.
+    /// The key's value.
     Value,
 }
 
-/// The first key of a range, and where it ends.
+/// The lower and the upper bound of a range of keys.
 type Bounds<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
 
-/// Keys that lie next to each other in their order.
+/// A contiguous range of keys.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum KeyRange {
     /// One key.
     One(Bytes),
-    /// From the first key on, and before the second one.
+    /// From the first key, inclusive, to the second key, exclusive.
     Between(Bytes, Bytes),
     /// From this key on.
     From(Bytes),
 }
 
 impl KeyRange {
-    /// The range from `key` on and before `end`, as etcd writes it: without an end it is one key,
-    /// and the end `\0` means that there is none.
+    /// Returns the range for etcd's `key` and `range_end`. An empty `end` means only `key`, the end
+    /// `\0` means all keys from `key` on, and any other end is exclusive.
     #[must_use]
     pub fn new(key: Bytes, end: Bytes) -> Self {
         match end.as_ref() {
@@ -292,7 +293,7 @@ impl KeyRange {
     #[must_use]
     pub fn prefix(prefix: Bytes) -> Self {
         if prefix.is_empty() {
-            // The lowest key. None is empty.
+            // No key is empty, so `\0` is the lowest key.
             return Self::From(Bytes::from_static(&[0]));
         }
         let Some(last) = prefix.iter().rposition(|byte| *byte < u8::MAX) else {
@@ -305,7 +306,7 @@ impl KeyRange {
         Self::Between(prefix, end.into())
     }
 
-    /// The part of the range that begins at `key`.
+    /// Returns the part of the range from `key` on, which may be empty.
     #[must_use]
     pub fn not_before(self, key: Bytes) -> Self {
         match self {
@@ -324,7 +325,7 @@ impl KeyRange {
         }
     }
 
-    /// Whether it contains `key`.
+    /// Whether the range contains `key`.
     #[must_use]
     pub fn contains(&self, key: &[u8]) -> bool {
         match self {
@@ -334,7 +335,7 @@ impl KeyRange {
         }
     }
 
-    /// Its bounds, for a search in a map. Returns `None` if it cannot contain any key.
+    /// Returns the bounds for a search in a map, or `None` if the range is empty.
     pub(super) fn bounds(&self) -> Option<Bounds<'_>> {
         match self {
             Self::One(key) => Some((Bound::Included(key), Bound::Included(key))),
@@ -347,7 +348,7 @@ impl KeyRange {
 }
 
 impl Window {
-    /// Whether `revision` is one of them.
+    /// Whether `revision` lies in the window.
     pub(super) fn contains(self, revision: Revision) -> bool {
         self.first.is_none_or(|first| revision >= first)
             && self.last.is_none_or(|last| revision <= last)
@@ -374,8 +375,12 @@ impl Put {
     /// Writes `value` to `key`, without a lease.
     #[must_use]
     pub fn new(key: impl Into<Bytes>, value: impl Into<Bytes>) -> Self {
-        let (key, value) = (key.into(), Some(value.into()));
-        Self { key, value, lease: Attach::None, returns_previous: false }
+        Self {
+            key: key.into(),
+            value: Some(value.into()),
+            lease: Attach::None,
+            returns_previous: false,
+        }
     }
 }
 
@@ -386,7 +391,8 @@ impl Txn {
         Self { then, ..Self::default() }
     }
 
-    /// Whether its answer says something about keys.
+    /// Whether the transaction reads keys: it has a compare or a range, or returns previous
+    /// versions.
     #[must_use]
     pub fn reads(&self) -> bool {
         !self.compares.is_empty()
@@ -398,7 +404,7 @@ impl Txn {
             })
     }
 
-    /// Whether it can change nothing, so that it needs no place in the log.
+    /// Whether neither branch writes, so that the transaction need not go through the log.
     #[must_use]
     pub fn is_read_only(&self) -> bool {
         self.then.iter().chain(&self.or_else).all(|op| match op {

@@ -1,66 +1,66 @@
-//! The answers to requests, and the reasons to refuse one.
+//! The results of requests, and the reasons for refusing a request.
 
 use super::versions::count;
 use super::{Entry, Receipt, TxnLimits};
 
-/// The answer to a request that was applied.
+/// The result of a request that was applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
-    /// The request was applied, and there is nothing more to say.
+    /// The request was applied, and returns nothing.
     Done,
-    /// The answer to a transaction.
+    /// The result of a transaction.
     Txn(TxnAnswer),
-    /// How long the lease lasts from now on, in seconds. 0 if it has ended.
+    /// The lease's time to live from now on, in seconds. 0 if the lease no longer exists.
     Lease(u64),
-    /// The answer to a transaction with extras. Its results are absent if the history no longer has
-    /// them, or if they are too long for a message.
+    /// The result of a transaction with extras. The results of its operations are `None` if the
+    /// history no longer has them, or if they are too long for a message.
     #[doc(hidden)]
     WithReceipt(Box<Receipt>, Option<TxnAnswer>),
 }
 
-/// The answer to a transaction.
+/// The result of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct TxnAnswer {
     /// Whether all compares held.
     pub succeeded: bool,
-    /// The answers to the operations of the branch that was applied.
+    /// The results of the operations of the branch that was applied.
     pub answers: Vec<OpAnswer>,
 }
 
-/// The answer to one operation.
+/// The result of one operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum OpAnswer {
     /// The keys that were read.
     Range(RangeAnswer),
-    /// A key was written. Contains the version before, if it was asked for.
+    /// A key was written. Contains the previous version, if that was requested.
     Put(Option<Entry>),
     /// Keys were deleted.
     Delete(DeleteAnswer),
-    /// The answer to the transaction inside.
+    /// The result of a nested transaction.
     Txn(TxnAnswer),
 }
 
 /// The keys that were read.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct RangeAnswer {
-    /// The keys, in the order that was asked for.
+    /// The keys, in the requested order.
     pub entries: Vec<Entry>,
-    /// Whether there are more than the limit.
+    /// Whether the limit cut off further keys.
     pub has_more: bool,
     /// How many keys the range has, without a limit and without filters.
     pub count: u64,
 }
 
-/// Keys were deleted.
+/// The result of a deletion.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct DeleteAnswer {
-    /// How many.
+    /// How many keys were deleted.
     pub count: u64,
-    /// The versions before, if they were asked for.
+    /// The deleted versions, if they were requested.
     pub previous: Vec<Entry>,
 }
 
-/// Why a request was refused. It has changed nothing.
+/// Why a request was refused. A refused request has changed nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// A key is empty.
@@ -75,7 +75,7 @@ pub enum Refusal {
     /// The write keeps the value or lease of a key that does not exist.
     #[error("the key does not exist, so it has no value or lease to keep")]
     KeyNotFound,
-    /// The revision is forgotten.
+    /// The revision has been compacted.
     #[error("the revision is compacted")]
     Compacted,
     /// The revision does not exist yet.
@@ -93,10 +93,10 @@ pub enum Refusal {
     /// The store is full. Deletions are possible.
     #[error("the store is full: delete keys, or raise `keys.max_bytes`")]
     NoSpace,
-    /// The bytes of the request are no request.
+    /// The bytes cannot be decoded, or the request is not allowed in this form.
     #[error("the request cannot be read")]
     Malformed,
-    /// The answer would be too large.
+    /// The result would be too large.
     #[error("the answer would be too large: read fewer keys at once")]
     AnswerTooLarge,
     /// The lease has keys that the caller may not write.
@@ -126,16 +126,17 @@ pub enum Refusal {
     /// The user does not have the role.
     #[error("role is not granted to the user")]
     RoleNotGranted,
-    /// The role does not have exactly this range.
+    /// The role has no permission for exactly this range.
     #[error("permission is not granted to the role")]
     PermissionNotGranted,
-    /// The users cannot be enabled without the user `root`.
+    /// Authentication cannot be enabled without the user `root`.
     #[error("root user does not exist")]
     NoRootUser,
-    /// That user needs the role `root`.
+    /// The user `root` needs the role `root`.
     #[error("root user does not have root role")]
     NoRootRole,
-    /// An enabled table would lose `root`, a range is empty, or a user of a token gets a password.
+    /// The edit would remove `root` while authentication is enabled, grant an empty range, or set a
+    /// password for a user that authenticates by token or certificate.
     #[error("invalid auth management")]
     InvalidUsers,
     /// The password of a login is not the user's.
@@ -147,8 +148,8 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    /// All of them, in the order of their numbers, which begin with 1. Snapshots and messages
-    /// contain these numbers.
+    /// All refusals, in the order of their numbers, which begin with 1. Snapshots and messages
+    /// contain these numbers, so the order must not change.
     const ALL: [Self; 27] = [
         Self::EmptyKey,
         Self::TooManyOperations,
@@ -179,7 +180,7 @@ impl Refusal {
         Self::UsersFull,
     ];
 
-    /// Its number.
+    /// Returns the number that encodes this refusal.
     pub(crate) fn number(self) -> u32 {
         let found = (1..).zip(Self::ALL).find(|(_, refusal)| *refusal == self);
         found.map_or(0, |(number, _)| number)
@@ -192,13 +193,14 @@ impl Refusal {
 }
 
 impl Answer {
-    /// Whether only a large transaction can have so long an answer.
+    /// Whether the result exceeds the usual size limit, which only that of a `LargeTxn` can.
     pub(crate) fn is_large(&self) -> bool {
         let (Self::Txn(txn) | Self::WithReceipt(_, Some(txn))) = self else { return false };
         count(txn.entry_bytes()) > TxnLimits::USUAL.answer_bytes
     }
 
-    /// The part of it that every message has room for, if there is one.
+    /// Returns the receipt without the results of the operations, which fits into any message.
+    /// Returns `None` if there is no receipt.
     #[doc(hidden)]
     #[must_use]
     pub fn shortened(&self) -> Option<Self> {
@@ -206,7 +208,8 @@ impl Answer {
         Some(Self::WithReceipt(receipt.clone(), None))
     }
 
-    /// The answer to a transaction, given that to [one branch](super::Request::branch) of it.
+    /// Converts the result of [one branch](super::Request::branch) into the result of the whole
+    /// transaction. Returns `None` if this is not the result of a transaction.
     #[doc(hidden)]
     #[must_use]
     pub fn of_branch(self, succeeded: bool) -> Option<TxnAnswer> {
@@ -216,8 +219,9 @@ impl Answer {
 }
 
 impl TxnAnswer {
+    /// Returns the memory of all entries in the result, including nested transactions, in bytes.
     fn entry_bytes(&self) -> usize {
-        let of = |answer: &OpAnswer| match answer {
+        let bytes_of = |answer: &OpAnswer| match answer {
             OpAnswer::Range(RangeAnswer { entries, .. })
             | OpAnswer::Delete(DeleteAnswer { previous: entries, .. }) => {
                 entries.iter().map(Entry::bytes).sum()
@@ -225,6 +229,6 @@ impl TxnAnswer {
             OpAnswer::Put(previous) => previous.as_ref().map_or(0, Entry::bytes),
             OpAnswer::Txn(inner) => inner.entry_bytes(),
         };
-        self.answers.iter().map(of).sum()
+        self.answers.iter().map(bytes_of).sum()
     }
 }

@@ -1,7 +1,7 @@
 //! Reads a range of any size, part by part, from a copy of the store.
 //!
-//! A scan makes two passes. The first one counts the keys and measures the answer, because gRPC
-//! needs its length first. The second one hands out the keys.
+//! A scan makes two passes. The first pass counts the keys and measures the response, because gRPC
+//! sends the length of a message first. The second pass returns the keys.
 
 use std::collections::VecDeque;
 use std::vec;
@@ -12,33 +12,38 @@ use super::versions::{Dropped, count};
 use super::{Content, Entry, KeyRange, Range, Refusal, Sort, SortBy, Store};
 use crate::types::Revision;
 
-/// The most keys that one part looks at. A filter may let none of them through.
+/// The maximum number of keys that one part visits. This bounds the work even if a filter rejects
+/// all of them.
 const VISITS_MAX: usize = 4096;
 
-/// The most keys of a page whose first pass is quick.
+/// The largest page, in keys, whose first pass counts as quick.
 const QUICK_KEYS_MAX: u64 = 1024;
 
-/// The most pages whose counts are remembered.
+/// The maximum number of pages whose counts [`PageCounts`] caches.
 const PAGES_MAX: usize = 256;
 
-/// A page whose keys are longer than this is not remembered.
+/// A page's count is not cached if the two bounds of its range together have more bytes than this.
 const PAGE_KEY_BYTES_MAX: usize = 4096;
 
-/// How many bytes the store may drop during a scan. The scan's copy keeps them in memory.
+/// How many bytes the live store may free during a scan before the scan is aborted. The scan's copy
+/// of the store keeps those bytes in memory.
 const DROPPED_BYTES_MAX: u64 = 128 << 20;
 
-/// The keys of a range that have not been read yet.
+/// A read of a range in progress. [`Scan::begin`] makes the first pass. Then call
+/// [`Scan::next_part`] until it returns `None`, and abort if [`CopyAge::keeps_too_much`].
 #[derive(Debug)]
 pub struct Scan {
     store: Store,
+    /// The request. In a scan by key, `keys` shrinks to the part that has not been read yet.
     range: Range,
-    /// How many keys the answer still has.
+    /// How many keys of the result have not been returned yet.
     left: u64,
-    /// These keys, if the answer is not in the order of the keys.
+    /// The remaining keys, if the result is not in key order and so had to be sorted up front.
     sorted: Option<vec::IntoIter<Entry>>,
 }
 
-/// What is known about the answer to a range before its keys are read.
+/// The counts and size of a range's result, which the first pass computes before any key is
+/// returned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Extent {
     /// The newest revision of the store.
@@ -47,12 +52,12 @@ pub struct Extent {
     pub count: u64,
     /// Whether the limit leaves out keys.
     pub has_more: bool,
-    /// The size of the answer's keys, by the measure of whoever began the scan.
+    /// The size of the returned keys, according to the `measure` passed to [`Scan::begin`].
     pub bytes: u64,
 }
 
-/// How many keys follow the pages that were read last. Every page must tell that number, so paging
-/// would otherwise take quadratic time.
+/// A cache of how many keys follow the most recently read pages. Every page must report the number
+/// of remaining keys, so paging would otherwise take quadratic time.
 #[derive(Debug, Default)]
 pub struct PageCounts(VecDeque<NextPage>);
 
@@ -64,19 +69,23 @@ pub struct NextPage {
     count: u64,
 }
 
-/// Tells how much memory a scan's copy of the store may keep for itself.
+/// Records when a scan's copy of the store was taken, in order to estimate later how much memory
+/// only that copy keeps alive.
 #[derive(Debug, Clone, Copy)]
 pub struct CopyAge {
+    /// The size of the copy with its history, in bytes.
     bytes: u64,
+    /// How much the store had freed when the copy was taken.
     before: Dropped,
 }
 
 impl CopyAge {
-    /// Whether the store has dropped too much by `now`. The scan's reader then loses its answer.
+    /// Whether the copy keeps too much memory alive that the live store `now` has freed. The caller
+    /// then aborts the scan.
     #[must_use]
     pub fn keeps_too_much(self, now: &Store) -> bool {
         let now = now.versions.dropped();
-        // A snapshot has replaced everything.
+        // If the store was reloaded from a snapshot, it shares nothing with the copy any more.
         let is_replaced = now.since != self.before.since;
         self.bytes > DROPPED_BYTES_MAX
             && (is_replaced || now.bytes.saturating_sub(self.before.bytes) > DROPPED_BYTES_MAX)
@@ -101,8 +110,8 @@ impl PageCounts {
 }
 
 impl Scan {
-    /// Whether the first pass looks at no more keys than a part may. Then it costs less than the
-    /// way to another thread.
+    /// Whether the first pass visits only one small page of keys. Running it directly is then
+    /// cheaper than handing it to another thread.
     #[must_use]
     pub fn begins_quickly(range: &Range, known_count: Option<u64>) -> bool {
         let plain = Range { limit: range.limit, at: range.at, ..Range::of(range.keys.clone()) };
@@ -111,11 +120,11 @@ impl Scan {
             && *range == Range { content: range.content, ..plain }
     }
 
-    /// Makes the first pass. `known_count` comes from [`PageCounts`], and the [`NextPage`] belongs
-    /// there. `measure` gives the size of a key in the answer.
+    /// Makes the first pass. Take `known_count` from [`PageCounts`], and insert the returned
+    /// [`NextPage`] there. `measure` returns the size of an entry in the response.
     ///
     /// # Errors
-    /// The same as [`Store::range`].
+    /// As [`Store::range`].
     pub fn begin(
         store: Store,
         range: Range,
@@ -127,11 +136,13 @@ impl Scan {
         }
         let by_key = Sort { by: SortBy::Key, is_descending: false };
         if range.sort.is_some_and(|sort| sort != by_key) {
-            // With their values, the keys share the memory of the store.
+            // Keep the values for now. Entries with values share the store's memory, whereas
+            // stripping the values would allocate.
             let content =
                 if range.content == Content::Keys { Content::Whole } else { range.content };
             let answer = store.range(&Range { content, ..range.clone() })?;
-            let (count_all, left) = (answer.count, count(answer.entries.len()));
+            let count_all = answer.count;
+            let left = count(answer.entries.len());
             let bytes = answer.entries.iter().map(measure).sum();
             let extent = Extent {
                 revision: store.revision(),
@@ -149,11 +160,11 @@ impl Scan {
         Ok((Self { store, range, left, sorted: None }, extent, next))
     }
 
-    /// The next keys, until they have `bytes_max` bytes. A part can be empty. `None` after the last
-    /// one. The keys have their values, even if the range does not ask for them.
+    /// Returns the next keys, up to about `bytes_max` bytes, or `None` after the last part. A part
+    /// can be empty. The entries contain their values even if the range does not request them.
     ///
-    /// Where the parts end must never change: a reader can continue at a learner of another
-    /// version.
+    /// The boundaries between parts must never change, because a reader can resume at a learner of
+    /// another release.
     ///
     /// # Panics
     /// When the two passes differ, which only a bug can cause.
@@ -163,22 +174,24 @@ impl Scan {
 
     fn take_part(&mut self, bytes_max: usize) -> Vec<Entry> {
         let with_values = self.has_values();
-        let (mut part, mut bytes) = (Vec::new(), 0);
-        let mut add_and_go_on = |entry: Entry| {
+        let mut part = Vec::new();
+        let mut bytes = 0;
+        // Adds an entry to the part, and returns whether the part can take more.
+        let mut add_entry = |entry: Entry| {
             bytes += entry.bytes() - if with_values { 0 } else { entry.value().len() };
             part.push(entry);
             self.left -= 1;
             self.left > 0 && bytes < bytes_max
         };
         if let Some(sorted) = &mut self.sorted {
-            while sorted.next().is_some_and(&mut add_and_go_on) {}
+            while sorted.next().is_some_and(&mut add_entry) {}
             return part;
         }
         let entries = self.store.entries(&self.range.keys, self.range.at);
         let mut last = None;
         for entry in entries.expect("the first pass has read this revision").take(VISITS_MAX) {
             last = Some(entry);
-            if self.range.lets_through(entry) && !add_and_go_on(entry.clone()) {
+            if self.range.lets_through(entry) && !add_entry(entry.clone()) {
                 break;
             }
         }
@@ -186,13 +199,13 @@ impl Scan {
         part
     }
 
-    /// Whether the answer contains the values.
+    /// Whether the response contains the values.
     #[must_use]
     pub fn has_values(&self) -> bool {
         self.range.content == Content::Whole
     }
 
-    /// The age of its copy of the store.
+    /// Returns a marker with which to check how stale the scan's copy of the store has become.
     #[must_use]
     pub fn age(&self) -> CopyAge {
         let bytes = self.store.bytes() + self.store.history_bytes();
@@ -200,7 +213,8 @@ impl Scan {
     }
 }
 
-/// The first pass in the order of the keys. Also returns how many keys the answer has.
+/// Makes the first pass for a result in key order. Returns the extent, the number of keys in the
+/// result, and the count for the next page.
 fn survey(
     store: &Store,
     range: &Range,
@@ -208,8 +222,12 @@ fn survey(
     measure: impl Fn(&Entry) -> u64,
 ) -> Result<(Extent, u64, Option<NextPage>), Refusal> {
     let mut entries = store.entries(&range.keys, range.at)?;
-    let (mut seen, mut taken, mut bytes, mut has_more) = (0, 0, 0, false);
-    // The last key of the answer, and how many keys of the range it ends.
+    let mut seen = 0;
+    let mut taken = 0;
+    let mut bytes = 0;
+    let mut has_more = false;
+    // The last entry of the result, and how many keys of the range were seen up to and including
+    // it.
     let mut last = None;
     if range.content != Content::Count {
         for entry in entries.by_ref() {
@@ -226,21 +244,22 @@ fn survey(
             last = Some((entry, seen));
         }
     }
-    let all = known_count.unwrap_or_else(|| seen + count(entries.count()));
+    let total = known_count.unwrap_or_else(|| seen + count(entries.count()));
     let at = range.at.unwrap_or(store.revision());
     let next = last
         .filter(|(entry, _)| {
             has_more && entry.key().as_bytes().len() + range.keys.end_bytes() <= PAGE_KEY_BYTES_MAX
         })
-        .map(|(entry, through)| NextPage {
+        .map(|(entry, seen_through_last)| NextPage {
             at,
             keys: after(&range.keys, entry),
-            count: all - through,
+            count: total - seen_through_last,
         });
-    Ok((Extent { revision: store.revision(), count: all, has_more, bytes }, taken, next))
+    Ok((Extent { revision: store.revision(), count: total, has_more, bytes }, taken, next))
 }
 
-/// The part of `keys` after the key of `entry`. It shares no memory with a request.
+/// Returns the part of `keys` after the key of `entry`. The bounds are copied, so a cached range
+/// does not keep a request's buffer alive.
 fn after(keys: &KeyRange, entry: &Entry) -> KeyRange {
     let next = Bytes::from([entry.key().as_bytes(), &[0]].concat());
     match keys {

@@ -1,11 +1,11 @@
 //! Decides whether a caller that is limited to prefixes may make a request, a lookup or a watch.
 //!
-//! The gateway decides from the request alone, so a refusal says nothing about the keys. A request
-//! that reaches further than the prefixes is refused as a whole, in both of its branches.
+//! The gateway decides from the request alone, so a refusal reveals nothing about the stored keys.
+//! If either branch of a request goes beyond the prefixes, the whole request is refused.
 //!
-//! Only leases need the store: a lease belongs to whoever may write all its keys. The gateway
-//! wraps such a request in [`Request::Within`], and the learners check the lease when they apply
-//! it (ADR 0038).
+//! Only leases need the store: a lease belongs to every caller that may write all its keys. The
+//! gateway wraps a request that uses a lease in [`Request::Within`], and the learners check the
+//! lease when they apply the request (ADR 0038).
 
 use std::sync::Arc;
 
@@ -14,11 +14,13 @@ use bytes::Bytes;
 use super::{Attach, KeyRange, LeaseId, Lookup, LookupContent, Op, Request, Txn};
 use crate::types::{Bug, planted};
 
-/// The keys that a caller reaches. The default is all of them. Whether the caller may read or
-/// write at all is decided elsewhere.
+/// The keys that a caller may access. The default is all keys. Whether the caller may read or write
+/// at all is decided elsewhere.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Scope(Option<Arc<Prefixes>>);
 
+/// The ranges that a limited caller may read and write. For a user with roles, they need not be
+/// prefixes.
 #[derive(Debug, PartialEq, Eq)]
 struct Prefixes {
     readable: Vec<KeyRange>,
@@ -28,16 +30,16 @@ struct Prefixes {
 /// Why a request is outside of a [`Scope`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum OutOfScope {
-    /// It reads other keys.
+    /// The request reads keys outside the scope.
     #[error("the request reads keys outside of the caller's prefixes")]
     Read,
-    /// It changes other keys.
+    /// The request changes keys outside the scope.
     #[error("the request changes keys outside of the caller's prefixes")]
     Write,
-    /// Its answer would name the other keys of a lease.
+    /// The result would list keys of a lease that are outside the scope.
     #[error("the lease has keys outside of the caller's prefixes")]
     Lease,
-    /// It is about the whole store.
+    /// The request concerns the whole store.
     #[error("the request concerns all keys, and the caller is limited to prefixes")]
     Everybody,
 }
@@ -46,8 +48,8 @@ impl Scope {
     /// All keys.
     pub const ALL: Self = Self(None);
 
-    /// The keys that begin with one of `prefixes`. Those that begin with one of `read_prefixes`
-    /// can be read too.
+    /// Returns a scope that may read and write below `prefixes`, and only read below
+    /// `read_prefixes`.
     #[must_use]
     pub fn of(prefixes: &[Bytes], read_prefixes: &[Bytes]) -> Self {
         let ranges = prefixes.iter().chain(read_prefixes).cloned().map(KeyRange::prefix);
@@ -56,42 +58,47 @@ impl Scope {
         Self(Some(Arc::new(Prefixes { readable, writable })))
     }
 
-    /// The keys of a user's roles. A request may span ranges that touch each other.
+    /// Returns the scope for the ranges of a user's roles. A request may span ranges that overlap
+    /// or are adjacent.
     pub(super) fn of_ranges(readable: Vec<KeyRange>, writable: Vec<KeyRange>) -> Self {
         let [readable, writable] = [readable, writable].map(with_unions);
         let is_limited = !has_all(&readable) || !has_all(&writable);
         Self(is_limited.then(|| Arc::new(Prefixes { readable, writable })))
     }
 
-    /// Whether it can read any key, and whether it can write any.
+    /// Returns whether the scope can read at least one key, and whether it can write at least one.
     #[must_use]
     pub fn reaches_any(&self) -> [bool; 2] {
-        self.0.as_ref().map_or([true; 2], |it| [!it.readable.is_empty(), !it.writable.is_empty()])
+        self.0.as_ref().map_or([true; 2], |prefixes| {
+            [!prefixes.readable.is_empty(), !prefixes.writable.is_empty()]
+        })
     }
 
-    /// Whether it can read all keys, and whether it can write all.
+    /// Returns whether the scope can read all keys, and whether it can write all keys.
     #[must_use]
     pub fn reaches_all(&self) -> [bool; 2] {
-        self.0.as_ref().map_or([true; 2], |it| [has_all(&it.readable), has_all(&it.writable)])
+        self.0.as_ref().map_or([true; 2], |prefixes| {
+            [has_all(&prefixes.readable), has_all(&prefixes.writable)]
+        })
     }
 
-    /// Whether it has prefixes.
+    /// Whether the scope is limited to some keys.
     #[must_use]
     pub const fn is_limited(&self) -> bool {
         self.0.is_some()
     }
 
-    /// The prefixes that can be read. There are none if it is not limited.
+    /// The prefixes that can be read. Empty if the scope is not limited.
     pub fn readable(&self) -> impl Iterator<Item = &Bytes> {
         self.0.iter().flat_map(|it| &it.readable).filter_map(as_prefix)
     }
 
-    /// The prefixes that can be written. There are none if it is not limited.
+    /// The prefixes that can be written. Empty if the scope is not limited.
     pub fn writable(&self) -> impl Iterator<Item = &Bytes> {
         self.0.iter().flat_map(|it| &it.writable).filter_map(as_prefix)
     }
 
-    /// Whether it allows everything that `other` allows.
+    /// Whether this scope allows everything that `other` allows.
     #[must_use]
     pub fn includes(&self, other: &Self) -> bool {
         let Some(own) = &self.0 else { return true };
@@ -103,7 +110,7 @@ impl Scope {
     /// Checks a read or a watch of `keys`.
     ///
     /// # Errors
-    /// When they do not lie within one prefix.
+    /// When `keys` does not lie within one readable prefix.
     pub fn check_read(&self, keys: &KeyRange) -> Result<(), OutOfScope> {
         self.0.as_ref().map_or(Ok(()), |prefixes| prefixes.check_read(keys))
     }
@@ -111,29 +118,30 @@ impl Scope {
     /// Checks a change of `keys`.
     ///
     /// # Errors
-    /// When they do not lie within one prefix that can be written.
+    /// When `keys` does not lie within one writable prefix.
     pub fn check_write(&self, keys: &KeyRange) -> Result<(), OutOfScope> {
         self.0.as_ref().map_or(Ok(()), |prefixes| prefixes.check_write(keys))
     }
 
-    /// The first keys of `txn` that are out of this scope, for the audit log.
+    /// Returns the first range in `txn` that is outside this scope, for the audit log.
     #[doc(hidden)]
     #[must_use]
     pub fn refused_keys(&self, txn: &Txn) -> Option<KeyRange> {
         self.0.as_ref()?.first_refusal(txn).map(|(_, keys)| keys)
     }
 
-    /// Checks a lookup. Its answer must pass [`Self::check_found`].
+    /// Checks a lookup. The caller must also check the result, with [`Self::check_found`].
     ///
     /// # Errors
-    /// When it reaches further than the prefixes.
+    /// When the lookup goes beyond the prefixes.
     pub fn check_lookup(&self, lookup: &Lookup) -> Result<(), OutOfScope> {
         let Some(prefixes) = &self.0 else { return Ok(()) };
         match lookup {
             Lookup::Range(range) => prefixes.check_read(&range.keys),
             Lookup::Txn(txn) | Lookup::LargeTxn(_, txn) => prefixes.check_txn(txn),
             Lookup::Lease(_) | Lookup::Size => Ok(()),
-            // A lease without keys is protected only by its id.
+            // A lease without keys is protected only by its id, so limited callers may not list the
+            // leases.
             Lookup::Leases | Lookup::Hash(_) if has_all(&prefixes.readable) => Ok(()),
             Lookup::Leases | Lookup::Hash(_) | Lookup::Users(..) | Lookup::WithPass(..) => {
                 Err(OutOfScope::Everybody)
@@ -141,32 +149,33 @@ impl Scope {
         }
     }
 
-    /// Checks the answer to a lookup.
+    /// Checks the result of a lookup.
     ///
     /// # Errors
-    /// When it shows a lease with keys that cannot be read.
+    /// When the result shows a lease with keys that the caller may not read.
     pub fn check_found(&self, found: &LookupContent) -> Result<(), OutOfScope> {
         let (Some(prefixes), LookupContent::Lease(Some(lease))) = (&self.0, found) else {
             return Ok(());
         };
         let is_readable = |key: &[u8]| prefixes.readable.iter().any(|keys| keys.contains(key));
-        let is_own = lease.keys.iter().all(|key| is_readable(key.as_bytes()));
-        if is_own { Ok(()) } else { Err(OutOfScope::Lease) }
+        let all_readable = lease.keys.iter().all(|key| is_readable(key.as_bytes()));
+        if all_readable { Ok(()) } else { Err(OutOfScope::Lease) }
     }
 
     /// Checks a request for the log, and returns what to send in its place.
     ///
     /// # Errors
-    /// When it reaches further than the prefixes.
+    /// When the request goes beyond the prefixes.
     pub fn confine(&self, request: Request) -> Result<Request, OutOfScope> {
         self.check_request(&request)?;
         Ok(self.with_lease_check(request))
     }
 
-    /// The first step of [`Self::confine`]. Whether the caller may edit users is decided elsewhere.
+    /// Checks the keys of a request, which is the first step of [`Self::confine`]. Whether the
+    /// caller may edit users is decided elsewhere.
     ///
     /// # Errors
-    /// When the request reaches further than the prefixes.
+    /// When the request goes beyond the prefixes.
     pub fn check_request(&self, request: &Request) -> Result<(), OutOfScope> {
         let Some(prefixes) = &self.0 else { return Ok(()) };
         match request {
@@ -187,7 +196,8 @@ impl Scope {
         }
     }
 
-    /// The second step: lets the learners check the leases that `request` uses.
+    /// Wraps `request` so that the learners check the leases that it uses, which is the second step
+    /// of [`Self::confine`]. A request that uses no lease is returned unchanged.
     #[must_use]
     pub fn with_lease_check(&self, request: Request) -> Request {
         match self.0.as_ref().filter(|_| request.uses_lease(&|_| true)) {
@@ -206,6 +216,7 @@ impl Prefixes {
         if covers(&self.writable, keys) { Ok(()) } else { Err(OutOfScope::Write) }
     }
 
+    /// Checks a put or a delete. Returning the previous versions also needs read permission.
     fn check_change(&self, keys: &KeyRange, returns_previous: bool) -> Result<(), OutOfScope> {
         self.check_write(keys)?;
         let reads = returns_previous && !planted(Bug::PreviousWithoutRead);
@@ -216,6 +227,7 @@ impl Prefixes {
         self.first_refusal(txn).map_or(Ok(()), |(why, _)| Err(why))
     }
 
+    /// Returns the first range in `txn` that is not allowed, with the reason. Both branches count.
     fn first_refusal(&self, txn: &Txn) -> Option<(OutOfScope, KeyRange)> {
         let read = |keys| Some((self.check_read(keys).err()?, keys.clone()));
         let change = |keys: &KeyRange, returns_previous| {
@@ -233,7 +245,8 @@ impl Prefixes {
 }
 
 impl Request {
-    /// Whether it renews, ends or may attach a key to a lease that `is_wanted`.
+    /// Whether the request renews, revokes or may attach a key to a lease for which `is_wanted`
+    /// returns true.
     pub(super) fn uses_lease(&self, is_wanted: &impl Fn(LeaseId) -> bool) -> bool {
         match self {
             Self::Txn(txn) | Self::LargeTxn(_, txn) => attaches(txn, is_wanted),
@@ -254,6 +267,7 @@ impl Request {
     }
 }
 
+/// Whether either branch of `txn` puts a key with a lease for which `is_wanted` returns true.
 fn attaches(txn: &Txn, is_wanted: &impl Fn(LeaseId) -> bool) -> bool {
     txn.then.iter().chain(&txn.or_else).any(|op| match op {
         Op::Put(put) => matches!(put.lease, Attach::To(lease) if is_wanted(lease)),
@@ -262,7 +276,7 @@ fn attaches(txn: &Txn, is_wanted: &impl Fn(LeaseId) -> bool) -> bool {
     })
 }
 
-/// Whether one of `ranges` has every key that `keys` could contain.
+/// Whether a single one of `ranges` contains all of `keys`.
 fn covers(ranges: &[KeyRange], keys: &KeyRange) -> bool {
     ranges.iter().any(|range| {
         range.contains(keys.first())
@@ -278,15 +292,17 @@ fn has_all(ranges: &[KeyRange]) -> bool {
     covers(ranges, &KeyRange::prefix(Bytes::new()))
 }
 
-/// The prefix that exactly the keys of `range` have, if there is one.
+/// Returns the prefix whose keys are exactly those of `range`, if there is such a prefix.
 fn as_prefix(range: &KeyRange) -> Option<&Bytes> {
     static EMPTY: Bytes = Bytes::new();
-    [range.first(), &EMPTY].into_iter().find(|it| KeyRange::prefix((*it).clone()) == *range)
+    [range.first(), &EMPTY].into_iter().find(|prefix| KeyRange::prefix((*prefix).clone()) == *range)
 }
 
-/// `ranges`, and the unions of those that touch each other.
+/// Returns `ranges` plus the union of each group of overlapping or adjacent ranges. [`covers`]
+/// tests one range at a time, so it needs the unions.
 fn with_unions(mut ranges: Vec<KeyRange>) -> Vec<KeyRange> {
     ranges.sort_by(|one, other| one.first().cmp(other.first()));
+    // Each union is a first key and an exclusive end, where `None` means unbounded.
     let mut unions: Vec<(Bytes, Option<Bytes>)> = Vec::new();
     for range in &ranges {
         let end = match range {

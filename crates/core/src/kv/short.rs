@@ -1,27 +1,27 @@
-//! Finds out cheaply whether a lookup is short. A learner answers those within its task.
+//! Estimates cheaply whether a lookup is short enough for a learner to run within its own task.
 
 use super::{Content, KeyRange, Lookup, Op, Range, SortBy, Store, Txn};
 
-/// The most keys or leases that a short lookup looks at.
+/// The maximum number of keys or leases that a short lookup visits.
 const VISITS_MAX: usize = 256;
 
-/// What a lookup may still use.
+/// How many more keys a short lookup may visit, and how many more bytes it may return.
 struct Allowance {
     visits: usize,
     bytes: usize,
 }
 
 impl Store {
-    /// Whether `lookup` looks at few keys, and finds at most `bytes_max` bytes of keys and values.
-    /// This check looks at just as few.
+    /// Whether `lookup` visits few keys, and returns at most `bytes_max` bytes of keys and values.
+    /// The check stops at these limits, so it is cheap itself.
     #[must_use]
     pub fn is_short(&self, lookup: &Lookup, bytes_max: usize) -> bool {
-        let mut left = Allowance { visits: VISITS_MAX, bytes: bytes_max };
+        let mut budget = Allowance { visits: VISITS_MAX, bytes: bytes_max };
         let fits = match lookup {
-            Lookup::Range(range) => left.range(self, range),
-            Lookup::Txn(txn) | Lookup::LargeTxn(_, txn) => left.txn(self, txn),
+            Lookup::Range(range) => budget.range(self, range),
+            Lookup::Txn(txn) | Lookup::LargeTxn(_, txn) => budget.txn(self, txn),
             Lookup::Lease(id) => {
-                self.leases.keys(*id).try_for_each(|key| left.spend(key.as_bytes().len()))
+                self.leases.keys(*id).try_for_each(|key| budget.spend(key.as_bytes().len()))
             }
             Lookup::Leases => return self.leases.len() <= VISITS_MAX,
             Lookup::Size => return true,
@@ -32,15 +32,16 @@ impl Store {
     }
 }
 
-/// Each function returns `None` when the allowance is used up.
+/// Each method charges the budget, and returns `None` when the budget is used up.
 impl Allowance {
     fn range(&mut self, store: &Store, range: &Range) -> Option<()> {
         let is_old = range.at.is_some_and(|at| at < store.revision());
         if is_old && !matches!(range.keys, KeyRange::One(_)) {
-            // Any number of newer keys can lie between two of that revision.
+            // A range at an old revision has no cheap estimate: it must step over every key that
+            // was created since.
             return None;
         }
-        // A refusal is short.
+        // A read of a compacted or future revision is refused at once, which is cheap.
         let Ok(mut entries) = store.entries(&range.keys, range.at) else { return Some(()) };
         let compares_values = range.sort.is_some_and(|sort| sort.by == SortBy::Value);
         let content = if compares_values { Content::Whole } else { range.content };
@@ -53,7 +54,7 @@ impl Allowance {
         })
     }
 
-    /// Both branches count, so that no condition needs to be evaluated.
+    /// Charges for both branches, so that no condition needs to be evaluated.
     fn txn(&mut self, store: &Store, txn: &Txn) -> Option<()> {
         for compare in &txn.compares {
             store.entries(&compare.keys, None).ok()?.try_for_each(|_| self.spend(0))?;
@@ -65,7 +66,7 @@ impl Allowance {
         })
     }
 
-    /// Visits one key, which adds `bytes` to the answer.
+    /// Charges for one visited key that adds `bytes` to the result.
     fn spend(&mut self, bytes: usize) -> Option<()> {
         self.visits = self.visits.checked_sub(1)?;
         self.bytes = self.bytes.checked_sub(bytes)?;

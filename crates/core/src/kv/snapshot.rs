@@ -10,19 +10,21 @@ use super::versions;
 use super::{Entry, LeaseId, Limits, Quota, Store, TTL_MAX, Tick};
 use crate::types::{Bug, Revision, planted};
 
-/// A piece ends when its entries take so many bytes.
+/// A piece of entries is closed once its entries take this many bytes.
 const PIECE_BYTES: usize = 256 << 10;
 
-/// The most leases in a piece.
+/// The maximum number of leases in a piece.
 const PIECE_LEASES: usize = 4096;
 
-/// A part of a store. The first one is a beginning, and the order of the others does not change.
+/// One part of a store's snapshot. The first piece is a `Beginning`, and the others must be
+/// restored in the order in which they were produced.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Piece {
     Beginning(Beginning),
     /// From format version 7 on.
     Quota(Quota),
-    /// These three from format version 8 on.
+    /// Marks a store that has its own cluster id. This variant, `Users` and `Logins` exist from
+    /// format version 8 on.
     OwnId,
     Users(Arc<Table>),
     Logins(Vec<Login>),
@@ -32,7 +34,7 @@ pub(crate) enum Piece {
     Entries(Vec<Entry>),
 }
 
-/// What a store has once.
+/// The first piece of a snapshot, with the scalar fields of the store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Beginning {
     pub(crate) revision: Revision,
@@ -48,24 +50,32 @@ pub(crate) struct Beginning {
 pub(crate) struct LeaseState {
     pub(crate) id: LeaseId,
     pub(crate) ttl: u64,
-    /// When the lease ends. Absent if its time has not begun yet.
+    /// The log time at which the lease expires, in microseconds. `None` if its countdown has not
+    /// started yet.
     pub(crate) ends_us: Option<u64>,
-    /// The number of the tick with which its time begins. 0 if it has begun.
+    /// The number of the tick at which the lease's countdown starts. 0 if it has started.
     pub(crate) begins: u64,
 }
 
-/// The pieces of a store. It has its own copy of the store, which shares the memory of the first
-/// one. So that one can change meanwhile. A learner holds it, and must keep its auto traits.
+/// An iterator over the pieces of a store. It owns a cheap clone of the store, so the original can
+/// change meanwhile.
+///
+/// The exported `Learner` holds this type, and would lose its auto traits without these bounds.
 pub(crate) struct Pieces(
     Box<dyn Iterator<Item = Piece> + Send + Sync + UnwindSafe + RefUnwindSafe>,
 );
 
 impl Store {
-    /// All that the store contains.
+    /// Returns the whole contents of the store, piece by piece.
     pub(crate) fn pieces(&self) -> Pieces {
-        let (leases, mut last) = (self.leases.clone(), None);
+        let leases = self.leases.clone();
+        let mut last = None;
         let leases = iter::from_fn(move || {
-            let states: Vec<_> = leases.after(last).take(PIECE_LEASES).map(state_of).collect();
+            let states: Vec<_> = leases
+                .after(last)
+                .take(PIECE_LEASES)
+                .map(|(id, lease)| state_of(id, lease))
+                .collect();
             last = Some(states.last()?.id);
             Some(Piece::Leases(states))
         });
@@ -105,9 +115,10 @@ impl fmt::Debug for Pieces {
     }
 }
 
-/// Takes as many entries as a piece has.
+/// Collects the next entries into one piece. Returns `None` when no entry is left.
 fn next_piece(entries: &mut impl Iterator<Item = Entry>) -> Option<Piece> {
-    let (mut taken, mut bytes) = (Vec::new(), 0);
+    let mut taken = Vec::new();
+    let mut bytes = 0;
     while bytes < PIECE_BYTES
         && let Some(entry) = entries.next()
     {
@@ -117,7 +128,7 @@ fn next_piece(entries: &mut impl Iterator<Item = Entry>) -> Option<Piece> {
     (!taken.is_empty()).then_some(Piece::Entries(taken))
 }
 
-fn state_of((id, lease): (LeaseId, &Lease)) -> LeaseState {
+fn state_of(id: LeaseId, lease: &Lease) -> LeaseState {
     let (ends_us, begins) = match lease.due {
         Due::Tick(number) => (None, number),
         Due::Time(at) => (Some(at), 0),
@@ -125,7 +136,8 @@ fn state_of((id, lease): (LeaseId, &Lease)) -> LeaseState {
     LeaseState { id, ttl: lease.ttl, ends_us, begins }
 }
 
-/// A store that is read piece by piece.
+/// A store that is being rebuilt from a snapshot. Call `begin` with the first piece, `add` with
+/// each further piece in order, and then `finish`.
 #[derive(Debug)]
 pub(crate) struct Restoring {
     limits: Limits,
@@ -137,11 +149,12 @@ pub(crate) struct Restoring {
 }
 
 impl Restoring {
-    /// Returns `None` if no store begins like this.
+    /// Starts with the first piece of a snapshot. Returns `None` if that is not a valid
+    /// `Beginning`.
     pub(crate) fn begin(first: &Piece) -> Option<Self> {
         let Piece::Beginning(first) = *first else { return None };
         let Beginning { revision, compacted, limits, time_us, ticks, last_tick } = first;
-        // No store gets so far, and a number at its end could not rise any more.
+        // No real store has counters this high, and they could overflow later.
         if [revision.get(), time_us, ticks].iter().any(|number| *number > u64::MAX / 2) {
             return None;
         }
@@ -157,7 +170,8 @@ impl Restoring {
         })
     }
 
-    /// Returns `None` if no store can have this.
+    /// Adds the next piece. Returns `None` if the piece is invalid, or repeats one that may occur
+    /// only once.
     pub(crate) fn add(&mut self, piece: Piece) -> Option<()> {
         match piece {
             Piece::Beginning(_) => None,
@@ -165,7 +179,7 @@ impl Restoring {
             Piece::OwnId => (!mem::replace(&mut self.has_own_id, true)).then_some(()),
             Piece::Users(table) => self.users.restore_table(&table),
             Piece::Logins(logins) => self.users.restore_logins(logins),
-            Piece::Leases(leases) => leases.into_iter().try_for_each(|it| self.add_lease(it)),
+            Piece::Leases(leases) => leases.into_iter().try_for_each(|lease| self.add_lease(lease)),
             Piece::Entries(entries) => {
                 entries.into_iter().try_for_each(|entry| self.versions.add(entry))
             }
@@ -183,10 +197,11 @@ impl Restoring {
         Some(())
     }
 
-    /// The store, if all of it was there.
+    /// Returns the rebuilt store, or `None` if the changes of its last revision are invalid.
     pub(crate) fn finish(self) -> Option<Store> {
         let Self { limits, quota, users, has_own_id, mut leases, versions } = self;
         let versions = versions.finish()?;
+        // A snapshot does not list the keys of each lease, because every entry names its lease.
         for entry in versions.newest().filter(|entry| entry.head().lease.is_some()) {
             leases.attach(entry.key(), None, entry.head().lease);
         }

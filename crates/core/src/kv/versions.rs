@@ -1,4 +1,4 @@
-//! All versions of all keys, as far back as history is kept.
+//! Multi-version storage: all versions of all keys, as far back as the history is kept.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -11,10 +11,11 @@ use super::history::History;
 use super::{Entry, Key, KeyRange};
 use crate::types::{Bug, Revision, planted};
 
-/// The keys, and how they became what they are.
+/// The current keys, their older versions, and the changes of each revision.
 ///
-/// A compaction only moves `compacted`. What it leaves behind in `older` and `changes` is freed in
-/// steps, at a pace that differs between learners. So nothing may show it.
+/// A compaction only moves `compacted`. The data that it leaves behind in `older` and `changes` is
+/// freed in steps, at a pace that differs between learners. So no result, size or snapshot may
+/// depend on whether that data is still there.
 #[derive(Debug, Clone)]
 pub(super) struct Versions {
     revision: Revision,
@@ -26,18 +27,20 @@ pub(super) struct Versions {
     older: OrdMap<(Key, Revision), Entry>,
     /// What each revision has changed.
     changes: History,
-    /// How many steps of [`Versions::free`] the oldest of `changes` has had.
+    /// How many steps [`Versions::free`] has already spent on the oldest revision in `changes`.
     freed_steps: usize,
     /// Memory that `newest` takes, in bytes.
     bytes: u64,
-    /// The sum of the digests in `newest`.
+    /// The wrapping sum of the digests of the entries in `newest`.
     sum: u64,
     dropped: Dropped,
 }
 
 impl PartialEq for Versions {
     fn eq(&self, other: &Self) -> bool {
-        let counts = |it: &Self| (it.revision, it.compacted, it.bytes, it.history_bytes());
+        let counts = |versions: &Self| {
+            (versions.revision, versions.compacted, versions.bytes, versions.history_bytes())
+        };
         counts(self) == counts(other)
             && self.clone().into_entries().eq(other.clone().into_entries())
     }
@@ -45,11 +48,11 @@ impl PartialEq for Versions {
 
 impl Eq for Versions {}
 
-/// What this store has dropped since it was loaded. It is no part of the
-/// replicated state, so it makes no difference between two stores.
+/// How much memory of old versions this store has released since it was loaded. This is not part of
+/// the replicated state, and is ignored when stores are compared.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Dropped {
-    /// The revision at which it was loaded.
+    /// The revision at which the store was loaded.
     pub(super) since: Revision,
     pub(super) bytes: u64,
 }
@@ -97,28 +100,38 @@ impl Versions {
         self.changes.bytes_from(oldest.map_or(self.compacted, |it| it.revision))
     }
 
-    /// A number that rises by the bytes that each revision adds to keys and history together.
+    /// Returns a counter whose increase across a request is the number of bytes that the request
+    /// added to the keys and the history together.
     pub(super) const fn grown_bytes(&self) -> u64 {
         self.bytes + self.changes.added_bytes()
     }
 
-    /// The first revision from which the history takes at most `bytes`, or else the newest one.
+    /// Returns the earliest revision from which on the history takes at most `bytes`, or the newest
+    /// revision if there is none.
     pub(super) fn first_within(&self, bytes: u64) -> Revision {
         let fits = |first| first >= self.revision || self.changes.bytes_from(first) <= bytes;
-        // Most writes push out one revision or none, so the search begins with short strides.
-        let (mut low, mut high, mut stride) = (self.compacted, self.compacted, 1);
+        // Most writes push out one revision or none, so use an exponential search from the oldest
+        // revision, and then bisect.
+        let mut low = self.compacted;
+        let mut high = self.compacted;
+        let mut stride = 1;
         while !fits(high) {
-            (low, high) = (high.next(), high.plus(stride).min(self.revision));
+            low = high.next();
+            high = high.plus(stride).min(self.revision);
             stride *= 2;
         }
         while low < high {
             let middle = low.plus(high.beyond(low) / 2);
-            (low, high) = if fits(middle) { (low, middle) } else { (middle.next(), high) };
+            if fits(middle) {
+                high = middle;
+            } else {
+                low = middle.next();
+            }
         }
         high
     }
 
-    /// What was dropped since this store was loaded.
+    /// Returns how much memory this store has released since it was loaded.
     pub(super) const fn dropped(&self) -> Dropped {
         self.dropped
     }
@@ -128,7 +141,7 @@ impl Versions {
         self.newest.len()
     }
 
-    /// The version of `key` at the revision `at`.
+    /// Returns the version of `key` at the revision `at`, or `None` if the key did not exist then.
     pub(super) fn get(&self, key: &[u8], at: Revision) -> Option<&Entry> {
         let newest = self.newest.get(key);
         if newest.is_some_and(|entry| entry.modified() <= at) || at >= self.revision {
@@ -143,18 +156,19 @@ impl Versions {
         (before >= self.compacted).then(|| self.get(entry.key().as_bytes(), before))?
     }
 
-    /// The versions and deletions of `key` through the revision `at`, the newest first. They end
-    /// with the version that it had at the compacted revision, however much is freed.
+    /// Returns the versions and deletions of `key` up to the revision `at`, newest first. The last
+    /// is the version that the key had at the compacted revision, even if older versions have not
+    /// been freed yet.
     pub(super) fn of_key(&self, key: Key, at: Revision) -> impl Iterator<Item = &Entry> {
-        let through = move |at: Revision| {
-            let newest = self.newest.get(&key).filter(|it| it.modified() <= at);
+        let version_at = move |at: Revision| {
+            let newest = self.newest.get(&key).filter(|entry| entry.modified() <= at);
             let entry = newest.or_else(|| self.older_version(&(key.clone(), at)))?;
             let is_kept = entry.modified() > self.compacted
                 || self.get(key.as_bytes(), self.compacted).map(Entry::modified)
                     == Some(entry.modified());
             is_kept.then_some(entry)
         };
-        iter::successors(through(at), move |entry| through(entry.modified().previous()))
+        iter::successors(version_at(at), move |entry| version_at(entry.modified().previous()))
     }
 
     /// The keys in `keys` as they were at the revision `at`, in order.
@@ -171,14 +185,16 @@ impl Versions {
         if at >= self.revision {
             return Box::new(newest);
         }
-        // Both sides advance key by key. If one of them looked ahead for its next version of that
+        // Merge the two maps key by key. If either side looked ahead for its next version at that
         // revision, each page of a read could walk the whole rest of the range.
-        let (mut older, mut newest) = (self.older_keys(keys).peekable(), newest.peekable());
+        let mut older = self.older_keys(keys).peekable();
+        let mut newest = newest.peekable();
         let versions = iter::from_fn(move || {
             let key =
                 older.peek().copied().into_iter().chain(newest.peek().map(|it| it.key())).min()?;
-            let has_older = older.next_if(|it| *it == key).is_some();
-            let current = newest.next_if(|it| it.key() == key).filter(|it| it.modified() <= at);
+            let has_older = older.next_if(|older_key| *older_key == key).is_some();
+            let current =
+                newest.next_if(|entry| entry.key() == key).filter(|entry| entry.modified() <= at);
             let earlier = || has_older.then(|| self.older_version(&(key.clone(), at)))?;
             Some(current.or_else(earlier))
         });
@@ -190,25 +206,32 @@ impl Versions {
         &self,
         from: Revision,
     ) -> impl Iterator<Item = (Revision, &Arc<[Entry]>)> {
-        self.changes.from(from.max(self.compacted)).map(|it| (it.revision, &it.entries))
+        self.changes
+            .from(from.max(self.compacted))
+            .map(|changes| (changes.revision, &changes.entries))
     }
 
-    /// The versions from before the compacted revision, one for each key, and then all changes. The
-    /// iterator releases what it has passed, so that the running store need not copy it any more.
+    /// Returns one version of each key from before the compacted revision, and then all changes in
+    /// order. The iterator drops the parts of the maps that it has passed, so that the live store
+    /// no longer has to copy those parts when it writes.
     pub(super) fn into_entries(self) -> impl Iterator<Item = Entry> {
         let entries = move || {
             let compacted = self.compacted;
-            let is_oldest = move |entry: &Entry| entry.modified() < compacted;
+            let predates_history = move |entry: &Entry| entry.modified() < compacted;
+            // Leave out versions that are compacted but not yet freed, so that all learners produce
+            // the same snapshot.
             let is_all_needed = !self.has_unfreed() || planted(Bug::SaveUnfreed);
             let is_needed = |entry: &Entry| {
                 let needed = || self.get(entry.key().as_bytes(), compacted).map(Entry::modified);
-                is_oldest(entry) && (is_all_needed || needed() == Some(entry.modified()))
+                predates_history(entry) && (is_all_needed || needed() == Some(entry.modified()))
             };
-            let older: Vec<_> = self.older.values().filter(|it| is_needed(it)).cloned().collect();
-            let newest = self.newest.into_iter().map(|(_, entry)| entry).filter(is_oldest);
+            let older: Vec<_> =
+                self.older.values().filter(|entry| is_needed(entry)).cloned().collect();
+            let newest = self.newest.into_iter().map(|(_, entry)| entry).filter(predates_history);
             newest.chain(older).chain(self.changes.into_entries(compacted))
         };
-        // This walks the whole history, which the thread that reads the entries should do.
+        // Collecting `older` walks the whole history, so defer it to the thread that consumes the
+        // iterator.
         iter::once_with(entries).flatten()
     }
 
@@ -223,30 +246,33 @@ impl Versions {
         from.take_while(|entry| entry.key().as_bytes().starts_with(prefix))
     }
 
-    /// Leaves out all revisions before `to`.
+    /// Raises the newest revision to `to` without changing any key.
     pub(super) fn skip_to(&mut self, to: Revision) {
         self.revision = self.revision.max(to);
     }
 
-    /// Applies the changes of the next revision. `observe` gets each with the version before it.
+    /// Applies `changes` as `revision`. Calls `observe` with each change and the version that it
+    /// replaces.
     ///
-    /// The caller must compact the history to `history_bytes_max` before anybody reads it. So a
-    /// larger deletion need not keep what it replaces, which would double the memory for a moment.
+    /// The caller must compact the history to `history_bytes_max` before the next read. So a
+    /// deletion that is larger than that limit need not keep the versions that it replaces, which
+    /// would briefly double the memory.
     pub(super) fn commit(
         &mut self,
-        (revision, changes): (Revision, Vec<Entry>),
+        revision: Revision,
+        changes: Vec<Entry>,
         history_bytes_max: u64,
         mut observe: impl FnMut(&Entry, Option<Entry>),
     ) {
         assert!(revision >= self.revision, "revisions only rise");
         self.revision = revision;
         let mut replaced_bytes = 0;
-        let is_readable = History::least_bytes_of(&changes) <= history_bytes_max;
+        let fits_history = History::least_bytes_of(&changes) <= history_bytes_max;
         for change in &changes {
             let replaced = self.add(change.clone());
             if let Some(before) = &replaced {
                 replaced_bytes += bytes_of(before);
-                if is_readable {
+                if fits_history {
                     self.keep((before.key().clone(), before.modified()), before.clone());
                 } else {
                     self.dropped.bytes += bytes_of(before);
@@ -254,9 +280,9 @@ impl Versions {
             }
             if change.is_deletion() {
                 // In `older`, a deletion only serves to hide the versions before it.
-                let place = (change.key().clone(), revision);
-                if is_readable && replaced.is_some() || self.older_version(&place).is_some() {
-                    self.keep(place, change.clone());
+                let position = (change.key().clone(), revision);
+                if fits_history && replaced.is_some() || self.older_version(&position).is_some() {
+                    self.keep(position, change.clone());
                 }
             }
             observe(change, replaced);
@@ -264,7 +290,7 @@ impl Versions {
         self.changes.push(revision, changes, replaced_bytes);
     }
 
-    /// Returns the version that `entry` replaces.
+    /// Applies `entry` to `newest`, and returns the version that it replaces or deletes.
     fn add(&mut self, entry: Entry) -> Option<Entry> {
         let key = entry.key().clone();
         let before = if entry.is_deletion() {
@@ -275,23 +301,26 @@ impl Versions {
             self.newest.insert(key, entry)
         }?;
         self.bytes -= bytes_of(&before);
-        // A stored digest would be quicker, but would hide damage that a write copies from here.
+        // Recompute the digest. A stored digest would be faster, but would hide corruption that a
+        // write copies from the old version into the new one.
         self.sum = self.sum.wrapping_sub(before.digest());
         Some(before)
     }
 
-    fn keep(&mut self, place: (Key, Revision), entry: Entry) {
-        let replaced = self.older.insert(place, entry);
+    /// Stores a replaced version or a deletion in `older`.
+    fn keep(&mut self, position: (Key, Revision), entry: Entry) {
+        let replaced = self.older.insert(position, entry);
         assert!(replaced.is_none(), "a revision changes a key once");
     }
 
-    fn forget(&mut self, place: &(Key, Revision)) {
-        if let Some(entry) = self.older.remove(place) {
+    /// Removes a version from `older`, and counts its memory as released.
+    fn forget(&mut self, position: &(Key, Revision)) {
+        if let Some(entry) = self.older.remove(position) {
             self.dropped.bytes += bytes_of(&entry);
         }
     }
 
-    /// Revisions before `to` cannot be read any more. [`Versions::free`] frees their memory.
+    /// Makes the revisions before `to` unreadable. [`Versions::free`] frees their memory later.
     pub(super) fn compact(&mut self, to: Revision) {
         assert!(to <= self.revision, "what does not exist cannot be compacted");
         self.compacted = self.compacted.max(to);
@@ -301,7 +330,8 @@ impl Versions {
     pub(super) fn has_unfreed(&self) -> bool {
         self.changes.oldest().is_some_and(|oldest| match oldest.revision.cmp(&self.compacted) {
             Ordering::Less => true,
-            // A watch may still begin at this revision, so its changes stay, deletions too.
+            // A watch may still begin at this revision, so its own changes stay, including
+            // deletions. Only the versions that they replaced can be freed.
             Ordering::Equal => self.freed_steps < oldest.entries.len(),
             Ordering::Greater => false,
         })
@@ -312,7 +342,8 @@ impl Versions {
     pub(super) fn free(&mut self, steps: u64) {
         for _ in 0..steps {
             let Some(oldest) = self.changes.oldest().filter(|_| self.has_unfreed()) else { return };
-            let (step, length) = (self.freed_steps, oldest.entries.len());
+            let step = self.freed_steps;
+            let length = oldest.entries.len();
             let change = oldest.entries.get(step % length).expect("a revision has changes").clone();
             self.freed_steps += 1;
             if step < length {
@@ -327,8 +358,9 @@ impl Versions {
         }
     }
 
-    /// Forgets the version that `change` has replaced. Those before it are forgotten already.
+    /// Frees the version that `change` replaced. Earlier versions of the key are already freed.
     fn forget_replaced(&mut self, change: &Entry) {
+        // The change created the key, so it replaced nothing.
         if change.head().version == 1 {
             return;
         }
@@ -338,10 +370,10 @@ impl Versions {
         }
     }
 
-    /// The newest of the older versions of a key through a revision.
-    fn older_version(&self, place: &(Key, Revision)) -> Option<&Entry> {
-        let ((key, _), entry) = self.older.get_prev(place)?;
-        (*key == place.0).then_some(entry)
+    /// Returns the newest entry in `older` for the given key, at or before the given revision.
+    fn older_version(&self, position: &(Key, Revision)) -> Option<&Entry> {
+        let ((key, _), entry) = self.older.get_prev(position)?;
+        (*key == position.0).then_some(entry)
     }
 
     /// The keys in `keys` that have older versions, in order.
@@ -357,16 +389,16 @@ impl Versions {
     }
 }
 
-/// The versions of a snapshot, which come one by one: those from before the compacted revision, and
-/// then all changes since.
+/// Rebuilds [`Versions`] from the entries of a snapshot: first the versions from before the
+/// compacted revision, and then all changes in order.
 #[derive(Debug)]
 pub(super) struct Restoring {
     versions: Versions,
     /// The newest revision of the snapshot.
     revision: Revision,
-    /// The first revision whose changes may follow.
+    /// The lowest revision that the next changes may have.
     next: Revision,
-    /// The changes of one revision, as far as they have come.
+    /// The changes that have been collected so far for the current revision.
     changes: Vec<Entry>,
 }
 
@@ -378,7 +410,7 @@ impl Restoring {
         (compacted <= revision && revision > Revision::ZERO).then_some(restoring)
     }
 
-    /// Adds the next version. Returns `None` if it has no place there.
+    /// Adds the next version. Returns `None` if the version is out of order or a duplicate.
     pub(super) fn add(&mut self, entry: Entry) -> Option<()> {
         let at = entry.modified();
         if at >= self.versions.compacted {
@@ -388,25 +420,28 @@ impl Restoring {
             self.changes.push(entry);
             return Some(());
         }
+        // A version from before the history must precede all changes, and be the only one of its
+        // key.
         let has_changes = !self.changes.is_empty() || self.next > self.versions.compacted;
         (!has_changes && !entry.is_deletion() && self.versions.add(entry).is_none()).then_some(())
     }
 
-    /// Applies the changes of one revision.
+    /// Applies the collected changes as one revision. Returns `None` if the revision is out of
+    /// order, or changes a key twice.
     fn commit(&mut self) -> Option<()> {
         let changes = mem::take(&mut self.changes);
-        let Some(here) = changes.first().map(Entry::modified) else { return Some(()) };
+        let Some(revision) = changes.first().map(Entry::modified) else { return Some(()) };
         let keys: BTreeSet<&Key> = changes.iter().map(Entry::key).collect();
-        if here < self.next || here > self.revision || keys.len() < changes.len() {
+        if revision < self.next || revision > self.revision || keys.len() < changes.len() {
             return None;
         }
-        self.next = here.next();
-        self.versions.revision = here;
-        self.versions.commit((here, changes), u64::MAX, |_, _| {});
+        self.next = revision.next();
+        self.versions.revision = revision;
+        self.versions.commit(revision, changes, u64::MAX, |_, _| {});
         Some(())
     }
 
-    /// All versions, if they can belong together.
+    /// Returns the rebuilt versions, or `None` if the changes of the last revision are invalid.
     pub(super) fn finish(mut self) -> Option<Versions> {
         self.commit()?;
         self.versions.revision = self.revision;
@@ -415,12 +450,13 @@ impl Restoring {
     }
 }
 
-/// The entries of both, in the order of the keys. If both have a key, the one `above` counts.
+/// Merges two iterators that are sorted by key. If both have a key, the entry from `above` wins.
 pub(super) fn overlaid<'a>(
     below: impl Iterator<Item = &'a Entry>,
     above: impl Iterator<Item = &'a Entry>,
 ) -> impl Iterator<Item = &'a Entry> {
-    let (mut below, mut above) = (below.peekable(), above.peekable());
+    let mut below = below.peekable();
+    let mut above = above.peekable();
     iter::from_fn(move || {
         let order = match (below.peek(), above.peek()) {
             (Some(below), Some(above)) => below.key().cmp(above.key()),
@@ -428,9 +464,9 @@ pub(super) fn overlaid<'a>(
             (None, _) => Ordering::Greater,
         };
         if order.is_le() {
-            let hidden = below.next();
+            let from_below = below.next();
             if order.is_lt() {
-                return hidden;
+                return from_below;
             }
         }
         above.next()
@@ -441,6 +477,7 @@ fn bytes_of(entry: &Entry) -> u64 {
     count(entry.bytes())
 }
 
+/// Converts a length to `u64`.
 pub(super) fn count(length: usize) -> u64 {
     u64::try_from(length).unwrap_or(u64::MAX)
 }

@@ -1,14 +1,14 @@
-//! Watches: events are read off the history, so any learner can continue any watch.
+//! The events of a watch. They can be read from the history, so any learner can resume any watch.
 
 use super::versions::Versions;
 use super::{Entry, KeyRange, Refusal};
 use crate::types::{Bug, Revision, planted};
 
-/// The most revisions that one call looks at. A watch of a key that rarely changes continues with
-/// the next call.
+/// The maximum number of revisions that one read of events visits. This bounds the work for a watch
+/// whose keys rarely change, and the next call continues from there.
 const REVISIONS_MAX: usize = 10_000;
 
-/// What a watch wants to know.
+/// A filter that selects the events of a watch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Watch {
     /// The keys.
@@ -17,7 +17,7 @@ pub struct Watch {
     pub puts: bool,
     /// Whether deletions are events.
     pub deletions: bool,
-    /// Whether an event contains the version before. It does not if that one is compacted.
+    /// Whether each event contains the previous version of its key, unless that is compacted.
     pub with_previous: bool,
 }
 
@@ -26,7 +26,7 @@ pub struct Watch {
 pub struct Event {
     /// The new version, or the deletion.
     pub entry: Entry,
-    /// The version before.
+    /// The previous version of the key.
     pub previous: Option<Entry>,
 }
 
@@ -35,16 +35,16 @@ pub struct Event {
 pub struct Changes {
     /// The revision.
     pub revision: Revision,
-    /// Its events with their previous versions, in the order in which they happened.
+    /// The revision's events with their previous versions, in the order in which they happened.
     pub events: Vec<Event>,
 }
 
 /// The next events of a watch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Events {
-    /// The events, in the order in which they happened. All of a revision or none.
+    /// The events, in the order in which they happened. A revision is never split.
     pub events: Vec<Event>,
-    /// Where the watch continues.
+    /// The revision from which the next read continues.
     pub next: Revision,
     /// Every event through this revision is delivered. `None` if the watch begins in the future.
     pub through: Option<Revision>,
@@ -78,7 +78,8 @@ impl Watch {
         is_wanted && self.keys.contains(entry.key().as_bytes())
     }
 
-    /// An event as this watch gets it: with the previous version only if it has asked for that.
+    /// Returns a copy of the event for this watch, with the previous version only if the watch
+    /// requests it.
     pub(crate) fn view(&self, Event { entry, previous }: &Event) -> Event {
         let previous = previous.as_ref().filter(|_| self.with_previous);
         Event { entry: entry.clone(), previous: previous.cloned() }
@@ -95,9 +96,10 @@ impl Watch {
         if from < versions.compacted() {
             return Err(Refusal::Compacted);
         }
-        let (mut events, mut bytes) = (Vec::new(), 0);
+        let mut events = Vec::new();
+        let mut bytes = 0;
         let mut next = from.max(versions.revision().next());
-        for (number, (revision, changes)) in versions.changes_from(from).enumerate() {
+        for (revisions_read, (revision, changes)) in versions.changes_from(from).enumerate() {
             let wanted: Vec<Event> = changes
                 .iter()
                 .filter(|entry| self.wants(entry))
@@ -109,7 +111,7 @@ impl Watch {
                 next = revision.next();
                 break;
             }
-            if number == REVISIONS_MAX || bytes > bytes_max && !events.is_empty() {
+            if revisions_read == REVISIONS_MAX || bytes > bytes_max && !events.is_empty() {
                 next = revision;
                 break;
             }
@@ -126,7 +128,7 @@ impl Watch {
 }
 
 impl Event {
-    /// The memory that it takes, in bytes.
+    /// The memory that the event takes, in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.entry.bytes() + self.previous.as_ref().map_or(0, Entry::bytes)

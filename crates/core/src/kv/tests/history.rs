@@ -1,4 +1,4 @@
-//! History, compaction and watches. Many of these cases were errors in etcd.
+//! Tests of history, compaction and watches. Many of these cases were bugs in etcd.
 
 use super::*;
 
@@ -21,7 +21,7 @@ fn every_revision_can_be_read_until_it_is_compacted() {
     let mut store = store(&[("a", "1"), ("b", "1"), ("a", "2")]);
     delete(&mut store, one("a"));
     put(&mut store, "a", "3");
-    let states = |store: &Store| (0..8).map(|it| at(store, it)).collect::<Vec<_>>();
+    let states = |store: &Store| (0..8).map(|number| at(store, number)).collect::<Vec<_>>();
     let text = |keys: &[&str]| Ok(keys.iter().map(|it| (*it).to_owned()).collect());
     let mut expected = vec![
         text(&[]),
@@ -126,14 +126,16 @@ fn a_slow_watch_gets_everything_in_order_and_no_revision_in_parts() {
     while next <= store.revision() {
         let page = store.events(&Watch::of(all()), next, 600).unwrap();
         assert_eq!(page.through, Some(page.next.previous()));
-        assert!(page.events.iter().all(|it| (next..page.next).contains(&it.entry.modified())));
+        assert!(
+            page.events.iter().all(|event| (next..page.next).contains(&event.entry.modified()))
+        );
         assert!(page.next > next && page.events.len() <= 4);
         seen.extend(page.events.into_iter().map(|event| event.entry));
         next = page.next;
     }
     assert_eq!(seen.len(), 101);
-    assert!(seen.windows(2).all(|two| two[0].modified() <= two[1].modified()));
-    // Another learner that is behind sends nothing, and does not go back.
+    assert!(seen.windows(2).all(|pair| pair[0].modified() <= pair[1].modified()));
+    // A learner that lags returns no events, and does not move the watch back.
     let page = behind.events(&Watch::of(all()), next, 600).unwrap();
     assert_eq!((page.events.len(), page.next, page.through), (0, next, None));
     put(&mut behind, "c", "1");
@@ -142,7 +144,7 @@ fn a_slow_watch_gets_everything_in_order_and_no_revision_in_parts() {
 
 #[test]
 fn a_key_that_is_read_and_written_in_one_transaction_has_one_event() {
-    // In etcd, it once had two: issue 17247.
+    // etcd once produced two events for such a key: issue 17247.
     let mut store = store(&[("a", "1")]);
     let range = || Op::Range(Range::of(all()));
     write(&mut store, vec![range(), put_op("a", "2"), range()]);
@@ -192,15 +194,15 @@ fn history_is_limited_in_revisions_and_in_bytes() {
     let mut store = Store::default();
     let limits = Limits { history_revisions: 10, ..Limits::default() };
     store.apply(&Request::Limit(limits)).unwrap();
-    let mut most = 0;
+    let mut peak_bytes = 0;
     for number in 0..1_000 {
         put(&mut store, "a", &"x".repeat(100));
         if number > 10 {
             assert_eq!(store.revision().beyond(store.compacted()), 10);
-            most = most.max(store.history_bytes());
+            peak_bytes = peak_bytes.max(store.history_bytes());
         }
     }
-    assert!(most < 10_000, "{most} bytes");
+    assert!(peak_bytes < 10_000, "{peak_bytes} bytes");
     let limits = Limits { history_bytes: 2_000, ..Limits::default() };
     store.apply(&Request::Limit(limits)).unwrap();
     for _ in 0..100 {
@@ -244,7 +246,7 @@ fn an_import_raises_the_revision_only_if_it_is_not_higher() {
 
 #[test]
 fn an_answer_can_be_built_again_until_history_is_compacted() {
-    // A write that was answered must not be lost or applied twice: issues 13766 and 14370 of etcd.
+    // An acknowledged write must not be lost or applied twice: issues 13766 and 14370 of etcd.
     let mut store = store(&[("a", "1")]);
     let before = store.revision();
     let previous = Put { returns_previous: true, ..Put::new("a", "2") };

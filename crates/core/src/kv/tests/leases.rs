@@ -1,4 +1,4 @@
-//! Leases. Nobody may lose one while its holder can still believe in it.
+//! Tests of leases. A lease must never expire while its holder may still believe that it is valid.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,7 +19,7 @@ fn grant(store: &mut Store, lease: i64, ttl: u64) {
     assert_eq!(store.apply(&Request::Grant(grant)), Ok(Answer::Lease(ttl)));
 }
 
-/// The next tick, of the clock 1, which shows this many milliseconds.
+/// Applies the next tick, from clock 1, with this reading in milliseconds.
 fn tick(store: &mut Store, reading_ms: u64) {
     tick_of(store, 1, reading_ms);
 }
@@ -50,7 +50,7 @@ fn a_lease_that_ends_deletes_its_keys_in_one_revision() {
         LeaseStatus { ttl: 2, left: 2, keys: ["a", "c"].map(|it| Key::new(it.as_bytes())).into() };
     assert_eq!(store.lease(id(7)), Some(status));
     let before = store.revision();
-    // Two ticks until its time begins, then 2.002 + 1.3 seconds.
+    // The countdown starts at the second tick, and then lasts 2.002 + 1.3 seconds.
     for reading_ms in [1_000, 1_200, 2_200, 3_200, 4_200, 4_501] {
         tick(&mut store, reading_ms);
         assert_eq!(store.revision(), before, "{reading_ms}");
@@ -93,7 +93,7 @@ fn only_one_of_several_ticks_counts_and_never_for_more_than_a_second() {
     tick(&mut store, 10_200);
     tick(&mut store, 99_000);
     assert_eq!((store.ticks(), time(&store)), (3, 200_000 + SECOND));
-    // Another clock begins to count, and a clock that goes back counts nothing.
+    // A change of clock adds no time, and neither does a clock that goes backwards.
     tick_of(&mut store, 2, 500_000);
     tick_of(&mut store, 2, 400_000);
     assert_eq!((store.ticks(), time(&store)), (5, 200_000 + SECOND));
@@ -180,26 +180,29 @@ fn a_snapshot_contains_leases_that_wait_for_their_time() {
     assert_eq!((is_alive(&store, 7), is_alive(&store, 8), store.len()), (false, true, 0));
 }
 
-/// What happens next in the story below.
+/// An event of the simulation below. Times are in microseconds.
 enum Next {
-    /// A learner proposes a tick.
+    /// The learner with this number proposes a tick.
     Propose(u64),
     /// A request is applied. A gateway received it at this time.
     Apply(Request, u64),
-    /// The holder of a lease asks for it, or for its renewal.
+    /// The holder of this lease requests a grant or a renewal.
     Ask(i64),
-    /// The answer with the lease's time arrives.
+    /// The response reaches the holder of this lease, with this time to live in seconds.
     Answer(i64, u64),
 }
 
-/// Clocks that run apart, slow answers and outages: a lease must not end while its holder believes
-/// in it. Its holder may notice the end a second late.
+/// Simulates drifting clocks, slow responses and outages, and asserts that no lease expires while
+/// its holder believes that it is valid. A holder may notice the expiry a second late. Returns how
+/// many leases expired.
 fn holders_believe_right(seed: u64) -> usize {
     let mut random = ChaCha8Rng::seed_from_u64(seed);
     let mut up_to = move |most: u64| random.next_u64() % most;
     let mut store = Store::default();
     let mut queue = BTreeMap::from([((0, 0), Next::Propose(0)), ((0, 1), Next::Propose(1))]);
-    let (mut number, mut now, mut ended) = (10, 0, 0);
+    let mut number = 10;
+    let mut now = 0;
+    let mut ended = 0;
     let mut believed = BTreeMap::new();
     let mut alive = BTreeSet::new();
     queue.extend(
@@ -212,10 +215,10 @@ fn holders_believe_right(seed: u64) -> usize {
         let delay = if up_to(40) == 0 { up_to(4 * SECOND) } else { up_to(60_000) };
         let (at, then) = match next {
             Next::Propose(learner) => {
-                // The clocks run apart by half a thousandth, and began at different times.
+                // The clocks drift apart by 0.05 %, and started at different times.
                 let reading_us = now + learner * (now / 2_000) + learner * 77 * SECOND;
                 let tick = Tick { after: store.ticks(), clock: learner, reading_us };
-                // The learner of the last tick goes on, and the other one rarely takes over.
+                // The learner of the last tick continues, and the other learner rarely takes over.
                 let leads = store.last_tick().is_none_or(|last| last.clock == learner);
                 if leads || up_to(50) == 0 {
                     queue.insert((now + delay, number), Next::Apply(Request::Tick(tick), now));

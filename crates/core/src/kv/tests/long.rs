@@ -1,4 +1,4 @@
-//! Which requests are long work.
+//! Tests of the estimate of which requests are slow to apply.
 
 use super::*;
 
@@ -23,7 +23,7 @@ fn only_a_request_that_visits_many_keys_is_long() {
     let compares = Txn { compares: vec![compare], then: Vec::new(), or_else: Vec::new() };
     assert!(is_long(&store, Request::Txn(compares)) && is_long(&store, Request::Revoke(lease)));
 
-    // The tick that ends the lease is long, and the first ones are not.
+    // Only the tick that expires the lease is slow.
     let mut seen = Vec::new();
     while store.has_leases() {
         let after = store.ticks();

@@ -1,5 +1,5 @@
-//! Tests of the keys: the rules one by one, errors that comparable servers had, and the comparison
-//! with a naive model.
+//! Tests of the key-value store: each rule on its own, bugs that comparable servers have had, and a
+//! comparison with a naive model.
 
 mod history;
 mod leases;

@@ -8,7 +8,7 @@ use super::*;
 
 type State = BTreeMap<Vec<u8>, Entry>;
 
-/// Every state that there ever was.
+/// A naive store that keeps the complete state of every revision.
 #[derive(Debug, Clone)]
 struct Model {
     states: Vec<State>,
@@ -135,13 +135,14 @@ impl Model {
         let count = count(entries.len());
         entries.retain(|entry| {
             let Head { created, modified, .. } = *entry.head();
-            let inside = |window: Window, it: Revision| {
-                window.first.unwrap_or(it) <= it && it <= window.last.unwrap_or(it)
+            let inside = |window: Window, revision: Revision| {
+                window.first.unwrap_or(revision) <= revision
+                    && revision <= window.last.unwrap_or(revision)
             };
             inside(range.created, created) && inside(range.modified, modified)
         });
         if let Some(Sort { by, is_descending }) = range.sort {
-            let place = |entry: &Entry| {
+            let sort_key = |entry: &Entry| {
                 let Head { created, modified, version, .. } = *entry.head();
                 let (number, bytes) = match by {
                     SortBy::Key => (0, entry.key().as_bytes().to_vec()),
@@ -153,9 +154,9 @@ impl Model {
                 (number, bytes)
             };
             if is_descending {
-                entries.sort_by_key(|entry| std::cmp::Reverse(place(entry)));
+                entries.sort_by_key(|entry| std::cmp::Reverse(sort_key(entry)));
             } else {
-                entries.sort_by_key(place);
+                entries.sort_by_key(sort_key);
             }
         }
         let limit = range.limit.map_or(usize::MAX, |limit| place(revision(limit)));
@@ -180,7 +181,7 @@ impl Model {
     }
 }
 
-/// Where the state of a revision is.
+/// Returns the position of a revision's state in `Model::states`.
 fn place(revision: Revision) -> usize {
     usize::try_from(revision.get()).unwrap()
 }

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// A store with this quota. Its reserve is an eighth.
+/// Returns a store with this quota. An eighth of the quota is the history's reserve.
 fn sized(max_bytes: u64, history_ms: u64) -> Store {
     let mut store = Store::default();
     store.begin_quota();
@@ -15,7 +15,7 @@ fn resize(store: &mut Store, max_bytes: u64, history_ms: u64) {
     store.apply(&Request::Resize { from, to }).unwrap();
 }
 
-/// Writes a key that counts 1,000 bytes.
+/// Writes a key that counts as 1,000 bytes towards the quota.
 fn try_put(store: &mut Store, number: u64) -> Result<TxnAnswer, Refusal> {
     apply(store, Txn::of(vec![put_op(&format!("k{number:03}"), &"v".repeat(868))]))
 }

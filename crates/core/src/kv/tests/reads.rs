@@ -48,7 +48,7 @@ fn the_next_page_knows_its_count_only_at_the_same_revision() {
     let (second, at) = (page(b"k00009\0"), Some(store.revision()));
     assert_eq!(counts.get(&store, &second), Some(90));
 
-    // The scan believes that count, so it does not walk the rest.
+    // The scan trusts the cached count, and does not walk the rest of the range.
     let (_, extent, _) = Scan::begin(store.clone(), second.clone(), Some(1234), |_| 0).unwrap();
     assert_eq!(extent.count, 1234);
 
@@ -159,7 +159,7 @@ fn all() -> Range {
     Range::of(KeyRange::prefix(Bytes::new()))
 }
 
-/// A store with so many keys of six bytes, and values of this length.
+/// Returns a store with `keys` keys of six bytes each, whose values have `length` bytes.
 fn numbered(keys: usize, length: usize) -> Store {
     let (mut store, value) = (Store::default(), "v".repeat(length));
     for number in 0..keys {

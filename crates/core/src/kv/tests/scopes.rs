@@ -1,4 +1,8 @@
-//! Two teams share a store. Team A is limited to prefixes, and tries everything.
+//! Tests of scopes. Two teams share a store, and team A, which is limited to prefixes, makes
+//! arbitrary requests.
+//!
+//! The main test runs the same steps in two *worlds*: stores that differ only in the keys of team
+//! B. If team A sees the same results in both, it has learned nothing about those keys.
 
 use proptest::prelude::*;
 
@@ -11,18 +15,18 @@ const KEYS_OF_B: [[&str; 4]; 2] = [["b/1", "b/2", "a0", "a"], ["a.", "\0", "z", 
 /// Team A may read this key too. Team B writes it in both worlds alike.
 const SHARED: &str = "s/1";
 
-/// What happens next.
+/// One step of the test. Team A makes the first three kinds.
 #[derive(Debug, Clone)]
 enum Step {
     Change(Request),
     LookUp(Lookup),
     Watch(Watch, Revision),
-    /// Team B writes the key with this number, or else the shared one.
+    /// Team B writes its key with this number, or the shared key if the number is out of range.
     Other(usize, Attach),
     Tick,
 }
 
-/// What team A gets.
+/// The result of a step, as team A sees it.
 #[derive(Debug, PartialEq)]
 enum Visible {
     Nothing,
@@ -138,7 +142,7 @@ fn team_a() -> Scope {
     Scope::of(&["a/".into(), "c/".into()], &["s/".into()])
 }
 
-/// Takes a step in one world, as a gateway and a learner do.
+/// Runs a step in one world, with the checks that a gateway and a learner make.
 #[expect(clippy::unwrap_in_result, reason = "only a refusal of the scope is a result")]
 fn take(store: &mut Store, world: usize, step: &Step) -> Result<Visible, OutOfScope> {
     Ok(match step {
@@ -172,7 +176,8 @@ fn take(store: &mut Store, world: usize, step: &Step) -> Result<Visible, OutOfSc
     })
 }
 
-/// All that team A must not change: the other keys, when their leases end, and the history.
+/// Returns everything that team A must not change: the other keys, their leases, and the start of
+/// the history.
 fn others(store: &Store) -> (Vec<(Entry, Option<Lease>)>, Revision) {
     let is_other = |entry: &&Entry| !matches!(entry.key().as_bytes(), [b'a' | b'c', b'/', ..]);
     let with_lease = |entry: &Entry| {

@@ -76,7 +76,7 @@ fn compares_see_the_state_before_the_transaction_and_ranges_what_it_wrote() {
 fn a_refused_transaction_changes_nothing() {
     let mut store = store(&[("a", "1"), ("b", "1")]);
     let mut limited = store.clone();
-    let kept = |value, lease| {
+    let put_missing = |value, lease| {
         let key = Bytes::from_static(b"missing");
         Op::Put(Put { key, value, lease, returns_previous: false })
     };
@@ -85,9 +85,9 @@ fn a_refused_transaction_changes_nothing() {
     store.apply(&Request::Compact(revision(3))).unwrap();
     let before = store.clone();
     for (op, refusal) in [
-        (kept(None, Attach::None), Refusal::KeyNotFound),
-        (kept(Some(Bytes::new()), Attach::Keep), Refusal::KeyNotFound),
-        (kept(Some(Bytes::new()), lease), Refusal::LeaseNotFound),
+        (put_missing(None, Attach::None), Refusal::KeyNotFound),
+        (put_missing(Some(Bytes::new()), Attach::Keep), Refusal::KeyNotFound),
+        (put_missing(Some(Bytes::new()), lease), Refusal::LeaseNotFound),
         (at(2), Refusal::Compacted),
         (at(4), Refusal::FutureRevision),
         (put_op("", ""), Refusal::EmptyKey),
@@ -104,7 +104,7 @@ fn a_refused_transaction_changes_nothing() {
     let txn = Txn::of(vec![put_op("c", "2"), Op::Range(Range::of(all()))]);
     assert_eq!(apply(&mut limited, txn), Err(Refusal::AnswerTooLarge));
     assert_eq!(limited.revision(), revision(8));
-    // Outside the log, an answer may be as long as it must be.
+    // A read outside the log is not subject to the size limit of a transaction's result.
     assert_eq!(limited.range(&Range::of(all())).unwrap().count, 7);
 }
 
@@ -178,21 +178,21 @@ fn a_full_store_still_takes_what_does_not_let_it_grow() {
     let mut store = store(&[("a", "1234"), ("b", "1234")]);
     let limits = Limits { bytes: store.bytes(), ..Limits::default() };
     store.apply(&Request::Limit(limits)).unwrap();
-    let full = |store: &mut Store, key, value| apply(store, Txn::of(vec![put_op(key, value)]));
-    assert_eq!(full(&mut store, "c", ""), Err(Refusal::NoSpace));
-    assert_eq!(full(&mut store, "a", "12345"), Err(Refusal::NoSpace));
-    full(&mut store, "a", "4321").unwrap();
+    let try_put = |store: &mut Store, key, value| apply(store, Txn::of(vec![put_op(key, value)]));
+    assert_eq!(try_put(&mut store, "c", ""), Err(Refusal::NoSpace));
+    assert_eq!(try_put(&mut store, "a", "12345"), Err(Refusal::NoSpace));
+    try_put(&mut store, "a", "4321").unwrap();
     let (lease, ttl) = (LeaseId::new(1).unwrap(), 5);
     let grant = Request::Grant(Grant { lease, ttl });
     assert_eq!(store.apply(&grant), Err(Refusal::NoSpace));
     store.apply(&Request::Tick(Tick { after: 0, clock: 1, reading_us: 1 })).unwrap();
     assert_eq!(store.ticks(), 1);
-    // What a transaction frees counts for it.
+    // A transaction may use the space that it frees.
     let moved =
         vec![Op::Delete(Delete { keys: one("a"), returns_previous: false }), put_op("c", "1234")];
     apply(&mut store, Txn::of(moved)).unwrap();
     delete(&mut store, one("b"));
-    full(&mut store, "d", "1").unwrap();
+    try_put(&mut store, "d", "1").unwrap();
 }
 
 #[test]

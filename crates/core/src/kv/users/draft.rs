@@ -1,5 +1,5 @@
-//! Changes the table in place, and remembers how to undo that. So an edit takes time only for the
-//! users and roles that it touches.
+//! Edits the user table in place, with an undo log. Unlike a copy of the table, this takes time
+//! only for the users and roles that an edit touches.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -7,34 +7,40 @@ use std::mem;
 use super::index::Index;
 use super::{Role, Table, User};
 
-/// A table during one edit.
+/// The user table during one edit. The edit must end with `commit` or `undo`.
 pub(super) struct Draft<'a> {
-    /// Change its users and roles only through the methods.
+    /// Change users and roles only through `users_at` and `roles_at`, which record how to undo it.
     pub(super) table: &'a mut Table,
     /// The index of the table before the edit.
     pub(super) index: &'a mut Index,
     was_enabled: bool,
+    /// The table's `last_number` before the edit.
     last_number: u64,
     users: Originals<User>,
     roles: Originals<Role>,
 }
 
-/// What the touched names stood for before the edit.
+/// The entries that the edit has touched, as they were before it. `None` means that the name did
+/// not exist.
 struct Originals<T>(BTreeMap<String, Option<T>>);
 
 impl<'a> Draft<'a> {
     pub(super) fn of(table: &'a mut Table, index: &'a mut Index) -> Self {
-        let (users, roles) = (Originals(BTreeMap::new()), Originals(BTreeMap::new()));
-        let (was_enabled, last_number) = (table.is_enabled, table.last_number);
+        let was_enabled = table.is_enabled;
+        let last_number = table.last_number;
+        let users = Originals(BTreeMap::new());
+        let roles = Originals(BTreeMap::new());
         Self { table, index, was_enabled, last_number, users, roles }
     }
 
-    /// The users, for a change of the one with this `name`.
+    /// Saves the user `name` for an undo, and returns all users. The caller may change only that
+    /// user.
     pub(super) fn users_at(&mut self, name: &str) -> &mut BTreeMap<String, User> {
         self.users.keep(name, &mut self.table.users)
     }
 
-    /// The roles, for a change of the one with this `name`.
+    /// Saves the role `name` for an undo, and returns all roles. The caller may change only that
+    /// role.
     pub(super) fn roles_at(&mut self, name: &str) -> &mut BTreeMap<String, Role> {
         self.roles.keep(name, &mut self.table.roles)
     }
@@ -45,31 +51,37 @@ impl<'a> Draft<'a> {
             || self.roles.differ_from(&self.table.roles)
     }
 
-    /// The length of the encoded table.
+    /// Returns the length of the encoded table with the changes so far, in bytes.
     pub(super) fn bytes(&self) -> usize {
         let bytes = self.users.resize(self.index.bytes, &self.table.users, User::encoded_len);
         self.roles.resize(bytes, &self.table.roles, Role::encoded_len)
     }
 
-    /// Keeps the changes. Returns the generations that no user has any more.
+    /// Keeps the changes, and updates the index. Returns the generations that no user has any more,
+    /// whose logins the caller must drop.
     pub(super) fn commit(mut self) -> Vec<u64> {
         self.index.bytes = self.bytes();
         let mut ended = Vec::new();
         for (name, old) in mem::take(&mut self.users.0) {
             self.index.replace(&name, old.as_ref(), self.table.users.get(&name));
-            ended.extend(old.map(|it| it.generation).filter(|it| !self.index.has_generation(*it)));
+            let old_generation = old.map(|user| user.generation);
+            ended.extend(
+                old_generation.filter(|generation| !self.index.has_generation(*generation)),
+            );
         }
         ended
     }
 
     pub(super) fn undo(self) {
-        (self.table.is_enabled, self.table.last_number) = (self.was_enabled, self.last_number);
+        self.table.is_enabled = self.was_enabled;
+        self.table.last_number = self.last_number;
         self.users.put_back(&mut self.table.users);
         self.roles.put_back(&mut self.table.roles);
     }
 }
 
 impl<T: Clone + PartialEq> Originals<T> {
+    /// Saves the entry `name` of `all` unless it is saved already, and passes `all` through.
     fn keep<'m>(
         &mut self,
         name: &str,
@@ -83,9 +95,10 @@ impl<T: Clone + PartialEq> Originals<T> {
         self.0.iter().any(|(name, old)| old.as_ref() != all.get(name))
     }
 
+    /// Adjusts the encoded length `bytes` by how much the touched entries have grown or shrunk.
     fn resize(&self, bytes: usize, all: &BTreeMap<String, T>, len: fn(&T, &str) -> usize) -> usize {
         self.0.iter().fold(bytes, |bytes, (name, old)| {
-            let len = |entry: Option<&T>| entry.map_or(0, |it| len(it, name));
+            let len = |entry: Option<&T>| entry.map_or(0, |entry| len(entry, name));
             bytes + len(all.get(name)) - len(old.as_ref())
         })
     }

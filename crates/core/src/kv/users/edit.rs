@@ -1,4 +1,4 @@
-//! The changes of the table. They mean the same as the calls of etcd's Auth service.
+//! The edits of the user table. They have the semantics of the calls of etcd's Auth service.
 
 use bytes::Bytes;
 
@@ -8,57 +8,60 @@ use super::{Credential, Login, Permission, ROOT, Role, TABLE_BYTES_MAX, Table, T
 use crate::kv::{KeyRange, Refusal};
 use crate::types::{Bug, FormatVersion, planted};
 
-/// A change of the table, or of the logins. Names of users come before those of roles.
+/// A change of the user table or of the logins. In a variant with two names, the user comes first
+/// and the role second.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Edit {
-    /// Switches the table on or off.
+    /// Enables or disables authentication.
     Enable(bool),
     /// Adds a user without roles.
     AddUser(String, Credential),
-    /// Adds a user with a role of its own. Repeating it changes nothing.
+    /// Adds a user together with a dedicated role. Repeating the edit changes nothing.
     AddCaller(String, Credential, Role),
-    /// Deletes a user, and the role of its own.
+    /// Deletes a user, and its dedicated role if it has one.
     DeleteUser(String),
-    /// Gives a user that has a password this hash.
+    /// Replaces a user's password hash.
     SetPassword(String, Bytes),
     /// Gives a user a role.
     GrantRole(String, String),
-    /// Takes a role from a user.
+    /// Revokes a role from a user.
     RevokeRole(String, String),
     /// Adds a role that allows nothing.
     AddRole(String),
-    /// Deletes a role, and takes it from all users.
+    /// Deletes a role, and revokes it from all users.
     DeleteRole(String),
     /// Sets what a role allows on one range.
     Permit(String, Permission),
-    /// Takes exactly this range from a role.
+    /// Revokes a role's permission for exactly this range.
     Forbid(String, KeyRange),
-    /// Adds a login, and drops the expired ones of its user.
+    /// Adds a login, and drops the expired logins of the same user.
     LogIn {
-        /// The new one.
+        /// The new login.
         login: Login,
         /// The time of the node that has checked the password, in milliseconds since 1970.
         now_ms: u64,
     },
     /// Drops all logins. Only a restore writes this.
     ForgetLogins,
-    /// Lets logins last longer, unless they have ended. It needs format version 9.
+    /// Extends logins that have not expired yet. Needs format version 9.
     Prolong {
-        /// The hashes of their tokens.
+        /// The hashes of the logins' tokens.
         tokens: Vec<TokenHash>,
-        /// The time of the node at which they were used, in milliseconds since 1970.
+        /// The time of the node at which the logins were used, in milliseconds since 1970.
         now_ms: u64,
-        /// When they expire at the earliest.
+        /// The new expiry, in milliseconds since 1970. A later expiry is kept.
         expires_ms: u64,
     },
-    /// Gives a user this second token, in place of any earlier second one. With `None`, only the
-    /// second one stays. Repeating it changes nothing. It needs format version 10.
+    /// Rotates a user's token. `Some` adds a second token, replacing any earlier second token.
+    /// `None` completes the rotation, so that only the second token stays. Repeating the edit
+    /// changes nothing. Needs format version 10.
     Rotate(String, Option<TokenHash>),
 }
 
 impl Edit {
-    /// The user or role from which it may take a secret or a permission.
+    /// Returns the name of the user or role that may lose a credential or a permission by this
+    /// edit.
     pub(crate) const fn restricts(&self) -> Option<&String> {
         match self {
             Self::DeleteUser(name)
@@ -79,20 +82,21 @@ impl Edit {
         }
     }
 
-    /// The first format version that has it.
+    /// Returns the lowest format version that has this edit.
     pub(crate) fn format(&self) -> FormatVersion {
         if matches!(self, Self::Rotate(..)) && !planted(Bug::RotateBeforeFormat) {
             return FormatVersion::ROTATIONS;
         }
-        let is_new = matches!(self, Self::Prolong { .. }) && !planted(Bug::ProlongBeforeFormat);
-        if is_new { FormatVersion::PROLONGED_LOGINS } else { FormatVersion::USERS }
+        let is_prolong = matches!(self, Self::Prolong { .. }) && !planted(Bug::ProlongBeforeFormat);
+        if is_prolong { FormatVersion::PROLONGED_LOGINS } else { FormatVersion::USERS }
     }
 }
 
 type Edited<T = ()> = Result<T, Refusal>;
 
 impl Table {
-    /// Numbers the users of a table that comes from elsewhere.
+    /// Prepares an imported table: assigns a generation and a pass to each user, and validates the
+    /// users.
     pub(super) fn adopt(&mut self) -> Edited {
         self.version = 1;
         let users = std::mem::take(&mut self.users);
@@ -105,6 +109,8 @@ impl Table {
         self.check_root()
     }
 
+    /// Checks that, while authentication is enabled, the user `root` exists and has the role
+    /// `root`.
     fn check_root(&self) -> Edited {
         if !self.is_enabled {
             return Ok(());
@@ -115,7 +121,8 @@ impl Table {
 }
 
 impl Draft<'_> {
-    /// Makes an edit, and checks the result. After a refusal, the draft must be undone.
+    /// Applies an edit, and checks the resulting table. After a refusal the draft may be half
+    /// changed, and the caller must undo it.
     pub(super) fn edit(&mut self, edit: &Edit) -> Edited {
         self.apply(edit)?;
         self.table.check_root().map_err(|_| Refusal::InvalidUsers)?;
@@ -144,18 +151,20 @@ impl Draft<'_> {
             Edit::Permit(name, permission) => self.permit(name, permission),
             Edit::Forbid(name, keys) => {
                 let permissions = &mut self.role(name)?.permissions;
-                let at = permissions.iter().position(|it| it.keys == *keys);
-                permissions.remove(at.ok_or(Refusal::PermissionNotGranted)?);
+                let position = permissions.iter().position(|permission| permission.keys == *keys);
+                permissions.remove(position.ok_or(Refusal::PermissionNotGranted)?);
                 self.renew_passes(|user| user.roles.contains(name))?;
                 Ok(())
             }
+            // These edits change only the logins, and `Users::apply` handles them.
             Edit::LogIn { .. } | Edit::ForgetLogins | Edit::Prolong { .. } => Ok(()),
         }
     }
 
     fn enable(&mut self, is_enabled: bool) -> Edited {
         if std::mem::replace(&mut self.table.is_enabled, is_enabled) && !is_enabled {
-            // Open streams reach all keys from now on, so they must not outlast the next switch.
+            // With authentication off, open streams can access all keys. New passes ensure that
+            // those streams end when it is enabled again.
             self.renew_passes(|_| true)?;
         }
         self.table.check_root()
@@ -174,21 +183,26 @@ impl Draft<'_> {
     }
 
     fn add_caller(&mut self, name: &str, credential: &Credential, role: &Role) -> Edited {
-        let own = own_role(name);
-        let is_same = |user: &User| user.credential == *credential && user.roles.contains(&own);
+        let role_name = own_role(name);
+        let is_same =
+            |user: &User| user.credential == *credential && user.roles.contains(&role_name);
         if self.table.users.get(name).is_some_and(is_same)
-            && self.table.roles.get(&own) == Some(role)
+            && self.table.roles.get(&role_name) == Some(role)
         {
             return Ok(());
         }
-        self.add_user(name, credential)?.roles.insert(own.clone());
-        self.add_role(&own, role.clone())
+        self.add_user(name, credential)?.roles.insert(role_name.clone());
+        self.add_role(&role_name, role.clone())
     }
 
     fn delete_user(&mut self, name: &str) -> Edited {
         self.users_at(name).remove(name).ok_or(Refusal::UserNotFound)?;
-        let own = own_role(name);
-        if self.table.roles.contains_key(&own) { self.delete_role(&own) } else { Ok(()) }
+        let role_name = own_role(name);
+        if self.table.roles.contains_key(&role_name) {
+            self.delete_role(&role_name)
+        } else {
+            Ok(())
+        }
     }
 
     fn set_password(&mut self, name: &str, hash: &Bytes) -> Edited {
@@ -208,9 +222,10 @@ impl Draft<'_> {
         Ok(())
     }
 
+    /// Applies [`Edit::Rotate`].
     fn rotate(&mut self, name: &str, new: Option<TokenHash>) -> Edited {
-        let known = self.user(name)?.credential.tokens();
-        let (&first, &last) = known.first().zip(known.last()).ok_or(Refusal::InvalidUsers)?;
+        let tokens = self.user(name)?.credential.tokens();
+        let (&first, &last) = tokens.first().zip(tokens.last()).ok_or(Refusal::InvalidUsers)?;
         self.user(name)?.credential = match new {
             Some(new) if new == last => return Ok(()),
             Some(new) if self.index.is_taken(name, &Credential::Token(new)) => {
@@ -219,7 +234,7 @@ impl Draft<'_> {
             Some(new) => Credential::Tokens(first, new),
             None => Credential::Token(last),
         };
-        // Of two tokens, one has ended now.
+        // If the user had two tokens, one of them has just become invalid.
         if first != last && !planted(Bug::KeepOldToken) {
             self.user(name)?.pass = self.next_number();
         }
@@ -252,7 +267,11 @@ impl Draft<'_> {
         }
         let role = self.role(name)?;
         role.widen(permission.clone());
-        let is_wider = |it: &&mut Permission| it.keys == permission.keys && **it != *permission;
+        // `widen` only adds permissions. If the role now allows more on this range than requested,
+        // the edit is a restriction, and the role's users need new passes.
+        let is_wider = |existing: &&mut Permission| {
+            existing.keys == permission.keys && **existing != *permission
+        };
         if let Some(wider) = role.permissions.iter_mut().find(is_wider) {
             *wider = permission.clone();
             self.renew_passes(|user| user.roles.contains(name))?;
@@ -260,16 +279,18 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Gives a new pass to each user that `may_lose` a right. Returns their names.
+    /// Gives a new pass to each user for which `may_lose` returns true, which invalidates the
+    /// requests in flight. Returns the names of these users.
     fn renew_passes(&mut self, may_lose: impl Fn(&User) -> bool) -> Edited<Vec<String>> {
-        let losers = self.table.users.iter().filter(|(_, user)| may_lose(user));
-        let names: Vec<String> = losers.map(|(name, _)| name.clone()).collect();
+        let affected = self.table.users.iter().filter(|(_, user)| may_lose(user));
+        let names: Vec<String> = affected.map(|(name, _)| name.clone()).collect();
         for name in names.iter().filter(|_| !planted(Bug::KeepOldPass)) {
             self.user(name)?.pass = self.next_number();
         }
         Ok(names)
     }
 
+    /// Returns a fresh number for a generation or a pass.
     fn next_number(&mut self) -> u64 {
         self.table.last_number += 1;
         self.table.last_number
@@ -284,7 +305,7 @@ impl Draft<'_> {
     }
 }
 
-/// The name of the role that comes and goes with `user`.
+/// Returns the name of the dedicated role that is created and deleted together with `user`.
 fn own_role(user: &str) -> String {
     format!("paxosd:{user}")
 }

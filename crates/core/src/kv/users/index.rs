@@ -1,17 +1,19 @@
-//! What learners must know about the table without going through all users.
+//! An index of the user table, so that learners can check passes, logins and credentials without
+//! visiting every user.
 
 use imbl::OrdSet;
 
 use super::{Credential, Table, TokenHash, User};
 
+/// The identifiers that are in use in the user table, and the table's encoded size.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Index {
-    /// The length of the encoded table.
+    /// The length of the encoded table, in bytes.
     pub(super) bytes: usize,
     facts: OrdSet<Fact>,
 }
 
-/// Something that exactly one user has.
+/// A value that identifies exactly one user.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Fact {
     Pass(u64),
@@ -40,11 +42,12 @@ impl Index {
         self.facts.contains(&Fact::Generation(generation))
     }
 
-    /// Whether the token or the certificate of a new user stands for another one already.
+    /// Whether a token or certificate name of `credential` already belongs to a user.
     pub(super) fn is_taken(&self, name: &str, credential: &Credential) -> bool {
-        proofs_of(name, credential).any(|it| self.facts.contains(&it))
+        proofs_of(name, credential).any(|identifier| self.facts.contains(&identifier))
     }
 
+    /// Updates the index after the user `name` has changed from `old` to `new`.
     pub(super) fn replace(&mut self, name: &str, old: Option<&User>, new: Option<&User>) {
         for fact in old.into_iter().flat_map(|user| facts_of(name, user)) {
             self.facts.remove(&fact);
@@ -58,7 +61,8 @@ fn facts_of(name: &str, user: &User) -> impl Iterator<Item = Fact> {
         .chain([Fact::Pass(user.pass), Fact::Generation(user.generation)])
 }
 
+/// Returns the token hashes and the certificate name by which the user `name` can authenticate.
 fn proofs_of(name: &str, credential: &Credential) -> impl Iterator<Item = Fact> {
-    let common_name = credential.common_name(name).map(|it| Fact::CommonName(it.to_owned()));
+    let common_name = credential.common_name(name).map(|name| Fact::CommonName(name.to_owned()));
     credential.tokens().into_iter().map(Fact::Token).chain(common_name)
 }

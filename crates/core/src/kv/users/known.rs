@@ -1,7 +1,9 @@
-//! The logins that a node has looked up, and when their use must go into the log.
+//! A node's cache of logins, which also decides when the use of a login must be written to the log.
 //!
-//! A login that can be prolonged gets two *margins* more than its idle time. A use within the first
-//! margin writes nothing. The second one gives the node time to write many uses together.
+//! Using a login can prolong it, but a write for every use would be too expensive. So such a login
+//! is valid for two *margins* longer than its idle timeout. A use within one margin of the last
+//! prolongation writes nothing. The second margin gives the node time to write many uses in one
+//! command.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter;
@@ -9,42 +11,45 @@ use std::iter;
 use super::{Edit, Login, TokenHash};
 use crate::types::{Bug, planted};
 
-/// With more logins, a node forgets all, and looks them up again.
+/// When the cache has more logins than this, the node clears it, and looks logins up again.
 const LOGINS_MAX: usize = 100_000;
 
-/// The most logins that one command prolongs. It fits into the smallest message.
+/// The maximum number of logins that one command prolongs. Such a command fits into the smallest
+/// allowed message size.
 const PROLONGED_MAX: usize = 1024;
 
-/// A login in use is prolonged at least this often, so a flood of new ones drops idle ones first.
+/// The maximum margin, in milliseconds. A login in use is prolonged at least this often, so a flood
+/// of new logins evicts idle logins first.
 const MARGIN_MS_MAX: u64 = 30_000;
 
 /// How long a login lasts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Lifetime {
-    /// In milliseconds.
+    /// The lifetime, in milliseconds.
     pub lasts_ms: u64,
-    /// Whether that time begins again at each use.
+    /// Whether the lifetime restarts at each use of the login.
     pub is_prolonged: bool,
 }
 
-/// A node's copy of some logins.
+/// A node's cache of the logins that it has looked up.
 #[derive(Debug, Default)]
 pub struct KnownLogins {
-    /// The node's setting.
+    /// The lifetime of logins, from the node's configuration.
     pub lifetime: Lifetime,
     logins: BTreeMap<TokenHash, Login>,
-    /// Those that must be prolonged.
+    /// The tokens whose logins were used, and wait to be prolonged through the log.
     used: BTreeSet<TokenHash>,
 }
 
 impl Lifetime {
-    /// When a login expires that begins or is prolonged at `now_ms`.
+    /// Returns the expiry of a login that is created or prolonged at `now_ms`, in milliseconds
+    /// since 1970.
     #[must_use]
     pub fn end_after(self, now_ms: u64) -> u64 {
         now_ms + self.lasts_ms + 2 * self.margin_ms()
     }
 
-    /// How long a node may collect uses before it writes them.
+    /// How long a node may collect uses before it writes them to the log, in milliseconds.
     #[must_use]
     pub fn pause_ms(self) -> u64 {
         self.margin_ms() / 2
@@ -56,7 +61,8 @@ impl Lifetime {
 }
 
 impl KnownLogins {
-    /// Keeps what a learner has said. One that lags shortens no login.
+    /// Caches the logins that a learner has returned. An expiry never moves back, so a lagging
+    /// learner cannot shorten a login.
     pub fn remember(&mut self, logins: &[Login]) {
         if self.logins.len() > LOGINS_MAX {
             self.logins.clear();
@@ -67,10 +73,11 @@ impl KnownLogins {
         }
     }
 
-    /// The generation of the user that has got `token`. Without one, ask a learner before a
-    /// refusal: another node may have prolonged the login.
+    /// Records a use of `token`, and returns the generation of its user. `None` means that the
+    /// login is not cached or has expired. The caller must then ask a learner before it refuses the
+    /// request, because another node may have prolonged the login.
     pub fn on_use(&mut self, token: &TokenHash, now_ms: u64) -> Option<u64> {
-        let login = self.logins.get_mut(token).filter(|it| now_ms < it.expires_ms)?;
+        let login = self.logins.get_mut(token).filter(|login| now_ms < login.expires_ms)?;
         let end = self.lifetime.end_after(now_ms);
         if self.lifetime.is_prolonged && login.expires_ms < end - self.lifetime.margin_ms() {
             if planted(Bug::ProlongOnlyHere) {
@@ -88,8 +95,9 @@ impl KnownLogins {
         !self.used.is_empty()
     }
 
-    /// The next edit that prolongs logins, and their tokens. Look these up once it is applied: only
-    /// the log decides how long they last. If it fails, use them again.
+    /// Returns the next edit that prolongs used logins, together with their tokens. Look the tokens
+    /// up again once the edit is applied, because only the log decides when they expire. If the
+    /// edit fails, record their use again.
     pub fn take_uses(&mut self, now_ms: u64) -> Option<(Edit, Vec<TokenHash>)> {
         let tokens: Vec<_> = iter::from_fn(|| self.used.pop_first()).take(PROLONGED_MAX).collect();
         let expires_ms = self.lifetime.end_after(now_ms);

@@ -1,4 +1,4 @@
-//! The tokens that users have got for their passwords.
+//! Logins: the tokens that users receive in exchange for their passwords.
 
 use std::collections::BTreeSet;
 
@@ -7,13 +7,13 @@ use imbl::{OrdMap, Vector};
 use super::TokenHash;
 use crate::types::{Bug, planted};
 
-/// The most logins of one user. A client of etcd logs in once for each connection.
+/// The maximum number of logins of one user. An etcd client logs in once for each connection.
 pub(super) const PER_USER_MAX: usize = 4096;
 
-/// From this number of all logins on, a new one replaces the oldest one of its user.
+/// Above this total number of logins, a new login replaces the oldest login of the same user.
 const ALL_MAX: usize = 65_536;
 
-/// A token that a user has got for its password.
+/// A token that a user has received in exchange for its password.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Login {
@@ -21,7 +21,7 @@ pub struct Login {
     pub token: TokenHash,
     /// The [generation](super::User::generation) of the user.
     pub generation: u64,
-    /// When it expires, in milliseconds since 1970.
+    /// When the login expires, in milliseconds since 1970.
     pub expires_ms: u64,
 }
 
@@ -33,6 +33,7 @@ impl Login {
     }
 }
 
+/// All logins, indexed by token and by user. Both maps hold the same logins.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Logins {
     by_token: OrdMap<TokenHash, Login>,
@@ -53,39 +54,47 @@ impl Logins {
         self.by_generation.values().flatten().copied()
     }
 
-    /// Adds `login`, and drops older ones of its user that have expired or are too many.
+    /// Adds `login`. Then drops the same user's oldest logins while they have expired, or one of
+    /// them if there are too many. The new login always stays.
     pub(super) fn add(&mut self, login: Login, now_ms: u64) {
         self.insert(login);
-        let Some(own) = self.by_generation.get_mut(&login.generation) else { return };
-        let mut are_too_many = own.len() > PER_USER_MAX || self.by_token.len() > ALL_MAX;
-        while own.len() > 1
-            && let Some(oldest) = own.front().filter(|it| are_too_many || it.expires_ms <= now_ms)
+        let Some(user_logins) = self.by_generation.get_mut(&login.generation) else { return };
+        let mut are_too_many = user_logins.len() > PER_USER_MAX || self.by_token.len() > ALL_MAX;
+        while user_logins.len() > 1
+            && let Some(oldest) =
+                user_logins.front().filter(|login| are_too_many || login.expires_ms <= now_ms)
         {
             self.by_token.remove(&oldest.token);
-            own.pop_front();
+            user_logins.pop_front();
             are_too_many = false;
         }
     }
 
-    /// Lets those of `tokens` that are valid at `now_ms` last until `expires_ms`.
+    /// Extends the logins of `tokens` until `expires_ms`. Skips logins that have expired by
+    /// `now_ms`, or that already last longer.
     pub(super) fn prolong(&mut self, tokens: &[TokenHash], now_ms: u64, expires_ms: u64) {
-        let from = if planted(Bug::ReviveLogin) { 0 } else { now_ms.saturating_add(1) };
+        let expiry_min_ms = if planted(Bug::ReviveLogin) { 0 } else { now_ms.saturating_add(1) };
         let found = tokens.iter().filter_map(|token| self.get(token));
         let old: Vec<Login> =
-            found.filter(|it| (from..expires_ms).contains(&it.expires_ms)).collect();
+            found.filter(|login| (expiry_min_ms..expires_ms).contains(&login.expires_ms)).collect();
+        // Remove the logins and insert them again, so that they become their user's newest.
         for login in &old {
             self.by_token.remove(&login.token);
         }
-        for generation in old.iter().map(|it| it.generation).collect::<BTreeSet<_>>() {
-            let own = self.by_generation.entry(generation).or_default();
-            *own = own.iter().filter(|it| self.by_token.contains_key(&it.token)).copied().collect();
+        for generation in old.iter().map(|login| login.generation).collect::<BTreeSet<_>>() {
+            let user_logins = self.by_generation.entry(generation).or_default();
+            *user_logins = user_logins
+                .iter()
+                .filter(|login| self.by_token.contains_key(&login.token))
+                .copied()
+                .collect();
         }
         for login in old {
             self.insert(Login { expires_ms, ..login });
         }
     }
 
-    /// Returns whether its token is new. Otherwise nothing changes.
+    /// Inserts `login`, unless its token exists already. Returns whether the login was inserted.
     pub(super) fn insert(&mut self, login: Login) -> bool {
         let is_new = !self.by_token.contains_key(&login.token);
         if is_new {

@@ -1,8 +1,10 @@
 //! The users of the cluster: who they are, what they may do, and who has logged in (ADR 0052).
 //!
-//! The [`Table`] is part of the store, and `edit` changes it. A node checks a caller against its
-//! [`Replica`], which may be old. So each request carries the caller's [`Pass`], and learners
-//! refuse a pass that is no longer valid. A user gets a new pass whenever it may have lost a right.
+//! The user [`Table`] is part of the store, and each [`Edit`] of it goes through the log. A node
+//! checks a caller against its own [`Replica`] of the table, which may be stale, but a revocation
+//! must take effect at once. So each request carries the caller's [`Pass`], a number from the
+//! table, and learners refuse a pass that is no longer valid. A user gets a new pass whenever it
+//! may have lost a permission.
 
 mod draft;
 mod edit;
@@ -30,18 +32,20 @@ use super::{Refusal, Store};
 use crate::types::xxh3::xxh3_64;
 use crate::types::{Bug, Pass, planted};
 
-/// The largest encoded table. Every node fetches all of it after each change.
+/// The maximum size of the encoded table, in bytes. Every node fetches the whole table after each
+/// change.
 pub const TABLE_BYTES_MAX: usize = 1 << 20;
 
-/// The most logins in one piece of a snapshot.
+/// The maximum number of logins in one piece of a snapshot.
 const PIECE_LOGINS: usize = 4096;
 
-/// The table, and the logins beside it.
+/// The user table with its index, and the current logins.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Users {
     table: Arc<Table>,
     index: Index,
-    /// Computed at its first use, so not for each edit of a replay.
+    /// The digest of the table. It is computed lazily, so that replaying the log does not hash the
+    /// table after each edit.
     digest: Arc<OnceLock<u64>>,
     logins: Logins,
 }
@@ -61,7 +65,8 @@ impl Store {
         &self.users.table
     }
 
-    /// Whether a request with this pass, or without one, is allowed now.
+    /// Whether a request with this pass is allowed now. A request without a pass is allowed only
+    /// while authentication is disabled.
     #[must_use]
     pub fn admits(&self, pass: Option<Pass>) -> bool {
         match pass {
@@ -71,7 +76,7 @@ impl Store {
         }
     }
 
-    /// The same store with the users and roles of another one, such as an etcd.
+    /// Returns this store with users and roles that are imported from elsewhere, such as an etcd.
     ///
     /// # Errors
     /// When the table is too large, or no edits could have led to it.
@@ -87,6 +92,7 @@ impl Store {
 }
 
 impl Users {
+    /// Applies an edit of the table or the logins. A refused edit changes nothing.
     pub(super) fn apply(&mut self, edit: &Edit) -> Result<(), Refusal> {
         if let Edit::LogIn { login, now_ms } = edit {
             // The password may have changed while the node checked it.
@@ -99,49 +105,56 @@ impl Users {
         } else if *edit == Edit::ForgetLogins {
             self.logins = Logins::default();
         } else {
-            // Each key and hash of the edit would keep the memory of its whole batch.
+            // Copy the edit. Otherwise each of its keys and hashes would keep the whole batch in
+            // memory.
             self.edit_table(&edit.detached())?;
         }
         Ok(())
     }
 
-    /// Tells tables apart, also those of two clusters. 0 for a table that nobody has changed.
+    /// Returns a digest of the table's contents. Unlike the version, the digest also distinguishes
+    /// the tables of two clusters. It is 0 for a table that has never been changed.
     pub(super) fn digest(&self) -> u64 {
         let of_table = || if self.table.is_used() { xxh3_64(&self.table.to_bytes()) } else { 0 };
         *self.digest.get_or_init(of_table)
     }
 
-    /// The table, unless a node has `known` it already, and the logins of these `tokens`.
-    pub(super) fn fetch(&self, known: Option<u64>, tokens: &[TokenHash]) -> Fetched {
+    /// Returns the table, unless its digest equals `known_digest`, and the logins for `tokens`.
+    pub(super) fn fetch(&self, known_digest: Option<u64>, tokens: &[TokenHash]) -> Fetched {
         Fetched {
             digest: self.digest(),
-            table: (known != Some(self.digest())).then(|| self.table.clone()),
+            table: (known_digest != Some(self.digest())).then(|| self.table.clone()),
             logins: tokens.iter().filter_map(|token| self.logins.get(token)).collect(),
         }
     }
 
-    /// There are none before the first change, because older programs cannot read them.
+    /// Returns the snapshot pieces for the table and the logins. There are none before the first
+    /// change, because older binaries cannot read them.
     pub(super) fn pieces(&self) -> Vec<Piece> {
         if !self.table.is_used() || planted(Bug::SnapshotWithoutUsers) {
             return Vec::new();
         }
         let logins: Vec<Login> = self.logins.iter().collect();
-        let logins = logins.chunks(PIECE_LOGINS).map(|some| Piece::Logins(some.to_vec()));
+        let logins = logins.chunks(PIECE_LOGINS).map(|chunk| Piece::Logins(chunk.to_vec()));
         [Piece::Users(self.table.clone())].into_iter().chain(logins).collect()
     }
 
-    /// Returns `None` if no snapshot can have this table.
+    /// Restores the table from a snapshot. Returns `None` if the table is invalid, or is the second
+    /// one.
     pub(super) fn restore_table(&mut self, table: &Table) -> Option<()> {
-        let can_rise = table.version.max(table.last_number) < u64::MAX / 2;
-        (table.is_used() && !self.table.is_used() && can_rise).then_some(())?;
+        let is_far_from_overflow = table.version.max(table.last_number) < u64::MAX / 2;
+        (table.is_used() && !self.table.is_used() && is_far_from_overflow).then_some(())?;
         self.replace(table).ok()
     }
 
-    /// Returns `None` if no snapshot can have these logins.
+    /// Restores logins from a snapshot. Returns `None` if no table came first, or if a token
+    /// repeats.
     pub(super) fn restore_logins(&mut self, logins: Vec<Login>) -> Option<()> {
-        (self.table.is_used() && logins.into_iter().all(|it| self.logins.insert(it))).then_some(())
+        (self.table.is_used() && logins.into_iter().all(|login| self.logins.insert(login)))
+            .then_some(())
     }
 
+    /// Applies `edit` atomically. The version rises only if the table really changes.
     fn edit_table(&mut self, edit: &Edit) -> Result<(), Refusal> {
         let mut draft = Draft::of(Arc::make_mut(&mut self.table), &mut self.index);
         let edited = draft.edit(edit);
@@ -161,7 +174,8 @@ impl Users {
         if table.encoded_len() > TABLE_BYTES_MAX {
             return Err(Refusal::UsersFull);
         }
-        (self.index, self.digest) = (Index::of(table), Arc::default());
+        self.index = Index::of(table);
+        self.digest = Arc::default();
         self.table = Arc::new(table.detached());
         Ok(())
     }

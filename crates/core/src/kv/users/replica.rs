@@ -1,4 +1,4 @@
-//! A node's copy of the table, and when the node must not trust that copy.
+//! A node's copy of the user table, and the rules for when the node must refresh that copy.
 
 use std::sync::Arc;
 
@@ -6,17 +6,18 @@ use super::{Login, Table, TokenHash};
 use crate::kv::Lookup;
 use crate::types::{Bug, Pass, planted};
 
-/// How often a request is tried again, if its caller's rights keep changing.
+/// How many times a request is retried if its caller's permissions keep changing.
 const RETRIES_MAX: u32 = 4;
 
-/// A learner's answer to [`Replica::lookup`].
+/// A learner's reply to [`Replica::lookup`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Fetched {
+    /// The digest of the learner's table.
     pub(crate) digest: u64,
-    /// Absent if the node has this table already.
+    /// The learner's table, or `None` if the node already has it.
     pub(crate) table: Option<Arc<Table>>,
-    /// The logins that were asked for, as far as they exist.
+    /// Those of the requested logins that exist.
     pub logins: Vec<Login>,
 }
 
@@ -31,53 +32,57 @@ impl Replica {
         self.0.as_ref().map(|(_, table)| &**table)
     }
 
-    /// Whether callers need not say who they are, as far as the table decides that.
+    /// Whether the table allows unauthenticated callers. A node that has no table yet assumes that
+    /// it does not.
     #[must_use]
     pub fn is_open(&self) -> bool {
         self.table().map_or(planted(Bug::NoTableIsOpen), |table| !table.is_enabled)
     }
 
-    /// The pass of a node, or of a caller of the file. Older programs cannot read passes, so there
-    /// is none until the table proves that format version 8 is in force.
+    /// Returns the pass for a node, or for a caller from the token file. Older binaries cannot read
+    /// passes, so this is `None` until the table proves that format version 8 is in force.
     #[must_use]
     pub fn file_pass(&self) -> Option<Pass> {
         self.table().is_some_and(Table::is_used).then_some(Pass::File)
     }
 
-    /// Asks for a newer table, and for the logins of `tokens`. A node makes one lookup at a time.
+    /// Returns the lookup that fetches a changed table, and the logins for `tokens`. A node must
+    /// make only one such lookup at a time.
     #[must_use]
     pub fn lookup(&self, tokens: Vec<TokenHash>) -> Lookup {
         Lookup::Users(self.0.as_ref().map(|(digest, _)| *digest), tokens)
     }
 
-    /// The copy after an answer, if that changes it. A linearizable answer always counts: its
-    /// version is lower only if the cluster was restored.
+    /// Returns the new replica after a learner's reply, or `None` if the replica stays as it is. A
+    /// reply that is not linearizable may come from a lagging learner, so it is used only if its
+    /// version is higher. A linearizable reply is always used: its version is lower only if the
+    /// cluster was restored.
     #[must_use]
     pub fn after(&self, fetched: &Fetched, is_linearizable: bool) -> Option<Self> {
         let table = fetched.table.clone()?;
         let is_newer = self.table().is_none_or(|own| own.version < table.version);
-        let counts = is_linearizable || is_newer || planted(Bug::TakeOlderTable);
-        counts.then_some(Self(Some((fetched.digest, table))))
+        let is_usable = is_linearizable || is_newer || planted(Bug::TakeOlderTable);
+        is_usable.then_some(Self(Some((fetched.digest, table))))
     }
 }
 
-/// Who has refused a request.
+/// Which check has refused a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Setback {
-    /// The node, by its copy of the table.
+    /// The node refused the request, based on its copy of the table.
     Denied,
-    /// A learner, because the pass is not valid.
+    /// A learner refused the request, because the pass is no longer valid.
     NotAdmitted,
 }
 
-/// Counts how often a node has confirmed its copy for one request.
+/// Counts the refusals of one request, to limit how often the node refreshes its table and retries.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Attempts(u32);
 
 impl Attempts {
-    /// Whether the node must confirm its copy by a linearizable lookup, and check the request
-    /// again. Otherwise the refusal is final.
+    /// Counts a refusal. Returns `true` if the node must refresh its table with a linearizable
+    /// lookup, and check the request again. `false` means that the refusal is final.
     pub fn confirms_after(&mut self, setback: Setback) -> bool {
         self.0 += 1;
         match setback {

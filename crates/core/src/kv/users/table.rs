@@ -1,4 +1,4 @@
-//! The table of users and roles, and what follows from it for one user.
+//! The table of users and roles, and the permissions that it gives to each user.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -18,46 +18,48 @@ pub type TokenHash = [u8; 32];
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct Table {
-    /// How often it has changed.
+    /// How many times the table has changed.
     pub version: u64,
-    /// Whether callers must say who they are, even without a token file.
+    /// Whether callers must authenticate, even if there is no token file.
     pub is_enabled: bool,
     /// The users, by name.
     pub users: BTreeMap<String, User>,
     /// The roles, by name.
     pub roles: BTreeMap<String, Role>,
-    /// The last number that a generation or a pass has got. None is used twice.
+    /// The last number that was assigned as a generation or a pass. No number is used twice.
     pub(crate) last_number: u64,
 }
 
-/// A caller that the table knows.
+/// A user in the table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct User {
-    /// How it proves who it is.
+    /// How the user authenticates.
     pub credential: Credential,
-    /// The names of its roles.
+    /// The names of the user's roles.
     pub roles: BTreeSet<String>,
-    /// Stands for this user with this password. Logins name it.
+    /// Identifies this user with its current password. Logins refer to the generation, so a new
+    /// password invalidates them.
     pub generation: u64,
-    /// Stands for this user until it loses its password or a right.
+    /// The number that the user's requests carry. It is replaced whenever the user's credential
+    /// changes, or the user may have lost a permission.
     pub(crate) pass: u64,
 }
 
-/// How a user proves who it is. As in etcd, the first two kinds may also show a certificate with
-/// the user's name.
+/// How a user authenticates. As in etcd, users of the first two kinds may also present a
+/// certificate whose common name is the user's name.
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Credential {
-    /// The bcrypt hash of its password.
+    /// The bcrypt hash of the user's password.
     Password(Bytes),
-    /// It cannot log in.
+    /// The user cannot log in with a password.
     NoPassword,
-    /// The hash of its token.
+    /// The hash of the user's token.
     Token(TokenHash),
-    /// The common name of its certificate.
+    /// The common name of the user's certificate.
     Certificate(String),
-    /// The hashes of its old and its new token, during a rotation.
+    /// The hashes of the user's old and new token, during a rotation.
     Tokens(TokenHash, TokenHash),
 }
 
@@ -65,44 +67,45 @@ pub enum Credential {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct Role {
-    /// In the order of their first keys. No two have the same range.
+    /// The permissions on keys, sorted by their first key. No two have the same range.
     pub permissions: Vec<Permission>,
-    /// What it allows besides.
+    /// The permissions that are not about keys.
     pub powers: Powers,
 }
 
-/// Rights on a range of keys. Neither right implies the other.
+/// The permissions on a range of keys. Neither reading nor writing implies the other.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Permission {
     /// The keys.
     pub keys: KeyRange,
-    /// Whether they may be read.
+    /// Whether the keys may be read.
     pub may_read: bool,
-    /// Whether they may be written.
+    /// Whether the keys may be written.
     pub may_write: bool,
 }
 
-/// The rights that are not about keys.
+/// The permissions that are not about keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct Powers {
-    /// To change members and users.
+    /// May change members and users.
     pub administer: bool,
-    /// To take backups.
+    /// May take backups.
     pub backup: bool,
-    /// To read metrics.
+    /// May read metrics.
     pub monitor: bool,
 }
 
 impl Table {
-    /// Whether it has ever changed. Then format version 8 is in force, and the log may have hashes.
+    /// Whether the table has ever changed. If so, format version 8 is in force, and the log may
+    /// contain hashes of passwords and tokens.
     #[must_use]
     pub const fn is_used(&self) -> bool {
         self.version > 0
     }
 
-    /// The keys that `user` reaches.
+    /// Returns the keys that `user` may read and write.
     #[must_use]
     pub fn scope_of(&self, user: &User) -> Scope {
         if user.is_root() {
@@ -110,12 +113,12 @@ impl Table {
         }
         let ranges = |is_wanted: fn(&&Permission) -> bool| {
             let permissions = self.roles_of(user).flat_map(|role| &role.permissions);
-            permissions.filter(is_wanted).map(|it| it.keys.clone()).collect()
+            permissions.filter(is_wanted).map(|permission| permission.keys.clone()).collect()
         };
         Scope::of_ranges(ranges(|it| it.may_read), ranges(|it| it.may_write))
     }
 
-    /// What `user` may do besides.
+    /// Returns the permissions of `user` that are not about keys.
     #[must_use]
     pub fn powers_of(&self, user: &User) -> Powers {
         let any = |has: fn(Powers) -> bool| self.roles_of(user).any(|role| has(role.powers));
@@ -132,13 +135,14 @@ impl Table {
 }
 
 impl User {
-    /// A user without roles. A table gives it its numbers.
+    /// Returns a user without roles. The table assigns the generation and the pass when it adds the
+    /// user.
     #[must_use]
     pub const fn new(credential: Credential) -> Self {
         Self { credential, roles: BTreeSet::new(), generation: 0, pass: 0 }
     }
 
-    /// What its requests carry.
+    /// The pass that this user's requests carry.
     #[must_use]
     pub const fn pass(&self) -> Pass {
         Pass::User(self.pass)
@@ -150,7 +154,8 @@ impl User {
 }
 
 impl Credential {
-    /// The common name of the certificates that stand for the user `name`.
+    /// Returns the common name that a certificate must have to authenticate the user `name`, or
+    /// `None` for a user with a token.
     #[must_use]
     pub fn common_name<'a>(&'a self, name: &'a str) -> Option<&'a str> {
         match self {
@@ -160,7 +165,7 @@ impl Credential {
         }
     }
 
-    /// The hashes of its tokens, the old one first.
+    /// Returns the hashes of the user's tokens, the old token first.
     #[doc(hidden)]
     #[must_use]
     pub fn tokens(&self) -> Vec<TokenHash> {
@@ -171,7 +176,7 @@ impl Credential {
         }
     }
 
-    /// The word for its kind.
+    /// The name of this kind of credential, for display.
     #[must_use]
     pub const fn kind(&self) -> &'static str {
         match self {
@@ -192,18 +197,21 @@ impl fmt::Debug for Credential {
 impl Role {
     /// Adds `permission` to what the role allows on the same range.
     pub fn widen(&mut self, permission: Permission) {
-        if let Some(old) = self.permissions.iter_mut().find(|it| it.keys == permission.keys) {
+        if let Some(old) =
+            self.permissions.iter_mut().find(|existing| existing.keys == permission.keys)
+        {
             old.may_read |= permission.may_read;
             old.may_write |= permission.may_write;
         } else {
-            let is_earlier = |it: &Permission| it.keys.first() <= permission.keys.first();
+            let is_earlier =
+                |existing: &Permission| existing.keys.first() <= permission.keys.first();
             self.permissions.insert(self.permissions.partition_point(is_earlier), permission);
         }
     }
 }
 
 impl Permission {
-    /// These rights on `keys`.
+    /// Returns the given permissions on `keys`.
     #[must_use]
     pub const fn new(keys: KeyRange, may_read: bool, may_write: bool) -> Self {
         Self { keys, may_read, may_write }

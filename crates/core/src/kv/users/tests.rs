@@ -76,7 +76,10 @@ fn logins_are_bounded_and_survive_a_snapshot_but_not_a_new_password() {
         now_ms,
     };
     (0..=PER_USER_MAX).try_for_each(|number| edit(&mut store, log_in(number, 0))).unwrap();
-    assert_eq!([0, 1].map(|it| store.users.logins.get(&token(it)).is_some()), [false, true]);
+    assert_eq!(
+        [0, 1].map(|number| store.users.logins.get(&token(number)).is_some()),
+        [false, true]
+    );
     assert!(Store::decode(store.to_bytes()).unwrap() == store && store.users().version == 1);
     edit(&mut store, log_in(0, 10)).unwrap();
     assert_eq!(store.users.logins.iter().count(), 1, "the others have expired");
@@ -88,10 +91,10 @@ fn logins_are_bounded_and_survive_a_snapshot_but_not_a_new_password() {
 #[test]
 fn an_edit_copies_no_other_user_and_a_refused_one_leaves_nothing() {
     let mut store = store([user("ann")]);
-    let place = |store: &Store| store.users().users.keys().next().unwrap().as_ptr();
-    let (first, digest) = (place(&store), store.users.digest());
+    let name_address = |store: &Store| store.users().users.keys().next().unwrap().as_ptr();
+    let (first, digest) = (name_address(&store), store.users.digest());
     edit(&mut store, user("bob")).unwrap();
-    assert!(place(&store) == first && store.users.digest() != digest);
+    assert!(name_address(&store) == first && store.users.digest() != digest);
     let before = store.clone();
     for refused in [
         Edit::GrantRole("ann".into(), "none".into()),
@@ -108,7 +111,7 @@ fn user(name: &str) -> Edit {
 
 fn store(edits: impl IntoIterator<Item = Edit>) -> Store {
     let mut store = Store::default();
-    edits.into_iter().try_for_each(|it| edit(&mut store, it)).unwrap();
+    edits.into_iter().try_for_each(|change| edit(&mut store, change)).unwrap();
     store
 }
 
