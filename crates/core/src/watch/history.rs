@@ -1,4 +1,5 @@
-//! What a hub reads when a watch catches up: the history of a store, or a copy of its end.
+//! The source from which a hub reads when a watch catches up: the history of a store, or a copy of
+//! its most recent part.
 
 use std::collections::VecDeque;
 
@@ -13,10 +14,11 @@ pub trait History {
     /// The first revision that can be watched.
     fn compacted(&self) -> Revision;
 
-    /// What each revision from `from` on has written, in order.
+    /// Returns the entries that each revision from `from` on wrote, in order.
     fn written_from(&self, from: Revision) -> impl Iterator<Item = (Revision, &[Entry])>;
 
-    /// One of these revisions, with the previous versions that are still known.
+    /// Turns one item of [`History::written_from`] into events, with the previous versions that are
+    /// still available.
     fn with_previous(&self, revision: Revision, entries: &[Entry]) -> Changes;
 }
 
@@ -38,11 +40,11 @@ impl History for Store {
     }
 }
 
-/// A copy of the newest changes of a learner that has no hub. With it, a client node can run the
-/// hub itself.
+/// A copy of the most recent changes of a learner whose binary is too old to have a hub. With the
+/// copy, a client node can run the hub itself.
 #[derive(Debug)]
 pub struct Mirror {
-    /// It has every change from this revision through `revision`.
+    /// The mirror has every change from this revision through `revision`.
     first: Revision,
     revision: Revision,
     revisions: VecDeque<RevisionEvents>,
@@ -50,6 +52,7 @@ pub struct Mirror {
     bytes_max: usize,
 }
 
+/// The events of one revision. `previous` has one item for each of the `entries`.
 #[derive(Debug)]
 struct RevisionEvents {
     revision: Revision,
@@ -58,21 +61,26 @@ struct RevisionEvents {
 }
 
 impl Mirror {
-    /// A mirror that begins after `revision`, and keeps the newest `bytes_max` bytes of events.
+    /// Returns an empty mirror that starts after `revision`, and keeps the newest `bytes_max` bytes
+    /// of events.
     #[must_use]
     pub const fn after(revision: Revision, bytes_max: usize) -> Self {
         Self { first: revision.next(), revision, revisions: VecDeque::new(), bytes: 0, bytes_max }
     }
 
-    /// Adds all `events` up to the revision `through`. Returns the revisions that are new.
+    /// Appends the `events` up to the revision `through`, skipping revisions that the mirror
+    /// already has. Returns the appended revisions.
     pub fn extend(&mut self, events: &[Event], through: Revision) -> Vec<Changes> {
         let mut added = Vec::new();
         for events in events.chunk_by(|one, other| one.entry.modified() == other.entry.modified()) {
-            let Some(revision) = events.first().map(|it| it.entry.modified()) else { continue };
+            let Some(revision) = events.first().map(|event| event.entry.modified()) else {
+                continue;
+            };
             if self.revision < revision && revision <= through {
                 self.bytes += events.iter().map(Event::bytes).sum::<usize>();
-                let both = events.iter().map(|it| (it.entry.clone(), it.previous.clone()));
-                let (entries, previous) = both.unzip();
+                let pairs =
+                    events.iter().map(|event| (event.entry.clone(), event.previous.clone()));
+                let (entries, previous) = pairs.unzip();
                 self.revisions.push_back(RevisionEvents { revision, entries, previous });
                 added.push(Changes { revision, events: events.to_vec() });
             }
@@ -82,12 +90,15 @@ impl Mirror {
         added
     }
 
-    /// Takes over the revisions of `earlier` that come before its own, unless there is a gap.
+    /// Prepends the revisions of `earlier` that precede this mirror's. Does nothing if that would
+    /// leave a gap.
     pub fn prepend(&mut self, earlier: Self) {
         if earlier.revision.next() < self.first {
             return;
         }
-        for written in earlier.revisions.into_iter().rev().filter(|it| it.revision < self.first) {
+        for written in
+            earlier.revisions.into_iter().rev().filter(|written| written.revision < self.first)
+        {
             self.bytes += written.bytes();
             self.revisions.push_front(written);
         }
@@ -95,7 +106,8 @@ impl Mirror {
         self.compact(self.first);
     }
 
-    /// Drops the revisions before `to`, and the oldest ones above its size.
+    /// Drops the revisions before `to`, and then the oldest revisions until the mirror fits into
+    /// its size limit.
     pub fn compact(&mut self, to: Revision) {
         self.first = self.first.max(to.min(self.revision.next()));
         while let Some(oldest) = self.revisions.front()
@@ -108,7 +120,8 @@ impl Mirror {
     }
 
     fn from(&self, revision: Revision) -> impl Iterator<Item = &RevisionEvents> {
-        self.revisions.range(self.revisions.partition_point(|it| it.revision < revision)..)
+        self.revisions
+            .range(self.revisions.partition_point(|written| written.revision < revision)..)
     }
 }
 
@@ -122,11 +135,12 @@ impl History for Mirror {
     }
 
     fn written_from(&self, from: Revision) -> impl Iterator<Item = (Revision, &[Entry])> {
-        self.from(from).map(|it| (it.revision, &it.entries[..]))
+        self.from(from).map(|written| (written.revision, &written.entries[..]))
     }
 
     fn with_previous(&self, revision: Revision, entries: &[Entry]) -> Changes {
-        let previous = self.from(revision).take(1).flat_map(|it| it.previous.iter().cloned());
+        let previous =
+            self.from(revision).take(1).flat_map(|written| written.previous.iter().cloned());
         let events = entries.iter().cloned().zip(previous);
         Changes {
             revision,

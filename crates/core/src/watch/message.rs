@@ -4,50 +4,51 @@ use super::Piece;
 use crate::kv::{Event, Watch};
 use crate::types::Revision;
 
-/// A channel. Each end has its own numbers, and never uses one twice.
+/// Identifies a channel. Each end numbers its channels itself, and never reuses a number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ChannelId(pub u64);
 
-/// The stream of one caller. A client node never uses a number twice.
+/// Identifies the stream of one caller. A client node never reuses a number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StreamId(pub u64);
 
-/// A watch. This is not the id that a caller of etcd's API sees, which can be used again.
+/// Identifies a watch. This is not the watch id of etcd's API, which a caller can reuse.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WatchId {
-    /// Its stream.
+    /// The stream that the watch belongs to.
     pub stream: StreamId,
-    /// Higher than that of every earlier watch of the stream.
+    /// The number of the watch, which is higher than that of every earlier watch of the stream.
     pub number: u64,
 }
 
 /// What a client node sends to a hub.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ToHub {
-    /// Creates a watch. The hub answers those of one stream in order.
+    /// Creates a watch. The hub replies to the `Create` messages of one stream in order.
     Create {
         /// The watch.
         id: WatchId,
-        /// What it wants to know.
+        /// The keys and kinds of events to watch.
         watch: Watch,
-        /// Its first revision. Without one, it begins after every write that was answered before.
+        /// The first revision to watch. With `None`, the watch starts after every write that was
+        /// acknowledged before this message.
         from: Option<Revision>,
     },
     /// Ends a watch.
     Cancel(WatchId),
     /// Ends a stream with all its watches.
     Close(StreamId),
-    /// The stream can take so many more bytes.
+    /// Grants the stream this many more bytes of credit.
     Credit(StreamId, u64),
-    /// Asks the hub to return up to so many bytes of the stream's credit.
+    /// Asks the hub to return up to this many bytes of the stream's unused credit.
     Reclaim(StreamId, u64),
-    /// Asks for the progress of a stream, as soon as it is this revision or more. It replaces an
-    /// earlier request.
+    /// Requests a [`FromHub::Progress`] as soon as the stream has reached at least this revision.
+    /// Replaces an earlier request.
     AskProgress(StreamId, Revision),
 }
 
 impl ToHub {
-    /// The stream that it is about.
+    /// The stream that this message is about.
     #[must_use]
     pub const fn stream(&self) -> StreamId {
         match self {
@@ -63,11 +64,12 @@ impl ToHub {
 /// What a hub sends to a client node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FromHub {
-    /// A quorum has confirmed that the learner is up to date. It also announces this revision.
+    /// A quorum has confirmed that the learner is up to date. Also implies [`FromHub::Announced`]
+    /// for this revision.
     Confirmed(Revision),
     /// All events of current watches through this revision were sent.
     Announced(Revision),
-    /// The hub has created the watch when it was at this revision. The watch is not current yet.
+    /// The hub created the watch while it was at this revision. The watch is not current yet.
     Created(WatchId, Revision),
     /// The watch is current, and continues at this revision.
     Current(WatchId, Revision),
@@ -82,11 +84,12 @@ pub enum FromHub {
         /// The first revision that can be watched.
         oldest: Revision,
     },
-    /// One revision. Each watch in it gets all its events of that revision.
+    /// The events of one revision. Each watch that appears here gets all its events of that
+    /// revision.
     Events {
         /// The events, each once, in the order in which they happened.
         matches: Vec<Match>,
-        /// The credit that they have used.
+        /// The credit that the events have used, for each stream.
         charges: Vec<Charge>,
     },
     /// The next piece of a revision that exceeded the credit.
@@ -95,12 +98,14 @@ pub enum FromHub {
         id: WatchId,
         /// The piece.
         piece: Piece,
-        /// The bytes of credit that it has used.
+        /// The credit that the piece has used, in bytes.
         charge: u64,
     },
-    /// The hub has given up so many bytes of the stream's credit.
+    /// The hub has given back this many bytes of the stream's credit, in reply to
+    /// [`ToHub::Reclaim`].
     Returned(StreamId, u64),
-    /// All events of the stream through this revision were sent. It also announces the revision.
+    /// All events of the stream through this revision were sent. Also implies
+    /// [`FromHub::Announced`] for this revision.
     Progress(StreamId, Revision),
 }
 
@@ -113,11 +118,12 @@ pub struct Match {
     pub watches: Vec<WatchId>,
 }
 
-/// Credit that a stream has used. An event counts once for each watch, as its encoded copies do.
+/// Credit that a stream has used. An event is charged once for each watch, because each watch gets
+/// its own encoded copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Charge {
     /// The stream.
     pub stream: StreamId,
-    /// How many bytes.
+    /// The amount of credit, in bytes.
     pub bytes: u64,
 }

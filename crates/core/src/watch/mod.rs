@@ -1,8 +1,13 @@
-//! Watches: how the changes of keys get from a learner to the callers of a client node.
+//! Watches: delivers the changes of keys from a learner to the callers of a client node.
 //!
-//! Each learner has one [`Hub`], and each client node one [`Client`]. The client carries all its
-//! watches over one ordered *channel* to one hub. A *stream* is the connection of one caller, and
-//! has any number of watches.
+//! A watch must receive every event once and in order, even if its learner fails or the history is
+//! compacted meanwhile. And a caller that reads slowly must neither delay other callers nor make a
+//! node buffer without limit (ADR 0034).
+//!
+//! Each learner has one [`Hub`], and each client node has one [`Client`]. The client multiplexes
+//! all its watches over one ordered *channel* to one hub. A *stream* is the connection of one
+//! caller, and has any number of watches. The *host* is the code that drives a hub or a client, and
+//! performs its I/O.
 //!
 //! ```text
 //!  caller             Client                          Hub               learner
@@ -20,18 +25,20 @@
 //!    │ ◄── Progress ─── │ ◄───────── Progress ──────── │                  │
 //! ```
 //!
-//! 1. A watch is *current* or *catching up*. The hub matches each revision against the current
-//!    watches when the learner applies it, so no compaction can end them. A watch catches up from
-//!    history if it begins in the past, if its stream had no credit for an event, or after a
-//!    snapshot.
-//! 2. The hub sends only what a stream has *credit* for, and the client renews the credit when the
-//!    caller has read. So a slow caller holds up nobody else, and the channel never fills up.
-//! 3. A revision that exceeds the credit travels in [`Piece`]s. Nothing else goes on that stream
+//! 1. A watch is either *current* or *catching up*. The hub matches each revision against the
+//!    current watches at the moment the learner applies it, so a compaction cannot end them. A
+//!    watch catches up from the history if it starts in the past, if its stream had no credit for
+//!    an event, or after the learner has loaded a snapshot.
+//! 2. Flow control is by *credit*. The hub sends a stream only as many bytes as the client has
+//!    granted, and the client grants more when the caller has read. So a slow caller delays no
+//!    other stream, and the channel never fills up.
+//! 3. A revision that exceeds the credit is sent in [`Piece`]s. The stream carries nothing else
 //!    until the last piece.
-//! 4. Progress travels behind all earlier events, so it overtakes none. It never falls.
-//! 5. The client owns the *position* of each watch: the first revision that it has not passed on.
-//!    If its hub stops confirming, the client creates the watches at another hub, at their
-//!    positions.
+//! 4. A progress notification is sent after all earlier events, so it overtakes none. Its revision
+//!    never decreases.
+//! 5. The client owns the *position* of each watch: the first revision that it has not yet passed
+//!    to the caller. If the hub stops confirming that it is up to date, the client recreates the
+//!    watches at their positions on another hub.
 //!
 //! Both ends are driven like the roles of Paxos: `step` for each input, `tick` at the `deadline`,
 //! and `flush` after either. Inside one process, messages share their values with the store.
@@ -53,7 +60,7 @@ pub use self::message::{ChannelId, Charge, FromHub, Match, StreamId, ToHub, Watc
 pub use self::piece::{Assembler, Outline, Piece};
 pub use self::settings::Settings;
 
-/// A length as a number of bytes of credit.
+/// Converts a length to the `u64` in which credit is counted.
 fn bytes(length: usize) -> u64 {
     u64::try_from(length).unwrap_or(u64::MAX)
 }

@@ -6,19 +6,20 @@ use super::bytes;
 use crate::kv::{Entry, Event};
 use crate::types::Revision;
 
-/// A piece of a revision. `Begin` is the first one and `End` the last one.
+/// A piece of a revision. The first piece is `Begin`, and the last is `End`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Piece {
     /// The revision begins.
     Begin {
         /// The revision.
         revision: Revision,
-        /// The sum of [`Settings::encoded_len`](super::Settings::encoded_len) over its events.
+        /// The sum of [`Settings::encoded_len`](super::Settings::encoded_len) over the events that
+        /// follow.
         encoded_len: u64,
     },
     /// Whole events.
     Events(Vec<Event>),
-    /// An event that is larger than a piece. Its values follow.
+    /// The header of an event that is larger than a piece. Its values follow in `Value` pieces.
     Outline(Outline),
     /// The next bytes of the outlined event: first of its value, then of its previous value. No
     /// piece has bytes of both.
@@ -27,21 +28,21 @@ pub enum Piece {
     End,
 }
 
-/// An event without its values.
+/// An event without its values, which are sent separately.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Outline {
     /// The event. Its values are empty.
     pub event: Event,
-    /// The length of its value.
+    /// The length of the event's value, in bytes.
     pub value_len: u64,
-    /// Whether its value is UTF-8. JSON must know that before the first byte.
+    /// Whether the value is valid UTF-8. A JSON encoder needs this before it writes the first byte.
     pub is_text: bool,
-    /// The length of its previous value.
+    /// The length of the previous value, in bytes.
     pub previous_len: u64,
 }
 
 impl Piece {
-    /// The memory that it takes, in bytes.
+    /// The memory that the piece takes, in bytes.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         bytes(match self {
@@ -65,7 +66,7 @@ impl Outline {
             event: without_values,
             value_len: bytes(entry.value().len()),
             is_text: str::from_utf8(entry.value()).is_ok(),
-            previous_len: previous.as_ref().map_or(0, |it| bytes(it.value().len())),
+            previous_len: previous.as_ref().map_or(0, |entry| bytes(entry.value().len())),
         }
     }
 }
@@ -89,14 +90,17 @@ impl Assembler {
         self.complete().into_iter().collect()
     }
 
+    /// Returns the outlined event once all bytes of its values have arrived.
     fn complete(&mut self) -> Option<Event> {
-        let arrived = bytes(self.values.len());
-        let Outline { event, value_len, .. } =
-            self.outline.take_if(|it| it.value_len.saturating_add(it.previous_len) <= arrived)?;
+        let received_bytes = bytes(self.values.len());
+        let Outline { event, value_len, .. } = self.outline.take_if(|outline| {
+            outline.value_len.saturating_add(outline.previous_len) <= received_bytes
+        })?;
         let values = std::mem::take(&mut self.values);
         let (value, previous) = values.split_at_checked(usize::try_from(value_len).ok()?)?;
-        let with = |entry: Entry, value| Entry::new(entry.key().clone(), *entry.head(), value);
-        let previous = event.previous.map(|entry| with(entry, previous));
-        Some(Event { entry: with(event.entry, value), previous })
+        let with_value =
+            |entry: Entry, value| Entry::new(entry.key().clone(), *entry.head(), value);
+        let previous = event.previous.map(|entry| with_value(entry, previous));
+        Some(Event { entry: with_value(event.entry, value), previous })
     }
 }

@@ -7,29 +7,30 @@ use crate::kv::Event;
 /// The limits and timeouts of watches. Both ends of a channel need the same `piece_bytes`.
 #[derive(Debug, Clone, Copy)]
 pub struct Settings {
-    /// The size of the largest piece. A stream with less credit than this has to wait.
+    /// The maximum size of a piece, in bytes. A stream with less credit than this has to wait.
     pub piece_bytes: u64,
-    /// The credit that each stream has of its own. At least two pieces.
+    /// The base credit of each stream, in bytes. It must be at least two pieces.
     pub credit_bytes: u64,
-    /// The most credit that one stream borrows from the budget.
+    /// The maximum credit that one stream may borrow from the budget, in bytes.
     pub borrowed_bytes_max: u64,
-    /// The credit that all streams of a client node can borrow together.
+    /// The budget: the credit that all streams of a client node may borrow together, in bytes.
     pub budget_bytes: u64,
-    /// How many changes of the history a hub reads in one flush. With more watches that catch up,
-    /// it reads one change for each of them.
+    /// How many changes of the history a hub reads in one flush. If more watches than this are
+    /// catching up, the hub reads as many changes as there are such watches.
     pub page_changes: usize,
-    /// How many watches a client creates before it waits for the hub's answers.
+    /// How many watches a client asks the hub to create before it waits for replies.
     pub batch_watches: usize,
     /// How often a hub confirms with a quorum, and a client checks its streams.
     pub heartbeat: Duration,
     /// After this time without a confirmation, a client looks for another hub.
     pub failover_timeout: Duration,
-    /// When it has looked for this time, the streams that need a leader end.
+    /// When a client has searched for a hub for this long, it ends the streams that require a
+    /// leader.
     pub leader_timeout: Duration,
     /// A stream is stalled if its caller reads nothing for this time in the middle of a revision.
     pub stall_timeout: Duration,
-    /// The bytes of the revisions that a hub holds for all stalled streams of a client node. Those
-    /// that do not fit end.
+    /// The maximum bytes of unfinished revisions that a hub holds for all stalled streams of one
+    /// client node. The client ends the stalled streams that exceed this.
     pub held_bytes_max: u64,
     /// The length of an event in a gRPC message. Such a message begins with its length, so the hub
     /// adds these up for [`Piece::Begin`](super::Piece::Begin).

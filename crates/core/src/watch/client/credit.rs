@@ -1,8 +1,10 @@
-//! The credit of one stream: how many bytes may be on their way to its caller.
+//! Flow control for one stream: how many bytes may be in flight to its caller.
 //!
-//! The *window* of a stream is its own credit and what it has borrowed. Each byte of the window is
-//! at the hub, or unread, or free to be granted again. A stream borrows only when its caller has
-//! read everything and the hub had more, and it pays back when it is idle.
+//! The *window* of a stream is its base credit plus what it has borrowed from the node's shared
+//! budget. Each byte of the window is either granted to the hub, or queued for the caller and
+//! unread, or free to be granted again. A stream borrows only when its caller has read everything
+//! and the hub had more to send, so a stalled caller cannot use up the budget. The stream repays
+//! the loan when it is idle.
 
 use std::mem;
 
@@ -12,10 +14,11 @@ use crate::watch::Settings;
 /// The credit of one stream, in bytes.
 #[derive(Debug, Default)]
 pub(super) struct Credit {
+    /// Borrowed from the node's budget.
     borrowed: u64,
     /// Granted to the hub, and not charged yet.
     granted: u64,
-    /// Passed on to the host, and not read yet.
+    /// Queued for the caller, and not read yet.
     unread: u64,
     /// Whether the hub has run out of credit since the stream last borrowed.
     is_short: bool,
@@ -24,7 +27,7 @@ pub(super) struct Credit {
 }
 
 impl Credit {
-    /// What the stream owes to the budget.
+    /// How many bytes the stream has borrowed from the budget.
     pub(super) const fn borrowed(&self) -> u64 {
         self.borrowed
     }
@@ -33,14 +36,14 @@ impl Credit {
         self.unread > 0
     }
 
-    /// The hub has used so much credit.
+    /// Records that the hub has used `bytes` of the granted credit.
     pub(super) const fn on_charged(&mut self, bytes: u64, settings: &Settings) {
         self.granted = self.granted.saturating_sub(bytes);
         self.is_used = true;
         self.is_short |= self.granted < settings.piece_bytes;
     }
 
-    /// The hub had an event for which the credit was not enough.
+    /// Records that the hub had an event for which the credit was not enough.
     pub(super) const fn on_short(&mut self) {
         self.is_short = true;
     }
@@ -53,7 +56,7 @@ impl Credit {
         self.unread = self.unread.saturating_sub(bytes);
     }
 
-    /// The hub has given up so much credit.
+    /// Records that the hub has given back `bytes` of credit, and repays them to the budget.
     pub(super) fn on_returned(&mut self, bytes: u64, spare: &mut u64) {
         self.granted = self.granted.saturating_sub(bytes);
         let repaid = bytes.min(self.borrowed);
@@ -61,12 +64,13 @@ impl Credit {
         *spare += repaid;
     }
 
-    /// The hub is gone, and its credit with it.
+    /// Voids the credit that was granted to the lost hub.
     pub(super) const fn on_channel_lost(&mut self) {
         self.granted = 0;
     }
 
-    /// Doubles the window if it is too small for a caller that keeps up.
+    /// Doubles the window by borrowing from the budget, if the hub ran out of credit although the
+    /// caller has read everything. The loan is capped by the stream's limit and by the budget.
     pub(super) fn borrow(&mut self, spare: &mut u64, settings: &Settings) {
         let wanted = if planted(Bug::BorrowWhileStalled) && self.is_short {
             u64::MAX
@@ -80,7 +84,8 @@ impl Credit {
         self.borrowed += loan;
     }
 
-    /// Grants the free part of the window, if that is worth a message.
+    /// Grants the free part of the window, and returns its size. Returns `None` if less than one
+    /// piece is free, which is not worth a message.
     pub(super) fn grant(&mut self, settings: &Settings) -> Option<u64> {
         let free = self.window(settings).saturating_sub(self.granted + self.unread);
         (free >= settings.piece_bytes).then(|| {
@@ -89,7 +94,8 @@ impl Credit {
         })
     }
 
-    /// The borrowed credit that the hub should return, if it has used none since the last call.
+    /// Returns how much borrowed credit to reclaim from the hub, if the stream has been idle since
+    /// the last call.
     pub(super) fn idle_loan(&mut self) -> Option<u64> {
         let is_idle = !mem::take(&mut self.is_used);
         Some(self.borrowed.min(self.granted)).filter(|bytes| is_idle && *bytes > 0)

@@ -1,7 +1,7 @@
 //! The client node's end of the watches: its streams, and the channel that carries them.
 //!
-//! `stream` has the positions and keeps the notices in order, `credit` limits their memory, and
-//! `failover` chooses the hub. `receive` handles the hub's messages.
+//! `stream` tracks the positions of the watches and keeps the notices in order. `credit` limits the
+//! memory of unread notices, `failover` chooses the hub, and `receive` handles the hub's messages.
 
 mod credit;
 mod failover;
@@ -21,37 +21,41 @@ use super::{ChannelId, FromHub, Settings, StreamId, ToHub, WatchId};
 use crate::kv::Watch;
 use crate::types::{Instant, LearnerId, Revision};
 
-/// Inputs of a client. Those about a stream or a watch that has ended do nothing.
+/// The inputs of a client. An input about a stream or a watch that has already ended is ignored.
 #[derive(Debug)]
 pub enum Input {
     /// A caller has opened a stream.
     Open {
         /// The stream.
         id: StreamId,
-        /// Whether it ends when no learner serves. Otherwise it waits.
+        /// Whether the stream ends when no learner can confirm with a quorum. Otherwise the stream
+        /// waits.
         needs_leader: bool,
     },
-    /// The caller has gone.
+    /// The caller has closed the stream.
     Close(StreamId),
-    /// The caller wants a watch.
+    /// The caller requests a watch.
     Create {
         /// The watch.
         id: WatchId,
-        /// What it wants to know.
+        /// The keys and kinds of events to watch.
         watch: Watch,
-        /// Its first revision. Without one, it begins after every write that was answered before.
+        /// The first revision to watch. With `None`, the watch starts after every write that was
+        /// acknowledged before.
         from: Option<Revision>,
-        /// After this time without an event, it gets a [`Notice::Quiet`].
+        /// If the watch has no event for this long, it gets a [`Notice::Quiet`].
         quiet: Option<Duration>,
     },
-    /// The caller ends a watch.
+    /// The caller cancels a watch.
     Cancel(WatchId),
-    /// The caller wants a [`Notice::Progress`] of at least this revision: the highest one that
-    /// this node has told anybody. Requests that wait together can get one answer.
+    /// The caller requests a [`Notice::Progress`] of at least this revision, which is the highest
+    /// that this node has returned to any caller. Requests that wait at the same time may share one
+    /// notice.
     AskProgress(StreamId, Revision),
-    /// The caller has taken notices with so many [`Notice::bytes`], and their copies are freed.
+    /// The caller has taken notices with this many [`Notice::bytes`], and the host has freed its
+    /// copies.
     Read(StreamId, u64),
-    /// The learners that have a hub, the best one first.
+    /// The learners that have a hub, in order of preference.
     Learners(Vec<LearnerId>),
     /// A message has arrived.
     Received(ChannelId, FromHub),
@@ -74,7 +78,14 @@ pub enum Effect {
     Tell(StreamId, Notice),
 }
 
-/// The watches of one client node. It has a channel only while it has streams.
+/// The watches of one client node.
+///
+/// The host calls [`Client::step`] for each input and [`Client::tick`] at the [`Client::deadline`],
+/// then [`Client::flush`], and carries out the effects in order. It reports what each caller has
+/// read with [`Input::Read`], or the stream runs out of credit. It also reports the revision of
+/// every response to any caller with [`Client::on_answer`].
+///
+/// The client keeps a channel to a hub only while it has streams.
 #[derive(Debug)]
 pub struct Client {
     settings: Settings,
@@ -82,12 +93,12 @@ pub struct Client {
     streams: BTreeMap<StreamId, Stream>,
     /// The hub has sent all events of current watches through this revision.
     announced: Revision,
-    /// The highest revision that this node has answered, or that any of its hubs has named. A hub
-    /// that is cut off is behind it.
+    /// The highest revision that this node has returned to a caller, or that any of its hubs has
+    /// reported. A hub that is cut off may be behind this revision.
     newest: Revision,
     /// The part of the budget that no stream has borrowed, in bytes.
     spare: u64,
-    /// The watches that the hub has not heard of.
+    /// The watches that have not been sent to the current hub yet.
     unsent: BTreeSet<WatchId>,
     /// The watches that were sent, and that the hub has not created yet.
     creating: BTreeSet<WatchId>,
@@ -98,7 +109,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// A client without streams, which knows no learner yet.
+    /// Returns a client without streams. It connects to no hub until it gets [`Input::Learners`].
     ///
     /// # Panics
     /// When no watch or no piece could ever be sent with these settings.
@@ -138,6 +149,8 @@ impl Client {
                 self.on_create(id, Watcher::new(watch, from, quiet));
             }
             Input::Cancel(id) => {
+                // Only mark the watch: `Canceled` may have to wait for `Created`, or for the last
+                // piece of a revision.
                 if let Some(watcher) = self.watcher(id) {
                     watcher.is_canceled = true;
                     self.finish_cancel(now, id, out);
@@ -163,8 +176,9 @@ impl Client {
         }
     }
 
-    /// This node has told a caller of `revision`. No watch that is asked for afterwards begins or
-    /// ends with a lower one: its caller could take that for a restored store.
+    /// Records that this node has returned `revision` to a caller. No watch that is requested
+    /// afterwards is created or canceled with a lower revision, because its caller could mistake
+    /// that for a restored store.
     pub fn on_answer(&mut self, revision: Revision) {
         self.newest = self.newest.max(revision);
     }
@@ -187,19 +201,23 @@ impl Client {
         if self.check_at.take_if(|at| *at <= now).is_none() {
             return;
         }
+        // The last stream has ended, so close the channels. `check_at` stays unset.
         if self.streams.is_empty() {
             return self.failover.stop(out);
         }
         self.check_at = Some(now + self.settings.heartbeat);
         let searching_for = self.failover.searching_for(now);
-        let has_no_leader = searching_for.is_some_and(|it| it >= self.settings.leader_timeout);
+        let has_no_leader =
+            searching_for.is_some_and(|elapsed| elapsed >= self.settings.leader_timeout);
+        // While the hub does not confirm, it may be cut off, so report no positions on its word.
         let channel = self.failover.serving().filter(|_| searching_for.is_none());
-        let (mut ended, mut may_hold) = (Vec::new(), self.settings.held_bytes_max);
+        let mut ended = Vec::new();
+        let mut hold_bytes_left = self.settings.held_bytes_max;
         for (&id, stream) in &mut self.streams {
-            let held = stream.stalled_bytes(now, self.settings.stall_timeout).unwrap_or(0);
-            let is_too_much = held > may_hold;
-            may_hold = may_hold.checked_sub(held).unwrap_or(may_hold);
-            if is_too_much {
+            let held_bytes = stream.stalled_bytes(now, self.settings.stall_timeout).unwrap_or(0);
+            let exceeds_limit = held_bytes > hold_bytes_left;
+            hold_bytes_left = hold_bytes_left.checked_sub(held_bytes).unwrap_or(hold_bytes_left);
+            if exceeds_limit {
                 ended.push((id, Reason::Stalled));
             } else if stream.needs_leader && has_no_leader {
                 ended.push((id, Reason::NoLeader));
@@ -227,7 +245,7 @@ impl Client {
         self.settings.budget_bytes - self.spare
     }
 
-    /// How many watches there are, and how many of them are not current.
+    /// Returns the number of watches, and how many of them are not current.
     #[must_use]
     pub fn count_watches(&self) -> (usize, usize) {
         let counts = self.streams.values().map(Stream::count_watches);
@@ -250,7 +268,8 @@ impl Client {
         }
     }
 
-    /// Sends a batch at most, so that 50,000 watches do not keep a learner from its slots.
+    /// Sends unsent watches to the hub, with at most one batch unacknowledged. Otherwise a failover
+    /// of 50,000 watches would keep the learner from applying its slots.
     fn send_watches(&mut self, channel: ChannelId, out: &mut Vec<Effect>) {
         while self.creating.len() < self.settings.batch_watches
             && let Some(id) = self.unsent.pop_first()
@@ -265,10 +284,11 @@ impl Client {
     fn send_progress_requests(&mut self, channel: ChannelId, out: &mut Vec<Effect>) {
         for id in mem::take(&mut self.touched) {
             let stream = self.streams.get_mut(&id);
-            let Some(stream) = stream.filter(|it| it.progress == Progress::Wanted) else {
+            let Some(stream) = stream.filter(|stream| stream.progress == Progress::Wanted) else {
                 continue;
             };
-            // The hub's answer covers only the watches that it knows.
+            // The hub's progress covers only the watches that it has been sent, so wait until it
+            // has them all.
             if self.unsent.range(watches_of(id)).next().is_some() {
                 self.touched.insert(id);
                 continue;
@@ -279,7 +299,8 @@ impl Client {
         }
     }
 
-    /// Prepares all watches for the next hub. No other hub can finish a revision that has begun.
+    /// Prepares all watches to be recreated on the next hub. Ends the streams that are in the
+    /// middle of a revision, because another hub cannot finish that revision's pieces.
     fn on_channel_lost(&mut self, out: &mut Vec<Effect>) {
         let announced = mem::take(&mut self.announced);
         let mut interrupted = Vec::new();
@@ -296,13 +317,15 @@ impl Client {
         }
     }
 
-    /// Ends a watch that its caller has canceled, unless it has not begun or is inside a revision.
+    /// Removes a watch that its caller has canceled, and sends `Canceled`. Does nothing yet if the
+    /// watch has not been created, or is in the middle of a revision. The handlers of those
+    /// messages call this again.
     fn finish_cancel(&mut self, now: Instant, id: WatchId, out: &mut Vec<Effect>) {
         let Some(stream) = self.streams.get(&id.stream) else { return };
         let is_due = stream
             .watchers
             .get(&id.number)
-            .is_some_and(|it| it.is_canceled && it.created.is_some());
+            .is_some_and(|watcher| watcher.is_canceled && watcher.created.is_some());
         if !is_due || stream.unfinished_watch() == Some(id.number) {
             return;
         }
@@ -311,7 +334,7 @@ impl Client {
         self.remove_watch(now, id, revision, Notice::Canceled(id, revision), out);
     }
 
-    /// Removes a watch, with its last notice.
+    /// Removes a watch, and sends `notice` as its last notice.
     fn remove_watch(
         &mut self,
         now: Instant,
@@ -324,7 +347,8 @@ impl Client {
         self.creating.remove(&id);
         let Some(stream) = self.touch(id.stream) else { return };
         if stream.remove(id.number) {
-            // The request may wait for the start of this watch.
+            // A pending progress request may be waiting for this watch's start revision, which no
+            // longer matters.
             stream.ask_progress_again();
             stream.tell(now, revision, notice, out);
         }
@@ -346,18 +370,21 @@ impl Client {
         self.send(ToHub::Close(id), out);
     }
 
-    /// A stream that the next flush has to look at.
+    /// Returns a stream, and marks it for the next flush.
     fn touch(&mut self, id: StreamId) -> Option<&mut Stream> {
         let stream = self.streams.get_mut(&id)?;
         self.touched.insert(id);
         Some(stream)
     }
 
+    /// Sends `message` to the serving hub. Without a hub the message is dropped, because the next
+    /// hub gets only the watches that still exist.
     fn send(&self, message: ToHub, out: &mut Vec<Effect>) {
         out.extend(self.failover.serving().map(|channel| Effect::Send(channel, message)));
     }
 }
 
+/// Returns the range of all watch ids of `stream`.
 const fn watches_of(stream: StreamId) -> RangeInclusive<WatchId> {
     WatchId { stream, number: 0 }..=WatchId { stream, number: u64::MAX }
 }

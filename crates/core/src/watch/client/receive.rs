@@ -1,5 +1,7 @@
-//! What a client node does with the messages of its hub. Those about a watch or a stream that has
-//! ended meanwhile are dropped, but their credit counts.
+//! Handles the messages from a client node's hub.
+//!
+//! Messages can cross with a cancellation. So events for a watch that has ended are dropped, but
+//! the credit that they used is still charged to the stream.
 
 use std::collections::BTreeMap;
 
@@ -21,6 +23,8 @@ impl Client {
         if is_confirmed && self.failover.on_confirmed(now, channel, out) {
             self.on_channel_lost(out);
         }
+        // Ignore a candidate that has not confirmed, and late messages from a replaced channel.
+        // Their events could duplicate those of the serving hub.
         if self.failover.serving() != Some(channel) {
             return;
         }
@@ -76,15 +80,18 @@ impl Client {
     fn on_created(&mut self, now: Instant, id: WatchId, revision: Revision, out: &mut Vec<Effect>) {
         self.creating.remove(&id);
         let Some(stream) = self.streams.get_mut(&id.stream) else { return };
-        // After a failover, the caller knows already.
-        let Some(watcher) = stream.watchers.get_mut(&id.number).filter(|it| it.created.is_none())
+        // After a failover the watch is created again, but its caller has been notified already.
+        let Some(watcher) =
+            stream.watchers.get_mut(&id.number).filter(|watcher| watcher.created.is_none())
         else {
             return;
         };
-        // The caller of a watch without a start continues after this revision, so it must be the
-        // hub's. For such a watch, the hub has asked a quorum.
-        let may_be_late = watcher.start.is_some() && !planted(Bug::CreatedBelowAnswer);
-        let revision = if may_be_late { self.newest } else { revision };
+        // A watch without a start revision continues right after the reported revision, so that
+        // must be the hub's own. The hub has confirmed it with a quorum. For a watch with a start
+        // revision, the hub skips that round and may lag, so report the newest revision that this
+        // node has seen.
+        let hub_may_lag = watcher.start.is_some() && !planted(Bug::CreatedBelowAnswer);
+        let revision = if hub_may_lag { self.newest } else { revision };
         watcher.created = Some(revision);
         watcher.told_at = now;
         watcher.next.get_or_insert(revision.next());
@@ -92,6 +99,7 @@ impl Client {
         self.finish_cancel(now, id, out);
     }
 
+    /// Records that a watch has become current or has fallen behind, and continues at `next`.
     fn on_moved(&mut self, id: WatchId, next: Revision, is_current: bool) {
         if let Some(stream) = self.streams.get_mut(&id.stream) {
             stream.on_moved(id.number, next, is_current);
@@ -105,9 +113,11 @@ impl Client {
         }
     }
 
-    /// Gives each watch its events of one revision.
+    /// Distributes the events of one revision, with one notice for each matching watch.
     fn on_events(&mut self, now: Instant, matches: Vec<Match>, out: &mut Vec<Effect>) {
-        let Some(revision) = matches.first().map(|it| it.event.entry.modified()) else { return };
+        let Some(revision) = matches.first().map(|first| first.event.entry.modified()) else {
+            return;
+        };
         let mut events = BTreeMap::<WatchId, Vec<Event>>::new();
         for Match { event, watches } in matches {
             for id in watches {
@@ -124,6 +134,7 @@ impl Client {
         }
     }
 
+    /// Passes the hub's progress on to the caller of a stream, if the caller is waiting for it.
     fn on_progress(
         &mut self,
         now: Instant,
@@ -132,16 +143,18 @@ impl Client {
         out: &mut Vec<Effect>,
     ) {
         self.announced = self.announced.max(revision);
-        let Some(stream) = self.touch(id).filter(|it| it.progress != Progress::NotWanted) else {
+        let Some(stream) = self.touch(id).filter(|stream| stream.progress != Progress::NotWanted)
+        else {
             return;
         };
         if revision < stream.progress_floor() {
-            // A watch with a later start was created after the request.
+            // A watch with a later start revision was created after the request, so this progress
+            // is too low.
             stream.ask_progress_again();
             return;
         }
-        // A later request may need more. The earlier one still gets its answer, or a caller who
-        // asks often would never get any.
+        // A later request may need a higher revision. The earlier request still gets its notice
+        // now, or a caller that asks often would never get one.
         stream.progress =
             if revision < stream.awaited { Progress::Wanted } else { Progress::NotWanted };
         stream.tell(now, revision, Notice::Progress(revision), out);
@@ -152,7 +165,7 @@ impl Client {
     }
 }
 
-/// A revision that the keys have reached, if `message` names one.
+/// Returns a revision that the store is known to have reached, if `message` contains one.
 fn reached(message: &FromHub) -> Option<Revision> {
     match message {
         FromHub::Confirmed(revision)

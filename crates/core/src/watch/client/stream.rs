@@ -1,5 +1,5 @@
-//! What a client node knows of one stream: the positions of its watches, and what its caller was
-//! told.
+//! A client node's state for one stream: the positions of its watches, and the notices that its
+//! caller has been sent.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,22 +10,25 @@ use crate::kv::Watch;
 use crate::types::{Bug, Instant, Revision, planted};
 use crate::watch::{Piece, StreamId, WatchId};
 
-/// A watch.
+/// The client's state for one watch.
 #[derive(Debug)]
 pub(super) struct Watcher {
     pub(super) watch: Watch,
-    /// The first revision that the caller has asked for.
+    /// The start revision that the caller requested, if any.
     pub(super) start: Option<Revision>,
-    /// Its position, without the announcements since it became current. Unknown until a hub has
-    /// created a watch that has no start.
+    /// The next revision to deliver. A current watch also advances with the hub's announcements,
+    /// which [`Watcher::position`] adds. For a watch without a start revision, this is `None` until
+    /// a hub has created the watch.
     pub(super) next: Option<Revision>,
     is_current: bool,
-    /// The revision with which the caller was told that it has begun.
+    /// The revision in the watch's [`Notice::Created`]. `None` until that notice is sent.
     pub(super) created: Option<Revision>,
-    /// Whether the caller has canceled it, but cannot be told so yet.
+    /// Whether the caller has canceled the watch, and [`Notice::Canceled`] cannot be sent yet.
     pub(super) is_canceled: bool,
-    /// After this time without a notice, the caller wants to know its position.
+    /// After this time without a notice, the caller gets a [`Notice::Quiet`] with the watch's
+    /// position.
     pub(super) quiet: Option<Duration>,
+    /// When the caller last got a notice for this watch.
     pub(super) told_at: Instant,
 }
 
@@ -43,13 +46,15 @@ impl Watcher {
         }
     }
 
-    /// The first revision whose events were not passed on.
+    /// Returns the first revision whose events have not been passed to the caller. `announced`
+    /// applies only to a current watch, because a watch that is catching up has not received those
+    /// events.
     pub(super) fn position(&self, announced: Revision) -> Option<Revision> {
-        let moves = self.is_current || planted(Bug::AnnounceToAll);
-        self.next.map(|next| if moves { next.max(announced.next()) } else { next })
+        let follows_announcements = self.is_current || planted(Bug::AnnounceToAll);
+        self.next.map(|next| if follows_announcements { next.max(announced.next()) } else { next })
     }
 
-    /// Everything before `next` was passed on.
+    /// Records that all events before `next` have been passed to the caller.
     pub(super) fn advance(&mut self, next: Revision) {
         self.next = self.next.max(Some(next));
     }
@@ -59,41 +64,44 @@ impl Watcher {
     }
 }
 
-/// How far the caller's request for progress is.
+/// The state of the caller's request for a progress notification.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Progress {
+    /// No request is pending.
     NotWanted,
-    /// The hub has to be asked.
+    /// A request is pending, and must still be sent to the hub.
     Wanted,
+    /// The request has been sent to the hub.
     Asked,
 }
 
-/// A revision of which only some pieces were passed on.
+/// A revision of which only some pieces have been passed to the caller.
 #[derive(Debug)]
 struct Unfinished {
+    /// The number of the watch that receives the pieces.
     number: u64,
     revision: Revision,
-    /// About how many bytes the hub holds for it.
+    /// Roughly how many bytes the hub holds for this revision.
     bytes: u64,
-    /// The notices that wait for its end.
+    /// The notices that must wait until after the last piece.
     deferred: Vec<Notice>,
 }
 
-/// A stream.
+/// The client's state for one stream.
 #[derive(Debug)]
 pub(super) struct Stream {
     id: StreamId,
     pub(super) needs_leader: bool,
     pub(super) watchers: BTreeMap<u64, Watcher>,
-    /// How many of them are current.
+    /// How many of the `watchers` are current.
     current: usize,
     /// No watch is due for a [`Notice::Quiet`] before this time.
     quiet_at: Option<Instant>,
     pub(super) credit: Credit,
     pub(super) progress: Progress,
-    /// The caller waits for a progress of at least this revision.
+    /// The lowest revision that satisfies the caller's latest progress request.
     pub(super) awaited: Revision,
-    /// The highest revision that the caller was told of.
+    /// The highest revision in any notice to the caller.
     told: Revision,
     unfinished: Option<Unfinished>,
     /// When the caller last read, or last had nothing to read.
@@ -124,14 +132,14 @@ impl Stream {
         self.watchers.insert(number, watcher);
     }
 
-    /// Returns whether it had this watch.
+    /// Removes a watch. Returns whether it existed.
     pub(super) fn remove(&mut self, number: u64) -> bool {
         let Some(watcher) = self.watchers.remove(&number) else { return false };
         self.current -= usize::from(watcher.is_current);
         true
     }
 
-    /// A watch has become current, or has fallen behind.
+    /// Records that a watch has become current or has fallen behind, and continues at `next`.
     pub(super) fn on_moved(&mut self, number: u64, next: Revision, is_current: bool) {
         let Some(watcher) = self.watchers.get_mut(&number) else { return };
         watcher.advance(next);
@@ -139,35 +147,38 @@ impl Stream {
         watcher.is_current = is_current;
     }
 
-    /// How many watches it has, and how many of them are not current.
+    /// Returns the number of watches, and how many of them are not current.
     pub(super) fn count_watches(&self) -> (usize, usize) {
         (self.watchers.len(), self.watchers.len() - self.current)
     }
 
-    /// The watch in the middle of whose revision the stream is.
+    /// Returns the number of the watch that is receiving a revision in pieces, if any.
     pub(super) fn unfinished_watch(&self) -> Option<u64> {
         self.unfinished.as_ref().map(|it| it.number)
     }
 
-    /// The bytes of the revision in whose middle the caller has not read for `timeout`.
+    /// Returns the size of the unfinished revision, in bytes, if the caller has read nothing for
+    /// `timeout` in the middle of it.
     pub(super) fn stalled_bytes(&self, now: Instant, timeout: Duration) -> Option<u64> {
         let is_stalled = self.credit.has_unread() && now.since(self.read_at) >= timeout;
         self.unfinished.as_ref().filter(|_| is_stalled).map(|it| it.bytes)
     }
 
-    /// The highest revision that the caller was told of.
+    /// The highest revision in any notice to the caller.
     pub(super) const fn told(&self) -> Revision {
         self.told
     }
 
-    /// The lowest progress that the caller may be told. Clients in Go continue all their watches
-    /// after it, so a lower one would repeat events, or bring some from before a watch's start.
+    /// Returns the lowest revision that a progress notification may have. etcd's Go client resumes
+    /// all its watches after that revision. So a lower one would repeat events, or deliver events
+    /// from before a watch's start.
     pub(super) fn progress_floor(&self) -> Revision {
         let starts = self.watchers.values().filter_map(|watcher| watcher.start);
         let starts = starts.filter(|_| !planted(Bug::ProgressBelowStart));
         starts.map(Revision::previous).fold(self.told, Revision::max)
     }
 
+    /// Records the caller's request for a progress of at least `least`.
     pub(super) fn on_ask_progress(&mut self, least: Revision) {
         if !planted(Bug::ProgressBelowAnswer) {
             self.awaited = self.awaited.max(least);
@@ -182,7 +193,8 @@ impl Stream {
         self.credit.on_read(bytes);
     }
 
-    /// Tells the caller of something at `revision`, as soon as no revision is unfinished.
+    /// Sends a notice about `revision` to the caller. In the middle of a revision, the notice is
+    /// deferred until after the last piece.
     pub(super) fn tell(
         &mut self,
         now: Instant,
@@ -199,7 +211,8 @@ impl Stream {
         }
     }
 
-    /// Passes on a piece, unless its watch has ended.
+    /// Passes a piece to the caller, unless its watch has ended. The last piece releases the
+    /// deferred notices.
     pub(super) fn on_piece(
         &mut self,
         now: Instant,
@@ -224,16 +237,19 @@ impl Stream {
         }
     }
 
-    /// Tells the positions of the current watches that have been quiet for long enough.
+    /// Sends [`Notice::Quiet`] for each current watch that has had no notice for its interval.
     pub(super) fn tell_quiet(&mut self, now: Instant, announced: Revision, out: &mut Vec<Effect>) {
         let is_early = self.quiet_at.is_none_or(|at| now < at);
+        // No notice may come between pieces. And these notices use no credit, so they would pile up
+        // for a caller that is not reading.
         if is_early || self.unfinished.is_some() || self.credit.has_unread() {
             return;
         }
         self.quiet_at = None;
         for (&number, watcher) in &mut self.watchers {
             let is_due = watcher.quiet_at().is_some_and(|at| at <= now);
-            // Its position is higher if it begins in the future, or has come from a faster hub.
+            // Skip a watch that is beyond `announced`: it starts in the future, or was moved from a
+            // hub that was further ahead.
             let is_reached = || {
                 watcher.position(announced) == Some(announced.next())
                     && watcher.created <= Some(announced)
@@ -248,7 +264,8 @@ impl Stream {
         }
     }
 
-    /// The hub is gone, after it had announced this revision.
+    /// Fixes the position of each watch after the hub is lost, so that the next hub can resume
+    /// there. `announced` is the lost hub's last announcement.
     pub(super) fn on_channel_lost(&mut self, announced: Revision) {
         for watcher in self.watchers.values_mut() {
             watcher.next = watcher.position(announced);
@@ -262,13 +279,15 @@ impl Stream {
         }
     }
 
-    /// The hub's request for progress is lost, or has the wrong floor.
+    /// Sends a pending progress request again at the next flush, because the hub has lost it or its
+    /// minimum revision has changed.
     pub(super) fn ask_progress_again(&mut self) {
         if self.progress == Progress::Asked {
             self.progress = Progress::Wanted;
         }
     }
 
+    /// Queues `notice` for the caller now, and counts its bytes as unread.
     fn pass_on(&mut self, now: Instant, notice: Notice, out: &mut Vec<Effect>) {
         if !self.credit.has_unread() {
             self.read_at = now;

@@ -1,4 +1,7 @@
-//! Watches that catch up: they share their passes over the history, one page in each flush.
+//! Serves the watches that are catching up from the history.
+//!
+//! Each flush reads one page of the history, which bounds the time that the learner spends here.
+//! All watches whose position lies in that page share the read.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,8 +13,8 @@ use crate::types::{Bug, Revision, planted};
 use crate::watch::{FromHub, History};
 
 impl Hub {
-    /// Reads one page of the history, for all watches that have their position in it. Returns
-    /// whether the page stays unread, because it has more than `changes_max` changes.
+    /// Reads one page of the history for all watches whose position lies in it. Returns `true` if
+    /// the page was postponed because it has more than `changes_max` changes.
     pub(super) fn catch_up(
         &mut self,
         changes_max: usize,
@@ -26,11 +29,13 @@ impl Hub {
             }
             !self.promote(key, out)
         });
-        // Positions take turns, so that a watch from long ago does not hold up the others.
+        // Go round-robin through the positions, so that a watch that is far behind does not hold up
+        // the others.
         let positions = readers.iter().map(|(next, _)| *next);
         let later = positions.clone().filter(|next| *next > self.page_end).min();
         let Some(from) = later.or_else(|| positions.min()) else { return false };
-        // Each page costs time for each reader, so many readers get long pages.
+        // Each page has a fixed cost for each reader, so use longer pages when there are many
+        // readers.
         let (end, changes) = page_end(store, from, self.settings.page_changes.max(readers.len()));
         if changes > changes_max {
             return true;
@@ -47,12 +52,13 @@ impl Hub {
         false
     }
 
-    /// Makes a watch current if it has reached the hub's revision. Returns whether it has.
+    /// Makes a watch current if it has received everything through the hub's revision. Returns
+    /// whether the watch is now current.
     pub(super) fn promote(&mut self, key: WatchKey, out: &mut Vec<Effect>) -> bool {
         let Some(stream) = self.streams.get_mut(&key.stream) else { return false };
         let Some(watcher) = stream.watchers.get_mut(&key.number) else { return false };
-        let is_early = planted(Bug::CurrentTooEarly) && watcher.next == self.revision;
-        if watcher.next <= self.revision && !is_early {
+        let promotes_early = planted(Bug::CurrentTooEarly) && watcher.next == self.revision;
+        if watcher.next <= self.revision && !promotes_early {
             return false;
         }
         if planted(Bug::CurrentTooLate) {
@@ -64,7 +70,8 @@ impl Hub {
         true
     }
 
-    /// A watch has left the index of current watches, and continues at `from` or its later start.
+    /// Marks a watch as catching up from `from`, or from its own start if that is later. The caller
+    /// has already removed the watch from the index of current watches.
     pub(super) fn demote(&mut self, key: WatchKey, from: Revision, out: &mut Vec<Effect>) {
         let Some(stream) = self.streams.get_mut(&key.stream) else { return };
         let Some(watcher) = stream.watchers.get_mut(&key.number) else { return };
@@ -74,18 +81,20 @@ impl Hub {
         out.push(key.stream.send(FromHub::Behind(key.id(), watcher.next)));
     }
 
-    /// The watches that catch up and have credit, with their positions.
+    /// Returns the watches that are catching up and have credit, with their positions.
     fn readers(&self) -> Vec<(Revision, WatchKey)> {
         let streams = self.busy.iter().filter_map(|key| self.streams.get_key_value(key));
         let streams = streams.filter(|(_, stream)| stream.can_catch_up(&self.settings));
         let readers = streams.flat_map(|(key, stream)| {
-            let behind = stream.behind.iter().filter_map(|it| stream.watchers.get_key_value(it));
+            let behind =
+                stream.behind.iter().filter_map(|number| stream.watchers.get_key_value(number));
             behind.map(|(number, watcher)| (watcher.next, key.watch(*number)))
         });
         readers.collect()
     }
 
-    /// Offers the page that begins at `from` to `readers`. Returns those that took all of it.
+    /// Sends the page from `from` up to `self.page_end` to `readers`. Returns the readers that had
+    /// enough credit for the whole page.
     fn read_page(
         &mut self,
         store: &impl History,
@@ -103,8 +112,9 @@ impl Hub {
             if revision >= self.page_end || index.is_empty() {
                 break;
             }
-            // Previous versions cost a lookup each, so only a revision that matches gets them.
-            if entries.iter().any(|it| index.contains(it.key().as_bytes())) {
+            // Each previous version costs a lookup, so fetch them only for a revision that matches
+            // a watch.
+            if entries.iter().any(|entry| index.contains(entry.key().as_bytes())) {
                 let changes = Arc::new(store.with_previous(revision, entries));
                 for stopped in self.offer(&changes, &mut index, out) {
                     readers.remove(&stopped);
@@ -116,13 +126,15 @@ impl Hub {
 
     fn end_as_compacted(&mut self, key: WatchKey, store: &impl History, out: &mut Vec<Effect>) {
         self.remove_watch(key);
-        let (revision, oldest) = (self.revision, store.compacted());
+        let revision = self.revision;
+        let oldest = store.compacted();
         out.push(key.stream.send(FromHub::Compacted { id: key.id(), revision, oldest }));
     }
 }
 
-/// The first revision after a page that begins at `from` and has about `changes_max` changes.
-/// Also returns its changes, which can be far more: a page has whole revisions.
+/// Returns the first revision after a page that begins at `from` and has about `changes_max`
+/// changes. Also returns the actual number of changes, which can be far higher, because a page has
+/// only whole revisions.
 fn page_end(store: &impl History, from: Revision, changes_max: usize) -> (Revision, usize) {
     let mut changes = 0;
     for (revision, entries) in store.written_from(from) {

@@ -1,7 +1,8 @@
-//! Finds the watches whose range contains a key, without a look at the others.
+//! Finds the watches whose range contains a key, without visiting the other watches.
 //!
-//! This is an interval tree: an AVL tree of ranges, ordered by their first keys. Each node knows
-//! the farthest end below it. So a key that no range contains takes one path from the root.
+//! This is an interval tree: an AVL tree of ranges, ordered by their first keys. Each node stores
+//! the highest end in its subtree. So the search for a key that no range contains follows one path
+//! from the root.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -14,7 +15,7 @@ use crate::kv::KeyRange;
 #[derive(Debug)]
 pub(super) struct Index<T>(Option<Box<Node<T>>>);
 
-/// One range, and the ranges before and after it.
+/// A node of the tree: one range with its watches, and the subtrees of lower and higher ranges.
 #[derive(Debug)]
 struct Node<T> {
     first: Bytes,
@@ -22,12 +23,12 @@ struct Node<T> {
     watches: BTreeSet<T>,
     left: Index<T>,
     right: Index<T>,
-    /// The highest end of this node and those below it.
+    /// The highest end of any range in this node's subtree.
     farthest: End,
     height: u8,
 }
 
-/// Where a range ends, in the order of the keys.
+/// The upper bound of a range. The derived order is that of the keys, with `Never` last.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum End {
     At { key: Bytes, is_included: bool },
@@ -46,12 +47,12 @@ impl<T: Copy + Ord> Index<T> {
     }
 
     pub(super) fn insert(&mut self, keys: &KeyRange, watch: T) {
-        self.edit((keys.first(), &End::of(keys)), |watches| watches.insert(watch));
+        self.edit(keys.first(), &End::of(keys), |watches| watches.insert(watch));
     }
 
     /// Removes a watch, if it is there.
     pub(super) fn remove(&mut self, keys: &KeyRange, watch: T) {
-        self.edit((keys.first(), &End::of(keys)), |watches| watches.remove(&watch));
+        self.edit(keys.first(), &End::of(keys), |watches| watches.remove(&watch));
     }
 
     /// Adds the watches whose range contains `key` to `found`.
@@ -74,7 +75,8 @@ impl<T: Copy + Ord> Index<T> {
         std::iter::from_fn(move || self.take_first()).flat_map(|node| node.watches)
     }
 
-    /// Visits the ranges that begin at `key` or before and may contain it, until `stops` says so.
+    /// Calls `stops` for each range that begins at or before `key` and may contain it, until
+    /// `stops` returns `true`. Returns whether it did.
     fn search(&self, key: &[u8], stops: &mut impl FnMut(&Node<T>) -> bool) -> bool {
         let mut next = &self.0;
         while let Some(node) = next {
@@ -91,7 +93,8 @@ impl<T: Copy + Ord> Index<T> {
         false
     }
 
-    /// The same for ranges that all begin early enough.
+    /// Like `search`, for a subtree whose ranges all begin at or before `key`, so that only their
+    /// ends need checking.
     fn search_ends(&self, key: &[u8], stops: &mut impl FnMut(&Node<T>) -> bool) -> bool {
         self.0.as_ref().is_some_and(|node| {
             #[cfg(test)]
@@ -103,23 +106,26 @@ impl<T: Copy + Ord> Index<T> {
         })
     }
 
-    /// Changes the watches of a range. It has a node only while it has watches.
-    fn edit(&mut self, range: (&Bytes, &End), change: impl FnOnce(&mut BTreeSet<T>) -> bool) {
-        let mut node = self.0.take().unwrap_or_else(|| Node::leaf(range));
-        match range.cmp(&(&node.first, &node.end)) {
-            Ordering::Less => node.left.edit(range, change),
-            Ordering::Greater => node.right.edit(range, change),
+    /// Applies `change` to the watches of the range from `first` to `end`. Creates the range's node
+    /// if necessary, and removes it when it has no watches left.
+    fn edit(&mut self, first: &Bytes, end: &End, change: impl FnOnce(&mut BTreeSet<T>) -> bool) {
+        let mut node = self.0.take().unwrap_or_else(|| Node::leaf(first, end));
+        match (first, end).cmp(&(&node.first, &node.end)) {
+            Ordering::Less => node.left.edit(first, end, change),
+            Ordering::Greater => node.right.edit(first, end, change),
             Ordering::Equal => drop(change(&mut node.watches)),
         }
         if node.watches.is_empty() {
-            let Some(mut next) = node.right.take_first() else { return *self = node.left };
-            (next.left, next.right) = (node.left, node.right);
-            node = next;
+            // Replace the node with its successor, or with its left child if it has none.
+            let Some(mut successor) = node.right.take_first() else { return *self = node.left };
+            successor.left = node.left;
+            successor.right = node.right;
+            node = successor;
         }
         self.0 = Some(node.balanced());
     }
 
-    /// Takes out the node of the lowest range.
+    /// Removes and returns the node with the lowest range.
     fn take_first(&mut self) -> Option<Box<Node<T>>> {
         let mut node = self.0.take()?;
         let Some(first) = node.left.take_first() else {
@@ -136,7 +142,7 @@ impl<T: Copy + Ord> Index<T> {
 }
 
 impl<T: Copy + Ord> Node<T> {
-    fn leaf((first, end): (&Bytes, &End)) -> Box<Self> {
+    fn leaf(first: &Bytes, end: &End) -> Box<Self> {
         Box::new(Self {
             first: first.clone(),
             end: end.clone(),
@@ -148,16 +154,19 @@ impl<T: Copy + Ord> Node<T> {
         })
     }
 
-    /// The root of the same ranges, after one side has grown or shrunk by a level.
+    /// Restores the AVL balance after one side has grown or shrunk by a level. Returns the new
+    /// root.
     fn balanced(mut self: Box<Self>) -> Box<Self> {
-        if let Some(mut left) = self.left.0.take_if(|it| it.height > self.right.height() + 1) {
-            if let Some(inner) = left.right.0.take_if(|it| it.height > left.left.height()) {
+        if let Some(mut left) = self.left.0.take_if(|child| child.height > self.right.height() + 1)
+        {
+            if let Some(inner) = left.right.0.take_if(|child| child.height > left.left.height()) {
                 left = inner.above_its_left(left);
             }
             return left.above_its_right(self);
         }
-        if let Some(mut right) = self.right.0.take_if(|it| it.height > self.left.height() + 1) {
-            if let Some(inner) = right.left.0.take_if(|it| it.height > right.right.height()) {
+        if let Some(mut right) = self.right.0.take_if(|child| child.height > self.left.height() + 1)
+        {
+            if let Some(inner) = right.left.0.take_if(|child| child.height > right.right.height()) {
                 right = inner.above_its_right(right);
             }
             return right.above_its_left(self);
@@ -165,20 +174,21 @@ impl<T: Copy + Ord> Node<T> {
         self.measured()
     }
 
-    /// Rotates: this node was the right child of `parent`, which becomes its left child.
+    /// Rotates left: this node was the right child of `parent`, which becomes its left child.
     fn above_its_left(mut self: Box<Self>, mut parent: Box<Self>) -> Box<Self> {
         parent.right.0 = self.left.0.take();
         self.left.0 = Some(parent.measured());
         self.measured()
     }
 
-    /// The same in the other direction.
+    /// Rotates right: this node was the left child of `parent`, which becomes its right child.
     fn above_its_right(mut self: Box<Self>, mut parent: Box<Self>) -> Box<Self> {
         parent.left.0 = self.right.0.take();
         self.right.0 = Some(parent.measured());
         self.measured()
     }
 
+    /// Recomputes this node's height and highest end from its children.
     fn measured(mut self: Box<Self>) -> Box<Self> {
         self.height = 1 + self.left.height().max(self.right.height());
         let below = self.left.0.iter().chain(&self.right.0).map(|node| &node.farthest);
@@ -196,6 +206,7 @@ impl End {
         }
     }
 
+    /// Whether the key `other` lies within this upper bound.
     fn is_after(&self, other: &[u8]) -> bool {
         let Self::At { key, is_included } = self else { return true };
         (&**key, *is_included) > (other, false)
@@ -249,20 +260,20 @@ mod tests {
     fn ten_times_the_ranges_make_the_search_for_an_unwatched_key_at_most_twice_as_long() {
         let key = |name: &str, number: u32| Bytes::from(format!("{name}{number:06}"));
         let shapes: [&dyn Fn(u32) -> KeyRange; 5] = [
-            &|it| KeyRange::One(key("m", 2 * it)),
-            &|it| KeyRange::prefix(key("m", 2 * it)),
-            &|it| KeyRange::From(key("z", it)),
-            &|it| KeyRange::Between(key("a", it), key("b", it)),
-            &|it| {
-                let (first, end) = if it % 2 == 0 { ("a", "b") } else { ("n", "z") };
-                KeyRange::Between(key(first, it), key(end, 99_999 - it))
+            &|number| KeyRange::One(key("m", 2 * number)),
+            &|number| KeyRange::prefix(key("m", 2 * number)),
+            &|number| KeyRange::From(key("z", number)),
+            &|number| KeyRange::Between(key("a", number), key("b", number)),
+            &|number| {
+                let (first, end) = if number % 2 == 0 { ("a", "b") } else { ("n", "z") };
+                KeyRange::Between(key(first, number), key(end, 99_999 - number))
             },
         ];
         for shape in shapes {
             let [few, many] = [500, 5000].map(|count| {
                 let mut index = Index::default();
                 (0..count).for_each(|watch| index.insert(&shape(watch), watch));
-                let keys = (0..count).map(|it| key("m", 2 * it + 1));
+                let keys = (0..count).map(|number| key("m", 2 * number + 1));
                 let visits = keys.map(|key| visits(&index, &key)).max().unwrap();
                 assert!(is_balanced(&index));
                 // One path from the root, and the left child of each node on it.

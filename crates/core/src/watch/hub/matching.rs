@@ -1,5 +1,5 @@
-//! Sends one revision to the watches that it matches. Current watches and those that catch up get
-//! their events in the same way.
+//! Sends one revision to the watches that it matches. Current watches and watches that are catching
+//! up get their events through this same code.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,25 +14,27 @@ use crate::watch::{ChannelId, Charge, FromHub, Match, StreamId, bytes};
 /// The events of a revision that one watch gets.
 #[derive(Debug, Default)]
 struct Selection {
-    /// Where they are in the revision.
+    /// The positions of the selected events within the revision.
     positions: Vec<usize>,
-    /// The credit that they use.
+    /// The credit that the selected events use, in bytes.
     bytes: u64,
     with_previous: bool,
 }
 
-/// The message with the events of a revision for one channel, while it is put together.
+/// The [`FromHub::Events`] message for one channel, while it is being built.
 #[derive(Debug, Default)]
 struct Message {
+    /// The events, by their position within the revision.
     matches: BTreeMap<usize, Match>,
     charges: BTreeMap<StreamId, u64>,
 }
 
 impl Hub {
-    /// Sends a revision to the watches in `index`: whole if their credit allows it, else in pieces.
+    /// Sends a revision to the watches in `index`: whole if their credit allows it, and otherwise
+    /// in pieces.
     ///
-    /// Returns the watches whose streams can take neither. They have left the index, and continue
-    /// at this revision.
+    /// Returns the watches whose streams can take neither. They have been removed from `index`, and
+    /// must continue at this revision.
     pub(super) fn offer(
         &mut self,
         changes: &Arc<Changes>,
@@ -46,11 +48,14 @@ impl Hub {
             let Some(stream) = self.streams.get_mut(&key.stream) else { continue };
             let is_ready = stream.is_ready(&self.settings);
             let Some(watcher) = stream.watchers.get_mut(&key.number) else { continue };
+            // The stream has too little credit for a piece, or is busy with another transfer.
             if !is_ready {
                 watcher.next = changes.revision;
                 stopped.push(key);
                 continue;
             }
+            // The transfer delivers the whole revision, so the watch is not behind. Undo its
+            // removal by `select`.
             index.insert(&watcher.watch.keys, key);
             let (transfer, piece) =
                 Transfer::begin(key.number, &watcher.watch, changes, &self.settings);
@@ -61,16 +66,17 @@ impl Hub {
         stopped
     }
 
-    /// Finds the events of each watch, and charges its stream. Also returns the watches whose
-    /// events exceed the credit. These leave the index at once, so that a deletion of a million
-    /// keys is not matched against them a million times.
+    /// Selects the events for each watch, and charges its stream. Also returns the watches whose
+    /// events exceed the credit. Those are removed from `index` at once, so that a deletion of a
+    /// million keys is not matched against them a million times.
     fn select(
         &mut self,
         changes: &Changes,
         index: &mut Index<WatchKey>,
     ) -> (BTreeMap<WatchKey, Selection>, Vec<WatchKey>) {
         let mut selections = BTreeMap::<WatchKey, Selection>::new();
-        let (mut too_large, mut matching) = (Vec::new(), Vec::new());
+        let mut too_large = Vec::new();
+        let mut matching = Vec::new();
         for (position, event) in changes.events.iter().enumerate() {
             matching.clear();
             index.matching(event.entry.key().as_bytes(), &mut matching);
@@ -89,6 +95,8 @@ impl Hub {
                     selection.bytes += cost;
                     selection.with_previous = with_previous;
                 } else {
+                    // A watch gets all its events of a revision or none, so refund what was charged
+                    // so far.
                     index.remove(&watcher.watch.keys, key);
                     stream.credit += selections.remove(&key).map_or(0, |it| it.bytes);
                     too_large.push(key);
@@ -99,7 +107,7 @@ impl Hub {
     }
 }
 
-/// Sends one message on each channel, with each event once.
+/// Sends one message on each channel. An event that matches several watches is included only once.
 fn send_whole(events: &[Event], selections: BTreeMap<WatchKey, Selection>, out: &mut Vec<Effect>) {
     let mut messages = BTreeMap::<ChannelId, Message>::new();
     for (key, selection) in selections {

@@ -1,7 +1,12 @@
-//! The learner's end of the watches. It has no queue of events, and never waits for a caller.
+//! The learner's end of the watches.
 //!
-//! `index` finds the watches of a key, and `matching` sends them a revision, whole or through a
-//! `transfer`. `catch_up` reads the history. `rounds` counts the confirmations by a quorum.
+//! The hub runs in the learner's task, so it must never wait for a caller or buffer events for one.
+//! A watch whose stream has no credit only keeps its position, and later catches up from the
+//! history.
+//!
+//! `index` finds the watches for a key, and `matching` sends them a revision, either whole or in
+//! pieces through a `transfer`. `catch_up` reads the history, and `rounds` tracks the confirmations
+//! by a quorum.
 
 mod catch_up;
 mod index;
@@ -30,10 +35,10 @@ pub enum Input {
     Disconnected(ChannelId),
     /// A message has arrived.
     Received(ChannelId, ToHub),
-    /// The learner has applied a revision. The hub needs them in order. A snapshot or an import
-    /// leaves a gap, and all watches catch up then.
+    /// The learner has applied a revision. Revisions must arrive in order. A snapshot or an import
+    /// leaves a gap, after which all watches catch up from the history.
     Applied(Changes),
-    /// The read of [`Effect::Confirm`] is ready.
+    /// The linearizable read that [`Effect::Confirm`] requested has completed.
     Confirmed,
 }
 
@@ -42,32 +47,41 @@ pub enum Input {
 pub enum Effect {
     /// Send this message. If that fails, close the channel: it must not lose a message.
     Send(ChannelId, FromHub),
-    /// Begin a linearizable read, and never give it up. The next one comes when this one is ready.
+    /// Begin a linearizable read, retry it until it succeeds, and then report [`Input::Confirmed`].
+    /// The hub requests only one such read at a time.
     Confirm,
 }
 
 /// The watches that one learner serves.
+///
+/// The host calls [`Hub::step`] for each input and [`Hub::tick`] at the [`Hub::deadline`], then
+/// [`Hub::flush`], and carries out the effects in order. The store that it passes to `flush` must
+/// contain every revision that was reported as [`Input::Applied`].
+///
+/// The hub stores nothing durably. If it fails, the client nodes recreate their watches elsewhere.
 #[derive(Debug)]
 pub struct Hub {
     settings: Settings,
-    /// Current watches have got everything through this revision.
+    /// The current watches have been sent all their events through this revision.
     revision: Revision,
     channels: BTreeMap<ChannelId, Channel>,
     streams: BTreeMap<StreamKey, Stream>,
     /// The current watches.
     current: Index<WatchKey>,
-    /// The streams that a flush has to look at. One that only waits for credit is not among them.
+    /// The streams that the next flush must visit. A stream that only waits for credit is not
+    /// included.
     busy: BTreeSet<StreamKey>,
-    /// The first revision after the page of the history that was read last.
+    /// The first revision after the most recently read page of the history.
     page_end: Revision,
     rounds: Rounds,
     heartbeat_at: Instant,
 }
 
-/// What a client node has been told.
+/// What the hub has reported to one client node.
 #[derive(Debug)]
 struct Channel {
-    /// The first round that it has not heard of, and that began after it had connected.
+    /// The next round to confirm to this client node. A round that began before the node connected
+    /// does not count.
     round: Round,
     /// The last revision that was announced.
     announced: Revision,
@@ -77,7 +91,7 @@ impl Hub {
     /// A hub without channels.
     ///
     /// # Panics
-    /// When pieces or pages are empty by these settings.
+    /// When `piece_bytes` or `page_changes` is zero.
     #[must_use]
     pub fn new(settings: Settings) -> Self {
         assert!(settings.piece_bytes > 0, "a piece is not empty");
@@ -107,22 +121,24 @@ impl Hub {
             Input::Received(id, message) if self.channels.contains_key(&id) => {
                 self.receive(id, message, out);
             }
+            // The message was still queued when its channel closed.
             Input::Received(..) => {}
             Input::Applied(changes) => self.on_applied(changes, out),
             Input::Confirmed => self.rounds.end(),
         }
     }
 
-    /// Ends a round of inputs. `store` has the keys after everything that the hub was told of.
+    /// Ends a round of inputs: creates requested watches, lets watches catch up by one page, and
+    /// replies to progress requests.
     ///
     /// # Panics
-    /// When the store is older than that.
+    /// When `store` is older than a revision that was reported as [`Input::Applied`].
     pub fn flush(&mut self, store: &impl History, out: &mut Vec<Effect>) {
         self.flush_within(usize::MAX, store, out);
     }
 
-    /// Like [`Hub::flush`], but leaves a page of the history for later if it has more than
-    /// `changes_max` changes. Returns whether it has left one.
+    /// Like [`Hub::flush`], but postpones the next page of the history if it has more than
+    /// `changes_max` changes. Returns whether it postponed a page.
     ///
     /// # Panics
     /// As [`Hub::flush`] does.
@@ -138,7 +154,7 @@ impl Hub {
         for key in self.busy.clone() {
             self.create_watches(key, out);
         }
-        let has_left_page = self.catch_up(changes_max, store, out);
+        let has_postponed_page = self.catch_up(changes_max, store, out);
         for key in mem::take(&mut self.busy) {
             self.answer_progress(key, out);
             if self.streams.get(&key).is_some_and(|stream| stream.is_busy(&self.settings)) {
@@ -148,7 +164,7 @@ impl Hub {
         if self.rounds.begin() {
             out.push(Effect::Confirm);
         }
-        has_left_page
+        has_postponed_page
     }
 
     /// Handles what is due at `now`. Call [`Hub::flush`] afterwards.
@@ -179,6 +195,8 @@ impl Hub {
         let stream = self.streams.entry(key).or_default();
         match message {
             ToHub::Create { id, watch, from } => {
+                // A watch without a start revision begins at the hub's revision. That must include
+                // every acknowledged write, so the watch waits for a new quorum round.
                 let round = if from.is_some() { Round::default() } else { self.rounds.request() };
                 stream.requested.push_back(Requested { number: id.number, watch, from, round });
             }
@@ -205,6 +223,7 @@ impl Hub {
         }
     }
 
+    /// Sends a newly applied revision to the current watches. Those without credit fall behind.
     fn on_applied(&mut self, changes: Changes, out: &mut Vec<Effect>) {
         assert!(changes.revision > self.revision, "the hub gets each revision once");
         self.skip_to(changes.revision.previous(), out);
@@ -215,6 +234,7 @@ impl Hub {
         if self.current.is_empty() {
             return;
         }
+        // `offer` borrows the whole hub, so move the index out while it runs.
         let mut current = mem::take(&mut self.current);
         let stopped = self.offer(&Arc::new(changes), &mut current, out);
         self.current = current;
@@ -223,8 +243,8 @@ impl Hub {
         }
     }
 
-    /// Moves to `revision` without its changes. If that leaves a gap, the history decides whether
-    /// a watch goes on.
+    /// Advances to `revision` without having seen its changes. If that leaves a gap, all current
+    /// watches must catch up from the history, which ends them if the gap is compacted.
     fn skip_to(&mut self, revision: Revision, out: &mut Vec<Effect>) {
         if revision > self.revision && !planted(Bug::CurrentAcrossSnapshot) {
             self.demote_all(out);
@@ -238,8 +258,11 @@ impl Hub {
         }
     }
 
-    /// Tells the channels of a round that has ended. Between rounds, it announces the revision only
-    /// if a compaction has passed their positions: a failover would end their watches then.
+    /// Sends `Confirmed` to each channel after a round has completed.
+    ///
+    /// Between rounds, sends `Announced` only if a compaction has passed the last announced
+    /// revision. Without that, a failover would resume the client's watches at a compacted
+    /// position, and end them.
     fn announce(&mut self, store: &impl History, out: &mut Vec<Effect>) {
         let ended = self.rounds.ended();
         for (&id, channel) in &mut self.channels {
@@ -256,11 +279,12 @@ impl Hub {
         }
     }
 
-    /// Creates the watches of a stream that wait for no round any more.
+    /// Creates the requested watches of a stream in order, up to the first that still waits for its
+    /// quorum round.
     fn create_watches(&mut self, key: StreamKey, out: &mut Vec<Effect>) {
         let ended = self.rounds.ended();
         while let Some(stream) = self.streams.get_mut(&key)
-            && stream.requested.front().is_some_and(|it| it.round <= ended)
+            && stream.requested.front().is_some_and(|requested| requested.round <= ended)
             && let Some(Requested { number, watch, from, .. }) = stream.requested.pop_front()
         {
             let next = from.unwrap_or(self.revision.next());
@@ -271,6 +295,8 @@ impl Hub {
         }
     }
 
+    /// Replies to a stream's progress request once all its events have been sent, and the hub has
+    /// reached the requested revision.
     fn answer_progress(&mut self, key: StreamKey, out: &mut Vec<Effect>) {
         let Some(stream) = self.streams.get_mut(&key) else { return };
         let is_current = stream.is_current() || planted(Bug::ProgressOvertakes);
@@ -284,7 +310,8 @@ impl Hub {
     }
 
     fn remove_watch(&mut self, key: WatchKey) {
-        let removed = self.streams.get_mut(&key.stream).and_then(|it| it.remove(key.number));
+        let removed =
+            self.streams.get_mut(&key.stream).and_then(|stream| stream.remove(key.number));
         if let Some(watcher) = removed {
             self.current.remove(&watcher.watch.keys, key);
         }

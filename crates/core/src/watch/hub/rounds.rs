@@ -1,6 +1,7 @@
 //! The quorum rounds with which a hub confirms that its learner is up to date, one at a time.
 
-/// The number of a round. The first one has number 1.
+/// The number of a round. The first round has number 1, so the default, 0, counts as completed from
+/// the start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(super) struct Round(u64);
 
@@ -10,7 +11,7 @@ impl Round {
     }
 }
 
-/// How far the rounds are.
+/// The last round that was requested, the last that has begun, and the last that has completed.
 #[derive(Debug, Default)]
 pub(super) struct Rounds {
     wanted: Round,
@@ -19,13 +20,14 @@ pub(super) struct Rounds {
 }
 
 impl Rounds {
-    /// Asks for a round that begins after this moment. The one under way may have missed a write.
+    /// Requests a round that begins after this call, and returns its number. The round in progress
+    /// does not qualify, because it may have missed a write.
     pub(super) const fn request(&mut self) -> Round {
         self.wanted = self.begun.next();
         self.wanted
     }
 
-    /// Begins a round if one is wanted and none is under way. Returns whether it did.
+    /// Begins a round if one is requested and none is in progress. Returns whether a round began.
     pub(super) fn begin(&mut self) -> bool {
         let begins = self.wanted > self.begun && self.begun == self.ended;
         if begins {
@@ -34,12 +36,12 @@ impl Rounds {
         begins
     }
 
-    /// The round under way has ended.
+    /// Records that the round in progress has completed.
     pub(super) const fn end(&mut self) {
         self.ended = self.begun;
     }
 
-    /// The last round that has ended.
+    /// The last round that has completed.
     pub(super) const fn ended(&self) -> Round {
         self.ended
     }

@@ -1,4 +1,4 @@
-//! What a hub knows of one stream and its watches.
+//! A hub's state for one stream and its watches.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -9,14 +9,14 @@ use crate::kv::Watch;
 use crate::types::Revision;
 use crate::watch::{ChannelId, FromHub, Settings, StreamId, WatchId};
 
-/// A stream among those of all channels.
+/// Identifies a stream across all channels.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct StreamKey {
     pub(super) channel: ChannelId,
     pub(super) id: StreamId,
 }
 
-/// A watch among those of all channels.
+/// Identifies a watch across all channels.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct WatchKey {
     pub(super) stream: StreamKey,
@@ -28,6 +28,7 @@ impl StreamKey {
         WatchKey { stream: self, number }
     }
 
+    /// Returns the effect that sends `message` on this stream's channel.
     pub(super) const fn send(self, message: FromHub) -> Effect {
         Effect::Send(self.channel, message)
     }
@@ -45,7 +46,7 @@ pub(super) struct Requested {
     pub(super) number: u64,
     pub(super) watch: Watch,
     pub(super) from: Option<Revision>,
-    /// It waits for the end of this round.
+    /// The watch is created once this quorum round has completed.
     pub(super) round: Round,
 }
 
@@ -53,54 +54,58 @@ pub(super) struct Requested {
 #[derive(Debug)]
 pub(super) struct Watcher {
     pub(super) watch: Watch,
-    /// It wants no earlier revision. This stands still while the watch is current.
+    /// The first revision that the watch still needs. This is not advanced while the watch is
+    /// current.
     pub(super) next: Revision,
 }
 
-/// A stream.
+/// The hub's state for one stream.
 #[derive(Debug, Default)]
 pub(super) struct Stream {
-    /// In the order of their requests. Callers of etcd's API tell the answers apart by that order.
+    /// The watches that wait to be created, in request order. Callers of etcd's API match responses
+    /// to requests by that order.
     pub(super) requested: VecDeque<Requested>,
     pub(super) watchers: BTreeMap<u64, Watcher>,
-    /// The watchers that catch up.
+    /// The numbers of the watchers that are catching up.
     pub(super) behind: BTreeSet<u64>,
-    /// How many more bytes the client takes.
+    /// How many more bytes the hub may send on this stream.
     pub(super) credit: u64,
-    /// The revision that is on its way in pieces.
+    /// The revision that is being sent in pieces, if any.
     pub(super) transfer: Option<Transfer>,
-    /// The client waits for a progress of at least this revision.
+    /// The minimum revision of the client's pending progress request, if any.
     pub(super) progress: Option<Revision>,
 }
 
 impl Stream {
-    /// Whether it can take so many bytes of whole events.
+    /// Whether the stream can take `bytes` of whole events now.
     pub(super) const fn can_take(&self, bytes: u64) -> bool {
         self.transfer.is_none() && bytes <= self.credit
     }
 
-    /// Whether a revision of any size can begin on it.
+    /// Whether the stream can start a revision of any size, in pieces if necessary.
     pub(super) const fn is_ready(&self, settings: &Settings) -> bool {
         self.transfer.is_none() && self.credit >= settings.piece_bytes
     }
 
-    /// Whether some of its watches can read from the history now.
+    /// Whether some of the stream's watches can read from the history now.
     pub(super) fn can_catch_up(&self, settings: &Settings) -> bool {
         !self.behind.is_empty() && self.is_ready(settings)
     }
 
-    /// Whether all its events through the hub's revision were sent.
+    /// Whether all events of the stream through the hub's revision have been sent.
     pub(super) fn is_current(&self) -> bool {
         self.requested.is_empty() && self.behind.is_empty() && self.transfer.is_none()
     }
 
-    /// Whether it can get further without more credit.
+    /// Whether the stream can make progress without more credit, so that the next flush must visit
+    /// it.
     pub(super) fn is_busy(&self, settings: &Settings) -> bool {
         let waits_for_revision = self.progress.is_some() && self.is_current();
         !self.requested.is_empty() || self.can_catch_up(settings) || waits_for_revision
     }
 
-    /// Sends the pieces that it has credit for.
+    /// Sends as many pieces of the current transfer as the credit allows.
+    /// [`Piece::End`](crate::watch::Piece::End) needs no credit.
     pub(super) fn send_pieces(
         &mut self,
         key: StreamKey,
@@ -123,11 +128,11 @@ impl Stream {
         }
     }
 
-    /// Removes a watch. Returns it if it was created.
+    /// Removes a watch, along with its transfer. Returns the watcher if the watch had been created.
     pub(super) fn remove(&mut self, number: u64) -> Option<Watcher> {
-        self.requested.retain(|it| it.number != number);
+        self.requested.retain(|requested| requested.number != number);
         self.behind.remove(&number);
-        self.transfer.take_if(|it| it.number() == number);
+        self.transfer.take_if(|transfer| transfer.number() == number);
         self.watchers.remove(&number)
     }
 }

@@ -8,15 +8,16 @@ use bytes::Bytes;
 use crate::kv::{Changes, Entry, Event, Watch};
 use crate::watch::{Outline, Piece, Settings, bytes};
 
-/// A revision that is on its way. The transfer holds it, so no compaction can interrupt it.
+/// A revision that is being sent in pieces. The transfer keeps the revision's events alive, so a
+/// compaction cannot interrupt it.
 #[derive(Debug)]
 pub(super) struct Transfer {
     number: u64,
     watch: Watch,
     changes: Arc<Changes>,
-    /// Where the next event that the watch wants is in `changes`.
+    /// The position in `changes` of the next event that the watch wants.
     next: usize,
-    /// What is left of the values of the outlined event.
+    /// The unsent parts of the value and the previous value of the outlined event.
     values: VecDeque<Bytes>,
 }
 
@@ -37,11 +38,17 @@ impl Transfer {
         changes: &Arc<Changes>,
         settings: &Settings,
     ) -> (Self, Piece) {
-        let wanted =
-            || changes.events.iter().filter(|it| watch.wants(&it.entry)).map(|it| watch.view(it));
+        let wanted = || {
+            changes
+                .events
+                .iter()
+                .filter(|event| watch.wants(&event.entry))
+                .map(|event| watch.view(event))
+        };
         let encoded_len = wanted().map(|event| bytes((settings.encoded_len)(&event))).sum();
         let begin = Piece::Begin { revision: changes.revision, encoded_len };
-        // A stalled watch of one key must not hold all values of a large deletion.
+        // If the watch wants less than half of the revision, copy its events. A stalled watch of
+        // one key must not keep all values of a large deletion alive.
         let all_bytes: usize = changes.events.iter().map(Event::bytes).sum();
         let changes = if 2 * wanted().map(|event| event.bytes()).sum::<usize>() < all_bytes {
             Arc::new(Changes { revision: changes.revision, events: wanted().collect() })
@@ -54,7 +61,7 @@ impl Transfer {
         (transfer, begin)
     }
 
-    /// The number of its watch.
+    /// The number of the watch that receives this transfer.
     pub(super) const fn number(&self) -> u64 {
         self.number
     }
@@ -64,7 +71,8 @@ impl Transfer {
         self.values.is_empty() && self.next == self.changes.events.len()
     }
 
-    /// The next piece, with at most `bytes_max` bytes unless its key is longer.
+    /// Returns the next piece. It has at most `bytes_max` bytes, except for an outline with a
+    /// longer key.
     pub(super) fn next_piece(&mut self, bytes_max: u64) -> Piece {
         let bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
         if let Some(value) = self.values.front_mut() {
@@ -72,7 +80,8 @@ impl Transfer {
             self.values.retain(|value| !value.is_empty());
             return Piece::Value(part);
         }
-        let (mut events, mut left) = (Vec::new(), bytes_max);
+        let mut events = Vec::new();
+        let mut left = bytes_max;
         while let Some(event) = self.peek().filter(|event| event.bytes() <= left) {
             left -= event.bytes();
             events.push(event);
@@ -81,6 +90,7 @@ impl Transfer {
         if !events.is_empty() {
             return Piece::Events(events);
         }
+        // No whole event fits, so send the next event as an outline, followed by its values.
         let Some(event) = self.peek() else { return Piece::End };
         self.advance_to(self.next + 1);
         let outline = Outline::of(&event);
@@ -97,6 +107,6 @@ impl Transfer {
     /// Moves to the first wanted event from `start` on.
     fn advance_to(&mut self, start: usize) {
         let rest = self.changes.events.get(start..).unwrap_or_default();
-        self.next = start + rest.iter().take_while(|it| !self.watch.wants(&it.entry)).count();
+        self.next = start + rest.iter().take_while(|event| !self.watch.wants(&event.entry)).count();
     }
 }

@@ -84,7 +84,7 @@ fn without_a_quorum_only_the_streams_that_need_a_leader_end() {
     let mut cluster = Cluster::new();
     let (ends, waits) = (cluster.open_with(true), cluster.open());
 
-    // A pause of this node alone is no reason.
+    // A pause of the client node itself must not end the stream.
     cluster.now = cluster.now + SECOND * 10;
     cluster.settle();
     assert_eq!(cluster.read(ends), []);

@@ -20,9 +20,9 @@ const SECOND: Duration = Duration::from_secs(1);
 struct Learner {
     hub: Hub,
     store: Store,
-    /// Whether it applies requests and reaches a quorum.
+    /// Whether the learner applies requests and can reach a quorum.
     is_connected: bool,
-    /// The requests that it has not applied yet.
+    /// The requests that the learner has not applied yet.
     missed: Vec<Request>,
     is_confirming: bool,
 }
@@ -33,9 +33,9 @@ struct Cluster {
     learners: [Learner; 2],
     /// The learner of each open channel.
     channels: BTreeMap<ChannelId, usize>,
-    /// What the client has not got yet.
+    /// The inputs that the client has not processed yet.
     inbox: VecDeque<client::Input>,
-    /// Everything that the client has sent, and that hubs have sent.
+    /// All messages that the client has sent. `received` has all that the hubs have sent.
     sent: Vec<ToHub>,
     received: Vec<FromHub>,
     unread: BTreeMap<StreamId, Vec<Notice>>,
@@ -93,13 +93,14 @@ impl Cluster {
         id
     }
 
-    /// Creates a watch of a prefix, and takes the notice that says so.
+    /// Creates a watch of a prefix, and consumes its `Created` notice.
     fn watch(&mut self, stream: StreamId, prefix: &str, from: Option<u64>) -> WatchId {
         let id = self.request(stream, prefix, from);
         self.settle();
         let unread = self.unread.get_mut(&stream).unwrap();
-        let created =
-            unread.iter().position(|it| matches!(it, Notice::Created(it, _) if *it == id));
+        let is_created =
+            |notice: &Notice| matches!(notice, Notice::Created(watch, _) if *watch == id);
+        let created = unread.iter().position(is_created);
         unread.remove(created.unwrap());
         id
     }
@@ -121,7 +122,7 @@ impl Cluster {
         }
     }
 
-    /// Breaks the channels to a learner. The client hears of it when the cluster next settles.
+    /// Breaks the channels to a learner. The client notices when the cluster next settles.
     fn break_channels(&mut self, learner: usize) {
         for (id, _) in self.channels.clone().into_iter().filter(|(_, it)| *it == learner) {
             self.disconnect(id);
@@ -129,7 +130,7 @@ impl Cluster {
         }
     }
 
-    /// Reads a stream until nothing more comes.
+    /// Reads a stream until no more notices arrive.
     fn read(&mut self, stream: StreamId) -> Vec<Notice> {
         let mut read = Vec::new();
         while let Some(notices) = self.unread.remove(&stream) {
@@ -158,7 +159,8 @@ impl Cluster {
         loop {
             self.run_client();
             (0..2).for_each(|learner| self.run_learner(learner));
-            let is_due = |it: &Learner| it.hub.deadline().is_some_and(|at| at <= self.now);
+            let is_due =
+                |learner: &Learner| learner.hub.deadline().is_some_and(|at| at <= self.now);
             if self.inbox.is_empty() && !self.learners.iter().any(is_due) {
                 return;
             }
@@ -239,7 +241,7 @@ impl Cluster {
     }
 }
 
-/// Writes a value of so many bytes.
+/// Returns a request that writes a value of `length` bytes.
 fn put(key: &str, length: usize) -> Request {
     let value: Vec<u8> = (0..251).cycle().take(length).collect();
     Request::Txn(Txn::of(vec![Op::Put(Put::new(key.to_owned(), value))]))
@@ -254,7 +256,7 @@ fn compact(to: u64) -> Request {
     Request::Compact(Revision::new(to))
 }
 
-/// The events in notices that have nothing else.
+/// Returns the events in `notices`, which must all be events or pieces.
 fn events_in(notices: Vec<Notice>) -> Vec<Event> {
     let mut assembler = Assembler::default();
     let events = notices.into_iter().flat_map(|notice| {

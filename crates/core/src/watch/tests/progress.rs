@@ -1,4 +1,4 @@
-//! Tests of what callers are told about how far their watches are.
+//! Tests of progress notifications.
 
 use super::*;
 
