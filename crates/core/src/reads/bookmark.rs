@@ -1,7 +1,8 @@
-//! Where a reader of events stands. Callers know it as the `cursor` of a page.
+//! The position of a reader of the list's events. The API calls it the `cursor` of a page.
 //!
-//! A reader with a prefix cannot look at the last value that it has passed. So its bookmark has a
-//! digest of that write, and a learner checks it after a restore.
+//! After a restore, the same index may hold a different value. A reader that is limited to a prefix
+//! cannot check this itself, because it may not read the last value that it has passed. So the
+//! bookmark contains a digest of that write, and a learner checks the digest.
 
 use std::fmt;
 use std::str::FromStr;
@@ -9,19 +10,20 @@ use std::str::FromStr;
 use crate::types::xxh3::xxh3_64;
 use crate::types::{CommandId, EpochDigest, Index};
 
-/// A place in one history of the list.
+/// A position in one history of the list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Bookmark {
     /// The first index that the reader has not passed.
     pub next: Index,
-    /// Each restore begins another one.
+    /// Identifies the history of the list. Each restore begins a new history.
     pub history: EpochDigest,
     /// The [digest](Self::digest) of the last value before `next`, or 0 if the list has none.
     pub last: u64,
 }
 
 impl Bookmark {
-    /// Stands for the `write` of a value, which may be that of another team.
+    /// Returns a digest that identifies the `write` of a value without revealing it. The value may
+    /// lie outside the reader's prefix.
     #[must_use]
     pub fn digest(write: CommandId) -> u64 {
         xxh3_64(&[&write.session.0.as_bytes()[..], &write.sequence.0.to_le_bytes()].concat())
@@ -41,8 +43,8 @@ impl FromStr for Bookmark {
         let parse = || {
             let (next, rest) = text.split_once('-').filter(|(_, rest)| rest.len() == 32)?;
             let [history, last] = <[_; 2]>::from(rest.split_at_checked(16)?)
-                .map(|it| u64::from_str_radix(it, 16).ok());
-            let next = Index::new(next.parse().ok().filter(|it| *it > 0)?);
+                .map(|hex| u64::from_str_radix(hex, 16).ok());
+            let next = Index::new(next.parse().ok().filter(|index| *index > 0)?);
             Some(Self { next, history: EpochDigest(history?), last: last? })
         };
         parse().ok_or("it is not the cursor of a page")

@@ -1,15 +1,18 @@
-//! The position in the long answer to a range, which comes in parts. All learners cut the same
-//! parts, so another one can continue.
+//! Tracks the position in a long response to a range, so that another learner can resume it.
+//!
+//! The response arrives in parts, each preceded by its length. All learners cut the same parts at
+//! the same revision. So after a failure, the next learner skips the complete parts, and the cursor
+//! drops the bytes of the unfinished part that the caller already has.
 
 use bytes::{Buf as _, Bytes};
 
 use crate::kv::{Extent, Range};
 use crate::types::{Bug, planted};
 
-/// How often in a row learners may fail before one of them sends a new byte.
+/// How many times in a row learners may fail without delivering a new byte.
 const FAILURES_MAX: u32 = 3;
 
-/// The answer cannot be completed.
+/// The response cannot be completed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Aborted;
 
@@ -18,31 +21,39 @@ pub struct Aborted;
 pub enum Need {
     /// The length of a part.
     Length,
-    /// At most so many bytes of a part.
+    /// At most this many bytes of the current part.
     Bytes(usize),
 }
 
-/// How much of an answer the caller has.
+/// The progress of one long response.
+///
+/// The host reads from the learner whatever [`Cursor::need`] asks for, and reports it with
+/// [`Cursor::on_length`] or [`Cursor::on_chunk`]. If the learner fails, the host calls
+/// [`Cursor::on_failure`], requests the returned range from another learner, and checks that
+/// learner's response with [`Cursor::on_resumed`].
 #[derive(Debug)]
 pub struct Cursor {
-    /// The range, at the revision of the answer.
+    /// The range, pinned to the revision of the response.
     range: Range,
+    /// The size of the whole response, in bytes.
     bytes: u64,
-    /// The bytes of the parts that have not begun.
+    /// The total size of the parts that have not begun, in bytes.
     bytes_left: u64,
     /// How many parts have begun.
     begun: u64,
-    /// The length of the part that began last.
+    /// The length of the current part, in bytes.
     length: usize,
-    /// How much of that part the caller has.
+    /// How many bytes of the current part have been passed to the caller.
     passed: usize,
-    /// How much of that part the current learner has sent. `None` before it has sent the length.
+    /// How many bytes of the current part the current learner has sent. `None` until it has sent
+    /// the length. After a failover, this starts below `passed`.
     received: Option<usize>,
+    /// The failures since the last new byte.
     failures: u32,
 }
 
 impl Cursor {
-    /// The beginning of the answer to `range`.
+    /// Returns a cursor at the start of the response to `range`.
     #[must_use]
     pub fn new(mut range: Range, Extent { revision, bytes, .. }: Extent) -> Self {
         if !planted(Bug::ResumeAtOtherRevision) {
@@ -60,13 +71,13 @@ impl Cursor {
         }
     }
 
-    /// Whether no further part begins.
+    /// Whether the last part has begun.
     #[must_use]
     pub const fn has_begun_all(&self) -> bool {
         self.bytes_left == 0
     }
 
-    /// How many bytes the caller lacks of the part that has begun.
+    /// How many bytes of the current part the caller has not received yet.
     #[must_use]
     pub const fn left_in_part(&self) -> usize {
         self.length - self.passed
@@ -81,23 +92,28 @@ impl Cursor {
         }
     }
 
-    /// The learner begins a part of this length.
+    /// Handles the length with which the learner begins a part.
     ///
     /// # Errors
-    /// When that part does not belong to the answer.
+    /// When a part of this length cannot belong to the response.
     pub fn on_length(&mut self, length: usize) -> Result<(), Aborted> {
         if self.left_in_part() == 0 && length > 0 {
             let bytes = u64::try_from(length).map_err(|_| Aborted)?;
             self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or(Aborted)?;
-            (self.begun, self.length, self.passed) = (self.begun + 1, length, 0);
+            self.begun += 1;
+            self.length = length;
+            self.passed = 0;
         } else if length != self.length || length == 0 {
+            // A learner that resumes must repeat the unfinished part with the same length, and no
+            // part is empty.
             return Err(Aborted);
         }
         self.received = Some(0);
         Ok(())
     }
 
-    /// The learner has sent `chunk`. Returns those of its bytes that are new to the caller.
+    /// Handles a `chunk` of the current part. Returns the bytes of it that the caller does not have
+    /// yet.
     ///
     /// # Panics
     /// When these bytes were not [needed](Self::need).
@@ -113,11 +129,12 @@ impl Cursor {
         chunk
     }
 
-    /// The learner has failed. Returns the range to ask another one for, and how many parts it must
-    /// leave out. That read must be linearizable, so that the learner has reached the revision.
+    /// Handles the failure of the learner. Returns the range to request from another learner, and
+    /// how many parts that learner must skip. The new read must be linearizable, so that the
+    /// learner has reached the revision.
     ///
     /// # Errors
-    /// When learners fail again and again.
+    /// When learners have failed too many times in a row.
     pub fn on_failure(&mut self) -> Result<(Range, u64), Aborted> {
         self.failures += 1;
         self.received = None;
@@ -126,10 +143,10 @@ impl Cursor {
         (self.failures <= FAILURES_MAX).then(|| (self.range.clone(), skipped)).ok_or(Aborted)
     }
 
-    /// Another learner has begun to answer.
+    /// Checks the `extent` with which another learner resumes the response.
     ///
     /// # Errors
-    /// When its answer has another size.
+    /// When that learner's response has a different size.
     pub const fn on_resumed(&self, extent: Extent) -> Result<(), Aborted> {
         if extent.bytes == self.bytes { Ok(()) } else { Err(Aborted) }
     }

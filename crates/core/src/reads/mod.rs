@@ -1,15 +1,20 @@
-//! The client node's side of a read. The host only carries questions and answers.
+//! The client node's side of a read: choosing a learner, and surviving its failure.
 //!
-//! A [`Search`] finds a learner that answers. A [`Cursor`] follows a long answer, and continues it
-//! at another learner. Each read has its own, so reads never wait for each other.
+//! Any learner can serve a read, but a learner may be slow, down or behind. This module decides
+//! which learner to ask and which response to accept. The host, which is the code that drives it,
+//! only carries the requests and responses.
 //!
-//! 1. The cheapest route comes first: the link to the nearest learner, then the learner of this
-//!    process, then HTTP to one learner after the other.
-//! 2. A learner that is slow over HTTP keeps its chance while the next one is asked.
-//! 3. An answer below the read's floor does not count, and the learners are asked again. Only a
-//!    node that is cut off takes it, because its learners may never get further.
-//! 4. On a node that is cut off, a linearizable read ends as soon as a probe finds no quorum.
-//! 5. A long answer continues at the same revision, with the same byte.
+//! A [`Search`] finds a learner that responds. A [`Cursor`] tracks a long response, and resumes it
+//! at another learner. Each read has its own search and cursor, so reads never wait for each other.
+//!
+//! 1. The cheapest route comes first: the link to the nearest learner, then the learner in this
+//!    process, then HTTP to one learner after another.
+//! 2. HTTP attempts are hedged: a slow attempt keeps running while the next learner is asked.
+//! 3. A response below the read's minimum revision, its *floor*, is discarded, and the learners are
+//!    asked again. Only a node that is cut off from the leader accepts such a response, because its
+//!    learners may never advance.
+//! 4. On a node that is cut off, a linearizable read fails as soon as a probe finds no quorum.
+//! 5. A long response resumes at the same revision and the same byte.
 
 mod bookmark;
 mod cursor;

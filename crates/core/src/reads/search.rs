@@ -1,55 +1,57 @@
-//! Decides which learner to ask, by which route and when, and which answer counts.
+//! Decides which learner to ask for a read, by which route and when, and which response to accept.
 
 use std::time::Duration;
 
 use crate::types::{Bug, Instant, LearnerId, NodeId, Revision, planted};
 
-/// How long a learner may take before the next one is asked.
+/// How long a learner may take before the next learner is asked.
 pub const HEDGE: Duration = Duration::from_millis(250);
 
-/// The pause between two probes for a quorum. A read with a shorter timeout makes none.
+/// The pause between two probes for a quorum. A read whose timeout is not longer than this makes no
+/// probes.
 pub const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A probe that takes longer has found no quorum.
+/// A probe that takes longer than this counts as having found no quorum.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A learner mostly lags by less than a millisecond. It is asked again after these pauses.
+/// The pauses before a lagging learner is asked again, in milliseconds. A learner usually lags by
+/// less than a millisecond.
 const LAG_PAUSES_MS: [u64; 3] = [1, 2, 8];
 
-/// The pause before all learners are asked again, because those that answer lag.
+/// The pause before all learners are asked again, after every learner that responded was lagging.
 const ROUND_PAUSE: Duration = Duration::from_millis(50);
 
-/// How a question gets to a learner.
+/// How a request reaches a learner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Route {
-    /// Over the link between the nodes, for short answers.
+    /// Over the link between the nodes. Only for short responses.
     Link,
     /// Within the process.
     Local,
-    /// Over HTTP, for all answers.
+    /// Over HTTP, for responses of any size.
     Http,
 }
 
-/// What a search needs to know of its read.
+/// The properties of a read that affect the search.
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub struct Read {
-    /// The routes that can carry it, the cheapest first.
+    /// The routes that can carry the read, cheapest first.
     pub routes: &'static [Route],
     /// The caller's timeout.
     pub timeout: Duration,
-    /// Whether it needs a quorum.
+    /// Whether the read needs confirmation by a quorum.
     pub is_linearizable: bool,
-    /// The lowest revision that its answer may have.
+    /// The lowest revision that the response may have.
     pub floor: Revision,
-    /// A learner that was slow or has failed. It is the last of the reachable ones.
+    /// A learner that was slow or has failed. It is tried last among the reachable learners.
     pub slow: Option<LearnerId>,
-    /// Whether its node counts as cut off only in a long break.
+    /// Whether the host treats the node as cut off only after a long outage.
     pub is_patient: bool,
 }
 
 impl Read {
-    /// A read that takes any answer.
+    /// Returns a read that accepts a response at any revision.
     #[must_use]
     pub const fn new(routes: &'static [Route], is_linearizable: bool, timeout: Duration) -> Self {
         Self {
@@ -72,16 +74,20 @@ pub struct Candidate {
     turn: Turn,
 }
 
-/// How far a learner's attempt over HTTP is in this round.
+/// The state of a learner's HTTP attempt in the current round.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Turn {
+    /// The learner has not been asked yet.
     Ahead,
+    /// The attempt is in flight.
     Asked,
+    /// The attempt has finished.
     Over,
 }
 
 impl Candidate {
-    /// A learner to which the link `is_up` or not, in this process or another.
+    /// Describes a learner. `is_up` says whether the link to it is up, and `is_local` whether it
+    /// runs in this process.
     #[must_use]
     pub const fn new(id: LearnerId, is_up: bool, is_local: bool) -> Self {
         Self { id, is_up, is_local, turn: Turn::Ahead }
@@ -94,36 +100,37 @@ impl Candidate {
     }
 }
 
-/// The order in which the node `me` asks learners: reachable ones first, and among these the local
-/// one. Otherwise each node begins with another one, to spread the load.
+/// Sorts `learners` into the order in which the node `me` asks them: reachable learners first, and
+/// among these the local one. Otherwise each node starts with a different learner, to spread the
+/// load.
 #[must_use]
 pub fn in_order(me: NodeId, mut learners: Vec<Candidate>) -> Vec<Candidate> {
-    let turn = usize::from(me.get()) % learners.len().max(1);
-    learners.rotate_left(turn);
+    let rotation = usize::from(me.get()) % learners.len().max(1);
+    learners.rotate_left(rotation);
     learners.sort_by_key(|learner| (!learner.is_up, !learner.is_local));
     learners
 }
 
-/// One question to one learner.
+/// One request to one learner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Attempt {
-    /// Whom to ask.
+    /// The learner to ask.
     pub learner: LearnerId,
-    /// How.
+    /// The route by which to ask.
     pub route: Route,
     /// How long the learner may take to become ready for the read.
     pub timeout: Duration,
-    /// An answer below this revision will not count, so the learner need not build it.
+    /// A response below this revision will be discarded, so the learner need not build it.
     pub floor: Revision,
 }
 
 /// How an attempt has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reply {
-    /// With an answer, and its revision if it has one.
+    /// The learner responded, with this revision if the response has one.
     Served(Option<Revision>),
-    /// The learner does not answer this read by this route.
+    /// The learner does not serve this read by this route.
     Declined,
     /// The learner was slow, or has failed.
     Failed,
@@ -132,28 +139,40 @@ pub enum Reply {
 /// What the host of a search does next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
-    /// Begin this attempt. Only attempts over HTTP run side by side.
+    /// Begin this attempt. Only HTTP attempts run concurrently.
     Ask(Attempt),
-    /// Begin an empty linearizable read, in place of the previous one. Reads need no proposer, and
-    /// some take long for good reasons, so only this shows that waiting is of no use.
+    /// Begin a *probe*, an empty linearizable read, replacing any previous probe. Reads need no
+    /// proposer, and some are slow for good reasons. So only a failed probe shows that there is no
+    /// quorum, and that waiting is useless.
     Probe,
-    /// Wait for a reply, for the probe, until the node is cut off, or until this time.
+    /// Wait until an attempt or the probe finishes, the node becomes cut off, or this time is
+    /// reached.
     Wait(Option<Instant>),
-    /// Give up: no learner answers.
+    /// Give up: no learner responds.
     Unanswered,
-    /// Give up: the learners that answer lag.
+    /// Give up: every learner that responds is below the read's floor.
     Lagging,
     /// Give up: there is no quorum.
     CutOff,
 }
 
+/// The state of the probe for a quorum.
 #[derive(Debug, Clone, Copy)]
 enum Probe {
+    /// No probe is running, and the next may begin at this time.
     NotBefore(Instant),
+    /// The read fails at this time, unless the running probe finds a quorum first.
     FailsAt(Instant),
 }
 
-/// The search for the answer to one read.
+/// The search for a learner that serves one read.
+///
+/// The host calls [`Search::step`] in a loop, and carries out each [`Step`]. It reports each
+/// finished attempt with [`Search::on_reply`], and each finished probe with [`Search::on_probe`].
+/// The search is over when `on_reply` returns `true`, or when `step` gives up.
+///
+/// A *round* tries each route, and each learner over HTTP, once. Another round follows only if a
+/// learner responded below the read's floor.
 #[derive(Debug)]
 pub struct Search {
     read: Read,
@@ -161,11 +180,11 @@ pub struct Search {
     began: Instant,
     /// The routes that are left in this round.
     routes: &'static [Route],
-    /// When the next attempt may begin. `None` while one runs that must end first.
+    /// When the next attempt may begin. `None` while the search must wait for a running attempt.
     next_at: Option<Instant>,
-    /// The attempt to repeat next.
+    /// An attempt to repeat before any other, because its learner was lagging.
     again: Option<Attempt>,
-    /// How many answers were below the floor.
+    /// How many responses were below the floor.
     lags: usize,
     probe: Probe,
 }
@@ -174,8 +193,16 @@ impl Search {
     /// Begins a search among `learners`, which are [`in_order`].
     #[must_use]
     pub const fn new(now: Instant, read: Read, learners: Vec<Candidate>) -> Self {
-        let (routes, probe) = (read.routes, Probe::NotBefore(now));
-        Self { read, learners, began: now, routes, next_at: Some(now), again: None, lags: 0, probe }
+        Self {
+            read,
+            learners,
+            began: now,
+            routes: read.routes,
+            next_at: Some(now),
+            again: None,
+            lags: 0,
+            probe: Probe::NotBefore(now),
+        }
     }
 
     /// The learner that was slow or has failed, if any.
@@ -184,8 +211,11 @@ impl Search {
         self.read.slow
     }
 
-    /// What to do now. Call it again after each step.
+    /// Returns what the host must do next. `is_cut_off` says whether this node has lost contact
+    /// with the leader. Call this again after carrying out each step.
     pub fn step(&mut self, now: Instant, is_cut_off: bool) -> Step {
+        // The learners within reach of a node that is cut off may never get to the floor, so start
+        // again without a floor.
         if is_cut_off && self.read.floor > Revision::ZERO && self.next_at.is_some() {
             self.read.floor = Revision::ZERO;
             self.begin_round(now);
@@ -196,6 +226,8 @@ impl Search {
                 self.next_at = (attempt.route == Route::Http).then_some(now + HEDGE);
                 return Step::Ask(attempt);
             }
+            // The round has no attempt left. Start another if a lagging learner may still catch up,
+            // or else wait for the attempts in flight.
             if self.lags > 0 && self.read.floor > Revision::ZERO {
                 if now.since(self.began) >= self.read.timeout {
                     return Step::Lagging;
@@ -210,7 +242,7 @@ impl Search {
         self.wait(now, is_cut_off)
     }
 
-    /// An attempt has ended. Returns whether its answer is that of the read.
+    /// Handles the end of an attempt. Returns `true` if its response is the result of the read.
     #[must_use]
     pub fn on_reply(&mut self, now: Instant, attempt: Attempt, reply: Reply) -> bool {
         self.set_turn(attempt, Turn::Over);
@@ -231,13 +263,15 @@ impl Search {
         false
     }
 
-    /// The probe has ended. If learners refused it for another reason than a missing quorum, the
-    /// read itself gets that reason.
+    /// Handles the end of the probe. `lacks_quorum` is false if the learners refused the probe for
+    /// any other reason, because the read itself then gets that refusal.
     pub fn on_probe(&mut self, now: Instant, lacks_quorum: bool) {
         self.probe =
             if lacks_quorum { Probe::FailsAt(now) } else { Probe::NotBefore(now + PROBE_INTERVAL) };
     }
 
+    /// Returns the step to take while no attempt can begin. A linearizable read on a node that is
+    /// cut off probes for a quorum meanwhile.
     fn wait(&mut self, now: Instant, is_cut_off: bool) -> Step {
         let may_probe = self.read.is_linearizable && self.read.timeout > PROBE_INTERVAL;
         if !is_cut_off || !may_probe || planted(Bug::ReadWhileCutOff) {
@@ -256,19 +290,25 @@ impl Search {
         }
     }
 
+    /// Returns the next attempt of this round, or `None` if there is none left. The link and the
+    /// local route get one attempt each, and HTTP one for each learner.
     fn next_attempt(&mut self) -> Option<Attempt> {
         let Read { slow, timeout, floor, .. } = self.read;
         loop {
             let (&route, rest) = self.routes.split_first()?;
-            let mut free = self.learners.iter().filter(|it| it.turn == Turn::Ahead);
+            let mut untried = self.learners.iter().filter(|learner| learner.turn == Turn::Ahead);
             if route == Route::Http {
-                let next = free.min_by_key(|it| (!it.is_up, Some(it.id) == slow))?;
+                let next =
+                    untried.min_by_key(|learner| (!learner.is_up, Some(learner.id) == slow))?;
                 return Some(Attempt { learner: next.id, route, timeout, floor });
             }
             self.routes = rest;
-            let has_route =
-                |it: &Candidate| if route == Route::Link { it.is_up } else { it.is_local };
-            if let Some(next) = free.find(|it| has_route(it) && Some(it.id) != slow) {
+            let has_route = |learner: &Candidate| {
+                if route == Route::Link { learner.is_up } else { learner.is_local }
+            };
+            if let Some(next) =
+                untried.find(|learner| has_route(learner) && Some(learner.id) != slow)
+            {
                 return Some(Attempt {
                     learner: next.id,
                     route,
@@ -279,16 +319,20 @@ impl Search {
         }
     }
 
+    /// Starts a new round at `at`. Attempts that are still in flight are not repeated.
     fn begin_round(&mut self, at: Instant) {
-        (self.routes, self.next_at, self.again) = (self.read.routes, Some(at), None);
-        for learner in self.learners.iter_mut().filter(|it| it.turn == Turn::Over) {
+        self.routes = self.read.routes;
+        self.next_at = Some(at);
+        self.again = None;
+        for learner in self.learners.iter_mut().filter(|learner| learner.turn == Turn::Over) {
             learner.turn = Turn::Ahead;
         }
     }
 
     fn set_turn(&mut self, attempt: Attempt, turn: Turn) {
         if attempt.route == Route::Http
-            && let Some(learner) = self.learners.iter_mut().find(|it| it.id == attempt.learner)
+            && let Some(learner) =
+                self.learners.iter_mut().find(|candidate| candidate.id == attempt.learner)
         {
             learner.turn = turn;
         }
