@@ -1,8 +1,10 @@
-//! Decides which nodes belong to a *closed* cluster: one whose file must list all its machines.
+//! Decides which nodes belong to a *closed* cluster: one whose configuration file must list all its
+//! machines (ADR 0051).
 //!
-//! A machine that leaves the file stays while its acceptor votes or its learner counts, because the
-//! change of the members may need it. Then it is out. Acceptors and learners have the epoch on
-//! disk, and publish its members, so that the other nodes know them too.
+//! A removed machine that keeps running must not be able to rejoin by gossip. But it cannot be shut
+//! out as soon as it leaves the file, because the membership change may still need its vote. So a
+//! machine stays admitted while its acceptor or learner is a member of the epoch. Only acceptors
+//! and learners have the epoch on disk, so they publish its members by gossip for the other nodes.
 
 use std::collections::BTreeSet;
 
@@ -10,13 +12,13 @@ use super::table::{Entry, NodeTable};
 use super::{Effect, Gossip, Member, State};
 use crate::types::{Bug, Epoch, NodeId, planted};
 
-/// The key under which a node publishes the number and the members of its epoch.
+/// The metadata key under which a node publishes the number and the members of its epoch.
 const MEMBERS_KEY: &str = "members";
 
 /// The nodes that may take part in the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Admitted {
-    /// Absent if all may.
+    /// The admitted nodes. `None` if every node is admitted.
     nodes: Option<BTreeSet<NodeId>>,
     has_only_listed: bool,
 }
@@ -28,14 +30,14 @@ impl Admitted {
         self.nodes.as_ref().is_none_or(|nodes| nodes.contains(&node))
     }
 
-    /// Whether the file lists all that may.
+    /// Whether the configuration file lists every admitted node.
     #[must_use]
     pub const fn has_only_listed(&self) -> bool {
         self.has_only_listed
     }
 }
 
-/// The ids of the members, one bit for each.
+/// The ids of an epoch's acceptors and learners, with one bit for each id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct MemberIds(u128);
 
@@ -49,15 +51,16 @@ impl MemberIds {
         all.filter(move |node| self.contains(*node))
     }
 
-    /// Whether `node` is a member, or shares its machine with an unlisted one.
+    /// Whether `node` is admitted: it is listed in the file, is a member of the epoch, or shares
+    /// its host with an unlisted member.
     pub(super) fn admit(self, table: &NodeTable, node: &Member) -> bool {
-        let is_beside = |it: &Entry| {
-            !it.configured
-                && self.contains(it.member.id)
-                && it.member.address.host == node.address.host
+        let is_unlisted_member_on_host = |entry: &Entry| {
+            !entry.configured
+                && self.contains(entry.member.id)
+                && entry.member.address.host == node.address.host
         };
-        table.get(node.id).is_some_and(|it| it.configured)
-            || (self.contains(node.id) || table.entries().any(is_beside))
+        table.get(node.id).is_some_and(|entry| entry.configured)
+            || (self.contains(node.id) || table.entries().any(is_unlisted_member_on_host))
                 && !planted(Bug::ShutOutMember)
     }
 }
@@ -68,10 +71,10 @@ impl Gossip {
         self.is_closed = is_closed;
     }
 
-    /// This acceptor or learner is in `epoch`.
+    /// Publishes the members of `epoch`, which this acceptor or learner is in.
     ///
     /// # Panics
-    /// When the node has published so many other keys that there is no room, which is a bug.
+    /// When the node has already published the maximum number of other keys, which is a bug.
     pub fn set_epoch(&mut self, epoch: &Epoch) {
         let acceptors = epoch.acceptors.keys().map(|it| it.node());
         let members = acceptors.chain(epoch.learners.iter().map(|it| it.node()));
@@ -84,17 +87,19 @@ impl Gossip {
     #[must_use]
     pub fn admitted(&self) -> Admitted {
         let Some(members) = self.member_ids() else { return Admitted::default() };
-        let known = self.table.entries().filter(|it| members.admit(&self.table, &it.member));
-        let nodes: BTreeSet<NodeId> = known.map(|it| it.member.id).chain(members.iter()).collect();
-        let is_listed = |node: &NodeId| self.table.get(*node).is_some_and(|it| it.configured);
+        let known = self.table.entries().filter(|entry| members.admit(&self.table, &entry.member));
+        let nodes: BTreeSet<NodeId> =
+            known.map(|entry| entry.member.id).chain(members.iter()).collect();
+        let is_listed = |node: &NodeId| self.table.get(*node).is_some_and(|entry| entry.configured);
         Admitted { has_only_listed: nodes.iter().all(is_listed), nodes: Some(nodes) }
     }
 
-    /// The members of the newest epoch that a listed node publishes. A dead one does not count: the
-    /// others may still need the old members to find out that its epoch has begun.
+    /// Returns the members of the newest epoch that a listed node publishes. Dead nodes are
+    /// ignored, because the other nodes may still need the old members to find out that a dead
+    /// node's epoch has begun.
     ///
-    /// `None` if all nodes may take part. That includes a cluster in which no listed node knows an
-    /// epoch, because it may live on unlisted machines.
+    /// Returns `None` if every node is admitted. That includes a cluster in which no listed node
+    /// knows an epoch, because the cluster may be running on unlisted machines.
     pub(super) fn member_ids(&self) -> Option<MemberIds> {
         if !self.is_closed || planted(Bug::AdmitRemoved) {
             return None;
@@ -103,11 +108,12 @@ impl Gossip {
             let (number, bits) = entry.metadata.get(MEMBERS_KEY)?.value.split_once(' ')?;
             Some((number.parse::<u64>().ok()?, MemberIds(u128::from_str_radix(bits, 16).ok()?)))
         };
-        let listed = self.table.entries().filter(|it| it.configured && it.state != State::Dead);
+        let listed =
+            self.table.entries().filter(|entry| entry.configured && entry.state != State::Dead);
         listed.filter_map(published).max().map(|(_, members)| members)
     }
 
-    /// Forgets the nodes that are out.
+    /// Removes the nodes that are no longer admitted from the table.
     pub(super) fn forget_outsiders(&mut self, out: &mut Vec<Effect>) {
         if self.table.entries().all(|entry| entry.configured) {
             return;

@@ -17,7 +17,7 @@ pub const METADATA_VALUE_BYTES_MAX: usize = 128;
 pub struct GossipConfig {
     /// The name of the cluster. Messages of other clusters are refused.
     pub cluster: String,
-    /// The average time between two rounds. Each one varies by up to a tenth.
+    /// The average time between two rounds. Each interval varies randomly by up to a tenth.
     pub interval: Duration,
     /// How many live nodes to ask in each round.
     pub fanout: usize,
@@ -28,8 +28,8 @@ pub struct GossipConfig {
     /// How long a node must be silent before it is forgotten, if the configuration does not list
     /// it.
     pub forget_after: Duration,
-    /// The phi at which a node is suspected. A live node is silent for so long only once in 10^phi
-    /// times.
+    /// The phi at which a node is suspected. A live node is silent for that long only once in
+    /// 10^phi gaps.
     pub suspect_phi: f64,
     /// The phi at which a node counts as dead.
     pub dead_phi: f64,
@@ -37,7 +37,7 @@ pub struct GossipConfig {
     pub members_max: usize,
     /// Maximum bytes of node records in one message. The others follow in the next rounds.
     pub records_bytes_max: usize,
-    /// After this time without an answer, the next exchange with the same address can start.
+    /// After this time without a reply, the next exchange with the same address can start.
     pub exchange_timeout: Duration,
 }
 

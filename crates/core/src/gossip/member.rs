@@ -31,7 +31,7 @@ impl FromStr for Host {
     type Err = HostError;
 
     fn from_str(text: &str) -> Result<Self, HostError> {
-        // Keep only the beginning of the text, so that answers and logs stay short.
+        // Keep only the beginning of the text, so that responses and logs stay short.
         let refuse = || HostError(text.chars().take(64).collect());
         let bare = match text.strip_prefix('[') {
             Some(rest) => rest.strip_suffix(']').ok_or_else(refuse)?,

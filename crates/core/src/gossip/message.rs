@@ -1,5 +1,5 @@
-//! The JSON of `POST /gossip`. Other programs can send a simple form with few fields. Nodes add the
-//! fields for the exchange between them.
+//! The JSON of `POST /gossip`. External programs can send a *simple form* with only a few fields.
+//! Nodes add the fields for the exchange of digests.
 
 use std::collections::BTreeMap;
 
@@ -35,19 +35,20 @@ pub struct GossipMessage {
     /// The name of the sender's cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<String>,
-    /// The versions that the sender knows of each node. The answer contains newer ones. Without a
-    /// digest, the answer contains no records.
+    /// The versions that the sender knows of each node. The reply contains the newer records.
+    /// Without a digest, the reply contains no records.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digest: Option<Digest>,
     /// The node that seems to be the leader, with its ballot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<LeaderHint>,
-    /// The number by which links know the sender's process. The host sets it and checks it.
+    /// The number that identifies the sender's process on the links between nodes. The host sets
+    /// and checks it, to detect a duplicate process.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub process: Option<u64>,
 }
 
-/// The answer to an accepted request.
+/// The reply to an accepted request.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct GossipReply {
     /// Always "ok".
@@ -94,7 +95,8 @@ pub struct NodeRecord {
     /// Changes at each start of the node. A larger one replaces everything known from before.
     #[serde(default)]
     pub incarnation: u64,
-    /// The version at which each metadata key was written. If it is missing, `version` counts.
+    /// The version at which each metadata key was written. A key that is missing here has
+    /// `version`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub metadata_versions: BTreeMap<String, u64>,
     /// The node's monitor port.
@@ -173,7 +175,7 @@ pub enum Refusal {
     /// The sender uses the id of a configured node with another role.
     #[error("Node {0} is configured with another role")]
     Impostor(NodeId),
-    /// Another process runs as the sender, or may still run.
+    /// Another process runs, or may still run, with the sender's id.
     #[error("Another process runs as node {0}")]
     Twin(NodeId),
     /// The message has more nodes than there are ids.
@@ -182,7 +184,7 @@ pub enum Refusal {
     /// The message is from another cluster.
     #[error("This is another cluster")]
     OtherCluster,
-    /// The cluster has only listed machines, and the sender is on none of them.
+    /// The cluster admits only listed machines, and the sender is not on one of them.
     #[error("The configuration does not list node {0}")]
     Unlisted(NodeId),
 }
@@ -197,7 +199,7 @@ pub struct RefusalBody {
 }
 
 impl Refusal {
-    /// The HTTP status of the answer.
+    /// The HTTP status of the response.
     #[must_use]
     pub const fn status(&self) -> u16 {
         match self {
@@ -210,7 +212,7 @@ impl Refusal {
         }
     }
 
-    /// The HTTP body of the answer.
+    /// The HTTP body of the response.
     #[must_use]
     pub fn body(&self) -> RefusalBody {
         RefusalBody { status: "error", message: self.to_string() }
@@ -232,10 +234,10 @@ impl GossipMessage {
 }
 
 impl GossipReply {
-    /// Reads the body of an answer.
+    /// Reads the body of a reply.
     ///
     /// # Errors
-    /// The same as for a request.
+    /// As [`GossipMessage::parse`].
     pub fn parse(body: &[u8]) -> Result<Self, Refusal> {
         check_length(body)?;
         let reply: Self = serde_json::from_slice(body)
@@ -255,6 +257,7 @@ fn check_length(body: &[u8]) -> Result<(), Refusal> {
     Ok(())
 }
 
+/// Refuses a message with more records or digest lines than there are node ids.
 fn bounded(records: usize, digest: Option<&Digest>) -> Result<(), Refusal> {
     let max = usize::from(NodeId::MAX);
     if records > max || digest.is_some_and(|digest| digest.len() > max) {
@@ -263,7 +266,7 @@ fn bounded(records: usize, digest: Option<&Digest>) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Other programs send ids as numbers or as text.
+/// Deserializes an id from a number or a string, because external programs send both.
 fn number_or_text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
     #[derive(Deserialize)]
     #[serde(untagged)]

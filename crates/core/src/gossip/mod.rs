@@ -1,9 +1,14 @@
-//! Gossip: the nodes tell each other which nodes there are, where they are, and which one seems to
-//! be the leader. These are only hints.
+//! Gossip: the nodes tell each other which nodes exist, where they are, and which one seems to be
+//! the leader.
+//!
+//! Nodes can join, move and restart without an edit of every configuration file, so each node must
+//! discover the others and notice when they fail. The results are only hints: they affect where
+//! messages are sent, but never which value is chosen.
 //!
 //! Each node has one entry. It contains the *incarnation*, which changes at each start, the
 //! *version*, which is a heartbeat, the address and some metadata. Only the node itself changes its
-//! entry. In each round, a node asks a few others, as in Scuttlebutt (van Renesse et al., 2008):
+//! entry. In each round, a node exchanges a *digest* of the versions that it knows with a few
+//! others, as in Scuttlebutt (van Renesse et al., 2008):
 //!
 //! ```text
 //!   A ── POST /gossip: A's digest, A's own record ──────────► B
@@ -11,11 +16,12 @@
 //!   A ── POST /gossip: what B's digest lacked, if anything ─► B
 //! ```
 //!
-//! One node asks for all that share its process (`speaker`).
+//! If several nodes share a process, one of them gossips for all (`speaker`).
 //!
-//! A node is alive as long as its version increases. Repeated messages and wall clocks do not
-//! count. A phi accrual failure detector judges how long a node has been silent. Gossip never
-//! decides who votes, because the epoch does. It does tell which machines are out (`admission`).
+//! A node is alive as long as its version increases. A higher version is called *news*. Repeated
+//! messages are not news, and wall clocks are never compared. A phi accrual failure detector judges
+//! how long a node has been without news. Gossip never decides who votes, because the epoch does.
+//! It does spread which machines have been removed (`admission`).
 
 mod admission;
 mod config;
@@ -62,6 +68,11 @@ pub fn incarnation_at(unix_ms: u64, random: u8) -> u64 {
 }
 
 /// The gossip state of one node.
+///
+/// The host, which is the code that performs the I/O, calls [`Gossip::tick`] at the
+/// [`Gossip::deadline`] and [`Gossip::step`] for each input, and carries out the effects. It
+/// reports the outcome of each [`Effect::Exchange`] as an input. Nothing is stored on disk: a
+/// restarted node learns the table again from its seeds.
 #[derive(Debug)]
 pub struct Gossip {
     config: GossipConfig,
@@ -69,14 +80,16 @@ pub struct Gossip {
     seeds: BTreeSet<Address>,
     /// The other nodes of this process.
     neighbours: BTreeSet<NodeId>,
-    /// The calm rounds that must still pass to make up for those in which it asked for itself.
+    /// Rate-limits the rounds in which this node bypasses its speaker because news is late. Each
+    /// such round adds `HURRY_COST`, and each calm round subtracts one.
     owed_rounds: u32,
     /// Whether the configuration must list all machines.
     is_closed: bool,
     leader: Option<LeaderHint>,
-    /// Exchanges without an answer yet. There is at most one for each address, so that a slow node
-    /// does not get more and more.
+    /// The start time of each exchange that has no reply yet. There is at most one for each
+    /// address, so that requests do not pile up at a slow node.
     in_flight: BTreeMap<Address, Instant>,
+    /// The faults that have been reported already, so that each is reported only once.
     complaints: BTreeSet<(NodeId, Fault)>,
     next_round: Instant,
     rng: ChaCha8Rng,
@@ -152,7 +165,7 @@ impl Gossip {
         let jitter = self.rng.random_range(900..=1100);
         self.next_round = now + self.config.interval * jitter / 1000;
         self.table.beat();
-        // Gaps that the speaker has chosen say nothing about the network.
+        // The speaker deliberately skips rounds, and those gaps say nothing about the network.
         let chosen_gap = self.config.interval
             * if self.neighbours.is_empty() { 0 } else { speaker::QUIET_ROUNDS };
         let mut events = self.table.judge(now, &self.config, chosen_gap);
@@ -265,6 +278,8 @@ impl Gossip {
         View { leader: self.leader(), nodes: nodes.collect() }
     }
 
+    /// Handles another node's request: merges its news, and replies with what its digest is
+    /// missing.
     fn on_message(
         &mut self,
         now: Instant,
@@ -275,6 +290,7 @@ impl Gossip {
         if message.cluster.as_ref().is_some_and(|cluster| *cluster != self.config.cluster) {
             return Err(Refusal::OtherCluster);
         }
+        // A removed machine must not rejoin, or spread anything, by gossip.
         let is_listed = self.table.get(sender).is_some_and(|entry| entry.configured);
         if !is_listed && !self.admitted().contains(sender) {
             return Err(Refusal::Unlisted(sender));
@@ -289,7 +305,8 @@ impl Gossip {
             }
         }
         if self.neighbours.contains(&sender) {
-            // Two rounds of the speaker can fall between two of this node.
+            // The speaker may ask twice between two rounds of this node. Raise the version, so that
+            // each request gets news.
             self.table.beat();
         }
         let updates = self.merge(now, message.digest.as_ref(), &message.nodes, out);
@@ -311,8 +328,11 @@ impl Gossip {
         Ok(reply)
     }
 
+    /// Handles the reply to this node's request: merges its news, and sends what its digest is
+    /// missing.
     fn on_answer(&mut self, now: Instant, to: Address, reply: &GossipReply, out: &mut Vec<Effect>) {
         self.in_flight.remove(&to);
+        // The address now leads to another cluster, whose nodes must not enter the table.
         if reply.cluster.as_ref().is_some_and(|cluster| *cluster != self.config.cluster) {
             return;
         }
@@ -320,6 +340,7 @@ impl Gossip {
         if let Some(hint) = reply.leader {
             self.on_leader(hint, out);
         }
+        // The reply to the second request of an exchange has no digest, which ends the exchange.
         let Some(digest) = &reply.digest else { return };
         let delta = self.table.delta(digest, now, self.config.records_bytes_max);
         if !delta.is_empty() {
@@ -394,8 +415,9 @@ impl Gossip {
         }
     }
 
-    /// Chooses the nodes to ask in this round. Most are alive. Sometimes one is dead or was never
-    /// heard of, so that both sides notice when a network partition ends.
+    /// Chooses the addresses to ask in this round. Most are live nodes. Sometimes one is a dead
+    /// node, or a node that was never heard from, so that both sides notice when a network
+    /// partition ends.
     fn targets(&mut self) -> Vec<Address> {
         let (mut live, mut lost) = self.live_and_lost();
         let mut targets = Vec::new();
@@ -412,7 +434,8 @@ impl Gossip {
         targets
     }
 
-    /// The addresses without an open exchange: of live nodes, and of dead or unknown ones.
+    /// Returns the addresses without an exchange in flight: first those of live nodes, and second
+    /// those of dead nodes and of nodes that were never heard from.
     fn live_and_lost(&self) -> (Vec<Address>, Vec<Address>) {
         let me = self.table.me().member.id;
         let is_lost = |entry: &&table::Entry| entry.state == State::Dead || !entry.heard;
@@ -435,6 +458,7 @@ impl Gossip {
         (live, lost)
     }
 
+    /// Returns a request with the sender's fields filled in, but without a digest or records.
     fn message(&self) -> GossipMessage {
         let me = &self.table.me().member;
         GossipMessage {
@@ -452,6 +476,7 @@ impl Gossip {
         out.push(Effect::Exchange { to, request });
     }
 
+    /// Emits `events`. A node that has joined or restarted may have its faults reported again.
     fn report(&mut self, events: Vec<Event>, out: &mut Vec<Effect>) {
         for event in events {
             if let Event::Joined { member } | Event::Restarted { member, .. } = &event {
@@ -462,6 +487,7 @@ impl Gossip {
         }
     }
 
+    /// Reports that information about the node `id` was refused, unless that was reported already.
     fn complain(&mut self, id: NodeId, fault: Fault, out: &mut Vec<Effect>) {
         if self.complaints.insert((id, fault)) {
             out.push(Effect::Changed(Event::Refused { id, fault }));

@@ -10,7 +10,8 @@ use crate::types::Instant;
 
 /// How many gaps are remembered.
 const WINDOW: usize = 64;
-/// How many gaps of the expected length are assumed at the beginning.
+/// The mean starts with this many imaginary gaps of the expected length, so that the first few real
+/// gaps cannot skew it.
 const PRIOR: u32 = 8;
 
 /// The gaps between news from one node, by the local clock.
@@ -27,8 +28,8 @@ impl Detector {
         Self { last, gaps: VecDeque::with_capacity(WINDOW), sum: Duration::ZERO }
     }
 
-    /// Records news at `now`. A gap counts at most as `cap`, so that an outage does not make the
-    /// detector slower.
+    /// Records news at `now`. The gap is capped at `cap`, so that one outage does not make the
+    /// detector slow afterwards.
     pub(super) fn observe(&mut self, now: Instant, cap: Duration) {
         let gap = now.since(self.last).min(cap);
         self.last = self.last.max(now);
@@ -46,8 +47,12 @@ impl Detector {
         now.since(self.last)
     }
 
-    /// How unlikely the current silence is, as a decimal logarithm. `expected` is the expected gap
-    /// while few gaps are known. Up to `chosen` of each longer gap does not count.
+    /// Returns phi: the negative decimal logarithm of the probability that a live node is silent
+    /// for this long.
+    ///
+    /// `expected` is the gap to assume while few gaps are known. `chosen` is the time for which the
+    /// speaker deliberately skips rounds. It is subtracted from the mean gap, but not below
+    /// `expected`.
     pub(super) fn phi(&self, now: Instant, expected: Duration, chosen: Duration) -> f64 {
         let seen = u32::try_from(self.gaps.len()).expect("the window is small");
         let mean = (self.sum + expected * PRIOR) / (seen + PRIOR);

@@ -7,7 +7,7 @@ use super::member::{Address, Member};
 use super::message::{GossipMessage, GossipReply, LeaderHint, Refusal};
 use super::table::{Fault, State};
 
-/// Identifies a request that waits for its answer. The host chooses the number.
+/// Identifies a request that waits for its reply. The host chooses the number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
 
@@ -21,14 +21,14 @@ pub enum Input {
         /// The message.
         message: GossipMessage,
     },
-    /// Another node has answered.
+    /// Another node has replied.
     Answered {
         /// The address of that node.
         to: Address,
-        /// The answer.
+        /// The reply.
         reply: GossipReply,
     },
-    /// Another node has not answered: there was no connection, a timeout, or a refusal.
+    /// An exchange has failed: there was no connection, a timeout, or a refusal.
     Failed {
         /// The address of that node.
         to: Address,
@@ -47,11 +47,11 @@ pub enum Effect {
         /// The message to send.
         request: GossipMessage,
     },
-    /// Answer a request.
+    /// Reply to a request.
     Reply {
         /// Identifies the request.
         ticket: Ticket,
-        /// The answer.
+        /// The reply, or the reason for refusing the request.
         answer: Result<GossipReply, Refusal>,
     },
     /// Report a change.

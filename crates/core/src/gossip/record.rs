@@ -1,5 +1,5 @@
-//! Checks what gossip says about a node: its id, role, address and metadata.
-//! A valid record can still contradict what is known.
+//! Validates a received record of a node: its id, role, address and metadata. A valid record can
+//! still contradict the table, which `table` checks.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU16;
@@ -40,8 +40,8 @@ pub(super) fn is_metadata(key: &str, value: &str) -> bool {
 }
 
 impl Record {
-    /// Checks the record with the key `key`. If it is not valid, returns the id that it was about,
-    /// if there is one.
+    /// Validates the record `wire`, which the message lists under `key`. The error contains the id
+    /// of the node that the record was about, or `None` if `key` is not an id.
     pub(super) fn check(key: &str, wire: &NodeRecord) -> Result<Self, Option<NodeId>> {
         let id = key.parse().ok().and_then(|number| NodeId::new(number).ok());
         let Some(id) = id else { return Err(None) };
@@ -52,11 +52,11 @@ impl Record {
         let role = wire.role.parse().ok()?;
         let host = wire.address.parse().ok()?;
         let port = NonZeroU16::new(wire.port)?;
-        let is_sound = wire.id.is_none_or(|claimed| claimed == u64::from(id.get()))
+        let is_valid = wire.id.is_none_or(|claimed| claimed == u64::from(id.get()))
             && wire.incarnation <= NUMBER_MAX
             && wire.version <= NUMBER_MAX
             && wire.metadata.len() <= METADATA_KEYS_MAX;
-        if !is_sound {
+        if !is_valid {
             return None;
         }
         let mut metadata = BTreeMap::new();

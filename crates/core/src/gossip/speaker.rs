@@ -1,9 +1,14 @@
 //! Lets one node gossip for all nodes of its process.
 //!
-//! The *speaker* is the live node with the lowest id. It asks its neighbours, which costs no
-//! network, and few other nodes. The neighbours ask nobody. When the news of any node is late, each
-//! node asks for itself, and first those nodes that it would soon suspect. That costs many times as
-//! much, so it lasts only a few rounds: on a busy machine, it would itself make the news late.
+//! A machine usually runs four nodes in one process, and it would be wasteful for each of them to
+//! gossip over the network. So only the *speaker*, the live node of the process with the lowest id,
+//! sends requests. It asks its *neighbours*, the other nodes of the process, which costs no network
+//! traffic, and a few remote nodes.
+//!
+//! A round is *calm* if there is recent news of every node. When the news of some node is late,
+//! each node gossips for itself, starting with the nodes that it would soon suspect. That costs
+//! many times as much, so it lasts only a few rounds: on a busy machine, the extra load would
+//! itself delay the news.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -16,35 +21,40 @@ use super::table::Entry;
 use super::{Address, Gossip, State};
 use crate::types::{Bug, Instant, NodeId, planted};
 
-/// In one of so many rounds, a node asks for itself anyway. Only a call shows that an address leads
-/// to another cluster.
+/// On average once in this many rounds, a node gossips for itself even if all is calm. Only its own
+/// request reveals that an address leads to another cluster.
 const OWN_ROUNDS: u32 = 120;
 
-/// When news is late, a node asks for itself in at most so many rounds in a row.
+/// When news is late, a node gossips for itself in at most this many rounds in a row.
 const HURRIED_ROUNDS: u32 = 3;
 
-/// So many calm rounds make up for each of those.
+/// It takes this many calm rounds to earn back one round in which a node may gossip for itself
+/// because of late news.
 const HURRY_COST: u32 = 20;
 
-/// The key under which a node names its speaker.
+/// The metadata key under which a node publishes the id of its speaker.
 const SPEAKER_KEY: &str = "speaker";
 
-/// The speaker asks no other process of which it has heard within so many rounds.
+/// The speaker skips a process from which it has had news within this many rounds.
 pub(super) const QUIET_ROUNDS: u32 = 2;
 
 impl Gossip {
-    /// Tells it which other nodes run in its process.
+    /// Sets the other nodes that run in this node's process.
     #[must_use]
     pub fn with_neighbours(mut self, neighbours: BTreeSet<NodeId>) -> Self {
-        if let Some(speaker) = neighbours.first().filter(|it| **it < self.table.me().member.id) {
+        if let Some(speaker) = neighbours.first().filter(|id| **id < self.table.me().member.id) {
             self.publish(SPEAKER_KEY, &speaker.to_string()).ok();
         }
         Self { neighbours, ..self }
     }
 
-    /// The nodes to ask in this round. `None` if this node must ask for itself.
+    /// Returns the addresses to ask in this round if the process shares its gossip. That is usually
+    /// empty for a node that is not the speaker. `None` means that the node must choose its own
+    /// targets, as a node without neighbours does.
     pub(super) fn shared_targets(&mut self, now: Instant) -> Option<Vec<Address>> {
-        self.neighbours.first()?;
+        if self.neighbours.is_empty() {
+            return None;
+        }
         let is_calm = self.is_calm(now);
         if is_calm {
             self.owed_rounds = self.owed_rounds.saturating_sub(1);
@@ -59,70 +69,88 @@ impl Gossip {
         }
         let mut targets =
             if self.is_speaker(now) { self.speakers_targets(now, is_calm) } else { Vec::new() };
-        // All take turns with the lost nodes, so that each finds out if another cluster is there.
+        // The nodes take turns to ask the dead and unknown addresses, so that each node finds out
+        // if another cluster is there.
         if !is_calm && self.rng.random_range(0..=self.neighbours.len()) == 0 {
-            let lost = self.live_and_lost().1.into_iter().filter(|it| !targets.contains(it));
+            let lost =
+                self.live_and_lost().1.into_iter().filter(|address| !targets.contains(address));
             let lost = lost.choose(&mut self.rng);
             targets.extend(lost);
         }
         Some(targets)
     }
 
+    /// Whether this node is the speaker: no neighbour with a lower id has recent news.
     fn is_speaker(&self, now: Instant) -> bool {
         let lower = self.neighbours.range(..self.table.me().member.id);
-        !lower.filter_map(|it| self.table.get(*it)).any(|it| self.is_recent(it, now))
+        !lower.filter_map(|id| self.table.get(*id)).any(|entry| self.is_recent(entry, now))
     }
 
-    /// The neighbours, the processes with the oldest news that is not late, and one with late news.
+    /// Returns the speaker's targets: its neighbours, the remote processes whose news is oldest but
+    /// not yet late, and one remote process whose news is late.
     fn speakers_targets(&mut self, now: Instant, is_calm: bool) -> Vec<Address> {
         let me = self.table.me().member.id;
-        let is_free = |it: &Entry| !self.in_flight.contains_key(&it.member.address);
-        let others = self.table.entries().filter(|it| it.member.id != me && is_free(it));
-        let (near, mut far): (Vec<_>, Vec<_>) =
-            others.partition(|it| self.neighbours.contains(&it.member.id));
+        let is_free = |entry: &Entry| !self.in_flight.contains_key(&entry.member.address);
+        let others = self.table.entries().filter(|entry| entry.member.id != me && is_free(entry));
+        let (neighbours, mut remote): (Vec<_>, Vec<_>) =
+            others.partition(|entry| self.neighbours.contains(&entry.member.id));
         let quiet_rounds = if is_calm { QUIET_ROUNDS } else { 1 };
-        let fresh = (self.config.interval * quiet_rounds).min(self.late_after() * 3 / 5);
-        far.retain(|it| it.state != State::Dead && self.table.age(it, now) >= Some(fresh));
-        // A slow process gets no second request.
-        far.retain(|it| is_free(self.speaker_of(it)));
-        far.sort_by_key(|it| (Reverse(self.table.age(it, now)), it.member.id));
-        let (mut far, late): (Vec<_>, Vec<_>) =
-            far.into_iter().partition(|it| self.is_recent(it, now));
-        // Another process probably has as many nodes, and one answer tells of them all.
-        far.truncate(self.config.fanout.div_ceil(self.neighbours.len() + 1));
-        far.extend(late.into_iter().choose(&mut self.rng));
-        let far: BTreeSet<_> =
-            far.into_iter().map(|it| &self.speaker_of(it).member.address).collect();
-        near.into_iter().map(|it| &it.member.address).chain(far).cloned().collect()
+        let skip_below_age = (self.config.interval * quiet_rounds).min(self.late_after() * 3 / 5);
+        remote.retain(|entry| {
+            entry.state != State::Dead && self.table.age(entry, now) >= Some(skip_below_age)
+        });
+        // Skip a process whose speaker has not replied to the previous request yet.
+        remote.retain(|entry| is_free(self.speaker_of(entry)));
+        remote.sort_by_key(|entry| (Reverse(self.table.age(entry, now)), entry.member.id));
+        let (mut remote, late): (Vec<_>, Vec<_>) =
+            remote.into_iter().partition(|entry| self.is_recent(entry, now));
+        // Another process probably has as many nodes as this one, and one reply covers them all.
+        remote.truncate(self.config.fanout.div_ceil(self.neighbours.len() + 1));
+        remote.extend(late.into_iter().choose(&mut self.rng));
+        let remote: BTreeSet<_> =
+            remote.into_iter().map(|entry| &self.speaker_of(entry).member.address).collect();
+        neighbours.into_iter().map(|entry| &entry.member.address).chain(remote).cloned().collect()
     }
 
-    /// Some of the nodes that are about to be suspected. Perhaps only their speaker is silent.
+    /// Returns a sample of the nodes that are about to be suspected, or `None` if there are none.
+    /// They are asked directly, because perhaps only their speaker is silent.
     fn late_targets(&mut self, now: Instant) -> Option<Vec<Address>> {
         let late = self.late_after()..self.config.suspect_after;
-        let is_late = |it: &&Entry| self.table.age(it, now).is_some_and(|age| late.contains(&age));
-        let addresses = self.table.entries().filter(is_late).map(|it| &it.member.address);
-        let free = addresses.filter(|it| !self.in_flight.contains_key(it)).cloned();
-        Some(free.sample(&mut self.rng, self.config.fanout + 1)).filter(|it| !it.is_empty())
+        let is_late =
+            |entry: &&Entry| self.table.age(entry, now).is_some_and(|age| late.contains(&age));
+        let addresses = self.table.entries().filter(is_late).map(|entry| &entry.member.address);
+        let free = addresses.filter(|address| !self.in_flight.contains_key(address)).cloned();
+        Some(free.sample(&mut self.rng, self.config.fanout + 1))
+            .filter(|targets| !targets.is_empty())
     }
 
-    /// The node that has the newest news of the process of `node`.
+    /// Returns the speaker of `node`, which has the newest news of that process. Returns `node`
+    /// itself if it publishes no speaker, or if the speaker seems less alive than `node`.
     fn speaker_of<'a>(&'a self, node: &'a Entry) -> &'a Entry {
         let id = || NodeId::new(node.metadata.get(SPEAKER_KEY)?.value.parse().ok()?).ok();
-        id().and_then(|id| self.table.get(id)).filter(|it| it.state <= node.state).unwrap_or(node)
+        id().and_then(|id| self.table.get(id))
+            .filter(|speaker| speaker.state <= node.state)
+            .unwrap_or(node)
     }
 
+    /// Whether `node` is alive, and its news is not late.
     fn is_recent(&self, node: &Entry, now: Instant) -> bool {
         node.state == State::Alive
             && self.table.age(node, now).is_some_and(|age| age < self.late_after())
     }
 
+    /// The age at which news counts as late: just over one round before the node could be
+    /// suspected.
     fn late_after(&self) -> Duration {
         self.config.suspect_after.saturating_sub(self.config.interval * 5 / 4)
     }
 
-    /// Whether there is recent news of every node, and every seed is one of them.
+    /// Whether there is recent news of every node, and every seed's address belongs to a known
+    /// node.
     fn is_calm(&self, now: Instant) -> bool {
-        let is_known = |seed: &Address| self.table.entries().any(|it| it.member.address == *seed);
-        self.table.entries().all(|it| self.is_recent(it, now)) && self.seeds.iter().all(is_known)
+        let is_known =
+            |seed: &Address| self.table.entries().any(|entry| entry.member.address == *seed);
+        self.table.entries().all(|entry| self.is_recent(entry, now))
+            && self.seeds.iter().all(is_known)
     }
 }

@@ -42,7 +42,8 @@ pub enum Fault {
     TableFull,
 }
 
-/// One node. Only the node itself changes this information. The others repeat it.
+/// What is known about one node. Only that node changes its incarnation, version and metadata, and
+/// the other nodes pass them on.
 #[derive(Debug)]
 pub(super) struct Entry {
     pub(super) member: Member,
@@ -75,7 +76,7 @@ impl Entry {
         self.metadata.values().map(|datum| datum.version).max().unwrap_or(0)
     }
 
-    /// News from the node has arrived.
+    /// Records news from the node. Returns an event if that revives a suspected or dead node.
     fn on_news(&mut self, now: Instant, config: &GossipConfig) -> Option<Event> {
         self.detector.observe(now, config.suspect_after);
         if self.state == State::Alive {
@@ -86,6 +87,7 @@ impl Entry {
         Some(Event::Revived { id: self.member.id, from })
     }
 
+    /// Returns the state that the node's silence justifies.
     fn judge(&self, now: Instant, config: &GossipConfig, chosen_gap: Duration) -> State {
         let silence = self.detector.silence(now);
         let phi = self.detector.phi(now, config.interval, chosen_gap);
@@ -108,7 +110,8 @@ impl Entry {
         }
     }
 
-    /// The record to send to a node that already has the metadata through version `above`.
+    /// Returns the node's record for a receiver that already has the metadata through version
+    /// `above`. With `None`, the record has all metadata.
     fn record(&self, above: Option<u64>, age: Duration) -> NodeRecord {
         let news = || {
             let is_news = move |datum: &Datum| above.is_none_or(|above| datum.version > above);
@@ -142,7 +145,8 @@ fn millis(span: Duration) -> u64 {
 pub(super) struct NodeTable {
     me: NodeId,
     entries: BTreeMap<NodeId, Entry>,
-    /// The last known version of forgotten nodes, so that old gossip does not bring them back.
+    /// The last known incarnation and version of each forgotten node, so that old gossip does not
+    /// bring the node back.
     tombstones: BTreeMap<NodeId, (u64, u64)>,
 }
 
@@ -156,9 +160,9 @@ impl NodeTable {
         Self { me: id, entries: BTreeMap::from([(id, own)]), tombstones: BTreeMap::new() }
     }
 
-    /// Adds a configured node. Its silence is counted from `birth` on.
-    pub(super) fn configure(&mut self, member: Member, birth: Instant) {
-        self.entries.entry(member.id).or_insert_with(|| Entry::new(member, true, birth));
+    /// Adds a configured node, unless it is known already. Its silence is measured from `now`.
+    pub(super) fn configure(&mut self, member: Member, now: Instant) {
+        self.entries.entry(member.id).or_insert_with(|| Entry::new(member, true, now));
     }
 
     /// Applies the configured address of `member`, and keeps everything else that is known. If the
@@ -179,10 +183,12 @@ impl NodeTable {
         }
     }
 
-    /// Marks only the `listed` nodes as configured. Forgets the others unless they are alive.
+    /// Marks only the `listed` nodes as configured. A node that is no longer configured is
+    /// forgotten if it is dead or was never heard from.
     pub(super) fn unlist(&mut self, listed: impl Fn(NodeId) -> bool) -> Vec<Event> {
         let mut events = Vec::new();
-        let (me, tombstones) = (self.me, &mut self.tombstones);
+        let me = self.me;
+        let tombstones = &mut self.tombstones;
         self.entries.retain(|id, entry| {
             let was_configured = entry.configured;
             entry.configured = *id == me || listed(*id);
@@ -197,10 +203,11 @@ impl NodeTable {
         events
     }
 
-    /// Forgets the nodes that are not configured, and `are_gone`.
-    pub(super) fn forget(&mut self, are_gone: impl Fn(&Self, &Entry) -> bool) -> Vec<Event> {
-        let gone = self.entries().filter(|entry| !entry.configured && are_gone(self, entry));
-        let gone: Vec<_> = gone.map(|it| (it.member.id, (it.incarnation, it.version))).collect();
+    /// Forgets each node that is not configured, and for which `is_gone` returns true.
+    pub(super) fn forget(&mut self, is_gone: impl Fn(&Self, &Entry) -> bool) -> Vec<Event> {
+        let gone = self.entries().filter(|entry| !entry.configured && is_gone(self, entry));
+        let gone: Vec<_> =
+            gone.map(|entry| (entry.member.id, (entry.incarnation, entry.version))).collect();
         self.entries.retain(|id, _| gone.iter().all(|(gone, _)| gone != id));
         self.tombstones.extend(gone.iter().copied());
         gone.into_iter().map(|(id, _)| Event::Forgotten { id }).collect()
@@ -208,7 +215,8 @@ impl NodeTable {
 
     /// Whether `entry` is dead, and a configured node has its address now.
     pub(super) fn is_displaced(&self, entry: &Entry) -> bool {
-        let has_address = |it: &Entry| it.configured && it.member.address == entry.member.address;
+        let has_address =
+            |other: &Entry| other.configured && other.member.address == entry.member.address;
         entry.state == State::Dead
             && self.entries().any(has_address)
             && !planted(Bug::CallFormerNode)
@@ -302,15 +310,15 @@ impl NodeTable {
         self.me().record(None, Duration::ZERO)
     }
 
-    /// The records that a node with `digest` is missing, in at most `bytes_max` bytes. The oldest
-    /// come first.
+    /// Returns the records that a node with `digest` is missing, in at most `bytes_max` bytes. The
+    /// records for which that node is furthest behind have priority.
     pub(super) fn delta(
         &self,
         digest: &Digest,
         now: Instant,
         bytes_max: usize,
     ) -> BTreeMap<String, NodeRecord> {
-        let mut lacking: Vec<_> = self
+        let mut missing: Vec<_> = self
             .entries
             .values()
             .filter_map(|entry| {
@@ -326,10 +334,10 @@ impl NodeTable {
                 (gap > 0).then_some((gap, entry, above, age))
             })
             .collect();
-        lacking.sort_by_key(|(gap, entry, ..)| (Reverse(*gap), entry.member.id));
+        missing.sort_by_key(|(gap, entry, ..)| (Reverse(*gap), entry.member.id));
         let mut left = bytes_max;
         let mut delta = BTreeMap::new();
-        for (_, entry, above, age) in lacking {
+        for (_, entry, above, age) in missing {
             let record = entry.record(above, age);
             let bytes = serde_json::to_vec(&record).map_or(usize::MAX, |json| json.len() + 8);
             let Some(rest) = left.checked_sub(bytes) else { break };
@@ -339,7 +347,8 @@ impl NodeTable {
         delta
     }
 
-    /// Handles one line of a digest. A higher version shows that the node is alive.
+    /// Handles one line of a digest. A higher version shows that the node is alive. Returns whether
+    /// the line was news, and the resulting events.
     pub(super) fn on_line(
         &mut self,
         now: Instant,
@@ -355,12 +364,15 @@ impl NodeTable {
         }
         let age = Duration::from_millis(line.age_ms);
         if let Some(known) = self.tombstones.get(&id) {
-            // Without the tombstone, the next digest asks for the node, and its record follows.
+            // The forgotten node is active again. Drop the tombstone, so that the next digest asks
+            // for the node's record.
             if (line.incarnation, line.version) > *known && age < config.forget_after {
                 self.tombstones.remove(&id);
             }
             return (false, Vec::new());
         }
+        // A line cannot introduce a node or a new incarnation, because it has no address. The full
+        // record follows in a delta.
         let Some(entry) = self.entries.get_mut(&id) else { return (false, Vec::new()) };
         if !entry.heard || entry.incarnation != line.incarnation || entry.version >= line.version {
             return (false, Vec::new());
@@ -405,6 +417,7 @@ impl NodeTable {
         if !entry.heard || record.incarnation > entry.incarnation {
             return Ok((true, on_new_life(entry, now, config, record)));
         }
+        // The record is from before the node's last restart.
         if record.incarnation < entry.incarnation {
             return Ok((false, Vec::new()));
         }
@@ -428,7 +441,7 @@ impl NodeTable {
         Ok((is_news, events))
     }
 
-    /// Adds a new node to the table, unless it has already been dead for too long.
+    /// Adds a node that is not in the table yet, unless it has already been silent for too long.
     fn on_stranger(
         &mut self,
         now: Instant,
@@ -450,8 +463,9 @@ impl NodeTable {
         Ok((true, events))
     }
 
-    /// Handles information about this node itself. If it has a later incarnation, another process
-    /// uses the same id, or this node's clock was set back. Then this node chooses a larger one.
+    /// Handles gossip about this node itself. If the gossip is ahead of this node, another process
+    /// uses the same id, or this node's clock was set back. This node then takes a larger
+    /// incarnation, so that its own entry wins.
     fn on_self(&mut self, incarnation: u64, version: u64) -> Vec<Event> {
         let me = self.me_mut();
         if (incarnation, version) <= (me.incarnation, me.version) {

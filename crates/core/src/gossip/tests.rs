@@ -146,7 +146,8 @@ fn metadata_and_the_leader_reach_all_nodes() {
 fn nodes_that_share_a_process_send_little_and_suspect_nobody() {
     let requests = |mut net: Net| {
         net.run(Duration::from_secs(3));
-        (net.events, net.far_requests) = (Vec::new(), Vec::new());
+        net.events = Vec::new();
+        net.far_requests = Vec::new();
         net.run(2 * MINUTE);
         assert_eq!(net.events, []);
         net.far_requests
@@ -261,15 +262,16 @@ fn a_message_longer_than_any_real_one_is_not_read() {
 #[test]
 fn gossip_does_not_change_the_address_or_role_of_a_configured_node() {
     let mut gossip = lone();
-    let told = |role: &str, host: &str| message(BTreeMap::from([("2", record(role, host, 50))]));
-    let events = tell(&mut gossip, 0, told("acceptor", "node2"));
+    let gossip_about_2 =
+        |role: &str, host: &str| message(BTreeMap::from([("2", record(role, host, 50))]));
+    let events = tell(&mut gossip, 0, gossip_about_2("acceptor", "node2"));
     assert_eq!(events, [Event::Refused { id: id_of(2), fault: Fault::Role }]);
-    let events = tell(&mut gossip, 0, told("proposer", "elsewhere"));
+    let events = tell(&mut gossip, 0, gossip_about_2("proposer", "elsewhere"));
     assert!(events.contains(&Event::Refused { id: id_of(2), fault: Fault::Address }));
     let kept = gossip.members().find(|(member, _)| member.id == id_of(2)).unwrap().0;
     assert_eq!((kept.role, kept.address.host.as_str()), (Role::Proposer, "node2"));
     // This is reported once, not for every message.
-    assert_eq!(tell(&mut gossip, 0, told("proposer", "elsewhere")), []);
+    assert_eq!(tell(&mut gossip, 0, gossip_about_2("proposer", "elsewhere")), []);
 }
 
 #[test]
@@ -302,33 +304,33 @@ fn repeated_news_does_not_show_that_a_node_is_alive() {
 fn old_gossip_does_not_bring_back_a_forgotten_node_but_a_restart_does() {
     let mut gossip = lone();
     gossip.config.forget_after = Duration::from_secs(10);
-    let told = |incarnation, version| {
+    let gossip_about_50 = |incarnation, version| {
         let record = NodeRecord { incarnation, ..record("learner", "l50", version) };
         message(BTreeMap::from([("50", record)]))
     };
-    tell(&mut gossip, 0, told(1, 5));
+    tell(&mut gossip, 0, gossip_about_50(1, 5));
     let mut out = Vec::new();
     for second in 1..=20 {
         gossip.tick(at(second), &mut out);
     }
     assert!(changes(out).contains(&Event::Forgotten { id: id_of(50) }));
-    assert_eq!(tell(&mut gossip, 21, told(1, 5)), []);
-    assert_eq!(tell(&mut gossip, 21, told(0, 9)), []);
-    assert!(matches!(tell(&mut gossip, 22, told(2, 1))[..], [Event::Joined { .. }]));
+    assert_eq!(tell(&mut gossip, 21, gossip_about_50(1, 5)), []);
+    assert_eq!(tell(&mut gossip, 21, gossip_about_50(0, 9)), []);
+    assert!(matches!(tell(&mut gossip, 22, gossip_about_50(2, 1))[..], [Event::Joined { .. }]));
 }
 
 #[test]
 fn old_news_does_not_make_a_dead_node_alive() {
     let mut gossip = lone();
-    let told = |version, age_ms| {
+    let gossip_about_50 = |version, age_ms| {
         let record = NodeRecord { age_ms, ..record("learner", "l50", version) };
         message(BTreeMap::from([("50", record)]))
     };
-    tell(&mut gossip, 0, told(1, 0));
+    tell(&mut gossip, 0, gossip_about_50(1, 0));
     gossip.tick(at(10), &mut Vec::new());
-    assert_eq!(tell(&mut gossip, 10, told(2, 5000)), []);
+    assert_eq!(tell(&mut gossip, 10, gossip_about_50(2, 5000)), []);
     let revived = Event::Revived { id: id_of(50), from: State::Dead };
-    assert_eq!(tell(&mut gossip, 10, told(3, 500)), [revived]);
+    assert_eq!(tell(&mut gossip, 10, gossip_about_50(3, 500)), [revived]);
 }
 
 #[test]
@@ -356,9 +358,9 @@ fn a_full_table_accepts_no_new_node() {
 fn a_large_delta_is_split_and_begins_with_the_oldest_records() {
     let mut gossip = lone();
     for (key, version) in [("50", 9), ("51", 30), ("52", 2)] {
-        let mut told = record("learner", "host", version);
-        told.metadata.insert("state".into(), "x".repeat(100).into());
-        tell(&mut gossip, 0, message(BTreeMap::from([(key, told)])));
+        let mut sent = record("learner", "host", version);
+        sent.metadata.insert("state".into(), "x".repeat(100).into());
+        tell(&mut gossip, 0, message(BTreeMap::from([(key, sent)])));
     }
     gossip.config.records_bytes_max = 700;
     let line = |version| DigestLine::from([1, version, version, 0]);
@@ -590,7 +592,7 @@ fn tell(gossip: &mut Gossip, second: u64, message: GossipMessage) -> Vec<Event> 
     ask(gossip, second, message).1
 }
 
-/// Something on its way: a request, or the end of an exchange.
+/// A message in flight: a request, or the reply or failure that ends an exchange.
 #[derive(Debug)]
 enum Flight {
     Request { from: u8, to: u8, request: GossipMessage },
@@ -609,7 +611,7 @@ struct Net {
     /// The receiver of each request that went from one process to another.
     far_requests: Vec<u8>,
     loss_percent: u32,
-    /// Only these nodes can reach each other.
+    /// The nodes on one side of a network partition. They can reach only each other.
     cut_off: BTreeSet<u8>,
     events: Vec<(u8, Event)>,
 }

@@ -1,4 +1,4 @@
-//! The answer of `GET /gossip/nodes`.
+//! The response to `GET /gossip/nodes`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -26,7 +26,7 @@ pub struct NodeStatus {
     pub member: Member,
     /// Whether the configuration lists the node. This does not mean that it votes.
     pub configured: bool,
-    /// Whether it seems to be up.
+    /// Whether the node seems to be up.
     pub state: State,
     /// Changes at each start of the node.
     pub incarnation: u64,
@@ -60,8 +60,8 @@ pub struct NodeBody {
     pub address: String,
     /// The node's API port.
     pub port: u16,
-    /// When the last news arrived, in Unix seconds of the answering node's clock. Null if there was
-    /// none.
+    /// When the last news arrived, in Unix seconds of the responding node's clock. Null if there
+    /// was none.
     pub last_seen: Option<f64>,
     /// The metadata that the node has published.
     pub metadata: BTreeMap<String, String>,

@@ -92,7 +92,7 @@ fn a_prefix_ends_before_the_next_one() {
 
 #[test]
 fn two_hundred_thousand_keys_fit_into_the_store() {
-    // What `Entry::bytes` adds must cover the two allocations and the place in the map.
+    // The overhead that `Entry::bytes` adds must cover the two allocations and the slot in the map.
     let mut store = Store::default();
     put(&mut store, &"k".repeat(32), &"v".repeat(128));
     assert_eq!(store.bytes(), 288);
