@@ -53,7 +53,7 @@ impl MemberIds {
 
     /// Whether `node` is admitted: it is listed in the file, is a member of the epoch, or shares
     /// its host with an unlisted member.
-    pub(super) fn admit(self, table: &NodeTable, node: &Member) -> bool {
+    pub(super) fn admits(self, table: &NodeTable, node: &Member) -> bool {
         let is_unlisted_member_on_host = |entry: &Entry| {
             !entry.configured
                 && self.contains(entry.member.id)
@@ -87,7 +87,7 @@ impl Gossip {
     #[must_use]
     pub fn admitted(&self) -> Admitted {
         let Some(members) = self.member_ids() else { return Admitted::default() };
-        let known = self.table.entries().filter(|entry| members.admit(&self.table, &entry.member));
+        let known = self.table.entries().filter(|entry| members.admits(&self.table, &entry.member));
         let nodes: BTreeSet<NodeId> =
             known.map(|entry| entry.member.id).chain(members.iter()).collect();
         let is_listed = |node: &NodeId| self.table.get(*node).is_some_and(|entry| entry.configured);
@@ -114,12 +114,12 @@ impl Gossip {
     }
 
     /// Removes the nodes that are no longer admitted from the table.
-    pub(super) fn forget_outsiders(&mut self, out: &mut Vec<Effect>) {
+    pub(super) fn forget_unadmitted(&mut self, out: &mut Vec<Effect>) {
         if self.table.entries().all(|entry| entry.configured) {
             return;
         }
         let Some(members) = self.member_ids() else { return };
-        let events = self.table.forget(|table, entry| !members.admit(table, &entry.member));
+        let events = self.table.forget(|table, entry| !members.admits(table, &entry.member));
         self.report(events, out);
     }
 }

@@ -228,7 +228,7 @@ impl GossipMessage {
         check_length(body)?;
         let message: Self = serde_json::from_slice(body)
             .map_err(|error| Refusal::Malformed(error.to_string().chars().take(200).collect()))?;
-        bounded(message.nodes.len(), message.digest.as_ref())?;
+        check_node_count(message.nodes.len(), message.digest.as_ref())?;
         Ok(message)
     }
 }
@@ -242,7 +242,7 @@ impl GossipReply {
         check_length(body)?;
         let reply: Self = serde_json::from_slice(body)
             .map_err(|error| Refusal::Malformed(error.to_string().chars().take(200).collect()))?;
-        bounded(reply.delta.len(), reply.digest.as_ref())?;
+        check_node_count(reply.delta.len(), reply.digest.as_ref())?;
         Ok(reply)
     }
 }
@@ -258,7 +258,7 @@ fn check_length(body: &[u8]) -> Result<(), Refusal> {
 }
 
 /// Refuses a message with more records or digest lines than there are node ids.
-fn bounded(records: usize, digest: Option<&Digest>) -> Result<(), Refusal> {
+fn check_node_count(records: usize, digest: Option<&Digest>) -> Result<(), Refusal> {
     let max = usize::from(NodeId::MAX);
     if records > max || digest.is_some_and(|digest| digest.len() > max) {
         return Err(Refusal::TooManyNodes);

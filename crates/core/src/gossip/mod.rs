@@ -55,7 +55,7 @@ pub use port::{Effect, Event, GossipError, Input, Ticket};
 pub use table::{Fault, State};
 pub use view::{NodeBody, NodeStatus, NodesBody, View};
 
-use record::{Datum, Record, is_metadata};
+use record::{MetadataValue, Record, is_valid_metadata};
 use table::NodeTable;
 
 /// The incarnation of a node that starts at the wall-clock time `unix_ms`. A later start gets a
@@ -82,7 +82,7 @@ pub struct Gossip {
     neighbours: BTreeSet<NodeId>,
     /// Rate-limits the rounds in which this node bypasses its speaker because news is late. Each
     /// such round adds `HURRY_COST`, and each calm round subtracts one.
-    owed_rounds: u32,
+    hurry_debt: u32,
     /// Whether the configuration must list all machines.
     is_closed: bool,
     leader: Option<LeaderHint>,
@@ -90,7 +90,7 @@ pub struct Gossip {
     /// address, so that requests do not pile up at a slow node.
     in_flight: BTreeMap<Address, Instant>,
     /// The faults that have been reported already, so that each is reported only once.
-    complaints: BTreeSet<(NodeId, Fault)>,
+    reported_faults: BTreeSet<(NodeId, Fault)>,
     next_round: Instant,
     rng: ChaCha8Rng,
 }
@@ -127,14 +127,14 @@ impl Gossip {
         }
         Ok(Self {
             config,
-            seeds: others(seeds, &table.me().member),
+            seeds: other_seed_addresses(seeds, &table.me().member),
             table,
             neighbours: BTreeSet::new(),
-            owed_rounds: 0,
+            hurry_debt: 0,
             is_closed: false,
             leader: None,
             in_flight: BTreeMap::new(),
-            complaints: BTreeSet::new(),
+            reported_faults: BTreeSet::new(),
             next_round: now,
             rng: ChaCha8Rng::from_seed(rng_seed),
         })
@@ -147,7 +147,7 @@ impl Gossip {
                 let answer = self.on_message(now, &message, out);
                 out.push(Effect::Reply { ticket, answer });
             }
-            Input::Answered { to, reply } => self.on_answer(now, to, &reply, out),
+            Input::Answered { to, reply } => self.on_reply(now, to, &reply, out),
             Input::Failed { to } => {
                 self.in_flight.remove(&to);
             }
@@ -164,21 +164,21 @@ impl Gossip {
         // together.
         let jitter = self.rng.random_range(900..=1100);
         self.next_round = now + self.config.interval * jitter / 1000;
-        self.table.beat();
+        self.table.increment_heartbeat();
         // The speaker deliberately skips rounds, and those gaps say nothing about the network.
-        let chosen_gap = self.config.interval
+        let deliberate_gap = self.config.interval
             * if self.neighbours.is_empty() { 0 } else { speaker::QUIET_ROUNDS };
-        let mut events = self.table.judge(now, &self.config, chosen_gap);
+        let mut events = self.table.update_states(now, &self.config, deliberate_gap);
         events.extend(self.table.forget(NodeTable::is_displaced));
         self.report(events, out);
-        self.forget_outsiders(out);
+        self.forget_unadmitted(out);
         let timeout = self.config.exchange_timeout;
         self.in_flight.retain(|_, since| now.since(*since) < timeout);
         let targets = self.shared_targets(now).unwrap_or_else(|| self.targets());
         if targets.is_empty() {
             return;
         }
-        let mut request = self.message();
+        let mut request = self.base_request();
         request.digest = Some(self.table.digest(now, &self.config));
         let own = self.table.own_record();
         request.nodes.insert(self.table.me().member.id.to_string(), own);
@@ -200,14 +200,14 @@ impl Gossip {
     ) {
         self.next_round = self.next_round.min(now + config.interval);
         self.config = config;
-        self.seeds = others(seeds, &self.table.me().member);
+        self.seeds = other_seed_addresses(seeds, &self.table.me().member);
         let configured: Vec<Member> = seeds.iter().filter_map(Seed::member).collect();
         for member in &configured {
             self.table.reconfigure(member, now);
             // The earlier problem may be solved now, so report it again if it is not.
-            self.complaints.retain(|(about, _)| *about != member.id);
+            self.reported_faults.retain(|(about, _)| *about != member.id);
         }
-        let forgotten = self.table.unlist(|id| configured.iter().any(|member| member.id == id));
+        let forgotten = self.table.set_listed(|id| configured.iter().any(|member| member.id == id));
         self.report(forgotten, out);
     }
 
@@ -225,13 +225,13 @@ impl Gossip {
     pub fn publish(&mut self, key: &str, value: &str) -> Result<(), GossipError> {
         let me = self.table.me_mut();
         let is_known = me.metadata.contains_key(key);
-        if !is_metadata(key, value) || (!is_known && me.metadata.len() >= METADATA_KEYS_MAX) {
+        if !is_valid_metadata(key, value) || (!is_known && me.metadata.len() >= METADATA_KEYS_MAX) {
             return Err(GossipError::Metadata(key.chars().take(METADATA_KEY_BYTES_MAX).collect()));
         }
         if me.metadata.get(key).is_none_or(|datum| datum.value != value) {
             // Use a new version, so that no earlier digest covers the new value.
             me.version = (me.version + 1).min(NUMBER_MAX);
-            let datum = Datum { value: value.to_owned(), version: me.version };
+            let datum = MetadataValue { value: value.to_owned(), version: me.version };
             me.metadata.insert(key.to_owned(), datum);
         }
         Ok(())
@@ -300,14 +300,14 @@ impl Gossip {
             let role: Role = word.parse()?;
             let known = self.table.get(sender).filter(|entry| entry.configured);
             if known.is_some_and(|entry| entry.member.role != role) {
-                self.complain(sender, Fault::Role, out);
+                self.report_fault(sender, Fault::Role, out);
                 return Err(Refusal::Impostor(sender));
             }
         }
         if self.neighbours.contains(&sender) {
             // The speaker may ask twice between two rounds of this node. Raise the version, so that
             // each request gets news.
-            self.table.beat();
+            self.table.increment_heartbeat();
         }
         let updates = self.merge(now, message.digest.as_ref(), &message.nodes, out);
         if let Some(hint) = message.leader {
@@ -330,7 +330,7 @@ impl Gossip {
 
     /// Handles the reply to this node's request: merges its news, and sends what its digest is
     /// missing.
-    fn on_answer(&mut self, now: Instant, to: Address, reply: &GossipReply, out: &mut Vec<Effect>) {
+    fn on_reply(&mut self, now: Instant, to: Address, reply: &GossipReply, out: &mut Vec<Effect>) {
         self.in_flight.remove(&to);
         // The address now leads to another cluster, whose nodes must not enter the table.
         if reply.cluster.as_ref().is_some_and(|cluster| *cluster != self.config.cluster) {
@@ -344,7 +344,7 @@ impl Gossip {
         let Some(digest) = &reply.digest else { return };
         let delta = self.table.delta(digest, now, self.config.records_bytes_max);
         if !delta.is_empty() {
-            let request = GossipMessage { nodes: delta, ..self.message() };
+            let request = GossipMessage { nodes: delta, ..self.base_request() };
             self.send(now, to, request, out);
         }
     }
@@ -364,13 +364,13 @@ impl Gossip {
                 Ok(record) => record,
                 Err(id) => {
                     if let Some(id) = id {
-                        self.complain(id, Fault::Unsound, out);
+                        self.report_fault(id, Fault::Unsound, out);
                     }
                     continue;
                 }
             };
             let member = record.member.clone();
-            if members.is_some_and(|members| !members.admit(&self.table, &member)) {
+            if members.is_some_and(|members| !members.admits(&self.table, &member)) {
                 continue;
             }
             match self.table.on_record(now, &self.config, record) {
@@ -379,7 +379,7 @@ impl Gossip {
                     self.report(events, out);
                 }
                 Err(fault) => {
-                    self.complain(member.id, fault, out);
+                    self.report_fault(member.id, fault, out);
                     continue;
                 }
             }
@@ -388,7 +388,7 @@ impl Gossip {
                 .get(member.id)
                 .is_some_and(|entry| entry.configured && entry.member.address != member.address)
             {
-                self.complain(member.id, Fault::Address, out);
+                self.report_fault(member.id, Fault::Address, out);
             }
         }
         for (id, line) in digest.into_iter().flatten() {
@@ -419,7 +419,7 @@ impl Gossip {
     /// node, or a node that was never heard from, so that both sides notice when a network
     /// partition ends.
     fn targets(&mut self) -> Vec<Address> {
-        let (mut live, mut lost) = self.live_and_lost();
+        let (mut live, mut lost) = self.live_and_unreachable();
         let mut targets = Vec::new();
         let lost_wanted = if live.is_empty() {
             self.config.fanout
@@ -436,7 +436,7 @@ impl Gossip {
 
     /// Returns the addresses without an exchange in flight: first those of live nodes, and second
     /// those of dead nodes and of nodes that were never heard from.
-    fn live_and_lost(&self) -> (Vec<Address>, Vec<Address>) {
+    fn live_and_unreachable(&self) -> (Vec<Address>, Vec<Address>) {
         let me = self.table.me().member.id;
         let is_lost = |entry: &&table::Entry| entry.state == State::Dead || !entry.heard;
         let others = || self.table.entries().filter(|entry| entry.member.id != me);
@@ -459,7 +459,7 @@ impl Gossip {
     }
 
     /// Returns a request with the sender's fields filled in, but without a digest or records.
-    fn message(&self) -> GossipMessage {
+    fn base_request(&self) -> GossipMessage {
         let me = &self.table.me().member;
         GossipMessage {
             sender_id: Some(u64::from(me.id.get())),
@@ -481,22 +481,22 @@ impl Gossip {
         for event in events {
             if let Event::Joined { member } | Event::Restarted { member, .. } = &event {
                 let id = member.id;
-                self.complaints.retain(|(about, _)| *about != id);
+                self.reported_faults.retain(|(about, _)| *about != id);
             }
             out.push(Effect::Changed(event));
         }
     }
 
     /// Reports that information about the node `id` was refused, unless that was reported already.
-    fn complain(&mut self, id: NodeId, fault: Fault, out: &mut Vec<Effect>) {
-        if self.complaints.insert((id, fault)) {
+    fn report_fault(&mut self, id: NodeId, fault: Fault, out: &mut Vec<Effect>) {
+        if self.reported_faults.insert((id, fault)) {
             out.push(Effect::Changed(Event::Refused { id, fault }));
         }
     }
 }
 
 /// The addresses of all seeds except `me`.
-fn others(seeds: &[Seed], me: &Member) -> BTreeSet<Address> {
+fn other_seed_addresses(seeds: &[Seed], me: &Member) -> BTreeSet<Address> {
     seeds
         .iter()
         .filter(|seed| seed.id != Some(me.id) && seed.address != me.address)

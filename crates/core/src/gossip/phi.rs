@@ -9,10 +9,10 @@ use std::time::Duration;
 use crate::types::Instant;
 
 /// How many gaps are remembered.
-const WINDOW: usize = 64;
+const WINDOW_GAPS: usize = 64;
 /// The mean starts with this many imaginary gaps of the expected length, so that the first few real
 /// gaps cannot skew it.
-const PRIOR: u32 = 8;
+const PRIOR_GAPS: u32 = 8;
 
 /// The gaps between news from one node, by the local clock.
 #[derive(Debug, Clone)]
@@ -25,7 +25,7 @@ pub(super) struct Detector {
 impl Detector {
     /// A detector whose last news arrived at `last`.
     pub(super) fn new(last: Instant) -> Self {
-        Self { last, gaps: VecDeque::with_capacity(WINDOW), sum: Duration::ZERO }
+        Self { last, gaps: VecDeque::with_capacity(WINDOW_GAPS), sum: Duration::ZERO }
     }
 
     /// Records news at `now`. The gap is capped at `cap`, so that one outage does not make the
@@ -33,7 +33,7 @@ impl Detector {
     pub(super) fn observe(&mut self, now: Instant, cap: Duration) {
         let gap = now.since(self.last).min(cap);
         self.last = self.last.max(now);
-        if self.gaps.len() == WINDOW
+        if self.gaps.len() == WINDOW_GAPS
             && let Some(oldest) = self.gaps.pop_front()
         {
             self.sum = self.sum.saturating_sub(oldest);
@@ -50,13 +50,13 @@ impl Detector {
     /// Returns phi: the negative decimal logarithm of the probability that a live node is silent
     /// for this long.
     ///
-    /// `expected` is the gap to assume while few gaps are known. `chosen` is the time for which the
-    /// speaker deliberately skips rounds. It is subtracted from the mean gap, but not below
-    /// `expected`.
-    pub(super) fn phi(&self, now: Instant, expected: Duration, chosen: Duration) -> f64 {
+    /// `expected` is the gap to assume while few gaps are known. `deliberate_gap` is the time for
+    /// which the speaker skips rounds on purpose. It is subtracted from the mean gap, but does not
+    /// lower the mean below `expected`.
+    pub(super) fn phi(&self, now: Instant, expected: Duration, deliberate_gap: Duration) -> f64 {
         let seen = u32::try_from(self.gaps.len()).expect("the window is small");
-        let mean = (self.sum + expected * PRIOR) / (seen + PRIOR);
-        let mean = mean.saturating_sub(chosen).max(mean.min(expected));
+        let mean = (self.sum + expected * PRIOR_GAPS) / (seen + PRIOR_GAPS);
+        let mean = mean.saturating_sub(deliberate_gap).max(mean.min(expected));
         LOG10_E * self.silence(now).as_secs_f64() / mean.as_secs_f64().max(f64::EPSILON)
     }
 }
@@ -68,10 +68,10 @@ mod tests {
     const GAP: Duration = Duration::from_millis(200);
     const CAP: Duration = Duration::from_secs(1);
 
-    fn fed(gap: Duration) -> (Detector, Instant) {
+    fn detector_after_gaps(gap: Duration) -> (Detector, Instant) {
         let mut now = Instant::default();
         let mut detector = Detector::new(now);
-        for _ in 0..2 * WINDOW {
+        for _ in 0..2 * WINDOW_GAPS {
             now = now + gap;
             detector.observe(now, CAP);
         }
@@ -80,15 +80,15 @@ mod tests {
 
     #[test]
     fn suspicion_grows_with_silence() {
-        let (detector, now) = fed(GAP);
+        let (detector, now) = detector_after_gaps(GAP);
         assert!(detector.phi(now, GAP, Duration::ZERO) < 0.01);
         assert!((detector.phi(now + GAP * 10, GAP, Duration::ZERO) - 10.0 * LOG10_E).abs() < 0.01);
     }
 
     #[test]
     fn longer_gaps_make_it_wait_longer() {
-        let (fast, fast_now) = fed(GAP);
-        let (slow, slow_now) = fed(GAP * 3);
+        let (fast, fast_now) = detector_after_gaps(GAP);
+        let (slow, slow_now) = detector_after_gaps(GAP * 3);
         assert!(
             slow.phi(slow_now + CAP, GAP, Duration::ZERO)
                 < fast.phi(fast_now + CAP, GAP, Duration::ZERO) / 2.0
@@ -97,7 +97,7 @@ mod tests {
 
     #[test]
     fn an_outage_counts_at_most_as_the_cap() {
-        let (mut detector, now) = fed(GAP);
+        let (mut detector, now) = detector_after_gaps(GAP);
         let later = now + Duration::from_secs(3600);
         detector.observe(later, CAP);
         assert!(detector.phi(later + CAP * 3, GAP, Duration::ZERO) > 6.0);

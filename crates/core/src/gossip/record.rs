@@ -15,7 +15,7 @@ use super::message::NodeRecord;
 
 /// A metadata value, and the version at which its node wrote it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Datum {
+pub(super) struct MetadataValue {
     pub(super) value: String,
     pub(super) version: u64,
 }
@@ -26,12 +26,12 @@ pub(super) struct Record {
     pub(super) member: Member,
     pub(super) incarnation: u64,
     pub(super) version: u64,
-    pub(super) metadata: BTreeMap<String, Datum>,
+    pub(super) metadata: BTreeMap<String, MetadataValue>,
     pub(super) age: Duration,
 }
 
 /// Whether this metadata is allowed.
-pub(super) fn is_metadata(key: &str, value: &str) -> bool {
+pub(super) fn is_valid_metadata(key: &str, value: &str) -> bool {
     let key_byte = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-' | b'.');
     (1..=METADATA_KEY_BYTES_MAX).contains(&key.len())
         && key.bytes().all(key_byte)
@@ -63,10 +63,10 @@ impl Record {
         for (key, value) in &wire.metadata {
             let value = value.as_str().map_or_else(|| value.to_string(), ToOwned::to_owned);
             let version = wire.metadata_versions.get(key).copied().unwrap_or(wire.version);
-            if version > wire.version || !is_metadata(key, &value) {
+            if version > wire.version || !is_valid_metadata(key, &value) {
                 return None;
             }
-            metadata.insert(key.clone(), Datum { value, version });
+            metadata.insert(key.clone(), MetadataValue { value, version });
         }
         Some(Self {
             member: Member {
@@ -87,7 +87,7 @@ impl Record {
 mod tests {
     use super::*;
 
-    fn sound() -> NodeRecord {
+    fn valid_record() -> NodeRecord {
         NodeRecord {
             id: Some(7),
             role: "learner".into(),
@@ -101,8 +101,8 @@ mod tests {
 
     #[test]
     fn a_valid_record_is_accepted() {
-        let record = Record::check("7", &sound()).unwrap();
-        assert_eq!(record.metadata["state"], Datum { value: "ready".into(), version: 3 });
+        let record = Record::check("7", &valid_record()).unwrap();
+        assert_eq!(record.metadata["state"], MetadataValue { value: "ready".into(), version: 3 });
     }
 
     #[test]
@@ -123,10 +123,10 @@ mod tests {
             },
         ];
         for (index, fault) in faults.iter().enumerate() {
-            let mut wire = sound();
+            let mut wire = valid_record();
             fault(&mut wire);
             assert_eq!(Record::check("7", &wire).unwrap_err().unwrap().get(), 7, "fault {index}");
         }
-        assert!(Record::check("100", &sound()).unwrap_err().is_none());
+        assert!(Record::check("100", &valid_record()).unwrap_err().is_none());
     }
 }

@@ -23,10 +23,10 @@ use crate::types::{Bug, Instant, NodeId, planted};
 
 /// On average once in this many rounds, a node gossips for itself even if all is calm. Only its own
 /// request reveals that an address leads to another cluster.
-const OWN_ROUNDS: u32 = 120;
+const OWN_ROUND_PERIOD: u32 = 120;
 
 /// When news is late, a node gossips for itself in at most this many rounds in a row.
-const HURRIED_ROUNDS: u32 = 3;
+const HURRIED_ROUNDS_MAX: u32 = 3;
 
 /// It takes this many calm rounds to earn back one round in which a node may gossip for itself
 /// because of late news.
@@ -57,14 +57,14 @@ impl Gossip {
         }
         let is_calm = self.is_calm(now);
         if is_calm {
-            self.owed_rounds = self.owed_rounds.saturating_sub(1);
-        } else if self.owed_rounds.div_ceil(HURRY_COST) < HURRIED_ROUNDS
+            self.hurry_debt = self.hurry_debt.saturating_sub(1);
+        } else if self.hurry_debt.div_ceil(HURRY_COST) < HURRIED_ROUNDS_MAX
             || planted(Bug::GossipStorm)
         {
-            self.owed_rounds += HURRY_COST;
+            self.hurry_debt += HURRY_COST;
             return self.late_targets(now);
         }
-        if self.rng.random_ratio(1, OWN_ROUNDS) {
+        if self.rng.random_ratio(1, OWN_ROUND_PERIOD) {
             return None;
         }
         let mut targets =
@@ -72,8 +72,11 @@ impl Gossip {
         // The nodes take turns to ask the dead and unknown addresses, so that each node finds out
         // if another cluster is there.
         if !is_calm && self.rng.random_range(0..=self.neighbours.len()) == 0 {
-            let lost =
-                self.live_and_lost().1.into_iter().filter(|address| !targets.contains(address));
+            let lost = self
+                .live_and_unreachable()
+                .1
+                .into_iter()
+                .filter(|address| !targets.contains(address));
             let lost = lost.choose(&mut self.rng);
             targets.extend(lost);
         }

@@ -14,7 +14,7 @@ use super::config::{GossipConfig, METADATA_KEYS_MAX, NUMBER_MAX};
 use super::member::Member;
 use super::message::{Digest, DigestLine, NodeRecord};
 use super::phi::Detector;
-use super::record::{Datum, Record};
+use super::record::{MetadataValue, Record};
 
 /// Whether a node seems to be up, according to the news from it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -54,7 +54,7 @@ pub(super) struct Entry {
     pub(super) state: State,
     pub(super) incarnation: u64,
     pub(super) version: u64,
-    pub(super) metadata: BTreeMap<String, Datum>,
+    pub(super) metadata: BTreeMap<String, MetadataValue>,
     detector: Detector,
 }
 
@@ -88,9 +88,9 @@ impl Entry {
     }
 
     /// Returns the state that the node's silence justifies.
-    fn judge(&self, now: Instant, config: &GossipConfig, chosen_gap: Duration) -> State {
+    fn assess_state(&self, now: Instant, config: &GossipConfig, deliberate_gap: Duration) -> State {
         let silence = self.detector.silence(now);
-        let phi = self.detector.phi(now, config.interval, chosen_gap);
+        let phi = self.detector.phi(now, config.interval, deliberate_gap);
         if silence >= config.dead_after && phi >= config.dead_phi {
             State::Dead
         } else if silence >= config.suspect_after && phi >= config.suspect_phi {
@@ -114,7 +114,8 @@ impl Entry {
     /// `above`. With `None`, the record has all metadata.
     fn record(&self, above: Option<u64>, age: Duration) -> NodeRecord {
         let news = || {
-            let is_news = move |datum: &Datum| above.is_none_or(|above| datum.version > above);
+            let is_news =
+                move |datum: &MetadataValue| above.is_none_or(|above| datum.version > above);
             self.metadata.iter().filter(move |(_, datum)| is_news(datum))
         };
         NodeRecord {
@@ -185,7 +186,7 @@ impl NodeTable {
 
     /// Marks only the `listed` nodes as configured. A node that is no longer configured is
     /// forgotten if it is dead or was never heard from.
-    pub(super) fn unlist(&mut self, listed: impl Fn(NodeId) -> bool) -> Vec<Event> {
+    pub(super) fn set_listed(&mut self, listed: impl Fn(NodeId) -> bool) -> Vec<Event> {
         let mut events = Vec::new();
         let me = self.me;
         let tombstones = &mut self.tombstones;
@@ -251,23 +252,23 @@ impl NodeTable {
     }
 
     /// Increases the version of this node. This is its heartbeat.
-    pub(super) fn beat(&mut self) {
+    pub(super) fn increment_heartbeat(&mut self) {
         let me = self.me_mut();
         me.version = (me.version + 1).min(NUMBER_MAX);
     }
 
     /// Updates the state of each node. Forgets nodes that are not configured and have been dead for
     /// too long.
-    pub(super) fn judge(
+    pub(super) fn update_states(
         &mut self,
         now: Instant,
         config: &GossipConfig,
-        chosen_gap: Duration,
+        deliberate_gap: Duration,
     ) -> Vec<Event> {
         let mut events = Vec::new();
         let me = self.me;
         for entry in self.entries.values_mut().filter(|entry| entry.member.id != me) {
-            let state = entry.judge(now, config, chosen_gap);
+            let state = entry.assess_state(now, config, deliberate_gap);
             if state > entry.state {
                 entry.state = state;
                 let id = entry.member.id;
@@ -408,14 +409,14 @@ impl NodeTable {
             return Ok((false, Vec::new()));
         }
         if !self.entries.contains_key(&id) {
-            return self.on_stranger(now, config, record);
+            return self.on_unknown_node(now, config, record);
         }
         let entry = self.entries.get_mut(&id).expect("it was found above");
         if entry.member.role != record.member.role {
             return Err(Fault::Role);
         }
         if !entry.heard || record.incarnation > entry.incarnation {
-            return Ok((true, on_new_life(entry, now, config, record)));
+            return Ok((true, on_new_incarnation(entry, now, config, record)));
         }
         // The record is from before the node's last restart.
         if record.incarnation < entry.incarnation {
@@ -442,7 +443,7 @@ impl NodeTable {
     }
 
     /// Adds a node that is not in the table yet, unless it has already been silent for too long.
-    fn on_stranger(
+    fn on_unknown_node(
         &mut self,
         now: Instant,
         config: &GossipConfig,
@@ -458,7 +459,7 @@ impl NodeTable {
         }
         self.tombstones.remove(&id);
         let mut entry = Entry::new(record.member.clone(), false, now);
-        let events = on_new_life(&mut entry, now, config, record);
+        let events = on_new_incarnation(&mut entry, now, config, record);
         self.entries.insert(id, entry);
         Ok((true, events))
     }
@@ -481,7 +482,7 @@ impl NodeTable {
 }
 
 /// Replaces everything that is known about a node, because it has started or restarted.
-fn on_new_life(
+fn on_new_incarnation(
     entry: &mut Entry,
     now: Instant,
     config: &GossipConfig,

@@ -30,7 +30,7 @@ fn twenty_percent_loss_never_makes_a_live_node_dead() {
         net.loss_percent = 20;
         net.events.clear();
         net.run(5 * MINUTE);
-        let dead = net.seen(|event| matches!(event, Event::Dead { .. }));
+        let dead = net.count_events(|event| matches!(event, Event::Dead { .. }));
         assert_eq!(dead, 0, "seed {seed}");
     }
 }
@@ -41,11 +41,11 @@ fn a_silent_node_is_suspect_after_about_one_and_dead_after_about_three_seconds()
     net.run(Duration::from_secs(20));
     net.kill(7);
     net.run(Duration::from_millis(900));
-    assert!(net.others_think(7).iter().all(|state| *state == State::Alive));
+    assert!(net.states_seen_by_others(7).iter().all(|state| *state == State::Alive));
     net.run(Duration::from_millis(1400));
-    assert!(net.others_think(7).iter().all(|state| *state == State::Suspect));
+    assert!(net.states_seen_by_others(7).iter().all(|state| *state == State::Suspect));
     net.run(Duration::from_secs(4));
-    assert!(net.others_think(7).iter().all(|state| *state == State::Dead));
+    assert!(net.states_seen_by_others(7).iter().all(|state| *state == State::Dead));
 }
 
 #[test]
@@ -58,8 +58,11 @@ fn a_restarted_node_is_recognised_although_its_version_starts_at_zero() {
     net.events.clear();
     net.start(7, 200);
     net.run(Duration::from_secs(3));
-    assert!(net.others_think(7).iter().all(|state| *state == State::Alive));
-    assert_eq!(net.seen(|event| matches!(event, Event::Restarted { incarnation: 200, .. })), 9);
+    assert!(net.states_seen_by_others(7).iter().all(|state| *state == State::Alive));
+    assert_eq!(
+        net.count_events(|event| matches!(event, Event::Restarted { incarnation: 200, .. })),
+        9
+    );
     assert!(net.status(1, 7).metadata.is_empty());
 }
 
@@ -72,7 +75,7 @@ fn a_node_whose_clock_was_set_back_gets_a_larger_incarnation() {
     net.run(Duration::from_secs(5));
     assert_eq!(net.nodes[&7].incarnation(), 101);
     assert_eq!(net.status(1, 7).incarnation, 101);
-    assert!(net.others_think(7).iter().all(|state| *state == State::Alive));
+    assert!(net.states_seen_by_others(7).iter().all(|state| *state == State::Alive));
 }
 
 #[test]
@@ -101,25 +104,25 @@ fn a_learner_that_joins_is_known_everywhere_and_forgotten_after_its_time() {
     net.run(Duration::from_secs(3));
     net.start(11, 100);
     net.run(Duration::from_secs(3));
-    assert!(net.others_think(11).iter().all(|state| *state == State::Alive));
-    assert_eq!(net.others_think(11).len(), 10);
+    assert!(net.states_seen_by_others(11).iter().all(|state| *state == State::Alive));
+    assert_eq!(net.states_seen_by_others(11).len(), 10);
     assert!(!net.status(1, 11).configured);
     net.kill(11);
     net.run(Duration::from_secs(59));
-    assert_eq!(net.others_think(11).len(), 10);
+    assert_eq!(net.states_seen_by_others(11).len(), 10);
     net.events.clear();
     net.run(Duration::from_secs(30));
-    assert!(net.others_think(11).is_empty());
-    assert_eq!(net.seen(|event| matches!(event, Event::Forgotten { .. })), 10);
-    assert_eq!(net.seen(|event| matches!(event, Event::Joined { .. })), 0);
+    assert!(net.states_seen_by_others(11).is_empty());
+    assert_eq!(net.count_events(|event| matches!(event, Event::Forgotten { .. })), 10);
+    assert_eq!(net.count_events(|event| matches!(event, Event::Joined { .. })), 0);
     // Configured nodes stay, even if they are dead.
     net.kill(7);
     net.run(2 * MINUTE);
-    assert_eq!(net.others_think(7).len(), 9);
+    assert_eq!(net.states_seen_by_others(7).len(), 9);
     // Forgotten nodes can come back.
     net.start(11, 101);
     net.run(Duration::from_secs(3));
-    assert_eq!(net.others_think(11).len(), 9);
+    assert_eq!(net.states_seen_by_others(11).len(), 9);
 }
 
 #[test]
@@ -143,14 +146,14 @@ fn metadata_and_the_leader_reach_all_nodes() {
 }
 
 #[test]
-fn nodes_that_share_a_process_send_little_and_suspect_nobody() {
+fn nodes_that_share_a_process_send_little_and_suspect_no_node() {
     let requests = |mut net: Net| {
         net.run(Duration::from_secs(3));
         net.events = Vec::new();
-        net.far_requests = Vec::new();
+        net.remote_requests = Vec::new();
         net.run(2 * MINUTE);
         assert_eq!(net.events, []);
-        net.far_requests
+        net.remote_requests
     };
     let (shared, alone) = (requests(Net::of_machines(1)), requests(Net::of_ten(1)));
     assert!(shared.len() * 14 < alone.len(), "{} against {}", shared.len(), alone.len());
@@ -165,9 +168,9 @@ fn nodes_ask_for_themselves_when_their_speaker_is_silent() {
         net.events.clear();
         net.kill(1);
         net.run(Duration::from_millis(2800));
-        assert_eq!(net.others_think(1), [State::Suspect; 9], "seed {seed}");
+        assert_eq!(net.states_seen_by_others(1), [State::Suspect; 9], "seed {seed}");
         net.run(Duration::from_secs(4));
-        assert_eq!(net.others_think(1), [State::Dead; 9], "seed {seed}");
+        assert_eq!(net.states_seen_by_others(1), [State::Dead; 9], "seed {seed}");
         assert_eq!(net.events.len(), 2 * 9, "seed {seed}: {:?}", net.events);
     }
 }
@@ -184,7 +187,7 @@ fn no_live_node_is_suspected_when_a_machine_fails_after_another_node() {
             net.kill(number);
         }
         net.run(Duration::from_secs(8));
-        assert_eq!(net.others_think(5), [State::Dead; 6], "seed {seed}");
+        assert_eq!(net.states_seen_by_others(5), [State::Dead; 6], "seed {seed}");
         assert_eq!(net.events.len(), 2 * 3 * 6, "seed {seed}: {:?}", net.events);
     }
 }
@@ -195,7 +198,7 @@ fn machines_learn_of_a_new_node_and_find_each_other_after_a_partition() {
     net.run(Duration::from_secs(5));
     net.start(11, 100);
     net.run(Duration::from_secs(2));
-    assert_eq!(net.others_think(11), [State::Alive; 10]);
+    assert_eq!(net.states_seen_by_others(11), [State::Alive; 10]);
     net.cut_off = BTreeSet::from([2, 5, 8]);
     net.run(Duration::from_secs(20));
     assert_eq!((net.status(7, 8).state, net.status(5, 8).state), (State::Dead, State::Alive));
@@ -206,7 +209,7 @@ fn machines_learn_of_a_new_node_and_find_each_other_after_a_partition() {
 
 #[test]
 fn a_message_in_the_simple_form_is_accepted() {
-    let mut gossip = lone();
+    let mut gossip = single_node();
     let body = br#"{"sender_id":"12","sender_role":"client","timestamp":1.5,"leader_id":2,"nodes":{
         "12":{"id":12,"role":"client","address":"client12","port":6012,"last_seen":1.5,
               "metadata":{"n":1},"version":4}}}"#;
@@ -220,7 +223,7 @@ fn a_message_in_the_simple_form_is_accepted() {
 
 #[test]
 fn a_message_without_a_sender_is_refused_with_its_reason() {
-    let (answer, _) = ask(&mut lone(), 0, GossipMessage::parse(b"{}").unwrap());
+    let (answer, _) = ask(&mut single_node(), 0, GossipMessage::parse(b"{}").unwrap());
     let refusal = answer.unwrap_err();
     assert_eq!(refusal.status(), 400);
     assert_eq!(
@@ -239,7 +242,8 @@ fn other_wrong_messages_are_refused_completely() {
         (r#"{"sender_id":9,"cluster":"other"}"#, 409),
     ];
     for (body, status) in cases {
-        let (answer, _) = ask(&mut lone(), 0, GossipMessage::parse(body.as_bytes()).unwrap());
+        let (answer, _) =
+            ask(&mut single_node(), 0, GossipMessage::parse(body.as_bytes()).unwrap());
         assert_eq!(answer.unwrap_err().status(), status, "{body}");
     }
     for body in ["", "3", r#"{"sender_id":-1}"#, r#"{"sender_id":"x"}"#, r#"{"nodes":3}"#] {
@@ -261,7 +265,7 @@ fn a_message_longer_than_any_real_one_is_not_read() {
 
 #[test]
 fn gossip_does_not_change_the_address_or_role_of_a_configured_node() {
-    let mut gossip = lone();
+    let mut gossip = single_node();
     let gossip_about_2 =
         |role: &str, host: &str| message(BTreeMap::from([("2", record(role, host, 50))]));
     let events = tell(&mut gossip, 0, gossip_about_2("acceptor", "node2"));
@@ -276,7 +280,7 @@ fn gossip_does_not_change_the_address_or_role_of_a_configured_node() {
 
 #[test]
 fn an_unknown_acceptor_is_not_listed_as_configured() {
-    let mut gossip = lone();
+    let mut gossip = single_node();
     tell(&mut gossip, 0, message(BTreeMap::from([("50", record("acceptor", "evil", 1))])));
     let view = gossip.view(Instant::default());
     let listed = view.nodes.iter().find(|node| node.member.id == id_of(50)).unwrap();
@@ -285,7 +289,7 @@ fn an_unknown_acceptor_is_not_listed_as_configured() {
 
 #[test]
 fn repeated_news_does_not_show_that_a_node_is_alive() {
-    let mut gossip = lone();
+    let mut gossip = single_node();
     let stale = || message(BTreeMap::from([("50", record("learner", "l50", 1))]));
     tell(&mut gossip, 0, stale());
     let mut events = Vec::new();
@@ -302,7 +306,7 @@ fn repeated_news_does_not_show_that_a_node_is_alive() {
 
 #[test]
 fn old_gossip_does_not_bring_back_a_forgotten_node_but_a_restart_does() {
-    let mut gossip = lone();
+    let mut gossip = single_node();
     gossip.config.forget_after = Duration::from_secs(10);
     let gossip_about_50 = |incarnation, version| {
         let record = NodeRecord { incarnation, ..record("learner", "l50", version) };
@@ -321,7 +325,7 @@ fn old_gossip_does_not_bring_back_a_forgotten_node_but_a_restart_does() {
 
 #[test]
 fn old_news_does_not_make_a_dead_node_alive() {
-    let mut gossip = lone();
+    let mut gossip = single_node();
     let gossip_about_50 = |version, age_ms| {
         let record = NodeRecord { age_ms, ..record("learner", "l50", version) };
         message(BTreeMap::from([("50", record)]))
@@ -335,7 +339,7 @@ fn old_news_does_not_make_a_dead_node_alive() {
 
 #[test]
 fn a_node_recovers_even_from_the_largest_incarnation() {
-    let mut gossip = lone();
+    let mut gossip = single_node();
     let forged = NodeRecord { incarnation: NUMBER_MAX, ..record("proposer", "node1", 70) };
     let forged = message(BTreeMap::from([("1", forged)]));
     let contested = Event::Contested { heard: NUMBER_MAX, now: NUMBER_MAX };
@@ -346,7 +350,7 @@ fn a_node_recovers_even_from_the_largest_incarnation() {
 
 #[test]
 fn a_full_table_accepts_no_new_node() {
-    let mut gossip = lone();
+    let mut gossip = single_node();
     gossip.config.members_max = 3;
     let (answer, events) =
         ask(&mut gossip, 0, message(BTreeMap::from([("50", record("learner", "l50", 1))])));
@@ -356,7 +360,7 @@ fn a_full_table_accepts_no_new_node() {
 
 #[test]
 fn a_large_delta_is_split_and_begins_with_the_oldest_records() {
-    let mut gossip = lone();
+    let mut gossip = single_node();
     for (key, version) in [("50", 9), ("51", 30), ("52", 2)] {
         let mut sent = record("learner", "host", version);
         sent.metadata.insert("state".into(), "x".repeat(100).into());
@@ -393,7 +397,7 @@ fn seeds_that_contradict_each_other_are_refused() {
 
 #[test]
 fn a_node_that_is_configured_later_is_contacted_and_stays() {
-    let mut gossip = lone();
+    let mut gossip = single_node();
     assert_eq!(reconfigure(&mut gossip, at(1), &[2, 3, 9]), []);
     assert_eq!(known(&gossip), [2, 3, 9]);
     let mut asked = BTreeSet::new();
@@ -412,7 +416,7 @@ fn a_node_that_is_configured_later_is_contacted_and_stays() {
 
 #[test]
 fn a_configured_node_can_move_and_keeps_its_state() {
-    let mut gossip = lone();
+    let mut gossip = single_node();
     let old = record("proposer", "node2", 5);
     tell(&mut gossip, 1, message(BTreeMap::from([("2", old)])));
     let moved = Seed { address: address(42), ..seed(2, Role::Proposer) };
@@ -426,7 +430,7 @@ fn a_configured_node_can_move_and_keeps_its_state() {
 
 #[test]
 fn a_node_that_is_no_longer_configured_is_known_while_it_is_alive() {
-    let mut gossip = lone();
+    let mut gossip = single_node();
     let alive = record("proposer", "node2", 5);
     tell(&mut gossip, 1, message(BTreeMap::from([("2", alive)])));
     // There was never any news from node 3.
@@ -441,7 +445,7 @@ fn a_node_that_is_no_longer_configured_is_known_while_it_is_alive() {
 
 #[test]
 fn an_id_that_is_configured_for_another_role_is_another_node() {
-    let mut gossip = lone();
+    let mut gossip = single_node();
     tell(&mut gossip, 1, message(BTreeMap::from([("9", record("learner", "node9", 5))])));
     reconfigure(&mut gossip, at(2), &[2, 3, 9]);
     let (member, state) = gossip.members().find(|(it, _)| it.id == id_of(9)).unwrap();
@@ -462,7 +466,7 @@ fn known(gossip: &Gossip) -> Vec<u8> {
 
 #[test]
 fn metadata_is_limited() {
-    let mut gossip = lone();
+    let mut gossip = single_node();
     for key in 0..METADATA_KEYS_MAX {
         gossip.publish(&format!("key{key}"), "v").unwrap();
     }
@@ -474,7 +478,7 @@ fn metadata_is_limited() {
 
 #[test]
 fn the_view_has_the_fields_of_the_contract() {
-    let mut gossip = lone();
+    let mut gossip = single_node();
     gossip.publish("state", "ready").unwrap();
     let body = gossip.view(at(1)).render(Duration::from_secs(1000));
     let json = serde_json::to_value(&body).unwrap();
@@ -544,7 +548,7 @@ fn seed(number: u8, role: Role) -> Seed {
 }
 
 /// Node 1, with nodes 2 and 3 configured.
-fn lone() -> Gossip {
+fn single_node() -> Gossip {
     let seeds = [seed(2, Role::Proposer), seed(3, Role::Proposer)];
     let me = member(1, Role::Proposer);
     Gossip::new(Instant::default(), GossipConfig::new("test"), me, 100, &seeds, [0; 32]).unwrap()
@@ -609,7 +613,7 @@ struct Net {
     /// Whether the first ten nodes run in three processes.
     has_machines: bool,
     /// The receiver of each request that went from one process to another.
-    far_requests: Vec<u8>,
+    remote_requests: Vec<u8>,
     loss_percent: u32,
     /// The nodes on one side of a network partition. They can reach only each other.
     cut_off: BTreeSet<u8>,
@@ -633,7 +637,7 @@ impl Net {
             flights: BTreeMap::new(),
             sent: 0,
             has_machines,
-            far_requests: Vec::new(),
+            remote_requests: Vec::new(),
             loss_percent: 0,
             cut_off: BTreeSet::new(),
             events: Vec::new(),
@@ -680,7 +684,7 @@ impl Net {
             for number in numbers {
                 let mut out = Vec::new();
                 self.nodes.get_mut(&number).unwrap().tick(next, &mut out);
-                self.obey(number, None, out);
+                self.apply_effects(number, None, out);
             }
         }
         self.now = end;
@@ -696,7 +700,7 @@ impl Net {
                     let ticket = Ticket(0);
                     gossip.step(self.now, Input::Asked { ticket, message }, &mut out);
                 }
-                self.obey(to, Some(from), out);
+                self.apply_effects(to, Some(from), out);
             }
             Flight::End { from, to, reply } => {
                 let to = address(to);
@@ -714,16 +718,16 @@ impl Net {
         if let Some(gossip) = self.nodes.get_mut(&number) {
             gossip.step(self.now, input, &mut out);
         }
-        self.obey(number, None, out);
+        self.apply_effects(number, None, out);
     }
 
-    fn obey(&mut self, number: u8, asked_by: Option<u8>, out: Vec<Effect>) {
+    fn apply_effects(&mut self, number: u8, asked_by: Option<u8>, out: Vec<Effect>) {
         for effect in out {
             match effect {
                 Effect::Exchange { to, request } => {
                     let to = u8::try_from(to.port.get() - 6000).unwrap();
                     if !self.are_neighbours(number, to) {
-                        self.far_requests.push(to);
+                        self.remote_requests.push(to);
                     }
                     let is_lost = self.loses(number, to) || !self.nodes.contains_key(&to);
                     let (wait, flight) = if is_lost {
@@ -759,7 +763,7 @@ impl Net {
         self.flights.insert((at, self.sent), flight);
     }
 
-    fn others_think(&self, number: u8) -> Vec<State> {
+    fn states_seen_by_others(&self, number: u8) -> Vec<State> {
         let id = id_of(number);
         let of = |gossip: &Gossip| gossip.members().find(|(it, _)| it.id == id).map(|it| it.1);
         self.nodes.values().filter_map(of).collect()
@@ -770,7 +774,7 @@ impl Net {
         view.nodes.into_iter().find(|node| node.member.id == id_of(about)).unwrap()
     }
 
-    fn seen(&self, is_one: impl Fn(&Event) -> bool) -> usize {
-        self.events.iter().filter(|(_, event)| is_one(event)).count()
+    fn count_events(&self, is_match: impl Fn(&Event) -> bool) -> usize {
+        self.events.iter().filter(|(_, event)| is_match(event)).count()
     }
 }

@@ -3,14 +3,16 @@
 //! The keys keep their revisions, versions and leases. Their history can be imported too.
 
 use super::leases::Leases;
-use super::{Entry, Grant, Head, Key, LeaseId, NamedQuota, Quota, SKIP_MAX, Store, TTL_MAX};
+use super::{
+    Entry, Grant, Head, Key, LeaseId, NamedQuota, Quota, SKIP_REVISION_MAX, Store, TTL_SECONDS_MAX,
+};
 use super::{hash_into, versions};
 use crate::types::Revision;
 use crate::types::xxh3::Hash128;
 
 /// The highest revision that an imported store may have. The revision jumps of a restored cluster
 /// must fit above it.
-const REVISION_MAX: u64 = SKIP_MAX / 2;
+const REVISION_MAX: u64 = SKIP_REVISION_MAX / 2;
 
 /// If the configuration sets no quota, the computed quota is rounded up to a multiple of this many
 /// bytes.
@@ -81,10 +83,10 @@ impl Adoption {
             .ok_or(AdoptionError::Revision(revision))?;
         let mut leases = Leases::default();
         for Grant { lease, ttl } in grants {
-            if ttl > TTL_MAX {
+            if ttl > TTL_SECONDS_MAX {
                 return Err(AdoptionError::Lease(lease));
             }
-            leases.begin(lease, ttl);
+            leases.start_or_renew(lease, ttl);
         }
         Ok(Self { revision, leases, versions })
     }
@@ -130,7 +132,7 @@ impl Adoption {
         let versions = self.versions.finish().ok_or(AdoptionError::Twice)?;
         let mut store = Store { versions, leases: self.leases, ..Store::default() };
         let bytes = store.bytes();
-        let enough_bytes = enough_for(bytes);
+        let enough_bytes = default_quota_for(bytes);
         store.set_quota(named.over(Quota { max_bytes: enough_bytes, ..Quota::NEW }));
         if store.usage().is_full() {
             return Err(AdoptionError::NoSpace { bytes, enough_bytes });
@@ -172,7 +174,7 @@ impl Store {
 }
 
 /// Returns a quota, in bytes, of which `bytes` take at most two thirds.
-fn enough_for(bytes: u64) -> u64 {
+fn default_quota_for(bytes: u64) -> u64 {
     (bytes + bytes / 2).next_multiple_of(QUOTA_STEP_BYTES).max(Quota::NEW.max_bytes)
 }
 
@@ -226,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_store_can_have_is_refused() {
+    fn invalid_keys_revisions_and_leases_are_refused() {
         let good = head(2, 3, 2, 0);
         for keys in [
             &[("", good, "")][..],
@@ -243,13 +245,13 @@ mod tests {
         assert_eq!(adopted(&[("a", head(2, 90, 2, 0), ""); 2]), Err(AdoptionError::Twice));
         let high = Revision::new(REVISION_MAX + 1);
         assert_eq!(Adoption::begin(high, []).err(), Some(AdoptionError::Revision(high)));
-        let long = [Grant { lease: lease(), ttl: TTL_MAX + 1 }];
+        let long = [Grant { lease: lease(), ttl: TTL_SECONDS_MAX + 1 }];
         let refused = Adoption::begin(Revision::FIRST, long).err();
         assert_eq!(refused, Some(AdoptionError::Lease(lease())));
     }
 
     #[test]
-    fn a_named_quota_counts_and_must_have_room() {
+    fn a_configured_quota_is_used_and_must_fit_the_keys() {
         let finish = |max_bytes| {
             let mut adoption = adoption();
             adoption.add(b"a", head(2, 2, 1, 0), &vec![0; 1 << 20]).unwrap();
@@ -261,9 +263,9 @@ mod tests {
     }
 
     #[test]
-    fn a_quota_that_nobody_has_named_grows_with_the_keys() {
+    fn the_default_quota_grows_with_the_keys() {
         assert_eq!(
-            [0, 1 << 30, 2 << 30, 7 << 30].map(|bytes| enough_for(bytes) >> 30),
+            [0, 1 << 30, 2 << 30, 7 << 30].map(|bytes| default_quota_for(bytes) >> 30),
             [2, 2, 3, 11]
         );
     }

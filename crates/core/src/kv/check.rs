@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use super::versions::count;
-use super::{Delete, KeyRange, Op, Put, RAISE_MAX, Refusal, Request, SKIP_MAX, Txn};
+use super::versions::to_u64;
+use super::{Delete, KeyRange, Op, Put, RAISE_MAX, Refusal, Request, SKIP_REVISION_MAX, Txn};
 
 /// The size limits of a transaction. A transaction that needs more than [`Self::USUAL`] carries its
 /// limits through the log, so all learners decide alike, whatever their own settings are.
@@ -43,7 +43,7 @@ impl Request {
         match self {
             Self::Txn(txn) => txn.check(),
             Self::LargeTxn(limits, txn) => txn.check_within(*limits),
-            Self::Skip(to) if to.get() > SKIP_MAX => Err(Refusal::Malformed),
+            Self::Skip(to) if to.get() > SKIP_REVISION_MAX => Err(Refusal::Malformed),
             Self::Raise(above) if above.get() > RAISE_MAX => Err(Refusal::Malformed),
             Self::Within(_, request) => {
                 let can_be_wrapped = matches!(
@@ -104,7 +104,7 @@ impl Txn {
     fn check_size(&self, operations_max: u64) -> Result<(), Refusal> {
         let size = self.compares.len().max(self.then.len()).max(self.or_else.len());
         let nested_max =
-            operations_max.checked_sub(count(size)).ok_or(Refusal::TooManyOperations)?;
+            operations_max.checked_sub(to_u64(size)).ok_or(Refusal::TooManyOperations)?;
         if self.compares.iter().any(|compare| compare.keys.first().is_empty()) {
             return Err(Refusal::EmptyKey);
         }

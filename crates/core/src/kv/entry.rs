@@ -11,7 +11,7 @@ use crate::types::Revision;
 use crate::types::xxh3::xxh3_64;
 
 /// The memory that is counted for an entry in addition to its key and value, in bytes.
-const ENTRY_BYTES: usize = 128;
+const ENTRY_OVERHEAD_BYTES: usize = 128;
 
 /// The id of a lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -19,7 +19,7 @@ pub struct LeaseId(NonZeroI64);
 
 impl LeaseId {
     /// The smallest lease id, for use as the lower bound of a range.
-    pub(super) const LEAST: Self = Self(NonZeroI64::MIN);
+    pub(super) const MIN: Self = Self(NonZeroI64::MIN);
 
     /// The lease with this number. Returns `None` for 0, which means "no lease".
     #[must_use]
@@ -170,7 +170,7 @@ impl Entry {
     /// it must be the same on all learners.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        self.key().as_bytes().len() + self.value().len() + ENTRY_BYTES
+        self.key().as_bytes().len() + self.value().len() + ENTRY_OVERHEAD_BYTES
     }
 }
 

@@ -8,7 +8,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::{iter, mem};
 
-use super::versions::{Versions, count, overlaid};
+use super::versions::{Versions, merge_overlay, to_u64};
 use super::{
     Attach, Compare, Content, Delete, DeleteAnswer, Entry, Head, Key, KeyRange, LeaseId, Op,
     OpAnswer, Put, Range, RangeAnswer, Refusal, Relation, Sort, SortBy, Target, Txn, TxnAnswer,
@@ -22,54 +22,54 @@ pub(super) struct Evaluation<'a> {
     /// The revision that the transaction reads. Its writes get the next revision.
     at: Revision,
     /// Whether a lease exists.
-    is_alive: &'a dyn Fn(LeaseId) -> bool,
+    lease_exists: &'a dyn Fn(LeaseId) -> bool,
     /// The overlay: the keys that the transaction has written or deleted individually.
-    written: BTreeMap<Key, Entry>,
+    overlay: BTreeMap<Key, Entry>,
     /// The ranges in which the transaction has deleted several keys. A range may have millions of
-    /// keys, so they are not entered into `written`. A checked transaction never puts a key in such
+    /// keys, so they are not entered into `overlay`. A checked transaction never puts a key in such
     /// a range.
-    deleted: Vec<KeyRange>,
+    deleted_ranges: Vec<KeyRange>,
     /// All changes, in the order in which they were made.
     changes: Vec<Entry>,
     /// The memory of the versions that the transaction adds, in bytes.
-    grown: u64,
+    added_bytes: u64,
     /// The memory of the versions that the transaction replaces or deletes, in bytes.
-    freed: u64,
+    freed_bytes: u64,
     /// How many more bytes of entries the result may contain.
     answer_bytes_left: u64,
     /// Whether the size limit of the result counts only keys and values, without the overhead of
     /// each entry.
-    is_read: bool,
+    counts_only_contents: bool,
 }
 
 impl<'a> Evaluation<'a> {
     pub(super) fn new(
         versions: &'a Versions,
         at: Revision,
-        is_alive: &'a dyn Fn(LeaseId) -> bool,
+        lease_exists: &'a dyn Fn(LeaseId) -> bool,
     ) -> Self {
         Self {
             versions,
             at,
-            is_alive,
-            written: BTreeMap::new(),
-            deleted: Vec::new(),
+            lease_exists,
+            overlay: BTreeMap::new(),
+            deleted_ranges: Vec::new(),
             changes: Vec::new(),
-            grown: 0,
-            freed: 0,
+            added_bytes: 0,
+            freed_bytes: 0,
             answer_bytes_left: TxnLimits::USUAL.answer_bytes,
-            is_read: false,
+            counts_only_contents: false,
         }
     }
 
     /// Counts only keys and values towards the size limit of the result. Only for a transaction
     /// that does not go through the log: transactions in the log must keep counting the overhead
     /// too, or learners of different releases would diverge.
-    pub(super) fn only_reading(self) -> Self {
-        Self { is_read: true, ..self }
+    pub(super) fn counting_only_contents(self) -> Self {
+        Self { counts_only_contents: true, ..self }
     }
 
-    pub(super) fn within(self, limits: TxnLimits) -> Self {
+    pub(super) fn with_limits(self, limits: TxnLimits) -> Self {
         Self { answer_bytes_left: limits.answer_bytes, ..self }
     }
 
@@ -83,14 +83,14 @@ impl<'a> Evaluation<'a> {
 
     /// Returns the changes in order, and the size in bytes that a store of `bytes` has after them.
     pub(super) fn into_changes(self, bytes: u64) -> (Vec<Entry>, u64) {
-        (self.changes, (bytes + self.grown).saturating_sub(self.freed))
+        (self.changes, (bytes + self.added_bytes).saturating_sub(self.freed_bytes))
     }
 
     fn apply(&mut self, op: &Op) -> Result<OpAnswer, Refusal> {
         Ok(match op {
             Op::Range(range) => {
                 let answer = self.range(range)?;
-                answer.entries.iter().try_for_each(|entry| self.answer(entry))?;
+                answer.entries.iter().try_for_each(|entry| self.charge_result(entry))?;
                 OpAnswer::Range(answer)
             }
             Op::Put(put) => OpAnswer::Put(self.put(put)?),
@@ -119,7 +119,7 @@ impl<'a> Evaluation<'a> {
         };
         let lease = match (put.lease, &before) {
             (Attach::None, _) => None,
-            (Attach::To(lease), _) if !(self.is_alive)(lease) => {
+            (Attach::To(lease), _) if !(self.lease_exists)(lease) => {
                 return Err(Refusal::LeaseNotFound);
             }
             (Attach::To(lease), _) => Some(lease),
@@ -133,44 +133,44 @@ impl<'a> Evaluation<'a> {
         let key = before.as_ref().map_or_else(|| Key::new(&put.key), |it| it.key().clone());
         self.write(Entry::new(key, head, value), before.as_ref());
         let previous = before.filter(|_| put.returns_previous);
-        previous.iter().try_for_each(|entry| self.answer(entry))?;
+        previous.iter().try_for_each(|entry| self.charge_result(entry))?;
         Ok(previous)
     }
 
     fn delete(&mut self, delete: &Delete) -> Result<DeleteAnswer, Refusal> {
         let mut changes = mem::take(&mut self.changes);
         let first_deletion = changes.len();
-        let mut freed = 0;
+        let mut freed_bytes = 0;
         let mut previous = Vec::new();
         for entry in self.entries(&delete.keys) {
             changes.push(Entry::deletion(entry.key().clone(), self.at.next()));
-            freed += count(entry.bytes());
+            freed_bytes += to_u64(entry.bytes());
             previous.extend(delete.returns_previous.then(|| entry.clone()));
         }
         let deletions = changes.get(first_deletion..).unwrap_or_default();
-        let count = count(deletions.len());
+        let count = to_u64(deletions.len());
         match deletions {
             [] => {}
-            [only] => self.cover(only.clone()),
-            [..] => self.deleted.push(delete.keys.clone()),
+            [only] => self.add_to_overlay(only.clone()),
+            [..] => self.deleted_ranges.push(delete.keys.clone()),
         }
         self.changes = changes;
-        self.freed += freed;
-        previous.iter().try_for_each(|entry| self.answer(entry))?;
+        self.freed_bytes += freed_bytes;
+        previous.iter().try_for_each(|entry| self.charge_result(entry))?;
         Ok(DeleteAnswer { count, previous })
     }
 
     fn write(&mut self, entry: Entry, before: Option<&Entry>) {
-        self.freed += before.map_or(0, |before| count(before.bytes()));
-        self.grown += count(entry.bytes());
+        self.freed_bytes += before.map_or(0, |before| to_u64(before.bytes()));
+        self.added_bytes += to_u64(entry.bytes());
         self.changes.push(entry.clone());
-        self.cover(entry);
+        self.add_to_overlay(entry);
     }
 
     /// Puts `entry` into the overlay, so that later operations see it in place of the stored
     /// version.
-    fn cover(&mut self, entry: Entry) {
-        let former = self.written.insert(entry.key().clone(), entry);
+    fn add_to_overlay(&mut self, entry: Entry) {
+        let former = self.overlay.insert(entry.key().clone(), entry);
         assert!(former.is_none(), "a transaction that was checked changes a key once");
     }
 
@@ -187,22 +187,22 @@ impl<'a> Evaluation<'a> {
     /// Returns the keys in `keys`, including the effect of the transaction's writes so far.
     fn entries<'b>(&'b self, keys: &'b KeyRange) -> Box<dyn Iterator<Item = &'b Entry> + 'b> {
         let stored = self.versions.range(keys, self.at);
-        if self.written.is_empty() && self.deleted.is_empty() {
+        if self.overlay.is_empty() && self.deleted_ranges.is_empty() {
             return stored;
         }
         let Some(bounds) = keys.bounds() else { return Box::new(iter::empty()) };
-        let written = self.written.range::<[u8], _>(bounds).map(|(_, entry)| entry);
+        let overlay = self.overlay.range::<[u8], _>(bounds).map(|(_, entry)| entry);
         let is_deleted = |entry: &Entry| {
             entry.is_deletion()
-                || self.deleted.iter().any(|range| range.contains(entry.key().as_bytes()))
+                || self.deleted_ranges.iter().any(|range| range.contains(entry.key().as_bytes()))
         };
-        Box::new(overlaid(stored, written).filter(move |entry| !is_deleted(entry)))
+        Box::new(merge_overlay(stored, overlay).filter(move |entry| !is_deleted(entry)))
     }
 
     /// Counts `entry` towards the size limit of the result.
-    fn answer(&mut self, entry: &Entry) -> Result<(), Refusal> {
+    fn charge_result(&mut self, entry: &Entry) -> Result<(), Refusal> {
         let content = entry.key().as_bytes().len() + entry.value().len();
-        let bytes = count(if self.is_read { content } else { entry.bytes() });
+        let bytes = to_u64(if self.counts_only_contents { content } else { entry.bytes() });
         self.answer_bytes_left =
             self.answer_bytes_left.checked_sub(bytes).ok_or(Refusal::AnswerTooLarge)?;
         Ok(())
@@ -211,7 +211,7 @@ impl<'a> Evaluation<'a> {
 
 impl Range {
     /// Whether `entry` passes the filters on its creation and modification revisions.
-    pub(super) fn lets_through(&self, entry: &Entry) -> bool {
+    pub(super) fn passes_filters(&self, entry: &Entry) -> bool {
         self.created.contains(entry.head().created) && self.modified.contains(entry.modified())
     }
 
@@ -228,7 +228,7 @@ impl Range {
         let mut found = Vec::new();
         for entry in entries {
             count += 1;
-            if found.len() < needed && self.lets_through(entry) {
+            if found.len() < needed && self.passes_filters(entry) {
                 found.push(entry);
             }
         }

@@ -5,15 +5,15 @@ use std::sync::Arc;
 use imbl::Vector;
 
 use super::Entry;
-use super::versions::count;
+use super::versions::to_u64;
 use crate::types::Revision;
 
 /// The memory that is counted for each change in addition to the versions that it keeps, in bytes.
-pub(super) const CHANGE_BYTES: u64 = 128;
+pub(super) const CHANGE_OVERHEAD_BYTES: u64 = 128;
 
 /// The changes of one revision.
 #[derive(Debug, Clone)]
-pub(super) struct Revised {
+pub(super) struct RevisionChanges {
     pub(super) revision: Revision,
     pub(super) entries: Arc<[Entry]>,
     /// [`History::added_bytes`] before this revision.
@@ -27,7 +27,7 @@ pub(super) struct Revised {
 /// history after any compaction, without visiting the compacted revisions.
 #[derive(Debug, Clone, Default)]
 pub(super) struct History {
-    revisions: Vector<Revised>,
+    revisions: Vector<RevisionChanges>,
     /// Memory of all revisions that were ever added, in bytes.
     added_bytes: u64,
 }
@@ -40,23 +40,29 @@ impl History {
             "revisions rise"
         );
         let deletions = entries.iter().filter(|entry| entry.is_deletion());
-        let deletions_bytes: u64 = deletions.map(|entry| count(entry.bytes())).sum();
+        let deletions_bytes: u64 = deletions.map(|entry| to_u64(entry.bytes())).sum();
         let bytes_before = self.added_bytes;
-        self.added_bytes += replaced_bytes + deletions_bytes + CHANGE_BYTES * count(entries.len());
+        self.added_bytes +=
+            replaced_bytes + deletions_bytes + CHANGE_OVERHEAD_BYTES * to_u64(entries.len());
         let entries = entries.into();
-        self.revisions.push_back(Revised { revision, entries, bytes_before, replaced_bytes });
+        self.revisions.push_back(RevisionChanges {
+            revision,
+            entries,
+            bytes_before,
+            replaced_bytes,
+        });
     }
 
     /// Returns a lower bound for the bytes that a revision with these changes adds to the history.
-    pub(super) fn least_bytes_of(entries: &[Entry]) -> u64 {
+    pub(super) fn min_bytes_of(entries: &[Entry]) -> u64 {
         // A deletion counts twice: the deleted version has the same key, so it is at least as
         // large.
         let deletions = entries.iter().filter(|entry| entry.is_deletion());
-        deletions.map(|entry| 2 * count(entry.bytes()) + CHANGE_BYTES).sum()
+        deletions.map(|entry| 2 * to_u64(entry.bytes()) + CHANGE_OVERHEAD_BYTES).sum()
     }
 
     /// The oldest revision that is still in memory.
-    pub(super) fn oldest(&self) -> Option<&Revised> {
+    pub(super) fn oldest(&self) -> Option<&RevisionChanges> {
         self.revisions.front()
     }
 
@@ -75,15 +81,15 @@ impl History {
     pub(super) fn bytes_from(&self, first: Revision) -> u64 {
         // Fast path: a learner calls this in each turn of its loop, usually for the whole history.
         let oldest = self.oldest().filter(|oldest| oldest.revision >= first);
-        oldest.or_else(|| self.revisions.get(self.place_of(first))).map_or(0, |changes| {
+        oldest.or_else(|| self.revisions.get(self.position_of(first))).map_or(0, |changes| {
             let unneeded = if changes.revision == first { changes.replaced_bytes } else { 0 };
             self.added_bytes - changes.bytes_before - unneeded
         })
     }
 
     /// The revisions from `first` on.
-    pub(super) fn from(&self, first: Revision) -> impl Iterator<Item = &Revised> {
-        (self.place_of(first)..self.revisions.len())
+    pub(super) fn iter_from(&self, first: Revision) -> impl Iterator<Item = &RevisionChanges> {
+        (self.position_of(first)..self.revisions.len())
             .filter_map(|position| self.revisions.get(position))
     }
 
@@ -95,7 +101,7 @@ impl History {
     }
 
     /// Returns the position of the first revision at or after `first`.
-    fn place_of(&self, first: Revision) -> usize {
+    fn position_of(&self, first: Revision) -> usize {
         let Some(last) = self.revisions.back() else { return 0 };
         // Revisions are consecutive unless some were skipped, so try to compute the position before
         // searching for it.

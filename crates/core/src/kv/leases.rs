@@ -27,10 +27,10 @@ const GRACE_US: u64 = 1_300_000;
 
 /// The rates of two clocks are assumed to differ by less than one part in this many. Each lease is
 /// extended by that fraction.
-const DRIFT: u64 = 1_000;
+const CLOCK_DRIFT_DIVISOR: u64 = 1_000;
 
 /// If a grant or renewal takes longer than this, the holder is told a shorter time to live.
-const ANSWER_DELAY: Duration = Duration::from_millis(300);
+const RESPONSE_DELAY_ALLOWANCE: Duration = Duration::from_millis(300);
 
 /// A learner's proposal to advance the log time. Of all ticks with the same `after`, only the first
 /// in the log is accepted.
@@ -68,7 +68,7 @@ pub(super) struct Leases {
     /// The log time, in microseconds.
     pub(super) time_us: u64,
     /// The last tick that was accepted. Its number is `ticks`.
-    pub(super) last: Option<Tick>,
+    pub(super) last_tick: Option<Tick>,
     /// How many ticks have been accepted.
     pub(super) ticks: u64,
     granted: OrdMap<LeaseId, Lease>,
@@ -81,8 +81,8 @@ pub(super) struct Leases {
 
 impl Leases {
     /// Returns an empty set of leases with this log time and tick state.
-    pub(super) fn at(time_us: u64, ticks: u64, last: Option<Tick>) -> Self {
-        Self { time_us, last, ticks, ..Self::default() }
+    pub(super) fn with_time(time_us: u64, ticks: u64, last_tick: Option<Tick>) -> Self {
+        Self { time_us, last_tick, ticks, ..Self::default() }
     }
 
     /// How many leases there are.
@@ -111,9 +111,9 @@ impl Leases {
     /// long ago, so its reading may be older than this request. But the tick after that is proposed
     /// by a learner that has applied the next tick, and with it this request, so its reading is
     /// later than the request.
-    pub(super) fn begin(&mut self, id: LeaseId, ttl: u64) {
+    pub(super) fn start_or_renew(&mut self, id: LeaseId, ttl: u64) {
         let due = if planted(Bug::LeaseFromGrant) {
-            self.end_of(ttl)
+            self.expiry_from_now(ttl)
         } else if planted(Bug::LeaseFromNextTick) {
             Due::Tick(self.ticks + 1)
         } else {
@@ -127,8 +127,8 @@ impl Leases {
     }
 
     /// Returns the expiry of a lease of `ttl` seconds whose countdown starts now.
-    fn end_of(&self, ttl: u64) -> Due {
-        Due::Time(self.time_us + lasts_us(ttl))
+    fn expiry_from_now(&self, ttl: u64) -> Due {
+        Due::Time(self.time_us + lifetime_us(ttl))
     }
 
     /// Inserts or replaces a lease, and keeps the `due` index in step.
@@ -140,7 +140,7 @@ impl Leases {
     }
 
     /// Removes a lease, but leaves its keys attached. The caller deletes the keys.
-    pub(super) fn forget(&mut self, id: LeaseId) {
+    pub(super) fn remove(&mut self, id: LeaseId) {
         if let Some(lease) = self.granted.remove(&id) {
             self.due.remove(&(lease.due, id));
         }
@@ -153,7 +153,11 @@ impl Leases {
     }
 
     /// The keys of a lease that begin with `prefix`, in order.
-    pub(super) fn keys_with(&self, id: LeaseId, prefix: &[u8]) -> impl Iterator<Item = &Key> {
+    pub(super) fn keys_with_prefix(
+        &self,
+        id: LeaseId,
+        prefix: &[u8],
+    ) -> impl Iterator<Item = &Key> {
         let all = self.attached.range((id, Key::new(prefix))..);
         all.take_while(move |(lease, key)| *lease == id && key.as_bytes().starts_with(prefix))
             .map(|(_, key)| key)
@@ -202,25 +206,25 @@ impl Leases {
         }
         // Readings of different clocks cannot be compared, so no time passes when the clock
         // changes.
-        if let Some(last) = self.last.filter(|last| last.clock == tick.clock) {
+        if let Some(last) = self.last_tick.filter(|last| last.clock == tick.clock) {
             let step_max_us = if planted(Bug::JumpOverOutage) { u64::MAX } else { TICK_US_MAX };
             self.time_us += tick.reading_us.saturating_sub(last.reading_us).min(step_max_us);
         }
-        self.last = Some(tick);
+        self.last_tick = Some(tick);
         self.ticks += 1;
         // Start the countdown of the leases that have waited for this tick.
         while let Some(&(Due::Tick(number), id)) = self.due.get_min()
             && number <= self.ticks
             && let Some(&Lease { ttl, .. }) = self.granted.get(&id)
         {
-            self.set(id, Lease { ttl, due: self.end_of(ttl) });
+            self.set(id, Lease { ttl, due: self.expiry_from_now(ttl) });
         }
-        self.ending_by(self.time_us).collect()
+        self.expiring_by(self.time_us).collect()
     }
 
     /// Returns the leases that the next tick could expire.
-    pub(super) fn ending_soon(&self) -> impl Iterator<Item = LeaseId> {
-        self.ending_by(self.time_us + TICK_US_MAX)
+    pub(super) fn expiring_by_next_tick(&self) -> impl Iterator<Item = LeaseId> {
+        self.expiring_by(self.time_us + TICK_US_MAX)
     }
 
     /// Whether no lease waits for its countdown to start, and none can expire at the next tick.
@@ -229,8 +233,8 @@ impl Leases {
     }
 
     /// Returns the leases that expire at or before the log time `time_us`.
-    fn ending_by(&self, time_us: u64) -> impl Iterator<Item = LeaseId> {
-        let first = (Due::Time(0), LeaseId::LEAST);
+    fn expiring_by(&self, time_us: u64) -> impl Iterator<Item = LeaseId> {
+        let first = (Due::Time(0), LeaseId::MIN);
         self.due.range(first..).map_while(move |&(due, id)| match due {
             Due::Time(expiry_us) if expiry_us <= time_us => Some(id),
             Due::Time(_) | Due::Tick(_) => None,
@@ -238,14 +242,14 @@ impl Leases {
     }
 
     /// Returns the log time since the lease's countdown last started, in seconds, rounded down.
-    pub(super) fn idle(&self, lease: &Lease) -> u64 {
+    pub(super) fn idle_seconds(&self, lease: &Lease) -> u64 {
         let Due::Time(expiry_us) = lease.due else { return 0 };
-        lasts_us(lease.ttl).saturating_sub(expiry_us.saturating_sub(self.time_us)) / 1_000_000
+        lifetime_us(lease.ttl).saturating_sub(expiry_us.saturating_sub(self.time_us)) / 1_000_000
     }
 
     /// Returns the remaining time to live of a lease, in seconds, rounded down. The safety margins
     /// are not reported: the result is at most the granted time.
-    pub(super) fn left(&self, lease: &Lease) -> u64 {
+    pub(super) fn remaining_seconds(&self, lease: &Lease) -> u64 {
         match lease.due {
             Due::Tick(_) => lease.ttl,
             Due::Time(expiry_us) => {
@@ -257,8 +261,8 @@ impl Leases {
 
 /// Returns how long a lease of `ttl` seconds really lasts, with the margins for clock drift and
 /// slow clients, in microseconds.
-fn lasts_us(ttl: u64) -> u64 {
-    (ttl * 1_000_000).saturating_add(ttl * 1_000_000 / DRIFT) + GRACE_US
+fn lifetime_us(ttl: u64) -> u64 {
+    (ttl * 1_000_000).saturating_add(ttl * 1_000_000 / CLOCK_DRIFT_DIVISOR) + GRACE_US
 }
 
 /// Returns the time to live, in seconds, that a gateway may report to the holder of a lease of
@@ -272,7 +276,7 @@ pub fn told_ttl(ttl: u64, elapsed: Duration) -> Option<u64> {
     if planted(Bug::TellFullTime) {
         return Some(ttl);
     }
-    let excess = elapsed.saturating_sub(ANSWER_DELAY);
+    let excess = elapsed.saturating_sub(RESPONSE_DELAY_ALLOWANCE);
     let excess_seconds = excess.as_secs() + u64::from(excess.subsec_nanos() > 0);
     ttl.checked_sub(excess_seconds).filter(|left| *left > 0)
 }

@@ -1,8 +1,8 @@
 //! Estimates cheaply whether a request of the log is slow to apply, such as a large deletion. A
 //! learner applies such requests on another thread, so that its task stays responsive.
 
-use super::history::CHANGE_BYTES;
-use super::versions::count;
+use super::history::CHANGE_OVERHEAD_BYTES;
+use super::versions::to_u64;
 use super::{KeyRange, LeaseId, Op, Request, Store, Txn};
 use crate::types::Revision;
 
@@ -12,7 +12,7 @@ const VISITS_MAX: usize = 4096;
 /// A budget for the keys and leases that the requests of one slot may visit. The check stops when
 /// the budget is used up, so the check itself is never slow.
 #[derive(Debug)]
-pub(crate) struct Effort<'a> {
+pub(crate) struct WorkBudget<'a> {
     store: &'a Store,
     visits_left: usize,
     /// Whether the request was applied before. Its result is then rebuilt from the history.
@@ -21,27 +21,30 @@ pub(crate) struct Effort<'a> {
 
 impl Store {
     /// Returns a fresh budget, or `None` if the store is so small that no request can be slow.
-    pub(crate) fn effort(&self) -> Option<Effort<'_>> {
+    pub(crate) fn effort(&self) -> Option<WorkBudget<'_>> {
         let is_large = self.len() + self.leases.len() > VISITS_MAX
-            || self.history_bytes() > CHANGE_BYTES * count(VISITS_MAX);
-        is_large.then_some(Effort { store: self, visits_left: VISITS_MAX, is_repeat: false })
+            || self.history_bytes() > CHANGE_OVERHEAD_BYTES * to_u64(VISITS_MAX);
+        is_large.then_some(WorkBudget { store: self, visits_left: VISITS_MAX, is_repeat: false })
     }
 
     /// Whether the result of `request` can be rebuilt quickly from the history.
     pub(crate) fn recalls_quickly(&self, request: &Request) -> bool {
-        self.effort()
-            .is_none_or(|effort| Effort { is_repeat: true, ..effort }.request(request).is_some())
+        self.effort().is_none_or(|effort| {
+            WorkBudget { is_repeat: true, ..effort }.request(request).is_some()
+        })
     }
 }
 
 /// Each method charges the budget, and returns `None` if the work turns out to be slow.
-impl Effort<'_> {
+impl WorkBudget<'_> {
     pub(crate) fn request(&mut self, request: &Request) -> Option<()> {
         match request {
-            Request::Txn(txn) | Request::LargeTxn(_, txn) => self.txn(txn),
+            Request::Txn(txn) | Request::LargeTxn(_, txn) => self.charge_txn(txn),
             Request::Within(_, request) | Request::WithExtras(_, request) => self.request(request),
-            Request::Revoke(lease) => self.lease(*lease),
-            Request::Tick(_) => self.store.leases.ending_soon().try_for_each(|id| self.lease(id)),
+            Request::Revoke(lease) => self.charge_lease(*lease),
+            Request::Tick(_) => {
+                self.store.leases.expiring_by_next_tick().try_for_each(|id| self.charge_lease(id))
+            }
             Request::Compact(_)
             | Request::Grant(_)
             | Request::Renew(_)
@@ -55,17 +58,17 @@ impl Effort<'_> {
     }
 
     /// Charges for both branches, so that no condition needs to be evaluated.
-    fn txn(&mut self, txn: &Txn) -> Option<()> {
-        txn.compares.iter().try_for_each(|compare| self.range(&compare.keys, None))?;
+    fn charge_txn(&mut self, txn: &Txn) -> Option<()> {
+        txn.compares.iter().try_for_each(|compare| self.charge_range(&compare.keys, None))?;
         txn.then.iter().chain(&txn.or_else).try_for_each(|op| match op {
-            Op::Range(range) => self.range(&range.keys, range.at),
-            Op::Delete(delete) => self.range(&delete.keys, None),
-            Op::Txn(txn) => self.txn(txn),
+            Op::Range(range) => self.charge_range(&range.keys, range.at),
+            Op::Delete(delete) => self.charge_range(&delete.keys, None),
+            Op::Txn(txn) => self.charge_txn(txn),
             Op::Put(_) => Some(()),
         })
     }
 
-    fn range(&mut self, keys: &KeyRange, at: Option<Revision>) -> Option<()> {
+    fn charge_range(&mut self, keys: &KeyRange, at: Option<Revision>) -> Option<()> {
         if let KeyRange::One(_) = keys {
             // Single keys are free, because the size of a batch already limits their number.
             return Some(());
@@ -75,15 +78,15 @@ impl Effort<'_> {
             // was created since.
             return None;
         }
-        self.store.entries(keys, None).ok()?.try_for_each(|_| self.visit())
+        self.store.entries(keys, None).ok()?.try_for_each(|_| self.charge_visit())
     }
 
-    fn lease(&mut self, id: LeaseId) -> Option<()> {
-        self.visit()?;
-        self.store.leases.keys(id).try_for_each(|_| self.visit())
+    fn charge_lease(&mut self, id: LeaseId) -> Option<()> {
+        self.charge_visit()?;
+        self.store.leases.keys(id).try_for_each(|_| self.charge_visit())
     }
 
-    fn visit(&mut self) -> Option<()> {
+    fn charge_visit(&mut self) -> Option<()> {
         self.visits_left = self.visits_left.checked_sub(1)?;
         Some(())
     }

@@ -8,7 +8,7 @@ use super::{
 use crate::types::{Bug, Pass, Revision, planted};
 
 /// The maximum bytes of entries in the result of a read, or in the events of one revision.
-const FOUND_BYTES_MAX: usize = 64 << 20;
+const RESULT_BYTES_MAX: usize = 64 << 20;
 
 /// A read-only query of the store.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -106,7 +106,7 @@ impl Store {
     #[must_use]
     pub fn look_up(&self, lookup: &Lookup) -> LookupResult {
         let (pass, lookup) = lookup.split();
-        self.found(match lookup {
+        self.lookup_result(match lookup {
             // Nodes make these two lookups on their own behalf, so they need no pass.
             Lookup::Size => Ok(LookupContent::Size(self.bytes(), self.history_bytes())),
             Lookup::Users(known_digest, tokens) => {
@@ -115,7 +115,7 @@ impl Store {
             _ if !self.admits(pass) && !planted(Bug::ReadWithOldTable) => Err(Refusal::NotAdmitted),
             Lookup::Range(range) => self.range(range).and_then(|answer| {
                 let fits =
-                    answer.entries.iter().map(Entry::bytes).sum::<usize>() <= FOUND_BYTES_MAX;
+                    answer.entries.iter().map(Entry::bytes).sum::<usize>() <= RESULT_BYTES_MAX;
                 fits.then_some(LookupContent::Range(answer)).ok_or(Refusal::AnswerTooLarge)
             }),
             Lookup::Txn(txn) | Lookup::LargeTxn(_, txn) if !txn.is_read_only() => {
@@ -136,10 +136,11 @@ impl Store {
     #[must_use]
     pub fn events_from(&self, watch: &Watch, from: Revision, bytes_max: usize) -> LookupResult {
         match self.events(watch, from, bytes_max) {
-            Ok(events) if events.bytes() > FOUND_BYTES_MAX => {
-                LookupResult { compacted: events.next, ..self.found(Err(Refusal::Compacted)) }
-            }
-            events => self.found(events.map(LookupContent::Events)),
+            Ok(events) if events.bytes() > RESULT_BYTES_MAX => LookupResult {
+                compacted: events.next,
+                ..self.lookup_result(Err(Refusal::Compacted))
+            },
+            events => self.lookup_result(events.map(LookupContent::Events)),
         }
     }
 
@@ -163,7 +164,7 @@ impl Store {
     }
 
     /// Adds the store's current revisions to the result or refusal of a lookup.
-    fn found(&self, content: Result<LookupContent, Refusal>) -> LookupResult {
+    fn lookup_result(&self, content: Result<LookupContent, Refusal>) -> LookupResult {
         LookupResult {
             revision: self.revision(),
             compacted: self.compacted(),
@@ -178,7 +179,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_fits_no_message_is_refused() {
+    fn a_result_too_large_for_a_message_is_refused() {
         let mut store = Store::default();
         store
             .apply(&Request::Limit(Limits { history_bytes: u64::MAX, ..Limits::raised() }))

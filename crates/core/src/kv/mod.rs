@@ -66,17 +66,17 @@ pub use self::scan::{CopyAge, Extent, NextPage, PageCounts, Scan};
 pub use self::scope::{OutOfScope, Scope};
 pub(super) use self::snapshot::{Beginning, LeaseState, Piece, Pieces, Restoring};
 use self::users::Users;
-use self::versions::{Versions, count};
+use self::versions::{Versions, to_u64};
 pub use self::watch::{Changes, Event, Events, Watch};
 use crate::types::xxh3::{Hash128, xxh3_64};
 use crate::types::{Bug, Epoch, Revision, planted};
 
 /// The maximum time to live of a lease, in seconds.
-const TTL_MAX: u64 = 9_000_000_000;
+const TTL_SECONDS_MAX: u64 = 9_000_000_000;
 
 /// The highest revision that [`Request::Skip`] may name. It leaves far more revisions above it than
 /// a store will ever use.
-const SKIP_MAX: u64 = u64::MAX / 4;
+const SKIP_REVISION_MAX: u64 = u64::MAX / 4;
 
 /// The highest revision that [`Request::Raise`] may name. Even with all later jumps, the revision
 /// then stays below 2^53, up to which JSON parsers represent every integer exactly.
@@ -191,7 +191,7 @@ impl Store {
     /// Memory that keys and leases take, in bytes. [`Limits::bytes`] limits it.
     #[must_use]
     pub fn bytes(&self) -> u64 {
-        self.versions.bytes() + LEASE_BYTES * count(self.leases.len())
+        self.versions.bytes() + LEASE_BYTES * to_u64(self.leases.len())
     }
 
     /// Memory that earlier versions take, in bytes.
@@ -245,7 +245,7 @@ impl Store {
     /// The last tick that was accepted.
     #[must_use]
     pub const fn last_tick(&self) -> Option<Tick> {
-        self.leases.last
+        self.leases.last_tick
     }
 
     /// Applies the next request of the log.
@@ -266,23 +266,23 @@ impl Store {
     ) -> Result<Answer, Refusal> {
         request.check()?;
         if self.only_renews {
-            return self.follow_leases(request);
+            return self.apply_to_leases(request);
         }
         let bytes_before = self.versions.grown_bytes();
         let answer = match request {
-            Request::Txn(txn) => Answer::Txn(self.commit(txn, TxnLimits::USUAL, recorded)?),
-            Request::LargeTxn(limits, txn) => Answer::Txn(self.commit(txn, *limits, recorded)?),
+            Request::Txn(txn) => Answer::Txn(self.commit_txn(txn, TxnLimits::USUAL, recorded)?),
+            Request::LargeTxn(limits, txn) => Answer::Txn(self.commit_txn(txn, *limits, recorded)?),
             Request::Compact(to) => self.compact(*to)?,
             Request::Grant(grant) => self.grant(*grant)?,
             Request::Renew(lease) => Answer::Lease(self.renew(*lease)),
             Request::Revoke(lease) => {
                 self.leases.get(*lease).ok_or(Refusal::LeaseNotFound)?;
-                self.end(*lease, recorded);
+                self.remove_lease(*lease, recorded);
                 Answer::Done
             }
             Request::Tick(tick) => {
                 for lease in self.leases.tick(*tick) {
-                    self.end(lease, recorded);
+                    self.remove_lease(lease, recorded);
                 }
                 Answer::Done
             }
@@ -347,7 +347,8 @@ impl Store {
     pub fn recall(&self, request: &Request, before: Revision) -> Option<Answer> {
         // The transaction was applied, so every lease that it used existed at the time.
         let reevaluate = |txn, limits| {
-            let mut evaluation = Evaluation::new(&self.versions, before, &|_| true).within(limits);
+            let mut evaluation =
+                Evaluation::new(&self.versions, before, &|_| true).with_limits(limits);
             evaluation.run(txn).ok().map(Answer::Txn)
         };
         match request {
@@ -403,7 +404,7 @@ impl Store {
     /// newest first, as far back as the history goes.
     #[doc(hidden)]
     pub fn versions_of(&self, key: &[u8], before: Revision) -> impl Iterator<Item = &Entry> {
-        self.versions.of_key(Key::new(key), before.previous())
+        self.versions.versions_of(Key::new(key), before.previous())
     }
 
     /// Evaluates a read-only transaction.
@@ -421,8 +422,8 @@ impl Store {
         txn.check_within(limits)?;
         assert!(txn.is_read_only(), "a transaction that writes goes through the log");
         Evaluation::new(&self.versions, self.revision(), &|_| false)
-            .only_reading()
-            .within(limits)
+            .counting_only_contents()
+            .with_limits(limits)
             .run(txn)
     }
 
@@ -459,7 +460,7 @@ impl Store {
     pub fn lease(&self, id: LeaseId) -> Option<LeaseStatus> {
         let lease = self.leases.get(id)?;
         let keys = self.leases.keys(id).cloned().collect();
-        Some(LeaseStatus { ttl: lease.ttl, left: self.leases.left(lease), keys })
+        Some(LeaseStatus { ttl: lease.ttl, left: self.leases.remaining_seconds(lease), keys })
     }
 
     /// Whether the next tick can be late without delaying the expiry of any lease.
@@ -495,7 +496,7 @@ impl Store {
 
     /// Evaluates `txn`, and writes its changes as the next revision unless they exceed the size
     /// limit.
-    fn commit(
+    fn commit_txn(
         &mut self,
         txn: &Txn,
         limits: TxnLimits,
@@ -503,7 +504,7 @@ impl Store {
     ) -> Result<TxnAnswer, Refusal> {
         let lease_exists = |lease| self.leases.get(lease).is_some();
         let mut evaluation =
-            Evaluation::new(&self.versions, self.revision(), &lease_exists).within(limits);
+            Evaluation::new(&self.versions, self.revision(), &lease_exists).with_limits(limits);
         let answer = evaluation.run(txn)?;
         let bytes_before = self.bytes();
         let (changes, bytes_after) = evaluation.into_changes(bytes_before);
@@ -512,12 +513,12 @@ impl Store {
         if bytes_after > bytes_before && bytes_after > self.limits.bytes {
             return Err(Refusal::NoSpace);
         }
-        self.write(changes, recorded);
+        self.write_revision(changes, recorded);
         Ok(answer)
     }
 
     /// Writes the changes of the next revision, if there are any.
-    fn write(&mut self, mut changes: Vec<Entry>, recorded: &mut Vec<Changes>) {
+    fn write_revision(&mut self, mut changes: Vec<Entry>, recorded: &mut Vec<Changes>) {
         if changes.is_empty() {
             return;
         }
@@ -554,7 +555,7 @@ impl Store {
     }
 
     fn grant(&mut self, Grant { lease, ttl }: Grant) -> Result<Answer, Refusal> {
-        if ttl > TTL_MAX {
+        if ttl > TTL_SECONDS_MAX {
             return Err(Refusal::TtlTooLarge);
         }
         if self.leases.get(lease).is_some() {
@@ -563,7 +564,7 @@ impl Store {
         if self.bytes() + LEASE_BYTES > self.limits.bytes {
             return Err(Refusal::NoSpace);
         }
-        self.leases.begin(lease, ttl);
+        self.leases.start_or_renew(lease, ttl);
         Ok(Answer::Lease(ttl))
     }
 
@@ -572,17 +573,17 @@ impl Store {
     fn renew(&mut self, id: LeaseId) -> u64 {
         let Some(ttl) = self.leases.get(id).map(|lease| lease.ttl) else { return 0 };
         if !planted(Bug::KeepOldDeadline) {
-            self.leases.begin(id, ttl);
+            self.leases.start_or_renew(id, ttl);
         }
         ttl
     }
 
     /// Removes a revoked or expired lease, and deletes all its keys in one revision.
-    fn end(&mut self, lease: LeaseId, recorded: &mut Vec<Changes>) {
-        self.leases.forget(lease);
+    fn remove_lease(&mut self, lease: LeaseId, recorded: &mut Vec<Changes>) {
+        self.leases.remove(lease);
         let revision = self.revision().next();
         let deletions = self.leases.keys(lease).map(|key| Entry::deletion(key.clone(), revision));
-        self.write(deletions.collect(), recorded);
+        self.write_revision(deletions.collect(), recorded);
     }
 }
 
@@ -590,7 +591,7 @@ impl Store {
 fn hash_into(hash: &mut Hash128, entry: &Entry) {
     let Head { created, modified, version, lease } = *entry.head();
     let lease = lease.map_or(0, LeaseId::get).unsigned_abs();
-    let length = count(entry.key().as_bytes().len());
+    let length = to_u64(entry.key().as_bytes().len());
     let numbers = [created.get(), modified.get(), version, lease, length];
     hash.update(numbers.map(u64::to_le_bytes).as_flattened());
     hash.update(entry.key().as_bytes());

@@ -10,7 +10,7 @@ use super::{Entry, Key, KeyRange, LeaseId, Refusal, Store};
 use crate::types::Revision;
 
 /// The maximum number of a lease's keys, or of a lock's waiters, that a summary lists.
-const NAMED_MAX: usize = 10;
+const LISTED_MAX: usize = 10;
 
 /// A key or folder directly below a prefix.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -70,7 +70,7 @@ impl Store {
             let key = entry.key().as_bytes();
             folder_of(prefix, key).unwrap_or(key)
         };
-        let mut entries = self.versions.newest_with(prefix).peekable();
+        let mut entries = self.versions.newest_with_prefix(prefix).peekable();
         while let Some(name) = entries.peek().copied().map(name_of) {
             let group = iter::from_fn(|| entries.next_if(|entry| name_of(entry) == name));
             let (count, bytes) =
@@ -118,10 +118,10 @@ impl Store {
         after: Option<LeaseId>,
     ) -> impl Iterator<Item = LeaseSummary> {
         self.leases.after(after).filter_map(move |(id, lease)| {
-            let mut all = self.leases.keys_with(id, prefix);
-            let keys: Vec<Key> = all.by_ref().take(NAMED_MAX).cloned().collect();
+            let mut all = self.leases.keys_with_prefix(id, prefix);
+            let keys: Vec<Key> = all.by_ref().take(LISTED_MAX).cloned().collect();
             let key_count = keys.len() + all.count();
-            let left = self.leases.left(lease);
+            let left = self.leases.remaining_seconds(lease);
             let is_wanted = key_count > 0 || prefix.is_empty();
             is_wanted.then_some(LeaseSummary { id, ttl: lease.ttl, left, key_count, keys })
         })
@@ -131,7 +131,7 @@ impl Store {
     #[doc(hidden)]
     #[must_use]
     pub fn idle_seconds(&self, lease: LeaseId) -> u64 {
-        self.leases.get(lease).map_or(0, |found| self.leases.idle(found))
+        self.leases.get(lease).map_or(0, |found| self.leases.idle_seconds(found))
     }
 
     /// Returns the first `limit` locks whose names sort after `after`, and whose keys begin with
@@ -152,7 +152,7 @@ impl Store {
             lock.queue_length += 1;
             lock.queue.extend(self.versions.get(key, self.revision()));
             lock.queue.sort_by_key(|entry| entry.head().created);
-            lock.queue.truncate(1 + NAMED_MAX);
+            lock.queue.truncate(1 + LISTED_MAX);
             if locks.len() > limit {
                 locks.pop_last();
             }

@@ -4,7 +4,7 @@
 //! also uses whatever the keys leave free, but that part is compacted when it grows old or when
 //! keys need the space.
 
-use super::versions::count;
+use super::versions::to_u64;
 use super::{Limits, Store};
 use crate::types::{Bug, Revision, planted};
 
@@ -12,14 +12,14 @@ use crate::types::{Bug, Revision, planted};
 const RESERVE_BYTES_MAX: u64 = 64 << 20;
 
 /// The reserve is the quota divided by this number, up to [`RESERVE_BYTES_MAX`].
-const RESERVE_PART: u64 = 8;
+const RESERVE_DIVISOR: u64 = 8;
 
 /// The store counts as full when fewer bytes than this are free, because the largest values no
 /// longer fit.
-const FULL_BYTES: u64 = 2 << 20;
+const FULL_BELOW_FREE_BYTES: u64 = 2 << 20;
 
 /// A small store counts as full only when less than its limit divided by this number is free.
-const FULL_PART: u64 = 20;
+const FULL_DIVISOR: u64 = 20;
 
 /// The settings of the store that are in force, from format version 7 on. The log sets them,
 /// because all learners must refuse the same requests and keep the same history.
@@ -42,7 +42,7 @@ impl Quota {
     /// Splits the quota into the limit for the keys and the reserve for the history. Without the
     /// reserve, a full store could not serve a repeated request or the second page of a range.
     pub(super) fn limits(self) -> Limits {
-        let history_bytes = (self.max_bytes / RESERVE_PART).min(RESERVE_BYTES_MAX);
+        let history_bytes = (self.max_bytes / RESERVE_DIVISOR).min(RESERVE_BYTES_MAX);
         let reserved = if planted(Bug::TakeHistoryReserve) { 0 } else { history_bytes };
         Limits { bytes: self.max_bytes - reserved, history_bytes, ..Limits::default() }
     }
@@ -92,7 +92,8 @@ impl Usage {
     /// Whether so little is free that large writes are refused.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        self.bytes_max.saturating_sub(self.bytes) < FULL_BYTES.min(self.bytes_max / FULL_PART)
+        self.bytes_max.saturating_sub(self.bytes)
+            < FULL_BELOW_FREE_BYTES.min(self.bytes_max / FULL_DIVISOR)
     }
 }
 
@@ -107,8 +108,8 @@ impl Store {
     #[must_use]
     pub fn usage(&self) -> Usage {
         Usage {
-            keys: count(self.len()),
-            leases: count(self.leases.len()),
+            keys: to_u64(self.len()),
+            leases: to_u64(self.leases.len()),
             bytes: self.bytes(),
             bytes_max: self.limits.bytes,
             history_bytes: self.history_bytes(),
@@ -137,7 +138,7 @@ impl Store {
     pub fn reserved_from(&self) -> Revision {
         let Limits { history_revisions, history_bytes, .. } = self.limits;
         let oldest = Revision::new(self.revision().get().saturating_sub(history_revisions));
-        self.versions.first_within(history_bytes).max(oldest)
+        self.versions.first_revision_within(history_bytes).max(oldest)
     }
 
     /// Returns an upper bound for the bytes of history that [`Store::trim_history`] keeps, even in
@@ -151,7 +152,7 @@ impl Store {
         let first_kept = match self.quota {
             Some(Quota { max_bytes, history_ms: 1.. }) => {
                 let free_bytes = max_bytes.saturating_sub(self.bytes());
-                self.versions.first_within(free_bytes.max(self.limits.history_bytes))
+                self.versions.first_revision_within(free_bytes.max(self.limits.history_bytes))
             }
             // Without a quota, or with a retention time of zero, only the reserve is kept.
             Some(_) | None => self.reserved_from(),

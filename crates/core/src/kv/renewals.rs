@@ -30,23 +30,23 @@ impl Store {
     /// Applies the effect of `request` on the leases and users of a copy for renewals. Only a
     /// renewal gets a result. Every other request returns an error, even if it has changed the
     /// copy.
-    pub(super) fn follow_leases(&mut self, request: &Request) -> Result<Answer, Refusal> {
+    pub(super) fn apply_to_leases(&mut self, request: &Request) -> Result<Answer, Refusal> {
         match request {
             Request::Renew(lease) => return Ok(Answer::Lease(self.renew(*lease))),
             Request::Within(keys, request) => {
                 let is_shared = |lease| self.leases.has_keys_outside(lease, keys);
                 if !matches!(**request, Request::Renew(lease) if is_shared(lease)) {
-                    return self.follow_leases(request);
+                    return self.apply_to_leases(request);
                 }
             }
             Request::Users(edit) => self.users.apply(edit)?,
             Request::Txn(txn) | Request::LargeTxn(_, txn) if !planted(Bug::RenewShared) => {
-                self.attach_all(txn);
+                self.attach_possible_keys(txn);
             }
-            Request::Revoke(lease) if !planted(Bug::RenewRevoked) => self.leases.forget(*lease),
+            Request::Revoke(lease) if !planted(Bug::RenewRevoked) => self.leases.remove(*lease),
             Request::Tick(tick) if !planted(Bug::RenewExpired) => {
                 for lease in self.leases.tick(*tick) {
-                    self.leases.forget(lease);
+                    self.leases.remove(lease);
                 }
             }
             // A grant may fail for lack of space, which depends on the keys, so the copy ignores
@@ -68,10 +68,10 @@ impl Store {
     }
 
     /// Attaches every key that `txn` might put with a lease, in either branch.
-    fn attach_all(&mut self, txn: &Txn) {
+    fn attach_possible_keys(&mut self, txn: &Txn) {
         for op in txn.then.iter().chain(&txn.or_else) {
             if let Op::Txn(inner) = op {
-                self.attach_all(inner);
+                self.attach_possible_keys(inner);
             } else if let Op::Put(put) = op
                 && let Attach::To(lease) = put.lease
             {

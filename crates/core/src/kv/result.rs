@@ -1,6 +1,6 @@
 //! The results of requests, and the reasons for refusing a request.
 
-use super::versions::count;
+use super::versions::to_u64;
 use super::{Entry, Receipt, TxnLimits};
 
 /// The result of a request that was applied.
@@ -196,7 +196,7 @@ impl Answer {
     /// Whether the result exceeds the usual size limit, which only that of a `LargeTxn` can.
     pub(crate) fn is_large(&self) -> bool {
         let (Self::Txn(txn) | Self::WithReceipt(_, Some(txn))) = self else { return false };
-        count(txn.entry_bytes()) > TxnLimits::USUAL.answer_bytes
+        to_u64(txn.entry_bytes()) > TxnLimits::USUAL.answer_bytes
     }
 
     /// Returns the receipt without the results of the operations, which fits into any message.

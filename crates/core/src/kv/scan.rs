@@ -8,7 +8,7 @@ use std::vec;
 
 use bytes::Bytes;
 
-use super::versions::{Dropped, count};
+use super::versions::{Dropped, to_u64};
 use super::{Content, Entry, KeyRange, Range, Refusal, Sort, SortBy, Store};
 use crate::types::Revision;
 
@@ -37,7 +37,7 @@ pub struct Scan {
     /// The request. In a scan by key, `keys` shrinks to the part that has not been read yet.
     range: Range,
     /// How many keys of the result have not been returned yet.
-    left: u64,
+    keys_left: u64,
     /// The remaining keys, if the result is not in key order and so had to be sorted up front.
     sorted: Option<vec::IntoIter<Entry>>,
 }
@@ -142,7 +142,7 @@ impl Scan {
                 if range.content == Content::Keys { Content::Whole } else { range.content };
             let answer = store.range(&Range { content, ..range.clone() })?;
             let count_all = answer.count;
-            let left = count(answer.entries.len());
+            let keys_left = to_u64(answer.entries.len());
             let bytes = answer.entries.iter().map(measure).sum();
             let extent = Extent {
                 revision: store.revision(),
@@ -151,13 +151,13 @@ impl Scan {
                 bytes,
             };
             return Ok((
-                Self { store, range, left, sorted: Some(answer.entries.into_iter()) },
+                Self { store, range, keys_left, sorted: Some(answer.entries.into_iter()) },
                 extent,
                 None,
             ));
         }
-        let (extent, left, next) = survey(&store, &range, known_count, measure)?;
-        Ok((Self { store, range, left, sorted: None }, extent, next))
+        let (extent, keys_left, next) = measure_in_key_order(&store, &range, known_count, measure)?;
+        Ok((Self { store, range, keys_left, sorted: None }, extent, next))
     }
 
     /// Returns the next keys, up to about `bytes_max` bytes, or `None` after the last part. A part
@@ -169,7 +169,7 @@ impl Scan {
     /// # Panics
     /// When the two passes differ, which only a bug can cause.
     pub fn next_part(&mut self, bytes_max: usize) -> Option<Vec<Entry>> {
-        (self.left > 0).then(|| self.take_part(bytes_max))
+        (self.keys_left > 0).then(|| self.take_part(bytes_max))
     }
 
     fn take_part(&mut self, bytes_max: usize) -> Vec<Entry> {
@@ -180,8 +180,8 @@ impl Scan {
         let mut add_entry = |entry: Entry| {
             bytes += entry.bytes() - if with_values { 0 } else { entry.value().len() };
             part.push(entry);
-            self.left -= 1;
-            self.left > 0 && bytes < bytes_max
+            self.keys_left -= 1;
+            self.keys_left > 0 && bytes < bytes_max
         };
         if let Some(sorted) = &mut self.sorted {
             while sorted.next().is_some_and(&mut add_entry) {}
@@ -191,11 +191,12 @@ impl Scan {
         let mut last = None;
         for entry in entries.expect("the first pass has read this revision").take(VISITS_MAX) {
             last = Some(entry);
-            if self.range.lets_through(entry) && !add_entry(entry.clone()) {
+            if self.range.passes_filters(entry) && !add_entry(entry.clone()) {
                 break;
             }
         }
-        self.range.keys = after(&self.range.keys, last.expect("the first pass has seen more keys"));
+        self.range.keys =
+            keys_after(&self.range.keys, last.expect("the first pass has seen more keys"));
         part
     }
 
@@ -215,7 +216,7 @@ impl Scan {
 
 /// Makes the first pass for a result in key order. Returns the extent, the number of keys in the
 /// result, and the count for the next page.
-fn survey(
+fn measure_in_key_order(
     store: &Store,
     range: &Range,
     known_count: Option<u64>,
@@ -232,7 +233,7 @@ fn survey(
     if range.content != Content::Count {
         for entry in entries.by_ref() {
             seen += 1;
-            if !range.lets_through(entry) {
+            if !range.passes_filters(entry) {
                 continue;
             }
             has_more = range.limit == Some(taken);
@@ -244,7 +245,7 @@ fn survey(
             last = Some((entry, seen));
         }
     }
-    let total = known_count.unwrap_or_else(|| seen + count(entries.count()));
+    let total = known_count.unwrap_or_else(|| seen + to_u64(entries.count()));
     let at = range.at.unwrap_or(store.revision());
     let next = last
         .filter(|(entry, _)| {
@@ -252,7 +253,7 @@ fn survey(
         })
         .map(|(entry, seen_through_last)| NextPage {
             at,
-            keys: after(&range.keys, entry),
+            keys: keys_after(&range.keys, entry),
             count: total - seen_through_last,
         });
     Ok((Extent { revision: store.revision(), count: total, has_more, bytes }, taken, next))
@@ -260,7 +261,7 @@ fn survey(
 
 /// Returns the part of `keys` after the key of `entry`. The bounds are copied, so a cached range
 /// does not keep a request's buffer alive.
-fn after(keys: &KeyRange, entry: &Entry) -> KeyRange {
+fn keys_after(keys: &KeyRange, entry: &Entry) -> KeyRange {
     let next = Bytes::from([entry.key().as_bytes(), &[0]].concat());
     match keys {
         KeyRange::One(_) => KeyRange::Between(next.clone(), next),

@@ -62,7 +62,7 @@ impl Scope {
     /// or are adjacent.
     pub(super) fn of_ranges(readable: Vec<KeyRange>, writable: Vec<KeyRange>) -> Self {
         let [readable, writable] = [readable, writable].map(with_unions);
-        let is_limited = !has_all(&readable) || !has_all(&writable);
+        let is_limited = !covers_all_keys(&readable) || !covers_all_keys(&writable);
         Self(is_limited.then(|| Arc::new(Prefixes { readable, writable })))
     }
 
@@ -78,7 +78,7 @@ impl Scope {
     #[must_use]
     pub fn reaches_all(&self) -> [bool; 2] {
         self.0.as_ref().map_or([true; 2], |prefixes| {
-            [has_all(&prefixes.readable), has_all(&prefixes.writable)]
+            [covers_all_keys(&prefixes.readable), covers_all_keys(&prefixes.writable)]
         })
     }
 
@@ -142,7 +142,7 @@ impl Scope {
             Lookup::Lease(_) | Lookup::Size => Ok(()),
             // A lease without keys is protected only by its id, so limited callers may not list the
             // leases.
-            Lookup::Leases | Lookup::Hash(_) if has_all(&prefixes.readable) => Ok(()),
+            Lookup::Leases | Lookup::Hash(_) if covers_all_keys(&prefixes.readable) => Ok(()),
             Lookup::Leases | Lookup::Hash(_) | Lookup::Users(..) | Lookup::WithPass(..) => {
                 Err(OutOfScope::Everybody)
             }
@@ -183,7 +183,9 @@ impl Scope {
             Request::Grant(_) | Request::Renew(_) | Request::Revoke(_) | Request::Users(_) => {
                 Ok(())
             }
-            Request::Compact(_) | Request::Raise(_) if has_all(&prefixes.writable) => Ok(()),
+            Request::Compact(_) | Request::Raise(_) if covers_all_keys(&prefixes.writable) => {
+                Ok(())
+            }
             Request::Compact(_)
             | Request::Tick(_)
             | Request::Limit(_)
@@ -249,7 +251,7 @@ impl Request {
     /// returns true.
     pub(super) fn uses_lease(&self, is_wanted: &impl Fn(LeaseId) -> bool) -> bool {
         match self {
-            Self::Txn(txn) | Self::LargeTxn(_, txn) => attaches(txn, is_wanted),
+            Self::Txn(txn) | Self::LargeTxn(_, txn) => attaches_lease(txn, is_wanted),
             Self::Renew(lease) | Self::Revoke(lease) => is_wanted(*lease),
             Self::Within(_, request) | Self::WithExtras(_, request) => {
                 request.uses_lease(is_wanted)
@@ -268,10 +270,10 @@ impl Request {
 }
 
 /// Whether either branch of `txn` puts a key with a lease for which `is_wanted` returns true.
-fn attaches(txn: &Txn, is_wanted: &impl Fn(LeaseId) -> bool) -> bool {
+fn attaches_lease(txn: &Txn, is_wanted: &impl Fn(LeaseId) -> bool) -> bool {
     txn.then.iter().chain(&txn.or_else).any(|op| match op {
         Op::Put(put) => matches!(put.lease, Attach::To(lease) if is_wanted(lease)),
-        Op::Txn(txn) => attaches(txn, is_wanted),
+        Op::Txn(txn) => attaches_lease(txn, is_wanted),
         Op::Range(_) | Op::Delete(_) => false,
     })
 }
@@ -288,7 +290,7 @@ fn covers(ranges: &[KeyRange], keys: &KeyRange) -> bool {
     })
 }
 
-fn has_all(ranges: &[KeyRange]) -> bool {
+fn covers_all_keys(ranges: &[KeyRange]) -> bool {
     covers(ranges, &KeyRange::prefix(Bytes::new()))
 }
 

@@ -6,7 +6,7 @@ use super::{Content, KeyRange, Lookup, Op, Range, SortBy, Store, Txn};
 const VISITS_MAX: usize = 256;
 
 /// How many more keys a short lookup may visit, and how many more bytes it may return.
-struct Allowance {
+struct LookupBudget {
     visits: usize,
     bytes: usize,
 }
@@ -16,12 +16,12 @@ impl Store {
     /// The check stops at these limits, so it is cheap itself.
     #[must_use]
     pub fn is_short(&self, lookup: &Lookup, bytes_max: usize) -> bool {
-        let mut budget = Allowance { visits: VISITS_MAX, bytes: bytes_max };
+        let mut budget = LookupBudget { visits: VISITS_MAX, bytes: bytes_max };
         let fits = match lookup {
-            Lookup::Range(range) => budget.range(self, range),
-            Lookup::Txn(txn) | Lookup::LargeTxn(_, txn) => budget.txn(self, txn),
+            Lookup::Range(range) => budget.charge_range(self, range),
+            Lookup::Txn(txn) | Lookup::LargeTxn(_, txn) => budget.charge_txn(self, txn),
             Lookup::Lease(id) => {
-                self.leases.keys(*id).try_for_each(|key| budget.spend(key.as_bytes().len()))
+                self.leases.keys(*id).try_for_each(|key| budget.charge_key(key.as_bytes().len()))
             }
             Lookup::Leases => return self.leases.len() <= VISITS_MAX,
             Lookup::Size => return true,
@@ -33,8 +33,8 @@ impl Store {
 }
 
 /// Each method charges the budget, and returns `None` when the budget is used up.
-impl Allowance {
-    fn range(&mut self, store: &Store, range: &Range) -> Option<()> {
+impl LookupBudget {
+    fn charge_range(&mut self, store: &Store, range: &Range) -> Option<()> {
         let is_old = range.at.is_some_and(|at| at < store.revision());
         if is_old && !matches!(range.keys, KeyRange::One(_)) {
             // A range at an old revision has no cheap estimate: it must step over every key that
@@ -46,7 +46,7 @@ impl Allowance {
         let compares_values = range.sort.is_some_and(|sort| sort.by == SortBy::Value);
         let content = if compares_values { Content::Whole } else { range.content };
         entries.try_for_each(|entry| {
-            self.spend(match content {
+            self.charge_key(match content {
                 Content::Whole => entry.key().as_bytes().len() + entry.value().len(),
                 Content::Keys => entry.key().as_bytes().len(),
                 Content::Count => 0,
@@ -55,19 +55,19 @@ impl Allowance {
     }
 
     /// Charges for both branches, so that no condition needs to be evaluated.
-    fn txn(&mut self, store: &Store, txn: &Txn) -> Option<()> {
+    fn charge_txn(&mut self, store: &Store, txn: &Txn) -> Option<()> {
         for compare in &txn.compares {
-            store.entries(&compare.keys, None).ok()?.try_for_each(|_| self.spend(0))?;
+            store.entries(&compare.keys, None).ok()?.try_for_each(|_| self.charge_key(0))?;
         }
         txn.then.iter().chain(&txn.or_else).try_for_each(|op| match op {
-            Op::Range(range) => self.range(store, range),
-            Op::Txn(txn) => self.txn(store, txn),
+            Op::Range(range) => self.charge_range(store, range),
+            Op::Txn(txn) => self.charge_txn(store, txn),
             Op::Put(_) | Op::Delete(_) => None,
         })
     }
 
     /// Charges for one visited key that adds `bytes` to the result.
-    fn spend(&mut self, bytes: usize) -> Option<()> {
+    fn charge_key(&mut self, bytes: usize) -> Option<()> {
         self.visits = self.visits.checked_sub(1)?;
         self.bytes = self.bytes.checked_sub(bytes)?;
         Some(())

@@ -7,7 +7,7 @@ use std::{fmt, iter, mem};
 use super::leases::{Due, Lease, Leases};
 use super::users::{Login, Table, Users};
 use super::versions;
-use super::{Entry, LeaseId, Limits, Quota, Store, TTL_MAX, Tick};
+use super::{Entry, LeaseId, Limits, Quota, Store, TTL_SECONDS_MAX, Tick};
 use crate::types::{Bug, Revision, planted};
 
 /// A piece of entries is closed once its entries take this many bytes.
@@ -96,7 +96,7 @@ impl Store {
             limits: *limits,
             time_us: leases.time_us,
             ticks: leases.ticks,
-            last_tick: leases.last,
+            last_tick: leases.last_tick,
         }
     }
 }
@@ -159,7 +159,7 @@ impl Restoring {
             return None;
         }
         let versions = versions::Restoring::new(revision, compacted)?;
-        let leases = Leases::at(time_us, ticks, last_tick);
+        let leases = Leases::with_time(time_us, ticks, last_tick);
         Some(Self {
             limits,
             quota: None,
@@ -187,7 +187,7 @@ impl Restoring {
     }
 
     fn add_lease(&mut self, LeaseState { id, ttl, ends_us, begins }: LeaseState) -> Option<()> {
-        if ttl > TTL_MAX || ends_us.is_some() && begins > 0 {
+        if ttl > TTL_SECONDS_MAX || ends_us.is_some() && begins > 0 {
             return None;
         }
         if ends_us.is_some() || !planted(Bug::ForgetNewLeases) {

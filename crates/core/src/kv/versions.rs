@@ -108,7 +108,7 @@ impl Versions {
 
     /// Returns the earliest revision from which on the history takes at most `bytes`, or the newest
     /// revision if there is none.
-    pub(super) fn first_within(&self, bytes: u64) -> Revision {
+    pub(super) fn first_revision_within(&self, bytes: u64) -> Revision {
         let fits = |first| first >= self.revision || self.changes.bytes_from(first) <= bytes;
         // Most writes push out one revision or none, so use an exponential search from the oldest
         // revision, and then bisect.
@@ -159,7 +159,7 @@ impl Versions {
     /// Returns the versions and deletions of `key` up to the revision `at`, newest first. The last
     /// is the version that the key had at the compacted revision, even if older versions have not
     /// been freed yet.
-    pub(super) fn of_key(&self, key: Key, at: Revision) -> impl Iterator<Item = &Entry> {
+    pub(super) fn versions_of(&self, key: Key, at: Revision) -> impl Iterator<Item = &Entry> {
         let version_at = move |at: Revision| {
             let newest = self.newest.get(&key).filter(|entry| entry.modified() <= at);
             let entry = newest.or_else(|| self.older_version(&(key.clone(), at)))?;
@@ -207,7 +207,7 @@ impl Versions {
         from: Revision,
     ) -> impl Iterator<Item = (Revision, &Arc<[Entry]>)> {
         self.changes
-            .from(from.max(self.compacted))
+            .iter_from(from.max(self.compacted))
             .map(|changes| (changes.revision, &changes.entries))
     }
 
@@ -241,7 +241,7 @@ impl Versions {
     }
 
     /// The newest version of each key with `prefix`, in order.
-    pub(super) fn newest_with(&self, prefix: &[u8]) -> impl Iterator<Item = &Entry> {
+    pub(super) fn newest_with_prefix(&self, prefix: &[u8]) -> impl Iterator<Item = &Entry> {
         let from = self.newest.range(Key::new(prefix)..).map(|(_, entry)| entry);
         from.take_while(|entry| entry.key().as_bytes().starts_with(prefix))
     }
@@ -267,13 +267,13 @@ impl Versions {
         assert!(revision >= self.revision, "revisions only rise");
         self.revision = revision;
         let mut replaced_bytes = 0;
-        let fits_history = History::least_bytes_of(&changes) <= history_bytes_max;
+        let fits_history = History::min_bytes_of(&changes) <= history_bytes_max;
         for change in &changes {
-            let replaced = self.add(change.clone());
+            let replaced = self.apply_to_newest(change.clone());
             if let Some(before) = &replaced {
                 replaced_bytes += bytes_of(before);
                 if fits_history {
-                    self.keep((before.key().clone(), before.modified()), before.clone());
+                    self.store_older((before.key().clone(), before.modified()), before.clone());
                 } else {
                     self.dropped.bytes += bytes_of(before);
                 }
@@ -282,7 +282,7 @@ impl Versions {
                 // In `older`, a deletion only serves to hide the versions before it.
                 let position = (change.key().clone(), revision);
                 if fits_history && replaced.is_some() || self.older_version(&position).is_some() {
-                    self.keep(position, change.clone());
+                    self.store_older(position, change.clone());
                 }
             }
             observe(change, replaced);
@@ -291,7 +291,7 @@ impl Versions {
     }
 
     /// Applies `entry` to `newest`, and returns the version that it replaces or deletes.
-    fn add(&mut self, entry: Entry) -> Option<Entry> {
+    fn apply_to_newest(&mut self, entry: Entry) -> Option<Entry> {
         let key = entry.key().clone();
         let before = if entry.is_deletion() {
             self.newest.remove(&key)
@@ -308,13 +308,13 @@ impl Versions {
     }
 
     /// Stores a replaced version or a deletion in `older`.
-    fn keep(&mut self, position: (Key, Revision), entry: Entry) {
+    fn store_older(&mut self, position: (Key, Revision), entry: Entry) {
         let replaced = self.older.insert(position, entry);
         assert!(replaced.is_none(), "a revision changes a key once");
     }
 
     /// Removes a version from `older`, and counts its memory as released.
-    fn forget(&mut self, position: &(Key, Revision)) {
+    fn free_older(&mut self, position: &(Key, Revision)) {
         if let Some(entry) = self.older.remove(position) {
             self.dropped.bytes += bytes_of(&entry);
         }
@@ -347,9 +347,9 @@ impl Versions {
             let change = oldest.entries.get(step % length).expect("a revision has changes").clone();
             self.freed_steps += 1;
             if step < length {
-                self.forget_replaced(&change);
+                self.free_replaced(&change);
             } else if change.is_deletion() {
-                self.forget(&(change.key().clone(), change.modified()));
+                self.free_older(&(change.key().clone(), change.modified()));
             }
             if self.freed_steps == 2 * length {
                 self.changes.pop();
@@ -359,14 +359,14 @@ impl Versions {
     }
 
     /// Frees the version that `change` replaced. Earlier versions of the key are already freed.
-    fn forget_replaced(&mut self, change: &Entry) {
+    fn free_replaced(&mut self, change: &Entry) {
         // The change created the key, so it replaced nothing.
         if change.head().version == 1 {
             return;
         }
         let before = (change.key().clone(), change.modified().previous());
         if let Some(replaced) = self.older_version(&before).map(Entry::modified) {
-            self.forget(&(before.0, replaced));
+            self.free_older(&(before.0, replaced));
         }
     }
 
@@ -423,7 +423,8 @@ impl Restoring {
         // A version from before the history must precede all changes, and be the only one of its
         // key.
         let has_changes = !self.changes.is_empty() || self.next > self.versions.compacted;
-        (!has_changes && !entry.is_deletion() && self.versions.add(entry).is_none()).then_some(())
+        (!has_changes && !entry.is_deletion() && self.versions.apply_to_newest(entry).is_none())
+            .then_some(())
     }
 
     /// Applies the collected changes as one revision. Returns `None` if the revision is out of
@@ -451,7 +452,7 @@ impl Restoring {
 }
 
 /// Merges two iterators that are sorted by key. If both have a key, the entry from `above` wins.
-pub(super) fn overlaid<'a>(
+pub(super) fn merge_overlay<'a>(
     below: impl Iterator<Item = &'a Entry>,
     above: impl Iterator<Item = &'a Entry>,
 ) -> impl Iterator<Item = &'a Entry> {
@@ -474,10 +475,10 @@ pub(super) fn overlaid<'a>(
 }
 
 fn bytes_of(entry: &Entry) -> u64 {
-    count(entry.bytes())
+    to_u64(entry.bytes())
 }
 
 /// Converts a length to `u64`.
-pub(super) fn count(length: usize) -> u64 {
+pub(super) fn to_u64(length: usize) -> u64 {
     u64::try_from(length).unwrap_or(u64::MAX)
 }

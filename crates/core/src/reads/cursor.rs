@@ -40,14 +40,14 @@ pub struct Cursor {
     /// The total size of the parts that have not begun, in bytes.
     bytes_left: u64,
     /// How many parts have begun.
-    begun: u64,
+    parts_begun: u64,
     /// The length of the current part, in bytes.
     length: usize,
     /// How many bytes of the current part have been passed to the caller.
-    passed: usize,
+    passed_bytes: usize,
     /// How many bytes of the current part the current learner has sent. `None` until it has sent
-    /// the length. After a failover, this starts below `passed`.
-    received: Option<usize>,
+    /// the length. After a failover, this starts below `passed_bytes`.
+    received_bytes: Option<usize>,
     /// The failures since the last new byte.
     failures: u32,
 }
@@ -63,10 +63,10 @@ impl Cursor {
             range,
             bytes,
             bytes_left: bytes,
-            begun: 0,
+            parts_begun: 0,
             length: 0,
-            passed: 0,
-            received: None,
+            passed_bytes: 0,
+            received_bytes: None,
             failures: 0,
         }
     }
@@ -80,14 +80,16 @@ impl Cursor {
     /// How many bytes of the current part the caller has not received yet.
     #[must_use]
     pub const fn left_in_part(&self) -> usize {
-        self.length - self.passed
+        self.length - self.passed_bytes
     }
 
     /// What to read from the learner.
     #[must_use]
     pub const fn need(&self) -> Need {
-        match self.received {
-            Some(received) if received < self.length => Need::Bytes(self.length - received),
+        match self.received_bytes {
+            Some(received_bytes) if received_bytes < self.length => {
+                Need::Bytes(self.length - received_bytes)
+            }
             Some(_) | None => Need::Length,
         }
     }
@@ -100,15 +102,15 @@ impl Cursor {
         if self.left_in_part() == 0 && length > 0 {
             let bytes = u64::try_from(length).map_err(|_| Aborted)?;
             self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or(Aborted)?;
-            self.begun += 1;
+            self.parts_begun += 1;
             self.length = length;
-            self.passed = 0;
+            self.passed_bytes = 0;
         } else if length != self.length || length == 0 {
             // A learner that resumes must repeat the unfinished part with the same length, and no
             // part is empty.
             return Err(Aborted);
         }
-        self.received = Some(0);
+        self.received_bytes = Some(0);
         Ok(())
     }
 
@@ -118,11 +120,11 @@ impl Cursor {
     /// # Panics
     /// When these bytes were not [needed](Self::need).
     pub fn on_chunk(&mut self, mut chunk: Bytes) -> Bytes {
-        let before = self.received.expect("the length of a part comes first");
+        let before = self.received_bytes.expect("the length of a part comes first");
         assert!(before + chunk.len() <= self.length, "a chunk lies within its part");
-        self.received = Some(before + chunk.len());
-        chunk.advance(chunk.len().min(self.passed - before));
-        self.passed += chunk.len();
+        self.received_bytes = Some(before + chunk.len());
+        chunk.advance(chunk.len().min(self.passed_bytes - before));
+        self.passed_bytes += chunk.len();
         if !chunk.is_empty() {
             self.failures = 0;
         }
@@ -137,9 +139,9 @@ impl Cursor {
     /// When learners have failed too many times in a row.
     pub fn on_failure(&mut self) -> Result<(Range, u64), Aborted> {
         self.failures += 1;
-        self.received = None;
+        self.received_bytes = None;
         let repeats_part = self.left_in_part() > 0 && !planted(Bug::SkipPart);
-        let skipped = self.begun - u64::from(repeats_part);
+        let skipped = self.parts_begun - u64::from(repeats_part);
         (self.failures <= FAILURES_MAX).then(|| (self.range.clone(), skipped)).ok_or(Aborted)
     }
 

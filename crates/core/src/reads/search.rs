@@ -71,18 +71,18 @@ pub struct Candidate {
     id: LearnerId,
     is_up: bool,
     is_local: bool,
-    turn: Turn,
+    http_state: HttpState,
 }
 
 /// The state of a learner's HTTP attempt in the current round.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Turn {
+enum HttpState {
     /// The learner has not been asked yet.
-    Ahead,
+    NotAsked,
     /// The attempt is in flight.
-    Asked,
+    InFlight,
     /// The attempt has finished.
-    Over,
+    Finished,
 }
 
 impl Candidate {
@@ -90,7 +90,7 @@ impl Candidate {
     /// runs in this process.
     #[must_use]
     pub const fn new(id: LearnerId, is_up: bool, is_local: bool) -> Self {
-        Self { id, is_up, is_local, turn: Turn::Ahead }
+        Self { id, is_up, is_local, http_state: HttpState::NotAsked }
     }
 
     /// The learner's id.
@@ -183,9 +183,9 @@ pub struct Search {
     /// When the next attempt may begin. `None` while the search must wait for a running attempt.
     next_at: Option<Instant>,
     /// An attempt to repeat before any other, because its learner was lagging.
-    again: Option<Attempt>,
+    retry: Option<Attempt>,
     /// How many responses were below the floor.
-    lags: usize,
+    lagging_responses: usize,
     probe: Probe,
 }
 
@@ -199,8 +199,8 @@ impl Search {
             began: now,
             routes: read.routes,
             next_at: Some(now),
-            again: None,
-            lags: 0,
+            retry: None,
+            lagging_responses: 0,
             probe: Probe::NotBefore(now),
         }
     }
@@ -221,19 +221,20 @@ impl Search {
             self.begin_round(now);
         }
         if self.next_at.is_some_and(|at| at <= now) {
-            if let Some(attempt) = self.again.take().or_else(|| self.next_attempt()) {
-                self.set_turn(attempt, Turn::Asked);
+            if let Some(attempt) = self.retry.take().or_else(|| self.next_attempt()) {
+                self.set_http_state(attempt, HttpState::InFlight);
                 self.next_at = (attempt.route == Route::Http).then_some(now + HEDGE);
                 return Step::Ask(attempt);
             }
             // The round has no attempt left. Start another if a lagging learner may still catch up,
             // or else wait for the attempts in flight.
-            if self.lags > 0 && self.read.floor > Revision::ZERO {
+            if self.lagging_responses > 0 && self.read.floor > Revision::ZERO {
                 if now.since(self.began) >= self.read.timeout {
                     return Step::Lagging;
                 }
                 self.begin_round(now + ROUND_PAUSE);
-            } else if self.learners.iter().any(|learner| learner.turn == Turn::Asked) {
+            } else if self.learners.iter().any(|learner| learner.http_state == HttpState::InFlight)
+            {
                 self.next_at = None;
             } else {
                 return Step::Unanswered;
@@ -245,16 +246,16 @@ impl Search {
     /// Handles the end of an attempt. Returns `true` if its response is the result of the read.
     #[must_use]
     pub fn on_reply(&mut self, now: Instant, attempt: Attempt, reply: Reply) -> bool {
-        self.set_turn(attempt, Turn::Over);
+        self.set_http_state(attempt, HttpState::Finished);
         self.next_at = Some(now);
         let takes_any = attempt.route == Route::Http && planted(Bug::StaleHedge);
         match reply {
             Reply::Served(Some(revision)) if revision < self.read.floor && !takes_any => {
-                if let Some(&pause_ms) = LAG_PAUSES_MS.get(self.lags) {
-                    self.again = Some(attempt);
+                if let Some(&pause_ms) = LAG_PAUSES_MS.get(self.lagging_responses) {
+                    self.retry = Some(attempt);
                     self.next_at = Some(now + Duration::from_millis(pause_ms));
                 }
-                self.lags += 1;
+                self.lagging_responses += 1;
             }
             Reply::Served(_) => return true,
             Reply::Declined => {}
@@ -296,7 +297,8 @@ impl Search {
         let Read { slow, timeout, floor, .. } = self.read;
         loop {
             let (&route, rest) = self.routes.split_first()?;
-            let mut untried = self.learners.iter().filter(|learner| learner.turn == Turn::Ahead);
+            let mut untried =
+                self.learners.iter().filter(|learner| learner.http_state == HttpState::NotAsked);
             if route == Route::Http {
                 let next =
                     untried.min_by_key(|learner| (!learner.is_up, Some(learner.id) == slow))?;
@@ -323,18 +325,20 @@ impl Search {
     fn begin_round(&mut self, at: Instant) {
         self.routes = self.read.routes;
         self.next_at = Some(at);
-        self.again = None;
-        for learner in self.learners.iter_mut().filter(|learner| learner.turn == Turn::Over) {
-            learner.turn = Turn::Ahead;
+        self.retry = None;
+        for learner in
+            self.learners.iter_mut().filter(|learner| learner.http_state == HttpState::Finished)
+        {
+            learner.http_state = HttpState::NotAsked;
         }
     }
 
-    fn set_turn(&mut self, attempt: Attempt, turn: Turn) {
+    fn set_http_state(&mut self, attempt: Attempt, http_state: HttpState) {
         if attempt.route == Route::Http
             && let Some(learner) =
                 self.learners.iter_mut().find(|candidate| candidate.id == attempt.learner)
         {
-            learner.turn = turn;
+            learner.http_state = http_state;
         }
     }
 }

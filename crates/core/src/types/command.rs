@@ -36,7 +36,7 @@ impl PartialOrd for SessionId {
 }
 
 /// The bits of a session id that count the sessions since the gateway started.
-const OPENING_BITS: u128 = 0xffff_ffff;
+const SESSION_COUNTER_BITS: u128 = 0xffff_ffff;
 
 impl SessionId {
     /// The first session of a gateway that has just started, made of the random `bytes`.
@@ -62,7 +62,7 @@ impl SessionId {
     /// see that first session in request ids, even after the gateway has replaced it.
     #[must_use]
     pub fn life(self) -> Self {
-        Self(Uuid::from_u128(self.0.as_u128() & !OPENING_BITS))
+        Self(Uuid::from_u128(self.0.as_u128() & !SESSION_COUNTER_BITS))
     }
 
     /// Returns the session that the gateway opens to replace this session.
@@ -84,7 +84,7 @@ impl SessionId {
     /// The last session that the gateway can open before it must restart.
     #[must_use]
     pub fn last(self) -> Self {
-        Self(Uuid::from_u128(self.0.as_u128() | OPENING_BITS))
+        Self(Uuid::from_u128(self.0.as_u128() | SESSION_COUNTER_BITS))
     }
 }
 

@@ -46,7 +46,7 @@ impl Listing {
     /// The role of `node`, if it is listed.
     #[must_use]
     pub fn role_of(&self, node: NodeId) -> Option<Role> {
-        let (offset, shift) = position(node);
+        let (offset, shift) = bit_position(node);
         let code = usize::from(self.0.get(offset)? >> shift & 3);
         ROLES.get(code.checked_sub(1)?).copied()
     }
@@ -67,7 +67,7 @@ impl Listing {
     pub fn set(&mut self, node: NodeId, role: Option<Role>) {
         let code =
             (1_u8..).zip(ROLES).find(|(_, known)| Some(*known) == role).map_or(0, |(code, _)| code);
-        let (offset, shift) = position(node);
+        let (offset, shift) = bit_position(node);
         if let Some(byte) = self.0.get_mut(offset) {
             *byte = *byte & !(3 << shift) | code << shift;
         }
@@ -102,7 +102,7 @@ impl FileRecord {
 
 /// Returns the offset of the byte that holds the two bits of `node`, and their shift within that
 /// byte.
-fn position(node: NodeId) -> (usize, u8) {
+fn bit_position(node: NodeId) -> (usize, u8) {
     (usize::from(node.get() / 4), node.get() % 4 * 2)
 }
 

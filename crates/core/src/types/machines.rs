@@ -133,7 +133,7 @@ impl Table {
     pub fn of_file(file: &[Machine], mut groups: Vec<[NodeId; 4]>) -> Self {
         let newest = file.iter().max_by_key(|it| it.number);
         let newest_group =
-            groups.iter().position(|ids| newest.is_some_and(|machine| machine.has_any(*ids)));
+            groups.iter().position(|ids| newest.is_some_and(|machine| machine.has_any_node(*ids)));
         groups.rotate_left(newest_group.unwrap_or(0));
         let mut table = Self { free: groups, ..Self::default() };
         for machine in file {
@@ -182,17 +182,20 @@ impl Table {
                 machine.number <= self.last_number,
                 "no call gives out a number that is in use"
             );
-            assert!(self.free.iter().all(|ids| !machine.has_any(*ids)), "free ids are not in use");
+            assert!(
+                self.free.iter().all(|ids| !machine.has_any_node(*ids)),
+                "free ids are not in use"
+            );
             for Entry { machine: other, .. } in self.entries.iter().take(position) {
                 assert_ne!(machine.number, other.number, "each machine has its own number");
-                assert!(!machine.has_any(other.nodes), "each machine has its own node ids");
+                assert!(!machine.has_any_node(other.nodes), "each machine has its own node ids");
             }
         }
     }
 
     /// Appends `entry`, and marks its machine number and node ids as used.
     pub(crate) fn insert(&mut self, entry: Entry) {
-        self.free.retain(|ids| !entry.machine.has_any(*ids));
+        self.free.retain(|ids| !entry.machine.has_any_node(*ids));
         self.last_number = self.last_number.max(entry.machine.number);
         self.entries.push(entry);
     }
@@ -263,10 +266,10 @@ impl Machine {
         self.number != other.number
             && (self.name == other.name
                 || self.address.is(&other.address)
-                || self.has_any(other.nodes))
+                || self.has_any_node(other.nodes))
     }
 
-    fn has_any(&self, nodes: [NodeId; 4]) -> bool {
+    fn has_any_node(&self, nodes: [NodeId; 4]) -> bool {
         nodes.iter().any(|node| self.nodes.contains(node))
     }
 }

@@ -245,7 +245,7 @@ fn an_import_raises_the_revision_only_if_it_is_not_higher() {
 }
 
 #[test]
-fn an_answer_can_be_built_again_until_history_is_compacted() {
+fn a_result_can_be_rebuilt_until_the_history_is_compacted() {
     // An acknowledged write must not be lost or applied twice: issues 13766 and 14370 of etcd.
     let mut store = store(&[("a", "1")]);
     let before = store.revision();
@@ -261,7 +261,7 @@ fn an_answer_can_be_built_again_until_history_is_compacted() {
 }
 
 #[test]
-fn nobody_skips_so_far_that_no_revision_can_follow() {
+fn a_skip_that_leaves_no_revisions_is_refused() {
     let mut store = Store::default();
     let before = store.clone();
     assert_eq!(store.apply(&Request::Skip(revision(u64::MAX))), Err(Refusal::Malformed));

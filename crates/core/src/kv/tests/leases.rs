@@ -29,7 +29,7 @@ fn tick_of(store: &mut Store, clock: u64, reading_ms: u64) {
     store.apply(&Request::Tick(tick)).unwrap();
 }
 
-fn attached(store: &mut Store, key: &str, lease: i64) {
+fn put_with_lease(store: &mut Store, key: &str, lease: i64) {
     let lease = Attach::To(id(lease));
     write(store, vec![Op::Put(Put { lease, ..Put::new(key.to_owned(), "") })]);
 }
@@ -43,7 +43,7 @@ fn a_lease_that_ends_deletes_its_keys_in_one_revision() {
     let mut store = store(&[("a", "1")]);
     grant(&mut store, 7, 2);
     for key in ["c", "a", "b"] {
-        attached(&mut store, key, 7);
+        put_with_lease(&mut store, key, 7);
     }
     put(&mut store, "b", "free");
     let status =
@@ -66,7 +66,7 @@ fn a_lease_that_ends_deletes_its_keys_in_one_revision() {
 fn a_lease_can_be_revoked_and_its_id_used_again() {
     let mut store = Store::default();
     grant(&mut store, 7, 2);
-    attached(&mut store, "a", 7);
+    put_with_lease(&mut store, "a", 7);
     let again = Request::Grant(Grant { lease: id(7), ttl: 5 });
     assert_eq!(store.apply(&again), Err(Refusal::LeaseExists));
     assert_eq!(store.apply(&Request::Revoke(id(7))), Ok(Answer::Done));
@@ -74,16 +74,16 @@ fn a_lease_can_be_revoked_and_its_id_used_again() {
     assert_eq!(store.apply(&Request::Revoke(id(7))), Err(Refusal::LeaseNotFound));
     assert_eq!(store.apply(&Request::Renew(id(7))), Ok(Answer::Lease(0)));
     assert_eq!(store.apply(&again), Ok(Answer::Lease(5)));
-    let long = Request::Grant(Grant { lease: id(8), ttl: TTL_MAX + 1 });
+    let long = Request::Grant(Grant { lease: id(8), ttl: TTL_SECONDS_MAX + 1 });
     assert_eq!(store.apply(&long), Err(Refusal::TtlTooLarge));
-    grant(&mut store, 9, TTL_MAX);
+    grant(&mut store, 9, TTL_SECONDS_MAX);
     tick(&mut store, 1);
     tick(&mut store, 2);
     assert!(is_alive(&store, 9));
 }
 
 #[test]
-fn only_one_of_several_ticks_counts_and_never_for_more_than_a_second() {
+fn only_the_first_of_competing_ticks_is_accepted_and_adds_at_most_a_second() {
     let mut store = Store::default();
     let time = |store: &Store| store.leases.time_us;
     tick(&mut store, 10_000);
@@ -143,7 +143,7 @@ fn a_tick_that_was_proposed_before_the_grant_does_not_begin_the_lease() {
 fn leases_end_in_a_full_store_too() {
     let mut store = Store::default();
     grant(&mut store, 7, 1);
-    attached(&mut store, "a", 7);
+    put_with_lease(&mut store, "a", 7);
     let full = Limits { bytes: 1, ..Limits::default() };
     store.apply(&Request::Limit(full)).unwrap();
     let more = Request::Grant(Grant { lease: id(8), ttl: 1 });
@@ -155,7 +155,7 @@ fn leases_end_in_a_full_store_too() {
 }
 
 #[test]
-fn a_late_answer_tells_a_shorter_time() {
+fn a_late_response_reports_a_shorter_ttl() {
     let told = |ttl, ms| told_ttl(ttl, Duration::from_millis(ms));
     assert_eq!(
         [told(5, 0), told(5, 300), told(5, 301), told(5, 1_300)],
@@ -165,10 +165,10 @@ fn a_late_answer_tells_a_shorter_time() {
 }
 
 #[test]
-fn a_snapshot_contains_leases_that_wait_for_their_time() {
+fn a_snapshot_contains_leases_whose_countdown_has_not_started() {
     let mut store = Store::default();
     grant(&mut store, 7, 1);
-    attached(&mut store, "a", 7);
+    put_with_lease(&mut store, "a", 7);
     tick(&mut store, 1_000);
     grant(&mut store, 8, 1);
     for reading_ms in [1_200, 2_200, 3_200, 3_600, 4_200] {
@@ -181,7 +181,7 @@ fn a_snapshot_contains_leases_that_wait_for_their_time() {
 }
 
 /// An event of the simulation below. Times are in microseconds.
-enum Next {
+enum SimEvent {
     /// The learner with this number proposes a tick.
     Propose(u64),
     /// A request is applied. A gateway received it at this time.
@@ -195,18 +195,19 @@ enum Next {
 /// Simulates drifting clocks, slow responses and outages, and asserts that no lease expires while
 /// its holder believes that it is valid. A holder may notice the expiry a second late. Returns how
 /// many leases expired.
-fn holders_believe_right(seed: u64) -> usize {
+fn simulate_lease_holders(seed: u64) -> usize {
     let mut random = ChaCha8Rng::seed_from_u64(seed);
     let mut up_to = move |most: u64| random.next_u64() % most;
     let mut store = Store::default();
-    let mut queue = BTreeMap::from([((0, 0), Next::Propose(0)), ((0, 1), Next::Propose(1))]);
+    let mut queue =
+        BTreeMap::from([((0, 0), SimEvent::Propose(0)), ((0, 1), SimEvent::Propose(1))]);
     let mut number = 10;
     let mut now = 0;
     let mut ended = 0;
     let mut believed = BTreeMap::new();
     let mut alive = BTreeSet::new();
     queue.extend(
-        (1..6_i64).map(|lease| ((up_to(SECOND), 1 + lease.unsigned_abs()), Next::Ask(lease))),
+        (1..6_i64).map(|lease| ((up_to(SECOND), 1 + lease.unsigned_abs()), SimEvent::Ask(lease))),
     );
     while now < 60 * SECOND {
         let ((at, _), next) = queue.pop_first().unwrap();
@@ -214,27 +215,27 @@ fn holders_believe_right(seed: u64) -> usize {
         // Mostly a few milliseconds, and sometimes seconds.
         let delay = if up_to(40) == 0 { up_to(4 * SECOND) } else { up_to(60_000) };
         let (at, then) = match next {
-            Next::Propose(learner) => {
+            SimEvent::Propose(learner) => {
                 // The clocks drift apart by 0.05 %, and started at different times.
                 let reading_us = now + learner * (now / 2_000) + learner * 77 * SECOND;
                 let tick = Tick { after: store.ticks(), clock: learner, reading_us };
                 // The learner of the last tick continues, and the other learner rarely takes over.
                 let leads = store.last_tick().is_none_or(|last| last.clock == learner);
                 if leads || up_to(50) == 0 {
-                    queue.insert((now + delay, number), Next::Apply(Request::Tick(tick), now));
+                    queue.insert((now + delay, number), SimEvent::Apply(Request::Tick(tick), now));
                     number += 1;
                 }
-                (now + 150_000 + up_to(200_000), Next::Propose(learner))
+                (now + 150_000 + up_to(200_000), SimEvent::Propose(learner))
             }
-            Next::Ask(lease) => {
+            SimEvent::Ask(lease) => {
                 let grant = Request::Grant(Grant { lease: id(lease), ttl: 1 + up_to(3) });
                 let request =
                     if alive.contains(&lease) { Request::Renew(id(lease)) } else { grant };
-                queue.insert((now + delay, number), Next::Apply(request, now));
+                queue.insert((now + delay, number), SimEvent::Apply(request, now));
                 number += 1;
-                (now + up_to(5 * SECOND), Next::Ask(lease))
+                (now + up_to(5 * SECOND), SimEvent::Ask(lease))
             }
-            Next::Apply(request, received) => {
+            SimEvent::Apply(request, received) => {
                 let answer = store.apply(&request);
                 let gone = |lease: &i64| store.lease(id(*lease)).is_none();
                 for lease in alive.iter().copied().filter(gone).collect::<Vec<_>>() {
@@ -250,9 +251,9 @@ fn holders_believe_right(seed: u64) -> usize {
                 alive.insert(lease.get());
                 let elapsed = Duration::from_micros(now + delay - received);
                 let Some(told) = told_ttl(ttl, elapsed) else { continue };
-                (now + delay, Next::Answer(lease.get(), told))
+                (now + delay, SimEvent::Answer(lease.get(), told))
             }
-            Next::Answer(lease, told) => {
+            SimEvent::Answer(lease, told) => {
                 if alive.contains(&lease) {
                     let until = believed.entry(lease).or_insert(0);
                     *until = now.max(*until).max(now + (told + 1) * SECOND);
@@ -268,6 +269,6 @@ fn holders_believe_right(seed: u64) -> usize {
 
 #[test]
 fn no_lease_ends_while_its_holder_believes_in_it() {
-    let ended: usize = (0..200).map(holders_believe_right).sum();
+    let ended: usize = (0..200).map(simulate_lease_holders).sum();
     assert!(ended > 1_000, "only {ended} leases ended");
 }

@@ -43,7 +43,7 @@ fn only_a_request_that_visits_many_keys_is_long() {
 }
 
 #[test]
-fn a_deletion_that_the_history_has_no_room_for_keeps_no_deleted_version() {
+fn a_deletion_too_large_for_the_history_keeps_no_deleted_version() {
     let limits = Limits { history_bytes: 3000, ..Limits::default() };
     for (keys, is_kept) in [(2, true), (20, false)] {
         let mut store = Store::default();

@@ -42,7 +42,7 @@ impl Model {
                 Ok(Answer::Txn(answer))
             }
             Request::Compact(to) => {
-                let to = place(*to);
+                let to = state_index(*to);
                 if to <= self.compacted {
                     return Err(Refusal::Compacted);
                 }
@@ -94,7 +94,7 @@ impl Model {
                     for entry in &found {
                         state.remove(entry.key().as_bytes());
                     }
-                    let count = count(found.len());
+                    let count = to_u64(found.len());
                     let previous = if delete.returns_previous { found } else { vec![] };
                     OpAnswer::Delete(DeleteAnswer { count, previous })
                 }
@@ -126,13 +126,13 @@ impl Model {
     }
 
     fn range(&self, range: &Range, state: &State) -> Result<RangeAnswer, Refusal> {
-        let state = match range.at.map(place) {
+        let state = match range.at.map(state_index) {
             None => state,
             Some(at) if at < self.compacted => return Err(Refusal::Compacted),
             Some(at) => self.states.get(at).ok_or(Refusal::FutureRevision)?,
         };
         let mut entries = select(&range.keys, state);
-        let count = count(entries.len());
+        let count = to_u64(entries.len());
         entries.retain(|entry| {
             let Head { created, modified, .. } = *entry.head();
             let inside = |window: Window, revision: Revision| {
@@ -159,7 +159,7 @@ impl Model {
                 entries.sort_by_key(sort_key);
             }
         }
-        let limit = range.limit.map_or(usize::MAX, |limit| place(revision(limit)));
+        let limit = range.limit.map_or(usize::MAX, |limit| state_index(revision(limit)));
         let has_more = entries.len() > limit && range.content != Content::Count;
         entries.truncate(if range.content == Content::Count { 0 } else { limit });
         if range.content == Content::Keys {
@@ -182,7 +182,7 @@ impl Model {
 }
 
 /// Returns the position of a revision's state in `Model::states`.
-fn place(revision: Revision) -> usize {
+fn state_index(revision: Revision) -> usize {
     usize::try_from(revision.get()).unwrap()
 }
 

@@ -3,7 +3,7 @@
 use super::*;
 
 /// Returns a store with this quota. An eighth of the quota is the history's reserve.
-fn sized(max_bytes: u64, history_ms: u64) -> Store {
+fn store_with_quota(max_bytes: u64, history_ms: u64) -> Store {
     let mut store = Store::default();
     store.begin_quota();
     resize(&mut store, max_bytes, history_ms);
@@ -31,7 +31,7 @@ fn only_a_store_without_revisions_gets_two_gibibytes() {
 
 #[test]
 fn the_history_takes_what_the_keys_leave_and_keeps_its_reserve() {
-    let mut store = sized(80_000, 60_000);
+    let mut store = store_with_quota(80_000, 60_000);
     for _ in 0..200 {
         try_put(&mut store, 0).unwrap();
     }
@@ -43,8 +43,8 @@ fn the_history_takes_what_the_keys_leave_and_keeps_its_reserve() {
 }
 
 #[test]
-fn without_a_time_the_history_has_only_its_reserve() {
-    let mut store = sized(80_000, 0);
+fn with_zero_retention_the_history_has_only_its_reserve() {
+    let mut store = store_with_quota(80_000, 0);
     for _ in 0..200 {
         try_put(&mut store, 0).unwrap();
         assert!(store.history_bytes() <= 10_000);
@@ -53,7 +53,7 @@ fn without_a_time_the_history_has_only_its_reserve() {
 
 #[test]
 fn a_lower_limit_deletes_no_key_and_refuses_no_deletion() {
-    let mut store = sized(80_000, 60_000);
+    let mut store = store_with_quota(80_000, 60_000);
     (0..50).for_each(|number| drop(try_put(&mut store, number).unwrap()));
     resize(&mut store, 16_000, 60_000);
     assert_eq!((store.len(), try_put(&mut store, 50)), (50, Err(Refusal::NoSpace)));
@@ -64,7 +64,7 @@ fn a_lower_limit_deletes_no_key_and_refuses_no_deletion() {
 
 #[test]
 fn a_quota_that_has_changed_is_not_replaced() {
-    let mut store = sized(80_000, 0);
+    let mut store = store_with_quota(80_000, 0);
     let before = store.clone();
     store.apply(&Request::Resize { from: Quota::NEW, to: Quota::UPGRADED }).unwrap();
     assert_eq!(store, before);
@@ -72,8 +72,8 @@ fn a_quota_that_has_changed_is_not_replaced() {
 }
 
 #[test]
-fn a_compaction_counts_at_once_and_frees_in_steps_that_nobody_sees() {
-    let mut store = sized(1 << 20, 60_000);
+fn a_compaction_takes_effect_at_once_and_frees_memory_invisibly_in_steps() {
+    let mut store = store_with_quota(1 << 20, 60_000);
     for number in 0..300 {
         try_put(&mut store, number % 7).unwrap();
         if number % 11 == 0 {

@@ -9,20 +9,20 @@ use super::*;
 
 proptest! {
     #[test]
-    fn a_scan_gives_the_answer_of_the_range(
+    fn a_scan_returns_the_same_result_as_a_range(
         store in any_store(),
         range in any_range(),
         bytes_max in 1..600_usize,
     ) {
-        let answer = scanned(&store, &range, bytes_max, &mut PageCounts::default());
+        let answer = scan_to_end(&store, &range, bytes_max, &mut PageCounts::default());
         prop_assert_eq!(answer, store.range(&range));
     }
 
     #[test]
-    fn remembered_counts_change_no_page(store in any_store(), mut range in any_range()) {
+    fn cached_counts_change_no_page(store in any_store(), mut range in any_range()) {
         let mut counts = PageCounts::default();
         loop {
-            let page = scanned(&store, &range, 300, &mut counts);
+            let page = scan_to_end(&store, &range, 300, &mut counts);
             prop_assert_eq!(&page, &store.range(&range));
             let Ok(RangeAnswer { entries, has_more: true, .. }) = page else { break };
             // Only a page in the order of the keys has a next one.
@@ -39,12 +39,12 @@ proptest! {
 }
 
 #[test]
-fn the_next_page_knows_its_count_only_at_the_same_revision() {
-    let mut store = numbered(100, 1);
+fn the_count_of_the_next_page_is_cached_only_for_the_same_revision() {
+    let mut store = numbered_store(100, 1);
     let mut counts = PageCounts::default();
     let page =
         |first: &'static [u8]| Range { limit: Some(10), ..Range::of(KeyRange::From(first.into())) };
-    scanned(&store, &page(b"k"), 1000, &mut counts).unwrap();
+    scan_to_end(&store, &page(b"k"), 1000, &mut counts).unwrap();
     let (second, at) = (page(b"k00009\0"), Some(store.revision()));
     assert_eq!(counts.get(&store, &second), Some(90));
 
@@ -59,7 +59,7 @@ fn the_next_page_knows_its_count_only_at_the_same_revision() {
 
 #[test]
 fn a_filter_that_lets_few_keys_through_gives_empty_parts() {
-    let mut store = numbered(10_000, 1);
+    let mut store = numbered_store(10_000, 1);
     put(&mut store, "z", "last");
     let modified = Window { first: Some(store.revision()), last: None };
     let measured = Cell::new(0);
@@ -103,12 +103,15 @@ fn a_lookup_is_short_by_its_keys_and_by_its_bytes() {
         assert_eq!(store.is_short(&Lookup::Txn(nested), 10_000), alone);
         alone
     };
-    assert!(is_short(&numbered(256, 1), all()));
-    assert!(!is_short(&numbered(257, 1), Range { limit: Some(1), ..all() }), "it counts all keys");
-    let long = numbered(10, 1000);
+    assert!(is_short(&numbered_store(256, 1), all()));
+    assert!(
+        !is_short(&numbered_store(257, 1), Range { limit: Some(1), ..all() }),
+        "it counts all keys"
+    );
+    let long = numbered_store(10, 1000);
     assert!(!is_short(&long, all()));
     assert!(is_short(&long, Range { content: Content::Keys, ..all() }));
-    assert!(!is_short(&numbered(3, 1), Range { at: Some(Revision::new(2)), ..all() }));
+    assert!(!is_short(&numbered_store(3, 1), Range { at: Some(Revision::new(2)), ..all() }));
     let sort = Some(Sort { by: SortBy::Value, is_descending: false });
     assert!(
         !is_short(&long, Range { content: Content::Keys, sort, ..all() }),
@@ -120,7 +123,7 @@ fn a_lookup_is_short_by_its_keys_and_by_its_bytes() {
 #[test]
 fn a_transaction_that_only_reads_counts_keys_and_values_alone() {
     // Each key with its value has 1024 bytes.
-    let mut store = numbered(4096, 1018);
+    let mut store = numbered_store(4096, 1018);
     let read = Txn::of(vec![Op::Range(all())]);
     assert!(store.read(&read).is_ok());
     let write = Txn::of(vec![Op::Range(all()), Op::Put(Put::new("a", ""))]);
@@ -134,13 +137,13 @@ fn a_transaction_that_only_reads_counts_keys_and_values_alone() {
 }
 
 /// Reads `range` part by part, and checks the size that the first pass has measured.
-fn scanned(
+fn scan_to_end(
     store: &Store,
     range: &Range,
     bytes_max: usize,
     counts: &mut PageCounts,
 ) -> Result<RangeAnswer, Refusal> {
-    let measure = |entry: &Entry| count(entry.key().as_bytes().len());
+    let measure = |entry: &Entry| to_u64(entry.key().as_bytes().len());
     let known = counts.get(store, range);
     let (mut scan, extent, next) = Scan::begin(store.clone(), range.clone(), known, measure)?;
     if let Some(next) = next {
@@ -160,7 +163,7 @@ fn all() -> Range {
 }
 
 /// Returns a store with `keys` keys of six bytes each, whose values have `length` bytes.
-fn numbered(keys: usize, length: usize) -> Store {
+fn numbered_store(keys: usize, length: usize) -> Store {
     let (mut store, value) = (Store::default(), "v".repeat(length));
     for number in 0..keys {
         put(&mut store, &format!("k{number:05}"), &value);

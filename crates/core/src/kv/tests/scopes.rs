@@ -48,11 +48,11 @@ proptest! {
             }
         }
         for step in steps {
-            let before = worlds.each_ref().map(others);
-            let seen = [0, 1].map(|world| take(&mut worlds[world], world, &step));
+            let before = worlds.each_ref().map(protected_state);
+            let seen = [0, 1].map(|world| run_step(&mut worlds[world], world, &step));
             prop_assert_eq!(&seen[0], &seen[1], "{:?}", step);
             if !matches!(step, Step::Other(..) | Step::Tick) {
-                prop_assert_eq!(before, worlds.each_ref().map(others), "{:?}", step);
+                prop_assert_eq!(before, worlds.each_ref().map(protected_state), "{:?}", step);
             }
         }
     }
@@ -66,9 +66,9 @@ proptest! {
         for lease in [1, 2] {
             store.apply(&Request::Grant(Grant { lease: id(lease), ttl: 9 })).unwrap();
         }
-        write(&mut store, vec![leased("of the next lease", 2)]);
+        write(&mut store, vec![leased_put("of the next lease", 2)]);
         for name in &names {
-            write(&mut store, vec![leased(name.clone(), 1)]);
+            write(&mut store, vec![leased_put(name.clone(), 1)]);
         }
         let is_own = names.iter().all(|name| ranges.iter().any(|keys| keys.contains(name)));
         let request = Request::Within(ranges, Box::new(Request::Renew(id(1))));
@@ -103,17 +103,17 @@ fn a_range_must_lie_within_one_prefix() {
 }
 
 #[test]
-fn a_team_uses_its_own_lease_until_somebody_else_attaches_a_key() {
+fn a_team_uses_its_own_lease_until_another_team_attaches_a_key() {
     let mut store = Store::default();
     let ask = |store: &mut Store, request| store.apply(&team_a().confine(request).unwrap());
     ask(&mut store, Request::Grant(Grant { lease: id(1), ttl: 9 })).unwrap();
-    let attach = Request::Txn(Txn::of(vec![leased("a/1", 1), leased("c/1", 1)]));
+    let attach = Request::Txn(Txn::of(vec![leased_put("a/1", 1), leased_put("c/1", 1)]));
     let answer = ask(&mut store, attach.clone()).unwrap();
     let confined = team_a().confine(attach.clone()).unwrap();
     assert_eq!(store.recall(&confined, Revision::FIRST), Some(answer));
     assert_eq!(ask(&mut store, Request::Renew(id(1))), Ok(Answer::Lease(9)));
 
-    write(&mut store, vec![leased("b/1", 1)]);
+    write(&mut store, vec![leased_put("b/1", 1)]);
 
     for request in [attach, Request::Renew(id(1)), Request::Revoke(id(1))] {
         assert_eq!(ask(&mut store, request), Err(Refusal::SharedLease));
@@ -144,7 +144,7 @@ fn team_a() -> Scope {
 
 /// Runs a step in one world, with the checks that a gateway and a learner make.
 #[expect(clippy::unwrap_in_result, reason = "only a refusal of the scope is a result")]
-fn take(store: &mut Store, world: usize, step: &Step) -> Result<Visible, OutOfScope> {
+fn run_step(store: &mut Store, world: usize, step: &Step) -> Result<Visible, OutOfScope> {
     Ok(match step {
         Step::Change(request) => {
             let sent = team_a().confine(request.clone())?.to_bytes();
@@ -178,7 +178,7 @@ fn take(store: &mut Store, world: usize, step: &Step) -> Result<Visible, OutOfSc
 
 /// Returns everything that team A must not change: the other keys, their leases, and the start of
 /// the history.
-fn others(store: &Store) -> (Vec<(Entry, Option<Lease>)>, Revision) {
+fn protected_state(store: &Store) -> (Vec<(Entry, Option<Lease>)>, Revision) {
     let is_other = |entry: &&Entry| !matches!(entry.key().as_bytes(), [b'a' | b'c', b'/', ..]);
     let with_lease = |entry: &Entry| {
         (entry.clone(), entry.head().lease.and_then(|lease| store.leases.get(lease).copied()))
@@ -191,7 +191,7 @@ fn id(number: i64) -> LeaseId {
     LeaseId::new(number).unwrap()
 }
 
-fn leased(key: impl Into<Bytes>, lease: i64) -> Op {
+fn leased_put(key: impl Into<Bytes>, lease: i64) -> Op {
     Op::Put(Put { lease: Attach::To(id(lease)), ..Put::new(key, "") })
 }
 
@@ -269,9 +269,9 @@ fn keys() -> impl Strategy<Value = KeyRange> {
 
 /// Mostly a key of team A, so that many requests are allowed.
 fn key() -> impl Strategy<Value = Bytes> {
-    let others = [KEYS_OF_B.as_flattened(), &[SHARED, "s/", "a0\0"]].concat();
+    let protected_state = [KEYS_OF_B.as_flattened(), &[SHARED, "s/", "a0\0"]].concat();
     let own = prop::sample::select(vec!["a/", "a/1", "a/2", "c/1"]);
-    prop_oneof![4 => own, 1 => prop::sample::select(others)].prop_map(Bytes::from)
+    prop_oneof![4 => own, 1 => prop::sample::select(protected_state)].prop_map(Bytes::from)
 }
 
 fn attach() -> impl Strategy<Value = Attach> {

@@ -174,7 +174,7 @@ fn a_range_is_filtered_then_sorted_then_cut() {
 }
 
 #[test]
-fn a_full_store_still_takes_what_does_not_let_it_grow() {
+fn a_full_store_accepts_requests_that_do_not_grow_it() {
     let mut store = store(&[("a", "1234"), ("b", "1234")]);
     let limits = Limits { bytes: store.bytes(), ..Limits::default() };
     store.apply(&Request::Limit(limits)).unwrap();
@@ -196,7 +196,7 @@ fn a_full_store_still_takes_what_does_not_let_it_grow() {
 }
 
 #[test]
-fn an_answer_of_another_node_is_not_read_without_end() {
+fn decoding_a_result_limits_its_nesting_depth() {
     let nested = |depth| {
         let empty = TxnAnswer { succeeded: true, answers: Vec::new() };
         let answer = (1..depth).fold(empty, |inner, _| TxnAnswer {

@@ -9,7 +9,8 @@ use super::{Role, Table, User};
 
 /// The user table during one edit. The edit must end with `commit` or `undo`.
 pub(super) struct Draft<'a> {
-    /// Change users and roles only through `users_at` and `roles_at`, which record how to undo it.
+    /// Change users and roles only through `users_for_edit` and `roles_for_edit`, which record how
+    /// to undo the change.
     pub(super) table: &'a mut Table,
     /// The index of the table before the edit.
     pub(super) index: &'a mut Index,
@@ -35,14 +36,14 @@ impl<'a> Draft<'a> {
 
     /// Saves the user `name` for an undo, and returns all users. The caller may change only that
     /// user.
-    pub(super) fn users_at(&mut self, name: &str) -> &mut BTreeMap<String, User> {
-        self.users.keep(name, &mut self.table.users)
+    pub(super) fn users_for_edit(&mut self, name: &str) -> &mut BTreeMap<String, User> {
+        self.users.save_original(name, &mut self.table.users)
     }
 
     /// Saves the role `name` for an undo, and returns all roles. The caller may change only that
     /// role.
-    pub(super) fn roles_at(&mut self, name: &str) -> &mut BTreeMap<String, Role> {
-        self.roles.keep(name, &mut self.table.roles)
+    pub(super) fn roles_for_edit(&mut self, name: &str) -> &mut BTreeMap<String, Role> {
+        self.roles.save_original(name, &mut self.table.roles)
     }
 
     pub(super) fn is_changed(&self) -> bool {
@@ -53,8 +54,8 @@ impl<'a> Draft<'a> {
 
     /// Returns the length of the encoded table with the changes so far, in bytes.
     pub(super) fn bytes(&self) -> usize {
-        let bytes = self.users.resize(self.index.bytes, &self.table.users, User::encoded_len);
-        self.roles.resize(bytes, &self.table.roles, Role::encoded_len)
+        let bytes = self.users.adjust_len(self.index.bytes, &self.table.users, User::encoded_len);
+        self.roles.adjust_len(bytes, &self.table.roles, Role::encoded_len)
     }
 
     /// Keeps the changes, and updates the index. Returns the generations that no user has any more,
@@ -75,14 +76,14 @@ impl<'a> Draft<'a> {
     pub(super) fn undo(self) {
         self.table.is_enabled = self.was_enabled;
         self.table.last_number = self.last_number;
-        self.users.put_back(&mut self.table.users);
-        self.roles.put_back(&mut self.table.roles);
+        self.users.restore(&mut self.table.users);
+        self.roles.restore(&mut self.table.roles);
     }
 }
 
 impl<T: Clone + PartialEq> Originals<T> {
     /// Saves the entry `name` of `all` unless it is saved already, and passes `all` through.
-    fn keep<'m>(
+    fn save_original<'m>(
         &mut self,
         name: &str,
         all: &'m mut BTreeMap<String, T>,
@@ -96,14 +97,19 @@ impl<T: Clone + PartialEq> Originals<T> {
     }
 
     /// Adjusts the encoded length `bytes` by how much the touched entries have grown or shrunk.
-    fn resize(&self, bytes: usize, all: &BTreeMap<String, T>, len: fn(&T, &str) -> usize) -> usize {
+    fn adjust_len(
+        &self,
+        bytes: usize,
+        all: &BTreeMap<String, T>,
+        len: fn(&T, &str) -> usize,
+    ) -> usize {
         self.0.iter().fold(bytes, |bytes, (name, old)| {
             let len = |entry: Option<&T>| entry.map_or(0, |entry| len(entry, name));
             bytes + len(all.get(name)) - len(old.as_ref())
         })
     }
 
-    fn put_back(self, all: &mut BTreeMap<String, T>) {
+    fn restore(self, all: &mut BTreeMap<String, T>) {
         for (name, old) in self.0 {
             match old {
                 Some(old) => all.insert(name, old),

@@ -92,12 +92,12 @@ impl Edit {
     }
 }
 
-type Edited<T = ()> = Result<T, Refusal>;
+type EditResult<T = ()> = Result<T, Refusal>;
 
 impl Table {
     /// Prepares an imported table: assigns a generation and a pass to each user, and validates the
     /// users.
-    pub(super) fn adopt(&mut self) -> Edited {
+    pub(super) fn prepare_import(&mut self) -> EditResult {
         self.version = 1;
         let users = std::mem::take(&mut self.users);
         let mut index = Index::of(self);
@@ -111,7 +111,7 @@ impl Table {
 
     /// Checks that, while authentication is enabled, the user `root` exists and has the role
     /// `root`.
-    fn check_root(&self) -> Edited {
+    fn check_root(&self) -> EditResult {
         if !self.is_enabled {
             return Ok(());
         }
@@ -123,13 +123,13 @@ impl Table {
 impl Draft<'_> {
     /// Applies an edit, and checks the resulting table. After a refusal the draft may be half
     /// changed, and the caller must undo it.
-    pub(super) fn edit(&mut self, edit: &Edit) -> Edited {
+    pub(super) fn edit(&mut self, edit: &Edit) -> EditResult {
         self.apply(edit)?;
         self.table.check_root().map_err(|_| Refusal::InvalidUsers)?;
         if self.bytes() > TABLE_BYTES_MAX { Err(Refusal::UsersFull) } else { Ok(()) }
     }
 
-    fn apply(&mut self, edit: &Edit) -> Edited {
+    fn apply(&mut self, edit: &Edit) -> EditResult {
         match edit {
             Edit::Enable(is_enabled) => self.enable(*is_enabled),
             Edit::AddUser(name, credential) => self.add_user(name, credential).map(|_| ()),
@@ -138,19 +138,19 @@ impl Draft<'_> {
             Edit::SetPassword(name, hash) => self.set_password(name, hash),
             Edit::Rotate(name, new) => self.rotate(name, *new),
             Edit::GrantRole(name, role) => {
-                self.user(name)?.roles.insert(role.clone());
+                self.user_mut(name)?.roles.insert(role.clone());
                 let exists = role == ROOT || self.table.roles.contains_key(role);
                 if exists { Ok(()) } else { Err(Refusal::RoleNotFound) }
             }
             Edit::RevokeRole(name, role) => {
-                self.user(name)?.pass = self.next_number();
-                self.user(name)?.roles.take(role).map(drop).ok_or(Refusal::RoleNotGranted)
+                self.user_mut(name)?.pass = self.next_number();
+                self.user_mut(name)?.roles.take(role).map(drop).ok_or(Refusal::RoleNotGranted)
             }
             Edit::AddRole(name) => self.add_role(name, Role::default()),
             Edit::DeleteRole(name) => self.delete_role(name),
             Edit::Permit(name, permission) => self.permit(name, permission),
             Edit::Forbid(name, keys) => {
-                let permissions = &mut self.role(name)?.permissions;
+                let permissions = &mut self.role_mut(name)?.permissions;
                 let position = permissions.iter().position(|permission| permission.keys == *keys);
                 permissions.remove(position.ok_or(Refusal::PermissionNotGranted)?);
                 self.renew_passes(|user| user.roles.contains(name))?;
@@ -161,7 +161,7 @@ impl Draft<'_> {
         }
     }
 
-    fn enable(&mut self, is_enabled: bool) -> Edited {
+    fn enable(&mut self, is_enabled: bool) -> EditResult {
         if std::mem::replace(&mut self.table.is_enabled, is_enabled) && !is_enabled {
             // With authentication off, open streams can access all keys. New passes ensure that
             // those streams end when it is enabled again.
@@ -170,7 +170,7 @@ impl Draft<'_> {
         self.table.check_root()
     }
 
-    fn add_user(&mut self, name: &str, credential: &Credential) -> Edited<&mut User> {
+    fn add_user(&mut self, name: &str, credential: &Credential) -> EditResult<&mut User> {
         if name.is_empty() {
             return Err(Refusal::NoUserName);
         }
@@ -179,11 +179,11 @@ impl Draft<'_> {
         }
         let number = self.next_number();
         let user = User { generation: number, pass: number, ..User::new(credential.clone()) };
-        Ok(self.users_at(name).entry(name.to_owned()).or_insert(user))
+        Ok(self.users_for_edit(name).entry(name.to_owned()).or_insert(user))
     }
 
-    fn add_caller(&mut self, name: &str, credential: &Credential, role: &Role) -> Edited {
-        let role_name = own_role(name);
+    fn add_caller(&mut self, name: &str, credential: &Credential, role: &Role) -> EditResult {
+        let role_name = dedicated_role(name);
         let is_same =
             |user: &User| user.credential == *credential && user.roles.contains(&role_name);
         if self.table.users.get(name).is_some_and(is_same)
@@ -195,9 +195,9 @@ impl Draft<'_> {
         self.add_role(&role_name, role.clone())
     }
 
-    fn delete_user(&mut self, name: &str) -> Edited {
-        self.users_at(name).remove(name).ok_or(Refusal::UserNotFound)?;
-        let role_name = own_role(name);
+    fn delete_user(&mut self, name: &str) -> EditResult {
+        self.users_for_edit(name).remove(name).ok_or(Refusal::UserNotFound)?;
+        let role_name = dedicated_role(name);
         if self.table.roles.contains_key(&role_name) {
             self.delete_role(&role_name)
         } else {
@@ -205,9 +205,9 @@ impl Draft<'_> {
         }
     }
 
-    fn set_password(&mut self, name: &str, hash: &Bytes) -> Edited {
+    fn set_password(&mut self, name: &str, hash: &Bytes) -> EditResult {
         let number = self.next_number();
-        let user = self.user(name)?;
+        let user = self.user_mut(name)?;
         match &mut user.credential {
             Credential::Password(old) => old.clone_from(hash),
             Credential::NoPassword => {}
@@ -223,10 +223,10 @@ impl Draft<'_> {
     }
 
     /// Applies [`Edit::Rotate`].
-    fn rotate(&mut self, name: &str, new: Option<TokenHash>) -> Edited {
-        let tokens = self.user(name)?.credential.tokens();
+    fn rotate(&mut self, name: &str, new: Option<TokenHash>) -> EditResult {
+        let tokens = self.user_mut(name)?.credential.tokens();
         let (&first, &last) = tokens.first().zip(tokens.last()).ok_or(Refusal::InvalidUsers)?;
-        self.user(name)?.credential = match new {
+        self.user_mut(name)?.credential = match new {
             Some(new) if new == last => return Ok(()),
             Some(new) if self.index.is_taken(name, &Credential::Token(new)) => {
                 return Err(Refusal::UserExists);
@@ -236,36 +236,36 @@ impl Draft<'_> {
         };
         // If the user had two tokens, one of them has just become invalid.
         if first != last && !planted(Bug::KeepOldToken) {
-            self.user(name)?.pass = self.next_number();
+            self.user_mut(name)?.pass = self.next_number();
         }
         Ok(())
     }
 
-    fn add_role(&mut self, name: &str, role: Role) -> Edited {
+    fn add_role(&mut self, name: &str, role: Role) -> EditResult {
         if name.is_empty() {
             return Err(Refusal::NoRoleName);
         }
-        self.roles_at(name)
+        self.roles_for_edit(name)
             .insert(name.to_owned(), role)
             .map_or(Ok(()), |_| Err(Refusal::RoleExists))
     }
 
-    fn delete_role(&mut self, name: &str) -> Edited {
+    fn delete_role(&mut self, name: &str) -> EditResult {
         if self.table.is_enabled && name == ROOT {
             return Err(Refusal::InvalidUsers);
         }
-        self.roles_at(name).remove(name).ok_or(Refusal::RoleNotFound)?;
+        self.roles_for_edit(name).remove(name).ok_or(Refusal::RoleNotFound)?;
         for user in self.renew_passes(|user| user.roles.contains(name))? {
-            self.user(&user)?.roles.remove(name);
+            self.user_mut(&user)?.roles.remove(name);
         }
         Ok(())
     }
 
-    fn permit(&mut self, name: &str, permission: &Permission) -> Edited {
+    fn permit(&mut self, name: &str, permission: &Permission) -> EditResult {
         if permission.keys.first().is_empty() || permission.keys.bounds().is_none() {
             return Err(Refusal::InvalidUsers);
         }
-        let role = self.role(name)?;
+        let role = self.role_mut(name)?;
         role.widen(permission.clone());
         // `widen` only adds permissions. If the role now allows more on this range than requested,
         // the edit is a restriction, and the role's users need new passes.
@@ -281,11 +281,11 @@ impl Draft<'_> {
 
     /// Gives a new pass to each user for which `may_lose` returns true, which invalidates the
     /// requests in flight. Returns the names of these users.
-    fn renew_passes(&mut self, may_lose: impl Fn(&User) -> bool) -> Edited<Vec<String>> {
+    fn renew_passes(&mut self, may_lose: impl Fn(&User) -> bool) -> EditResult<Vec<String>> {
         let affected = self.table.users.iter().filter(|(_, user)| may_lose(user));
         let names: Vec<String> = affected.map(|(name, _)| name.clone()).collect();
         for name in names.iter().filter(|_| !planted(Bug::KeepOldPass)) {
-            self.user(name)?.pass = self.next_number();
+            self.user_mut(name)?.pass = self.next_number();
         }
         Ok(names)
     }
@@ -296,16 +296,16 @@ impl Draft<'_> {
         self.table.last_number
     }
 
-    fn user(&mut self, name: &str) -> Edited<&mut User> {
-        self.users_at(name).get_mut(name).ok_or(Refusal::UserNotFound)
+    fn user_mut(&mut self, name: &str) -> EditResult<&mut User> {
+        self.users_for_edit(name).get_mut(name).ok_or(Refusal::UserNotFound)
     }
 
-    fn role(&mut self, name: &str) -> Edited<&mut Role> {
-        self.roles_at(name).get_mut(name).ok_or(Refusal::RoleNotFound)
+    fn role_mut(&mut self, name: &str) -> EditResult<&mut Role> {
+        self.roles_for_edit(name).get_mut(name).ok_or(Refusal::RoleNotFound)
     }
 }
 
 /// Returns the name of the dedicated role that is created and deleted together with `user`.
-fn own_role(user: &str) -> String {
+fn dedicated_role(user: &str) -> String {
     format!("paxosd:{user}")
 }

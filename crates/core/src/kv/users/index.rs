@@ -10,12 +10,12 @@ use super::{Credential, Table, TokenHash, User};
 pub(super) struct Index {
     /// The length of the encoded table, in bytes.
     pub(super) bytes: usize,
-    facts: OrdSet<Fact>,
+    identifiers: OrdSet<Identifier>,
 }
 
 /// A value that identifies exactly one user.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum Fact {
+enum Identifier {
     Pass(u64),
     Generation(u64),
     Token(TokenHash),
@@ -30,39 +30,42 @@ impl Default for Index {
 
 impl Index {
     pub(super) fn of(table: &Table) -> Self {
-        let facts = table.users.iter().flat_map(|(name, user)| facts_of(name, user)).collect();
-        Self { bytes: table.encoded_len(), facts }
+        let identifiers =
+            table.users.iter().flat_map(|(name, user)| identifiers_of(name, user)).collect();
+        Self { bytes: table.encoded_len(), identifiers }
     }
 
     pub(super) fn has_pass(&self, pass: u64) -> bool {
-        self.facts.contains(&Fact::Pass(pass))
+        self.identifiers.contains(&Identifier::Pass(pass))
     }
 
     pub(super) fn has_generation(&self, generation: u64) -> bool {
-        self.facts.contains(&Fact::Generation(generation))
+        self.identifiers.contains(&Identifier::Generation(generation))
     }
 
     /// Whether a token or certificate name of `credential` already belongs to a user.
     pub(super) fn is_taken(&self, name: &str, credential: &Credential) -> bool {
-        proofs_of(name, credential).any(|identifier| self.facts.contains(&identifier))
+        credential_identifiers(name, credential)
+            .any(|identifier| self.identifiers.contains(&identifier))
     }
 
     /// Updates the index after the user `name` has changed from `old` to `new`.
     pub(super) fn replace(&mut self, name: &str, old: Option<&User>, new: Option<&User>) {
-        for fact in old.into_iter().flat_map(|user| facts_of(name, user)) {
-            self.facts.remove(&fact);
+        for identifier in old.into_iter().flat_map(|user| identifiers_of(name, user)) {
+            self.identifiers.remove(&identifier);
         }
-        self.facts.extend(new.into_iter().flat_map(|user| facts_of(name, user)));
+        self.identifiers.extend(new.into_iter().flat_map(|user| identifiers_of(name, user)));
     }
 }
 
-fn facts_of(name: &str, user: &User) -> impl Iterator<Item = Fact> {
-    proofs_of(name, &user.credential)
-        .chain([Fact::Pass(user.pass), Fact::Generation(user.generation)])
+fn identifiers_of(name: &str, user: &User) -> impl Iterator<Item = Identifier> {
+    credential_identifiers(name, &user.credential)
+        .chain([Identifier::Pass(user.pass), Identifier::Generation(user.generation)])
 }
 
 /// Returns the token hashes and the certificate name by which the user `name` can authenticate.
-fn proofs_of(name: &str, credential: &Credential) -> impl Iterator<Item = Fact> {
-    let common_name = credential.common_name(name).map(|name| Fact::CommonName(name.to_owned()));
-    credential.tokens().into_iter().map(Fact::Token).chain(common_name)
+fn credential_identifiers(name: &str, credential: &Credential) -> impl Iterator<Item = Identifier> {
+    let common_name =
+        credential.common_name(name).map(|name| Identifier::CommonName(name.to_owned()));
+    credential.tokens().into_iter().map(Identifier::Token).chain(common_name)
 }

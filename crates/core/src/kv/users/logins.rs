@@ -11,7 +11,7 @@ use crate::types::{Bug, planted};
 pub(super) const PER_USER_MAX: usize = 4096;
 
 /// Above this total number of logins, a new login replaces the oldest login of the same user.
-const ALL_MAX: usize = 65_536;
+const TOTAL_MAX: usize = 65_536;
 
 /// A token that a user has received in exchange for its password.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,7 +59,7 @@ impl Logins {
     pub(super) fn add(&mut self, login: Login, now_ms: u64) {
         self.insert(login);
         let Some(user_logins) = self.by_generation.get_mut(&login.generation) else { return };
-        let mut are_too_many = user_logins.len() > PER_USER_MAX || self.by_token.len() > ALL_MAX;
+        let mut are_too_many = user_logins.len() > PER_USER_MAX || self.by_token.len() > TOTAL_MAX;
         while user_logins.len() > 1
             && let Some(oldest) =
                 user_logins.front().filter(|login| are_too_many || login.expires_ms <= now_ms)
@@ -105,7 +105,7 @@ impl Logins {
     }
 
     /// Drops all logins of a generation.
-    pub(super) fn end(&mut self, generation: u64) {
+    pub(super) fn remove_generation(&mut self, generation: u64) {
         for login in self.by_generation.remove(&generation).unwrap_or_default() {
             self.by_token.remove(&login.token);
         }

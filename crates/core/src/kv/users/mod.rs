@@ -81,7 +81,7 @@ impl Store {
     /// # Errors
     /// When the table is too large, or no edits could have led to it.
     pub fn with_users(mut self, mut table: Table) -> Result<Self, Refusal> {
-        table.adopt()?;
+        table.prepare_import()?;
         self.users.replace(&table)?;
         Ok(self)
     }
@@ -164,7 +164,7 @@ impl Users {
         }
         draft.table.version += 1;
         for generation in draft.commit() {
-            self.logins.end(generation);
+            self.logins.remove_generation(generation);
         }
         self.digest = Arc::default();
         Ok(())

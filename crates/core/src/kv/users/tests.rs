@@ -5,7 +5,7 @@ use super::*;
 use crate::kv::{KeyRange, Limits, Request};
 
 #[test]
-fn only_a_user_that_may_have_lost_a_right_needs_a_new_pass() {
+fn only_a_user_that_may_have_lost_a_permission_needs_a_new_pass() {
     let permit = |prefix: &'static str, may_write| {
         Edit::Permit(
             "team".into(),
@@ -33,7 +33,7 @@ fn only_a_user_that_may_have_lost_a_right_needs_a_new_pass() {
 }
 
 #[test]
-fn no_pass_outlasts_a_time_without_users() {
+fn disabling_authentication_invalidates_every_pass() {
     let mut store =
         store([user(ROOT), Edit::GrantRole(ROOT.into(), ROOT.into()), Edit::Enable(true)]);
     let pass = store.users().users[ROOT].pass();

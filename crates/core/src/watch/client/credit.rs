@@ -21,7 +21,7 @@ pub(super) struct Credit {
     /// Queued for the caller, and not read yet.
     unread: u64,
     /// Whether the hub has run out of credit since the stream last borrowed.
-    is_short: bool,
+    has_run_out: bool,
     /// Whether the hub has charged anything since the last check for idleness.
     is_used: bool,
 }
@@ -40,15 +40,15 @@ impl Credit {
     pub(super) const fn on_charged(&mut self, bytes: u64, settings: &Settings) {
         self.granted = self.granted.saturating_sub(bytes);
         self.is_used = true;
-        self.is_short |= self.granted < settings.piece_bytes;
+        self.has_run_out |= self.granted < settings.piece_bytes;
     }
 
     /// Records that the hub had an event for which the credit was not enough.
-    pub(super) const fn on_short(&mut self) {
-        self.is_short = true;
+    pub(super) const fn on_exhausted(&mut self) {
+        self.has_run_out = true;
     }
 
-    pub(super) const fn on_passed_on(&mut self, bytes: u64) {
+    pub(super) const fn on_enqueued(&mut self, bytes: u64) {
         self.unread += bytes;
     }
 
@@ -57,11 +57,11 @@ impl Credit {
     }
 
     /// Records that the hub has given back `bytes` of credit, and repays them to the budget.
-    pub(super) fn on_returned(&mut self, bytes: u64, spare: &mut u64) {
+    pub(super) fn on_returned(&mut self, bytes: u64, budget_left_bytes: &mut u64) {
         self.granted = self.granted.saturating_sub(bytes);
         let repaid = bytes.min(self.borrowed);
         self.borrowed -= repaid;
-        *spare += repaid;
+        *budget_left_bytes += repaid;
     }
 
     /// Voids the credit that was granted to the lost hub.
@@ -71,16 +71,16 @@ impl Credit {
 
     /// Doubles the window by borrowing from the budget, if the hub ran out of credit although the
     /// caller has read everything. The loan is capped by the stream's limit and by the budget.
-    pub(super) fn borrow(&mut self, spare: &mut u64, settings: &Settings) {
-        let wanted = if planted(Bug::BorrowWhileStalled) && self.is_short {
+    pub(super) fn borrow(&mut self, budget_left_bytes: &mut u64, settings: &Settings) {
+        let wanted = if planted(Bug::BorrowWhileStalled) && self.has_run_out {
             u64::MAX
-        } else if self.unread == 0 && mem::take(&mut self.is_short) {
+        } else if self.unread == 0 && mem::take(&mut self.has_run_out) {
             self.window(settings).min(settings.borrowed_bytes_max.saturating_sub(self.borrowed))
         } else {
             0
         };
-        let loan = wanted.min(*spare);
-        *spare -= loan;
+        let loan = wanted.min(*budget_left_bytes);
+        *budget_left_bytes -= loan;
         self.borrowed += loan;
     }
 
@@ -96,7 +96,7 @@ impl Credit {
 
     /// Returns how much borrowed credit to reclaim from the hub, if the stream has been idle since
     /// the last call.
-    pub(super) fn idle_loan(&mut self) -> Option<u64> {
+    pub(super) fn take_idle_loan(&mut self) -> Option<u64> {
         let is_idle = !mem::take(&mut self.is_used);
         Some(self.borrowed.min(self.granted)).filter(|bytes| is_idle && *bytes > 0)
     }

@@ -95,15 +95,15 @@ pub struct Client {
     announced: Revision,
     /// The highest revision that this node has returned to a caller, or that any of its hubs has
     /// reported. A hub that is cut off may be behind this revision.
-    newest: Revision,
+    newest_revision: Revision,
     /// The part of the budget that no stream has borrowed, in bytes.
-    spare: u64,
+    budget_left_bytes: u64,
     /// The watches that have not been sent to the current hub yet.
     unsent: BTreeSet<WatchId>,
     /// The watches that were sent, and that the hub has not created yet.
     creating: BTreeSet<WatchId>,
     /// The streams that may have credit or a request for progress to send.
-    touched: BTreeSet<StreamId>,
+    dirty_streams: BTreeSet<StreamId>,
     /// When to check the streams next. Absent while the client has neither streams nor channels.
     check_at: Option<Instant>,
 }
@@ -121,11 +121,11 @@ impl Client {
             failover: Failover::new(&settings),
             streams: BTreeMap::new(),
             announced: Revision::ZERO,
-            newest: Revision::ZERO,
-            spare: settings.budget_bytes,
+            newest_revision: Revision::ZERO,
+            budget_left_bytes: settings.budget_bytes,
             unsent: BTreeSet::new(),
             creating: BTreeSet::new(),
-            touched: BTreeSet::new(),
+            dirty_streams: BTreeSet::new(),
             check_at: None,
             settings,
         }
@@ -141,7 +141,7 @@ impl Client {
             Input::Open { id, needs_leader } => {
                 let known = self.streams.insert(id, Stream::new(id, needs_leader));
                 assert!(known.is_none(), "each stream has a number of its own");
-                self.touched.insert(id);
+                self.dirty_streams.insert(id);
                 self.check_at.get_or_insert(now + self.settings.heartbeat);
             }
             Input::Close(id) => self.remove_stream(id, out),
@@ -157,12 +157,12 @@ impl Client {
                 }
             }
             Input::AskProgress(id, least) => {
-                if let Some(stream) = self.touch(id) {
+                if let Some(stream) = self.mark_dirty(id) {
                     stream.on_ask_progress(least);
                 }
             }
             Input::Read(id, bytes) => {
-                if let Some(stream) = self.touch(id) {
+                if let Some(stream) = self.mark_dirty(id) {
                     stream.on_read(now, bytes);
                 }
             }
@@ -180,7 +180,7 @@ impl Client {
     /// afterwards is created or canceled with a lower revision, because its caller could mistake
     /// that for a restored store.
     pub fn on_answer(&mut self, revision: Revision) {
-        self.newest = self.newest.max(revision);
+        self.newest_revision = self.newest_revision.max(revision);
     }
 
     /// Ends a round of inputs: looks for a hub, or sends it credit, watches and requests.
@@ -222,8 +222,8 @@ impl Client {
             } else if stream.needs_leader && has_no_leader {
                 ended.push((id, Reason::NoLeader));
             } else if let Some(channel) = channel {
-                stream.tell_quiet(now, self.announced, out);
-                let reclaim = stream.credit.idle_loan().map(|bytes| ToHub::Reclaim(id, bytes));
+                stream.notify_quiet(now, self.announced, out);
+                let reclaim = stream.credit.take_idle_loan().map(|bytes| ToHub::Reclaim(id, bytes));
                 out.extend(reclaim.map(|message| Effect::Send(channel, message)));
             }
         }
@@ -242,7 +242,7 @@ impl Client {
     /// The part of the budget that streams have borrowed, in bytes.
     #[must_use]
     pub const fn borrowed_bytes(&self) -> u64 {
-        self.settings.budget_bytes - self.spare
+        self.settings.budget_bytes - self.budget_left_bytes
     }
 
     /// Returns the number of watches, and how many of them are not current.
@@ -259,9 +259,9 @@ impl Client {
     }
 
     fn send_credit(&mut self, channel: ChannelId, out: &mut Vec<Effect>) {
-        for &id in &self.touched {
+        for &id in &self.dirty_streams {
             let Some(stream) = self.streams.get_mut(&id) else { continue };
-            stream.credit.borrow(&mut self.spare, &self.settings);
+            stream.credit.borrow(&mut self.budget_left_bytes, &self.settings);
             if let Some(bytes) = stream.credit.grant(&self.settings) {
                 out.push(Effect::Send(channel, ToHub::Credit(id, bytes)));
             }
@@ -282,7 +282,7 @@ impl Client {
     }
 
     fn send_progress_requests(&mut self, channel: ChannelId, out: &mut Vec<Effect>) {
-        for id in mem::take(&mut self.touched) {
+        for id in mem::take(&mut self.dirty_streams) {
             let stream = self.streams.get_mut(&id);
             let Some(stream) = stream.filter(|stream| stream.progress == Progress::Wanted) else {
                 continue;
@@ -290,11 +290,11 @@ impl Client {
             // The hub's progress covers only the watches that it has been sent, so wait until it
             // has them all.
             if self.unsent.range(watches_of(id)).next().is_some() {
-                self.touched.insert(id);
+                self.dirty_streams.insert(id);
                 continue;
             }
             stream.progress = Progress::Asked;
-            let floor = stream.progress_floor().max(stream.awaited);
+            let floor = stream.progress_floor().max(stream.awaited_progress);
             out.push(Effect::Send(channel, ToHub::AskProgress(id, floor)));
         }
     }
@@ -310,7 +310,7 @@ impl Client {
             stream.on_channel_lost(announced);
             self.unsent
                 .extend(stream.watchers.keys().map(|&number| WatchId { stream: id, number }));
-            self.touched.insert(id);
+            self.dirty_streams.insert(id);
         }
         for id in interrupted {
             self.end_stream(id, Reason::Interrupted, out);
@@ -329,7 +329,7 @@ impl Client {
         if !is_due || stream.unfinished_watch() == Some(id.number) {
             return;
         }
-        let revision = stream.told().max(self.newest);
+        let revision = stream.highest_notified().max(self.newest_revision);
         self.send(ToHub::Cancel(id), out);
         self.remove_watch(now, id, revision, Notice::Canceled(id, revision), out);
     }
@@ -345,12 +345,12 @@ impl Client {
     ) {
         self.unsent.remove(&id);
         self.creating.remove(&id);
-        let Some(stream) = self.touch(id.stream) else { return };
+        let Some(stream) = self.mark_dirty(id.stream) else { return };
         if stream.remove(id.number) {
             // A pending progress request may be waiting for this watch's start revision, which no
             // longer matters.
             stream.ask_progress_again();
-            stream.tell(now, revision, notice, out);
+            stream.notify(now, revision, notice, out);
         }
     }
 
@@ -361,8 +361,8 @@ impl Client {
 
     fn remove_stream(&mut self, id: StreamId, out: &mut Vec<Effect>) {
         let Some(stream) = self.streams.remove(&id) else { return };
-        self.spare += stream.credit.borrowed();
-        self.touched.remove(&id);
+        self.budget_left_bytes += stream.credit.borrowed();
+        self.dirty_streams.remove(&id);
         for number in stream.watchers.into_keys() {
             self.unsent.remove(&WatchId { stream: id, number });
             self.creating.remove(&WatchId { stream: id, number });
@@ -371,9 +371,9 @@ impl Client {
     }
 
     /// Returns a stream, and marks it for the next flush.
-    fn touch(&mut self, id: StreamId) -> Option<&mut Stream> {
+    fn mark_dirty(&mut self, id: StreamId) -> Option<&mut Stream> {
         let stream = self.streams.get_mut(&id)?;
-        self.touched.insert(id);
+        self.dirty_streams.insert(id);
         Some(stream)
     }
 

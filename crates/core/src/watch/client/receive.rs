@@ -31,21 +31,21 @@ impl Client {
         if matches!(message, FromHub::Events { .. } | FromHub::Piece { .. }) {
             self.failover.on_events(now);
         }
-        self.on_answer(reached(&message).unwrap_or_default());
+        self.on_answer(reached_revision(&message).unwrap_or_default());
         match message {
             FromHub::Confirmed(revision) | FromHub::Announced(revision) => {
                 self.announced = self.announced.max(revision);
             }
             FromHub::Created(id, revision) => self.on_created(now, id, revision, out),
-            FromHub::Current(id, next) => self.on_moved(id, next, true),
+            FromHub::Current(id, next) => self.on_watch_state(id, next, true),
             FromHub::Behind(id, next) => {
-                self.on_moved(id, next, false);
-                if let Some(stream) = self.touch(id.stream) {
-                    stream.credit.on_short();
+                self.on_watch_state(id, next, false);
+                if let Some(stream) = self.mark_dirty(id.stream) {
+                    stream.credit.on_exhausted();
                 }
             }
             FromHub::Compacted { id, oldest, .. } => {
-                let revision = self.newest;
+                let revision = self.newest_revision;
                 self.remove_watch(
                     now,
                     id,
@@ -69,8 +69,8 @@ impl Client {
             }
             FromHub::Returned(id, bytes) => {
                 if let Some(stream) = self.streams.get_mut(&id) {
-                    stream.credit.on_returned(bytes, &mut self.spare);
-                    self.touched.insert(id);
+                    stream.credit.on_returned(bytes, &mut self.budget_left_bytes);
+                    self.dirty_streams.insert(id);
                 }
             }
             FromHub::Progress(id, revision) => self.on_progress(now, id, revision, out),
@@ -91,25 +91,25 @@ impl Client {
         // revision, the hub skips that round and may lag, so report the newest revision that this
         // node has seen.
         let hub_may_lag = watcher.start.is_some() && !planted(Bug::CreatedBelowAnswer);
-        let revision = if hub_may_lag { self.newest } else { revision };
+        let revision = if hub_may_lag { self.newest_revision } else { revision };
         watcher.created = Some(revision);
-        watcher.told_at = now;
+        watcher.notified_at = now;
         watcher.next.get_or_insert(revision.next());
-        stream.tell(now, revision, Notice::Created(id, revision), out);
+        stream.notify(now, revision, Notice::Created(id, revision), out);
         self.finish_cancel(now, id, out);
     }
 
     /// Records that a watch has become current or has fallen behind, and continues at `next`.
-    fn on_moved(&mut self, id: WatchId, next: Revision, is_current: bool) {
+    fn on_watch_state(&mut self, id: WatchId, next: Revision, is_current: bool) {
         if let Some(stream) = self.streams.get_mut(&id.stream) {
-            stream.on_moved(id.number, next, is_current);
+            stream.on_watch_state(id.number, next, is_current);
         }
     }
 
     fn on_charged(&mut self, Charge { stream: id, bytes }: Charge) {
         if let Some(stream) = self.streams.get_mut(&id) {
             stream.credit.on_charged(bytes, &self.settings);
-            self.touched.insert(id);
+            self.dirty_streams.insert(id);
         }
     }
 
@@ -124,12 +124,12 @@ impl Client {
                 let Some(watcher) = self.watcher(id) else { continue };
                 events.entry(id).or_default().push(watcher.watch.view(&event));
                 watcher.advance(revision.next());
-                watcher.told_at = now;
+                watcher.notified_at = now;
             }
         }
         for (id, events) in events {
             if let Some(stream) = self.streams.get_mut(&id.stream) {
-                stream.tell(now, revision, Notice::Events(id, events), out);
+                stream.notify(now, revision, Notice::Events(id, events), out);
             }
         }
     }
@@ -143,7 +143,8 @@ impl Client {
         out: &mut Vec<Effect>,
     ) {
         self.announced = self.announced.max(revision);
-        let Some(stream) = self.touch(id).filter(|stream| stream.progress != Progress::NotWanted)
+        let Some(stream) =
+            self.mark_dirty(id).filter(|stream| stream.progress != Progress::NotWanted)
         else {
             return;
         };
@@ -156,8 +157,8 @@ impl Client {
         // A later request may need a higher revision. The earlier request still gets its notice
         // now, or a caller that asks often would never get one.
         stream.progress =
-            if revision < stream.awaited { Progress::Wanted } else { Progress::NotWanted };
-        stream.tell(now, revision, Notice::Progress(revision), out);
+            if revision < stream.awaited_progress { Progress::Wanted } else { Progress::NotWanted };
+        stream.notify(now, revision, Notice::Progress(revision), out);
     }
 
     pub(super) fn watcher(&mut self, id: WatchId) -> Option<&mut Watcher> {
@@ -166,7 +167,7 @@ impl Client {
 }
 
 /// Returns a revision that the store is known to have reached, if `message` contains one.
-fn reached(message: &FromHub) -> Option<Revision> {
+fn reached_revision(message: &FromHub) -> Option<Revision> {
     match message {
         FromHub::Confirmed(revision)
         | FromHub::Announced(revision)

@@ -27,13 +27,17 @@ pub(super) struct Watcher {
     pub(super) is_canceled: bool,
     /// After this time without a notice, the caller gets a [`Notice::Quiet`] with the watch's
     /// position.
-    pub(super) quiet: Option<Duration>,
+    pub(super) quiet_interval: Option<Duration>,
     /// When the caller last got a notice for this watch.
-    pub(super) told_at: Instant,
+    pub(super) notified_at: Instant,
 }
 
 impl Watcher {
-    pub(super) fn new(watch: Watch, start: Option<Revision>, quiet: Option<Duration>) -> Self {
+    pub(super) fn new(
+        watch: Watch,
+        start: Option<Revision>,
+        quiet_interval: Option<Duration>,
+    ) -> Self {
         Self {
             watch,
             start,
@@ -41,8 +45,8 @@ impl Watcher {
             is_current: false,
             created: None,
             is_canceled: false,
-            quiet,
-            told_at: Instant::default(),
+            quiet_interval,
+            notified_at: Instant::default(),
         }
     }
 
@@ -60,7 +64,7 @@ impl Watcher {
     }
 
     fn quiet_at(&self) -> Option<Instant> {
-        self.quiet.map(|quiet| self.told_at + quiet)
+        self.quiet_interval.map(|quiet_interval| self.notified_at + quiet_interval)
     }
 }
 
@@ -94,15 +98,15 @@ pub(super) struct Stream {
     pub(super) needs_leader: bool,
     pub(super) watchers: BTreeMap<u64, Watcher>,
     /// How many of the `watchers` are current.
-    current: usize,
+    current_count: usize,
     /// No watch is due for a [`Notice::Quiet`] before this time.
     quiet_at: Option<Instant>,
     pub(super) credit: Credit,
     pub(super) progress: Progress,
     /// The lowest revision that satisfies the caller's latest progress request.
-    pub(super) awaited: Revision,
+    pub(super) awaited_progress: Revision,
     /// The highest revision in any notice to the caller.
-    told: Revision,
+    highest_notified: Revision,
     unfinished: Option<Unfinished>,
     /// When the caller last read, or last had nothing to read.
     read_at: Instant,
@@ -114,12 +118,12 @@ impl Stream {
             id,
             needs_leader,
             watchers: BTreeMap::new(),
-            current: 0,
+            current_count: 0,
             quiet_at: None,
             credit: Credit::default(),
             progress: Progress::NotWanted,
-            awaited: Revision::ZERO,
-            told: Revision::ZERO,
+            awaited_progress: Revision::ZERO,
+            highest_notified: Revision::ZERO,
             unfinished: None,
             read_at: Instant::default(),
         }
@@ -135,21 +139,22 @@ impl Stream {
     /// Removes a watch. Returns whether it existed.
     pub(super) fn remove(&mut self, number: u64) -> bool {
         let Some(watcher) = self.watchers.remove(&number) else { return false };
-        self.current -= usize::from(watcher.is_current);
+        self.current_count -= usize::from(watcher.is_current);
         true
     }
 
     /// Records that a watch has become current or has fallen behind, and continues at `next`.
-    pub(super) fn on_moved(&mut self, number: u64, next: Revision, is_current: bool) {
+    pub(super) fn on_watch_state(&mut self, number: u64, next: Revision, is_current: bool) {
         let Some(watcher) = self.watchers.get_mut(&number) else { return };
         watcher.advance(next);
-        self.current = self.current + usize::from(is_current) - usize::from(watcher.is_current);
+        self.current_count =
+            self.current_count + usize::from(is_current) - usize::from(watcher.is_current);
         watcher.is_current = is_current;
     }
 
     /// Returns the number of watches, and how many of them are not current.
     pub(super) fn count_watches(&self) -> (usize, usize) {
-        (self.watchers.len(), self.watchers.len() - self.current)
+        (self.watchers.len(), self.watchers.len() - self.current_count)
     }
 
     /// Returns the number of the watch that is receiving a revision in pieces, if any.
@@ -165,8 +170,8 @@ impl Stream {
     }
 
     /// The highest revision in any notice to the caller.
-    pub(super) const fn told(&self) -> Revision {
-        self.told
+    pub(super) const fn highest_notified(&self) -> Revision {
+        self.highest_notified
     }
 
     /// Returns the lowest revision that a progress notification may have. etcd's Go client resumes
@@ -175,13 +180,13 @@ impl Stream {
     pub(super) fn progress_floor(&self) -> Revision {
         let starts = self.watchers.values().filter_map(|watcher| watcher.start);
         let starts = starts.filter(|_| !planted(Bug::ProgressBelowStart));
-        starts.map(Revision::previous).fold(self.told, Revision::max)
+        starts.map(Revision::previous).fold(self.highest_notified, Revision::max)
     }
 
     /// Records the caller's request for a progress of at least `least`.
     pub(super) fn on_ask_progress(&mut self, least: Revision) {
         if !planted(Bug::ProgressBelowAnswer) {
-            self.awaited = self.awaited.max(least);
+            self.awaited_progress = self.awaited_progress.max(least);
         }
         if self.progress != Progress::Asked {
             self.progress = Progress::Wanted;
@@ -195,19 +200,19 @@ impl Stream {
 
     /// Sends a notice about `revision` to the caller. In the middle of a revision, the notice is
     /// deferred until after the last piece.
-    pub(super) fn tell(
+    pub(super) fn notify(
         &mut self,
         now: Instant,
         revision: Revision,
         notice: Notice,
         out: &mut Vec<Effect>,
     ) {
-        self.told = self.told.max(revision);
+        self.highest_notified = self.highest_notified.max(revision);
         match &mut self.unfinished {
             Some(unfinished) if !planted(Bug::NoticeBetweenPieces) => {
                 unfinished.deferred.push(notice);
             }
-            Some(_) | None => self.pass_on(now, notice, out),
+            Some(_) | None => self.enqueue(now, notice, out),
         }
     }
 
@@ -222,23 +227,28 @@ impl Stream {
     ) {
         let Some(watcher) = self.watchers.get_mut(&id.number) else { return };
         if let Piece::Begin { revision, encoded_len: bytes } = piece {
-            self.told = self.told.max(revision);
+            self.highest_notified = self.highest_notified.max(revision);
             let deferred = Vec::new();
             self.unfinished = Some(Unfinished { number: id.number, revision, bytes, deferred });
         }
         let finished = self.unfinished.take_if(|_| matches!(piece, Piece::End));
         if let Some(finished) = &finished {
             watcher.advance(finished.revision.next());
-            watcher.told_at = now;
+            watcher.notified_at = now;
         }
-        self.pass_on(now, Notice::Piece(id, piece), out);
+        self.enqueue(now, Notice::Piece(id, piece), out);
         for notice in finished.into_iter().flat_map(|it| it.deferred) {
-            self.pass_on(now, notice, out);
+            self.enqueue(now, notice, out);
         }
     }
 
     /// Sends [`Notice::Quiet`] for each current watch that has had no notice for its interval.
-    pub(super) fn tell_quiet(&mut self, now: Instant, announced: Revision, out: &mut Vec<Effect>) {
+    pub(super) fn notify_quiet(
+        &mut self,
+        now: Instant,
+        announced: Revision,
+        out: &mut Vec<Effect>,
+    ) {
         let is_early = self.quiet_at.is_none_or(|at| now < at);
         // No notice may come between pieces. And these notices use no credit, so they would pile up
         // for a caller that is not reading.
@@ -255,8 +265,8 @@ impl Stream {
                     && watcher.created <= Some(announced)
             };
             if is_due && watcher.is_current && is_reached() {
-                watcher.told_at = now;
-                self.told = self.told.max(announced);
+                watcher.notified_at = now;
+                self.highest_notified = self.highest_notified.max(announced);
                 let id = WatchId { stream: self.id, number };
                 out.push(Effect::Tell(self.id, Notice::Quiet(id, announced)));
             }
@@ -271,11 +281,11 @@ impl Stream {
             watcher.next = watcher.position(announced);
             watcher.is_current = false;
         }
-        self.current = 0;
+        self.current_count = 0;
         self.credit.on_channel_lost();
         self.ask_progress_again();
         if planted(Bug::ProgressFalls) {
-            self.told = Revision::ZERO;
+            self.highest_notified = Revision::ZERO;
         }
     }
 
@@ -288,11 +298,11 @@ impl Stream {
     }
 
     /// Queues `notice` for the caller now, and counts its bytes as unread.
-    fn pass_on(&mut self, now: Instant, notice: Notice, out: &mut Vec<Effect>) {
+    fn enqueue(&mut self, now: Instant, notice: Notice, out: &mut Vec<Effect>) {
         if !self.credit.has_unread() {
             self.read_at = now;
         }
-        self.credit.on_passed_on(notice.bytes());
+        self.credit.on_enqueued(notice.bytes());
         out.push(Effect::Tell(self.id, notice));
     }
 }

@@ -116,7 +116,7 @@ impl Hub {
             // a watch.
             if entries.iter().any(|entry| index.contains(entry.key().as_bytes())) {
                 let changes = Arc::new(store.with_previous(revision, entries));
-                for stopped in self.offer(&changes, &mut index, out) {
+                for stopped in self.send_revision(&changes, &mut index, out) {
                     readers.remove(&stopped);
                 }
             }

@@ -24,7 +24,7 @@ struct Node<T> {
     left: Index<T>,
     right: Index<T>,
     /// The highest end of any range in this node's subtree.
-    farthest: End,
+    max_end: End,
     height: u8,
 }
 
@@ -58,7 +58,7 @@ impl<T: Copy + Ord> Index<T> {
     /// Adds the watches whose range contains `key` to `found`.
     pub(super) fn matching(&self, key: &[u8], found: &mut Vec<T>) {
         self.search(key, &mut |node| {
-            if node.end.is_after(key) {
+            if node.end.includes(key) {
                 found.extend(&node.watches);
             }
             false
@@ -67,7 +67,7 @@ impl<T: Copy + Ord> Index<T> {
 
     /// Whether the range of any watch contains `key`.
     pub(super) fn contains(&self, key: &[u8]) -> bool {
-        self.search(key, &mut |node| node.end.is_after(key))
+        self.search(key, &mut |node| node.end.includes(key))
     }
 
     /// All watches.
@@ -99,7 +99,7 @@ impl<T: Copy + Ord> Index<T> {
         self.0.as_ref().is_some_and(|node| {
             #[cfg(test)]
             tests::count_visit();
-            node.farthest.is_after(key)
+            node.max_end.includes(key)
                 && (node.left.search_ends(key, stops)
                     || stops(node)
                     || node.right.search_ends(key, stops))
@@ -122,7 +122,7 @@ impl<T: Copy + Ord> Index<T> {
             successor.right = node.right;
             node = successor;
         }
-        self.0 = Some(node.balanced());
+        self.0 = Some(node.rebalanced());
     }
 
     /// Removes and returns the node with the lowest range.
@@ -132,7 +132,7 @@ impl<T: Copy + Ord> Index<T> {
             self.0 = node.right.0.take();
             return Some(node);
         };
-        self.0 = Some(node.balanced());
+        self.0 = Some(node.rebalanced());
         Some(first)
     }
 
@@ -149,50 +149,50 @@ impl<T: Copy + Ord> Node<T> {
             watches: BTreeSet::new(),
             left: Index::default(),
             right: Index::default(),
-            farthest: end.clone(),
+            max_end: end.clone(),
             height: 1,
         })
     }
 
     /// Restores the AVL balance after one side has grown or shrunk by a level. Returns the new
     /// root.
-    fn balanced(mut self: Box<Self>) -> Box<Self> {
+    fn rebalanced(mut self: Box<Self>) -> Box<Self> {
         if let Some(mut left) = self.left.0.take_if(|child| child.height > self.right.height() + 1)
         {
             if let Some(inner) = left.right.0.take_if(|child| child.height > left.left.height()) {
-                left = inner.above_its_left(left);
+                left = inner.rotate_left(left);
             }
-            return left.above_its_right(self);
+            return left.rotate_right(self);
         }
         if let Some(mut right) = self.right.0.take_if(|child| child.height > self.left.height() + 1)
         {
             if let Some(inner) = right.left.0.take_if(|child| child.height > right.right.height()) {
-                right = inner.above_its_right(right);
+                right = inner.rotate_right(right);
             }
-            return right.above_its_left(self);
+            return right.rotate_left(self);
         }
-        self.measured()
+        self.with_updated_summary()
     }
 
     /// Rotates left: this node was the right child of `parent`, which becomes its left child.
-    fn above_its_left(mut self: Box<Self>, mut parent: Box<Self>) -> Box<Self> {
+    fn rotate_left(mut self: Box<Self>, mut parent: Box<Self>) -> Box<Self> {
         parent.right.0 = self.left.0.take();
-        self.left.0 = Some(parent.measured());
-        self.measured()
+        self.left.0 = Some(parent.with_updated_summary());
+        self.with_updated_summary()
     }
 
     /// Rotates right: this node was the left child of `parent`, which becomes its right child.
-    fn above_its_right(mut self: Box<Self>, mut parent: Box<Self>) -> Box<Self> {
+    fn rotate_right(mut self: Box<Self>, mut parent: Box<Self>) -> Box<Self> {
         parent.left.0 = self.right.0.take();
-        self.right.0 = Some(parent.measured());
-        self.measured()
+        self.right.0 = Some(parent.with_updated_summary());
+        self.with_updated_summary()
     }
 
     /// Recomputes this node's height and highest end from its children.
-    fn measured(mut self: Box<Self>) -> Box<Self> {
+    fn with_updated_summary(mut self: Box<Self>) -> Box<Self> {
         self.height = 1 + self.left.height().max(self.right.height());
-        let below = self.left.0.iter().chain(&self.right.0).map(|node| &node.farthest);
-        self.farthest = below.fold(&self.end, Ord::max).clone();
+        let below = self.left.0.iter().chain(&self.right.0).map(|node| &node.max_end);
+        self.max_end = below.fold(&self.end, Ord::max).clone();
         self
     }
 }
@@ -207,7 +207,7 @@ impl End {
     }
 
     /// Whether the key `other` lies within this upper bound.
-    fn is_after(&self, other: &[u8]) -> bool {
+    fn includes(&self, other: &[u8]) -> bool {
         let Self::At { key, is_included } = self else { return true };
         (&**key, *is_included) > (other, false)
     }

@@ -23,7 +23,7 @@ struct Selection {
 
 /// The [`FromHub::Events`] message for one channel, while it is being built.
 #[derive(Debug, Default)]
-struct Message {
+struct EventsMessage {
     /// The events, by their position within the revision.
     matches: BTreeMap<usize, Match>,
     charges: BTreeMap<StreamId, u64>,
@@ -35,7 +35,7 @@ impl Hub {
     ///
     /// Returns the watches whose streams can take neither. They have been removed from `index`, and
     /// must continue at this revision.
-    pub(super) fn offer(
+    pub(super) fn send_revision(
         &mut self,
         changes: &Arc<Changes>,
         index: &mut Index<WatchKey>,
@@ -46,10 +46,10 @@ impl Hub {
         let mut stopped = Vec::new();
         for key in too_large {
             let Some(stream) = self.streams.get_mut(&key.stream) else { continue };
-            let is_ready = stream.is_ready(&self.settings);
+            let can_start_revision = stream.can_start_revision(&self.settings);
             let Some(watcher) = stream.watchers.get_mut(&key.number) else { continue };
             // The stream has too little credit for a piece, or is busy with another transfer.
-            if !is_ready {
+            if !can_start_revision {
                 watcher.next = changes.revision;
                 stopped.push(key);
                 continue;
@@ -109,7 +109,7 @@ impl Hub {
 
 /// Sends one message on each channel. An event that matches several watches is included only once.
 fn send_whole(events: &[Event], selections: BTreeMap<WatchKey, Selection>, out: &mut Vec<Effect>) {
-    let mut messages = BTreeMap::<ChannelId, Message>::new();
+    let mut messages = BTreeMap::<ChannelId, EventsMessage>::new();
     for (key, selection) in selections {
         let message = messages.entry(key.stream.channel).or_default();
         *message.charges.entry(key.stream.id).or_default() += selection.bytes;
@@ -125,7 +125,7 @@ fn send_whole(events: &[Event], selections: BTreeMap<WatchKey, Selection>, out: 
             }
         }
     }
-    for (channel, Message { matches, charges }) in messages {
+    for (channel, EventsMessage { matches, charges }) in messages {
         let matches = matches.into_values().collect();
         let charges = charges.into_iter().map(|(stream, bytes)| Charge { stream, bytes }).collect();
         out.push(Effect::Send(channel, FromHub::Events { matches, charges }));

@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 use self::index::Index;
 use self::rounds::{Round, Rounds};
-use self::stream::{Requested, Stream, StreamKey, WatchKey, Watcher};
+use self::stream::{RequestedWatch, Stream, StreamKey, WatchKey, Watcher};
 use super::{ChannelId, FromHub, History, Settings, ToHub};
 use crate::kv::Changes;
 use crate::types::{Bug, Instant, Revision, planted};
@@ -156,7 +156,7 @@ impl Hub {
         }
         let has_postponed_page = self.catch_up(changes_max, store, out);
         for key in mem::take(&mut self.busy) {
-            self.answer_progress(key, out);
+            self.reply_to_progress_request(key, out);
             if self.streams.get(&key).is_some_and(|stream| stream.is_busy(&self.settings)) {
                 self.busy.insert(key);
             }
@@ -198,7 +198,12 @@ impl Hub {
                 // A watch without a start revision begins at the hub's revision. That must include
                 // every acknowledged write, so the watch waits for a new quorum round.
                 let round = if from.is_some() { Round::default() } else { self.rounds.request() };
-                stream.requested.push_back(Requested { number: id.number, watch, from, round });
+                stream.requested.push_back(RequestedWatch {
+                    number: id.number,
+                    watch,
+                    from,
+                    round,
+                });
             }
             ToHub::Cancel(id) => self.remove_watch(key.watch(id.number)),
             ToHub::Close(_) => self.remove_stream(key),
@@ -211,7 +216,7 @@ impl Hub {
                 stream.credit -= bytes;
                 out.push(key.send(FromHub::Returned(id, bytes)));
             }
-            ToHub::AskProgress(_, floor) => stream.progress = Some(floor),
+            ToHub::AskProgress(_, floor) => stream.progress_floor = Some(floor),
         }
     }
 
@@ -234,9 +239,9 @@ impl Hub {
         if self.current.is_empty() {
             return;
         }
-        // `offer` borrows the whole hub, so move the index out while it runs.
+        // `send_revision` borrows the whole hub, so move the index out while it runs.
         let mut current = mem::take(&mut self.current);
-        let stopped = self.offer(&Arc::new(changes), &mut current, out);
+        let stopped = self.send_revision(&Arc::new(changes), &mut current, out);
         self.current = current;
         for key in stopped {
             self.demote(key, self.revision, out);
@@ -285,7 +290,7 @@ impl Hub {
         let ended = self.rounds.ended();
         while let Some(stream) = self.streams.get_mut(&key)
             && stream.requested.front().is_some_and(|requested| requested.round <= ended)
-            && let Some(Requested { number, watch, from, .. }) = stream.requested.pop_front()
+            && let Some(RequestedWatch { number, watch, from, .. }) = stream.requested.pop_front()
         {
             let next = from.unwrap_or(self.revision.next());
             stream.watchers.insert(number, Watcher { watch, next });
@@ -297,10 +302,10 @@ impl Hub {
 
     /// Replies to a stream's progress request once all its events have been sent, and the hub has
     /// reached the requested revision.
-    fn answer_progress(&mut self, key: StreamKey, out: &mut Vec<Effect>) {
+    fn reply_to_progress_request(&mut self, key: StreamKey, out: &mut Vec<Effect>) {
         let Some(stream) = self.streams.get_mut(&key) else { return };
         let is_current = stream.is_current() || planted(Bug::ProgressOvertakes);
-        if stream.progress.take_if(|floor| is_current && *floor <= self.revision).is_some() {
+        if stream.progress_floor.take_if(|floor| is_current && *floor <= self.revision).is_some() {
             out.push(key.send(FromHub::Progress(key.id, self.revision)));
         }
     }

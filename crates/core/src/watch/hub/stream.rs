@@ -42,7 +42,7 @@ impl WatchKey {
 
 /// A watch that the hub has not created yet.
 #[derive(Debug)]
-pub(super) struct Requested {
+pub(super) struct RequestedWatch {
     pub(super) number: u64,
     pub(super) watch: Watch,
     pub(super) from: Option<Revision>,
@@ -64,7 +64,7 @@ pub(super) struct Watcher {
 pub(super) struct Stream {
     /// The watches that wait to be created, in request order. Callers of etcd's API match responses
     /// to requests by that order.
-    pub(super) requested: VecDeque<Requested>,
+    pub(super) requested: VecDeque<RequestedWatch>,
     pub(super) watchers: BTreeMap<u64, Watcher>,
     /// The numbers of the watchers that are catching up.
     pub(super) behind: BTreeSet<u64>,
@@ -73,7 +73,7 @@ pub(super) struct Stream {
     /// The revision that is being sent in pieces, if any.
     pub(super) transfer: Option<Transfer>,
     /// The minimum revision of the client's pending progress request, if any.
-    pub(super) progress: Option<Revision>,
+    pub(super) progress_floor: Option<Revision>,
 }
 
 impl Stream {
@@ -83,13 +83,13 @@ impl Stream {
     }
 
     /// Whether the stream can start a revision of any size, in pieces if necessary.
-    pub(super) const fn is_ready(&self, settings: &Settings) -> bool {
+    pub(super) const fn can_start_revision(&self, settings: &Settings) -> bool {
         self.transfer.is_none() && self.credit >= settings.piece_bytes
     }
 
     /// Whether some of the stream's watches can read from the history now.
     pub(super) fn can_catch_up(&self, settings: &Settings) -> bool {
-        !self.behind.is_empty() && self.is_ready(settings)
+        !self.behind.is_empty() && self.can_start_revision(settings)
     }
 
     /// Whether all events of the stream through the hub's revision have been sent.
@@ -100,7 +100,7 @@ impl Stream {
     /// Whether the stream can make progress without more credit, so that the next flush must visit
     /// it.
     pub(super) fn is_busy(&self, settings: &Settings) -> bool {
-        let waits_for_revision = self.progress.is_some() && self.is_current();
+        let waits_for_revision = self.progress_floor.is_some() && self.is_current();
         !self.requested.is_empty() || self.can_catch_up(settings) || waits_for_revision
     }
 

@@ -5,7 +5,7 @@ use super::*;
 const MEGABYTE: usize = 1 << 20;
 
 #[test]
-fn two_hundred_stalled_streams_hold_their_own_credit_and_delay_nobody() {
+fn two_hundred_stalled_streams_hold_only_their_own_credit_and_delay_no_other() {
     let mut cluster = Cluster::new();
     let streams: Vec<StreamId> = (0..=200).map(|_| cluster.open()).collect();
     for &stream in &streams {

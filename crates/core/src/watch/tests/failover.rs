@@ -157,7 +157,7 @@ fn a_node_finds_a_hub_that_takes_three_seconds_to_confirm() {
 }
 
 #[test]
-fn at_a_learner_that_is_behind_no_watch_begins_or_ends_below_an_answer_of_its_node() {
+fn at_a_lagging_learner_no_watch_begins_or_ends_below_a_revision_its_node_returned() {
     let mut cluster = Cluster::new();
     let stream = cluster.open();
     cluster.apply(&[put("a", 1), put("a", 1), compact(3)]);

@@ -60,7 +60,7 @@ fn progress_stops_waiting_for_a_watch_that_is_canceled() {
 }
 
 #[test]
-fn a_quiet_watch_is_told_its_position_only_while_a_hub_confirms() {
+fn a_quiet_watch_gets_its_position_only_while_a_hub_confirms() {
     let mut cluster = Cluster::new();
     let id = WatchId { stream: cluster.open(), number: 0 };
     let watch = Watch::of(KeyRange::One("a".into()));
