@@ -112,7 +112,8 @@ impl Seed {
     /// The configured member, if the seed has an id and a role.
     #[must_use]
     pub fn member(&self) -> Option<Member> {
-        let (id, role) = (self.id?, self.role?);
+        let id = self.id?;
+        let role = self.role?;
         Some(Member { id, role, address: self.address.clone(), monitor_port: None })
     }
 }

@@ -194,7 +194,7 @@ pub enum Refusal {
 pub struct RefusalBody {
     /// Always "error".
     pub status: &'static str,
-    /// What was wrong.
+    /// The reason for the refusal.
     pub message: String,
 }
 

@@ -332,8 +332,8 @@ impl Gossip {
     /// missing.
     fn on_reply(&mut self, now: Instant, to: Address, reply: &GossipReply, out: &mut Vec<Effect>) {
         self.in_flight.remove(&to);
-        // The address now leads to another cluster, whose nodes must not enter the table.
         if reply.cluster.as_ref().is_some_and(|cluster| *cluster != self.config.cluster) {
+            // The address now leads to another cluster, whose nodes must not enter the table.
             return;
         }
         self.merge(now, reply.digest.as_ref(), &reply.delta, out);

@@ -70,7 +70,7 @@ pub enum Event {
     Restarted {
         /// The node and its address.
         member: Member,
-        /// Its new incarnation.
+        /// The node's new incarnation.
         incarnation: u64,
     },
     /// A node has been silent for longer than usual.
@@ -87,7 +87,7 @@ pub enum Event {
     Revived {
         /// The node.
         id: NodeId,
-        /// Its earlier state.
+        /// The node's earlier state.
         from: State,
     },
     /// A node was removed, because it was dead for too long and the configuration does not list it.

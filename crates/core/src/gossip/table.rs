@@ -365,9 +365,9 @@ impl NodeTable {
         }
         let age = Duration::from_millis(line.age_ms);
         if let Some(known) = self.tombstones.get(&id) {
-            // The forgotten node is active again. Drop the tombstone, so that the next digest asks
-            // for the node's record.
             if (line.incarnation, line.version) > *known && age < config.forget_after {
+                // The forgotten node is active again. Drop the tombstone, so that the next digest
+                // asks for the node's record.
                 self.tombstones.remove(&id);
             }
             return (false, Vec::new());
@@ -418,8 +418,8 @@ impl NodeTable {
         if !entry.heard || record.incarnation > entry.incarnation {
             return Ok((true, on_new_incarnation(entry, now, config, record)));
         }
-        // The record is from before the node's last restart.
         if record.incarnation < entry.incarnation {
+            // The record is from before the node's last restart.
             return Ok((false, Vec::new()));
         }
         let mut is_news = false;

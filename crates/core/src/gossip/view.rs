@@ -74,7 +74,7 @@ pub struct NodeBody {
 }
 
 impl View {
-    /// What the nodes have published under `key`.
+    /// Returns the value that each node has published under the metadata key `key`.
     #[must_use]
     pub fn published(&self, key: &str) -> BTreeMap<NodeId, &str> {
         let nodes = self.nodes.iter();

@@ -199,9 +199,9 @@ impl Leases {
 
     /// Advances the log time, and returns the leases that have expired. The caller removes them.
     pub(super) fn tick(&mut self, tick: Tick) -> Vec<LeaseId> {
-        // Another tick got in first, so this tick's reading may be older than requests that have
-        // been applied since.
         if tick.after != self.ticks {
+            // Another tick got in first, so this tick's reading may be older than requests that
+            // have been applied since.
             return Vec::new();
         }
         // Readings of different clocks cannot be compared, so no time passes when the clock

@@ -215,7 +215,7 @@ pub struct Range {
     pub modified: Window,
     /// Only keys that were created in these revisions.
     pub created: Window,
-    /// What to return.
+    /// Whether to return keys with values, only keys, or only the count.
     pub content: Content,
 }
 

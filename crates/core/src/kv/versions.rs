@@ -25,7 +25,7 @@ pub(super) struct Versions {
     newest: OrdMap<Key, Entry>,
     /// Versions that were replaced, and deletions, by the revision that wrote them.
     older: OrdMap<(Key, Revision), Entry>,
-    /// What each revision has changed.
+    /// The changes of each revision, in order.
     changes: History,
     /// How many steps [`Versions::free`] has already spent on the oldest revision in `changes`.
     freed_steps: usize,
@@ -201,7 +201,7 @@ impl Versions {
         Box::new(versions.flatten().filter(|entry| !entry.is_deletion()))
     }
 
-    /// What each revision from `from` on has changed, in order.
+    /// Returns the changes of each revision from `from` on, in order.
     pub(super) fn changes_from(
         &self,
         from: Revision,
@@ -360,8 +360,8 @@ impl Versions {
 
     /// Frees the version that `change` replaced. Earlier versions of the key are already freed.
     fn free_replaced(&mut self, change: &Entry) {
-        // The change created the key, so it replaced nothing.
         if change.head().version == 1 {
+            // The change created the key, so it replaced nothing.
             return;
         }
         let before = (change.key().clone(), change.modified().previous());

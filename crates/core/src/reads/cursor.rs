@@ -83,7 +83,7 @@ impl Cursor {
         self.length - self.passed_bytes
     }
 
-    /// What to read from the learner.
+    /// Returns what the host must read from the learner next.
     #[must_use]
     pub const fn need(&self) -> Need {
         match self.received_bytes {

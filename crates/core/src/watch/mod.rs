@@ -1,8 +1,8 @@
 //! Watches: delivers the changes of keys from a learner to the callers of a client node.
 //!
-//! A watch must receive every event once and in order, even if its learner fails or the history is
-//! compacted meanwhile. And a caller that reads slowly must neither delay other callers nor make a
-//! node buffer without limit (ADR 0034).
+//! A watch must receive every event once and in order, even if its learner fails. A compaction must
+//! not end a watch that has missed nothing. And a caller that reads slowly must neither delay other
+//! callers nor make a node buffer without limit (ADR 0034).
 //!
 //! Each learner has one [`Hub`], and each client node has one [`Client`]. The client multiplexes
 //! all its watches over one ordered *channel* to one hub. A *stream* is the connection of one

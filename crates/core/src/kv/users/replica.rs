@@ -17,7 +17,7 @@ pub struct Fetched {
     pub(crate) digest: u64,
     /// The learner's table, or `None` if the node already has it.
     pub(crate) table: Option<Arc<Table>>,
-    /// Those of the requested logins that exist.
+    /// The requested logins, leaving out any that do not exist.
     pub logins: Vec<Login>,
 }
 

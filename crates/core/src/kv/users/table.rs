@@ -41,8 +41,8 @@ pub struct User {
     /// Identifies this user with its current password. Logins refer to the generation, so a new
     /// password invalidates them.
     pub generation: u64,
-    /// The number that the user's requests carry. It is replaced whenever the user's credential
-    /// changes, or the user may have lost a permission.
+    /// The number that the user's requests carry. It is replaced whenever a password or token of
+    /// the user becomes invalid, or the user may have lost a permission.
     pub(crate) pass: u64,
 }
 

@@ -201,15 +201,15 @@ impl Client {
         if self.check_at.take_if(|at| *at <= now).is_none() {
             return;
         }
-        // The last stream has ended, so close the channels. `check_at` stays unset.
         if self.streams.is_empty() {
+            // The last stream has ended, so close the channels. `check_at` stays unset.
             return self.failover.stop(out);
         }
         self.check_at = Some(now + self.settings.heartbeat);
         let searching_for = self.failover.searching_for(now);
         let has_no_leader =
             searching_for.is_some_and(|elapsed| elapsed >= self.settings.leader_timeout);
-        // While the hub does not confirm, it may be cut off, so report no positions on its word.
+        // A hub that has stopped confirming may be cut off, so send no `Quiet` notices meanwhile.
         let channel = self.failover.serving().filter(|_| searching_for.is_none());
         let mut ended = Vec::new();
         let mut hold_bytes_left = self.settings.held_bytes_max;

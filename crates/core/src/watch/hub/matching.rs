@@ -48,8 +48,8 @@ impl Hub {
             let Some(stream) = self.streams.get_mut(&key.stream) else { continue };
             let can_start_revision = stream.can_start_revision(&self.settings);
             let Some(watcher) = stream.watchers.get_mut(&key.number) else { continue };
-            // The stream has too little credit for a piece, or is busy with another transfer.
             if !can_start_revision {
+                // The stream has too little credit for a piece, or is busy with another transfer.
                 watcher.next = changes.revision;
                 stopped.push(key);
                 continue;

@@ -121,7 +121,7 @@ impl Hub {
             Input::Received(id, message) if self.channels.contains_key(&id) => {
                 self.receive(id, message, out);
             }
-            // The message was still queued when its channel closed.
+            // The channel has closed, and its streams have been removed.
             Input::Received(..) => {}
             Input::Applied(changes) => self.on_applied(changes, out),
             Input::Confirmed => self.rounds.end(),
