@@ -1,4 +1,4 @@
-//! The client's nodes and settings, and what all its calls return.
+//! The [`Client`] with its nodes and settings, and the [`Response`] that its calls return.
 
 use std::fmt;
 use std::ops::Deref;
@@ -13,43 +13,52 @@ use crate::failover::{Call, Preferred};
 use crate::transport::Transport;
 use crate::{Entry, Error, ErrorKind, Result};
 
-/// How long to wait before the nodes are asked again.
+/// How long to wait after a failure before the nodes are tried again.
 pub(crate) const PAUSE: Duration = Duration::from_millis(200);
 
-/// Longer times would overflow the clock.
+/// Stands for "no timeout". Adding a much longer duration to an `Instant` would overflow.
 pub(crate) const FOREVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
 type Listener = Arc<dyn Fn(Notice<'_>) + Send + Sync>;
 
-/// Calls one cluster. Clones are cheap, and share their connections and their preferred node.
+/// A client for one cluster. Each call goes to the node that responded last, and fails over to the
+/// other nodes. See the [crate documentation](crate) for retries, errors and cancellation.
+///
+/// Clones are cheap, and share their connections and their preferred node.
 #[derive(Clone)]
 pub struct Client {
     pub(crate) nodes: Arc<[Box<dyn Transport>]>,
+    /// Which node to try first. Shared by clones.
     pub(crate) preferred: Arc<Preferred>,
+    /// The time limit of one call, including its retries on other nodes.
     pub(crate) timeout: Duration,
+    /// Whether reads may return stale data. See [`Client::with_stale_reads`].
     pub(crate) is_stale: bool,
-    /// Whether the nodes are proposers or learners, which have other routes for the list.
+    /// Whether the nodes are proposers or learners rather than gateways. Those roles serve the list
+    /// under different HTTP paths.
     pub(crate) skips_gateways: bool,
     pub(crate) listener: Option<Listener>,
 }
 
-/// Why a call takes long. See [`Client::on_notice`].
+/// Reports why a call is taking a long time. See [`Client::on_notice`].
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub enum Notice<'a> {
-    /// No node serves a watch, a renewal or a reader of the list. The client keeps trying.
+    /// No node can serve a watch, a lease renewal or a reader of the list. The client keeps trying.
     Disconnected(&'a Error),
-    /// A node serves it again.
+    /// A node serves the call again, after a `Disconnected` notice.
     Reconnected,
-    /// A lock waits for the owner of this key.
+    /// A lock request is queued behind the owner of this key.
     WaitingFor(&'a Entry),
 }
 
 impl Client {
-    /// A client with your own transport to each node. There must be at least one.
+    /// Creates a client that uses your own [`Transport`] for each node.
+    ///
+    /// Fails with [`ErrorKind::InvalidInput`] if `nodes` is empty.
     pub fn with_transports(nodes: impl IntoIterator<Item = impl Transport>) -> Result<Self> {
         let nodes: Arc<[_]> =
-            nodes.into_iter().map(|it| -> Box<dyn Transport> { Box::new(it) }).collect();
+            nodes.into_iter().map(|node| -> Box<dyn Transport> { Box::new(node) }).collect();
         if nodes.is_empty() {
             return Err(Error::new(ErrorKind::InvalidInput, "name at least one node"));
         }
@@ -63,33 +72,40 @@ impl Client {
         })
     }
 
-    /// A clone that gives each request this long, at all nodes together. The default is 10 s. The
-    /// client waits one more second for a node to say what is missing.
+    /// Returns a clone with this timeout for each request, which includes the retries on other
+    /// nodes. The default is 10 s.
+    ///
+    /// The client waits up to one second longer, so that a node that times out can still report the
+    /// reason.
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Self {
         Self { timeout: timeout.min(FOREVER), ..self.clone() }
     }
 
-    /// A clone whose reads of keys and of the list need no quorum, and may miss recent writes.
-    /// Transactions, watches, leases and locks ignore this.
+    /// Returns a clone whose reads of keys and of the list need no quorum if `is_stale` is true.
+    /// Such reads may miss recent writes. Transactions, watches, leases and locks ignore this
+    /// setting.
     #[must_use]
     pub fn with_stale_reads(&self, is_stale: bool) -> Self {
         Self { is_stale, ..self.clone() }
     }
 
-    /// A clone that tells `listener` why a call takes long, for your log.
+    /// Returns a clone that calls `listener` when a call is delayed, so that you can log the
+    /// reason.
     #[must_use]
     pub fn on_notice(&self, listener: impl Fn(Notice<'_>) + Send + Sync + 'static) -> Self {
         Self { listener: Some(Arc::new(listener)), ..self.clone() }
     }
 
+    /// Sets whether the nodes are proposers or learners, which serve the list under different HTTP
+    /// paths than gateways.
     #[doc(hidden)]
     #[must_use]
     pub fn without_gateways(self, skips_gateways: bool) -> Self {
         Self { skips_gateways, ..self }
     }
 
-    /// A read that may be stale.
+    /// Builds a `GET` request that allows a stale result if this client does.
     pub(crate) fn look_up(&self, path: impl Into<String>) -> Call {
         Call::get(path).stale(self.is_stale)
     }
@@ -108,7 +124,7 @@ impl fmt::Debug for Client {
     }
 }
 
-/// A successful response. It dereferences to its content.
+/// A successful response. Dereferences to the decoded content, and also keeps the original JSON.
 #[derive(Clone)]
 pub struct Response<T> {
     pub(crate) content: T,
@@ -116,12 +132,12 @@ pub struct Response<T> {
 }
 
 impl<T> Response<T> {
-    /// The content.
+    /// Returns the decoded content.
     pub fn into_inner(self) -> T {
         self.content
     }
 
-    /// The node's own bytes.
+    /// Returns the JSON of the response, exactly as the node sent it.
     pub fn json(&self) -> &[u8] {
         &self.json
     }
@@ -147,12 +163,13 @@ impl<T: fmt::Debug> fmt::Debug for Response<T> {
     }
 }
 
-/// A time in which no node answers. The listener hears once of its beginning and once of its end.
+/// Tracks a period in which no node responds, so that the listener is notified only once of its
+/// start and once of its end. Holds the start time, or `None` outside of an outage.
 #[derive(Debug, Default)]
 pub(crate) struct Outage(Option<Instant>);
 
 impl Outage {
-    /// Returns how long it has lasted.
+    /// Records a failed attempt, and returns how long the outage has lasted.
     pub(crate) fn note(&mut self, client: &Client, error: &Error) -> Duration {
         if self.0.is_none() {
             client.notify(Notice::Disconnected(error));
@@ -160,6 +177,7 @@ impl Outage {
         self.0.get_or_insert_with(Instant::now).elapsed()
     }
 
+    /// Records that a node has responded, which ends the outage if there is one.
     pub(crate) fn end(&mut self, client: &Client) {
         if self.0.take().is_some() {
             client.notify(Notice::Reconnected);

@@ -1,8 +1,10 @@
-//! The clock for leases. It goes on while the machine is suspended, as the cluster does.
+//! The clock for leases. Leases also expire while the client's machine is suspended, so this clock
+//! keeps running during a suspend, unlike `Instant`.
 
 use std::time::Duration;
 
-/// How long the machine has been up. All its processes see the same time.
+/// Returns how long the machine has been up, including time spent suspended. On Linux, all
+/// processes of the machine see the same value. On other systems, it counts from the first call.
 #[must_use]
 pub fn uptime() -> Duration {
     #[cfg(test)]
@@ -12,7 +14,8 @@ pub fn uptime() -> Duration {
     read()
 }
 
-/// Nobody changes the speed of the raw clock. The difference of the other two is the time asleep.
+/// Uses the raw monotonic clock, because NTP cannot change its rate. That clock stops during a
+/// suspend, so this adds the suspended time, which is `Boottime` minus `Monotonic`.
 #[cfg(target_os = "linux")]
 fn read() -> Duration {
     use rustix::time::{ClockId, clock_gettime};
@@ -21,8 +24,8 @@ fn read() -> Duration {
     now(ClockId::MonotonicRaw) + now(ClockId::Boottime).saturating_sub(now(ClockId::Monotonic))
 }
 
-/// Elsewhere it counts from the first call. The monotonic clock may miss a suspend, and the wall
-/// clock may go back, so each step is the longer of theirs.
+/// Returns the time since the first call. The monotonic clock may miss a suspend, and the wall
+/// clock may jump back, so each call adds the larger of the two clocks' advances.
 #[cfg(not(target_os = "linux"))]
 fn read() -> Duration {
     use std::sync::{Mutex, PoisonError};
@@ -30,7 +33,8 @@ fn read() -> Duration {
 
     static LAST: Mutex<Option<(Instant, SystemTime, Duration)>> = Mutex::new(None);
     let mut last = LAST.lock().unwrap_or_else(PoisonError::into_inner);
-    let (steady, wall) = (Instant::now(), SystemTime::now());
+    let steady = Instant::now();
+    let wall = SystemTime::now();
     let total = last.map_or(Duration::ZERO, |(steady_before, wall_before, total)| {
         total + (steady - steady_before).max(wall.duration_since(wall_before).unwrap_or_default())
     });

@@ -1,4 +1,4 @@
-//! Makes a client from URLs, with a transport on reqwest.
+//! Builds a client from URLs, with the default transport, which uses reqwest.
 
 use std::error::Error as StdError;
 use std::time::Duration;
@@ -15,20 +15,25 @@ use crate::{Client, Error, ErrorKind, Result};
 /// How long a connection may take to open, with its TLS handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Shorter than that of the nodes, so that no write goes to a connection that is being closed.
+/// How long an idle connection is kept. Shorter than the nodes' own idle timeout, so that a write
+/// is never sent on a connection that the node is just closing.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The longest URL that the HTTP library takes.
+/// The longest URL that the `http` crate accepts.
 const URL_BYTES_MAX: usize = 65_534;
 
 impl Client {
-    /// A client for the gateways at `urls`, such as `http://10.0.0.1:6001`. It opens its
-    /// connections when it needs them, and never through a proxy.
+    /// Creates a client for the gateways (client nodes) at `urls`, such as `http://10.0.0.1:6001`.
+    /// Connections are opened on demand, so this succeeds even if no node is reachable. The client
+    /// never uses a proxy.
+    ///
+    /// Fails with [`ErrorKind::InvalidInput`] if there is no URL, or if a URL is invalid.
     pub fn connect(urls: impl IntoIterator<Item = impl AsRef<str>>) -> Result<Self> {
         Self::builder(urls).build()
     }
 
-    /// The same with a CA, a token or a certificate.
+    /// Like [`Client::connect`], but returns a [`Builder`] on which you can set a CA, a token or a
+    /// client certificate.
     pub fn builder(urls: impl IntoIterator<Item = impl AsRef<str>>) -> Builder {
         let urls = urls.into_iter().map(|url| url.as_ref().trim().to_owned());
         let urls = urls.filter(|url| !url.is_empty()).collect();
@@ -52,20 +57,23 @@ impl Builder {
         Self { ca: Some(pem.into()), ..self }
     }
 
-    /// Shows this certificate to the nodes. Both texts are PEM.
+    /// Presents this client certificate to the nodes. Both `chain` and `key` are PEM texts.
     pub fn certificate(self, chain: impl AsRef<[u8]>, key: impl AsRef<[u8]>) -> Self {
         Self { identity: Some([chain.as_ref(), key.as_ref()].join(&b'\n')), ..self }
     }
 
-    /// Sends this token with each request. White space around it is ignored.
+    /// Sends this bearer token with each request. White space around the token is ignored.
     pub fn token(self, token: impl AsRef<str>) -> Self {
         let token = token.as_ref().trim_start_matches('\u{feff}').trim();
         Self { token: Some(token.to_owned()), ..self }
     }
 
-    /// Checks the settings, and makes the client.
+    /// Validates the settings, and creates the client without connecting.
+    ///
+    /// Fails with [`ErrorKind::InvalidInput`] if a URL, a certificate or the token is invalid.
     pub fn build(self) -> Result<Client> {
-        let urls = self.urls.iter().map(|url| self.checked(url)).collect::<Result<Vec<_>>>()?;
+        let urls =
+            self.urls.iter().map(|url| self.validate_url(url)).collect::<Result<Vec<_>>>()?;
         let mut http = reqwest::Client::builder()
             .tls_backend_rustls()
             .http1_only()
@@ -80,7 +88,7 @@ impl Builder {
             let wrong = || invalid("the CA is no PEM certificate; give the content of ca.crt");
             http = http.tls_certs_only(all.ok_or_else(wrong)?);
         } else if urls.iter().all(|url| url.starts_with("http:")) {
-            // The system may have no CAs.
+            // No URL uses TLS, so skip loading the system's CAs: the system may have none.
             http = http.tls_certs_only([]);
         }
         if let Some(pem) = &self.identity {
@@ -93,12 +101,14 @@ impl Builder {
             bearer.set_sensitive(true);
             http = http.default_headers(HeaderMap::from_iter([(AUTHORIZATION, bearer)]));
         }
-        let http =
-            http.build().map_err(|it| invalid(format!("cannot set up TLS: {}", cause(&it))))?;
+        let http = http
+            .build()
+            .map_err(|error| invalid(format!("cannot set up TLS: {}", cause(&error))))?;
         Client::with_transports(urls.into_iter().map(|url| Node { http: http.clone(), url }))
     }
 
-    fn checked(&self, text: &str) -> Result<String> {
+    /// Validates a node's URL, and returns it normalized, without a trailing slash.
+    fn validate_url(&self, text: &str) -> Result<String> {
         if text.contains('@') {
             return Err(invalid("a URL cannot have a user or a password; give a token"));
         }
@@ -119,6 +129,7 @@ impl fmt::Debug for Builder {
     }
 }
 
+/// The default transport to one node.
 struct Node {
     http: reqwest::Client,
     url: String,
@@ -139,13 +150,16 @@ impl Transport for Node {
                     "the key is too long for a URL",
                 ));
             }
-            let url = Url::parse(&url).ok().filter(|it| it.path().ends_with(head.uri.path()));
+            // URL parsing normalizes away the segments `.` and `..`, which would address another
+            // key.
+            let url =
+                Url::parse(&url).ok().filter(|parsed| parsed.path().ends_with(head.uri.path()));
             let url = url.ok_or_else(|| invalid("use a transaction for the keys `.` and `..`"))?;
             let sent = self.http.request(head.method, url).headers(head.headers).body(body).send();
-            let mut answer = sent.await.map_err(|error| self.failure(&error))?;
-            let (status, headers) = (answer.status(), std::mem::take(answer.headers_mut()));
+            let mut received = sent.await.map_err(|error| self.classify_error(&error))?;
+            let (status, headers) = (received.status(), std::mem::take(received.headers_mut()));
             let broken = |error| Error::maybe_sent(ErrorKind::NoResponse, cause(&error));
-            let mut response = Response::new(answer.bytes_stream().map_err(broken).boxed());
+            let mut response = Response::new(received.bytes_stream().map_err(broken).boxed());
             *response.status_mut() = status;
             *response.headers_mut() = headers;
             Ok(response)
@@ -154,26 +168,31 @@ impl Transport for Node {
 }
 
 impl Node {
-    fn failure(&self, error: &reqwest::Error) -> Error {
-        let (who, cause) = (who(self), cause(error));
-        let is_refused = matches!(
+    /// Converts an error of reqwest. Only a failure to connect proves that nothing was sent.
+    fn classify_error(&self, error: &reqwest::Error) -> Error {
+        let node = who(self);
+        let cause = cause(error);
+        let is_certificate_rejected = matches!(
             cause.downcast_ref(),
             Some(rustls::Error::InvalidCertificate(_) | rustls::Error::AlertReceived(_))
         );
-        let kind = |usual| if is_refused { ErrorKind::Certificate } else { usual };
+        let kind = |usual| if is_certificate_rejected { ErrorKind::Certificate } else { usual };
         if error.is_connect() {
-            Error::not_sent(kind(ErrorKind::Unreachable), format!("cannot reach {who}: {cause}"))
+            Error::not_sent(kind(ErrorKind::Unreachable), format!("cannot reach {node}: {cause}"))
         } else {
-            Error::maybe_sent(kind(ErrorKind::NoResponse), format!("{who} did not answer: {cause}"))
+            Error::maybe_sent(
+                kind(ErrorKind::NoResponse),
+                format!("{node} did not answer: {cause}"),
+            )
         }
     }
 }
 
-/// The innermost error, which says what went wrong.
+/// Returns the innermost source of `error`, which has the most specific message.
 fn cause(error: &reqwest::Error) -> &(dyn StdError + 'static) {
     let first: &(dyn StdError + 'static) = error;
     let causes = iter::successors(Some(first), |&error| {
-        // An I/O error does not name the one that it wraps as its source.
+        // `io::Error::source` skips the error that it wraps, so unwrap that error explicitly.
         match error.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
             Some(wrapped) => Some(wrapped),
             None => error.source(),

@@ -1,4 +1,5 @@
-//! Handles each event once, with the position in a key.
+//! A consumer of events that stores its position in a key. It commits the position in the same
+//! transaction as the caller's writes, so each event takes effect exactly once.
 
 use std::time::Duration;
 
@@ -7,16 +8,19 @@ use tokio::time::Instant;
 
 use crate::{Client, Condition, Error, ErrorKind, Event, Events, Op, Result, Txn};
 
-/// The most events of a batch. A transaction has room for a write for each.
+/// The maximum number of events in a batch. Small enough for one transaction to hold a write for
+/// each event.
 const BATCH_EVENTS_MAX: usize = 100;
 
-/// After so many values of other names, or so long, the position is stored. Otherwise retention
-/// could pass it.
+/// A consumer that sees only values with other names still stores its position after skipping this
+/// many values. Otherwise retention could delete the values at the stored position.
 const UNSTORED_VALUES_MAX: u64 = 100;
+/// A consumer that has skipped fewer values stores its position after this time.
 const UNSTORED_MAX: Duration = Duration::from_secs(10);
 
 impl Client {
-    /// Follows the events whose names begin with `prefix`, with its position in the key `name`.
+    /// Returns a consumer of the events whose names begin with `prefix`. The consumer stores its
+    /// position in the key `name`.
     ///
     /// ```no_run
     /// # use paxosd_client::{Client, Op, Result, Txn};
@@ -35,55 +39,67 @@ impl Client {
     }
 }
 
-/// You can kill it at any moment, and run several with one name. It may see an event twice, but
-/// only one [`commit`](Self::commit) counts.
+/// Reads events in batches, and stores its position in a key. Created by [`Client::consume`].
+///
+/// Call [`next`](Self::next) and [`commit`](Self::commit) alternately. You can kill the process at
+/// any moment, and run several consumers with the same name. An event may be returned more than
+/// once, but only one `commit` of it succeeds.
 #[derive(Debug)]
 #[must_use = "it reads nothing until you call `next`"]
 pub struct Consumer {
     client: Client,
     name: Bytes,
     prefix: Bytes,
-    /// Present while it waits.
+    /// The reader of a `next` call that has not found an event yet. `None` makes the next call load
+    /// the stored position again.
     reader: Option<Reader>,
 }
 
+/// Reads events, starting at the position that was loaded from the consumer's key.
 #[derive(Debug)]
 struct Reader {
     events: Events,
-    /// The revision of the key, and the index at which its position stands.
+    /// The revision of the consumer's key when it was loaded, or 0 if the key did not exist.
     revision: u64,
+    /// The list index of the stored position.
     index: u64,
-    since: Instant,
+    /// When the stored position was loaded.
+    loaded_at: Instant,
 }
 
 /// Events that no consumer of this name has committed yet.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct EventBatch {
-    /// From 1 to 100, in the order of the list.
+    /// Between 1 and 100 events, in the order of the list.
     pub events: Vec<Event>,
+    /// The revision of the consumer's key that a commit requires.
     revision: u64,
+    /// The position after the events, which a commit writes into the consumer's key.
     cursor: String,
 }
 
 impl Consumer {
-    /// Waits for the events after the stored position. Without a commit, the same ones come again.
-    /// You may drop this future, and call it again after a temporary error.
+    /// Waits for the next events after the stored position. Returns the same events again until
+    /// they are committed. You may drop this future, and you may call it again after a temporary
+    /// error.
     ///
-    /// It fails as [`Events::next_page`] does. To give up deleted or lost events, write the cursor
-    /// of a later page into the key, or delete the key to begin at the oldest event.
+    /// Fails as [`Events::next_page`] does. To skip events that were deleted or lost, write the
+    /// cursor of a later page into the consumer's key, or delete the key to start at the oldest
+    /// event.
     pub async fn next(&mut self) -> Result<EventBatch> {
         loop {
-            let is_stored = self.reader.is_none();
+            let is_freshly_loaded = self.reader.is_none();
             let reader = match &mut self.reader {
                 Some(reader) => reader,
                 None => self.reader.insert(self.load().await?),
             };
-            let Reader { revision, index, since, .. } = *reader;
+            let Reader { revision, index, loaded_at, .. } = *reader;
             let page = match reader.events.next_page().await {
                 Ok(Some(page)) => page.into_inner(),
-                Err(error) if is_stored => return Err(error),
-                // A restore has set the key back too, or another consumer is further.
+                Err(error) if is_freshly_loaded => return Err(error),
+                // The reader's position may be outdated: a restore may have rolled back the key
+                // too, or another consumer may have advanced it. Load the position again.
                 Ok(None) | Err(_) => {
                     self.reader = None;
                     continue;
@@ -94,17 +110,22 @@ impl Consumer {
                 self.reader = None;
                 return Ok(batch);
             }
-            let passed = page.next_index.saturating_sub(index);
-            if passed >= UNSTORED_VALUES_MAX || passed > 0 && since.elapsed() >= UNSTORED_MAX {
+            let skipped_values = page.next_index.saturating_sub(index);
+            if skipped_values >= UNSTORED_VALUES_MAX
+                || skipped_values > 0 && loaded_at.elapsed() >= UNSTORED_MAX
+            {
                 self.commit(&batch, Txn::new()).await?;
             }
         }
     }
 
-    /// Applies `txn`, and moves the position behind `batch`, both or neither. Returns `false` if
-    /// another consumer was first, or a condition of `txn` does not hold. After that, or after an
-    /// error, go on with [`next`](Self::next). `txn` cannot have [`or_else`](Txn::or_else), which
-    /// would also run when another consumer was first.
+    /// Atomically applies `txn` and advances the stored position past `batch`.
+    ///
+    /// Returns `false`, and changes nothing, if another consumer committed first or if a condition
+    /// of `txn` does not hold. After `false` or an error, continue with [`next`](Self::next).
+    ///
+    /// Fails with [`ErrorKind::InvalidInput`] if `txn` has an [`or_else`](Txn::or_else) branch,
+    /// because that branch would also run when another consumer committed first.
     pub async fn commit(&mut self, batch: &EventBatch, txn: Txn) -> Result<bool> {
         if !txn.0.or_else.is_empty() {
             return Err(Error::new(ErrorKind::InvalidInput, "a commit cannot have `or_else`"));
@@ -114,10 +135,11 @@ impl Consumer {
         Ok(self.client.txn(&txn.then(Op::put(&self.name, &batch.cursor))).await?.succeeded)
     }
 
+    /// Reads the stored position, and creates a reader that starts there.
     async fn load(&self) -> Result<Reader> {
         let events = self.client.events(&self.prefix).page_limit(BATCH_EVENTS_MAX).follow();
         let Some(key) = self.client.get(&self.name).await? else {
-            return Ok(Reader { events, revision: 0, index: 0, since: Instant::now() });
+            return Ok(Reader { events, revision: 0, index: 0, loaded_at: Instant::now() });
         };
         let cursor = key.text().unwrap_or_default();
         let index = cursor.split_once('-').and_then(|(index, _)| index.parse().ok());
@@ -126,7 +148,7 @@ impl Consumer {
             events: events.after(cursor),
             revision: key.revision,
             index: index.ok_or_else(wrong)?,
-            since: Instant::now(),
+            loaded_at: Instant::now(),
         })
     }
 }

@@ -8,7 +8,8 @@ use crate::wire::problem::Problem;
 /// The result of a call.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// A failed call. Decide by its kind and outcome: its text is for people, and can change.
+/// A failed call. Base decisions on its [kind](Self::kind) and [outcome](Self::outcome). The
+/// message is meant for people, and can change between versions.
 #[derive(Clone)]
 pub struct Error(pub(crate) Box<Details>);
 
@@ -17,6 +18,7 @@ pub(crate) struct Details {
     pub(crate) kind: ErrorKind,
     pub(crate) outcome: Outcome,
     pub(crate) message: String,
+    /// The error response, if a node or a proxy sent one.
     pub(crate) problem: Option<Problem>,
     pub(crate) idempotency_key: Option<String>,
 }
@@ -33,69 +35,75 @@ pub enum ErrorKind {
     Certificate,
     /// There is no leader or no quorum, or the nodes are too busy.
     Unavailable,
-    /// Only followers have answered a call for the leader.
+    /// The call needs the leader, but only followers responded.
     NotLeader,
     /// The store has reached its quota, or the disks are full.
     StoreFull,
     /// The nodes belong to another cluster.
     OtherCluster,
-    /// The token is missing or wrong, or it lacks a right.
+    /// The token is missing or wrong, or the caller does not have the required permission.
     Denied,
-    /// The key or the lease of the call does not exist. A put with an ended lease is `Refused`.
+    /// The key or the lease of the call does not exist. A put with an expired or revoked lease
+    /// fails with `Refused` instead.
     NotFound,
     /// The condition of a put or a delete does not hold.
     ConditionFailed,
-    /// The revision is compacted, the values are deleted, or the results are no longer known.
+    /// The revision was compacted, the values of the list were deleted, or the results of a
+    /// transaction are no longer available.
     Gone,
-    /// The key does not fit into a URL. A transaction takes longer keys.
+    /// The key does not fit into a URL. Use a transaction, which accepts longer keys.
     KeyTooLong,
     /// The request is larger than the cluster allows.
     RequestTooLarge,
     /// A transaction of etcd's API has more operations than the cluster allows.
     #[doc(hidden)]
     TooManyOperations,
-    /// The response is larger than 256 MiB. Ask for less at once.
+    /// The response is larger than 256 MiB. Request less data in one call.
     ResponseTooLarge,
     /// A node has refused the call for another reason.
     Refused,
-    /// Somebody else still holds the lock.
+    /// Another caller still held the lock when the time to wait for it ran out.
     LockTaken,
-    /// No node has confirmed the lock's lease in time. It is about to expire.
+    /// No node confirmed the renewal of the lock's lease in time, so the lease is about to expire.
     LockUnconfirmed,
-    /// Somebody else may hold the lock already.
+    /// The lock's lease or key is gone, so another caller may already hold the lock.
     LockLost,
-    /// The list lacks values that the client has read. The cluster was wiped or restored.
+    /// The list no longer has values that the client has read. The cluster was wiped or restored.
     ListReplaced,
     /// An argument cannot be used. Nothing was sent.
     InvalidInput,
-    /// The response is not what a node sends.
+    /// The response is not a valid response of a paxosd node.
     InvalidResponse,
 }
 
-/// What a failed call has done.
+/// Whether a failed call has changed anything in the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Outcome {
-    /// It has changed nothing, and never will. Only a lease may have been renewed or made.
+    /// The call has changed nothing and never will, so it is safe to repeat. The only exception is
+    /// that a lease may have been created or renewed.
     NotApplied,
-    /// It may have been applied, or may still be.
+    /// The call may have been applied, or may still be applied later.
     Unknown,
-    /// It was applied, but its results are lost.
+    /// The call was applied, but its results are lost.
     Applied,
 }
 
 impl Error {
-    /// For a transport: the request has certainly not reached the node.
+    /// Creates the error that a transport returns if the request certainly did not reach the node.
+    /// The outcome is [`Outcome::NotApplied`].
     pub fn not_sent(kind: ErrorKind, message: impl fmt::Display) -> Self {
         Self::new(kind, message)
     }
 
-    /// For a transport: the request may have reached the node.
+    /// Creates the error that a transport returns if the request may have reached the node. The
+    /// outcome is [`Outcome::Unknown`].
     pub fn maybe_sent(kind: ErrorKind, message: impl fmt::Display) -> Self {
         Self::new(kind, message).with_outcome(Outcome::Unknown)
     }
 
-    /// The skipped indices that a read has met.
+    /// Returns the range of indices that a restore has left without values, if a read failed
+    /// because it started in that range.
     #[doc(hidden)]
     #[must_use]
     pub fn skipped(&self) -> Option<Range<u64>> {
@@ -103,20 +111,20 @@ impl Error {
         Some(skipped.first_index..skipped.last_index.saturating_add(1)).filter(|it| !it.is_empty())
     }
 
-    /// What went wrong.
+    /// Returns what went wrong.
     #[must_use]
     pub fn kind(&self) -> ErrorKind {
         self.0.kind
     }
 
-    /// Whether the call has changed something.
+    /// Returns whether the call has changed anything.
     #[must_use]
     pub fn outcome(&self) -> Outcome {
         self.0.outcome
     }
 
-    /// Whether the same call may work later. Check the [outcome](Self::outcome) before you repeat a
-    /// write.
+    /// Returns whether the same call may succeed later. Check the [outcome](Self::outcome) before
+    /// you repeat a write.
     #[must_use]
     pub fn is_temporary(&self) -> bool {
         matches!(
@@ -131,27 +139,30 @@ impl Error {
         )
     }
 
-    /// The idempotency key that all attempts of a write of keys had. With it,
-    /// [`txn_once`](crate::Client::txn_once) safely repeats a transaction whose outcome is unknown.
+    /// Returns the idempotency key that all attempts of a failed put, delete or transaction
+    /// carried. Pass it to [`txn_once`](crate::Client::txn_once) to safely repeat a transaction
+    /// whose outcome is unknown.
     #[must_use]
     pub fn idempotency_key(&self) -> Option<&str> {
         self.0.idempotency_key.as_deref()
     }
 
-    /// If the idempotency key belongs to another transaction, whether the conditions of that one
-    /// held. Take a new key for the same work only after `Some(false)`.
+    /// If the call was refused because a different transaction had already used its idempotency
+    /// key, returns whether the conditions of that first transaction held. Retry the same work
+    /// under a new key only after `Some(false)`.
     #[must_use]
     pub fn first_succeeded(&self) -> Option<bool> {
         Some(self.problem()?.first?.succeeded)
     }
 
-    /// What the node advises.
+    /// Returns the node's advice on how to fix the problem, if it sent any.
     #[must_use]
     pub fn hint(&self) -> Option<&str> {
         self.problem()?.hint.as_deref()
     }
 
-    /// The node's problem document, as it has arrived.
+    /// Returns the body of the error response, normally a JSON problem document, exactly as it
+    /// arrived. `None` if the error did not come from a response.
     #[must_use]
     pub fn json(&self) -> Option<&[u8]> {
         Some(&self.problem()?.body)
@@ -163,8 +174,10 @@ impl Error {
         self.0.problem.as_ref()
     }
 
+    /// Creates an error with the outcome `NotApplied`.
     pub(crate) fn new(kind: ErrorKind, message: impl fmt::Display) -> Self {
-        let (outcome, message) = (Outcome::NotApplied, message.to_string());
+        let outcome = Outcome::NotApplied;
+        let message = message.to_string();
         Self(Box::new(Details { kind, outcome, message, problem: None, idempotency_key: None }))
     }
 
@@ -184,7 +197,7 @@ impl fmt::Display for Error {
     }
 }
 
-/// People read this too, when `main` returns the error.
+/// Formatted for people, because Rust prints this form when `main` returns the error.
 impl fmt::Debug for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:?} ({:?}): {self}", self.kind(), self.outcome())?;

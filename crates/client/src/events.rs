@@ -1,4 +1,4 @@
-//! Reads the values of the list by their names, page by page and from any node.
+//! Reads events, which are values of the list that have a name, page by page from any node.
 
 use tokio::time::sleep;
 
@@ -9,23 +9,26 @@ use crate::wire::encoded;
 use crate::{Client, EventsPage, Response, Result};
 
 impl Client {
-    /// The events whose names begin with `prefix`, from the oldest one on.
-    /// [`Op::event`](crate::Op::event) appends them.
+    /// Returns a reader of the events whose names begin with `prefix`, starting at the oldest
+    /// event. [`Op::event`](crate::Op::event) appends events.
     pub fn events(&self, prefix: impl AsRef<[u8]>) -> Events {
         Events::new(self, "prefix", prefix.as_ref())
     }
 
-    /// The events with exactly this name.
+    /// Returns a reader of the events with exactly this name, starting at the oldest event.
     pub fn events_of(&self, name: impl AsRef<[u8]>) -> Events {
         Events::new(self, "key", name.as_ref())
     }
 }
 
-/// Reads events in order, each once. It ends when it has all that were there at its first page.
+/// Reads events in the order of the list, each event once. Unless you call
+/// [`follow`](Self::follow), the reader ends once it has returned all events that existed when it
+/// read its first page.
 #[derive(Debug)]
 #[must_use = "it reads nothing until you call `next_page`"]
 pub struct Events {
     client: Client,
+    /// The request for a page, without the position.
     call: Call,
     from: Option<u64>,
     cursor: Option<String>,
@@ -33,29 +36,30 @@ pub struct Events {
     /// The highest index that was delivered when the reader began.
     newest: Option<u64>,
     has_ended: bool,
-    /// Whether the last call has got its page.
-    may_wait: bool,
+    /// Whether the previous `next_page` call completed, so that the next request may be a long
+    /// poll.
+    may_long_poll: bool,
     outage: Outage,
 }
 
 impl Events {
+    /// `option` is the query parameter that selects the events: `prefix` or `key`.
     fn new(client: &Client, option: &str, name: &[u8]) -> Self {
         let call = client.look_up("/events").option(option, Some(encoded(name)));
-        let (from, cursor, follows, newest, has_ended, may_wait, outage) = Default::default();
         Self {
             client: client.clone(),
             call,
-            from,
-            cursor,
-            follows,
-            newest,
-            has_ended,
-            may_wait,
-            outage,
+            from: None,
+            cursor: None,
+            follows: false,
+            newest: None,
+            has_ended: false,
+            may_long_poll: false,
+            outage: Outage::default(),
         }
     }
 
-    /// Begins at this index.
+    /// Starts at this index of the list.
     pub fn from(self, index: u64) -> Self {
         Self { from: Some(index), cursor: None, ..self }
     }
@@ -65,10 +69,12 @@ impl Events {
         Self { from: None, cursor: Some(cursor.to_owned()), ..self }
     }
 
-    /// Does not end with the newest event, but waits for more, also while no node answers.
+    /// Makes the reader wait for new events instead of ending at the newest one. It also keeps
+    /// waiting while no node responds.
     pub fn follow(self) -> Self {
         let client = self.client.with_timeout(self.client.timeout.clamp(POLL_MIN, POLL_MAX));
-        // Its waits look like a node that hangs, and must not send other calls elsewhere.
+        // A long poll looks like a hanging node, and must not make the client's other calls switch
+        // nodes.
         Self { client: client.with_own_choice(), follows: true, ..self }
     }
 
@@ -76,31 +82,36 @@ impl Events {
         Self { call: self.call.option("limit", Some(events_max)), ..self }
     }
 
-    /// The next page, which may be empty. After an error, or if you drop this future, the next call
-    /// asks for the same page again.
+    /// Returns the next page, which may be empty, or `None` at the end. After an error, or if you
+    /// drop this future, the next call requests the same page again.
     ///
-    /// It fails with [`Gone`](crate::ErrorKind::Gone) if the next values are deleted, and with
-    /// [`ListReplaced`](crate::ErrorKind::ListReplaced) if a restore has lost what it has passed.
+    /// Fails with [`Gone`](crate::ErrorKind::Gone) if the next values were deleted, and with
+    /// [`ListReplaced`](crate::ErrorKind::ListReplaced) if a restore has lost values that the
+    /// reader had already passed.
     pub async fn next_page(&mut self) -> Result<Option<Response<EventsPage>>> {
         if self.has_ended && !self.follows {
             return Ok(None);
         }
-        // A wait that is dropped again and again must not keep it from advancing.
-        let waits = self.follows && std::mem::take(&mut self.may_wait);
+        // After a dropped call, request a page without waiting. Otherwise a caller that always
+        // drops the long poll would never advance the cursor.
+        let waits = self.follows && std::mem::take(&mut self.may_long_poll);
         let wait_ms = waits.then_some(self.client.timeout.as_millis() / 2);
         let call = self.call.clone().option("from", self.from).option("wait_ms", wait_ms);
-        let call = call.option("cursor", self.cursor.as_ref().map(|it| encoded(it.as_bytes())));
+        let call =
+            call.option("cursor", self.cursor.as_ref().map(|cursor| encoded(cursor.as_bytes())));
         let page: Response<EventsPage> = loop {
             match self.client.call(call.clone()).await {
-                Err(it) if self.follows && self.client.outwaits(&it) => {
-                    self.outage.note(&self.client, &it)
+                Err(error) if self.follows && self.client.outwaits(&error) => {
+                    self.outage.note(&self.client, &error)
                 }
                 page => break page?,
             };
             sleep(PAUSE).await;
         };
         self.outage.end(&self.client);
-        (self.from, self.cursor, self.may_wait) = (None, Some(page.cursor.clone()), true);
+        self.from = None;
+        self.cursor = Some(page.cursor.clone());
+        self.may_long_poll = true;
         self.has_ended = page.next_index > *self.newest.get_or_insert(page.delivered_index);
         Ok(Some(page))
     }

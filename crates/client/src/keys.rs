@@ -11,45 +11,52 @@ use crate::wire::{PAGE_ITEMS_MAX, encoded};
 use crate::{Client, Entry, Error, ErrorKind, History, Response, Result, Written};
 
 impl Client {
-    /// Reads a key. `None` if it does not exist.
+    /// Reads a key. Returns `None` if the key does not exist.
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Entry>> {
         if_found(self.entry(key.as_ref(), None).await)
     }
 
-    /// Reads a key as it was at `revision`.
+    /// Reads a key as it was at `revision`. Returns `None` if the key did not exist then, and fails
+    /// with [`ErrorKind::Gone`] if the revision was compacted.
     pub async fn get_at(&self, key: impl AsRef<[u8]>, revision: u64) -> Result<Option<Entry>> {
         if_found(self.entry(key.as_ref(), Some(revision)).await)
     }
 
-    /// Writes a key. It is written once, however many nodes the client has to ask.
+    /// Writes a key when you await the returned [`Put`]. The write is applied at most once, even if
+    /// the client retries it on other nodes.
     pub fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Put<'_> {
         let call = Call::new(Effect::Write, Method::PUT, path(key.as_ref()));
         Put { client: self, call: call.body(Bytes::copy_from_slice(value.as_ref())), lease: None }
     }
 
-    /// Deletes a key, also only once. Fails with [`ErrorKind::NotFound`] if it does not exist.
+    /// Deletes a key when you await the returned [`Delete`]. The deletion is applied at most once,
+    /// even if the client retries it. Fails with [`ErrorKind::NotFound`] if the key does not exist.
     pub fn delete(&self, key: impl AsRef<[u8]>) -> Delete<'_> {
         Delete { client: self, call: Call::new(Effect::Write, Method::DELETE, path(key.as_ref())) }
     }
 
-    /// Reads up to `limit` versions of a key, the newest first. With `before`, they are older than
-    /// that revision. Large values end a page early.
+    /// Reads up to `limit` versions of a key, newest first. With `before`, reads only versions
+    /// older than that revision. Large values can make the page shorter than `limit`: check
+    /// [`History::has_more`].
     pub async fn history(
         &self,
         key: impl AsRef<[u8]>,
         before: Option<u64>,
         limit: u64,
     ) -> Result<Response<History>> {
-        let (key, limit) = (encoded(key.as_ref()), limit.min(PAGE_ITEMS_MAX));
+        let key = encoded(key.as_ref());
+        let limit = limit.min(PAGE_ITEMS_MAX);
         let call = self.look_up(format!("/store/history?key={key}&limit={limit}"));
         self.call(call.option("before", before)).await
     }
 
-    /// Drops the history before `revision`.
+    /// Discards the history of all keys before `revision`. Reads and watches of earlier revisions
+    /// then fail with [`ErrorKind::Gone`].
     pub async fn compact(&self, revision: u64) -> Result<Response<Written>> {
         self.call(Call::post(Effect::Write, "/compact", &json!({ "revision": revision }))?).await
     }
 
+    /// Reads a key with its JSON. Fails with `NotFound` if the key does not exist.
     #[doc(hidden)]
     pub async fn entry(&self, key: &[u8], revision: Option<u64>) -> Result<Response<Entry>> {
         if key.is_empty() {
@@ -59,8 +66,8 @@ impl Client {
     }
 }
 
-/// A write of one key. If its condition does not hold, it fails with
-/// [`ErrorKind::ConditionFailed`].
+/// A write of one key, created by [`Client::put`]. Await it to send it. Fails with
+/// [`ErrorKind::ConditionFailed`] if it has a condition that does not hold.
 #[derive(Debug)]
 #[must_use = "it does nothing until you await it"]
 pub struct Put<'c> {
@@ -70,17 +77,17 @@ pub struct Put<'c> {
 }
 
 impl Put<'_> {
-    /// Lets the key expire with this lease.
+    /// Attaches the key to the lease `id`, so that the key is deleted when the lease ends.
     pub fn lease(self, id: i64) -> Self {
         Self { lease: Some(id), ..self }
     }
 
-    /// Only if the key does not exist.
+    /// Writes the key only if it does not exist.
     pub fn if_absent(self) -> Self {
         Self { call: self.call.header(IF_NONE_MATCH, HeaderValue::from_static("*")), ..self }
     }
 
-    /// Only if the key exists, and was last changed at `revision`.
+    /// Writes the key only if it exists and was last changed at `revision`.
     pub fn if_revision(self, revision: u64) -> Self {
         Self { call: self.call.header(IF_MATCH, revision.into()), ..self }
     }
@@ -95,7 +102,7 @@ impl<'c> IntoFuture for Put<'c> {
     }
 }
 
-/// A deletion of one key.
+/// A deletion of one key, created by [`Client::delete`]. Await it to send it.
 #[derive(Debug)]
 #[must_use = "it does nothing until you await it"]
 pub struct Delete<'c> {
@@ -104,7 +111,7 @@ pub struct Delete<'c> {
 }
 
 impl Delete<'_> {
-    /// Only if the key exists, and was last changed at `revision`.
+    /// Deletes the key only if it exists and was last changed at `revision`.
     pub fn if_revision(self, revision: u64) -> Self {
         Self { call: self.call.header(IF_MATCH, revision.into()), ..self }
     }
@@ -126,6 +133,7 @@ fn if_found(found: Result<Response<Entry>>) -> Result<Option<Entry>> {
     }
 }
 
+/// Returns the URL path of `key`.
 fn path(key: &[u8]) -> String {
     let key = encoded(key);
     // HTTP clients and proxies would turn `a/../b` into `b`.

@@ -1,4 +1,4 @@
-//! Grants and renews leases, and knows until when they can be relied on.
+//! Grants and renews leases, and tracks until when the holder can rely on a lease.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -12,46 +12,52 @@ use crate::clock::uptime;
 use crate::failover::{Call, Effect};
 use crate::{Client, Error, ErrorKind, Granted, LeaseStatus, Response, Result, Written};
 
-/// How often to look whether something is due. A timer does not run while the machine sleeps, so it
-/// must not be a long one.
+/// How often to check whether a renewal is due. Timers stop while the machine is suspended, so one
+/// long timer could fire far too late.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// Which part of the lease is left when the holder of a lock must stop.
+/// The holder of a lock must stop working when only `ttl / RESERVE` of its lease is left.
 const RESERVE: u32 = 5;
 
-/// A renewal for a lock may take this part of the lease. After that, another node is asked first.
+/// One attempt to renew a lock's lease may take `ttl / ATTEMPTS`. After that, the next attempt goes
+/// to another node first.
 const ATTEMPTS: u32 = 8;
 
 impl Client {
-    /// Creates a lease. `ttl` is rounded up to whole seconds.
+    /// Creates a lease that expires after `ttl`, rounded up to whole seconds. Nothing renews the
+    /// lease automatically: see [`Lease::keep_alive`].
     pub async fn grant(&self, ttl: Duration) -> Result<Response<Lease>> {
         self.grant_as(Effect::Write, ttl).await
     }
 
-    /// Renews a lease of which you know only the id. Fails with [`ErrorKind::NotFound`] if it has
-    /// ended.
+    /// Renews the lease with this `id`, and returns a [`Lease`] for it. Fails with
+    /// [`ErrorKind::NotFound`] if the lease has expired or was revoked.
     pub async fn renew(&self, id: i64) -> Result<Response<Lease>> {
-        self.hold(renewal(id), 0).await
+        self.request_lease(renewal(id), 0).await
     }
 
-    /// Ends a lease, and deletes its keys.
+    /// Revokes a lease, which deletes all keys that are attached to it.
     pub async fn revoke(&self, id: i64) -> Result<Response<Written>> {
         self.call(Call::new(Effect::Write, Method::DELETE, path(id))).await
     }
 
-    /// Reads a lease, with its keys.
+    /// Reads the remaining time of a lease, and the keys that are attached to it.
     pub async fn lease_status(&self, id: i64) -> Result<Response<LeaseStatus>> {
         self.call(Call::get(path(id))).await
     }
 
-    /// A lock repeats its grant, because an unused lease expires by itself.
+    /// Creates a lease, and retries as `effect` allows. Locks pass `Effect::None`, which retries
+    /// freely, because a surplus lease has no keys and simply expires.
     #[doc(hidden)]
     pub async fn grant_as(&self, effect: Effect, ttl: Duration) -> Result<Response<Lease>> {
         let seconds = ttl.as_secs().saturating_add((ttl.subsec_nanos() > 0).into());
-        self.hold(Call::post(effect, "/leases", &json!({ "ttl": seconds }))?, seconds).await
+        self.request_lease(Call::post(effect, "/leases", &json!({ "ttl": seconds }))?, seconds)
+            .await
     }
 
-    async fn hold(&self, call: Call, seconds: u64) -> Result<Response<Lease>> {
+    /// Sends a grant or a renewal, and returns a handle for the lease. `seconds` is the requested
+    /// TTL, or 0 for a renewal.
+    async fn request_lease(&self, call: Call, seconds: u64) -> Result<Response<Lease>> {
         let sent = uptime();
         let Response { content: Granted { id, ttl }, json } = self.call(call).await?;
         let term = Term { ttl: Duration::from_secs(seconds), ends: sent };
@@ -61,7 +67,8 @@ impl Client {
     }
 }
 
-/// A lease that this program holds. It expires unless you renew it. Clones share their renewals.
+/// A lease that this process holds. The lease expires unless you renew it, and dropping this handle
+/// does not revoke it. A renewal through one clone also counts for the other clones.
 #[derive(Debug, Clone)]
 pub struct Lease {
     client: Client,
@@ -69,41 +76,46 @@ pub struct Lease {
     term: Arc<Mutex<Term>>,
 }
 
+/// The local, conservative view of a lease's lifetime.
 #[derive(Debug)]
 struct Term {
     ttl: Duration,
-    /// The uptime at which the lease may end.
+    /// The earliest time at which the lease can expire, on the clock of [`uptime`].
     ends: Duration,
 }
 
 impl Term {
-    /// The time counts from when the request was `sent`, however late its response is.
+    /// Records a grant or renewal of `seconds`. The time counts from when the request was `sent`,
+    /// because the cluster may have applied the request long before its response arrived.
     fn extend(&mut self, sent: Duration, seconds: u64) {
         let ttl = Duration::from_secs(seconds);
-        (self.ttl, self.ends) = (self.ttl.max(ttl), self.ends.max(sent.saturating_add(ttl)));
+        self.ttl = self.ttl.max(ttl);
+        self.ends = self.ends.max(sent.saturating_add(ttl));
     }
 }
 
 impl Lease {
-    /// Names the lease in [`crate::Put::lease`] and [`Client::revoke`].
+    /// Returns the id of the lease, for [`crate::Put::lease`] and [`Client::revoke`].
     #[must_use]
     pub const fn id(&self) -> i64 {
         self.id
     }
 
-    /// How long it lasts without a renewal.
+    /// Returns how long the lease lasts after a renewal.
     #[must_use]
     pub fn ttl(&self) -> Duration {
         self.term().ttl
     }
 
-    /// How long it lasts at least, unless somebody revokes it. A suspend of this machine counts.
+    /// Returns how much longer the lease is guaranteed to last, unless it is revoked. Time in which
+    /// this machine was suspended counts as elapsed.
     #[must_use]
     pub fn time_left(&self) -> Duration {
         self.expires().saturating_sub(uptime())
     }
 
-    /// Renews it once. Fails with [`ErrorKind::NotFound`] if it has ended.
+    /// Renews the lease once. Fails with [`ErrorKind::NotFound`] if the lease has expired or was
+    /// revoked.
     pub async fn renew(&self) -> Result<Response<Granted>> {
         let sent = uptime();
         let granted: Response<Granted> = self.client.call(renewal(self.id)).await?;
@@ -111,12 +123,14 @@ impl Lease {
         Ok(granted)
     }
 
-    /// Renews it after each third of its time. Returns when a node says that it has ended, or has
-    /// refused to renew it until its time was up.
-    /// While no node answers, it keeps trying: [`Lease::time_left`] tells what you can rely on.
+    /// Renews the lease whenever a third of its TTL has passed. Drop this future to stop renewing.
+    ///
+    /// Returns only if a node reports that the lease no longer exists, or if the nodes have refused
+    /// the renewals until the lease ran out. While no node responds, it keeps trying, so check
+    /// [`Lease::time_left`] before you rely on the lease.
     pub async fn keep_alive(&self) -> Error {
         loop {
-            // Other refusals may pass, as when tokens are replaced.
+            // Other refusals may be transient, for example while tokens are being rotated.
             if let Err(error) = self.next_renewal().await
                 && (error.kind() == ErrorKind::NotFound || self.time_left().is_zero())
             {
@@ -129,6 +143,7 @@ impl Lease {
         self.term.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Returns whether a third of the TTL has passed since the last renewal.
     fn is_due(&self) -> bool {
         self.time_left() <= self.ttl() / 3 * 2
     }
@@ -136,13 +151,13 @@ impl Lease {
 
 #[doc(hidden)]
 impl Lease {
-    /// The uptime of the machine until which it lasts at least.
+    /// Returns the earliest time at which the lease can expire, as an uptime of this machine.
     #[must_use]
     pub fn expires(&self) -> Duration {
         self.term().ends
     }
 
-    /// Renews it once, when that is due. Waits while no node answers.
+    /// Waits until a renewal is due, and renews the lease once. Retries after temporary errors.
     pub async fn next_renewal(&self) -> Result<Response<Granted>> {
         let mut outage = Outage::default();
         loop {
@@ -157,29 +172,33 @@ impl Lease {
         }
     }
 
-    /// The same for the holder of a lock. If that fails, the lease has ended, or just enough is
-    /// left to stop. If this future is dropped, the next one goes on.
+    /// Like [`Lease::next_renewal`], but for the holder of a lock, which must stop working before
+    /// its lease expires.
+    ///
+    /// Fails with `LockLost` if the lease no longer exists, and with `LockUnconfirmed` if just
+    /// enough of the lease is left to stop working. Cancel-safe: the next call continues.
     pub async fn confirm(&self) -> Result<()> {
         let mut why = "it was not renewed in time".to_owned();
-        let safe = || self.time_left().saturating_sub(self.ttl() / RESERVE);
-        while !safe().is_zero() {
+        let safe_time_left = || self.time_left().saturating_sub(self.ttl() / RESERVE);
+        while !safe_time_left().is_zero() {
             if self.is_due() {
-                let first = self.client.preferred_node();
-                match timeout(safe().min(self.ttl() / ATTEMPTS), self.renew()).await {
+                let preferred = self.client.preferred_node();
+                match timeout(safe_time_left().min(self.ttl() / ATTEMPTS), self.renew()).await {
                     Ok(Ok(_)) => return Ok(()),
                     Ok(Err(error)) if error.kind() == ErrorKind::NotFound => {
                         return Err(Error::new(ErrorKind::LockLost, error));
                     }
                     Ok(Err(error)) => why = error.to_string(),
-                    Err(_) => self.client.avoid(first),
+                    Err(_) => self.client.avoid(preferred),
                 }
             }
-            sleep(LOOK_EVERY.min(safe())).await;
+            sleep(LOOK_EVERY.min(safe_time_left())).await;
         }
         Err(Error::new(ErrorKind::LockUnconfirmed, why))
     }
 
-    /// Ends the lease of a lock. It waits no longer than the lease would last.
+    /// Revokes the lease of a lock. Waits no longer than the lease would last anyway. Succeeds if
+    /// the lease is already gone.
     pub async fn end(&self) -> Result<()> {
         let client = self.client.with_timeout(self.client.timeout.min(self.time_left()));
         if client.timeout.is_zero() {

@@ -1,4 +1,5 @@
-//! The client of paxosd: the list, events, keys, transactions, watches, leases and locks.
+//! The Rust client of paxosd. It covers the replicated list of values and its events (values with a
+//! name), and the key-value store with transactions, watches, leases and locks.
 //!
 //! ```no_run
 //! # #[cfg(feature = "reqwest")]
@@ -11,9 +12,28 @@
 //! # }
 //! ```
 //!
-//! All calls begin at [`Client`], and need a tokio runtime. If a node fails, the client asks the
-//! next one. A write is never applied twice. If no node can tell whether it was applied,
-//! [`Error::outcome`] says so.
+//! All calls begin at [`Client`], and need a tokio runtime.
+//!
+//! # Retries
+//!
+//! If a node fails, the client retries the call on the next node, within the
+//! [timeout](Client::with_timeout) of the call. These retries never apply a write twice. Appends,
+//! puts, deletes and transactions carry an idempotency key, and other writes are only retried if
+//! the first node certainly did not apply them.
+//!
+//! # Errors
+//!
+//! Every call fails with an [`Error`]. [`Error::kind`] says what went wrong, and
+//! [`Error::is_temporary`] whether the call may work later. Before you repeat a write, check
+//! [`Error::outcome`]: if it is [`Outcome::Unknown`], the write may have been applied, or may still
+//! be applied later. [`Client::append_once`] and [`Client::txn_once`] are safe to repeat even then.
+//!
+//! # Cancellation
+//!
+//! You can drop the future of any call. That does not withdraw a request that was already sent, so
+//! treat the outcome of a dropped write as unknown. [`Watch::next`], [`Values::next_page`],
+//! [`Events::next_page`] and [`Consumer::next`] are cancel-safe: they skip nothing if you drop
+//! their futures, as `select!` does.
 
 #![expect(clippy::missing_errors_doc, reason = "all calls fail alike, as `ErrorKind` describes")]
 
@@ -59,7 +79,7 @@ pub use self::wire::leases::{Granted, LeaseStatus};
 pub use self::wire::list::{Appended, AppendedAll, ValuesPage};
 pub use self::wire::txn::{OpResult, TxnResult};
 
-/// For the program `paxosd`. Like all hidden items, these can change in any version.
+/// Items for the `paxosd` binary only. Like all hidden items, they can change in any version.
 #[doc(hidden)]
 pub mod internal {
     pub use crate::clock::uptime;

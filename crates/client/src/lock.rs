@@ -1,5 +1,8 @@
-//! Locks. Each caller has a key with a lease under the lock's name, and the oldest key holds the
-//! lock. A waiter watches only the key before its own. The holder watches its own key.
+//! Distributed locks, compatible with those of etcd's clients.
+//!
+//! Each caller creates a key with a lease under the lock's name. These keys form a queue, and the
+//! oldest key holds the lock. A waiter watches only the key directly before its own, so a release
+//! wakes only one waiter. The holder watches its own key, to notice if it is deleted.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -17,8 +20,11 @@ use crate::{
 };
 
 impl Client {
-    /// The lock `name`, which `paxosd lock` and etcd's clients share. Do not nest names, such as
-    /// `report` and `report/daily`.
+    /// Prepares a request for the lock `name`. `paxosd lock` and etcd's clients contend for the
+    /// same lock if they use the same name.
+    ///
+    /// Do not nest names, such as `report` and `report/daily`: all leased keys under `report/`
+    /// count as the queue of `report`.
     pub fn lock(&self, name: impl Into<String>) -> LockRequest {
         LockRequest {
             client: self.with_stale_reads(false),
@@ -30,7 +36,8 @@ impl Client {
     }
 }
 
-/// A lock that is not held yet.
+/// The settings for acquiring a lock. Created by [`Client::lock`]; call [`run`](Self::run) to
+/// acquire the lock.
 #[derive(Debug, Clone)]
 #[must_use = "it locks nothing until you call `run`"]
 pub struct LockRequest {
@@ -42,46 +49,51 @@ pub struct LockRequest {
 }
 
 impl LockRequest {
-    /// How long the lock stays taken if this program dies. The default is 15 s. Less than 5 s
-    /// counts as 5 s, because the lock must outlast an election.
+    /// Sets how long the lock stays taken if this process dies. The default is 15 s. Shorter times
+    /// than 5 s are raised to 5 s, because the lock must outlast a leader election.
     pub fn ttl(self, ttl: Duration) -> Self {
         Self { ttl: ttl.max(Duration::from_secs(5)), ..self }
     }
 
-    /// Fails with [`ErrorKind::LockTaken`] after this time. By default, it waits without end.
+    /// Sets how long to wait for the lock before failing with [`ErrorKind::LockTaken`]. By default,
+    /// the request waits forever.
     pub fn wait(self, wait: Duration) -> Self {
         Self { wait: wait.min(FOREVER), ..self }
     }
 
-    /// Who holds the lock, for `paxosd locks` and for those who wait.
+    /// Sets a description of the holder, which `paxosd locks` and other waiters can see.
     pub fn holder(self, holder: impl Into<String>) -> Self {
         Self { holder: holder.into(), ..self }
     }
 
-    /// Waits for the lock, runs `work`, and gives the lock back.
+    /// Waits for the lock, runs `work`, and releases the lock.
     ///
-    /// If the lock may be lost, `work` is dropped at its next `await`. The error then is
-    /// [`ErrorKind::LockUnconfirmed`] or [`ErrorKind::LockLost`]. Requests that are on their way
-    /// can still arrive, so guard writes with [`Lock::is_held`] or [`Lock::fencing_token`].
+    /// If the lock may be lost, `work` is dropped at its next `await`, and the call fails with
+    /// [`ErrorKind::LockUnconfirmed`] or [`ErrorKind::LockLost`]. Requests that `work` has already
+    /// sent can still arrive afterwards, so guard writes with [`Lock::is_held`] or
+    /// [`Lock::fencing_token`].
     ///
     /// This future also renews the lease, so `work` must not block its thread. If you drop the
-    /// future, a task gives the lock back. If no node answers, it is free when its lease expires.
+    /// future, a background task releases the lock. If no node responds to the release, the lock
+    /// becomes free when its lease expires.
     pub async fn run<F: Future>(self, work: impl FnOnce(Lock) -> F) -> Result<F::Output> {
         let lease = self.grant().await?;
-        // It is dropped after the work.
-        let mut unless_ended = EndOnDrop(Some(lease.clone()));
+        // Declared before the work, so that a cancelled call drops the work before it releases the
+        // lock.
+        let mut revoke_guard = EndOnDrop(Some(lease.clone()));
         let output = match Box::pin(self.acquire(&lease)).await {
             Ok(lock) => {
                 let held = Box::pin(lock.hold(async { work(lock.clone()).await })).await;
-                held.map_err(|why| self.lost(why.kind(), &why).with_outcome(Outcome::Unknown))
+                held.map_err(|why| self.lost_error(why.kind(), &why).with_outcome(Outcome::Unknown))
             }
             Err(error) => Err(error),
         };
         lease.end().await.ok();
-        unless_ended.0.take();
+        revoke_guard.0.take();
         output
     }
 
+    /// Creates the lease for this request.
     #[doc(hidden)]
     pub async fn grant(&self) -> Result<Lease> {
         Ok(self.client.grant_as(Effect::None, self.ttl).await?.into_inner())
@@ -90,43 +102,49 @@ impl LockRequest {
     /// Waits for the lock, and keeps `lease` alive meanwhile.
     #[doc(hidden)]
     pub async fn acquire(&self, lease: &Lease) -> Result<Lock> {
-        let lost = |why| self.lost(ErrorKind::LockLost, &why);
+        let lost_error = |why| self.lost_error(ErrorKind::LockLost, &why);
         let lock = tokio::select! {
             biased;
             lock = self.take_turn(lease) => lock?,
-            why = lease.keep_alive() => return Err(lost(why)),
+            why = lease.keep_alive() => return Err(lost_error(why)),
         };
-        // There may have been no answer for long.
+        // The renewals may have been failing for a long time, so confirm that the lease still
+        // exists.
         match lease.renew().await {
-            Err(error) if error.kind() == ErrorKind::NotFound => Err(lost(error)),
+            Err(error) if error.kind() == ErrorKind::NotFound => Err(lost_error(error)),
             renewed => renewed.map(|_| lock),
         }
     }
 
-    fn lost(&self, kind: ErrorKind, why: &Error) -> Error {
+    fn lost_error(&self, kind: ErrorKind, why: &Error) -> Error {
         Error::new(kind, format!("the lock {} may be lost: {why}", self.name))
     }
 
+    /// Joins the lock's queue, and waits until no older key is left in it.
     async fn take_turn(&self, lease: &Lease) -> Result<Lock> {
-        let until = Instant::now() + self.wait;
-        let (lock, mut has_told) = (self.enqueue(lease).await?, false);
+        let deadline = Instant::now() + self.wait;
+        let lock = self.enqueue(lease).await?;
+        let mut has_notified = false;
         loop {
             let found = lock.predecessor(&self.name).await;
-            let is_late = until <= Instant::now();
+            let is_past_deadline = deadline <= Instant::now();
             match found {
                 Ok(None) => return Ok(lock),
-                Ok(Some(_)) if is_late => {
+                Ok(Some(_)) if is_past_deadline => {
                     let message = format!("the lock {} is taken", self.name);
                     return Err(Error::new(ErrorKind::LockTaken, message));
                 }
                 Ok(Some((before, revision))) => {
-                    if !std::mem::replace(&mut has_told, true) {
+                    if !std::mem::replace(&mut has_notified, true) {
                         self.client.notify(Notice::WaitingFor(&before));
                     }
-                    timeout_at(until, lock.change_of(&before.key, revision)).await.ok();
+                    timeout_at(deadline, lock.change_of(&before.key, revision)).await.ok();
                 }
-                // The lease lasts a while without an answer.
-                Err(it) if !is_late && (it.is_temporary() || it.kind() == ErrorKind::Gone) => {
+                // Retry, because the lease keeps our place in the queue during a short outage.
+                Err(error)
+                    if !is_past_deadline
+                        && (error.is_temporary() || error.kind() == ErrorKind::Gone) =>
+                {
                     sleep(PAUSE).await;
                 }
                 Err(error) => return Err(error),
@@ -134,9 +152,11 @@ impl LockRequest {
         }
     }
 
+    /// Creates this caller's key in the lock's queue.
     async fn enqueue(&self, lease: &Lease) -> Result<Lock> {
         let key = format!("{}/{:x}", self.name, lease.id());
-        // If the answer to the first attempt is lost, the second one finds the key.
+        // The transaction is safe to retry: if the response to the first attempt is lost, the
+        // second attempt finds the key and reads it.
         let txn = Txn::new()
             .when(Condition::absent(&key))
             .then(Op::put_leased(&key, &self.holder, lease.id()))
@@ -151,7 +171,8 @@ impl LockRequest {
     }
 }
 
-/// Leaves the queue when a caller gives up.
+/// Revokes the lease in a background task if the future of `run` is dropped. That deletes the
+/// caller's key, which releases the lock or leaves the queue.
 struct EndOnDrop(Option<Lease>);
 
 impl Drop for EndOnDrop {
@@ -162,55 +183,66 @@ impl Drop for EndOnDrop {
     }
 }
 
-/// A lock that this program holds while [`LockRequest::run`] runs.
+/// A lock that this process holds while [`LockRequest::run`] runs.
 #[derive(Debug, Clone)]
 pub struct Lock {
     client: Client,
     key: String,
+    /// The revision that created `key`, which is its position in the queue.
     created: u64,
     lease: Lease,
 }
 
 impl Lock {
-    /// The holder's key.
+    /// Returns the key that represents this holder in the store.
     #[must_use]
     pub fn key(&self) -> &str {
         &self.key
     }
 
-    /// The revision that created the key. Whoever gets the lock later has a higher one.
+    /// Returns the revision that created the holder's key. Every later holder of the lock has a
+    /// higher token, so another system can reject requests with a lower token than it has already
+    /// seen.
     #[must_use]
     pub const fn fencing_token(&self) -> u64 {
         self.created
     }
 
-    /// Lets a transaction succeed only while the holder's key exists.
+    /// Returns a condition that lets a transaction succeed only while the holder's key exists.
     pub fn is_held(&self) -> Condition {
         Condition::created_revision(&self.key, self.created)
     }
 
-    /// Returns when the key is not in the queue any more.
+    /// Waits until the holder's key is deleted, replaced or detached from its lease, and returns a
+    /// `LockLost` error.
     #[doc(hidden)]
     pub async fn until_removed(&self) -> Error {
         loop {
-            // The key is the first one with this prefix, and only a list names the revision.
+            // Read the key as the first key with its own prefix, because only a range read returns
+            // the store's revision, from which the watch must start.
             let own = self.client.keys(&self.key).with_values(false).limit(1);
-            // While no node answers, the lease decides how long the holder may go on.
+            // While no node responds, keep trying. The lease limits how long the holder may
+            // continue.
             let Ok(page) = own.all().await else {
                 sleep(PAUSE).await;
                 continue;
             };
             let change = self.change_of(self.key.as_bytes(), page.revision);
-            if !page.keys.iter().any(|it| self.is(it)) || change.await == Some(ChangeKind::Delete) {
-                return self.removal();
+            if !page.keys.iter().any(|entry| self.is_own_key(entry))
+                || change.await == Some(ChangeKind::Delete)
+            {
+                return self.removal_error();
             }
         }
     }
 
+    /// Runs `work` while renewing the lease and watching the key. Drops `work` and fails as soon as
+    /// the lock may be lost.
     async fn hold<F: Future>(&self, work: F) -> Result<F::Output> {
         let mut work = pin!(work);
         let has_expired = || self.lease.time_left().is_zero();
-        // After a suspend, the work can be due before any timer.
+        // Check the lease before every poll: after a suspend, the work can be woken before any
+        // timer fires.
         let guarded = poll_fn(|cx| {
             if has_expired() { Poll::Ready(None) } else { work.as_mut().poll(cx).map(Some) }
         });
@@ -231,21 +263,25 @@ impl Lock {
         output.filter(|_| !has_expired()).ok_or_else(expired)
     }
 
-    /// The newest of the older keys, if there are any, and the revision at which it was there.
+    /// Returns the key directly before ours in the queue, and the revision at which it was read.
+    /// `None` means that we hold the lock. Fails if our own key is gone.
     async fn predecessor(&self, name: &str) -> Result<Option<(Entry, u64)>> {
         let mut pages = self.client.keys(format!("{name}/"));
-        let (mut before, mut is_there) = (None, false);
+        let mut before = None;
+        let mut has_own_key = false;
         while let Some(page) = pages.next_page().await? {
-            is_there |= page.keys.iter().any(|it| self.is(it));
+            has_own_key |= page.keys.iter().any(|entry| self.is_own_key(entry));
             // A key without a lease is not in the queue.
-            let is_older = |it: &Entry| it.lease.is_some() && it.created_revision < self.created;
-            let older = page.keys.into_iter().filter(is_older).map(|it| (it, page.revision));
-            before = older.chain(before).max_by_key(|(it, _)| it.created_revision);
+            let is_older =
+                |entry: &Entry| entry.lease.is_some() && entry.created_revision < self.created;
+            let older = page.keys.into_iter().filter(is_older).map(|entry| (entry, page.revision));
+            before = older.chain(before).max_by_key(|(entry, _)| entry.created_revision);
         }
-        is_there.then_some(before).ok_or_else(|| self.removal())
+        has_own_key.then_some(before).ok_or_else(|| self.removal_error())
     }
 
-    /// Waits for the first change of `key` after `revision`. `None` if it is time to look again.
+    /// Waits for the first change of `key` after `revision`. Returns `None` if the watch failed, so
+    /// that the caller must read the keys again.
     async fn change_of(&self, key: &[u8], revision: u64) -> Option<ChangeKind> {
         let Ok(next) = Watch::new(&self.client, "key", key, revision + 1).next().await else {
             sleep(PAUSE).await;
@@ -254,12 +290,13 @@ impl Lock {
         next.changes.first().map(|change| change.kind)
     }
 
-    /// Whether `found` is the holder's key. The others pass a key that has lost its lease.
-    fn is(&self, found: &Entry) -> bool {
+    /// Returns whether `found` is the holder's key. The lease must match too, because other callers
+    /// skip a key that has lost its lease.
+    fn is_own_key(&self, found: &Entry) -> bool {
         found.created_revision == self.created && found.lease == Some(self.lease.id())
     }
 
-    fn removal(&self) -> Error {
+    fn removal_error(&self) -> Error {
         let message = format!("somebody deleted or replaced {}, or ended its lease", self.key);
         Error::new(ErrorKind::LockLost, message)
     }

@@ -9,39 +9,42 @@ use crate::wire::store::{LockStatus, Raised, Usage};
 use crate::wire::{AFTER_BYTES_MAX, PAGE_ITEMS_MAX, encoded};
 use crate::{Client, ErrorKind, LeaseStatus, Response, Result};
 
-/// The most leases in one request to prune them.
+/// The maximum number of leases in one prune request.
 const PRUNED_MAX: usize = 1000;
 
 #[doc(hidden)]
 impl Client {
-    /// At most `limit` items about the keys with `prefix`.
+    /// Prepares to read at most `limit` leases, locks or sizes for the keys with `prefix`.
     #[must_use]
     pub fn overview(&self, prefix: &str, limit: u64) -> Overview {
         Overview { client: self.clone(), prefix: encoded(prefix.as_bytes()), limit }
     }
 
-    /// Revokes those of `leases` that still have no keys, and counts them.
+    /// Revokes those of `leases` that still have no keys, and returns how many were revoked.
     pub async fn prune(&self, leases: &[i64]) -> Result<u64> {
         #[derive(Deserialize)]
         struct Pruned {
             revoked: u64,
         }
         let mut revoked = 0;
-        for some in leases.chunks(PRUNED_MAX) {
-            let call = Call::post(Effect::None, "/store/prune", &json!({ "leases": some }))?;
+        for chunk in leases.chunks(PRUNED_MAX) {
+            let call = Call::post(Effect::None, "/store/prune", &json!({ "leases": chunk }))?;
             revoked += self.call::<Pruned>(call).await?.revoked;
         }
         Ok(revoked)
     }
 
-    /// Raises the revision `above` this one. `None` if the cluster is too old for that.
+    /// Raises the store's revision so that it is higher than `above`. Returns `None` if the
+    /// cluster's version does not support that.
     pub async fn raise_revision(&self, above: u64) -> Result<Option<Raised>> {
         let call = Call::post(Effect::Idempotent, "/revision", &json!({ "above": above }))?;
         for _ in 0..self.nodes.len() {
             match self.call::<Raised>(call.clone()).await {
                 // A node of an older version does not know the call, but the next one may.
-                Err(it) if it.kind() == ErrorKind::NotFound => self.avoid(self.preferred_node()),
-                Err(it) if it.problem().is_some_and(|it| it.status == Some(409)) => break,
+                Err(error) if error.kind() == ErrorKind::NotFound => {
+                    self.avoid(self.preferred_node())
+                }
+                Err(error) if error.problem().is_some_and(|it| it.status == Some(409)) => break,
                 raised => return Ok(Some(raised?.into_inner())),
             }
         }
@@ -49,12 +52,12 @@ impl Client {
     }
 }
 
-/// A lease or a lock.
+/// An item that an [`Overview`] lists page by page: a lease or a lock.
 #[doc(hidden)]
 pub trait Item: DeserializeOwned {
     const PATH: &str;
 
-    /// What the next page begins after.
+    /// Returns the `after` parameter that requests the page following this item.
     fn cursor(&self) -> String;
 }
 
@@ -81,7 +84,7 @@ struct Page<T> {
     has_more: bool,
 }
 
-/// What to read of the store.
+/// Reads the leases, locks or sizes under one key prefix, up to a limit.
 #[derive(Debug)]
 pub struct Overview {
     client: Client,
@@ -90,26 +93,30 @@ pub struct Overview {
 }
 
 impl Overview {
-    /// The largest folders and keys.
+    /// Reads the sizes of the largest folders and keys.
     pub async fn usage(&self) -> Result<Response<Usage>> {
         self.client.call(self.call("/store/usage", self.limit)).await
     }
 
-    /// The first page, as the node has sent it.
+    /// Reads the first page without decoding it, for callers that only need its JSON.
     pub async fn first_page<T: Item>(&self) -> Result<Response<IgnoredAny>> {
         self.client.call(self.call(T::PATH, self.limit)).await
     }
 
-    /// Passes the items to `visit`, and returns whether there are more. That can take several
-    /// pages, because long keys end a page early.
+    /// Passes up to `limit` items to `visit`, and returns whether the store has more. This can take
+    /// several requests, because long keys make a page shorter.
     pub async fn for_each<T: Item>(&self, mut visit: impl FnMut(T)) -> Result<bool> {
-        let (mut left, mut after) = (self.limit, None);
+        let mut left = self.limit;
+        let mut after = None;
         loop {
             let call = self.call(T::PATH, left).option("after", after);
             let Page { items, has_more } = self.client.call::<Page<T>>(call).await?.into_inner();
-            // An empty name would ask for the first page again.
-            after =
-                items.last().map(T::cursor).filter(|it| (1..=AFTER_BYTES_MAX).contains(&it.len()));
+            // Stop at a cursor that is too long for a URL, or empty, which would request the first
+            // page again.
+            after = items
+                .last()
+                .map(T::cursor)
+                .filter(|cursor| (1..=AFTER_BYTES_MAX).contains(&cursor.len()));
             for item in items {
                 visit(item);
                 left = left.saturating_sub(1);

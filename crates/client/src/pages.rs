@@ -7,11 +7,12 @@ use crate::wire::range::{KeyValue, RangeRequest, RangeResponse};
 use crate::wire::{AFTER_BYTES_MAX, PAGE_ITEMS_MAX, encoded};
 use crate::{Client, ErrorKind, KeysPage, Response, Result};
 
-/// The most keys of a page from etcd's API. They are few, because it does not limit their bytes.
+/// The maximum number of keys in a page that is read through etcd's API. It is small, because that
+/// API does not limit the bytes of a page.
 const RANGE_KEYS_MAX: u64 = 8;
 
 impl Client {
-    /// The keys that begin with `prefix`.
+    /// Returns a reader of the keys that begin with `prefix`.
     pub fn keys(&self, prefix: impl AsRef<[u8]>) -> Keys {
         Keys {
             client: self.clone(),
@@ -24,8 +25,9 @@ impl Client {
     }
 }
 
-/// Reads keys in their order. Each page has the revision of the first. If the cluster compacts that
-/// revision meanwhile, the next page fails with [`ErrorKind::Gone`].
+/// Reads keys page by page, in ascending order. All pages are read at the revision of the first
+/// page, so together they are a consistent snapshot. If the cluster compacts that revision
+/// meanwhile, the next page fails with [`ErrorKind::Gone`].
 #[derive(Debug)]
 #[must_use = "it reads nothing until you call `next_page` or `all`"]
 pub struct Keys {
@@ -33,13 +35,14 @@ pub struct Keys {
     prefix: Vec<u8>,
     with_values: bool,
     revision: Option<u64>,
+    /// How many more keys the caller's limit allows.
     left: u64,
-    /// The last key so far. `None` at the end.
+    /// The last key returned so far. Empty before the first page, and `None` after the last page.
     after: Option<Bytes>,
 }
 
 impl Keys {
-    /// Whether to read the values too, which is the default.
+    /// Sets whether to read the values too. The default is `true`.
     pub fn with_values(self, with_values: bool) -> Self {
         Self { with_values, ..self }
     }
@@ -49,19 +52,22 @@ impl Keys {
         Self { revision: revision.into(), ..self }
     }
 
-    /// Reads at most so many keys in all. Nodes refuse a limit of 0.
+    /// Reads at most `keys_max` keys in total. Nodes refuse a limit of 0.
     pub fn limit(self, keys_max: u64) -> Self {
         Self { left: keys_max, ..self }
     }
 
-    /// The next page. The first one may be empty. After an error, the next call asks for the same
-    /// page again.
+    /// Returns the next page, or `None` at the end. The first page may be empty. After an error,
+    /// the next call requests the same page again.
     pub async fn next_page(&mut self) -> Result<Option<KeysPage>> {
         let Some(after) = self.after.clone() else { return Ok(None) };
         let mut page = match self.page_after(&after).await {
-            // That learner may not have the revision of the first page yet.
-            Err(it)
-                if it.kind() == ErrorKind::Refused && self.client.is_stale && !after.is_empty() =>
+            // A stale read may have reached a learner that does not have the first page's revision
+            // yet. Continue with linearizable reads.
+            Err(error)
+                if error.kind() == ErrorKind::Refused
+                    && self.client.is_stale
+                    && !after.is_empty() =>
             {
                 self.client.is_stale = false;
                 self.page_after(&after).await?
@@ -75,17 +81,18 @@ impl Keys {
         Ok(Some(page))
     }
 
-    /// All remaining pages as one.
+    /// Reads all remaining pages, and returns them as one page.
     pub async fn all(mut self) -> Result<KeysPage> {
         let mut all = KeysPage { revision: self.revision.unwrap_or(0), ..KeysPage::default() };
         while let Some(page) = self.next_page().await? {
             all.keys.extend(page.keys);
-            (all.revision, all.has_more) = (page.revision, page.has_more);
+            all.revision = page.revision;
+            all.has_more = page.has_more;
         }
         Ok(all)
     }
 
-    /// One request with the whole limit.
+    /// Reads one page with a single request that asks for the entire limit.
     #[doc(hidden)]
     pub async fn first_page(&self) -> Result<Response<KeysPage>> {
         self.client.call(self.call(b"", self.left)).await
@@ -100,30 +107,34 @@ impl Keys {
     }
 
     fn call(&self, after: &[u8], limit: u64) -> Call {
-        let (prefix, after, values) = (encoded(&self.prefix), encoded(after), self.with_values);
+        let prefix = encoded(&self.prefix);
+        let after = encoded(after);
+        let values = self.with_values;
         let path = format!("/keys?values={values}&limit={limit}&prefix={prefix}&after={after}");
         self.client.look_up(path).option("revision", self.revision)
     }
 
-    /// Continues after a key that is too long for a URL.
+    /// Reads the page after a key that is too long for a URL. Uses etcd's API, which takes the key
+    /// in the request body.
     async fn range_after(&self, after: &[u8]) -> Result<KeysPage> {
-        let (wanted, revision) = (self.left.min(RANGE_KEYS_MAX), self.revision.unwrap_or(0));
-        let (is_stale, with_values) = (self.client.is_stale, self.with_values);
+        let wanted = self.left.min(RANGE_KEYS_MAX);
+        let revision = self.revision.unwrap_or(0);
         let mut range = RangeRequest {
             prefix: &self.prefix,
             after,
             limit: wanted,
             revision,
-            is_stale,
-            with_values,
+            is_stale: self.client.is_stale,
+            with_values: self.with_values,
         };
         loop {
             let call = Call::post(Effect::None, "/v3/kv/range", &range.body())?;
             let found = self.client.call::<RangeResponse>(call).await;
-            // The store can have a key that no range request has space for. Its first half will do.
+            // A stored key can be too long even for a range request. In that case, start after the
+            // first half of the key.
             let (half, _) = range.after.split_at(range.after.len() / 2);
             let is_too_large =
-                found.as_ref().is_err_and(|it| it.kind() == ErrorKind::RequestTooLarge);
+                found.as_ref().is_err_and(|error| error.kind() == ErrorKind::RequestTooLarge);
             if is_too_large && half.len() > self.prefix.len() {
                 range.after = half;
                 continue;
@@ -131,8 +142,9 @@ impl Keys {
             let RangeResponse { kvs, more } = found?.into_inner();
             let is_last = !more || kvs.is_empty();
             let mut keys = kvs.into_iter().map(KeyValue::entry).collect::<Result<Vec<_>>>()?;
-            // The range then also has that key, and maybe earlier ones.
-            keys.retain(|it| it.key > after);
+            // A range that starts at a shortened key also returns `after`, and possibly earlier
+            // keys.
+            keys.retain(|entry| entry.key > after);
             if is_last || !keys.is_empty() {
                 let wanted = usize::try_from(wanted).unwrap_or(usize::MAX);
                 let has_more = more || keys.len() > wanted;

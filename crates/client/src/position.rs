@@ -1,14 +1,16 @@
-//! Tells whether the list still has what a reader has read, after a restore has begun another
-//! history.
+//! Detects whether a restore has removed values that a reader of the list has already read.
+//!
+//! Each restore starts a new *history* of the list, and responses carry the id of their history.
+//! When that id changes, the reader checks that the last value that it read is still there.
 
 use crate::{Client, Error, ErrorKind, Response, Result, ValuesPage};
 
-/// The last value that was read. No other write has its request id.
+/// Identifies the last value that a reader has read, by its index and its unique request id.
 #[derive(Debug, Clone)]
 pub(crate) struct Position {
     index: u64,
     request_id: String,
-    /// The last history that is known to have it.
+    /// The id of the most recent history that is known to contain the value.
     history: Option<String>,
 }
 
@@ -17,32 +19,34 @@ impl Position {
         Self { index, request_id, history: None }
     }
 
-    /// `None` if the page is empty, or comes from an older node.
+    /// Returns the position of the page's last value. `None` if the page is empty, or comes from a
+    /// node of an older version.
     pub(crate) fn after(page: &ValuesPage) -> Option<Self> {
         let last = Self::new(page.next_index().saturating_sub(1), page.last_request_id.clone()?);
         Some(Self { history: page.history.clone(), ..last })
     }
 
-    /// Whether it is the last value before `index`.
+    /// Returns whether this value is directly before `index`.
     pub(crate) const fn precedes(&self, index: u64) -> bool {
         self.index + 1 == index
     }
 
-    /// Checks that `history` has this value too. If the history has changed, returns the index
-    /// after the value.
+    /// Checks that `history` also contains this value, and fails with `ListReplaced` if it does
+    /// not. If the history has changed, returns the index after the value.
     pub(crate) async fn check(
         &mut self,
         client: &Client,
         history: Option<&String>,
     ) -> Result<Option<u64>> {
-        if history.is_none_or(|it| self.history.as_ref() == Some(it)) {
+        if history.is_none_or(|history| self.history.as_ref() == Some(history)) {
             return Ok(None);
         }
         let mut index = self.index;
         let page = loop {
             let call = client.read_call(Some(index)).option("limit", Some(1));
             let page: Result<Response<ValuesPage>> = client.call(call.stale(client.is_stale)).await;
-            // The reader may have stepped over a gap since it read the value.
+            // A restore leaves a gap of skipped indices. If the position is in such a gap, look for
+            // the value just before the gap.
             match page.as_ref().err().and_then(Error::skipped) {
                 Some(gap) if (2..=index).contains(&gap.start) => index = gap.start - 1,
                 Some(_) | None => break page,
@@ -57,7 +61,7 @@ impl Position {
             }
             Ok(page) if page.last_request_id.as_ref() == Some(&self.request_id) => {}
             Err(error) if error.kind() != ErrorKind::Gone => return Err(error),
-            // Retention has deleted the value, and nothing says that there was a restore.
+            // Retention has deleted the value, and there is no evidence of a restore.
             Err(error)
                 if self.history.is_none() && index == self.index && error.skipped().is_none() => {}
             Ok(_) | Err(_) => {

@@ -7,26 +7,29 @@ pub use http::{Request, Response};
 
 use crate::Result;
 
-/// The body of a response, as it arrives.
+/// The body of a response, as a stream of chunks.
 pub type Body = BoxStream<'static, Result<Bytes>>;
 
-/// The way to one node. The client has all timeouts and retries, except the timeout for connecting.
+/// Sends HTTP requests to one node. The client handles all retries and timeouts, so a transport
+/// only needs a timeout for connecting.
 pub trait Transport: Send + Sync + 'static {
-    /// The URL of the node, for messages.
+    /// Returns the URL of the node, which is used in error messages.
     fn url(&self) -> &str;
 
-    /// The name of the node, for messages.
+    /// Returns the name of the node, if it has one, which is used in error messages.
     fn name(&self) -> Option<&str> {
         None
     }
 
-    /// Sends `request` at most once. Its URI has only the path and the query.
+    /// Sends `request` at most once, and must not retry it. The URI has only a path and a query.
     ///
-    /// An error counts as a request that may have arrived, unless it is [`crate::Error::not_sent`].
+    /// Return [`crate::Error::not_sent`] only if the request certainly did not reach the node,
+    /// because the client may then send a write to another node. Otherwise return
+    /// [`crate::Error::maybe_sent`].
     fn send(&self, request: Request<Bytes>) -> BoxFuture<'_, Result<Response<Body>>>;
 }
 
-/// The address of `node`, with its name if it has one.
+/// Returns the address of `node`, with its name if it has one, for error messages.
 pub(crate) fn who(node: &dyn Transport) -> String {
     let address = node.url().split('/').nth(2).unwrap_or(node.url());
     node.name().map_or_else(|| address.to_owned(), |name| format!("{name} ({address})"))

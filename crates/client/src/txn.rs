@@ -9,8 +9,11 @@ use crate::wire::txn::{Action, AppendBody, ConditionBody, PutBody, Selection, Tx
 use crate::{Client, Error, ErrorKind, Outcome, Response, Result, TxnResult};
 
 impl Client {
-    /// Applies a transaction. It is applied once, however many nodes the client has to ask. A
-    /// condition that does not hold is no error: see [`TxnResult::succeeded`].
+    /// Applies a transaction at most once, even if the client retries it on other nodes. A
+    /// condition that does not hold is not an error: see [`TxnResult::succeeded`].
+    ///
+    /// If a retry finds that the transaction was applied, but its results are no longer available,
+    /// the call fails with [`ErrorKind::Gone`] and [`Outcome::Applied`].
     pub async fn txn(&self, txn: &Txn) -> Result<Response<TxnResult>> {
         let result = self.transact(txn, None).await?;
         if result.results.iter().any(|it| it.omitted) {
@@ -20,28 +23,31 @@ impl Client {
         Ok(result)
     }
 
-    /// The same with your own idempotency key. After any error, you can repeat the call with that
-    /// key, also from another process. A late repetition may have
-    /// [omitted](crate::OpResult::omitted) results. It needs format version 9.
+    /// Like [`Client::txn`], but with your own idempotency key. After any error, you can safely
+    /// repeat the call with the same key, even from another process. A late repetition may return
+    /// [omitted](crate::OpResult::omitted) results. The cluster must use format version 9 or later.
     pub async fn txn_once(&self, key: &str, txn: &Txn) -> Result<Response<TxnResult>> {
         self.transact(txn, Some(key)).await
     }
 
     async fn transact(&self, txn: &Txn, key: Option<&str>) -> Result<Response<TxnResult>> {
         let mut actions = txn.0.then.iter().chain(&txn.0.or_else);
-        if actions.all(|it| matches!(it, Action::Get(_))) {
+        // A read-only transaction is safe to retry, so it needs no idempotency key.
+        if actions.all(|action| matches!(action, Action::Get(_))) {
             return self.txn_body(Effect::None, &txn.0).await;
         }
         self.write(Call::post(Effect::Write, "/txn", &txn.0)?, key).await
     }
 
+    /// Sends a transaction without an idempotency key, and retries as `effect` allows.
     #[doc(hidden)]
     pub async fn txn_body(&self, effect: Effect, body: &TxnBody) -> Result<Response<TxnResult>> {
         self.call(Call::post(effect, "/txn", body)?).await
     }
 }
 
-/// Reads and writes of keys that happen together, in one revision, and the values that they append.
+/// A transaction: conditions, and operations on keys and on the list that are applied atomically,
+/// in one revision. Send it with [`Client::txn`].
 ///
 /// ```
 /// use paxosd_client::{Condition, Op, Txn};
@@ -59,7 +65,7 @@ impl Client {
 pub struct Txn(pub(crate) TxnBody);
 
 impl Txn {
-    /// Without conditions and operations.
+    /// Creates a transaction without conditions and operations.
     pub fn new() -> Self {
         Self::default()
     }
@@ -90,44 +96,44 @@ impl From<TxnBody> for Txn {
     }
 }
 
-/// What must hold for one key, or for the list.
+/// A condition of a transaction, on one key or on the list.
 #[derive(Debug, Clone)]
 #[must_use]
 pub struct Condition(ConditionBody);
 
 impl Condition {
-    /// It exists.
+    /// Holds if `key` exists.
     pub fn exists(key: impl AsRef<[u8]>) -> Self {
-        Self(ConditionBody { exists: Some(true), ..about(key.as_ref()) })
+        Self(ConditionBody { exists: Some(true), ..condition_on(key.as_ref()) })
     }
 
-    /// It does not exist.
+    /// Holds if `key` does not exist.
     pub fn absent(key: impl AsRef<[u8]>) -> Self {
-        Self(ConditionBody { exists: Some(false), ..about(key.as_ref()) })
+        Self(ConditionBody { exists: Some(false), ..condition_on(key.as_ref()) })
     }
 
-    /// It has this value.
+    /// Holds if `key` has this value.
     pub fn value(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Self {
         let (value, value_base64) = to_fields(value.as_ref());
-        Self(ConditionBody { value, value_base64, ..about(key.as_ref()) })
+        Self(ConditionBody { value, value_base64, ..condition_on(key.as_ref()) })
     }
 
-    /// It was last changed at `revision`. That of an absent key is 0.
+    /// Holds if `key` was last changed at `revision`. An absent key has the revision 0.
     pub fn revision(key: impl AsRef<[u8]>, revision: u64) -> Self {
-        Self(ConditionBody { revision: Some(revision), ..about(key.as_ref()) })
+        Self(ConditionBody { revision: Some(revision), ..condition_on(key.as_ref()) })
     }
 
-    /// It was created at `revision`.
+    /// Holds if `key` was created at `revision`.
     pub fn created_revision(key: impl AsRef<[u8]>, revision: u64) -> Self {
-        Self(ConditionBody { created_revision: Some(revision), ..about(key.as_ref()) })
+        Self(ConditionBody { created_revision: Some(revision), ..condition_on(key.as_ref()) })
     }
 
-    /// It has this version.
+    /// Holds if `key` has this version: see [`Entry::version`](crate::Entry::version).
     pub fn version(key: impl AsRef<[u8]>, version: u64) -> Self {
-        Self(ConditionBody { version: Some(version), ..about(key.as_ref()) })
+        Self(ConditionBody { version: Some(version), ..condition_on(key.as_ref()) })
     }
 
-    /// The list ends at this index. That of an empty list is 0.
+    /// Holds if the last value of the list has this index. An empty list has the last index 0.
     pub fn last_index(index: u64) -> Self {
         Self(ConditionBody { last_index: Some(index), ..ConditionBody::default() })
     }
@@ -141,7 +147,7 @@ pub struct Op(Action);
 impl Op {
     /// Reads a key.
     pub fn get(key: impl AsRef<[u8]>) -> Self {
-        Self(Action::Get(one(key.as_ref())))
+        Self(Action::Get(select_key(key.as_ref())))
     }
 
     /// Reads all keys that begin with `prefix`.
@@ -161,7 +167,7 @@ impl Op {
 
     /// Deletes a key, if it exists.
     pub fn delete(key: impl AsRef<[u8]>) -> Self {
-        Self(Action::Delete(one(key.as_ref())))
+        Self(Action::Delete(select_key(key.as_ref())))
     }
 
     /// Deletes all keys that begin with `prefix`. An empty prefix deletes all keys.
@@ -171,17 +177,19 @@ impl Op {
 
     /// Appends `value` to the list, as JSON. Fails if it cannot be encoded.
     pub fn append(value: &(impl Serialize + ?Sized)) -> Result<Self> {
-        Self::append_as((None, None), value)
+        Self::append_as(None, None, value)
     }
 
-    /// The same with a name, by which [`Client::events`] finds it. It needs the right to write the
-    /// key `name`, but creates no key.
+    /// Like [`Op::append`], but gives the value a name, by which [`Client::events`] finds it. The
+    /// caller needs the permission to write the key `name`, but no key is created.
     pub fn event(name: impl AsRef<[u8]>, value: &(impl Serialize + ?Sized)) -> Result<Self> {
-        Self::append_as(to_fields(name.as_ref()), value)
+        let (key, key_base64) = to_fields(name.as_ref());
+        Self::append_as(key, key_base64, value)
     }
 
     fn append_as(
-        (key, key_base64): (Option<String>, Option<String>),
+        key: Option<String>,
+        key_base64: Option<String>,
         value: &(impl Serialize + ?Sized),
     ) -> Result<Self> {
         let value = to_raw_value(value).map_err(|error| {
@@ -191,17 +199,18 @@ impl Op {
     }
 
     fn write(key: &[u8], value: &[u8], lease: Option<i64>) -> Self {
-        let ((key, key_base64), (value, value_base64)) = (to_fields(key), to_fields(value));
+        let (key, key_base64) = to_fields(key);
+        let (value, value_base64) = to_fields(value);
         Self(Action::Put(PutBody { key, key_base64, value, value_base64, lease }))
     }
 }
 
-fn about(key: &[u8]) -> ConditionBody {
+fn condition_on(key: &[u8]) -> ConditionBody {
     let (key, key_base64) = to_fields(key);
     ConditionBody { key, key_base64, ..ConditionBody::default() }
 }
 
-fn one(key: &[u8]) -> Selection {
+fn select_key(key: &[u8]) -> Selection {
     let (key, key_base64) = to_fields(key);
     Selection { key, key_base64, prefix: None }
 }

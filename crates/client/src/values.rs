@@ -1,7 +1,7 @@
-//! Reads the list page by page, even if a node goes away meanwhile.
+//! Reads the list page by page, and fails over to another node between pages.
 //!
-//! The order of delivered values never changes. So each page can come from any node, and the next
-//! one begins where it ended.
+//! The order of delivered values never changes, so each page can come from a different node,
+//! starting where the previous page ended.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -13,29 +13,32 @@ use crate::failover::Call;
 use crate::position::Position;
 use crate::{Client, Error, ErrorKind, Response, Result, ValuesPage};
 
-/// The wanted size of a page in bytes. The number of values to ask for follows from it.
+/// The target size of a page. The reader adapts the number of values per request to it.
 const PAGE_BYTES: u64 = 1 << 20;
 
-/// The most bytes of a page with several values. If it is longer, fewer values are asked for.
+/// The size limit of a page with several values. After a larger response, the reader requests fewer
+/// values.
 const PAGE_BYTES_MAX: usize = 16 << 20;
 
-/// How many values the first page has, and how many any page has at most.
+/// How many values the first request asks for.
 const FIRST_PAGE: u64 = 128;
 const PAGE_VALUES_MAX: u64 = 1000;
 
-/// By which factor the number of values may change from page to page.
+/// The number of values per request changes by at most this factor when it grows, and shrinks by
+/// this factor after a page was too large.
 const STEP: u64 = 8;
 
-/// How long a reader that does not follow the list waits when no node answers any more.
+/// How long a reader that does not follow the list keeps retrying when no node responds.
 const OUTAGE_MAX: Duration = Duration::from_secs(30);
 
-/// How long to wait for a new value before asking again, whatever the timeout is. Shorter times
-/// would load the nodes, and longer ones would wait for a node that has vanished.
+/// The bounds for the timeout of a long poll, whatever the client's timeout is. Shorter polls would
+/// load the nodes, and longer ones would wait too long for a node that has vanished.
 pub(crate) const POLL_MIN: Duration = Duration::from_secs(1);
 pub(crate) const POLL_MAX: Duration = Duration::from_secs(10);
 
 impl Client {
-    /// The values of the list from the index `from` on. The first value has the index 1.
+    /// Returns a reader of the list that starts at the index `from`. The first value has the index
+    /// 1.
     pub fn values(&self, from: u64) -> Values {
         Values {
             client: self.clone(),
@@ -50,12 +53,13 @@ impl Client {
         }
     }
 
-    /// The index of the newest value, or 0 if the list is empty.
+    /// Returns the index of the newest value, or 0 if the list is empty.
     pub async fn last_index(&self) -> Result<u64> {
         Ok(self.read(None, Some(1)).await?.delivered_index)
     }
 
-    /// One page. Without `from`, it has the newest values.
+    /// Reads one page. Without `from`, the page has the newest values. If `from` is the first of
+    /// the indices that a restore has skipped, the page starts after them.
     #[doc(hidden)]
     pub async fn read(
         &self,
@@ -78,64 +82,70 @@ impl Client {
     }
 }
 
-/// Reads the list in order, each value once. It ends with the value that was the newest at its
-/// first page.
+/// Reads the list in order, each value once. Unless you call [`follow`](Self::follow), the reader
+/// ends once it has returned all values that existed when it read its first page.
 #[derive(Debug)]
 #[must_use = "it reads nothing until you call `next_page`"]
 pub struct Values {
     client: Client,
+    /// The index of the next value to read.
     next: u64,
-    /// The first index that is not wanted.
+    /// The index at which to stop, exclusive.
     end: u64,
     follows: bool,
     /// How many values to ask for next.
     count: u64,
-    /// The nodes accept no larger number.
+    /// The upper bound for `count`. Lowered when the nodes refuse a page with more values.
     count_max: u64,
     /// The highest index that was delivered when the reader began.
     newest: Option<u64>,
+    /// The last value read, for detecting a restore that has removed it.
     position: Option<Position>,
     outage: Outage,
 }
 
 impl Values {
-    /// Reads at most so many values.
+    /// Reads at most `values_max` values in total.
     pub fn limit(self, values_max: u64) -> Self {
         Self { end: self.next.saturating_add(values_max), ..self }
     }
 
-    /// Does not end with the newest value, but waits for more, also while no node answers.
-    /// It fails with [`ErrorKind::ListReplaced`] if the list lacks the value before the next one.
+    /// Makes the reader wait for new values instead of ending at the newest one. It also keeps
+    /// waiting while no node responds. Reading fails with [`ErrorKind::ListReplaced`] if the list
+    /// does not have the value before the next index.
     pub fn follow(self) -> Self {
         let client = self.client.with_timeout(self.client.timeout.clamp(POLL_MIN, POLL_MAX));
-        // Its waits look like a node that hangs, and must not send other calls elsewhere.
+        // A long poll looks like a hanging node, and must not make the client's other calls switch
+        // nodes.
         Self { client: client.with_own_choice(), follows: true, ..self }
     }
 
-    /// Continues an earlier reader, whose last page had this [`ValuesPage::last_request_id`] and
-    /// ended before the next index. So a restore in between is noticed too.
+    /// Continues an earlier reader, so that a restore between the two readers is detected too.
+    /// `request_id` is the [`ValuesPage::last_request_id`] of the earlier reader's last page, which
+    /// must have ended directly before this reader's next index.
     pub fn after_request(self, request_id: &str) -> Self {
         Self { position: Some(Position::new(self.next - 1, request_id.to_owned())), ..self }
     }
 
-    /// The index with which the next page begins.
+    /// Returns the index at which the next page begins.
     #[must_use]
     pub const fn next_index(&self) -> u64 {
         self.next
     }
 
-    /// The next page. The first one may be empty. After an error, or if you drop this future, the
-    /// next call asks for the same page again.
+    /// Returns the next page, or `None` at the end. The first page may be empty. After an error, or
+    /// if you drop this future, the next call requests the same page again.
     ///
-    /// It fails with [`ErrorKind::Gone`] if the next values are deleted: see [`Values::skip_gap`].
-    /// After a restore, it fails with [`ErrorKind::ListReplaced`] if the list lacks a value that
-    /// was read. Otherwise it goes on, perhaps at a far higher index.
+    /// Fails with [`ErrorKind::Gone`] if the next values were deleted: see [`Values::skip_gap`].
+    /// After a restore, fails with [`ErrorKind::ListReplaced`] if the list no longer has a value
+    /// that was read. Otherwise the reader continues, possibly at a much higher index.
     pub async fn next_page(&mut self) -> Result<Option<Response<ValuesPage>>> {
         if self.follows && self.position.is_none() && self.newest.is_none() && self.next > 1 {
-            // A restore may come before the first value. An error comes again below.
+            // Record the position now, to detect a restore that happens before the first value
+            // arrives. Errors can be ignored here, because the request below meets them again.
             self.last_index().await.ok();
         }
-        let Some(page) = self.page().await? else { return Ok(None) };
+        let Some(page) = self.fetch_page().await? else { return Ok(None) };
         if page.first_index != self.next {
             let message = format!("the answer does not begin at index {}", self.next);
             return Err(Error::new(ErrorKind::InvalidResponse, message));
@@ -144,7 +154,7 @@ impl Values {
         if page.values.is_empty() && !self.follows {
             self.end = self.next;
         }
-        self.adapt(page.next_index() - self.next, page.json().len());
+        self.adapt_page_size(page.next_index() - self.next, page.json().len());
         self.next = page.next_index();
         if !page.values.is_empty() {
             self.position = Position::after(&page);
@@ -152,11 +162,11 @@ impl Values {
         Ok(Some(page))
     }
 
-    /// If `error` says that the next values are deleted, goes on after them, and returns their
-    /// indices.
+    /// If `error` reports that the next values were deleted, moves the reader past them and returns
+    /// their indices. Returns `None` for any other error.
     pub fn skip_gap(&mut self, error: &Error) -> Option<Range<u64>> {
-        let gap = self.next..error.problem()?.oldest_index.filter(|it| *it > self.next)?;
-        // The limit counts from the first value that there is.
+        let gap = self.next..error.problem()?.oldest_index.filter(|oldest| *oldest > self.next)?;
+        // Before the first page, shift the limit, so that it counts from the oldest existing value.
         if self.newest.is_none() {
             self.end = self.end.saturating_add(gap.end - gap.start);
         }
@@ -164,24 +174,27 @@ impl Values {
         Some(gap)
     }
 
-    /// Goes on with the newest `count` values.
+    /// Moves the reader to the newest `count` values.
     #[doc(hidden)]
     pub async fn skip_to_last(&mut self, count: u64) -> Result<()> {
         let page = loop {
             match self.client.read(None, Some(1)).await {
-                Err(it) if self.follows && it.is_temporary() => self.outage.note(&self.client, &it),
+                Err(error) if self.follows && error.is_temporary() => {
+                    self.outage.note(&self.client, &error)
+                }
                 page => break page?,
             };
             sleep(PAUSE).await;
         };
         self.outage.end(&self.client);
         let newest = page.delivered_index;
-        (self.newest, self.next) = (Some(newest), newest.saturating_sub(count) + 1);
-        self.position = Position::after(&page).filter(|it| it.precedes(self.next));
-        // Skipped indices do not count.
+        self.newest = Some(newest);
+        self.next = newest.saturating_sub(count) + 1;
+        self.position = Position::after(&page).filter(|position| position.precedes(self.next));
+        // Indices that a restore has skipped hold no values, so move the start back past them.
         while (2..=newest).contains(&self.next) {
             let page: Result<Response<ValuesPage>> = self.client.call(self.call(1)).await;
-            let gap = page.err().and_then(|it| it.skipped()).filter(|it| it.contains(&self.next));
+            let gap = page.err().and_then(|it| it.skipped()).filter(|gap| gap.contains(&self.next));
             let Some(gap) = gap else { break };
             self.next = gap.start.saturating_sub(gap.end - self.next).max(1);
         }
@@ -190,28 +203,31 @@ impl Values {
 
     /// Chooses the next number of values so that a page has about [`PAGE_BYTES`]. The last page had
     /// `count` values and `bytes` bytes.
-    fn adapt(&mut self, count: u64, bytes: usize) {
+    fn adapt_page_size(&mut self, count: u64, bytes: usize) {
         let bytes = u64::try_from(bytes).unwrap_or(u64::MAX).max(1);
         let fitting = PAGE_BYTES.saturating_mul(count.max(1)) / bytes;
         self.count = fitting.min(self.count * STEP).clamp(1, self.count_max);
     }
 
-    async fn page(&mut self) -> Result<Option<Response<ValuesPage>>> {
+    /// Requests the next page, with retries. Returns `None` at the end.
+    async fn fetch_page(&mut self) -> Result<Option<Response<ValuesPage>>> {
         loop {
             let last = self.newest.filter(|_| !self.follows).unwrap_or(u64::MAX);
             let left = self.end.min(last.saturating_add(1)).saturating_sub(self.next);
             if left == 0 {
                 return Ok(None);
             }
-            let (began, count) = (Instant::now(), self.count.min(left));
+            let began = Instant::now();
+            let count = self.count.min(left);
             let page = self.client.call(self.call(count)).await;
-            let page = self.checked(page).await;
+            let page = self.verify_history(page).await;
             let Err(error) = page else {
                 self.outage.end(&self.client);
                 return page.map(Some);
             };
-            if let Some(gap) = error.skipped().filter(|it| self.stands_before(it)) {
-                (self.next, self.end) = (gap.end, self.end.saturating_add(gap.end - self.next));
+            if let Some(gap) = error.skipped().filter(|gap| self.can_step_over(gap)) {
+                self.end = self.end.saturating_add(gap.end - self.next);
+                self.next = gap.end;
                 continue;
             }
             // The cluster may be configured to return fewer values at once.
@@ -222,20 +238,23 @@ impl Values {
                     self.count_max = self.count;
                 }
             } else {
-                self.outlast(error).await?;
+                self.check_retryable(error).await?;
                 sleep_until(began + PAUSE).await;
             }
         }
     }
 
-    /// Whether it has read all values before `gap`, and no other. A second restore widens a gap.
-    fn stands_before(&self, gap: &Range<u64>) -> bool {
-        let has_stepped_in = self.position.as_ref().is_some_and(|it| it.precedes(gap.start));
+    /// Returns whether the reader may skip `gap`: it has read all values before the gap, and none
+    /// after them. The reader can be inside the gap, because a second restore widens a gap that the
+    /// reader had already skipped.
+    fn can_step_over(&self, gap: &Range<u64>) -> bool {
+        let has_stepped_in =
+            self.position.as_ref().is_some_and(|position| position.precedes(gap.start));
         gap.contains(&self.next) && (gap.start == self.next || has_stepped_in)
     }
 
-    /// Lets a response pass only if its list has what was read so far.
-    async fn checked(
+    /// Returns `page` only if the history that it comes from contains the values read so far.
+    async fn verify_history(
         &mut self,
         page: Result<Response<ValuesPage>>,
     ) -> Result<Response<ValuesPage>> {
@@ -247,17 +266,20 @@ impl Values {
             && let Some(next) = position.check(&self.client, history).await?
             && next < self.next
         {
-            // It has stepped over a gap, where this history may have values.
-            (self.next, self.end) = (next, self.end - (self.next - next));
+            // The reader has skipped a gap, but the new history may have values there. Go back, and
+            // fail with a temporary error so that the page is requested again.
+            self.end -= self.next - next;
+            self.next = next;
             return Err(Error::new(ErrorKind::Unavailable, "the list has another history"));
         }
         page
     }
 
-    /// The newest index. A reader that waits after it counts that value as read.
+    /// Returns the newest index of the list. If the reader is waiting directly after the newest
+    /// value, records that value as its position.
     async fn last_index(&mut self) -> Result<u64> {
         let page = self.client.read(None, Some(1)).await;
-        let page = self.checked(page).await?;
+        let page = self.verify_history(page).await?;
         if self.position.is_none() && page.next_index() == self.next {
             self.position = Position::after(&page);
         }
@@ -265,7 +287,8 @@ impl Values {
     }
 
     fn call(&self, count: u64) -> Call {
-        // The value is delivered, or will be, so any learner may return it as soon as it has it.
+        // The next value is delivered or will be, and never changes. So any learner may return it
+        // as soon as it has the value, without a quorum round.
         let after = (self.follows || self.newest.is_some()).then_some(self.next);
         let call = self.client.read_call(Some(self.next)).option("after", after);
         let mut call =
@@ -276,17 +299,18 @@ impl Values {
         call
     }
 
-    /// Succeeds if the page that failed with `error` should be asked for again.
-    async fn outlast(&mut self, error: Error) -> Result<()> {
+    /// Returns `Ok` if the page that failed with `error` should be requested again.
+    async fn check_retryable(&mut self, error: Error) -> Result<()> {
         if !self.client.outwaits(&error) {
             return Err(error);
         }
         if !self.follows {
-            let waits =
+            let keeps_waiting =
                 self.newest.is_some() && self.outage.note(&self.client, &error) <= OUTAGE_MAX;
-            return if waits { Ok(()) } else { Err(error) };
+            return if keeps_waiting { Ok(()) } else { Err(error) };
         }
-        // Usually there is just no new value.
+        // Usually the long poll has only timed out because there is no new value. Read the newest
+        // index to tell that from an outage or a replaced list.
         match self.last_index().await {
             Ok(newest) if newest + 1 < self.next && !self.client.is_stale => {
                 let seen = self.next - 1;

@@ -1,4 +1,4 @@
-//! Watches keys. If a node goes away, hangs or is cut off, the next one continues.
+//! Watches keys. If a node fails, hangs or is cut off, the watch continues on the next node.
 
 use std::time::Duration;
 
@@ -11,66 +11,76 @@ use crate::failover::{Answer, Call};
 use crate::wire::encoded;
 use crate::{Changes, Client, Error, ErrorKind, Response, Result};
 
-/// After how many milliseconds without an event a node is asked to say how far the stream is. It
-/// does so when its learner confirms that, which is about once a second.
+/// Asks the node for a progress event after this many milliseconds without a change. The node sends
+/// one when its learner confirms the revision, which is about once a second.
 const PROGRESS_MS: u64 = 500;
 
-/// With this header, a node promises that.
+/// A node sets this response header to promise that it will send progress events.
 const PROMISE: &str = "paxos-progress-ms";
 
-/// How long such a node may be silent.
+/// How long a node that has promised progress events may be silent before the watch leaves it.
 const FREQUENT_SILENCE_MAX: Duration = Duration::from_millis(2500);
 
-/// An older node sends a heartbeat every 15 s. When three are missing, the connection is dead.
+/// How long a stream without progress events may be silent. Nodes of older versions send a
+/// heartbeat every 15 s, so this allows for three missed heartbeats.
 const SILENCE_MAX: Duration = Duration::from_secs(45);
 
-/// Meanwhile it gets a probe after each such pause, with this timeout.
+/// While the watch waits for up to `SILENCE_MAX`, it probes the node at this interval, to notice a
+/// failure sooner.
 const PROBE_PAUSE: Duration = Duration::from_secs(1);
 const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
 
 impl Client {
-    /// Watches the keys that begin with `prefix`. It sees each write that begins after this call.
+    /// Watches the keys that begin with `prefix`. The watch reports every write that starts after
+    /// this call has returned.
     pub async fn watch(&self, prefix: impl AsRef<[u8]>) -> Result<Watch> {
         let seen = self.revision(prefix.as_ref()).await?;
         let mut cursor = Cursor { seen, ..Cursor::new(self, "prefix", prefix.as_ref(), seen + 1) };
-        // An open stream survives a compaction before the first `next`, which also retries.
+        // Open the stream now, because an open stream survives a compaction before the first call
+        // of `next`. If opening fails, `next` retries.
         cursor.events = Box::pin(cursor.connect()).await.ok();
         Ok(Watch::reading(cursor))
     }
 
-    /// The revision of the store, for a caller that may read `prefix`.
+    /// Returns the current revision of the store. It reads `prefix`, because the caller's
+    /// permissions may cover only that prefix.
     #[doc(hidden)]
     pub async fn revision(&self, prefix: &[u8]) -> Result<u64> {
         let first = self.with_stale_reads(false).keys(prefix).with_values(false).limit(1);
         Ok(Box::pin(first.all()).await?.revision)
     }
 
-    /// Watches the keys that begin with `prefix`, from `revision` on.
+    /// Watches the keys that begin with `prefix`, starting with the changes of `revision`. The
+    /// watch connects at the first call of [`Watch::next`].
     pub fn watch_from(&self, prefix: impl AsRef<[u8]>, revision: u64) -> Watch {
         Watch::new(self, "prefix", prefix.as_ref(), revision)
     }
 }
 
-/// The changes of keys: each revision once, whole, and in order.
+/// A stream of changes of keys. It returns revisions in order, each exactly once and with all its
+/// changes, even when it switches to another node.
 #[must_use = "it reads nothing until you call `next`"]
 pub struct Watch(BoxFuture<'static, (Cursor, Result<Response<Changes>>)>);
 
 impl Watch {
+    /// `option` is the query parameter that selects the keys: `prefix` or `key`.
     pub(crate) fn new(client: &Client, option: &str, keys: &[u8], from: u64) -> Self {
         Self::reading(Cursor::new(client, option, keys, from))
     }
 
-    /// Waits for the next revision that changes a watched key, also while no node answers. You may
-    /// drop this future, as `select!` does: the next call continues.
+    /// Waits for the next revision that changes a watched key, and keeps waiting while no node
+    /// responds. Cancel-safe: if you drop this future, as `select!` does, the next call continues.
     ///
-    /// After [`ErrorKind::Gone`], changes are missing. Read the keys, and watch again.
+    /// After [`ErrorKind::Gone`], changes have been missed. Read the keys again, and start a new
+    /// watch.
     pub async fn next(&mut self) -> Result<Response<Changes>> {
         let (cursor, changes) = self.0.as_mut().await;
         *self = Self::reading(cursor);
         changes
     }
 
-    /// The watch owns the future, so that its timeouts run out even for an impatient caller.
+    /// Creates a watch that owns the future for its next revision. The timeouts in that future then
+    /// keep running even if the caller drops and repeats `next` frequently.
     fn reading(mut cursor: Cursor) -> Self {
         Self(Box::pin(async move {
             let changes = cursor.next().await;
@@ -85,13 +95,16 @@ impl std::fmt::Debug for Watch {
     }
 }
 
+/// The position of a watch, and its current connection.
 struct Cursor {
     client: Client,
     path: String,
     /// The first revision that the caller has not seen.
     next: u64,
-    /// A revision that the cluster has had, or 0.
+    /// A revision that the cluster is known to have reached, or 0. A lower revision after
+    /// reconnecting reveals a wiped or restored cluster.
     seen: u64,
+    /// The watched key or prefix.
     keys: Vec<u8>,
     events: Option<Events>,
     outage: Outage,
@@ -100,8 +113,15 @@ struct Cursor {
 impl Cursor {
     fn new(client: &Client, option: &str, keys: &[u8], from: u64) -> Self {
         let path = format!("/watch/keys?{option}={}&progress_ms={PROGRESS_MS}", encoded(keys));
-        let (client, keys, outage) = (client.clone(), keys.to_vec(), Outage::default());
-        Self { client, path, next: from, seen: 0, keys, events: None, outage }
+        Self {
+            client: client.clone(),
+            path,
+            next: from,
+            seen: 0,
+            keys: keys.to_vec(),
+            events: None,
+            outage: Outage::default(),
+        }
     }
 
     async fn next(&mut self) -> Result<Response<Changes>> {
@@ -116,15 +136,17 @@ impl Cursor {
                 continue;
             };
             let changes = Response::<Changes>::decode(event)?;
-            (self.events, self.seen) = (Some(events), changes.revision);
+            self.events = Some(events);
+            self.seen = changes.revision;
             self.next = self.next.max(changes.revision.saturating_add(1));
-            // Otherwise the event only says how far the watch is.
+            // An event without changes only reports progress.
             if !changes.changes.is_empty() {
                 return Ok(changes);
             }
         }
     }
 
+    /// Opens a stream, and retries after temporary errors.
     async fn open(&mut self) -> Result<Events> {
         loop {
             match self.reconnect().await {
@@ -137,7 +159,8 @@ impl Cursor {
         }
     }
 
-    /// A cluster that was wiped would send nothing until it has the old revision again.
+    /// Connects after checking that the cluster has not lost revisions. A wiped cluster would
+    /// otherwise send nothing until it reached the old revision again.
     async fn reconnect(&self) -> Result<Events> {
         let seen = self.seen;
         if seen > 0 && self.client.revision(&self.keys).await? < seen {
@@ -161,18 +184,19 @@ impl Cursor {
 struct Events {
     answer: Answer,
     unread: BytesMut,
-    /// Whether anything has arrived. The first event may take longer: it may be the very large one
-    /// that the node before was silent about.
+    /// Whether any data has arrived. The first event gets a longer timeout, because it may be a
+    /// very large event on which the previous node timed out.
     has_begun: bool,
 }
 
 impl Events {
-    /// The data of the next event. `None` if the watch should continue at another node.
+    /// Returns the data of the next event. `None` if the watch should continue on another node.
     async fn next(&mut self, client: &Client) -> Option<Bytes> {
         const DATA: &[u8] = b"data:";
         let mut searched = 0;
         loop {
-            let Some(end) = self.unread.iter().skip(searched).position(|it| *it == b'\n') else {
+            let Some(end) = self.unread.iter().skip(searched).position(|byte| *byte == b'\n')
+            else {
                 searched = self.unread.len();
                 let chunk = self.chunk(client).await?;
                 self.unread.extend_from_slice(&chunk);
@@ -185,6 +209,7 @@ impl Events {
         }
     }
 
+    /// Returns the next bytes of the stream. `None` if the stream has ended, failed or timed out.
     async fn chunk(&mut self, client: &Client) -> Option<Bytes> {
         if std::mem::replace(&mut self.has_begun, true) && self.answer.headers.contains_key(PROMISE)
         {

@@ -10,21 +10,22 @@ use serde::Serialize;
 
 use crate::{Error, ErrorKind, Result};
 
-/// The longest response in bytes: ten thousand values of 25 KiB.
+/// The size limit of a response. It allows for ten thousand values of 25 KiB.
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
-/// Whether a request changes data, and whether a second node may get it.
+/// Whether a request changes data, which determines whether it may be retried on another node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Effect {
-    /// It reads, or nobody needs to know whether it was applied.
+    /// The request only reads, or it does not matter whether or how often it is applied.
     None,
-    /// It writes, but only once, however many nodes get it.
+    /// The request writes, but takes effect only once, however many nodes receive it.
     Idempotent,
-    /// It writes each time. A second node gets it only if the first one certainly did not apply it.
+    /// The request writes each time that it is applied. It goes to a second node only if the first
+    /// node certainly did not apply it.
     Write,
 }
 
-/// A request for any node.
+/// A request that is not yet addressed to a particular node.
 #[derive(Debug, Clone)]
 #[must_use]
 pub struct Call {
@@ -33,14 +34,14 @@ pub struct Call {
     pub(crate) path: String,
     headers: HeaderMap,
     body: Bytes,
-    /// Whether the query tells the node how much time is left.
+    /// Whether to add `timeout_ms` to the query, which tells the node how much time is left.
     is_timed: bool,
     pub(crate) is_for_leader: bool,
     pub(crate) response_bytes_max: usize,
 }
 
 impl Call {
-    /// A request without a body.
+    /// Creates a request without a body.
     pub fn new(effect: Effect, method: Method, path: impl Into<String>) -> Self {
         Self {
             effect,
@@ -54,12 +55,12 @@ impl Call {
         }
     }
 
-    /// A read.
+    /// Creates a `GET` request, which is safe to retry.
     pub fn get(path: impl Into<String>) -> Self {
         Self::new(Effect::None, Method::GET, path)
     }
 
-    /// A request with `body` as JSON.
+    /// Creates a `POST` request with `body` encoded as JSON.
     pub fn post(effect: Effect, path: &str, body: &impl Serialize) -> Result<Self> {
         let body = serde_json::to_vec(body).map_err(|error| {
             Error::new(ErrorKind::InvalidInput, format!("cannot encode the request: {error}"))
@@ -73,12 +74,14 @@ impl Call {
         Self { is_timed: false, ..self }
     }
 
-    /// Only the leader serves it, so the refusal of a follower says little.
+    /// Marks a request that only the leader serves. A follower's refusal is then reported as
+    /// `NotLeader`, which any other node's error overrides.
     pub fn for_leader(self) -> Self {
         Self { is_for_leader: true, ..self }
     }
 
-    /// Adds an option to the query, if it has a value.
+    /// Adds the query parameter `name`, unless `value` is `None`. The value must already be
+    /// URL-encoded.
     pub(crate) fn option(mut self, name: &str, value: Option<impl Display>) -> Self {
         if let Some(value) = value {
             let mark = if self.path.contains('?') { '&' } else { '?' };
@@ -96,7 +99,7 @@ impl Call {
         self
     }
 
-    /// Adds an idempotency key.
+    /// Adds an idempotency key, which makes the request safe to retry.
     pub(crate) fn keyed(self, key: &str) -> Result<Self> {
         let value = HeaderValue::try_from(key).map_err(|_| {
             let why = format!("{key:?} has characters that are not allowed");
@@ -106,7 +109,8 @@ impl Call {
         Ok(Self { effect: Effect::Idempotent, ..call })
     }
 
-    /// The same write of keys in the form that no node applies without obeying `key`.
+    /// Adds the idempotency `key` to a write of keys, and moves its path below `/once`. A node that
+    /// would ignore the header does not have that path, so it cannot apply the write.
     pub(super) fn once(self, key: &str) -> Result<Self> {
         Self { path: format!("/once{}", self.path), ..self }.keyed(key)
     }
@@ -119,13 +123,13 @@ impl Call {
         Self { body, ..self }
     }
 
-    /// The request for a node that has the time `left`.
+    /// Builds the HTTP request for one attempt, which has the time `left`.
     pub(super) fn request(&self, left: Duration) -> Result<Request<Bytes>> {
         let timeout_ms = self.is_timed.then_some(left.as_millis().max(1));
         let Self { method, path, headers, body, .. } =
             self.clone().option("timeout_ms", timeout_ms);
         let mut request = Request::new(body);
-        // All parts of the path are encoded, so only its length can be wrong.
+        // All parts of the path are URL-encoded, so parsing can only fail because of its length.
         let too_long = |_| Error::new(ErrorKind::KeyTooLong, "the key is too long for a URL");
         *request.uri_mut() = path.try_into().map_err(too_long)?;
         *request.method_mut() = method;

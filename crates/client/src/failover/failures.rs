@@ -1,56 +1,64 @@
-//! Collects the errors of the nodes, and makes one error out of them.
+//! Collects the errors of a call's attempts, and combines them into one error for the caller.
 
 use crate::{Error, ErrorKind, Outcome};
 
-/// What went wrong when no node did what was asked.
+/// The errors of the attempts of one call.
 #[derive(Debug, Default)]
 pub(super) struct Failures {
-    /// The response of a node that says the most.
+    /// The most informative error response so far.
     refusal: Option<Error>,
-    /// Why the other nodes gave no response.
-    silence: Vec<Error>,
+    /// The errors of attempts that received no usable response.
+    transport_errors: Vec<Error>,
 }
 
 impl Failures {
-    /// Returns whether another node may do better.
+    /// Records the error of an attempt. Returns whether it is worth trying another node.
     pub(super) fn add(&mut self, error: Error) -> bool {
-        let may_go_on = error.is_temporary() || error.kind() == ErrorKind::OtherCluster;
-        // What a later node says does not tell what an earlier one did, or why the leader refused.
-        let weight = |it: &Error| {
+        let may_try_next = error.is_temporary() || error.kind() == ErrorKind::OtherCluster;
+        // Keep the error with the highest priority. A later response must not hide that an earlier
+        // attempt may have been applied, or why the leader refused.
+        let priority = |error: &Error| {
             (
-                it.outcome() == Outcome::Unknown,
-                !it.is_temporary(),
-                it.kind() != ErrorKind::NotLeader,
+                error.outcome() == Outcome::Unknown,
+                !error.is_temporary(),
+                error.kind() != ErrorKind::NotLeader,
             )
         };
         if error.problem().is_none() {
-            self.silence.push(error);
-        } else if self.refusal.as_ref().is_none_or(|earlier| weight(earlier) <= weight(&error)) {
+            self.transport_errors.push(error);
+        } else if self.refusal.as_ref().is_none_or(|earlier| priority(earlier) <= priority(&error))
+        {
             self.refusal = Some(error);
         }
-        may_go_on
+        may_try_next
     }
 
-    /// Adds why no further node got the write: their `probes` failed.
+    /// Adds the errors of failed `probes`, which explain why the write was not sent to another
+    /// node.
     pub(super) fn add_probes(&mut self, probes: Self) {
-        self.silence.extend(probes.silence);
+        self.transport_errors.extend(probes.transport_errors);
         self.refusal = self.refusal.take().or(probes.refusal);
     }
 
+    /// Combines the errors into one. Its outcome is unknown if any attempt may have been applied.
     pub(super) fn sum_up(self) -> Error {
-        let Self { refusal, silence } = self;
+        let Self { refusal, transport_errors } = self;
         let find = |kinds: &[ErrorKind]| {
-            kinds.iter().copied().find(|kind| silence.iter().any(|it| it.kind() == *kind))
+            kinds
+                .iter()
+                .copied()
+                .find(|kind| transport_errors.iter().any(|error| error.kind() == *kind))
         };
-        let lasting =
+        let permanent_kind =
             find(&[ErrorKind::KeyTooLong, ErrorKind::InvalidInput, ErrorKind::ResponseTooLarge]);
-        let kind = lasting
+        let kind = permanent_kind
             .or(find(&[ErrorKind::Certificate, ErrorKind::NoResponse, ErrorKind::Unreachable]))
-            .or(silence.first().map(Error::kind))
+            .or(transport_errors.first().map(Error::kind))
             .unwrap_or(ErrorKind::Unreachable);
-        let in_doubt = silence.iter().any(|it| it.outcome() == Outcome::Unknown);
-        let mut lines: Vec<String> = silence.iter().map(Error::to_string).collect();
-        let refusal = refusal.filter(|it| lasting.is_none() || it.outcome() == Outcome::Unknown);
+        let in_doubt = transport_errors.iter().any(|error| error.outcome() == Outcome::Unknown);
+        let mut lines: Vec<String> = transport_errors.iter().map(Error::to_string).collect();
+        let refusal =
+            refusal.filter(|error| permanent_kind.is_none() || error.outcome() == Outcome::Unknown);
         match &refusal {
             Some(refusal) if in_doubt => lines.push(refusal.to_string()),
             Some(refusal) if refusal.kind() == ErrorKind::NotLeader => {

@@ -1,8 +1,15 @@
-//! Asks the nodes until one does what is asked.
+//! Sends a request to the nodes until one of them serves it, without applying a write twice.
 //!
-//! A `call` that is safe to repeat goes to one node after the other, in `turns`, and the first
-//! `answer` counts. `once` makes writes of keys safe to repeat. Any other write goes only to a node
-//! that has just shown that it works. If no node serves the call, `failures` says why.
+//! A node that does not respond may still apply a request, so the strategy depends on the request's
+//! [`Effect`]:
+//! - A request that is safe to repeat is hedged: it goes to one node after another (`turns`), and
+//!   the first successful response wins.
+//! - Puts, deletes and transactions get an idempotency key, which makes them safe to repeat
+//!   (`once`).
+//! - Any other write goes only to a node that has just passed a probe or applied a write, and to a
+//!   second node only if the first certainly did not apply it.
+//!
+//! If no node serves the request, `failures` combines their errors into one.
 
 mod answer;
 mod call;
@@ -23,24 +30,28 @@ use self::failures::Failures;
 pub use self::turns::Turns;
 use crate::{Client, Error, ErrorKind, Outcome, Response, Result};
 
-/// Finds out whether a node reaches a quorum. A caller with prefixes may ask for a lease too.
+/// The path of a cheap read that tests whether a node reaches a quorum. It reads a lease, which is
+/// also allowed to callers whose permissions cover only some prefixes.
 const PROBE: &str = "/leases/1";
 
 /// For this long after a node has applied a write, the next write needs no probe.
 const PROVEN_FOR: Duration = Duration::from_millis(100);
 
-/// The node that is asked first: the one that answered last.
+/// The node to try first, which is the node that responded last. Shared by the clones of a client.
 #[derive(Debug, Default)]
 pub(crate) struct Preferred(Mutex<Choice>);
 
 #[derive(Debug, Default, Clone, Copy)]
 struct Choice {
+    /// The index of the preferred node in `Client::nodes`.
     node: usize,
+    /// When the preferred node last applied an `Effect::Write` request.
     wrote_at: Option<Instant>,
-    /// Whether any node has ever answered.
+    /// Whether any node has ever responded successfully.
     has_answered: bool,
     support: once::Support,
-    /// How long calls have waited before their callers dropped them, since the last answer.
+    /// The total time that cancelled calls have waited since the last response. See `Waiting` in
+    /// `turns.rs`.
     waited: Duration,
 }
 
@@ -49,15 +60,18 @@ impl Preferred {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Records that `node` has served a request, and makes it the preferred node.
     fn on_answer(&self, node: usize, effect: Effect) {
         let mut choice = self.choice();
-        (choice.has_answered, choice.waited) = (true, Duration::ZERO);
+        choice.has_answered = true;
+        choice.waited = Duration::ZERO;
         if choice.node != node || effect == Effect::Write {
             *choice =
                 Choice { node, wrote_at: (effect == Effect::Write).then(Instant::now), ..*choice };
         }
     }
 
+    /// Returns the preferred node if it has applied a write so recently that it needs no probe.
     fn proven(&self) -> Option<usize> {
         let Choice { node, wrote_at, .. } = *self.choice();
         wrote_at.filter(|at| at.elapsed() < PROVEN_FOR).map(|_| node)
@@ -70,10 +84,11 @@ impl Client {
     pub async fn call<T: DeserializeOwned>(&self, call: Call) -> Result<Response<T>> {
         let outcome =
             if call.effect == Effect::None { Outcome::NotApplied } else { Outcome::Unknown };
-        Response::decode(self.ask(&call).await?.body).map_err(|it| it.with_outcome(outcome))
+        Response::decode(self.ask(&call).await?.body).map_err(|error| error.with_outcome(outcome))
     }
 
-    /// Sends `call` to the next node while its effect allows that. A refusal is final.
+    /// Sends `call`, and returns the undecoded response. After a temporary error, tries the next
+    /// node if the call's [`Effect`] allows that. Any other refusal is final.
     pub async fn ask(&self, call: &Call) -> Result<Answer> {
         let answer = match call.effect {
             Effect::None | Effect::Idempotent => self.hedged(call).await,
@@ -82,9 +97,9 @@ impl Client {
         answer.inspect(|answer| self.preferred.on_answer(answer.node, call.effect))
     }
 
-    /// All nodes, for a caller that judges their responses itself.
+    /// Returns the hedged attempts on all nodes, for a caller that evaluates each response itself.
     pub fn turns(&self) -> Turns<'_> {
-        Turns::new(self, self.order(), self.timeout)
+        Turns::new(self, self.nodes_in_order(), self.timeout)
     }
 }
 
@@ -93,20 +108,23 @@ impl Client {
         self.preferred.choice().node
     }
 
-    /// A clone whose choice of a node other calls do not change.
+    /// Returns a clone with a separate preferred node, so that it and the other clones do not make
+    /// each other switch nodes.
     pub(crate) fn with_own_choice(&self) -> Self {
         let preferred = Preferred(Mutex::new(*self.preferred.choice()));
         Self { preferred: preferred.into(), ..self.clone() }
     }
 
-    /// Whether a reader should wait until `error` passes. A CA that has never worked is wrong, and
-    /// without a listener nobody would hear of it.
+    /// Returns whether a long-running reader should retry after `error` instead of failing.
+    ///
+    /// A certificate error counts as permanent if no node has ever responded and there is no
+    /// listener: the CA is probably wrong, and the reader would otherwise wait forever in silence.
     pub(crate) fn outwaits(&self, error: &Error) -> bool {
         let is_unnoticed = self.listener.is_none() && !self.preferred.choice().has_answered;
         error.is_temporary() && !(is_unnoticed && error.kind() == ErrorKind::Certificate)
     }
 
-    /// From now on, does not ask `node` first.
+    /// If `node` is the preferred node, prefers the next node from now on.
     pub(crate) fn avoid(&self, node: usize) {
         let mut choice = self.preferred.choice();
         if choice.node == node {
@@ -114,12 +132,13 @@ impl Client {
         }
     }
 
-    /// Whether `node` answers and reaches a quorum.
+    /// Returns whether `node` responds within the time `left` and reaches a quorum.
     pub(crate) async fn probe(&self, node: usize, left: Duration) -> bool {
         failed_probe(self.attempt(node, &Call::get(PROBE), left).await).is_none()
     }
 
-    fn order(&self) -> VecDeque<usize> {
+    /// Returns the indices of all nodes in the order in which to try them.
+    fn nodes_in_order(&self) -> VecDeque<usize> {
         let first = self.preferred_node();
         (first..self.nodes.len()).chain(0..first).collect()
     }
@@ -129,12 +148,15 @@ impl Client {
         answer::attempt(node, transport.as_ref(), call, left).await
     }
 
+    /// Sends a request that is safe to repeat, and returns the first successful response.
     async fn hedged(&self, call: &Call) -> Result<Answer> {
-        let (mut turns, mut failures) = (self.turns(), Failures::default());
+        let mut turns = self.turns();
+        let mut failures = Failures::default();
         while let Some((_, answer)) = turns.next(call).await {
             let Err(error) = answer else { return answer };
             if !failures.add(error) {
-                // Of a write, the caller must hear whether the open attempts may be applied.
+                // The error is final. For a write, still wait for the attempts in flight: the
+                // caller must learn whether one of them may have been applied.
                 if call.effect == Effect::None {
                     break;
                 }
@@ -144,13 +166,16 @@ impl Client {
         Err(failures.sum_up())
     }
 
+    /// Sends a write that is not safe to repeat. Tries the next node only if the previous node
+    /// certainly did not apply the write.
     async fn at_most_once(&self, call: &Call) -> Result<Answer> {
         let deadline = Instant::now() + self.timeout;
         let left = || deadline.saturating_duration_since(Instant::now());
-        let (mut rest, mut failures) = (self.order(), Failures::default());
-        let mut known = if rest.len() == 1 { Some(0) } else { self.preferred.proven() };
+        let mut rest = self.nodes_in_order();
+        let mut failures = Failures::default();
+        let mut unprobed_choice = if rest.len() == 1 { Some(0) } else { self.preferred.proven() };
         while !rest.is_empty() {
-            let chosen = match known.take() {
+            let chosen = match unprobed_choice.take() {
                 Some(node) => Ok(node),
                 None => self.choose(rest.clone(), left()).await,
             };
@@ -170,22 +195,28 @@ impl Client {
         Err(failures.sum_up())
     }
 
-    /// Finds one of `nodes` that neither hangs nor is cut off.
+    /// Probes `nodes`, and returns the first node that neither hangs nor is cut off from a quorum.
     async fn choose(&self, nodes: VecDeque<usize>, left: Duration) -> Result<usize, Failures> {
-        let (mut turns, began) = (Turns::new(self, nodes, left), Instant::now());
-        let (mut failures, mut answered) = (Failures::default(), None);
+        let mut turns = Turns::new(self, nodes, left);
+        let began = Instant::now();
+        let mut failures = Failures::default();
+        let mut first_responder = None;
         while let Some((node, answer)) = turns.next(&Call::get(PROBE)).await {
             let Some(error) = failed_probe(answer) else { return Ok(node) };
-            answered = answered.or(error.problem().map(|_| node));
+            first_responder = first_responder.or(error.problem().map(|_| node));
             failures.add(error);
         }
-        // A node that cannot read yet, as just after its start, may still write in time.
-        answered.filter(|_| left.saturating_sub(began.elapsed()) > self.timeout / 2).ok_or(failures)
+        // No probe succeeded. A node that responded but cannot read yet, for example just after its
+        // start, may still apply the write if enough time is left.
+        first_responder
+            .filter(|_| left.saturating_sub(began.elapsed()) > self.timeout / 2)
+            .ok_or(failures)
     }
 }
 
-/// A refusal is no failure: the lease need not exist, the token may lack the right to read, and a
-/// proposer has no leases.
+/// Returns the error of a probe if it shows that the node is unhealthy. A 4xx response does not:
+/// the lease need not exist, the token may have no permission to read, and a proposer serves no
+/// leases.
 fn failed_probe(answer: Result<Answer>) -> Option<Error> {
-    answer.err().filter(|it| it.problem().is_none_or(|it| it.http_status.is_server_error()))
+    answer.err().filter(|error| error.problem().is_none_or(|it| it.http_status.is_server_error()))
 }

@@ -1,8 +1,9 @@
-//! Writes keys under an idempotency key, so that a write can be sent again after a lost response.
+//! Writes keys under an idempotency key, so that a write can be retried after a lost response.
 //!
-//! Released nodes ignore the header on keys, and would apply a retry again. So every attempt goes
-//! to a path below `/once`, which they do not have. If the cluster lacks that path, and no attempt
-//! is in doubt, the write goes out without a key, at most once.
+//! Nodes of older releases ignore the idempotency header on writes of keys, and would apply a retry
+//! a second time. So every attempt goes to a path below `/once`, which those nodes do not serve. If
+//! the cluster does not serve that path, and no attempt can have been applied, the client sends the
+//! write without an idempotency key, at most once.
 
 use std::time::Duration;
 
@@ -20,31 +21,36 @@ use crate::{Client, Error, ErrorKind, Outcome, Response, Result};
 /// For this long after a cluster has refused idempotency keys, writes do not try them.
 const REFUSED_FOR: Duration = Duration::from_secs(10);
 
-/// A node that lacks the path does not read the body. It can break the connection while a longer
-/// one is still being sent, and the outcome would be unknown.
+/// The largest body that is sent below `/once` without first probing whether the cluster serves
+/// that path. An older node does not read the body, and may close the connection while a larger
+/// body is still being sent. The outcome of the write would then be unknown.
 const UNPROBED_BYTES_MAX: usize = 4 << 10;
 
-/// Whether the cluster takes idempotency keys.
+/// Whether the cluster supports idempotency keys on writes of keys.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Support {
     #[default]
     Unknown,
+    /// A write with an idempotency key has succeeded.
     Seen,
     RefusedAt(Instant),
 }
 
 /// How a round of attempts has failed.
 enum Failed {
-    /// The cluster has remembered this error. Other attempts get the same, however late they are.
+    /// The cluster has stored this error as the outcome for the idempotency key. Every other
+    /// attempt gets the same error, however late it arrives.
     Remembered(Error),
-    /// A node takes no idempotency keys.
+    /// A node does not support idempotency keys.
     Unsupported(Error),
     Refused(Error),
     Temporary(Error),
 }
 
 impl Client {
-    /// Sends a write of keys. Without the caller's `own_key`, it gets a random one.
+    /// Sends a put, a delete or a transaction under the idempotency key `own_key`, or under a
+    /// random key if it is `None`. Only a write with a random key falls back to a plain write in an
+    /// older cluster.
     pub(crate) async fn write<T: DeserializeOwned>(
         &self,
         call: Call,
@@ -56,14 +62,15 @@ impl Client {
         {
             return self.call(call).await;
         }
-        let (began, key) = (Instant::now(), own_key.map_or_else(random_key, str::to_owned));
+        let began = Instant::now();
+        let key = own_key.map_or_else(random_key, str::to_owned);
         let keyed = call.clone().once(&key)?;
-        let error = match self.insist(&keyed, support == Support::Seen).await {
+        let error = match self.retry_until_settled(&keyed, support == Support::Seen).await {
             Ok(answer) => {
                 self.preferred.on_answer(answer.node, Effect::Idempotent);
                 self.preferred.choice().support = Support::Seen;
                 return Response::decode(answer.body)
-                    .map_err(|it| it.with_outcome(Outcome::Unknown));
+                    .map_err(|error| error.with_outcome(Outcome::Unknown));
             }
             Err(Failed::Unsupported(error)) if error.outcome() == Outcome::NotApplied => error,
             Err(failed) => {
@@ -73,23 +80,26 @@ impl Client {
             }
         };
         if own_key.is_some() {
-            return Err(too_old(error));
+            return Err(unsupported_error(error));
         }
         let plain =
             self.with_timeout(self.timeout.saturating_sub(began.elapsed())).call(call).await;
-        // A proxy that denies both forms says nothing about the cluster.
-        if !plain.as_ref().is_err_and(|it| it.kind() == ErrorKind::Denied) {
+        // If both forms of the write are denied, a proxy may be the cause. That does not show that
+        // the cluster is too old.
+        if !plain.as_ref().is_err_and(|error| error.kind() == ErrorKind::Denied) {
             self.preferred.choice().support = Support::RefusedAt(Instant::now());
         }
         plain
     }
 
-    /// Asks all nodes, and again while an attempt is in doubt and time is left.
-    async fn insist(&self, call: &Call, is_supported: bool) -> Result<Answer, Failed> {
+    /// Tries all nodes, and repeats that while the outcome is unknown and time is left.
+    /// `is_supported` says whether the cluster is known to support idempotency keys.
+    async fn retry_until_settled(&self, call: &Call, is_supported: bool) -> Result<Answer, Failed> {
         let deadline = Instant::now() + self.timeout;
         let left = || deadline.saturating_duration_since(Instant::now());
         if !is_supported && call.body_bytes() > UNPROBED_BYTES_MAX {
-            // Without its key, a node that has the path answers 400.
+            // The probe has no idempotency key, so a node that serves the path responds with 400
+            // and writes nothing.
             let probe = Call::new(Effect::None, Method::PUT, "/once/keys/probe");
             if let Err(error) = self.ask(&probe).await {
                 if error.problem().is_some_and(Problem::lacks_once) {
@@ -99,9 +109,10 @@ impl Client {
                 }
             }
         }
-        let mut nodes = self.order();
+        let mut nodes = self.nodes_in_order();
         if !is_supported && nodes.len() > 1 {
-            // In an older cluster, nothing could settle an attempt at a node that hangs.
+            // Start at a node that passes a probe. If the cluster turns out to be too old, no retry
+            // could settle the outcome of an attempt on a hanging node.
             let chosen = self.choose(nodes.clone(), left()).await;
             let node = chosen.map_err(|probes| Failed::Temporary(probes.sum_up()))?;
             nodes.rotate_left(nodes.iter().take_while(|slower| **slower != node).count());
@@ -123,10 +134,11 @@ impl Client {
     }
 }
 
-/// Asks each node once. After a refusal, it only waits for the attempts that are open.
+/// Tries each node once. After a final refusal, starts no more attempts, but waits for those in
+/// flight.
 async fn round(mut turns: Turns<'_>, call: &Call) -> Result<Answer, Failed> {
-    let (mut failures, mut failed): (_, fn(Error) -> Failed) =
-        (Failures::default(), Failed::Temporary);
+    let mut failures = Failures::default();
+    let mut failed: fn(Error) -> Failed = Failed::Temporary;
     while let Some((_, answer)) = turns.next(call).await {
         let error = match answer {
             Ok(answer) => return Ok(answer),
@@ -158,8 +170,9 @@ fn random_key() -> String {
     Uuid::new_v4().to_string()
 }
 
-/// An older node says only that it lacks the path. That must not look like an absent key.
-fn too_old(error: Error) -> Error {
+/// Converts the error of a cluster that does not support idempotency keys. An older node only
+/// reports that the path does not exist, which must not look like an absent key.
+fn unsupported_error(error: Error) -> Error {
     if error.is_temporary() || error.kind() == ErrorKind::Denied {
         return error;
     }

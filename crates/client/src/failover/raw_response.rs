@@ -1,4 +1,4 @@
-//! Asks one node, and reads its response.
+//! Makes one attempt: sends a request to one node, and reads its response.
 
 use std::fmt;
 use std::sync::{Mutex, PoisonError};
@@ -14,28 +14,30 @@ use crate::transport::{Body, Transport, who};
 use crate::wire::problem::Problem;
 use crate::{Error, ErrorKind, Outcome, Result};
 
-/// How much longer we wait than the node does. When its time is up, the node answers with what is
-/// missing, and this answer must reach us.
+/// How much longer the client waits than the timeout that it gives the node. A node that times out
+/// responds with the reason, and that response needs time to arrive.
 const MARGIN: Duration = Duration::from_secs(1);
 
-/// A successful response that is not decoded.
+/// A successful response that has not been decoded yet.
 pub struct Answer {
-    /// The position of the node that has sent it.
+    /// The index of the responding node among the client's nodes.
     pub node: usize,
-    /// All of it, unless it is a stream.
+    /// The complete body. Empty if the response is a stream.
     pub body: Bytes,
     pub(crate) headers: HeaderMap,
-    /// Events or a backup. The mutex only makes it `Sync`.
+    /// The body of a streaming response: watch events or a backup. The mutex is never locked; it
+    /// only makes the type `Sync`.
     stream: Option<Mutex<Body>>,
 }
 
 impl Answer {
-    /// Whether it goes on, with events or a backup.
+    /// Returns whether the body is a stream, of watch events or of a backup.
     pub const fn is_stream(&self) -> bool {
         self.stream.is_some()
     }
 
-    /// The next bytes of the stream, or `None` at its end. Fails after this much `silence`.
+    /// Returns the next bytes of the stream, or `None` at its end. Fails if nothing arrives for the
+    /// time `silence`.
     pub async fn chunk(&mut self, silence: Duration) -> Result<Option<Bytes>> {
         let Some(stream) = &mut self.stream else { return Ok(None) };
         let stream = stream.get_mut().unwrap_or_else(PoisonError::into_inner);
@@ -50,18 +52,21 @@ impl fmt::Debug for Answer {
     }
 }
 
-/// Sends `call` to the `node` at `position`. A stream only has to begin in the time `left`.
+/// Sends `call` to `node`, whose index among the client's nodes is `position`. The response must be
+/// complete within the time `left`; a streaming response only has to begin.
 pub(super) async fn attempt(
     position: usize,
     node: &dyn Transport,
     call: &Call,
     left: Duration,
 ) -> Result<Answer> {
-    let after = left + MARGIN;
-    let answer = timeout(after, exchange(position, node, call, left)).await.unwrap_or_else(|_| {
-        let message = format!("{} did not answer within {} ms", who(node), after.as_millis());
-        Err(Error::maybe_sent(ErrorKind::NoResponse, message))
-    });
+    let time_limit = left + MARGIN;
+    let answer =
+        timeout(time_limit, exchange(position, node, call, left)).await.unwrap_or_else(|_| {
+            let message =
+                format!("{} did not answer within {} ms", who(node), time_limit.as_millis());
+            Err(Error::maybe_sent(ErrorKind::NoResponse, message))
+        });
     let is_read = call.effect == Effect::None;
     answer.map_err(|error| if is_read { error.with_outcome(Outcome::NotApplied) } else { error })
 }
@@ -73,14 +78,16 @@ async fn exchange(
     left: Duration,
 ) -> Result<Answer> {
     let (head, mut stream) = node.send(call.request(left)?).await?.into_parts();
-    let (status, headers) = (head.status, head.headers);
+    let status = head.status;
+    let headers = head.headers;
     let kind = headers.get(CONTENT_TYPE).map_or(&b""[..], |value| value.as_bytes());
     let is_stream = kind.starts_with(b"text/event-stream") || kind == b"application/octet-stream";
     if status.is_success() && is_stream {
         let stream = Some(Mutex::new(stream));
         return Ok(Answer { node: position, body: Bytes::new(), headers, stream });
     }
-    let (mut body, bytes_max) = (Vec::new(), call.response_bytes_max);
+    let mut body = Vec::new();
+    let bytes_max = call.response_bytes_max;
     let broken = |why| {
         Error::maybe_sent(ErrorKind::NoResponse, format!("{} did not answer: {why}", who(node)))
     };

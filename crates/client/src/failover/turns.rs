@@ -1,4 +1,4 @@
-//! Decides which node is asked when.
+//! Hedges a request: decides when to send it to which node.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -11,35 +11,45 @@ use tokio::time::{Instant, timeout};
 use super::{Answer, Call};
 use crate::{Client, Result};
 
-/// How long a node may take before the next one is asked as well.
+/// How long to wait for a node before the request is also sent to the next node.
 const HEDGE: Duration = Duration::from_secs(1);
 
-/// Asks each node once. A node that hangs looks like one that is slow, so the next one is asked as
-/// soon as one fails or takes too long.
+/// Sends a request to each node at most once. A hanging node cannot be told from a slow one, so the
+/// next node is tried as soon as an attempt fails or takes too long. Slow attempts stay in flight.
 #[derive(Debug)]
 #[must_use]
 pub struct Turns<'c> {
     client: &'c Client,
-    rest: VecDeque<usize>,
-    open: FuturesUnordered<BoxFuture<'c, (usize, Result<Answer>)>>,
+    /// The nodes that have not been tried yet.
+    untried: VecDeque<usize>,
+    in_flight: FuturesUnordered<BoxFuture<'c, (usize, Result<Answer>)>>,
     timeout: Duration,
     began: Option<Instant>,
+    /// The delay before the next node is tried as well. `None` disables hedging.
     hedge: Option<Duration>,
 }
 
 impl<'c> Turns<'c> {
     pub(super) fn new(client: &'c Client, nodes: VecDeque<usize>, timeout: Duration) -> Self {
         let share = timeout / u32::try_from(nodes.len()).unwrap_or(u32::MAX).max(1);
-        let (open, hedge) = (FuturesUnordered::new(), Some(HEDGE.min(share)));
-        Self { client, rest: nodes, open, timeout, began: None, hedge }
+        Self {
+            client,
+            untried: nodes,
+            in_flight: FuturesUnordered::new(),
+            timeout,
+            began: None,
+            hedge: Some(HEDGE.min(share)),
+        }
     }
 
-    /// Asks the next node sooner. With `None`, each node has the whole timeout alone.
+    /// Shortens the delay before the next node is tried. `None` disables hedging: the nodes are
+    /// tried one at a time, each with the full timeout.
     pub fn hedge(self, hedge: Option<Duration>) -> Self {
         Self { hedge: hedge.min(self.hedge), ..self }
     }
 
-    /// The next node that has answered or failed. `None` if all have.
+    /// Returns the index and the result of the next attempt that finishes. `None` if there are no
+    /// more attempts.
     pub async fn next(&mut self, call: &Call) -> Option<(usize, Result<Answer>)> {
         let first = self.client.preferred_node();
         let mut waiting = Waiting { client: self.client, first, since: Some(Instant::now()) };
@@ -50,39 +60,43 @@ impl<'c> Turns<'c> {
 
     async fn wait(&mut self, call: &Call) -> Option<(usize, Result<Answer>)> {
         loop {
-            self.ask_one_more(call);
-            let Some(hedge) = self.hedge.filter(|_| !self.rest.is_empty()) else {
-                return self.open.next().await;
+            self.start_next_attempt(call);
+            let Some(hedge) = self.hedge.filter(|_| !self.untried.is_empty()) else {
+                return self.in_flight.next().await;
             };
-            if let Ok(ended) = timeout(hedge, self.open.next()).await {
+            if let Ok(ended) = timeout(hedge, self.in_flight.next()).await {
                 return ended;
             }
         }
     }
 
-    /// Asks no further node.
+    /// Starts no further attempts. Those in flight continue.
     pub(super) fn stop(&mut self) {
-        self.rest.clear();
+        self.untried.clear();
     }
 
-    fn ask_one_more(&mut self, call: &Call) {
+    fn start_next_attempt(&mut self, call: &Call) {
         let spent = self.began.filter(|_| self.hedge.is_some()).map(|began| began.elapsed());
         if spent.is_some_and(|spent| spent >= self.timeout) {
             self.stop();
         }
-        let Some(node) = self.rest.pop_front() else { return };
+        let Some(node) = self.untried.pop_front() else { return };
         self.began.get_or_insert_with(Instant::now);
         let left = self.timeout.saturating_sub(spent.unwrap_or_default());
         let (client, call) = (self.client, call.clone());
-        self.open.push(Box::pin(async move { (node, client.attempt(node, &call, left).await) }));
+        self.in_flight
+            .push(Box::pin(async move { (node, client.attempt(node, &call, left).await) }));
     }
 }
 
-/// A call that its caller may drop before it asks a second node, as in `select!`. The client adds
-/// these times up, so that such calls leave a node that hangs too.
+/// A drop guard that handles cancelled calls. A caller that always drops its call early, as in
+/// `select!`, would never reach a second node. So the client adds up the waiting times of cancelled
+/// calls, and prefers the next node when they reach `HEDGE`.
 struct Waiting<'c> {
     client: &'c Client,
+    /// The node that was preferred when the wait began.
     first: usize,
+    /// When the wait began. `None` if it finished without being cancelled.
     since: Option<Instant>,
 }
 

@@ -27,15 +27,15 @@ pub(super) enum Act {
     Busy,
     Refuses,
     Follows,
-    /// It cannot read yet, but it writes.
+    /// The node cannot read yet, as just after its start, but it can write.
     Starts,
-    /// Its stale reads lack the newest revision.
+    /// The node lags, so it refuses stale reads of the newest revision.
     Lags,
-    /// Its certificate is from another CA.
+    /// The node's certificate is from another CA.
     Foreign,
-    /// A proxy before it answers with this status.
+    /// A proxy in front of the node responds with this status.
     Proxy(u16),
-    // These apply it first.
+    // With the following behaviours, the node applies the request before it misbehaves.
     Hangs,
     Breaks,
     Late,
@@ -47,19 +47,19 @@ pub(super) struct Cluster(Arc<Mutex<State>>);
 
 pub(super) struct State {
     pub(super) rng: ChaCha8Rng,
-    /// What each node always does. Without a script, the seed decides.
+    /// The fixed behaviour of each node. If empty, the seeded generator decides for each request.
     pub(super) script: Vec<Act>,
     /// The nodes that got a request other than a probe.
     pub(super) asked: Vec<usize>,
     /// One change for each revision.
     pub(super) history: Vec<Value>,
-    /// The nodes of a release, which has no path `/once`.
+    /// The nodes that run an older release, which does not serve `/once`.
     pub(super) released: Vec<usize>,
     /// The outcome of each write of keys, under its idempotency key.
     receipts: BTreeMap<Vec<u8>, Option<Value>>,
     /// Each value with its idempotency key.
     pub(super) list: Vec<(String, Value)>,
-    /// The seconds of each lease, and the uptime at which it ends.
+    /// The TTL of each lease in seconds, and the uptime at which it expires.
     leases: BTreeMap<u64, (u64, Duration)>,
 }
 
@@ -81,7 +81,7 @@ impl Cluster {
         Client::with_transports((0..nodes).map(|at| Node(self.clone(), at))).unwrap()
     }
 
-    /// Leases expire as early as the guarantees allow.
+    /// Locks the state, and first expires leases, as early as the guarantees allow.
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
         let mut state = self.0.lock().unwrap();
         while let Some((&id, _)) = state.leases.iter().find(|(_, (_, ends))| *ends <= uptime()) {
@@ -95,7 +95,7 @@ impl Cluster {
         sleep(Duration::from_millis(ms)).await;
     }
 
-    /// Sends the events in pieces, and ends or hangs after any of them.
+    /// Streams the events of a watch in random pieces. The stream may end or hang after any piece.
     fn events(&self, prefix: String, from: usize) -> Body {
         let start = (self.clone(), prefix, from, VecDeque::<u8>::new());
         let pieces = stream::unfold(start, async |(cluster, prefix, mut next, mut text)| {
@@ -162,7 +162,8 @@ impl State {
         }
     }
 
-    /// `None` is a 404.
+    /// Serves a request, and replays the stored outcome for a known idempotency key. `None` means
+    /// 404.
     fn serve(&mut self, node: usize, request: &Request<Bytes>) -> Option<Value> {
         let path = request.uri().path();
         let Some(path) = path.strip_prefix("/once").filter(|_| !self.released.contains(&node))

@@ -1,4 +1,4 @@
-//! What the client does when each node behaves as a script says.
+//! Tests failover against nodes with scripted behaviour.
 
 use std::future::pending;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::failover::{Call, Effect};
 use crate::{ErrorKind, Op, Result, Txn};
 
 #[test]
-fn a_request_that_is_safe_to_repeat_passes_nodes_that_fail_in_any_way() {
+fn a_request_that_is_safe_to_repeat_fails_over_after_any_failure() {
     for effect in [Effect::None, Effect::Idempotent] {
         for first in [Hangs, Breaks, Closed, Busy, Late] {
             assert_eq!(ask(effect, &[first, Works]).0.unwrap(), 1, "{effect:?} {first:?}");
@@ -26,7 +26,7 @@ fn a_request_that_is_safe_to_repeat_passes_nodes_that_fail_in_any_way() {
 }
 
 #[test]
-fn calls_that_are_dropped_early_leave_a_node_that_hangs() {
+fn cancelled_calls_eventually_switch_away_from_a_hanging_node() {
     for script in [[Hangs, Works, Works], [Closed, Hangs, Works], [Hangs, Hangs, Works]] {
         in_virtual_time(async {
             let cluster = Cluster::new(1);
@@ -43,7 +43,7 @@ fn calls_that_are_dropped_early_leave_a_node_that_hangs() {
 }
 
 #[test]
-fn a_doubt_about_a_write_outlasts_what_later_nodes_say() {
+fn an_unknown_outcome_is_not_hidden_by_later_errors() {
     for first in [Hangs, Breaks, Late] {
         for second in [Busy, Refuses] {
             let outcome = |effect| ask(effect, &[first, second]).0.unwrap_err().outcome();
@@ -54,7 +54,7 @@ fn a_doubt_about_a_write_outlasts_what_later_nodes_say() {
 }
 
 #[test]
-fn any_other_write_never_reaches_two_nodes_that_may_apply_it() {
+fn a_non_idempotent_write_never_reaches_two_nodes_that_may_apply_it() {
     for (nodes, outcome, sent_to) in [
         ([Hangs, Works], Ok(1), vec![1]),
         ([Closed, Works], Ok(1), vec![1]),
@@ -91,7 +91,7 @@ fn a_put_is_retried_only_in_a_form_that_no_release_applies() {
 }
 
 #[test]
-fn a_long_value_reaches_a_release_that_would_not_read_it_below_once() {
+fn a_large_put_succeeds_on_an_older_node_without_the_once_path() {
     in_virtual_time(async {
         let cluster = Cluster::new(0);
         cluster.state().script = vec![Works];
@@ -123,14 +123,14 @@ fn the_refusal_of_a_proxy_is_not_taken_for_an_old_cluster() {
 }
 
 #[test]
-fn the_reason_of_the_leader_counts_wherever_it_is_asked() {
+fn the_leaders_error_wins_over_a_followers_in_any_order() {
     let kind = |nodes: &[Act]| ask(Effect::Write, nodes).0.unwrap_err().kind();
     assert_eq!([kind(&[Busy, Follows]), kind(&[Follows, Busy])], [ErrorKind::Unavailable; 2]);
     assert_eq!(kind(&[Follows, Closed]), ErrorKind::NotLeader);
 }
 
 #[test]
-fn stale_pages_go_on_at_a_learner_that_lags() {
+fn stale_paging_continues_on_a_lagging_learner() {
     in_virtual_time(async {
         let cluster = Cluster::new(0);
         for key in ["a", "b", "c", "d"] {
@@ -180,7 +180,8 @@ fn a_caller_that_gives_up_frees_its_lock() {
     });
 }
 
-/// Returns the node that has served a put, and all that got it.
+/// Sends a put to nodes that behave as `script` says. Returns the node that served the put, and all
+/// nodes that received it.
 fn ask(effect: Effect, script: &[Act]) -> (Result<usize>, Vec<usize>) {
     in_virtual_time(async {
         let cluster = Cluster::new(0);

@@ -1,4 +1,4 @@
-//! Runs the client against a `cluster` in memory, in virtual time.
+//! Runs the client against an in-memory cluster, in virtual time.
 
 #[cfg(test)]
 mod cluster;
@@ -15,7 +15,8 @@ use tokio::time::{Instant, timeout};
 
 thread_local! {
     static STARTED: Cell<Option<Instant>> = const { Cell::new(None) };
-    /// How long the machine was suspended. Timers miss this time.
+    /// How long the simulated machine was suspended. The uptime includes this time, but timers do
+    /// not.
     static SLEPT: Cell<Duration> = const { Cell::new(Duration::ZERO) };
 }
 

@@ -1,4 +1,4 @@
-//! The client's promises, while four of ten requests fail.
+//! Tests the client's guarantees with seeded random faults, in which four of ten requests fail.
 
 use std::time::Duration;
 
@@ -14,14 +14,14 @@ const SEEDS: u64 = 200;
 
 #[test]
 fn a_put_is_applied_at_most_once_and_its_outcome_is_true() {
-    let [new, mixed, released] = [&[][..], &[0], &[0, 1, 2]].map(doubts_about_puts);
+    let [new, mixed, released] = [&[][..], &[0], &[0, 1, 2]].map(count_unknown_outcomes);
     assert!(released > SEEDS && mixed > 0, "{mixed}, {released}");
     // If the only node hangs, no time is left for a retry.
     assert!(new < released / 5, "retries settle most doubts: {new}, {released}");
 }
 
-/// Counts the puts whose outcome stays unknown, if these nodes are of a release.
-fn doubts_about_puts(released: &[usize]) -> u64 {
+/// Counts the puts whose outcome stays unknown when the nodes in `released` run an older release.
+fn count_unknown_outcomes(released: &[usize]) -> u64 {
     let mut doubts = 0;
     for_each_seed(async |cluster, client| {
         cluster.state().released = released.to_vec();
@@ -40,7 +40,7 @@ fn doubts_about_puts(released: &[usize]) -> u64 {
 }
 
 #[test]
-fn a_watch_gives_each_change_once_even_to_an_impatient_reader() {
+fn a_watch_returns_each_change_once_even_if_next_is_cancelled() {
     for_each_seed(async |cluster, client| {
         let mut watch = client.watch_from("a", 1);
         let writing = async {
@@ -114,7 +114,8 @@ fn work_runs_only_while_its_key_is_the_oldest() {
     assert!(finished > SEEDS / 4 && stopped > SEEDS / 4, "{finished} finished, {stopped} stopped");
 }
 
-/// Checks that it holds the lock. Now and then, the machine sleeps or is cut off.
+/// Repeatedly asserts that `lock` is really held. Now and then, suspends the machine or cuts it off
+/// from the nodes.
 async fn work(cluster: Cluster, lock: Lock) {
     for _ in 0..60 {
         let keys = cluster.state().keys_at(usize::MAX);

@@ -12,13 +12,14 @@ use super::from_fields;
 #[serde(try_from = "EventFields")]
 #[non_exhaustive]
 pub struct Event {
-    /// Its position in the list.
+    /// The position of the event in the list.
     pub index: u64,
-    /// Its name.
+    /// The name of the event.
     pub key: Bytes,
-    /// The leader's time, as in RFC 3339. It can fall, so order events by their index.
+    /// The leader's time for the event, in RFC 3339 format. It can decrease from one event to the
+    /// next, so order events by their index.
     pub time: String,
-    /// Its JSON, as it was sent. `serde_json::from_str(value.get())` decodes it.
+    /// The JSON of the value, as it was sent. Decode it with `serde_json::from_str(value.get())`.
     pub value: Box<RawValue>,
 }
 
@@ -40,16 +41,17 @@ impl TryFrom<EventFields> for Event {
     }
 }
 
-/// The events in a part of the list. There may be none.
+/// The matching events in one scanned range of the list. There may be none.
 #[derive(Debug, Clone, Deserialize)]
 #[non_exhaustive]
 pub struct EventsPage {
-    /// In the order of the list.
+    /// The events, in the order of the list.
     pub events: Vec<Event>,
-    /// The index after that part.
+    /// The index after the scanned range.
     pub next_index: u64,
-    /// The newest index that the node knows.
+    /// The newest index of the list that the responding node knows.
     pub delivered_index: u64,
-    /// The end of that part, for [`Events::after`](crate::Events::after).
+    /// The position at the end of the scanned range. Pass it to
+    /// [`Events::after`](crate::Events::after) to continue there.
     pub cursor: String,
 }

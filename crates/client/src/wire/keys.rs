@@ -15,26 +15,26 @@ use super::{from_fields, to_fields};
 pub struct Entry {
     /// The key itself.
     pub key: Bytes,
-    /// Empty if the call has left values out.
+    /// The value. Empty if the call did not request values.
     pub value: Bytes,
-    /// The revision of its last change.
+    /// The revision of the key's last change.
     pub revision: u64,
-    /// The revision that created it.
+    /// The revision that created the key.
     pub created_revision: u64,
-    /// How often it was written since then, from 1 on.
+    /// How often the key was written since it was created. A new key has the version 1.
     pub version: u64,
-    /// The lease that it expires with.
+    /// The id of the lease that the key is attached to.
     pub lease: Option<i64>,
 }
 
 impl Entry {
-    /// The value, if it is UTF-8.
+    /// Returns the value as text, or `None` if it is not valid UTF-8.
     pub fn text(&self) -> Option<&str> {
         str::from_utf8(&self.value).ok()
     }
 }
 
-/// An [`Entry`] in JSON. Nodes write this type too.
+/// The JSON form of an [`Entry`]. The nodes also use this type to encode their responses.
 #[doc(hidden)]
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -55,7 +55,7 @@ pub struct KeyFields<'a> {
 }
 
 impl<'a> KeyFields<'a> {
-    /// Without revisions.
+    /// Encodes a key and its value, and leaves the revisions and the version at 0.
     #[must_use]
     pub fn new(key: &'a [u8], value: Option<&'a [u8]>) -> Self {
         let (key, key_base64) = to_fields(key);
@@ -76,13 +76,14 @@ impl TryFrom<KeyFields<'_>> for Entry {
     }
 }
 
-/// Keys in their order.
+/// One page of keys, in ascending order.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[non_exhaustive]
 pub struct KeysPage {
     /// The keys.
     pub keys: Vec<Entry>,
-    /// The revision at which they were read. A watch from the next one misses nothing.
+    /// The revision at which the keys were read. A watch that starts at the next revision misses no
+    /// change.
     pub revision: u64,
     /// Whether more keys have the prefix.
     pub has_more: bool,
@@ -92,11 +93,12 @@ pub struct KeysPage {
 #[derive(Debug, Clone, Deserialize)]
 #[non_exhaustive]
 pub struct History {
-    /// Its puts and deletions, the newest first.
+    /// The puts and deletions of the key, newest first.
     pub versions: Vec<Change>,
-    /// Whether the history has older ones.
+    /// Whether there are older versions than those in `versions`.
     pub has_more: bool,
-    /// Versions that were replaced by this revision are gone.
+    /// The revision of the last compaction. Versions that had been replaced by then are no longer
+    /// available.
     pub compacted_revision: u64,
 }
 
@@ -104,7 +106,7 @@ pub struct History {
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Written {
-    /// The revision of the store after it.
+    /// The revision of the store after the write.
     pub revision: u64,
 }
 
@@ -116,25 +118,25 @@ impl Written {
     }
 }
 
-/// What one revision has done to the watched keys.
+/// The changes that one revision has made to the watched keys.
 #[derive(Debug, Clone, Deserialize)]
 #[non_exhaustive]
 pub struct Changes {
-    /// That revision.
+    /// The revision that made the changes.
     pub revision: u64,
-    /// At least one.
+    /// The changes. A watch always returns at least one.
     #[serde(default)]
     pub changes: Vec<Change>,
 }
 
-/// What has happened to one key.
+/// A put or a deletion of one key.
 #[derive(Debug, Clone, Deserialize)]
 #[non_exhaustive]
 pub struct Change {
     /// A put or a deletion.
     #[serde(rename = "type")]
     pub kind: ChangeKind,
-    /// The key afterwards. A deletion has only `key` and `revision`.
+    /// The key after the change. For a deletion, only `key` and `revision` are set.
     #[serde(flatten)]
     pub entry: Entry,
 }
@@ -146,6 +148,6 @@ pub struct Change {
 pub enum ChangeKind {
     /// The key was written.
     Put,
-    /// The key was deleted, or its lease has ended.
+    /// The key was deleted, explicitly or because its lease expired or was revoked.
     Delete,
 }

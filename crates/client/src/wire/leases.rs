@@ -1,4 +1,4 @@
-//! What nodes say about leases. Times are in seconds.
+//! Responses about leases. All times are in seconds.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,9 +8,9 @@ use crate::Entry;
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Granted {
-    /// The lease.
+    /// The id of the lease.
     pub id: i64,
-    /// For how many seconds it lasts at least, from when the request was sent.
+    /// The lease lasts at least this many seconds, counted from when the request was sent.
     pub ttl: u64,
 }
 
@@ -26,19 +26,20 @@ impl Granted {
 #[derive(Debug, Clone, Deserialize)]
 #[non_exhaustive]
 pub struct LeaseStatus {
-    /// The lease.
+    /// The id of the lease.
     pub id: i64,
-    /// For how many seconds it was granted.
+    /// The TTL with which the lease was granted, in seconds.
     pub ttl: u64,
-    /// How many of them are left.
+    /// The seconds left until the lease expires.
     pub left: u64,
-    /// Its keys, without values and revisions.
+    /// The keys that are attached to the lease, without values and revisions.
     pub keys: Vec<Entry>,
-    /// In an overview: the time since its last renewal.
+    /// The seconds since the last renewal. Only set in an overview of leases.
     #[doc(hidden)]
     #[serde(default)]
     pub idle: u64,
-    /// In an overview, which has only the first keys: the number of all.
+    /// The total number of attached keys. Only set in an overview of leases, which lists just the
+    /// first keys.
     #[doc(hidden)]
     #[serde(default)]
     pub key_count: u64,

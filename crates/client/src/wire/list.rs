@@ -1,4 +1,4 @@
-//! What nodes say about the list.
+//! Responses about the list of values.
 
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -7,11 +7,11 @@ use serde_json::value::RawValue;
 #[derive(Debug, Clone, Deserialize)]
 #[non_exhaustive]
 pub struct Appended {
-    /// The position of the value in the list, from 1 on.
+    /// The position of the value in the list. The first value has the index 1.
     pub index: u64,
-    /// The slot of the log that has it.
+    /// The Paxos slot in which the value was chosen.
     pub slot: Option<u64>,
-    /// Names the request in the nodes' logs.
+    /// The id that identifies the request in the nodes' logs.
     pub request_id: Option<String>,
 }
 
@@ -19,32 +19,34 @@ pub struct Appended {
 #[derive(Debug, Clone, Copy, Deserialize)]
 #[non_exhaustive]
 pub struct AppendedAll {
-    /// The index of the first.
+    /// The index of the first appended value.
     pub first_index: u64,
-    /// The index of the last.
+    /// The index of the last appended value.
     pub last_index: u64,
 }
 
-/// Values of the list, without a gap.
+/// One page of values of the list, with consecutive indices.
 #[derive(Debug, Clone, Deserialize)]
 #[non_exhaustive]
 pub struct ValuesPage {
     /// The JSON of each value, as it was sent. `serde_json::from_str(value.get())` decodes it.
     pub values: Vec<Box<RawValue>>,
-    /// The index of the first.
+    /// The index of the first value in `values`.
     #[serde(default)]
     pub first_index: u64,
-    /// The newest index that the node knows.
+    /// The newest index of the list that the responding node knows.
     #[serde(default)]
     pub delivered_index: u64,
-    /// Names this list. Each restore begins another history. Older nodes do not send it.
+    /// Identifies this history of the list. Each restore starts a new history. `None` from nodes of
+    /// older versions.
     pub history: Option<String>,
-    /// The write of the last value, for [`Values::after_request`](crate::Values::after_request).
+    /// The id of the request that appended the page's last value, for
+    /// [`Values::after_request`](crate::Values::after_request).
     pub last_request_id: Option<String>,
 }
 
 impl ValuesPage {
-    /// The index after the last value.
+    /// Returns the index after the page's last value.
     #[must_use]
     pub fn next_index(&self) -> u64 {
         self.first_index.saturating_add(u64::try_from(self.values.len()).unwrap_or(u64::MAX))

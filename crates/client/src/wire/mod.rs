@@ -1,4 +1,4 @@
-//! The bodies of requests and responses, and how bytes travel in URLs and in JSON.
+//! The bodies of requests and responses, and the encoding of bytes in URLs and in JSON.
 
 pub(crate) mod events;
 pub(crate) mod keys;
@@ -16,21 +16,23 @@ use base64::{DecodeError, Engine as _};
 use bytes::Bytes;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 
-/// The most keys, leases or locks of one response.
+/// The maximum number of keys, leases or locks in one response.
 pub(crate) const PAGE_ITEMS_MAX: u64 = 10_000;
 
-/// The longest key or name that goes into the URL of the next page, in encoded bytes.
+/// The longest key or name, after URL encoding, that can be the `after` parameter of the next page.
 pub(crate) const AFTER_BYTES_MAX: usize = 32 << 10;
 
+/// The characters that are percent-encoded in URLs.
 const SPECIAL: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
-/// `bytes` as a part of a URL.
+/// Percent-encodes `bytes` for a URL. Slashes are kept.
 pub(crate) fn encoded(bytes: &[u8]) -> String {
     percent_encode(bytes, SPECIAL).to_string()
 }
 
-/// The fields `NAME` and `NAME_base64`. The first is for text, and the second for other bytes.
+/// Encodes `bytes` as the pair of JSON fields `NAME` and `NAME_base64`. The first is set for valid
+/// UTF-8, and the second otherwise.
 pub(crate) fn to_fields<'a, T: From<&'a str>>(bytes: &'a [u8]) -> (Option<T>, Option<String>) {
     match str::from_utf8(bytes) {
         Ok(text) => (Some(text.into()), None),
@@ -38,6 +40,7 @@ pub(crate) fn to_fields<'a, T: From<&'a str>>(bytes: &'a [u8]) -> (Option<T>, Op
     }
 }
 
+/// Decodes the pair of JSON fields `NAME` and `NAME_base64`.
 fn from_fields(text: Option<Cow<'_, str>>, base64: Option<String>) -> Result<Bytes, DecodeError> {
     match text {
         Some(text) => Ok(text.into_owned().into()),

@@ -1,4 +1,4 @@
-//! An unsuccessful response, and the error that it means.
+//! Decodes an error response, and maps it to an error kind and an outcome.
 
 use bytes::Bytes;
 use http::StatusCode;
@@ -16,7 +16,7 @@ const ETCD_ERRORS: [(&str, ErrorKind); 4] = [
     ("etcdserver: mvcc: required revision has been compacted", ErrorKind::Gone),
 ];
 
-/// The format version that has brought idempotency keys to writes of keys.
+/// The format version that introduced idempotency keys for writes of keys.
 const ONCE_FORMAT: u32 = 9;
 
 /// Indices that a restore has left without values.
@@ -32,7 +32,8 @@ pub(crate) struct First {
     pub(crate) succeeded: bool,
 }
 
-/// A problem document. A proxy may send some page instead; then only `http_status` is known.
+/// An error response. Nodes send a JSON problem document. A proxy may send any page instead, in
+/// which case only `http_status` and `body` are set.
 #[doc(hidden)]
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
@@ -41,30 +42,34 @@ pub struct Problem {
     pub http_status: StatusCode,
     #[serde(skip)]
     pub body: Bytes,
-    /// The name of the node that has sent it.
+    /// The name of the node that sent the response.
     #[serde(skip)]
     pub node: Option<String>,
+    /// The status that the problem document repeats. `None` if the body is not a node's problem
+    /// document.
     pub status: Option<u16>,
     pub detail: Option<String>,
     pub hint: Option<String>,
-    /// The next index of the list that is not deleted.
+    /// After a read of deleted values: the next index of the list that still exists.
     pub(crate) oldest_index: Option<u64>,
-    /// The history of that list, and the skipped indices around the wanted one.
+    /// The id of the list's history on the responding node.
     pub(crate) history: Option<String>,
+    /// The range of skipped indices that contains the requested index.
     pub(crate) skipped: Option<Skipped>,
-    /// The cursor has passed values that the list no longer has.
+    /// Whether the request's cursor has passed values that the list no longer has.
     replaced: bool,
-    /// Present if the cluster remembers this outcome under the idempotency key.
+    /// Present if the cluster has stored this outcome under the request's idempotency key.
     pub(crate) repeated: Option<bool>,
     pub(crate) first: Option<First>,
-    /// The format version that the call needs is not in force.
+    /// The format version that the call needs, if the cluster does not use that version yet.
     needs_format: Option<u32>,
     error: Option<String>,
     outcome: Option<String>,
     quorum: Quorum,
-    /// The node has no such route. Released nodes do not say that.
+    /// Whether a 404 means an unknown route, rather than an absent key or lease. Older releases do
+    /// not set this field.
     no_route: bool,
-    /// A follower names the leader, or null.
+    /// Whether the document has a `leader` field, even a null one. Only followers send that field.
     #[serde(rename = "leader", deserialize_with = "is_present")]
     names_leader: bool,
 }
@@ -80,17 +85,19 @@ fn is_present<'de, D: Deserializer<'de>>(field: D) -> Result<bool, D::Error> {
 }
 
 impl Problem {
+    /// Decodes an error response. A body that is not a problem document leaves the fields empty.
     pub fn read(http_status: StatusCode, body: Bytes) -> Self {
         let fields: Self = serde_json::from_slice(&body).unwrap_or_default();
         Self { http_status, body, ..fields }
     }
 
-    /// What the node says has happened.
+    /// Returns the node's description of the error.
     pub fn reason(&self) -> Option<&str> {
         self.detail.as_deref().or(self.error.as_deref())
     }
 
-    /// Whether a call below `/once` has met an older cluster, or a proxy that does not pass it on.
+    /// Returns whether a request below `/once` was rejected by an older cluster, or by a proxy that
+    /// does not forward that path.
     pub(crate) fn lacks_once(&self) -> bool {
         let is_of_proxy = self.status.is_none() && matches!(self.http_status.as_u16(), 403..=405);
         self.needs_format == Some(ONCE_FORMAT)
@@ -113,7 +120,9 @@ impl Problem {
     }
 
     fn kind(&self, is_for_leader: bool) -> ErrorKind {
-        if let Some((_, kind)) = ETCD_ERRORS.iter().find(|it| self.error.as_deref() == Some(it.0)) {
+        if let Some((_, kind)) =
+            ETCD_ERRORS.iter().find(|known| self.error.as_deref() == Some(known.0))
+        {
             return *kind;
         }
         // The 404 of a proxy does not mean that a key or a lease is absent.
@@ -139,7 +148,7 @@ impl Problem {
             (Some("applied"), 400..500) => Outcome::Applied,
             (Some("not_applied"), _) | (None, 400..500) => Outcome::NotApplied,
             (None, 503) if self.status.is_some() || self.reason().is_some() => Outcome::NotApplied,
-            // After a 503 of a proxy, as after a 504, nobody knows what happened behind it.
+            // After a proxy's 503, as after a 504, it is unknown what the node behind it has done.
             _ => Outcome::Unknown,
         }
     }
@@ -153,7 +162,7 @@ mod tests {
 
     #[test]
     fn the_status_and_the_outcome_decide() {
-        for (status, told, kind, outcome) in [
+        for (status, reported_outcome, kind, outcome) in [
             (400, None, ErrorKind::Refused, Outcome::NotApplied),
             (404, None, ErrorKind::NotFound, Outcome::NotApplied),
             (410, Some("applied"), ErrorKind::Gone, Outcome::Applied),
@@ -165,7 +174,7 @@ mod tests {
             (502, None, ErrorKind::Unavailable, Outcome::Unknown),
             (302, None, ErrorKind::InvalidResponse, Outcome::Unknown),
         ] {
-            let body = json!({ "status": status, "outcome": told }).to_string();
+            let body = json!({ "status": status, "outcome": reported_outcome }).to_string();
             let problem = Problem::read(StatusCode::from_u16(status).unwrap(), body.into());
             assert_eq!((problem.kind(false), problem.outcome()), (kind, outcome), "{status}");
         }

@@ -1,4 +1,5 @@
-//! A range of etcd's API, which takes a key that is too long for a URL. Its numbers are strings.
+//! The range request of etcd's JSON API, which the client uses for keys that are too long for a
+//! URL. That API encodes numbers as strings.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -8,7 +9,7 @@ use serde_json::{Value, json};
 use super::from_fields;
 use crate::{Entry, Error, Result};
 
-/// The keys with `prefix` that follow `after`.
+/// A request for the keys with `prefix` that sort after the key `after`.
 pub(crate) struct RangeRequest<'a> {
     pub(crate) prefix: &'a [u8],
     pub(crate) after: &'a [u8],
@@ -22,7 +23,7 @@ impl RangeRequest<'_> {
     pub(crate) fn body(&self) -> Value {
         let mut end = self.prefix.to_vec();
         while end.pop_if(|last| *last == u8::MAX).is_some() {}
-        // A single zero means the end of all keys.
+        // In etcd's API, a `range_end` of a single zero byte means that there is no upper bound.
         let last = end.pop().map_or(0, |last| last + 1);
         end.push(last);
         json!({

@@ -1,4 +1,4 @@
-//! What nodes say about the whole store.
+//! Responses about the store as a whole, for the administration commands.
 
 use base64::DecodeError;
 use bytes::Bytes;
@@ -27,7 +27,7 @@ impl TryFrom<NameFields> for Name {
     }
 }
 
-/// A lock, with the first of its waiters.
+/// A lock with its holder and its first waiters. `waiter_count` counts all waiters.
 #[doc(hidden)]
 #[derive(Debug, Deserialize)]
 pub struct LockStatus {
@@ -38,7 +38,7 @@ pub struct LockStatus {
     pub waiter_count: u64,
 }
 
-/// Which prefixes fill the store.
+/// The space that keys and leases use, with the largest folders and keys.
 #[doc(hidden)]
 #[derive(Debug, Deserialize)]
 pub struct Usage {
@@ -62,7 +62,7 @@ pub struct Share {
     pub bytes: u64,
 }
 
-/// The revision after a call to raise it.
+/// The store's revision after a request to raise it, and whether the request changed it.
 #[doc(hidden)]
 #[derive(Debug, Deserialize)]
 pub struct Raised {

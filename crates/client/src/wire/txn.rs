@@ -1,11 +1,12 @@
-//! A transaction, which nodes decode with these types, and its results.
+//! The JSON bodies of a transaction and of its results. The nodes decode transactions with the same
+//! types.
 
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 
 use crate::Entry;
 
-/// The body of the request.
+/// The JSON body of a transaction request.
 #[doc(hidden)]
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -18,7 +19,7 @@ pub struct TxnBody {
     pub or_else: Vec<Action>,
 }
 
-/// What must hold for a key, or for the list: everything that is named here.
+/// A condition on a key or on the list. It holds if every field that is set matches.
 #[doc(hidden)]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -43,7 +44,8 @@ pub struct ConditionBody {
     pub last_index: Option<u64>,
 }
 
-/// A script that has failed to find the index or the name must not append without it.
+/// Rejects an explicit `null` in an optional field. A script that failed to compute an index or a
+/// name might send `null`, and must not append as if it had omitted the field.
 fn not_null<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     from: D,
 ) -> Result<Option<T>, D::Error> {
@@ -58,7 +60,7 @@ impl ConditionBody {
     }
 }
 
-/// One operation.
+/// One operation of a transaction.
 #[doc(hidden)]
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -70,7 +72,7 @@ pub enum Action {
 }
 
 impl Action {
-    /// Its value for the list.
+    /// Returns the value that this operation appends to the list, if it is an append.
     #[must_use]
     pub fn appended(&self) -> Option<&RawValue> {
         if let Self::Append(AppendBody { value, .. }) = self { Some(value) } else { None }
@@ -119,20 +121,22 @@ pub struct PutBody {
     pub lease: Option<i64>,
 }
 
-/// What a transaction has done.
+/// The result of a transaction.
 #[derive(Debug, Clone, Deserialize)]
 #[non_exhaustive]
 pub struct TxnResult {
     /// Whether all conditions held.
     pub succeeded: bool,
-    /// The revision of the store after it.
+    /// The revision of the store after the transaction.
     pub revision: u64,
-    /// One for each operation of the branch that ran.
+    /// One result for each operation of the branch that ran.
     pub results: Vec<OpResult>,
-    /// The last index of the list after it, if it has an append or a condition on the list.
+    /// The last index of the list after the transaction. Only set if the transaction has an append
+    /// or a condition on the list.
     #[serde(default)]
     pub last_index: Option<u64>,
-    /// Whether an earlier attempt with the same idempotency key has applied it.
+    /// Whether an earlier attempt with the same idempotency key had already applied the
+    /// transaction.
     #[serde(default)]
     pub repeated: bool,
 }
@@ -142,13 +146,14 @@ pub struct TxnResult {
 #[serde(default)]
 #[non_exhaustive]
 pub struct OpResult {
-    /// The keys that it has read.
+    /// The keys that the operation read.
     pub keys: Vec<Entry>,
-    /// How many keys it has deleted.
+    /// How many keys the operation deleted.
     pub deleted: u64,
-    /// The index of the value that it has appended.
+    /// The index of the value that the operation appended.
     pub index: Option<u64>,
-    /// Whether `keys` and `deleted` are unknown, because the history no longer has them. Only
-    /// [`Client::txn_once`](crate::Client::txn_once) returns such a result.
+    /// Whether `keys` and `deleted` are unknown, because the store's history no longer has the
+    /// transaction's revision. Only [`Client::txn_once`](crate::Client::txn_once) returns such a
+    /// result.
     pub omitted: bool,
 }
