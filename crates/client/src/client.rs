@@ -14,7 +14,7 @@ use crate::transport::Transport;
 use crate::{Entry, Error, ErrorKind, Result};
 
 /// How long to wait after a failure before the nodes are tried again.
-pub(crate) const PAUSE: Duration = Duration::from_millis(200);
+pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// Stands for "no timeout". Adding a much longer duration to an `Instant` would overflow.
 pub(crate) const FOREVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
@@ -106,7 +106,7 @@ impl Client {
     }
 
     /// Builds a `GET` request that allows a stale result if this client does.
-    pub(crate) fn look_up(&self, path: impl Into<String>) -> Call {
+    pub(crate) fn get_call(&self, path: impl Into<String>) -> Call {
         Call::get(path).stale(self.is_stale)
     }
 
@@ -145,7 +145,7 @@ impl<T> Response<T> {
 
 impl<T: DeserializeOwned> Response<T> {
     pub(crate) fn decode(json: Bytes) -> Result<Self> {
-        Ok(Self { content: serde_json::from_slice(&json).map_err(Error::not_understood)?, json })
+        Ok(Self { content: serde_json::from_slice(&json).map_err(Error::invalid_response)?, json })
     }
 }
 
@@ -170,7 +170,7 @@ pub(crate) struct Outage(Option<Instant>);
 
 impl Outage {
     /// Records a failed attempt, and returns how long the outage has lasted.
-    pub(crate) fn note(&mut self, client: &Client, error: &Error) -> Duration {
+    pub(crate) fn record_failure(&mut self, client: &Client, error: &Error) -> Duration {
         if self.0.is_none() {
             client.notify(Notice::Disconnected(error));
         }

@@ -9,7 +9,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _};
 use http::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use reqwest::{Certificate, Identity, Url, redirect, retry};
 
-use crate::transport::{Body, BoxFuture, Request, Response, Transport, who};
+use crate::transport::{Body, BoxFuture, Request, Response, Transport, describe_node};
 use crate::{Client, Error, ErrorKind, Result};
 
 /// How long a connection may take to open, with its TLS handshake.
@@ -170,7 +170,7 @@ impl Transport for Node {
 impl Node {
     /// Converts an error of reqwest. Only a failure to connect proves that nothing was sent.
     fn classify_error(&self, error: &reqwest::Error) -> Error {
-        let node = who(self);
+        let node = describe_node(self);
         let cause = cause(error);
         let is_certificate_rejected = matches!(
             cause.downcast_ref(),

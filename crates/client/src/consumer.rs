@@ -14,9 +14,9 @@ const BATCH_EVENTS_MAX: usize = 100;
 
 /// A consumer that sees only values with other names still stores its position after skipping this
 /// many values. Otherwise retention could delete the values at the stored position.
-const UNSTORED_VALUES_MAX: u64 = 100;
+const STORE_POSITION_AFTER_VALUES: u64 = 100;
 /// A consumer that has skipped fewer values stores its position after this time.
-const UNSTORED_MAX: Duration = Duration::from_secs(10);
+const STORE_POSITION_AFTER: Duration = Duration::from_secs(10);
 
 impl Client {
     /// Returns a consumer of the events whose names begin with `prefix`. The consumer stores its
@@ -111,8 +111,8 @@ impl Consumer {
                 return Ok(batch);
             }
             let skipped_values = page.next_index.saturating_sub(index);
-            if skipped_values >= UNSTORED_VALUES_MAX
-                || skipped_values > 0 && loaded_at.elapsed() >= UNSTORED_MAX
+            if skipped_values >= STORE_POSITION_AFTER_VALUES
+                || skipped_values > 0 && loaded_at.elapsed() >= STORE_POSITION_AFTER
             {
                 self.commit(&batch, Txn::new()).await?;
             }

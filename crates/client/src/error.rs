@@ -181,7 +181,7 @@ impl Error {
         Self(Box::new(Details { kind, outcome, message, problem: None, idempotency_key: None }))
     }
 
-    pub(crate) fn not_understood(why: impl fmt::Display) -> Self {
+    pub(crate) fn invalid_response(why: impl fmt::Display) -> Self {
         Self::new(ErrorKind::InvalidResponse, format!("the answer is not understood: {why}"))
     }
 

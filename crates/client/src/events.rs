@@ -2,10 +2,10 @@
 
 use tokio::time::sleep;
 
-use crate::client::{Outage, PAUSE};
+use crate::client::{Outage, RETRY_PAUSE};
 use crate::failover::Call;
 use crate::values::{POLL_MAX, POLL_MIN};
-use crate::wire::encoded;
+use crate::wire::url_encode;
 use crate::{Client, EventsPage, Response, Result};
 
 impl Client {
@@ -45,7 +45,7 @@ pub struct Events {
 impl Events {
     /// `option` is the query parameter that selects the events: `prefix` or `key`.
     fn new(client: &Client, option: &str, name: &[u8]) -> Self {
-        let call = client.look_up("/events").option(option, Some(encoded(name)));
+        let call = client.get_call("/events").option(option, Some(url_encode(name)));
         Self {
             client: client.clone(),
             call,
@@ -75,7 +75,7 @@ impl Events {
         let client = self.client.with_timeout(self.client.timeout.clamp(POLL_MIN, POLL_MAX));
         // A long poll looks like a hanging node, and must not make the client's other calls switch
         // nodes.
-        Self { client: client.with_own_choice(), follows: true, ..self }
+        Self { client: client.with_separate_preferred_node(), follows: true, ..self }
     }
 
     pub(crate) fn page_limit(self, events_max: usize) -> Self {
@@ -98,15 +98,15 @@ impl Events {
         let wait_ms = waits.then_some(self.client.timeout.as_millis() / 2);
         let call = self.call.clone().option("from", self.from).option("wait_ms", wait_ms);
         let call =
-            call.option("cursor", self.cursor.as_ref().map(|cursor| encoded(cursor.as_bytes())));
+            call.option("cursor", self.cursor.as_ref().map(|cursor| url_encode(cursor.as_bytes())));
         let page: Response<EventsPage> = loop {
             match self.client.call(call.clone()).await {
-                Err(error) if self.follows && self.client.outwaits(&error) => {
-                    self.outage.note(&self.client, &error)
+                Err(error) if self.follows && self.client.should_retry_after(&error) => {
+                    self.outage.record_failure(&self.client, &error)
                 }
                 page => break page?,
             };
-            sleep(PAUSE).await;
+            sleep(RETRY_PAUSE).await;
         };
         self.outage.end(&self.client);
         self.from = None;

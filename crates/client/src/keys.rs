@@ -7,19 +7,19 @@ use http::header::{HeaderValue, IF_MATCH, IF_NONE_MATCH};
 use serde_json::json;
 
 use crate::failover::{Call, Effect};
-use crate::wire::{PAGE_ITEMS_MAX, encoded};
+use crate::wire::{PAGE_ITEMS_MAX, url_encode};
 use crate::{Client, Entry, Error, ErrorKind, History, Response, Result, Written};
 
 impl Client {
     /// Reads a key. Returns `None` if the key does not exist.
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Entry>> {
-        if_found(self.entry(key.as_ref(), None).await)
+        none_if_not_found(self.entry(key.as_ref(), None).await)
     }
 
     /// Reads a key as it was at `revision`. Returns `None` if the key did not exist then, and fails
     /// with [`ErrorKind::Gone`] if the revision was compacted.
     pub async fn get_at(&self, key: impl AsRef<[u8]>, revision: u64) -> Result<Option<Entry>> {
-        if_found(self.entry(key.as_ref(), Some(revision)).await)
+        none_if_not_found(self.entry(key.as_ref(), Some(revision)).await)
     }
 
     /// Writes a key when you await the returned [`Put`]. The write is applied at most once, even if
@@ -44,9 +44,9 @@ impl Client {
         before: Option<u64>,
         limit: u64,
     ) -> Result<Response<History>> {
-        let key = encoded(key.as_ref());
+        let key = url_encode(key.as_ref());
         let limit = limit.min(PAGE_ITEMS_MAX);
-        let call = self.look_up(format!("/store/history?key={key}&limit={limit}"));
+        let call = self.get_call(format!("/store/history?key={key}&limit={limit}"));
         self.call(call.option("before", before)).await
     }
 
@@ -62,7 +62,7 @@ impl Client {
         if key.is_empty() {
             return Err(Error::new(ErrorKind::InvalidInput, "a key cannot be empty"));
         }
-        self.call(self.look_up(path(key)).option("revision", revision)).await
+        self.call(self.get_call(path(key)).option("revision", revision)).await
     }
 }
 
@@ -126,7 +126,7 @@ impl<'c> IntoFuture for Delete<'c> {
     }
 }
 
-fn if_found(found: Result<Response<Entry>>) -> Result<Option<Entry>> {
+fn none_if_not_found(found: Result<Response<Entry>>) -> Result<Option<Entry>> {
     match found {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         found => Ok(Some(found?.into_inner())),
@@ -135,7 +135,7 @@ fn if_found(found: Result<Response<Entry>>) -> Result<Option<Entry>> {
 
 /// Returns the URL path of `key`.
 fn path(key: &[u8]) -> String {
-    let key = encoded(key);
+    let key = url_encode(key);
     // HTTP clients and proxies would turn `a/../b` into `b`.
     let has_dots = key.split('/').any(|part| matches!(part, "." | ".."));
     format!("/keys/{}", if has_dots { key.replace('/', "%2F") } else { key })

@@ -14,14 +14,14 @@ use crate::{Client, Error, ErrorKind, Granted, LeaseStatus, Response, Result, Wr
 
 /// How often to check whether a renewal is due. Timers stop while the machine is suspended, so one
 /// long timer could fire far too late.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const RENEWAL_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The holder of a lock must stop working when only `ttl / RESERVE` of its lease is left.
-const RESERVE: u32 = 5;
+const SAFETY_MARGIN_DIVISOR: u32 = 5;
 
 /// One attempt to renew a lock's lease may take `ttl / ATTEMPTS`. After that, the next attempt goes
 /// to another node first.
-const ATTEMPTS: u32 = 8;
+const RENEWAL_TIMEOUT_DIVISOR: u32 = 8;
 
 impl Client {
     /// Creates a lease that expires after `ttl`, rounded up to whole seconds. Nothing renews the
@@ -61,7 +61,11 @@ impl Client {
         let sent = uptime();
         let Response { content: Granted { id, ttl }, json } = self.call(call).await?;
         let term = Term { ttl: Duration::from_secs(seconds), ends: sent };
-        let lease = Lease { client: self.with_own_choice(), id, term: Arc::new(Mutex::new(term)) };
+        let lease = Lease {
+            client: self.with_separate_preferred_node(),
+            id,
+            term: Arc::new(Mutex::new(term)),
+        };
         lease.term().extend(sent, ttl);
         Ok(Response { content: lease, json })
     }
@@ -161,12 +165,12 @@ impl Lease {
     pub async fn next_renewal(&self) -> Result<Response<Granted>> {
         let mut outage = Outage::default();
         loop {
-            sleep(LOOK_EVERY).await;
+            sleep(RENEWAL_CHECK_INTERVAL).await;
             if !self.is_due() {
                 continue;
             }
             match self.renew().await {
-                Err(error) if error.is_temporary() => outage.note(&self.client, &error),
+                Err(error) if error.is_temporary() => outage.record_failure(&self.client, &error),
                 renewed => return renewed.inspect(|_| outage.end(&self.client)),
             };
         }
@@ -179,11 +183,16 @@ impl Lease {
     /// enough of the lease is left to stop working. Cancel-safe: the next call continues.
     pub async fn confirm(&self) -> Result<()> {
         let mut why = "it was not renewed in time".to_owned();
-        let safe_time_left = || self.time_left().saturating_sub(self.ttl() / RESERVE);
+        let safe_time_left = || self.time_left().saturating_sub(self.ttl() / SAFETY_MARGIN_DIVISOR);
         while !safe_time_left().is_zero() {
             if self.is_due() {
                 let preferred = self.client.preferred_node();
-                match timeout(safe_time_left().min(self.ttl() / ATTEMPTS), self.renew()).await {
+                match timeout(
+                    safe_time_left().min(self.ttl() / RENEWAL_TIMEOUT_DIVISOR),
+                    self.renew(),
+                )
+                .await
+                {
                     Ok(Ok(_)) => return Ok(()),
                     Ok(Err(error)) if error.kind() == ErrorKind::NotFound => {
                         return Err(Error::new(ErrorKind::LockLost, error));
@@ -192,7 +201,7 @@ impl Lease {
                     Err(_) => self.client.avoid(preferred),
                 }
             }
-            sleep(LOOK_EVERY.min(safe_time_left())).await;
+            sleep(RENEWAL_CHECK_INTERVAL.min(safe_time_left())).await;
         }
         Err(Error::new(ErrorKind::LockUnconfirmed, why))
     }

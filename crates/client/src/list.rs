@@ -37,6 +37,7 @@ impl Client {
 
     fn append_call(&self, key: &str, field: &str, content: impl Serialize) -> Result<Call> {
         let path = if self.skips_gateways { "/propose" } else { "/send" };
-        Call::post(Effect::Idempotent, path, &BTreeMap::from([(field, content)]))?.keyed(key)
+        Call::post(Effect::Idempotent, path, &BTreeMap::from([(field, content)]))?
+            .with_idempotency_key(key)
     }
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::client::{FOREVER, PAUSE};
+use crate::client::{FOREVER, RETRY_PAUSE};
 use crate::failover::Effect;
 use crate::{
     ChangeKind, Client, Condition, Entry, Error, ErrorKind, Lease, Notice, Op, Outcome, Result,
@@ -80,7 +80,7 @@ impl LockRequest {
         let lease = self.grant().await?;
         // Declared before the work, so that a cancelled call drops the work before it releases the
         // lock.
-        let mut revoke_guard = EndOnDrop(Some(lease.clone()));
+        let mut revoke_guard = RevokeOnDrop(Some(lease.clone()));
         let output = match Box::pin(self.acquire(&lease)).await {
             Ok(lock) => {
                 let held = Box::pin(lock.hold(async { work(lock.clone()).await })).await;
@@ -105,7 +105,7 @@ impl LockRequest {
         let lost_error = |why| self.lost_error(ErrorKind::LockLost, &why);
         let lock = tokio::select! {
             biased;
-            lock = self.take_turn(lease) => lock?,
+            lock = self.wait_in_queue(lease) => lock?,
             why = lease.keep_alive() => return Err(lost_error(why)),
         };
         // The renewals may have been failing for a long time, so confirm that the lease still
@@ -121,7 +121,7 @@ impl LockRequest {
     }
 
     /// Joins the lock's queue, and waits until no older key is left in it.
-    async fn take_turn(&self, lease: &Lease) -> Result<Lock> {
+    async fn wait_in_queue(&self, lease: &Lease) -> Result<Lock> {
         let deadline = Instant::now() + self.wait;
         let lock = self.enqueue(lease).await?;
         let mut has_notified = false;
@@ -138,14 +138,14 @@ impl LockRequest {
                     if !std::mem::replace(&mut has_notified, true) {
                         self.client.notify(Notice::WaitingFor(&before));
                     }
-                    timeout_at(deadline, lock.change_of(&before.key, revision)).await.ok();
+                    timeout_at(deadline, lock.wait_for_change(&before.key, revision)).await.ok();
                 }
                 // Retry, because the lease keeps our place in the queue during a short outage.
                 Err(error)
                     if !is_past_deadline
                         && (error.is_temporary() || error.kind() == ErrorKind::Gone) =>
                 {
-                    sleep(PAUSE).await;
+                    sleep(RETRY_PAUSE).await;
                 }
                 Err(error) => return Err(error),
             }
@@ -165,7 +165,7 @@ impl LockRequest {
         let created = match taken.results.first().and_then(|read| read.keys.first()) {
             None if taken.succeeded => taken.revision,
             Some(found) => found.created_revision,
-            None => return Err(Error::not_understood("it names no key")),
+            None => return Err(Error::invalid_response("it names no key")),
         };
         Ok(Lock { client: self.client.clone(), key, created, lease: lease.clone() })
     }
@@ -173,9 +173,9 @@ impl LockRequest {
 
 /// Revokes the lease in a background task if the future of `run` is dropped. That deletes the
 /// caller's key, which releases the lock or leaves the queue.
-struct EndOnDrop(Option<Lease>);
+struct RevokeOnDrop(Option<Lease>);
 
-impl Drop for EndOnDrop {
+impl Drop for RevokeOnDrop {
     fn drop(&mut self) {
         if let (Some(lease), Ok(runtime)) = (self.0.take(), Handle::try_current()) {
             runtime.spawn(async move { lease.end().await.ok() });
@@ -224,10 +224,10 @@ impl Lock {
             // While no node responds, keep trying. The lease limits how long the holder may
             // continue.
             let Ok(page) = own.all().await else {
-                sleep(PAUSE).await;
+                sleep(RETRY_PAUSE).await;
                 continue;
             };
-            let change = self.change_of(self.key.as_bytes(), page.revision);
+            let change = self.wait_for_change(self.key.as_bytes(), page.revision);
             if !page.keys.iter().any(|entry| self.is_own_key(entry))
                 || change.await == Some(ChangeKind::Delete)
             {
@@ -282,9 +282,9 @@ impl Lock {
 
     /// Waits for the first change of `key` after `revision`. Returns `None` if the watch failed, so
     /// that the caller must read the keys again.
-    async fn change_of(&self, key: &[u8], revision: u64) -> Option<ChangeKind> {
+    async fn wait_for_change(&self, key: &[u8], revision: u64) -> Option<ChangeKind> {
         let Ok(next) = Watch::new(&self.client, "key", key, revision + 1).next().await else {
-            sleep(PAUSE).await;
+            sleep(RETRY_PAUSE).await;
             return None;
         };
         next.changes.first().map(|change| change.kind)

@@ -6,18 +6,18 @@ use serde_json::json;
 
 use crate::failover::{Call, Effect};
 use crate::wire::store::{LockStatus, Raised, Usage};
-use crate::wire::{AFTER_BYTES_MAX, PAGE_ITEMS_MAX, encoded};
+use crate::wire::{AFTER_BYTES_MAX, PAGE_ITEMS_MAX, url_encode};
 use crate::{Client, ErrorKind, LeaseStatus, Response, Result};
 
 /// The maximum number of leases in one prune request.
-const PRUNED_MAX: usize = 1000;
+const PRUNE_LEASES_MAX: usize = 1000;
 
 #[doc(hidden)]
 impl Client {
     /// Prepares to read at most `limit` leases, locks or sizes for the keys with `prefix`.
     #[must_use]
     pub fn overview(&self, prefix: &str, limit: u64) -> Overview {
-        Overview { client: self.clone(), prefix: encoded(prefix.as_bytes()), limit }
+        Overview { client: self.clone(), prefix: url_encode(prefix.as_bytes()), limit }
     }
 
     /// Revokes those of `leases` that still have no keys, and returns how many were revoked.
@@ -27,7 +27,7 @@ impl Client {
             revoked: u64,
         }
         let mut revoked = 0;
-        for chunk in leases.chunks(PRUNED_MAX) {
+        for chunk in leases.chunks(PRUNE_LEASES_MAX) {
             let call = Call::post(Effect::None, "/store/prune", &json!({ "leases": chunk }))?;
             revoked += self.call::<Pruned>(call).await?.revoked;
         }
@@ -42,7 +42,7 @@ impl Client {
             match self.call::<Raised>(call.clone()).await {
                 // A node of an older version does not know the call, but the next one may.
                 Err(error) if error.kind() == ErrorKind::NotFound => {
-                    self.avoid(self.preferred_node())
+                    self.avoid(self.preferred_node());
                 }
                 Err(error) if error.problem().is_some_and(|it| it.status == Some(409)) => break,
                 raised => return Ok(Some(raised?.into_inner())),
@@ -73,7 +73,7 @@ impl Item for LockStatus {
     const PATH: &str = "/store/locks";
 
     fn cursor(&self) -> String {
-        encoded(&self.name.0)
+        url_encode(&self.name.0)
     }
 }
 
@@ -129,6 +129,6 @@ impl Overview {
 
     fn call(&self, path: &str, limit: u64) -> Call {
         let limit = limit.min(PAGE_ITEMS_MAX);
-        self.client.look_up(format!("{path}?limit={limit}&prefix={}", self.prefix))
+        self.client.get_call(format!("{path}?limit={limit}&prefix={}", self.prefix))
     }
 }

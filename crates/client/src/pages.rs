@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::failover::{Call, Effect};
 use crate::wire::range::{KeyValue, RangeRequest, RangeResponse};
-use crate::wire::{AFTER_BYTES_MAX, PAGE_ITEMS_MAX, encoded};
+use crate::wire::{AFTER_BYTES_MAX, PAGE_ITEMS_MAX, url_encode};
 use crate::{Client, ErrorKind, KeysPage, Response, Result};
 
 /// The maximum number of keys in a page that is read through etcd's API. It is small, because that
@@ -107,11 +107,11 @@ impl Keys {
     }
 
     fn call(&self, after: &[u8], limit: u64) -> Call {
-        let prefix = encoded(&self.prefix);
-        let after = encoded(after);
+        let prefix = url_encode(&self.prefix);
+        let after = url_encode(after);
         let values = self.with_values;
         let path = format!("/keys?values={values}&limit={limit}&prefix={prefix}&after={after}");
-        self.client.look_up(path).option("revision", self.revision)
+        self.client.get_call(path).option("revision", self.revision)
     }
 
     /// Reads the page after a key that is too long for a URL. Uses etcd's API, which takes the key

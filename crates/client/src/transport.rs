@@ -30,7 +30,7 @@ pub trait Transport: Send + Sync + 'static {
 }
 
 /// Returns the address of `node`, with its name if it has one, for error messages.
-pub(crate) fn who(node: &dyn Transport) -> String {
+pub(crate) fn describe_node(node: &dyn Transport) -> String {
     let address = node.url().split('/').nth(2).unwrap_or(node.url());
     node.name().map_or_else(|| address.to_owned(), |name| format!("{name} ({address})"))
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::client::{Outage, PAUSE};
+use crate::client::{Outage, RETRY_PAUSE};
 use crate::failover::Call;
 use crate::position::Position;
 use crate::{Client, Error, ErrorKind, Response, Result, ValuesPage};
@@ -21,12 +21,12 @@ const PAGE_BYTES: u64 = 1 << 20;
 const PAGE_BYTES_MAX: usize = 16 << 20;
 
 /// How many values the first request asks for.
-const FIRST_PAGE: u64 = 128;
+const FIRST_PAGE_VALUES: u64 = 128;
 const PAGE_VALUES_MAX: u64 = 1000;
 
 /// The number of values per request changes by at most this factor when it grows, and shrinks by
 /// this factor after a page was too large.
-const STEP: u64 = 8;
+const PAGE_SIZE_FACTOR: u64 = 8;
 
 /// How long a reader that does not follow the list keeps retrying when no node responds.
 const OUTAGE_MAX: Duration = Duration::from_secs(30);
@@ -45,7 +45,7 @@ impl Client {
             next: from.max(1),
             end: u64::MAX,
             follows: false,
-            count: FIRST_PAGE,
+            count: FIRST_PAGE_VALUES,
             count_max: PAGE_VALUES_MAX,
             newest: None,
             position: None,
@@ -117,7 +117,7 @@ impl Values {
         let client = self.client.with_timeout(self.client.timeout.clamp(POLL_MIN, POLL_MAX));
         // A long poll looks like a hanging node, and must not make the client's other calls switch
         // nodes.
-        Self { client: client.with_own_choice(), follows: true, ..self }
+        Self { client: client.with_separate_preferred_node(), follows: true, ..self }
     }
 
     /// Continues an earlier reader, so that a restore between the two readers is detected too.
@@ -180,11 +180,11 @@ impl Values {
         let page = loop {
             match self.client.read(None, Some(1)).await {
                 Err(error) if self.follows && error.is_temporary() => {
-                    self.outage.note(&self.client, &error)
+                    self.outage.record_failure(&self.client, &error)
                 }
                 page => break page?,
             };
-            sleep(PAUSE).await;
+            sleep(RETRY_PAUSE).await;
         };
         self.outage.end(&self.client);
         let newest = page.delivered_index;
@@ -206,7 +206,7 @@ impl Values {
     fn adapt_page_size(&mut self, count: u64, bytes: usize) {
         let bytes = u64::try_from(bytes).unwrap_or(u64::MAX).max(1);
         let fitting = PAGE_BYTES.saturating_mul(count.max(1)) / bytes;
-        self.count = fitting.min(self.count * STEP).clamp(1, self.count_max);
+        self.count = fitting.min(self.count * PAGE_SIZE_FACTOR).clamp(1, self.count_max);
     }
 
     /// Requests the next page, with retries. Returns `None` at the end.
@@ -233,13 +233,13 @@ impl Values {
             // The cluster may be configured to return fewer values at once.
             let is_refused = error.kind() == ErrorKind::Refused;
             if count > 1 && (is_refused || error.kind() == ErrorKind::ResponseTooLarge) {
-                self.count = (count / STEP).max(1);
+                self.count = (count / PAGE_SIZE_FACTOR).max(1);
                 if is_refused {
                     self.count_max = self.count;
                 }
             } else {
                 self.check_retryable(error).await?;
-                sleep_until(began + PAUSE).await;
+                sleep_until(began + RETRY_PAUSE).await;
             }
         }
     }
@@ -301,12 +301,12 @@ impl Values {
 
     /// Returns `Ok` if the page that failed with `error` should be requested again.
     async fn check_retryable(&mut self, error: Error) -> Result<()> {
-        if !self.client.outwaits(&error) {
+        if !self.client.should_retry_after(&error) {
             return Err(error);
         }
         if !self.follows {
-            let keeps_waiting =
-                self.newest.is_some() && self.outage.note(&self.client, &error) <= OUTAGE_MAX;
+            let keeps_waiting = self.newest.is_some()
+                && self.outage.record_failure(&self.client, &error) <= OUTAGE_MAX;
             return if keeps_waiting { Ok(()) } else { Err(error) };
         }
         // Usually the long poll has only timed out because there is no new value. Read the newest
@@ -321,7 +321,7 @@ impl Values {
             }
             Ok(_) => self.outage.end(&self.client),
             Err(error) if error.is_temporary() => {
-                self.outage.note(&self.client, &error);
+                self.outage.record_failure(&self.client, &error);
             }
             Err(error) => return Err(error),
         }

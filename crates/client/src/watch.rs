@@ -6,9 +6,9 @@ use bytes::{Bytes, BytesMut};
 use futures_util::future::BoxFuture;
 use tokio::time::{sleep, timeout};
 
-use crate::client::{Outage, PAUSE};
+use crate::client::{Outage, RETRY_PAUSE};
 use crate::failover::{Answer, Call};
-use crate::wire::encoded;
+use crate::wire::url_encode;
 use crate::{Changes, Client, Error, ErrorKind, Response, Result};
 
 /// Asks the node for a progress event after this many milliseconds without a change. The node sends
@@ -16,10 +16,10 @@ use crate::{Changes, Client, Error, ErrorKind, Response, Result};
 const PROGRESS_MS: u64 = 500;
 
 /// A node sets this response header to promise that it will send progress events.
-const PROMISE: &str = "paxos-progress-ms";
+const PROGRESS_HEADER: &str = "paxos-progress-ms";
 
 /// How long a node that has promised progress events may be silent before the watch leaves it.
-const FREQUENT_SILENCE_MAX: Duration = Duration::from_millis(2500);
+const SILENCE_WITH_PROGRESS_MAX: Duration = Duration::from_millis(2500);
 
 /// How long a stream without progress events may be silent. Nodes of older versions send a
 /// heartbeat every 15 s, so this allows for three missed heartbeats.
@@ -39,7 +39,7 @@ impl Client {
         // Open the stream now, because an open stream survives a compaction before the first call
         // of `next`. If opening fails, `next` retries.
         cursor.events = Box::pin(cursor.connect()).await.ok();
-        Ok(Watch::reading(cursor))
+        Ok(Watch::from_cursor(cursor))
     }
 
     /// Returns the current revision of the store. It reads `prefix`, because the caller's
@@ -65,7 +65,7 @@ pub struct Watch(BoxFuture<'static, (Cursor, Result<Response<Changes>>)>);
 impl Watch {
     /// `option` is the query parameter that selects the keys: `prefix` or `key`.
     pub(crate) fn new(client: &Client, option: &str, keys: &[u8], from: u64) -> Self {
-        Self::reading(Cursor::new(client, option, keys, from))
+        Self::from_cursor(Cursor::new(client, option, keys, from))
     }
 
     /// Waits for the next revision that changes a watched key, and keeps waiting while no node
@@ -75,13 +75,13 @@ impl Watch {
     /// watch.
     pub async fn next(&mut self) -> Result<Response<Changes>> {
         let (cursor, changes) = self.0.as_mut().await;
-        *self = Self::reading(cursor);
+        *self = Self::from_cursor(cursor);
         changes
     }
 
     /// Creates a watch that owns the future for its next revision. The timeouts in that future then
     /// keep running even if the caller drops and repeats `next` frequently.
-    fn reading(mut cursor: Cursor) -> Self {
+    fn from_cursor(mut cursor: Cursor) -> Self {
         Self(Box::pin(async move {
             let changes = cursor.next().await;
             (cursor, changes)
@@ -106,13 +106,13 @@ struct Cursor {
     seen: u64,
     /// The watched key or prefix.
     keys: Vec<u8>,
-    events: Option<Events>,
+    events: Option<EventStream>,
     outage: Outage,
 }
 
 impl Cursor {
     fn new(client: &Client, option: &str, keys: &[u8], from: u64) -> Self {
-        let path = format!("/watch/keys?{option}={}&progress_ms={PROGRESS_MS}", encoded(keys));
+        let path = format!("/watch/keys?{option}={}&progress_ms={PROGRESS_MS}", url_encode(keys));
         Self {
             client: client.clone(),
             path,
@@ -131,8 +131,8 @@ impl Cursor {
                 None => Box::pin(self.open()).await?,
             };
             let Some(event) = events.next(&self.client).await else {
-                self.client.avoid(events.answer.node);
-                sleep(PAUSE).await;
+                self.client.avoid(events.response.node);
+                sleep(RETRY_PAUSE).await;
                 continue;
             };
             let changes = Response::<Changes>::decode(event)?;
@@ -147,21 +147,21 @@ impl Cursor {
     }
 
     /// Opens a stream, and retries after temporary errors.
-    async fn open(&mut self) -> Result<Events> {
+    async fn open(&mut self) -> Result<EventStream> {
         loop {
             match self.reconnect().await {
-                Err(error) if self.client.outwaits(&error) => {
-                    self.outage.note(&self.client, &error)
+                Err(error) if self.client.should_retry_after(&error) => {
+                    self.outage.record_failure(&self.client, &error)
                 }
                 opened => return opened.inspect(|_| self.outage.end(&self.client)),
             };
-            sleep(PAUSE).await;
+            sleep(RETRY_PAUSE).await;
         }
     }
 
     /// Connects after checking that the cluster has not lost revisions. A wiped cluster would
     /// otherwise send nothing until it reached the old revision again.
-    async fn reconnect(&self) -> Result<Events> {
+    async fn reconnect(&self) -> Result<EventStream> {
         let seen = self.seen;
         if seen > 0 && self.client.revision(&self.keys).await? < seen {
             let message = format!("the cluster has lost revision {seen}; it was wiped or restored");
@@ -170,26 +170,26 @@ impl Cursor {
         self.connect().await
     }
 
-    async fn connect(&self) -> Result<Events> {
-        let answer =
+    async fn connect(&self) -> Result<EventStream> {
+        let response =
             self.client.ask(&Call::get(&self.path).option("from", Some(self.next))).await?;
-        if !answer.is_stream() {
-            return Err(Error::not_understood("it is not a stream of events"));
+        if !response.is_stream() {
+            return Err(Error::invalid_response("it is not a stream of events"));
         }
-        Ok(Events { answer, unread: BytesMut::new(), has_begun: false })
+        Ok(EventStream { response, unread: BytesMut::new(), has_begun: false })
     }
 }
 
 /// The server-sent events of one node. Each has one line of data, of any length.
-struct Events {
-    answer: Answer,
+struct EventStream {
+    response: Answer,
     unread: BytesMut,
     /// Whether any data has arrived. The first event gets a longer timeout, because it may be a
     /// very large event on which the previous node timed out.
     has_begun: bool,
 }
 
-impl Events {
+impl EventStream {
     /// Returns the data of the next event. `None` if the watch should continue on another node.
     async fn next(&mut self, client: &Client) -> Option<Bytes> {
         const DATA: &[u8] = b"data:";
@@ -211,14 +211,15 @@ impl Events {
 
     /// Returns the next bytes of the stream. `None` if the stream has ended, failed or timed out.
     async fn chunk(&mut self, client: &Client) -> Option<Bytes> {
-        if std::mem::replace(&mut self.has_begun, true) && self.answer.headers.contains_key(PROMISE)
+        if std::mem::replace(&mut self.has_begun, true)
+            && self.response.headers.contains_key(PROGRESS_HEADER)
         {
-            return self.answer.chunk(FREQUENT_SILENCE_MAX).await.ok()?;
+            return self.response.chunk(SILENCE_WITH_PROGRESS_MAX).await.ok()?;
         }
-        let has_failed = Box::pin(until_probe_fails(client, self.answer.node));
+        let has_failed = Box::pin(until_probe_fails(client, self.response.node));
         tokio::select! {
             biased;
-            chunk = self.answer.chunk(SILENCE_MAX) => chunk.ok()?,
+            chunk = self.response.chunk(SILENCE_MAX) => chunk.ok()?,
             () = has_failed => None,
         }
     }

@@ -35,7 +35,7 @@ pub struct Call {
     headers: HeaderMap,
     body: Bytes,
     /// Whether to add `timeout_ms` to the query, which tells the node how much time is left.
-    is_timed: bool,
+    sends_timeout: bool,
     pub(crate) is_for_leader: bool,
     pub(crate) response_bytes_max: usize,
 }
@@ -49,7 +49,7 @@ impl Call {
             path: path.into(),
             headers: HeaderMap::new(),
             body: Bytes::new(),
-            is_timed: true,
+            sends_timeout: true,
             is_for_leader: false,
             response_bytes_max: RESPONSE_BYTES_MAX,
         }
@@ -71,7 +71,7 @@ impl Call {
 
     /// Sends the path as it is, without `timeout_ms`.
     pub fn untimed(self) -> Self {
-        Self { is_timed: false, ..self }
+        Self { sends_timeout: false, ..self }
     }
 
     /// Marks a request that only the leader serves. A follower's refusal is then reported as
@@ -100,7 +100,7 @@ impl Call {
     }
 
     /// Adds an idempotency key, which makes the request safe to retry.
-    pub(crate) fn keyed(self, key: &str) -> Result<Self> {
+    pub(crate) fn with_idempotency_key(self, key: &str) -> Result<Self> {
         let value = HeaderValue::try_from(key).map_err(|_| {
             let why = format!("{key:?} has characters that are not allowed");
             Error::new(ErrorKind::InvalidInput, why)
@@ -112,7 +112,7 @@ impl Call {
     /// Adds the idempotency `key` to a write of keys, and moves its path below `/once`. A node that
     /// would ignore the header does not have that path, so it cannot apply the write.
     pub(super) fn once(self, key: &str) -> Result<Self> {
-        Self { path: format!("/once{}", self.path), ..self }.keyed(key)
+        Self { path: format!("/once{}", self.path), ..self }.with_idempotency_key(key)
     }
 
     pub(super) const fn body_bytes(&self) -> usize {
@@ -125,7 +125,7 @@ impl Call {
 
     /// Builds the HTTP request for one attempt, which has the time `left`.
     pub(super) fn request(&self, left: Duration) -> Result<Request<Bytes>> {
-        let timeout_ms = self.is_timed.then_some(left.as_millis().max(1));
+        let timeout_ms = self.sends_timeout.then_some(left.as_millis().max(1));
         let Self { method, path, headers, body, .. } =
             self.clone().option("timeout_ms", timeout_ms);
         let mut request = Request::new(body);

@@ -41,7 +41,7 @@ impl Failures {
     }
 
     /// Combines the errors into one. Its outcome is unknown if any attempt may have been applied.
-    pub(super) fn sum_up(self) -> Error {
+    pub(super) fn into_error(self) -> Error {
         let Self { refusal, transport_errors } = self;
         let find = |kinds: &[ErrorKind]| {
             kinds

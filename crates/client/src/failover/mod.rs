@@ -32,49 +32,52 @@ use crate::{Client, Error, ErrorKind, Outcome, Response, Result};
 
 /// The path of a cheap read that tests whether a node reaches a quorum. It reads a lease, which is
 /// also allowed to callers whose permissions cover only some prefixes.
-const PROBE: &str = "/leases/1";
+const PROBE_PATH: &str = "/leases/1";
 
 /// For this long after a node has applied a write, the next write needs no probe.
-const PROVEN_FOR: Duration = Duration::from_millis(100);
+const PROBE_SKIP_WINDOW: Duration = Duration::from_millis(100);
 
 /// The node to try first, which is the node that responded last. Shared by the clones of a client.
 #[derive(Debug, Default)]
-pub(crate) struct Preferred(Mutex<Choice>);
+pub(crate) struct Preferred(Mutex<PreferredState>);
 
 #[derive(Debug, Default, Clone, Copy)]
-struct Choice {
+struct PreferredState {
     /// The index of the preferred node in `Client::nodes`.
     node: usize,
     /// When the preferred node last applied an `Effect::Write` request.
     wrote_at: Option<Instant>,
     /// Whether any node has ever responded successfully.
-    has_answered: bool,
-    support: once::Support,
-    /// The total time that cancelled calls have waited since the last response. See `Waiting` in
-    /// `turns.rs`.
-    waited: Duration,
+    has_any_response: bool,
+    support: once::IdempotencySupport,
+    /// The total time that cancelled calls have waited since the last response. See
+    /// `CancellationGuard` in `turns.rs`.
+    cancelled_wait: Duration,
 }
 
 impl Preferred {
-    fn choice(&self) -> MutexGuard<'_, Choice> {
+    fn state(&self) -> MutexGuard<'_, PreferredState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records that `node` has served a request, and makes it the preferred node.
-    fn on_answer(&self, node: usize, effect: Effect) {
-        let mut choice = self.choice();
-        choice.has_answered = true;
-        choice.waited = Duration::ZERO;
-        if choice.node != node || effect == Effect::Write {
-            *choice =
-                Choice { node, wrote_at: (effect == Effect::Write).then(Instant::now), ..*choice };
+    fn on_response(&self, node: usize, effect: Effect) {
+        let mut state = self.state();
+        state.has_any_response = true;
+        state.cancelled_wait = Duration::ZERO;
+        if state.node != node || effect == Effect::Write {
+            *state = PreferredState {
+                node,
+                wrote_at: (effect == Effect::Write).then(Instant::now),
+                ..*state
+            };
         }
     }
 
     /// Returns the preferred node if it has applied a write so recently that it needs no probe.
-    fn proven(&self) -> Option<usize> {
-        let Choice { node, wrote_at, .. } = *self.choice();
-        wrote_at.filter(|at| at.elapsed() < PROVEN_FOR).map(|_| node)
+    fn recently_proven_node(&self) -> Option<usize> {
+        let PreferredState { node, wrote_at, .. } = *self.state();
+        wrote_at.filter(|at| at.elapsed() < PROBE_SKIP_WINDOW).map(|_| node)
     }
 }
 
@@ -90,11 +93,11 @@ impl Client {
     /// Sends `call`, and returns the undecoded response. After a temporary error, tries the next
     /// node if the call's [`Effect`] allows that. Any other refusal is final.
     pub async fn ask(&self, call: &Call) -> Result<Answer> {
-        let answer = match call.effect {
+        let response = match call.effect {
             Effect::None | Effect::Idempotent => self.hedged(call).await,
             Effect::Write => Box::pin(self.at_most_once(call)).await,
         };
-        answer.inspect(|answer| self.preferred.on_answer(answer.node, call.effect))
+        response.inspect(|response| self.preferred.on_response(response.node, call.effect))
     }
 
     /// Returns the hedged attempts on all nodes, for a caller that evaluates each response itself.
@@ -105,13 +108,13 @@ impl Client {
 
 impl Client {
     pub(crate) fn preferred_node(&self) -> usize {
-        self.preferred.choice().node
+        self.preferred.state().node
     }
 
     /// Returns a clone with a separate preferred node, so that it and the other clones do not make
     /// each other switch nodes.
-    pub(crate) fn with_own_choice(&self) -> Self {
-        let preferred = Preferred(Mutex::new(*self.preferred.choice()));
+    pub(crate) fn with_separate_preferred_node(&self) -> Self {
+        let preferred = Preferred(Mutex::new(*self.preferred.state()));
         Self { preferred: preferred.into(), ..self.clone() }
     }
 
@@ -119,22 +122,23 @@ impl Client {
     ///
     /// A certificate error counts as permanent if no node has ever responded and there is no
     /// listener: the CA is probably wrong, and the reader would otherwise wait forever in silence.
-    pub(crate) fn outwaits(&self, error: &Error) -> bool {
-        let is_unnoticed = self.listener.is_none() && !self.preferred.choice().has_answered;
+    pub(crate) fn should_retry_after(&self, error: &Error) -> bool {
+        let is_unnoticed = self.listener.is_none() && !self.preferred.state().has_any_response;
         error.is_temporary() && !(is_unnoticed && error.kind() == ErrorKind::Certificate)
     }
 
     /// If `node` is the preferred node, prefers the next node from now on.
     pub(crate) fn avoid(&self, node: usize) {
-        let mut choice = self.preferred.choice();
-        if choice.node == node {
-            *choice = Choice { node: (node + 1) % self.nodes.len(), wrote_at: None, ..*choice };
+        let mut state = self.preferred.state();
+        if state.node == node {
+            *state =
+                PreferredState { node: (node + 1) % self.nodes.len(), wrote_at: None, ..*state };
         }
     }
 
     /// Returns whether `node` responds within the time `left` and reaches a quorum.
     pub(crate) async fn probe(&self, node: usize, left: Duration) -> bool {
-        failed_probe(self.attempt(node, &Call::get(PROBE), left).await).is_none()
+        probe_failure(self.attempt(node, &Call::get(PROBE_PATH), left).await).is_none()
     }
 
     /// Returns the indices of all nodes in the order in which to try them.
@@ -152,8 +156,8 @@ impl Client {
     async fn hedged(&self, call: &Call) -> Result<Answer> {
         let mut turns = self.turns();
         let mut failures = Failures::default();
-        while let Some((_, answer)) = turns.next(call).await {
-            let Err(error) = answer else { return answer };
+        while let Some((_, response)) = turns.next(call).await {
+            let Err(error) = response else { return response };
             if !failures.add(error) {
                 // The error is final. For a write, still wait for the attempts in flight: the
                 // caller must learn whether one of them may have been applied.
@@ -163,7 +167,7 @@ impl Client {
                 turns.stop();
             }
         }
-        Err(failures.sum_up())
+        Err(failures.into_error())
     }
 
     /// Sends a write that is not safe to repeat. Tries the next node only if the previous node
@@ -173,17 +177,18 @@ impl Client {
         let left = || deadline.saturating_duration_since(Instant::now());
         let mut rest = self.nodes_in_order();
         let mut failures = Failures::default();
-        let mut unprobed_choice = if rest.len() == 1 { Some(0) } else { self.preferred.proven() };
+        let mut unprobed_choice =
+            if rest.len() == 1 { Some(0) } else { self.preferred.recently_proven_node() };
         while !rest.is_empty() {
             let chosen = match unprobed_choice.take() {
                 Some(node) => Ok(node),
-                None => self.choose(rest.clone(), left()).await,
+                None => self.find_healthy_node(rest.clone(), left()).await,
             };
             let Ok(node) = chosen.map_err(|probes| failures.add_probes(probes)) else { break };
             rest.rotate_left(rest.iter().take_while(|slower| **slower != node).count());
             rest.pop_front();
-            let answer = self.attempt(node, call, left()).await;
-            let Err(error) = answer else { return answer };
+            let response = self.attempt(node, call, left()).await;
+            let Err(error) = response else { return response };
             if error.is_temporary() {
                 self.avoid(node);
             }
@@ -192,17 +197,21 @@ impl Client {
                 break;
             }
         }
-        Err(failures.sum_up())
+        Err(failures.into_error())
     }
 
     /// Probes `nodes`, and returns the first node that neither hangs nor is cut off from a quorum.
-    async fn choose(&self, nodes: VecDeque<usize>, left: Duration) -> Result<usize, Failures> {
+    async fn find_healthy_node(
+        &self,
+        nodes: VecDeque<usize>,
+        left: Duration,
+    ) -> Result<usize, Failures> {
         let mut turns = Turns::new(self, nodes, left);
         let began = Instant::now();
         let mut failures = Failures::default();
         let mut first_responder = None;
-        while let Some((node, answer)) = turns.next(&Call::get(PROBE)).await {
-            let Some(error) = failed_probe(answer) else { return Ok(node) };
+        while let Some((node, response)) = turns.next(&Call::get(PROBE_PATH)).await {
+            let Some(error) = probe_failure(response) else { return Ok(node) };
             first_responder = first_responder.or(error.problem().map(|_| node));
             failures.add(error);
         }
@@ -217,6 +226,6 @@ impl Client {
 /// Returns the error of a probe if it shows that the node is unhealthy. A 4xx response does not:
 /// the lease need not exist, the token may have no permission to read, and a proposer serves no
 /// leases.
-fn failed_probe(answer: Result<Answer>) -> Option<Error> {
-    answer.err().filter(|error| error.problem().is_none_or(|it| it.http_status.is_server_error()))
+fn probe_failure(response: Result<Answer>) -> Option<Error> {
+    response.err().filter(|error| error.problem().is_none_or(|it| it.http_status.is_server_error()))
 }

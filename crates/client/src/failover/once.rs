@@ -14,12 +14,12 @@ use uuid::Uuid;
 
 use super::failures::Failures;
 use super::{Answer, Call, Effect, Turns};
-use crate::client::PAUSE;
+use crate::client::RETRY_PAUSE;
 use crate::wire::problem::Problem;
 use crate::{Client, Error, ErrorKind, Outcome, Response, Result};
 
 /// For this long after a cluster has refused idempotency keys, writes do not try them.
-const REFUSED_FOR: Duration = Duration::from_secs(10);
+const UNSUPPORTED_BACKOFF: Duration = Duration::from_secs(10);
 
 /// The largest body that is sent below `/once` without first probing whether the cluster serves
 /// that path. An older node does not read the body, and may close the connection while a larger
@@ -28,7 +28,7 @@ const UNPROBED_BYTES_MAX: usize = 4 << 10;
 
 /// Whether the cluster supports idempotency keys on writes of keys.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Support {
+pub(super) enum IdempotencySupport {
     #[default]
     Unknown,
     /// A write with an idempotency key has succeeded.
@@ -37,7 +37,7 @@ pub(super) enum Support {
 }
 
 /// How a round of attempts has failed.
-enum Failed {
+enum RoundError {
     /// The cluster has stored this error as the outcome for the idempotency key. Every other
     /// attempt gets the same error, however late it arrives.
     Remembered(Error),
@@ -56,23 +56,27 @@ impl Client {
         call: Call,
         own_key: Option<&str>,
     ) -> Result<Response<T>> {
-        let support = self.preferred.choice().support;
+        let support = self.preferred.state().support;
         if own_key.is_none()
-            && matches!(support, Support::RefusedAt(at) if at.elapsed() < REFUSED_FOR)
+            && matches!(support, IdempotencySupport::RefusedAt(at)
+                if at.elapsed() < UNSUPPORTED_BACKOFF)
         {
             return self.call(call).await;
         }
         let began = Instant::now();
         let key = own_key.map_or_else(random_key, str::to_owned);
-        let keyed = call.clone().once(&key)?;
-        let error = match self.retry_until_settled(&keyed, support == Support::Seen).await {
-            Ok(answer) => {
-                self.preferred.on_answer(answer.node, Effect::Idempotent);
-                self.preferred.choice().support = Support::Seen;
-                return Response::decode(answer.body)
+        let keyed_call = call.clone().once(&key)?;
+        let error = match self
+            .retry_until_settled(&keyed_call, support == IdempotencySupport::Seen)
+            .await
+        {
+            Ok(response) => {
+                self.preferred.on_response(response.node, Effect::Idempotent);
+                self.preferred.state().support = IdempotencySupport::Seen;
+                return Response::decode(response.body)
                     .map_err(|error| error.with_outcome(Outcome::Unknown));
             }
-            Err(Failed::Unsupported(error)) if error.outcome() == Outcome::NotApplied => error,
+            Err(RoundError::Unsupported(error)) if error.outcome() == Outcome::NotApplied => error,
             Err(failed) => {
                 let mut error = failed.into_error();
                 error.0.idempotency_key = Some(key);
@@ -87,14 +91,18 @@ impl Client {
         // If both forms of the write are denied, a proxy may be the cause. That does not show that
         // the cluster is too old.
         if !plain.as_ref().is_err_and(|error| error.kind() == ErrorKind::Denied) {
-            self.preferred.choice().support = Support::RefusedAt(Instant::now());
+            self.preferred.state().support = IdempotencySupport::RefusedAt(Instant::now());
         }
         plain
     }
 
     /// Tries all nodes, and repeats that while the outcome is unknown and time is left.
     /// `is_supported` says whether the cluster is known to support idempotency keys.
-    async fn retry_until_settled(&self, call: &Call, is_supported: bool) -> Result<Answer, Failed> {
+    async fn retry_until_settled(
+        &self,
+        call: &Call,
+        is_supported: bool,
+    ) -> Result<Answer, RoundError> {
         let deadline = Instant::now() + self.timeout;
         let left = || deadline.saturating_duration_since(Instant::now());
         if !is_supported && call.body_bytes() > UNPROBED_BYTES_MAX {
@@ -102,10 +110,10 @@ impl Client {
             // and writes nothing.
             let probe = Call::new(Effect::None, Method::PUT, "/once/keys/probe");
             if let Err(error) = self.ask(&probe).await {
-                if error.problem().is_some_and(Problem::lacks_once) {
-                    return Err(Failed::Unsupported(error));
+                if error.problem().is_some_and(Problem::is_once_path_unsupported) {
+                    return Err(RoundError::Unsupported(error));
                 } else if error.is_temporary() {
-                    return Err(Failed::Temporary(error));
+                    return Err(RoundError::Temporary(error));
                 }
             }
         }
@@ -113,50 +121,50 @@ impl Client {
         if !is_supported && nodes.len() > 1 {
             // Start at a node that passes a probe. If the cluster turns out to be too old, no retry
             // could settle the outcome of an attempt on a hanging node.
-            let chosen = self.choose(nodes.clone(), left()).await;
-            let node = chosen.map_err(|probes| Failed::Temporary(probes.sum_up()))?;
+            let chosen = self.find_healthy_node(nodes.clone(), left()).await;
+            let node = chosen.map_err(|probes| RoundError::Temporary(probes.into_error()))?;
             nodes.rotate_left(nodes.iter().take_while(|slower| **slower != node).count());
         }
         let round = || round(Turns::new(self, nodes.clone(), left()), call);
         let doubt = match round().await {
-            Err(Failed::Temporary(error)) if error.outcome() == Outcome::Unknown => error,
+            Err(RoundError::Temporary(error)) if error.outcome() == Outcome::Unknown => error,
             ended => return ended,
         };
-        while left() > PAUSE * 2 {
-            sleep(PAUSE).await;
+        while left() > RETRY_PAUSE * 2 {
+            sleep(RETRY_PAUSE).await;
             match round().await {
-                Err(Failed::Temporary(_)) => {}
-                Err(Failed::Unsupported(_) | Failed::Refused(_)) => break,
-                ended @ (Ok(_) | Err(Failed::Remembered(_))) => return ended,
+                Err(RoundError::Temporary(_)) => {}
+                Err(RoundError::Unsupported(_) | RoundError::Refused(_)) => break,
+                ended @ (Ok(_) | Err(RoundError::Remembered(_))) => return ended,
             }
         }
-        Err(Failed::Temporary(doubt))
+        Err(RoundError::Temporary(doubt))
     }
 }
 
 /// Tries each node once. After a final refusal, starts no more attempts, but waits for those in
 /// flight.
-async fn round(mut turns: Turns<'_>, call: &Call) -> Result<Answer, Failed> {
+async fn round(mut turns: Turns<'_>, call: &Call) -> Result<Answer, RoundError> {
     let mut failures = Failures::default();
-    let mut failed: fn(Error) -> Failed = Failed::Temporary;
-    while let Some((_, answer)) = turns.next(call).await {
-        let error = match answer {
-            Ok(answer) => return Ok(answer),
+    let mut failed: fn(Error) -> RoundError = RoundError::Temporary;
+    while let Some((_, response)) = turns.next(call).await {
+        let error = match response {
+            Ok(response) => return Ok(response),
             Err(error) => error,
         };
         if error.problem().is_some_and(|it| it.repeated.is_some()) {
-            return Err(Failed::Remembered(error));
+            return Err(RoundError::Remembered(error));
         }
-        let is_unsupported = error.problem().is_some_and(Problem::lacks_once);
+        let is_unsupported = error.problem().is_some_and(Problem::is_once_path_unsupported);
         if !failures.add(error) || is_unsupported {
-            failed = if is_unsupported { Failed::Unsupported } else { Failed::Refused };
+            failed = if is_unsupported { RoundError::Unsupported } else { RoundError::Refused };
             turns.stop();
         }
     }
-    Err(failed(failures.sum_up()))
+    Err(failed(failures.into_error()))
 }
 
-impl Failed {
+impl RoundError {
     fn into_error(self) -> Error {
         let (Self::Remembered(error)
         | Self::Unsupported(error)

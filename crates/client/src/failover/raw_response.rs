@@ -10,13 +10,13 @@ use http::header::{CONTENT_TYPE, HeaderMap};
 use tokio::time::timeout;
 
 use super::{Call, Effect};
-use crate::transport::{Body, Transport, who};
+use crate::transport::{Body, Transport, describe_node};
 use crate::wire::problem::Problem;
 use crate::{Error, ErrorKind, Outcome, Result};
 
 /// How much longer the client waits than the timeout that it gives the node. A node that times out
 /// responds with the reason, and that response needs time to arrive.
-const MARGIN: Duration = Duration::from_secs(1);
+const TIMEOUT_MARGIN: Duration = Duration::from_secs(1);
 
 /// A successful response that has not been decoded yet.
 pub struct Answer {
@@ -60,15 +60,18 @@ pub(super) async fn attempt(
     call: &Call,
     left: Duration,
 ) -> Result<Answer> {
-    let time_limit = left + MARGIN;
-    let answer =
+    let time_limit = left + TIMEOUT_MARGIN;
+    let response =
         timeout(time_limit, exchange(position, node, call, left)).await.unwrap_or_else(|_| {
-            let message =
-                format!("{} did not answer within {} ms", who(node), time_limit.as_millis());
+            let message = format!(
+                "{} did not answer within {} ms",
+                describe_node(node),
+                time_limit.as_millis()
+            );
             Err(Error::maybe_sent(ErrorKind::NoResponse, message))
         });
     let is_read = call.effect == Effect::None;
-    answer.map_err(|error| if is_read { error.with_outcome(Outcome::NotApplied) } else { error })
+    response.map_err(|error| if is_read { error.with_outcome(Outcome::NotApplied) } else { error })
 }
 
 async fn exchange(
@@ -89,11 +92,15 @@ async fn exchange(
     let mut body = Vec::new();
     let bytes_max = call.response_bytes_max;
     let broken = |why| {
-        Error::maybe_sent(ErrorKind::NoResponse, format!("{} did not answer: {why}", who(node)))
+        Error::maybe_sent(
+            ErrorKind::NoResponse,
+            format!("{} did not answer: {why}", describe_node(node)),
+        )
     };
     while let Some(chunk) = stream.try_next().await.map_err(broken)? {
         if body.len() + chunk.len() > bytes_max {
-            let message = format!("the answer of {} is larger than {bytes_max} bytes", who(node));
+            let message =
+                format!("the answer of {} is larger than {bytes_max} bytes", describe_node(node));
             return Err(Error::maybe_sent(ErrorKind::ResponseTooLarge, message));
         }
         body.extend_from_slice(&chunk);

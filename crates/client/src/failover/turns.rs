@@ -12,7 +12,7 @@ use super::{Answer, Call};
 use crate::{Client, Result};
 
 /// How long to wait for a node before the request is also sent to the next node.
-const HEDGE: Duration = Duration::from_secs(1);
+const HEDGE_DELAY: Duration = Duration::from_secs(1);
 
 /// Sends a request to each node at most once. A hanging node cannot be told from a slow one, so the
 /// next node is tried as soon as an attempt fails or takes too long. Slow attempts stay in flight.
@@ -38,7 +38,7 @@ impl<'c> Turns<'c> {
             in_flight: FuturesUnordered::new(),
             timeout,
             began: None,
-            hedge: Some(HEDGE.min(share)),
+            hedge: Some(HEDGE_DELAY.min(share)),
         }
     }
 
@@ -52,7 +52,8 @@ impl<'c> Turns<'c> {
     /// more attempts.
     pub async fn next(&mut self, call: &Call) -> Option<(usize, Result<Answer>)> {
         let first = self.client.preferred_node();
-        let mut waiting = Waiting { client: self.client, first, since: Some(Instant::now()) };
+        let mut waiting =
+            CancellationGuard { client: self.client, first, since: Some(Instant::now()) };
         let ended = self.wait(call).await;
         waiting.since.take();
         ended
@@ -91,8 +92,8 @@ impl<'c> Turns<'c> {
 
 /// A drop guard that handles cancelled calls. A caller that always drops its call early, as in
 /// `select!`, would never reach a second node. So the client adds up the waiting times of cancelled
-/// calls, and prefers the next node when they reach `HEDGE`.
-struct Waiting<'c> {
+/// calls, and prefers the next node when they reach `HEDGE_DELAY`.
+struct CancellationGuard<'c> {
     client: &'c Client,
     /// The node that was preferred when the wait began.
     first: usize,
@@ -100,14 +101,14 @@ struct Waiting<'c> {
     since: Option<Instant>,
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for CancellationGuard<'_> {
     fn drop(&mut self) {
-        let mut choice = self.client.preferred.choice();
-        let Some(since) = self.since.filter(|_| choice.node == self.first) else { return };
-        choice.waited += since.elapsed();
-        if choice.waited >= HEDGE {
-            choice.waited = Duration::ZERO;
-            drop(choice);
+        let mut state = self.client.preferred.state();
+        let Some(since) = self.since.filter(|_| state.node == self.first) else { return };
+        state.cancelled_wait += since.elapsed();
+        if state.cancelled_wait >= HEDGE_DELAY {
+            state.cancelled_wait = Duration::ZERO;
+            drop(state);
             self.client.avoid(self.first);
         }
     }

@@ -21,7 +21,7 @@ const PAGE_ITEMS: usize = 3;
 
 /// What a node does with a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Act {
+pub(super) enum Behaviour {
     Works,
     Closed,
     Busy,
@@ -48,13 +48,13 @@ pub(super) struct Cluster(Arc<Mutex<State>>);
 pub(super) struct State {
     pub(super) rng: ChaCha8Rng,
     /// The fixed behaviour of each node. If empty, the seeded generator decides for each request.
-    pub(super) script: Vec<Act>,
+    pub(super) script: Vec<Behaviour>,
     /// The nodes that got a request other than a probe.
     pub(super) asked: Vec<usize>,
     /// One change for each revision.
     pub(super) history: Vec<Value>,
     /// The nodes that run an older release, which does not serve `/once`.
-    pub(super) released: Vec<usize>,
+    pub(super) older_nodes: Vec<usize>,
     /// The outcome of each write of keys, under its idempotency key.
     receipts: BTreeMap<Vec<u8>, Option<Value>>,
     /// Each value with its idempotency key.
@@ -70,7 +70,7 @@ impl Cluster {
             script: Vec::new(),
             asked: Vec::new(),
             history: Vec::new(),
-            released: Vec::new(),
+            older_nodes: Vec::new(),
             receipts: BTreeMap::new(),
             list: Vec::new(),
             leases: BTreeMap::new(),
@@ -150,12 +150,14 @@ impl State {
         json!({ "id": id, "ttl": ttl })
     }
 
-    fn act(&mut self, node: usize, is_probe: bool) -> Act {
-        use Act::{Breaks, Busy, Closed, Hangs, Late, Slow, Starts, Works};
+    fn act(&mut self, node: usize, is_probe: bool) -> Behaviour {
+        use Behaviour::{Breaks, Busy, Closed, Hangs, Late, Slow, Starts, Works};
         self.asked.extend((!is_probe).then_some(node));
         match self.script.get(node) {
             Some(Starts) if is_probe => Busy,
-            Some(Busy | Breaks | Late | Act::Follows | Act::Proxy(_)) if is_probe => Works,
+            Some(Busy | Breaks | Late | Behaviour::Follows | Behaviour::Proxy(_)) if is_probe => {
+                Works
+            }
             Some(act) => *act,
             None if self.rng.random_bool(0.6) => Works,
             None => *[Closed, Busy, Hangs, Breaks, Late, Slow].choose(&mut self.rng).unwrap(),
@@ -166,7 +168,7 @@ impl State {
     /// 404.
     fn serve(&mut self, node: usize, request: &Request<Bytes>) -> Option<Value> {
         let path = request.uri().path();
-        let Some(path) = path.strip_prefix("/once").filter(|_| !self.released.contains(&node))
+        let Some(path) = path.strip_prefix("/once").filter(|_| !self.older_nodes.contains(&node))
         else {
             return self.apply(path, request);
         };
@@ -242,31 +244,37 @@ impl Transport for Node {
             cluster.pause(20).await;
             let act = cluster.state().act(*node, request.uri().path() == "/leases/1");
             let (path, is_long) = (request.uri().path(), request.body().len() > 100_000);
-            let is_unread = path.starts_with("/once") && cluster.state().released.contains(node);
-            let act = if is_unread && is_long { Act::Breaks } else { act };
+            let is_unread = path.starts_with("/once") && cluster.state().older_nodes.contains(node);
+            let act = if is_unread && is_long { Behaviour::Breaks } else { act };
             let answer = match act {
-                Act::Closed => return Err(Error::not_sent(ErrorKind::Unreachable, "closed")),
-                Act::Busy => return Ok(reply(503, &json!({ "outcome": "not_applied" }))),
-                Act::Follows => return Ok(reply(503, &json!({ "status": 503, "leader": null }))),
-                Act::Foreign => return Err(Error::not_sent(ErrorKind::Certificate, "foreign")),
-                Act::Lags if option(&request, "consistency") == "stale" => {
+                Behaviour::Closed => return Err(Error::not_sent(ErrorKind::Unreachable, "closed")),
+                Behaviour::Busy => return Ok(reply(503, &json!({ "outcome": "not_applied" }))),
+                Behaviour::Follows => {
+                    return Ok(reply(503, &json!({ "status": 503, "leader": null })));
+                }
+                Behaviour::Foreign => {
+                    return Err(Error::not_sent(ErrorKind::Certificate, "foreign"));
+                }
+                Behaviour::Lags if option(&request, "consistency") == "stale" => {
                     return Ok(reply(400, &json!({})));
                 }
-                Act::Proxy(status) => return Ok(reply(status, &json!("a page of a proxy"))),
-                Act::Refuses => return Ok(reply(400, &json!({}))),
-                Act::Works
-                | Act::Starts
-                | Act::Lags
-                | Act::Hangs
-                | Act::Breaks
-                | Act::Late
-                | Act::Slow => cluster.state().serve(*node, &request),
+                Behaviour::Proxy(status) => return Ok(reply(status, &json!("a page of a proxy"))),
+                Behaviour::Refuses => return Ok(reply(400, &json!({}))),
+                Behaviour::Works
+                | Behaviour::Starts
+                | Behaviour::Lags
+                | Behaviour::Hangs
+                | Behaviour::Breaks
+                | Behaviour::Late
+                | Behaviour::Slow => cluster.state().serve(*node, &request),
             };
-            cluster.pause(if act == Act::Slow { 6000 } else { 20 }).await;
+            cluster.pause(if act == Behaviour::Slow { 6000 } else { 20 }).await;
             Ok(match (act, answer) {
-                (Act::Hangs, _) => pending().await,
-                (Act::Breaks, _) => return Err(Error::maybe_sent(ErrorKind::NoResponse, "reset")),
-                (Act::Late, _) => reply(504, &json!({ "outcome": "unknown" })),
+                (Behaviour::Hangs, _) => pending().await,
+                (Behaviour::Breaks, _) => {
+                    return Err(Error::maybe_sent(ErrorKind::NoResponse, "reset"));
+                }
+                (Behaviour::Late, _) => reply(504, &json!({ "outcome": "unknown" })),
                 (_, Some(answer)) => reply(200, &answer),
                 (_, None) if request.uri().path() == "/watch/keys" => {
                     let prefix = [option(&request, "prefix"), option(&request, "key")].concat();

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::cluster::Act::{
+use super::cluster::Behaviour::{
     self, Breaks, Busy, Closed, Follows, Hangs, Late, Refuses, Starts, Works,
 };
 use super::cluster::Cluster;
@@ -70,8 +70,8 @@ fn a_non_idempotent_write_never_reaches_two_nodes_that_may_apply_it() {
 }
 
 #[test]
-fn a_put_is_retried_only_in_a_form_that_no_release_applies() {
-    for (nodes, released, outcome, writes) in [
+fn a_put_is_retried_only_in_a_form_that_older_nodes_reject() {
+    for (nodes, older_nodes, outcome, writes) in [
         ([Breaks, Works], vec![], Ok(1), 1),
         ([Late, Works], vec![], Ok(1), 1),
         ([Works, Works], vec![0, 1], Ok(1), 1),
@@ -81,11 +81,11 @@ fn a_put_is_retried_only_in_a_form_that_no_release_applies() {
         in_virtual_time(async {
             let cluster = Cluster::new(0);
             cluster.state().script = nodes.to_vec();
-            cluster.state().released.clone_from(&released);
+            cluster.state().older_nodes.clone_from(&older_nodes);
             let put = cluster.client(2).put("a", "").await;
             let put = put.map(|it| it.revision).map_err(|it| it.outcome());
             let seen = (put, cluster.state().history.len());
-            assert_eq!(seen, (outcome, writes), "{nodes:?} {released:?}");
+            assert_eq!(seen, (outcome, writes), "{nodes:?} {older_nodes:?}");
         });
     }
 }
@@ -95,7 +95,7 @@ fn a_large_put_succeeds_on_an_older_node_without_the_once_path() {
     in_virtual_time(async {
         let cluster = Cluster::new(0);
         cluster.state().script = vec![Works];
-        cluster.state().released = vec![0];
+        cluster.state().older_nodes = vec![0];
         assert_eq!(cluster.client(1).put("a", vec![0; 200_000]).await.unwrap().revision, 1);
     });
 }
@@ -107,7 +107,7 @@ fn the_refusal_of_a_proxy_is_not_taken_for_an_old_cluster() {
     {
         in_virtual_time(async {
             let (cluster, txn) = (Cluster::new(0), Txn::new().then(Op::put("a", "")));
-            cluster.state().script = vec![Act::Proxy(status)];
+            cluster.state().script = vec![Behaviour::Proxy(status)];
             let client = cluster.client(1);
             let error = client.txn_once("k", &txn).await.unwrap_err();
             assert!(kind.is_none_or(|it| it == error.kind()), "{status}: {error}");
@@ -124,7 +124,7 @@ fn the_refusal_of_a_proxy_is_not_taken_for_an_old_cluster() {
 
 #[test]
 fn the_leaders_error_wins_over_a_followers_in_any_order() {
-    let kind = |nodes: &[Act]| ask(Effect::Write, nodes).0.unwrap_err().kind();
+    let kind = |nodes: &[Behaviour]| ask(Effect::Write, nodes).0.unwrap_err().kind();
     assert_eq!([kind(&[Busy, Follows]), kind(&[Follows, Busy])], [ErrorKind::Unavailable; 2]);
     assert_eq!(kind(&[Follows, Closed]), ErrorKind::NotLeader);
 }
@@ -139,7 +139,7 @@ fn stale_paging_continues_on_a_lagging_learner() {
         cluster.state().script = vec![Works];
         let mut keys = cluster.client(1).with_stale_reads(true).keys("");
         keys.next_page().await.unwrap();
-        cluster.state().script = vec![Act::Lags];
+        cluster.state().script = vec![Behaviour::Lags];
         assert_eq!(keys.all().await.unwrap().keys[0].key, "d");
     });
 }
@@ -148,7 +148,7 @@ fn stale_paging_continues_on_a_lagging_learner() {
 fn a_reader_with_the_wrong_ca_fails_at_once() {
     in_virtual_time(async {
         let cluster = Cluster::new(0);
-        cluster.state().script = vec![Act::Foreign];
+        cluster.state().script = vec![Behaviour::Foreign];
         let watched = cluster.client(1).watch_from("", 1).next().await;
         assert_eq!(watched.unwrap_err().kind(), ErrorKind::Certificate);
         let followed = cluster.client(1).values(1).follow().next_page().await;
@@ -182,7 +182,7 @@ fn a_caller_that_gives_up_frees_its_lock() {
 
 /// Sends a put to nodes that behave as `script` says. Returns the node that served the put, and all
 /// nodes that received it.
-fn ask(effect: Effect, script: &[Act]) -> (Result<usize>, Vec<usize>) {
+fn ask(effect: Effect, script: &[Behaviour]) -> (Result<usize>, Vec<usize>) {
     in_virtual_time(async {
         let cluster = Cluster::new(0);
         cluster.state().script = script.to_vec();

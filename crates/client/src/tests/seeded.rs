@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use rand::RngExt as _;
 use tokio::time::timeout;
 
-use super::cluster::{Act, Cluster};
+use super::cluster::{Behaviour, Cluster};
 use super::{SLEPT, in_virtual_time};
 use crate::{Client, Lock, Outcome};
 
@@ -14,17 +14,17 @@ const SEEDS: u64 = 200;
 
 #[test]
 fn a_put_is_applied_at_most_once_and_its_outcome_is_true() {
-    let [new, mixed, released] = [&[][..], &[0], &[0, 1, 2]].map(count_unknown_outcomes);
-    assert!(released > SEEDS && mixed > 0, "{mixed}, {released}");
+    let [new, mixed, older_nodes] = [&[][..], &[0], &[0, 1, 2]].map(count_unknown_outcomes);
+    assert!(older_nodes > SEEDS && mixed > 0, "{mixed}, {older_nodes}");
     // If the only node hangs, no time is left for a retry.
-    assert!(new < released / 5, "retries settle most doubts: {new}, {released}");
+    assert!(new < older_nodes / 5, "retries settle most doubts: {new}, {older_nodes}");
 }
 
-/// Counts the puts whose outcome stays unknown when the nodes in `released` run an older release.
-fn count_unknown_outcomes(released: &[usize]) -> u64 {
+/// Counts the puts whose outcome stays unknown when `older_nodes` run an older release.
+fn count_unknown_outcomes(older_nodes: &[usize]) -> u64 {
     let mut doubts = 0;
     for_each_seed(async |cluster, client| {
-        cluster.state().released = released.to_vec();
+        cluster.state().older_nodes = older_nodes.to_vec();
         for number in 0..20 {
             let key = number.to_string();
             let outcome =
@@ -125,7 +125,7 @@ async fn work(cluster: Cluster, lock: Lock) {
         if draw == 0 {
             SLEPT.set(SLEPT.get() + Duration::from_secs(9));
         } else if draw == 1 {
-            cluster.state().script = vec![Act::Closed; 3];
+            cluster.state().script = vec![Behaviour::Closed; 3];
             let cluster = cluster.clone();
             tokio::spawn(async move {
                 cluster.pause(20_000).await;

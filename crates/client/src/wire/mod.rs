@@ -23,12 +23,12 @@ pub(crate) const PAGE_ITEMS_MAX: u64 = 10_000;
 pub(crate) const AFTER_BYTES_MAX: usize = 32 << 10;
 
 /// The characters that are percent-encoded in URLs.
-const SPECIAL: &AsciiSet =
+const ESCAPED_CHARS: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
 /// Percent-encodes `bytes` for a URL. Slashes are kept.
-pub(crate) fn encoded(bytes: &[u8]) -> String {
-    percent_encode(bytes, SPECIAL).to_string()
+pub(crate) fn url_encode(bytes: &[u8]) -> String {
+    percent_encode(bytes, ESCAPED_CHARS).to_string()
 }
 
 /// Encodes `bytes` as the pair of JSON fields `NAME` and `NAME_base64`. The first is set for valid

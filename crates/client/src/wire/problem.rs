@@ -28,7 +28,7 @@ pub(crate) struct Skipped {
 
 /// The outcome of the first write with a reused idempotency key.
 #[derive(Debug, Clone, Copy, Deserialize)]
-pub(crate) struct First {
+pub(crate) struct FirstOutcome {
     pub(crate) succeeded: bool,
 }
 
@@ -60,7 +60,7 @@ pub struct Problem {
     replaced: bool,
     /// Present if the cluster has stored this outcome under the request's idempotency key.
     pub(crate) repeated: Option<bool>,
-    pub(crate) first: Option<First>,
+    pub(crate) first: Option<FirstOutcome>,
     /// The format version that the call needs, if the cluster does not use that version yet.
     needs_format: Option<u32>,
     error: Option<String>,
@@ -98,7 +98,7 @@ impl Problem {
 
     /// Returns whether a request below `/once` was rejected by an older cluster, or by a proxy that
     /// does not forward that path.
-    pub(crate) fn lacks_once(&self) -> bool {
+    pub(crate) fn is_once_path_unsupported(&self) -> bool {
         let is_of_proxy = self.status.is_none() && matches!(self.http_status.as_u16(), 403..=405);
         self.needs_format == Some(ONCE_FORMAT)
             || matches!(self.status, Some(404 | 405))
@@ -112,8 +112,8 @@ impl Problem {
             [] => String::new(),
             names => format!("; missing: {}", names.join(", ")),
         };
-        let who = node.name().unwrap_or(node.url());
-        let message = format!("{what}{missing} ({} from {who})", status.as_u16());
+        let describe_node = node.name().unwrap_or(node.url());
+        let message = format!("{what}{missing} ({} from {describe_node})", status.as_u16());
         let mut error = Error::new(self.kind(is_for_leader), message).with_outcome(self.outcome());
         error.0.problem = Some(Self { node: node.name().map(str::to_owned), ..self });
         error

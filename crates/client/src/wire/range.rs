@@ -56,9 +56,9 @@ pub(crate) struct KeyValue {
 
 impl KeyValue {
     pub(crate) fn entry(self) -> Result<Entry> {
-        let bytes = |coded| from_fields(None, coded).map_err(Error::not_understood);
-        let number = |text: &str| text.parse().map_err(Error::not_understood);
-        let lease = self.lease.map(|it| it.parse()).transpose().map_err(Error::not_understood)?;
+        let bytes = |coded| from_fields(None, coded).map_err(Error::invalid_response);
+        let number = |text: &str| text.parse().map_err(Error::invalid_response);
+        let lease = self.lease.map(|it| it.parse()).transpose().map_err(Error::invalid_response)?;
         Ok(Entry {
             key: bytes(self.key)?,
             value: bytes(self.value)?,
