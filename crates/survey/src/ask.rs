@@ -1,4 +1,4 @@
-//! Asks one node how it is.
+//! Queries one node for its state, health checks and metrics.
 
 use std::ops::{Deref, DerefMut};
 use std::time::Duration;
@@ -22,32 +22,35 @@ pub(super) const EPOCH: &str = "epoch";
 /// The health check that fails while a learner is far behind, or has never caught up.
 pub(super) const CAUGHT_UP: &str = "caught-up";
 
-/// The health check that fails at a machine that has formed a second cluster.
+/// The health check that fails on a machine that has formed a second cluster.
 pub const ONLY_CLUSTER: &str = "only-cluster";
 
-/// The check that a survey adds for a node that refuses it, or whose certificate it refuses.
+/// A failed check that the survey itself adds if a node rejects its credentials, or if TLS fails on
+/// a certificate.
 pub(super) const ACCESS: &str = "access";
 
-/// The check that a survey adds if another node of the cluster answers at the address.
+/// A failed check that the survey itself adds if a different node of the cluster responds at the
+/// address.
 pub(super) const ADDRESS: &str = "address";
 
-/// A node and its answer.
+/// A node and the result of querying it.
 #[derive(Debug, Clone)]
 pub(super) struct AskedNode {
     pub(super) target: Target,
     pub(super) answer: Result<Report, Silence>,
 }
 
-/// Why there is no usable answer.
+/// Why a node returned no usable report.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Silence {
     /// Nothing listens at the address.
     Down,
-    /// Something listens there, but does not answer.
+    /// Something listens at the address, but does not respond or is still starting.
     Mute,
-    /// Its machine has an empty directory, and no member has told it its place yet.
+    /// The node's machine has an empty data directory, and waits for a member to tell it how to
+    /// join.
     Joining,
-    /// A node of another cluster is there.
+    /// A node of another cluster responded at the address.
     Stranger(OtherCluster),
 }
 
@@ -56,7 +59,8 @@ pub(super) enum Silence {
 pub(super) struct Report {
     /// The health checks that failed. A healthy node has none.
     pub(super) failed: Vec<Check>,
-    /// The epoch of its cluster. Nodes tell it only to callers that name the cluster.
+    /// The epoch of the node's cluster. Nodes send it only to callers that name the cluster in
+    /// their request.
     pub(super) epoch: Option<String>,
     pub(super) state: State,
     pub(super) measured: Measured,
@@ -70,14 +74,16 @@ pub(super) struct Report {
 pub(super) struct State {
     #[serde(skip)]
     brief: Brief,
-    /// The learners that count. Older proposers tell only their names, in another call.
+    /// The names of the learners that count as copies. Only set for older proposers, which do not
+    /// send `counted_learners` and need a separate request.
     pub(super) learner_names: Option<Vec<String>>,
     pub(super) recent_learned_values: Vec<Learned>,
     pub(super) credentials: Credentials,
-    /// The health checks and the metrics. Older nodes do not send them here.
+    /// The results of the health checks. Older nodes only serve them at `/health`.
     checks: Option<Vec<Check>>,
+    /// The metrics. Older nodes send `metrics` instead, or only serve them at `/metrics`.
     measured: Option<Measured>,
-    /// Released nodes send their metrics as text.
+    /// The metrics in Prometheus' text format, as older releases send them.
     metrics: Option<String>,
 }
 
@@ -95,7 +101,8 @@ impl DerefMut for State {
     }
 }
 
-/// A value, as a learner shows it. Older learners send it whole.
+/// A recent value of the list, as a learner reports it. Current learners send a shortened `text`,
+/// and older learners the entire `value`.
 #[derive(Debug, Clone, Deserialize)]
 pub(super) struct Learned {
     value: Option<Box<RawValue>>,
@@ -140,7 +147,7 @@ impl Check {
     }
 }
 
-/// Why a node is unhealthy, from its answer to `/health`. `None` if it is healthy.
+/// Returns why a node is unhealthy, given its response to `/health`. `None` if it is healthy.
 #[must_use]
 pub fn health_problem(reply: &Reply) -> Option<String> {
     reason(&failed_checks(reply))
@@ -168,7 +175,7 @@ fn failed_checks(reply: &Reply) -> Vec<Check> {
     failed
 }
 
-/// Asks `target` for its state, its health and its metrics.
+/// Queries `target` for its state, its health and its metrics.
 pub(super) async fn ask(client: &HttpClient, target: Target, timeout: Duration) -> AskedNode {
     let answer = match view_logs(client, &target, timeout).await {
         Ok(reply) if matches!(reply.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => {
@@ -184,7 +191,8 @@ pub(super) async fn ask(client: &HttpClient, target: Target, timeout: Duration) 
         Ok(reply) if is_away(&reply, "joining") => Err(Silence::Joining),
         Ok(reply) => {
             let mut state = State::of(&reply);
-            // A removed machine may still run at the address of its successor.
+            // A removed machine may still be running at the address of the machine that replaced
+            // it.
             if state.node_id.is_some_and(|id| id != target.id.get()) {
                 let failed = Check::failed(ADDRESS, &format!("{} answers there", state.name));
                 let answer =
@@ -203,7 +211,8 @@ pub(super) async fn ask(client: &HttpClient, target: Target, timeout: Duration) 
                 (_, _) => ask_older(client, &target, state).await,
             }
         }
-        // TLS has failed. The node runs, so it would not help to start it.
+        // A certificate was rejected. The node is running, so do not report it as down: the advice
+        // to start it would not help.
         Err(Fault {
             error: ClientError::NotSent { cause, .. } | ClientError::Broken { cause, .. },
             is_certificate: true,
@@ -218,11 +227,15 @@ pub(super) async fn ask(client: &HttpClient, target: Target, timeout: Duration) 
     AskedNode { target, answer }
 }
 
-/// A late request goes on in the background, so that the next survey finds its connection. On a
-/// slow link, each survey would otherwise begin the handshakes again, and none would finish them.
+/// Requests the node's state from `/view-logs`, with the timeout `after`.
+///
+/// A request that times out continues in the background, so that the next survey can reuse its
+/// connection. On a slow link, each survey would otherwise restart the handshakes, and none would
+/// ever finish them.
 async fn view_logs(client: &HttpClient, target: &Target, after: Duration) -> Result<Reply, Fault> {
     let path = target.path("/view-logs?limit=0&brief=true&typed=true");
-    let (client, to) = (client.clone(), target.ask_at.clone());
+    let client = client.clone();
+    let to = target.ask_at.clone();
     let mut exchange =
         Box::pin(
             async move { client.exchange(&to, &path, Request::default(), LONG_TIMEOUT).await },
@@ -233,14 +246,14 @@ async fn view_logs(client: &HttpClient, target: &Target, after: Duration) -> Res
     })
 }
 
-/// Whether the node's machine has answered in its place, because the node does not serve yet.
-/// The problem then has the member `why`.
+/// Returns whether the node's machine has responded with 503 on behalf of a node that does not
+/// serve yet. `why` is the field of the problem document that gives the reason.
 fn is_away(reply: &Reply, why: &str) -> bool {
     let problem = || serde_json::from_slice::<serde_json::Value>(&reply.body).unwrap_or_default();
     reply.status == StatusCode::SERVICE_UNAVAILABLE && problem().get(why).is_some()
 }
 
-/// Asks an older proposer for the names of the learners that count.
+/// Requests the names of the learners that count as copies from an older proposer.
 async fn ask_learners(client: &HttpClient, api: &Address) -> Option<Vec<String>> {
     #[derive(Deserialize)]
     struct Members {
@@ -251,8 +264,8 @@ async fn ask_learners(client: &HttpClient, api: &Address) -> Option<Vec<String>>
     serde_json::from_slice(&reply.body).ok().map(|members: Members| members.learners)
 }
 
-/// Asks for health and metrics separately. This is for nodes of older versions, and for nodes whose
-/// role does not answer.
+/// Requests health and metrics separately. This is needed for nodes of older versions, and for
+/// nodes whose role task does not respond.
 async fn ask_older(
     client: &HttpClient,
     node: &Target,
@@ -286,7 +299,7 @@ impl Report {
         state: State,
         measured: Measured,
     ) -> Self {
-        // An older acceptor calls itself healthy while its directory is empty.
+        // An older acceptor reports itself as healthy while its directory is empty.
         if failed.is_empty() && state.voting == Some(false) {
             failed.push(Check::failed(EPOCH, "its directory is empty, and it knows no epoch"));
         }
@@ -295,25 +308,27 @@ impl Report {
 }
 
 impl State {
-    /// The state in `reply`. It is empty if the node could not answer.
+    /// Parses the state in `reply`. Returns an empty state after an error response.
     fn of(reply: &Reply) -> Self {
         let body = if reply.status == StatusCode::OK { &reply.body[..] } else { b"{}" };
         Self::parse(body).unwrap_or_default()
     }
 
-    /// With `flatten`, serde would parse all unknown fields, and they may hold any user's value.
+    /// Parses the JSON twice, for `Brief` and for the other fields. With `#[serde(flatten)]`, serde
+    /// would buffer all unknown fields, and those may hold arbitrary values of users.
     pub(super) fn parse(json: &[u8]) -> serde_json::Result<Self> {
         Ok(Self { brief: serde_json::from_slice(json)?, ..serde_json::from_slice(json)? })
     }
 
-    /// How far the node is in the log: the highest slot that a learner has seen, that an acceptor
-    /// has voted for, or below which everything is decided for a proposer.
+    /// Returns the node's position in the log. For a learner, that is the highest slot it has seen.
+    /// For an acceptor, the highest slot it has voted for. For a proposer, the slot up to which all
+    /// slots are chosen.
     pub(super) fn slot(&self) -> Option<u64> {
         let chosen = self.first_unchosen_slot.and_then(|slot| slot.checked_sub(1));
         self.chosen_slot.or(self.durable_slot).or(chosen)
     }
 
-    /// The newest values that a learner shows.
+    /// Returns the newest values that a learner reports.
     pub(super) fn values(&self) -> Vec<Value> {
         self.recent_learned_values.iter().map(Learned::shown).collect()
     }
@@ -347,7 +362,7 @@ impl AskedNode {
         self.report().map(|report| &report.state)
     }
 
-    /// Whether this is an acceptor whose vote counts.
+    /// Returns whether this is an acceptor that votes in the current epoch.
     pub(super) fn is_member(&self) -> bool {
         self.target.role == Role::Acceptor && self.target.votes
     }
@@ -356,17 +371,17 @@ impl AskedNode {
         self.report().is_some_and(|report| report.failed.is_empty())
     }
 
-    /// Whether it answers, and its health check `name` fails.
+    /// Returns whether the node has responded, and its health check `name` has failed.
     pub(super) fn fails(&self, name: &str) -> bool {
         self.report().is_some_and(|report| report.failed.iter().any(|check| check.name == name))
     }
 
-    /// Whether nothing answers at its address.
+    /// Returns whether no node has responded at the address, not even one of another cluster.
     pub(super) fn is_silent(&self) -> bool {
         matches!(self.answer, Err(Silence::Down | Silence::Mute | Silence::Joining))
     }
 
-    /// What the node does, in one word.
+    /// Returns the label for the `state` field of the report, such as `leader` or `down`.
     fn word(&self) -> &'static str {
         let report = match &self.answer {
             Ok(report) => report,
@@ -386,7 +401,7 @@ impl AskedNode {
         }
     }
 
-    /// Why the node is unhealthy, if that is known.
+    /// Returns why the node is unhealthy, if that is known.
     pub(super) fn reason(&self) -> Option<String> {
         match &self.answer {
             Ok(report) => reason(&report.failed),
@@ -397,7 +412,8 @@ impl AskedNode {
         }
     }
 
-    /// The node, as the document shows it. `sync_ms` is missing, because it needs two surveys.
+    /// Converts the node into its entry in the report. Leaves `sync_ms` unset, because computing it
+    /// needs two surveys.
     pub(super) fn node(&self) -> Node {
         let target = &self.target;
         let state = self.state();

@@ -1,4 +1,5 @@
-//! The short state that a node tells a survey. Both use this type, so their names cannot differ.
+//! The summary of its state that a node sends to a survey. The node and the survey share this type,
+//! so their field names cannot diverge.
 
 use std::collections::BTreeMap;
 
@@ -11,14 +12,14 @@ use super::files::FileReport;
 use super::limits::Used;
 use super::{PendingEdit, TableReport};
 
-/// Fields of `/view-logs?brief=true`. Those of other roles, and those that an older node does not
-/// know, have their defaults.
+/// The fields of `/view-logs?brief=true`, for all roles. A field has its default value if it
+/// belongs to another role, or if an older node does not send it.
 #[doc(hidden)]
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[expect(clippy::struct_excessive_bools, reason = "each is a field of the answer")]
+#[expect(clippy::struct_excessive_bools, reason = "each is a field of the response")]
 pub struct Brief {
-    /// Who has answered. Older nodes tell only the name.
+    /// The id of the responding node. Older nodes send only `name`.
     pub node_id: Option<u8>,
     pub name: String,
     pub is_leader: bool,
@@ -26,26 +27,29 @@ pub struct Brief {
     pub current_leader: Option<u64>,
     pub highest_promised_number: Option<u64>,
     pub missing_acceptors: Vec<String>,
-    /// The number of the epoch that the node is in, and the ids of the acceptors that vote in it.
+    /// The number of the node's current epoch.
     pub epoch_number: u64,
+    /// The ids of the acceptors that vote in that epoch.
     pub voters: Vec<u64>,
-    /// The ids of the learners that count in it.
+    /// The ids of the learners that count as copies of the data in the node's epoch.
     pub counted_learners: Option<Vec<u64>>,
-    /// What the file of a proposer asks for, and the members do not have yet.
+    /// The change of members that a proposer's configuration file requests, and that is not in
+    /// force yet.
     pub file: Option<PendingEdit>,
     /// The table of machines, if the cluster has one.
     pub table: Option<TableReport>,
-    /// The ids of the nodes in the file of a proposer. Older ones do not tell.
+    /// The ids of the nodes in a proposer's configuration file. Older proposers do not send them.
     pub listed: Option<Vec<u8>>,
-    /// The ids of the members that its file does not list, by the names that it knows.
+    /// The members that the node's configuration file does not list, as a map from name to id.
     pub unlisted: BTreeMap<String, u64>,
-    /// The ids of all members, likewise. The file of the one who asks may lack others.
+    /// All members, as a map from name to id. The surveyor needs these names because its own
+    /// configuration file may be missing different members.
     pub member_names: BTreeMap<String, u64>,
-    /// Whether a client or a proposer has been without a working leader for a while.
+    /// Whether a client node or a proposer has had no working leader for a while.
     pub is_cut_off: bool,
-    /// The ids of the nodes that it reaches only through another node.
+    /// The ids of the nodes that this node reaches only through a relay.
     pub detours: Vec<u64>,
-    /// The ids of the nodes that it has a link to. Older nodes do not tell.
+    /// The ids of the nodes to which this node has a link. Older nodes do not send them.
     pub linked: Option<Vec<u64>>,
     pub delivered_slot: Option<u64>,
     pub voting: Option<bool>,
@@ -57,7 +61,8 @@ pub struct Brief {
     pub delivered_index: Option<u64>,
     pub oldest_index: Option<u64>,
     pub in_flight: Option<u64>,
-    /// The highest format version that the program knows. The first release does not send it.
+    /// The highest format version that the node's binary supports. The first release does not send
+    /// it.
     pub format_version_max: Option<u32>,
     pub archive: Option<Archived>,
     pub archives: Vec<Destination>,
@@ -65,31 +70,32 @@ pub struct Brief {
     pub capacity: Capacity,
     pub files: FileReport,
     pub limits: Vec<Used>,
-    /// Whether a learner lacks slots that only other learners have, and none sends them.
+    /// Whether a learner is missing slots that only other learners have, and no learner sends them.
     pub is_stranded: bool,
-    /// Whether `paxosd etcd` has started it. Older nodes do not say.
+    /// Whether the node was started with `paxosd etcd`. Older nodes do not send this.
     pub has_etcd_flags: Option<bool>,
-    /// The file that tells a learner to form no empty cluster.
+    /// The path of the marker file that keeps a joining learner from forming a new, empty cluster.
     pub join_marker: Option<String>,
-    /// Whether an epoch has removed its machine.
+    /// Whether an epoch has removed the node's machine from the cluster.
     pub is_removed: Option<bool>,
-    /// From a proposer to each acceptor that it reaches.
+    /// A proposer's round-trip time to each acceptor that it reaches, by the acceptor's name.
     pub round_trips_us: BTreeMap<String, u64>,
-    /// How long its writes in flight take, if others wait long for them, or have just failed.
+    /// How long the node's writes in flight take. Only set if other writes have to wait long for
+    /// them, or have just failed.
     pub backlog_ms: Option<u64>,
-    /// The hosts whose lookups take seconds there.
+    /// The hosts whose DNS lookups take seconds on this node.
     pub slow_names: Vec<String>,
-    /// How long ago its process last received damaged bytes.
+    /// How long ago the node's process last received corrupted bytes on a link.
     pub link_damage_age_s: Option<u64>,
-    /// The age of a sync that hangs, or the time of the quicker one of its last two.
+    /// The age of a hanging disk sync, or else the duration of the faster of the last two syncs.
     pub sync_ms: u64,
-    /// The second processes that the node refuses.
+    /// The duplicate processes that this node refuses: processes that claim the id of another node.
     pub twins: Vec<Twin>,
     pub first_unchosen_slot: Option<u64>,
-    /// The highest slot that an acceptor has voted for, under both of its names.
+    /// The highest slot that an acceptor has voted for. `voted_slot` is another name for it.
     pub durable_slot: Option<u64>,
     pub voted_slot: Option<u64>,
-    /// The highest slot that a learner has seen, likewise.
+    /// The highest slot that a learner has seen. `seen_slot` is another name for it.
     pub chosen_slot: Option<u64>,
     pub seen_slot: Option<u64>,
 }

@@ -1,15 +1,16 @@
-//! How full the store and the disk of a node are, and what to warn of. A node logs these warnings
-//! itself, and a survey makes findings of them.
+//! Warnings about a full store, a full disk or too little memory. A node logs these warnings
+//! itself, and a survey turns them into findings.
 
 use paxosd_core::kv::LEASE_BYTES;
 use serde::{Deserialize, Serialize};
 
 use super::Kind;
 
-/// From so many percent on, the store or a disk counts as nearly full.
+/// The store or a disk counts as nearly full at this percentage or above.
 const WARNING_PERCENT: u64 = 80;
 
-/// From this share of the store on, its warning is about the leases.
+/// If leases take at least this percentage of the store, the warning about a full store points at
+/// the leases.
 const LEASES_PERCENT: u64 = 10;
 
 const FREE_KEYS: &str = "Delete keys, or raise `keys.max_bytes` if the learners have the memory. \
@@ -17,14 +18,15 @@ const FREE_KEYS: &str = "Delete keys, or raise `keys.max_bytes` if the learners 
 const FREE_LEASES: &str = "A program may leak leases. `paxosd leases prune` ends those without \
                            keys, and `paxosd keys usage` shows what else fills the store.";
 
-/// Memory that a learner needs beside its store; see docs/operate/sizing.md.
+/// The memory that a learner needs in addition to its store; see docs/operate/sizing.md.
 const OTHER_MEMORY_BYTES: u64 = 200 << 20;
 
-/// A learner needs so many percent of `keys.max_bytes` as memory, and as disk.
+/// The memory that a learner needs for its store, as a percentage of `keys.max_bytes`.
 const MEMORY_PERCENT: u64 = 140;
+/// The disk space that a learner needs, as a percentage of `keys.max_bytes`.
 const DISK_PERCENT: u64 = 500;
 
-/// What a node has room for. Older nodes report none of it.
+/// The size of a node's store, disk and memory. Older nodes report none of these.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Capacity {
@@ -50,11 +52,11 @@ pub struct KeyStore {
     pub compacted_revision: u64,
     /// The bytes of keys, values and leases.
     pub bytes: u64,
-    /// The most bytes that they may take: `keys.max_bytes` without the reserve of the history.
+    /// The limit for `bytes`: `keys.max_bytes` minus the space that is reserved for the history.
     pub bytes_max: u64,
     /// The bytes of the history.
     pub history_bytes: u64,
-    /// The setting `keys.max_bytes` that is in force.
+    /// The value of the setting `keys.max_bytes` that is in force.
     pub total_bytes_max: u64,
     /// Whether large writes are refused.
     pub is_full: bool,
@@ -66,25 +68,25 @@ pub struct KeyStore {
 pub struct Disk {
     /// The bytes that the node can still write.
     pub free_bytes: u64,
-    /// The bytes that are used or free. Those that only root can use do not count.
+    /// The used and the free bytes together. Excludes the space that is reserved for root.
     pub size_bytes: u64,
 }
 
-/// Something that a person should look at.
+/// A warning that the store, a disk or the memory is too full or too small.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Shortage {
-    /// What it is about.
+    /// The kind of the corresponding finding.
     pub kind: Kind,
     /// What is wrong.
     pub text: String,
     /// What to do.
     pub advice: &'static str,
-    /// The number in the text: percent, or the MiB that are needed.
+    /// The number that `text` mentions: a percentage, or the MiB that are needed.
     pub value: u64,
 }
 
 impl Capacity {
-    /// What the machine of the node `name` is short of.
+    /// Returns the warnings about the disk and the memory of the node `name`.
     pub fn machine_shortages(&self, name: &str) -> impl Iterator<Item = Shortage> + use<> {
         let filling = self.disk.and_then(|disk| disk.shortage(name));
         let too_small = |kind, what: &str, has: u64, needed: u64| {
@@ -111,7 +113,7 @@ impl Capacity {
 }
 
 impl KeyStore {
-    /// The warning for a store that is full, or nearly so.
+    /// Returns a warning if the store is full or nearly full.
     #[must_use]
     pub fn shortage(&self) -> Option<Shortage> {
         let value = percent(self.bytes, self.bytes_max);
@@ -153,7 +155,7 @@ impl Disk {
     }
 }
 
-/// The bytes of memory that a learner may need with this `keys.max_bytes`.
+/// Returns the bytes of memory that a learner may need if `keys.max_bytes` is `bytes_max`.
 #[doc(hidden)]
 #[must_use]
 pub const fn memory_needed(bytes_max: u64) -> u64 {
@@ -164,7 +166,7 @@ fn percent(part: u64, whole: u64) -> u64 {
     part.saturating_mul(100).checked_div(whole).unwrap_or(0)
 }
 
-/// `bytes` for people, in the largest unit of which there are at least ten.
+/// Formats `bytes` for people, in the largest binary unit that gives a number of at least ten.
 #[must_use]
 pub fn size(bytes: u64) -> String {
     let units = [(30, "GiB"), (20, "MiB"), (10, "KiB")];

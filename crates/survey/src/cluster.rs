@@ -1,4 +1,4 @@
-//! The state of the whole cluster: the document of `GET /cluster` and of `paxosd status`.
+//! The report of a survey: the JSON document of `GET /cluster` and of `paxosd status`.
 
 use paxosd_core::types::{NodeId, Role};
 use serde::{Deserialize, Serialize};
@@ -14,46 +14,49 @@ use super::capacity::{Disk, KeyStore};
 pub struct Cluster {
     /// The leader, if there is one.
     pub leader: Option<Leader>,
-    /// How many acceptors vote.
+    /// How many acceptors can vote, and how many are needed.
     pub quorum: Votes,
     /// All nodes, sorted by id.
     pub nodes: Vec<Node>,
     /// The machines, if the configuration has them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub machines: Vec<Machine>,
-    /// Whether the log lists the machines. Then configuration files may lag behind.
+    /// Whether the replicated log holds the table of machines. If so, configuration files may be
+    /// out of date.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub machines_in_log: bool,
-    /// How many of the learners that count are healthy. Acceptors delete only what a majority of
-    /// them has. Older versions do not send it.
+    /// How many of the learners that count as copies are healthy. Acceptors only trim slots that a
+    /// majority of these learners has. Older versions do not send this field.
     pub learners: Option<Votes>,
     /// The name of the cluster.
     pub cluster: String,
     /// The epoch of the cluster, if a node knows it.
     pub epoch: Option<String>,
-    /// When the nodes were asked, in UTC.
+    /// When the nodes were queried, in UTC.
     pub at: String,
-    /// The node that asked the others. `None` if another program did.
+    /// The name of the node that ran the survey. `None` if another process, such as a command, ran
+    /// it.
     pub asked: Option<String>,
     /// Whether a write would succeed now.
     pub can_write: bool,
     /// Writes and reads per second, and their latency.
     pub rates: Rates,
-    /// The newest values, the oldest first.
+    /// The newest values of the list, in the order of the list.
     pub values: Vec<Value>,
-    /// The size of the key-value store, if a learner tells it.
+    /// The size of the key-value store, if a learner has reported it.
     pub keys: Option<KeyStore>,
     /// The newest report of an archiver, if a learner has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub archive: Option<Archived>,
-    /// The newest report for each place that archivers have named, the newest first.
+    /// The newest report for each archive destination, newest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub archives: Vec<Destination>,
-    /// What is wrong, the worst first. Empty if all is well.
+    /// The problems of the cluster, the most severe first. Empty if all is well.
     pub findings: Vec<Finding>,
     /// Whether the server that sends this can also stop and start nodes.
     pub controls: bool,
-    /// The path that writes a value on the same port: `send` or `propose`.
+    /// The path at which the responding port accepts new values: `send` or `propose`. `None` if it
+    /// accepts none.
     pub send: Option<String>,
 }
 
@@ -61,21 +64,21 @@ pub struct Cluster {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Archived {
-    /// How many seconds ago.
+    /// How many seconds ago the archive was last complete.
     pub age_s: u64,
-    /// Its last slot.
+    /// The last slot in the archive.
     pub slot: u64,
 }
 
 impl Archived {
-    /// A report that is `age_s` old, of an archive that ends at `slot`.
+    /// Creates a report that is `age_s` seconds old, of an archive that ends at `slot`.
     #[must_use]
     #[doc(hidden)]
     pub const fn new(age_s: u64, slot: u64) -> Self {
         Self { age_s, slot }
     }
 
-    /// This report as that of the archive at `url`.
+    /// Attaches the archive's `url` to this report.
     #[must_use]
     #[doc(hidden)]
     pub const fn at(self, url: String) -> Destination {
@@ -94,7 +97,7 @@ impl Archived {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Destination {
-    /// Its URL, or its path on the machine of its archiver.
+    /// The URL of the archive, or its path on the archiver's machine.
     pub url: String,
     /// The report.
     #[serde(flatten)]
@@ -104,32 +107,32 @@ pub struct Destination {
 /// A machine that runs one node of each role.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Machine {
-    /// Its name.
+    /// The machine's name.
     pub name: String,
-    /// The names of its nodes: the proposer, the acceptor, the learner and the client.
+    /// The names of the machine's nodes, in this order: proposer, acceptor, learner, client node.
     pub nodes: [String; 4],
 }
 
 /// The leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Leader {
-    /// Its id.
+    /// The leader's node id.
     pub id: u8,
-    /// Its name.
+    /// The leader's name.
     pub name: String,
-    /// The number of its ballot.
+    /// The number of the leader's ballot, if an acceptor has reported it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub proposal_number: Option<u64>,
 }
 
-/// How many acceptors vote, or how many learners count.
+/// How many of the member acceptors, or of the member learners, are healthy.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Votes {
-    /// How many are needed for a quorum.
+    /// How many members are needed for a quorum.
     pub need: usize,
-    /// How many vote.
+    /// How many members are healthy.
     pub have: usize,
-    /// The names of those that do not.
+    /// The names of the members that are down or unhealthy.
     pub missing: Vec<String>,
 }
 
@@ -156,32 +159,34 @@ pub struct Latency {
     pub p99: f64,
 }
 
-/// A node.
+/// The state of one node in the report.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Node {
-    /// Its name. A node that is not in the configuration is called by its role and id.
+    /// The node's name. A node that the configuration does not list may be named by its role and
+    /// id.
     pub name: String,
-    /// Its id.
+    /// The node's id.
     pub id: u8,
-    /// Its role.
+    /// The node's role.
     #[serde(with = "role")]
     pub role: Role,
-    /// The URL of its API port. It is empty for a member whose address no node knows.
+    /// The URL of the node's API port. Empty for a member whose address is unknown.
     pub api: String,
-    /// The URL of its monitor port, if that is known.
+    /// The URL of the node's monitor port, if it is known.
     pub monitor: Option<String>,
-    /// Whether it answers and is healthy.
+    /// Whether the node responds and passes its health checks.
     pub healthy: bool,
-    /// What it does, in one word.
+    /// A short label for the node's state, such as `leader`, `voting` or `down`.
     pub state: String,
-    /// Why it is unhealthy, if that is known.
+    /// Why the node is unhealthy, if that is known.
     pub reason: Option<String>,
-    /// The version of paxosd that it runs.
+    /// The version of paxosd that the node runs.
     #[serde(default)]
     pub version: Option<String>,
-    /// The id of the leader, as far as it knows.
+    /// The id of the proposer that this node believes to be the leader.
     pub current_leader: Option<u64>,
-    /// How far it is in the log.
+    /// The node's position in the log: the highest slot that it has voted for, seen or knows to be
+    /// chosen.
     pub slot: Option<u64>,
     /// The highest slot that an acceptor has trimmed.
     pub trimmed_slot: Option<u64>,
@@ -190,9 +195,9 @@ pub struct Node {
     /// The lowest index that a learner has not deleted.
     #[serde(default)]
     pub oldest_index: Option<u64>,
-    /// Writes in progress at a client.
+    /// The number of writes in progress at a client node.
     pub in_flight: Option<u64>,
-    /// How long the disk of an acceptor took to sync: the median, in milliseconds.
+    /// The median duration of an acceptor's disk syncs since the previous survey, in milliseconds.
     #[serde(default)]
     pub sync_ms: Option<f64>,
     /// The disk of an acceptor or a learner.
@@ -200,23 +205,23 @@ pub struct Node {
     pub disk: Option<Disk>,
 }
 
-/// A value, for people.
+/// A value of the list, shortened for display.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Value {
-    /// Its index in the list.
+    /// The value's index in the list.
     pub index: u64,
-    /// Its slot in the log.
+    /// The slot in which the value was chosen.
     pub slot: u64,
-    /// Its JSON, cut after [`VALUE_CHARS_MAX`] characters.
+    /// The value's JSON, truncated to [`VALUE_CHARS_MAX`] characters.
     pub text: String,
-    /// The length of its whole JSON, in bytes.
+    /// The length of the complete JSON, in bytes.
     pub bytes: usize,
-    /// The id of the write.
+    /// The id of the request that wrote the value.
     pub request_id: String,
-    /// The id of the client or proposer that received it.
+    /// The id of the client node or proposer that received the request.
     pub client_id: u8,
-    /// When a learner delivered it, in UTC.
+    /// When a learner delivered the value, in UTC.
     pub timestamp: String,
 }
 
@@ -224,20 +229,20 @@ pub struct Value {
 pub const VALUE_CHARS_MAX: usize = 200;
 
 impl Value {
-    /// The text that is shown for this JSON, and the length of all of it in bytes.
+    /// Returns `json` truncated for display, and its complete length in bytes.
     #[must_use]
     pub fn cut(json: &str) -> (String, usize) {
         (json.chars().take(VALUE_CHARS_MAX).collect(), json.len())
     }
 }
 
-/// How bad a finding is.
+/// The severity of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
-    /// Programs that use the cluster are affected now.
+    /// Applications that use the cluster are affected now.
     Error,
-    /// They will be if something else fails, or if nobody acts.
+    /// Applications will be affected if something else fails, or if nobody acts.
     Warning,
     /// Good to know.
     Info,
@@ -246,9 +251,9 @@ pub enum Severity {
 /// A problem, and what to do about it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finding {
-    /// The kind of problem, as a word that does not change.
+    /// The kind of problem, as a stable identifier such as `no_quorum`.
     pub kind: String,
-    /// How bad it is.
+    /// How severe the problem is.
     pub severity: Severity,
     /// The names of the nodes that have the problem.
     pub nodes: Vec<String>,
@@ -256,50 +261,52 @@ pub struct Finding {
     pub text: String,
     /// What to do.
     pub advice: String,
-    /// The number in `text`, if programs may need it.
+    /// The number that `text` mentions, for scripts that need it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value: Option<u64>,
 }
 
 impl Cluster {
-    /// How many nodes are healthy.
+    /// Returns the number of healthy nodes.
     #[must_use]
     pub fn healthy(&self) -> usize {
         self.nodes.iter().filter(|node| node.healthy).count()
     }
 
-    /// The nodes of `role`.
+    /// Returns the nodes that have `role`.
     pub fn with_role(&self, role: Role) -> impl Iterator<Item = &Node> {
         self.nodes.iter().filter(move |node| node.role == role)
     }
 
-    /// Whether a value can be chosen: there is a leader, and enough acceptors vote.
+    /// Returns whether a value can be chosen: there is a leader, and a quorum of acceptors can
+    /// vote.
     #[must_use]
     pub fn can_choose(&self) -> bool {
         self.leader.is_some() && self.quorum.have >= self.quorum.need
     }
 
-    /// Whether programs can use the cluster: a write would succeed, and a client node is healthy.
+    /// Returns whether applications can use the cluster: a write would succeed, and a client node
+    /// is healthy.
     #[must_use]
     pub fn serves(&self) -> bool {
         self.can_write && self.with_role(Role::Client).any(|node| node.healthy)
     }
 
-    /// The name of the node `id`, for people.
+    /// Returns the name of the node `id`, or a text such as `node 7` if there is no such node.
     #[must_use]
     pub fn name_of(&self, id: u64) -> String {
         let node = self.nodes.iter().find(|node| u64::from(node.id) == id);
         node.map_or_else(|| format!("node {id}"), |node| node.name.clone())
     }
 
-    /// The node `id`.
+    /// Returns the node with this `id`.
     #[deprecated(note = "search `nodes` instead")]
     pub fn node_mut(&mut self, id: NodeId) -> Option<&mut Node> {
         self.nodes.iter_mut().find(|node| node.id == id.get())
     }
 }
 
-/// Writes a role as its name.
+/// Serializes a role as its name.
 mod role {
     use paxosd_core::types::Role;
     use serde::de::Error;

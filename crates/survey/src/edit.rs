@@ -1,26 +1,29 @@
-//! An edit of the configuration file that the members do not have yet, as a proposer reports it.
+//! A change of members that a proposer's configuration file requests, and that is not in force yet.
 
 use serde::{Deserialize, Serialize};
 
-/// What the file of a proposer asks for. The fields have the names of nodes, except `moves`.
+/// The change that a proposer's configuration file requests. All fields hold names of nodes, except
+/// `moves`, which holds names of machines.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct PendingEdit {
     /// The new members.
     pub adds: Vec<String>,
-    /// The members that leave.
+    /// The members to remove.
     pub removes: Vec<String>,
     /// The machines that get another address.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub moves: Vec<String>,
-    /// The proposers with another file, the new members that are down, and an unlisted leader.
+    /// The nodes that block the change: proposers with a different file, new members that are down,
+    /// and a leader that the file does not list.
     pub waits_for: Vec<String>,
-    /// The proposers of the recorded file that lack this one, if they are no minority.
+    /// The proposers of the previously recorded file that do not have this file yet. Only set if
+    /// they are at least half of those proposers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unconfirmed_by: Vec<String>,
 }
 
 impl PendingEdit {
-    /// For example `adds acceptor4 and removes acceptor1`.
+    /// Describes the change, for example as `adds acceptor4 and removes acceptor1`.
     #[must_use]
     pub fn described(&self) -> String {
         if self.adds.is_empty() && self.removes.is_empty() && self.moves.is_empty() {

@@ -1,5 +1,5 @@
-//! Tries the callers' port of each machine. The machines call each other at another port, so only a
-//! command can see that this one is closed.
+//! Checks that the API port of each machine is reachable. Machines call each other on a different
+//! port, so only a command that runs outside can notice that the API port is blocked.
 
 use paxosd_core::types::Role;
 use paxosd_http::{ClientError, HttpClient};
@@ -8,15 +8,17 @@ use tokio::task::JoinSet;
 use super::cluster::{Finding, Severity};
 use super::{Kind, LONG_TIMEOUT, Plan, TIMEOUT};
 
-/// A note about the first machine whose port does not answer here.
+/// Returns a finding about the first machine whose API port cannot be reached from this process.
 pub async fn closed_entrance(client: &HttpClient, plan: &Plan) -> Option<Finding> {
     let mut trying = JoinSet::new();
     for machine in &plan.machines {
-        let mut targets = plan.nodes.iter().filter(|it| machine.nodes.contains(&it.name));
-        let target = targets.find(|it| it.role == Role::Client)?.clone();
-        let (client, machine) = (client.clone(), machine.name.clone());
+        let mut targets = plan.nodes.iter().filter(|node| machine.nodes.contains(&node.name));
+        let target = targets.find(|node| node.role == Role::Client)?.clone();
+        let client = client.clone();
+        let machine = machine.name.clone();
         trying.spawn(async move {
-            // A lost packet or a slow handshake is no firewall.
+            // Retry with a longer timeout, so that a lost packet or a slow handshake is not
+            // mistaken for a firewall.
             for timeout in [TIMEOUT, LONG_TIMEOUT] {
                 let answer = client.get(&target.api, &target.path("/health"), timeout).await;
                 if !matches!(answer, Err(ClientError::NotSent { .. } | ClientError::Timeout { .. }))

@@ -1,4 +1,4 @@
-//! Collects the protocol events of all nodes into one stream.
+//! Collects the protocol events of all nodes, and merges them into the stream of `/cluster/events`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,27 +16,28 @@ use super::live::Snapshot;
 use super::sample::{Rule, Sampler};
 use super::{TIMEOUT, Target};
 
-/// How often new events are passed on.
+/// How often to poll the nodes and publish their new events.
 const PART_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The same for a busy cluster, so that watching does not slow it down.
+/// The poll interval while the cluster is busy. It is longer, so that watching does not slow the
+/// cluster down.
 const PART_INTERVAL_BUSY: Duration = Duration::from_secs(2);
 
-/// After the first node has sent events, how long to wait for those of the other nodes. Events that
-/// come together can be sorted.
+/// After the first node has sent events, how long to wait for the events of the other nodes. Only
+/// events that are published together can be sorted.
 const GATHER: Duration = Duration::from_millis(100);
 
-/// How long a node may wait for its next event before it answers that there is none.
+/// How long a node holds a long poll open before it responds that it has no new event.
 const WAIT: Duration = Duration::from_secs(1);
 
-/// How many events a node may send at once.
+/// The maximum number of events in one response of a node.
 const EVENTS_MAX: usize = 200;
 
-/// How many of the newest slots a new stream begins with.
+/// A new stream starts with the events of this many recent slots.
 const SLOTS_BEFORE: usize = 16;
 
-/// The steps of a slot, in order. A busy cluster has too many of these events, so those of some
-/// slots are left out.
+/// The kinds of events that a slot goes through, in order. A busy cluster has too many of these
+/// events, so they are only shown for a sample of the slots.
 const WAY: [&str; 6] = ["propose", "accept", "chosen", "learn", "deliver", "answer"];
 
 /// An event, as `/view-logs` sends it.
@@ -54,7 +55,7 @@ pub(super) struct EventLine {
     text: String,
 }
 
-/// The same event with its node, as `/cluster/events` sends it.
+/// An event together with its node, as `/cluster/events` sends it.
 #[derive(Debug, Serialize)]
 struct Told<'e> {
     node: &'e str,
@@ -75,14 +76,14 @@ struct Told<'e> {
     text: &'e str,
 }
 
-/// The field of `/view-logs` that is needed here.
+/// The part of a `/view-logs` response that holds the events.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct EventsPage {
     events: Vec<EventLine>,
 }
 
-/// The events of a node. `None` if it did not answer.
+/// The result of polling one node. `events` is `None` if the node did not respond.
 #[derive(Debug)]
 struct NodeEvents {
     from: Target,
@@ -90,37 +91,44 @@ struct NodeEvents {
 }
 
 impl EventLine {
-    /// The slot, if this event is one of its steps.
+    /// Returns the event's slot, if the event is one of the steps that a slot goes through.
     fn way(&self) -> Option<u64> {
         self.slot.filter(|_| WAY.contains(&self.kind.as_str()))
     }
 
-    /// The key to sort by. Events of the same millisecond are sorted by slot and step.
+    /// Returns the sort key. Events of the same millisecond are sorted by slot and step.
     fn order(&self) -> (&str, Option<u64>, Option<usize>) {
         let step = WAY.iter().position(|kind| *kind == self.kind);
         (&self.at, step.and(self.slot), step)
     }
 }
 
-/// Asks all nodes for their events.
+/// Polls all nodes for their events.
 #[derive(Debug)]
 pub(super) struct Collector {
     client: HttpClient,
-    /// Requests without an answer yet, and the nodes that they were sent to.
+    /// The polls in flight.
     asking: JoinSet<NodeEvents>,
+    /// The nodes that have a poll in flight.
     asked: BTreeSet<NodeId>,
-    /// The number of the last event of each node.
+    /// For each node, the sequence number of the last event received.
     seen: BTreeMap<NodeId, u64>,
     merger: Merger,
 }
 
 impl Collector {
     pub(super) fn new(client: HttpClient) -> Self {
-        let (asked, seen) = (BTreeSet::new(), BTreeMap::new());
-        Self { client, asking: JoinSet::new(), asked, seen, merger: Merger::default() }
+        Self {
+            client,
+            asking: JoinSet::new(),
+            asked: BTreeSet::new(),
+            seen: BTreeMap::new(),
+            merger: Merger::default(),
+        }
     }
 
-    /// Writes the events into `feed`. The newest survey says which nodes there are.
+    /// Polls the nodes and writes their events into `feed`, until `surveys` is closed. The newest
+    /// survey determines which nodes are polled.
     pub(super) async fn run(
         mut self,
         feed: &Feed,
@@ -149,6 +157,7 @@ impl Collector {
         }
     }
 
+    /// Starts a poll of each target that has none in flight.
     fn ask(&mut self, targets: &[Target]) {
         let Rule { from_slot, every } = self.merger.rule();
         for target in targets {
@@ -163,17 +172,20 @@ impl Collector {
             };
             let sample = format!("limit={EVENTS_MAX}&every={every}&from_slot={from_slot}");
             let path = target.path(&format!("/view-logs?state=false&{sample}{newest}"));
-            let (client, from) = (self.client.clone(), target.clone());
+            let client = self.client.clone();
+            let from = target.clone();
             self.asking.spawn(async move {
                 let reply = client.get(&from.ask_at, &path, WAIT + TIMEOUT).await;
-                let page =
-                    reply.ok().and_then(|it| serde_json::from_slice::<EventsPage>(&it.body).ok());
+                let page = reply
+                    .ok()
+                    .and_then(|reply| serde_json::from_slice::<EventsPage>(&reply.body).ok());
                 NodeEvents { from, events: page.map(|page| page.events) }
             });
         }
     }
 
-    /// The next answers. The first time, this waits for all nodes.
+    /// Waits for the next responses. The first call waits for all nodes, up to the timeout. Later
+    /// calls return shortly after the first response with events.
     async fn answers(&mut self) -> Vec<NodeEvents> {
         let mut answers = Vec::new();
         let mut deadline = Instant::now() + TIMEOUT;
@@ -198,10 +210,11 @@ impl Collector {
 struct Merger {
     /// `None` until the first events arrive.
     sampler: Option<Sampler>,
-    /// Steps of earlier slots are left out.
+    /// The steps of slots below this slot are not shown.
     first_slot: u64,
     /// The highest slot of the cluster before the first events arrived.
     reached: u64,
+    /// The id of the last event that was published.
     last_id: u64,
 }
 
@@ -210,7 +223,8 @@ impl Merger {
         self.sampler.is_some()
     }
 
-    /// The slots whose events are needed.
+    /// Returns the current sampling rule, which selects the slots whose events the nodes should
+    /// send.
     fn rule(&self) -> Rule {
         self.sampler.as_ref().map_or(Rule::ALL, Sampler::newest)
     }
@@ -223,7 +237,7 @@ impl Merger {
         }
     }
 
-    /// Merges the answers of several nodes.
+    /// Samples, sorts and formats the events in the responses of several nodes.
     fn merge(&mut self, answers: &[NodeEvents]) -> Vec<EventText> {
         let ways = |answer: &NodeEvents| {
             let events = answer.events.as_deref().unwrap_or_default().iter();
@@ -234,16 +248,18 @@ impl Merger {
         }
         let newest = answers.iter().flat_map(ways).max().unwrap_or(0);
         let reached = self.reached;
-        let (first_slot, sampler) = (&mut self.first_slot, &mut self.sampler);
+        let first_slot = &mut self.first_slot;
+        let sampler = &mut self.sampler;
         let sampler = sampler.get_or_insert_with(|| {
-            // If a node had more events than it may send, its lowest slot may be incomplete.
+            // If a node's response hit `EVENTS_MAX`, the events of its lowest slot may be
+            // incomplete.
             let is_cut = |answer: &&NodeEvents| {
                 answer.events.as_ref().is_some_and(|events| events.len() >= EVENTS_MAX)
             };
             let cut =
                 answers.iter().filter(is_cut).filter_map(|answer| ways(answer).into_iter().min());
             let whole_from = cut.max().map_or(0, |slot| slot + 1);
-            // Slots that only advance the clock of the leases have no events, and do not count.
+            // Count only slots with events. Slots that merely advance the lease clock have none.
             let slots: BTreeSet<u64> = answers.iter().flat_map(ways).collect();
             let too_old = slots.into_iter().nth_back(SLOTS_BEFORE).unwrap_or(0);
             *first_slot = whole_from.max(too_old + 1);
@@ -262,7 +278,8 @@ impl Merger {
         told.into_iter().map(|(from, event)| self.write(from, event)).collect()
     }
 
-    /// The id of an event is its time in microseconds. So a reader can continue on another node.
+    /// Formats an event as a server-sent event. Its id is its time in microseconds, so that a
+    /// reader can reconnect to another node and continue from the same id.
     fn write(&mut self, from: &Target, event: &EventLine) -> EventText {
         self.last_id = unix_us(&event.at).unwrap_or(0).max(self.last_id + 1);
         let told = Told {
@@ -292,7 +309,7 @@ fn unix_us(at: &str) -> Option<u64> {
     let (year, month, day) = (number(0, 4)?, number(5, 2)?, number(8, 2)?);
     let (hour, minute, second, ms) =
         (number(11, 2)?, number(14, 2)?, number(17, 2)?, number(20, 3)?);
-    // If the year begins in March, the leap day is its last day.
+    // Count years from March, so that the leap day is the last day of a year.
     let (year, month) =
         if month > 2 { (year, month - 3) } else { (year.checked_sub(1)?, month + 9) };
     let days = 365 * year + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 + day;
@@ -305,7 +322,7 @@ mod tests {
     use super::*;
     use crate::fixture::plan;
 
-    /// The way of `slots` as the node `name` sees it, an event of each of `kinds` for each.
+    /// Builds a response of the node `name`, with an event of each of `kinds` for each of `slots`.
     fn answer(name: &str, slots: std::ops::RangeInclusive<u64>, kinds: &[&str]) -> NodeEvents {
         let from = plan().nodes.into_iter().find(|target| target.name == name).unwrap();
         let line = |slot: u64, kind: &str| EventLine {
@@ -358,7 +375,7 @@ mod tests {
     #[test]
     fn it_begins_with_whole_slots() {
         let mut merger = Merger::default();
-        // The proposer has two events for each slot, so it tells of fewer slots.
+        // The proposer has two events per slot, so a response of the same size covers fewer slots.
         let told = merger.merge(&[
             answer("acceptor1", 801..=900, &["accept"]),
             answer("proposer1", 801..=900, &["propose", "chosen"]),

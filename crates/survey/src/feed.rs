@@ -1,4 +1,5 @@
-//! The newest events of all nodes, as text that all readers share. Slow readers miss some events.
+//! A buffer with the newest events of all nodes, already formatted, that all readers share. A
+//! reader that falls behind the buffer misses events.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -10,30 +11,32 @@ use tokio::sync::watch;
 /// How many events are kept for new and slow readers.
 const EVENTS_MAX: usize = 1000;
 
-/// An event as text.
+/// An event, formatted as a server-sent event.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct EventText {
-    /// Its id. Ids rise.
+    /// The event's id. Ids increase.
     pub(super) id: u64,
-    /// The slot, if the event is one of its steps.
+    /// The event's slot, if the event is one of the steps that a slot goes through.
     pub(super) slot: Option<u64>,
     pub(super) text: String,
 }
 
-/// Events that were added together. A reader who is not behind gets them as one piece.
+/// Events that were added together. A reader that is up to date receives them as one shared chunk.
 #[derive(Debug)]
 struct Batch {
     text: Bytes,
+    /// For each event: its id, its slot, and its position in `text`.
     events: Vec<(u64, Option<u64>, Range<usize>)>,
 }
 
 #[derive(Debug, Default)]
 struct NodeLog {
     batches: VecDeque<Batch>,
+    /// The total number of events in `batches`.
     events: usize,
-    /// The highest id among the events that are gone.
+    /// The highest id among the evicted events.
     dropped_id: u64,
-    /// The highest slot among the events that are gone.
+    /// The highest slot among the evicted events.
     dropped_slot: u64,
 }
 
@@ -50,7 +53,7 @@ impl Feed {
         Self { log: Mutex::default(), newest: watch::Sender::new(0) }
     }
 
-    /// Signals new events, with the id of the newest one.
+    /// Returns a receiver that is notified of new events, with the id of the newest event.
     pub(super) fn changes(&self) -> watch::Receiver<u64> {
         self.newest.subscribe()
     }
@@ -81,8 +84,8 @@ impl Feed {
         self.newest.send_replace(last.id);
     }
 
-    /// The text of all events after the id `seen`. If the reader has missed events, the rest of
-    /// their slots is left out, because a slot must be complete.
+    /// Returns the text of all events after the id `seen`. If the reader has missed evicted events,
+    /// the remaining events of their slots are omitted too, so that no slot is shown incompletely.
     pub(super) fn after(&self, seen: u64) -> Vec<Bytes> {
         let log = self.log.lock();
         let whole_from = if seen < log.dropped_id { log.dropped_slot + 1 } else { 0 };
@@ -136,7 +139,8 @@ mod tests {
         let feed = Feed::new();
         let event = |id, slot| EventText { id, slot: Some(slot), text: format!("{slot} ") };
         for slot in 1..=2000 {
-            // A slot has two events, and the second comes with the next slot's first.
+            // Each slot has two events, and its second event is pushed with the first event of the
+            // next slot.
             feed.push(&[event(2 * slot, slot), event(2 * slot + 1, slot + 1)]);
         }
         let slots = text(&feed.after(0));
@@ -145,7 +149,7 @@ mod tests {
         let (newest, whole) = slots.split_last().unwrap();
         assert_eq!(*newest, "2001");
         assert!(whole.chunks(2).all(|both| both[0] == both[1]), "{slots:?}");
-        // Who was in time gets the second half of a slot too.
+        // A reader that has missed nothing also gets the second event of a slot.
         assert_eq!(text(&feed.after(2 * 2000 - 1)), "2000 2001 ");
     }
 }

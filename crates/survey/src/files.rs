@@ -2,55 +2,59 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The most files, and the most ranges of indices, that a report names.
+/// The maximum number of files, and of index ranges, that a report lists.
 pub const NAMED_MAX: usize = 16;
 
 /// The state of a node's files. Older nodes report none of it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct FileReport {
-    /// The first damaged files that are not replaced yet, and how many there are.
+    /// The names of the first `NAMED_MAX` damaged files that are not replaced yet. `damaged_count`
+    /// counts all of them.
     pub damaged: Vec<String>,
     pub damaged_count: u64,
     /// How many damaged files the node has replaced since it started.
     pub repaired: u64,
-    /// The first ranges of indices whose values it has lost, and the number of all these indices.
+    /// The first `NAMED_MAX` ranges of list indices whose values the node has lost, with inclusive
+    /// ends. `missing_count` counts all lost indices.
     pub missing: Vec<[u64; 2]>,
     pub missing_count: u64,
-    /// Whether it keeps damaged files, because their repair has not ended.
+    /// Whether the node keeps damaged files in quarantine, because their repair has not finished.
     pub has_aside: bool,
-    /// The folders with states that most learners have contradicted.
+    /// The folders with quarantined states that a majority of the learners has contradicted.
     pub outvoted: Vec<String>,
-    /// Whether only the reserve of its disk is left.
+    /// Whether the node's disk is full, except for a reserve.
     pub is_full: bool,
-    /// What the last probe has found wrong with the disk, such as `has no free inodes`.
+    /// The problem that the last disk probe found, such as `has no free inodes`.
     pub failure: Option<String>,
     /// How many more free bytes a learner would need to repair its files.
     pub repair_lacks_bytes: u64,
     pub scrub: ScrubReport,
 }
 
-/// The newest pass over all files.
+/// The progress of scrubbing, which checks all files of a node in numbered passes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ScrubReport {
-    /// The numbers of the last pass that has begun, that has ended, and that somebody waits for.
+    /// The number of the last pass that has started.
     pub begun: u64,
+    /// The number of the last pass that has finished.
     pub ended: u64,
+    /// The number of the last pass that a caller is waiting for.
     pub wanted: u64,
-    /// How many files it checks, and how many it has checked.
+    /// How many files the pass has to check. `checked` is how many it has checked so far.
     pub files: usize,
     pub checked: usize,
-    /// The first files that it has found damaged.
+    /// The first damaged files that the pass has found.
     pub found: Vec<String>,
-    /// Why it could not check a file, if it could not.
+    /// The error that kept the pass from checking a file, if any.
     pub error: Option<String>,
     /// When the last pass without an error ended, in seconds since 1970.
     pub ended_s: u64,
 }
 
 impl FileReport {
-    /// Whether nothing waits for a repair.
+    /// Returns whether the files are intact: nothing is damaged, lost or in quarantine.
     #[must_use]
     pub const fn is_sound(&self) -> bool {
         self.damaged_count == 0 && self.missing_count == 0 && !self.has_aside

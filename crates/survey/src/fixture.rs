@@ -1,4 +1,4 @@
-//! What tests of surveys share: the shipped cluster, and answers of its nodes.
+//! Shared test helpers: the cluster of the shipped configuration, and responses of its nodes.
 
 use std::time::Duration;
 
@@ -17,7 +17,8 @@ pub(super) fn plan() -> Plan {
     Plan::of(&config.for_dev().unwrap(), "2026-12-18T16:47:51.592Z".to_owned())
 }
 
-/// The nodes of [`plan`], each with the state that it shows; those not named are down.
+/// Returns the nodes of [`plan`] with these states, given as name and JSON. All other nodes are
+/// down.
 pub(super) fn seen(states: &[(&str, &str)]) -> Vec<AskedNode> {
     let answer = |name: &str| {
         let (_, state) = states.iter().find(|(named, _)| *named == name).ok_or(Silence::Down)?;
@@ -33,7 +34,7 @@ pub(super) fn report(state: &str) -> Report {
     Report { failed: Vec::new(), epoch: None, state, measured, at: Instant::now() }
 }
 
-/// All nodes as they are in a healthy cluster.
+/// Returns all nodes of a healthy cluster.
 pub(super) fn healthy() -> Vec<AskedNode> {
     let acceptor = r#"{"current_leader":1,"voting":true,"highest_promised_number":501,
         "durable_slot":12,"trimmed_slot":3,"journal_bytes":16777216}"#;
@@ -53,7 +54,7 @@ pub(super) fn healthy() -> Vec<AskedNode> {
     ])
 }
 
-/// Makes the node `name` answer something else.
+/// Applies `change` to the node `name`.
 pub(super) fn with(
     mut nodes: Vec<AskedNode>,
     name: &str,
@@ -63,7 +64,7 @@ pub(super) fn with(
     nodes
 }
 
-/// Lets the node `name` fail a check of its health.
+/// Makes the node `name` fail a health check.
 pub(super) fn ill(nodes: Vec<AskedNode>, name: &str, check: &str, detail: &str) -> Vec<AskedNode> {
     with(nodes, name, |seen| {
         seen.answer.as_mut().unwrap().failed.push(Check::failed(check, detail));
@@ -79,7 +80,7 @@ pub(super) fn client() -> HttpClient {
     })
 }
 
-/// Starts nodes that answer on a new connection only after so many milliseconds.
+/// Starts one mock node for each delay. A node responds on a new connection only after its delay.
 pub(super) async fn nodes_with_handshakes_of(delays_ms: &[u64]) -> Plan {
     let mut plan = plan();
     plan.nodes.truncate(delays_ms.len());

@@ -1,5 +1,5 @@
-//! Finds the silent nodes whose host resolves slowly, or not at all. It would not help to restart
-//! them.
+//! Checks whether the DNS explains why nodes did not respond. If a host resolves slowly or not at
+//! all, the usual advice to restart the node would not help.
 
 use std::collections::BTreeSet;
 
@@ -11,31 +11,35 @@ use super::ask::{AskedNode, Silence};
 use super::cluster::{Finding, Severity};
 use super::{Kind, TIMEOUT};
 
-/// What the DNS says about the hosts of silent nodes.
+/// The results of resolving the hosts of the nodes that did not respond.
 #[derive(Debug, Default)]
 pub(super) struct Lookups {
+    /// The hosts that do not resolve.
     failed: BTreeSet<String>,
-    /// Their lookups still run.
+    /// The hosts whose lookups timed out.
     hanging: BTreeSet<String>,
-    /// These have resolved, but too late for the survey.
+    /// The hosts that resolve now, but took too long for the survey's request.
     late: BTreeSet<String>,
 }
 
 impl Lookups {
+    /// Resolves the hosts of those `nodes` that did not respond.
     pub(super) async fn of(nodes: &[AskedNode]) -> Self {
-        let silent = nodes.iter().filter(|it| it.is_silent() && it.target.has_address());
-        let (mut lookups, known) = (JoinSet::new(), RESOLVER.slow_names());
+        let silent = nodes.iter().filter(|node| node.is_silent() && node.target.has_address());
+        let mut lookups = JoinSet::new();
+        let known = RESOLVER.slow_names();
         for host in silent.map(|it| it.target.ask_at.host.clone()).collect::<BTreeSet<_>>() {
-            let wait = if known.contains(&host) { TIMEOUT } else { LOOKUP_TIMEOUT };
+            let wait = if known_slow.contains(&host) { TIMEOUT } else { LOOKUP_TIMEOUT };
             lookups.spawn(async move { (timeout(wait, RESOLVER.resolve(&host, 0)).await, host) });
         }
-        let (results, mut found) = (lookups.join_all().await, Self::default());
+        let results = lookups.join_all().await;
+        let mut found = Self::default();
         let slow = RESOLVER.slow_names();
         for (result, host) in results {
             match result {
                 Err(_) => found.hanging.insert(host),
                 Ok(Err(_)) => found.failed.insert(host),
-                Ok(Ok(_)) if slow.contains(&host) && !known.contains(&host) => {
+                Ok(Ok(_)) if slow.contains(&host) && !known_slow.contains(&host) => {
                     found.late.insert(host)
                 }
                 Ok(Ok(_)) => continue,
@@ -44,15 +48,16 @@ impl Lookups {
         found
     }
 
-    /// Whether the nodes should be asked again.
+    /// Returns whether a host resolved too late, in which case the nodes should be queried again.
     pub(super) fn were_late(&self) -> bool {
         !self.late.is_empty()
     }
 
-    /// A node that could not be called does not count as hung.
+    /// Marks nodes whose host did not resolve as down instead of hanging: the request never reached
+    /// them.
     pub(super) fn excuse(&self, mut nodes: Vec<AskedNode>) -> Vec<AskedNode> {
         let uncalled = &self.failed | &self.hanging;
-        for node in nodes.iter_mut().filter(|it| uncalled.contains(&it.target.ask_at.host)) {
+        for node in nodes.iter_mut().filter(|node| uncalled.contains(&node.target.ask_at.host)) {
             if matches!(node.answer, Err(Silence::Mute)) {
                 node.answer = Err(Silence::Down);
             }
@@ -60,15 +65,17 @@ impl Lookups {
         nodes
     }
 
-    /// If no node could be called, nothing is known about the cluster. This says so.
+    /// If no node's host resolves, nothing is known about the cluster. Returns a finding that says
+    /// so, and that should replace all other findings.
     pub(super) fn only_finding(&self, nodes: &[AskedNode]) -> Option<Finding> {
         let uncalled = &self.failed | &self.hanging;
-        let is_blind = nodes.iter().all(|it| uncalled.contains(&it.target.ask_at.host));
+        let is_blind = nodes.iter().all(|node| uncalled.contains(&node.target.ask_at.host));
         let mut finding = self.finding(nodes).filter(|_| is_blind)?;
         finding.text.push_str(" So no node could be asked, and the cluster may well work.");
         Some(Finding { severity: Severity::Error, ..finding })
     }
 
+    /// Returns the finding about hosts that do not resolve, or else about slow lookups.
     pub(super) fn finding(&self, nodes: &[AskedNode]) -> Option<Finding> {
         let text = match self.failed.len() {
             0 => return slow(&(&self.late | &self.hanging), nodes),
@@ -81,13 +88,13 @@ impl Lookups {
     }
 }
 
-/// The finding about the slow lookups of this process, if there are any.
+/// Returns a finding if DNS lookups of this process are slow.
 #[must_use]
 pub fn own_slow_lookups() -> Option<Finding> {
     slow(&RESOLVER.slow_names().into_iter().collect(), &[])
 }
 
-/// The finding about `hosts` whose lookups are slow, if there are any.
+/// Returns the finding about `hosts` whose lookups are slow. `None` if `hosts` is empty.
 pub(super) fn slow(hosts: &BTreeSet<String>, nodes: &[AskedNode]) -> Option<Finding> {
     let text = format!("The DNS needs seconds for {}.", joined(hosts));
     let advice = "Check the name servers in /etc/resolv.conf. Let the nodes run meanwhile: they \
@@ -96,11 +103,11 @@ pub(super) fn slow(hosts: &BTreeSet<String>, nodes: &[AskedNode]) -> Option<Find
 }
 
 fn about(hosts: &BTreeSet<String>, nodes: &[AskedNode], text: String, advice: &str) -> Finding {
-    let theirs = nodes.iter().filter(|it| hosts.contains(&it.target.ask_at.host));
+    let affected = nodes.iter().filter(|node| hosts.contains(&node.target.ask_at.host));
     Finding {
         kind: Kind::HostUnresolved.word().to_owned(),
         severity: Kind::HostUnresolved.severity(),
-        nodes: theirs.map(|it| it.target.name.clone()).collect(),
+        nodes: affected.map(|node| node.target.name.clone()).collect(),
         text,
         advice: advice.to_owned(),
         value: None,

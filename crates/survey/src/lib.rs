@@ -1,4 +1,5 @@
-//! Asks all nodes for their state, and says what is wrong and what to do.
+//! Diagnoses a cluster. A *survey* queries all nodes for their state, and turns the responses into
+//! one report with *findings*: what is wrong, and what to do about it.
 //!
 //! ```text
 //!  Plan ──► Surveyor::look ──/view-logs──► every node
@@ -7,13 +8,14 @@
 //!  Cluster: leader, quorum, nodes, rates, findings      GET /cluster, paxosd status, paxosd why
 //! ```
 //!
-//! - [`Surveyor`] makes surveys. [`Plan`] lists the nodes, and [`Cluster`] is the result.
-//! - `ask` asks one node. `measured` reads its metrics, and `progress` compares two surveys.
-//! - `members` finds out which nodes count, and `findings` what is wrong. [`capacity`] has the
-//!   warnings about the store and the disks. `entrances` tries the ports for callers, and `hosts`
-//!   the DNS.
-//! - [`Live`] serves surveys and events to many callers. `events` collects the events, `sample`
-//!   leaves some out if there are too many, and `feed` keeps the newest ones.
+//! - [`Surveyor`] runs surveys. [`Plan`] lists the nodes to query, and [`Cluster`] is the result.
+//! - `ask` queries one node. `measured` parses its metrics, and `progress` computes rates from two
+//!   consecutive surveys.
+//! - `members` determines which nodes are members of the current epoch, and `findings` diagnoses
+//!   problems. [`capacity`] has the warnings about the store and the disks. `entrances` checks that
+//!   the API ports are reachable, and `hosts` checks the DNS.
+//! - [`Live`] serves surveys and protocol events to many callers. `events` collects the events,
+//!   `sample` drops some if there are too many, and `feed` buffers the newest ones.
 
 mod ask;
 mod brief;
@@ -71,22 +73,23 @@ pub use table::{MachineStage, TableMachine, TableReport};
 
 use self::cluster::Machine;
 
-/// How long a node may take to answer.
+/// How long a node may take to respond to a survey.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The same where the network may be slow, rather than the node.
+/// The timeout that replaces `TIMEOUT` when the network, rather than the node, may be slow.
 const LONG_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What a survey needs to know in advance.
+/// The input of a survey: the nodes to query, and facts that the nodes do not report themselves.
 #[derive(Debug, Clone, Default)]
 pub struct Plan {
     /// The name of the cluster.
     pub cluster: String,
     /// The time of the survey, in UTC.
     pub at: String,
-    /// The node that asks the others. `None` if another program does.
+    /// The name of the node that runs the survey. `None` if another process, such as a command,
+    /// runs it.
     pub asked: Option<String>,
-    /// All nodes.
+    /// The nodes to query.
     pub nodes: Vec<Target>,
     /// The machines, if the configuration has them.
     pub machines: Vec<Machine>,
@@ -96,38 +99,40 @@ pub struct Plan {
     pub restarts: BTreeMap<NodeId, u64>,
     /// How often the leader has changed in the last ten minutes.
     pub leader_changes: u64,
-    /// Whether the program that asks can also kill, pause and start nodes.
+    /// Whether the process that runs the survey can also kill, pause and start nodes.
     pub controls: bool,
 }
 
-/// A node to ask.
+/// A node that a survey queries.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Target {
-    /// Its id.
+    /// The node's id.
     pub id: NodeId,
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// Its role.
+    /// The node's role.
     pub role: Role,
-    /// How its URLs begin: `http` or `https`.
+    /// The scheme of the node's URLs: `http` or `https`.
     pub scheme: &'static str,
-    /// Its API port.
+    /// The address of the node's API port.
     pub api: Address,
-    /// Its monitor port, if that is known.
+    /// The address of the node's monitor port, if it is known.
     pub monitor: Option<Address>,
-    /// Where the survey sends its requests.
+    /// The address to which the survey sends its requests.
     pub ask_at: Address,
-    /// What comes before each path at these addresses.
+    /// The path prefix that selects this node at these addresses. Empty if the node has its own
+    /// ports.
     pub prefix: String,
-    /// Whether it is a member: an acceptor that votes, or a learner that counts. Until a node says
-    /// who the members are, those of the configuration are.
+    /// Whether the node is a member of the epoch: an acceptor that votes, or a learner that counts
+    /// as a copy of the data. All configured nodes are assumed to be members until a node reports
+    /// the actual members.
     pub votes: bool,
-    /// Whether a user has paused it.
+    /// Whether a user has paused the node's process.
     pub is_paused: bool,
 }
 
 impl Plan {
-    /// A plan for the nodes of `config`.
+    /// Creates a plan for all nodes of `config`. `at` is the time of the survey, in UTC.
     #[must_use]
     pub fn of(config: &Config, at: String) -> Self {
         Self {
@@ -148,30 +153,30 @@ impl From<&MachineConfig> for Machine {
 }
 
 impl Target {
-    /// Whether its address is known. A member may be missing in the configuration and in gossip.
+    /// Returns whether the node's address is known. A member of the epoch may be missing from both
+    /// the configuration and gossip.
     const fn has_address(&self) -> bool {
         self.api.port != 0
     }
 
-    /// `path` with the prefix of this node.
+    /// Returns `path` with the prefix of this node.
     fn path(&self, path: &str) -> String {
         format!("{}{path}", self.prefix)
     }
 
-    /// Its URL at `address`, which is one of its own.
+    /// Returns the node's base URL at `address`, which must be one of the node's addresses.
     #[doc(hidden)]
     #[must_use]
     pub fn url(&self, address: &Address) -> String {
         format!("{}://{address}{}", self.scheme, self.prefix)
     }
 
-    /// A node of `config`, as callers reach it.
+    /// Creates the target for a node of `config`, with the addresses at which callers reach it.
     #[doc(hidden)]
     #[must_use]
     pub fn listed(config: &Config, node: &NodeConfig) -> Self {
-        let (api, at) = (config.api_entrance(node), |entrance: Entrance| {
-            Address::new(&node.host, entrance.port)
-        });
+        let api = config.api_entrance(node);
+        let at = |endpoint: Entrance| Address::new(&node.host, endpoint.port);
         Self {
             api: at(api),
             monitor: Some(at(config.monitor_entrance(node))),
@@ -181,7 +186,7 @@ impl Target {
         }
     }
 
-    /// A node with ports of its own.
+    /// Creates the target for a node that has its own API and monitor ports.
     #[must_use]
     pub fn of(node: &NodeConfig, scheme: &'static str) -> Self {
         let monitor = Address::new(&node.host, node.monitor_port);

@@ -1,4 +1,4 @@
-//! What a node reports about the limits that its callers share.
+//! A node's report of how much of its shared limits, such as connections, callers are using.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,7 +9,7 @@ pub struct Used {
     pub what: Limited,
     pub taken: usize,
     pub max: usize,
-    /// The caller that has the most, and how much, if that is known.
+    /// The caller that uses the most, and how much it uses, if that is known.
     pub largest: Option<(String, usize)>,
 }
 
@@ -19,15 +19,15 @@ pub struct Used {
 pub enum Limited {
     /// The busy connections of a port.
     Connections { port: u16 },
-    /// The bytes of watches.
+    /// The memory of watches, in bytes.
     Watches,
-    /// Something that only a newer version knows.
+    /// A limit that only a newer version knows.
     #[serde(other)]
     Unknown,
 }
 
 impl Used {
-    /// The share that is in use, from 0 to 100.
+    /// Returns the percentage of the limit that is in use, from 0 to 100.
     #[must_use]
     pub fn percent(&self) -> u64 {
         let percent = (100 * self.taken.min(self.max)).checked_div(self.max);

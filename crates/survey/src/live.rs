@@ -20,28 +20,30 @@ use super::{Cluster, Plan, Surveyor, Target};
 /// The shortest time between two surveys.
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// How long events are still collected after the last reader has left. He may just be reloading.
+/// How long events are still collected after the last reader has left, in case the reader is just
+/// reloading the page.
 const LINGER: Duration = Duration::from_secs(5);
 
-/// How many pieces of the stream may wait for a reader.
+/// How many chunks of the stream may be queued for one reader.
 const PIECES_MAX: usize = 4;
 
-/// Knows which nodes there are.
+/// Supplies the list of nodes for each survey.
 pub trait Source: Send + Sync + 'static {
-    /// The plan for the next survey.
+    /// Returns the plan for the next survey.
     fn plan(&self) -> impl Future<Output = Plan> + Send;
 }
 
-/// A survey with its JSON.
+/// The result of a survey, with its JSON already serialized.
 #[derive(Debug)]
 pub(super) struct Snapshot {
     pub(super) cluster: Cluster,
     pub(super) targets: Vec<Target>,
-    /// Without the value of the last field, which differs between ports.
+    /// The JSON up to, and excluding, the value of the last field `send`, which differs between
+    /// ports.
     json: String,
 }
 
-/// The end of the JSON on a port that takes no values.
+/// The end of the JSON if `send` is null, as it is on a port that accepts no values.
 const NO_SEND: &str = "null}";
 
 impl Snapshot {
@@ -51,7 +53,7 @@ impl Snapshot {
         Self { cluster, targets, json }
     }
 
-    /// The JSON for a port where values are written at the path `send`.
+    /// Returns the complete JSON for a port that accepts values at the path `send`.
     fn json(&self, send: Option<&str>) -> String {
         match send {
             Some(path) => format!("{}\"{path}\"}}", self.json),
@@ -63,7 +65,9 @@ impl Snapshot {
 /// The last survey and its start time.
 type Last = Option<(Instant, Arc<Snapshot>)>;
 
-/// Answers requests for the state of the cluster. Without requests, it does nothing.
+/// Serves `GET /cluster` and `GET /cluster/events`. All callers share at most one survey per
+/// second, so the load on the nodes does not grow with the number of callers. Without callers, it
+/// runs no surveys.
 #[derive(Debug)]
 pub struct Live<S> {
     source: S,
@@ -82,8 +86,8 @@ struct Stream {
 }
 
 impl<S: Source> Live<S> {
-    /// Surveys the nodes of `source`. Its tasks belong to `tracker` and end when `closing` is
-    /// cancelled.
+    /// Creates a service that surveys the nodes of `source`. Its tasks are spawned on `tracker`,
+    /// and stop when `closing` is cancelled.
     pub fn new(
         source: S,
         client: HttpClient,
@@ -94,8 +98,8 @@ impl<S: Source> Live<S> {
         Arc::new(Self { source, client, surveys, stream: Mutex::default(), closing, tracker })
     }
 
-    /// The answer to `GET /cluster`. With `fresh`, nothing in it is older than the request. `send`
-    /// is the path that takes values on this port.
+    /// Returns the response to `GET /cluster`. With `fresh`, the survey started no earlier than
+    /// this call. `send` is the path at which this port accepts values.
     pub async fn cluster(self: &Arc<Self>, fresh: bool, send: Option<&str>) -> Response<Body> {
         match self.survey(fresh.then(Instant::now)).await {
             Some(survey) => json_bytes(StatusCode::OK, survey.json(send).into()),
@@ -103,14 +107,16 @@ impl<S: Source> Live<S> {
         }
     }
 
-    /// The answer to `GET /cluster/events`. It continues after the event with the id `last`.
+    /// Returns the streaming response to `GET /cluster/events`. The stream continues after the
+    /// event with the id `last`.
     pub fn events(
         self: &Arc<Self>,
         last: Option<u64>,
         send: Option<&'static str>,
     ) -> Response<Body> {
         let (to, gone, body) = Body::channel(PIECES_MAX);
-        let (stream, closing) = (self.stream(), self.closing.clone());
+        let stream = self.stream();
+        let closing = self.closing.clone();
         self.tracker.spawn(async move {
             let reading = stream.serve(to, last.unwrap_or(0), send);
             closing.run_until_cancelled(gone.run_until_cancelled(reading)).await;
@@ -118,9 +124,9 @@ impl<S: Source> Live<S> {
         sse::stream(body)
     }
 
-    /// Returns the last survey if it is less than a second old, or else makes a new one. If `since`
-    /// is given, a survey that began earlier is not enough, and this waits until the next one is
-    /// due. Returns `None` while the process stops.
+    /// Returns the last survey if it is less than a second old, or else runs a new one. If `since`
+    /// is given, a survey that started earlier is not accepted, and this waits until the next
+    /// survey is due. Returns `None` during shutdown.
     async fn survey(self: &Arc<Self>, since: Option<Instant>) -> Option<Arc<Snapshot>> {
         let mut surveys = loop {
             let surveys = Arc::clone(&self.surveys).lock_owned().await;
@@ -136,7 +142,8 @@ impl<S: Source> Live<S> {
             sleep_until(next).await;
         };
         let live = Arc::clone(self);
-        // This is a task of its own. Otherwise a caller who leaves would cancel it for all others.
+        // Run the survey in its own task. Otherwise a caller that disconnects would cancel it for
+        // all other callers.
         let survey = self.tracker.spawn(async move {
             let begun = Instant::now();
             let plan = live.source.plan().await;
@@ -157,25 +164,27 @@ impl<S: Source> Live<S> {
         }
         let stream = Arc::new(Stream { feed: Feed::new(), surveys: watch::Sender::new(None) });
         *running = Arc::downgrade(&stream);
-        let (live, its) = (Arc::clone(self), Arc::clone(&stream));
+        let live = Arc::clone(self);
+        let its = Arc::clone(&stream);
         self.tracker.spawn(async move {
             let collector = Collector::new(live.client.clone());
             tokio::select! {
                 () = live.closing.cancelled() => {}
-                () = live.publish(&its) => {}
-                () = collector.run(&its.feed, its.surveys.subscribe()) => {}
+                () = live.publish(&task_stream) => {}
+                () = collector.run(&task_stream.feed, task_stream.surveys.subscribe()) => {}
             }
         });
         stream
     }
 
-    /// Makes a survey each second. Returns when there was no reader for a while.
+    /// Publishes a survey to `stream` every second. Returns when there has been no reader for
+    /// `LINGER`.
     async fn publish(self: &Arc<Self>, stream: &Arc<Stream>) {
         let mut last_read = Instant::now();
         loop {
             let begun = Instant::now();
             {
-                // While this is locked, no reader can join.
+                // Hold the lock, so that no reader can join between the check and the shutdown.
                 let mut running = self.stream.lock();
                 // This task has one reference, and each reader has one.
                 if Arc::strong_count(stream) > 1 {
@@ -195,11 +204,12 @@ impl<S: Source> Live<S> {
 }
 
 impl Stream {
-    /// Writes to one reader until the connection ends. A slow reader misses events and surveys.
+    /// Sends surveys and events to one reader until its connection closes. `seen` is the id of the
+    /// last event that the reader has. A slow reader misses events and surveys.
     async fn serve(&self, mut to: BodySender, mut seen: u64, send: Option<&'static str>) {
         let mut events = self.feed.changes();
         let mut surveys = self.surveys.subscribe();
-        // There may be events and a survey already.
+        // Start by sending the survey and the events that already exist.
         events.mark_changed();
         surveys.mark_changed();
         loop {
@@ -226,7 +236,7 @@ impl Stream {
     }
 }
 
-/// The survey as an event.
+/// Formats a survey as a server-sent event.
 fn written(survey: &Snapshot, send: Option<&str>) -> Bytes {
     format!("event: cluster\ndata: {}\n\n", survey.json(send)).into()
 }
@@ -254,7 +264,7 @@ mod tests {
         drain_timeout: Duration::from_secs(1),
     };
 
-    /// A node with one event. It counts surveys.
+    /// A mock node that has one event, and counts how often it is surveyed.
     #[derive(Default)]
     struct Node(AtomicU64);
 
@@ -320,7 +330,7 @@ mod tests {
         }
         let surveys = node.0.load(Ordering::SeqCst);
         assert!((1..=1 + begun.elapsed().as_secs()).contains(&surveys), "{surveys}");
-        // This one must not show what was before the call.
+        // A fresh request must run a new survey.
         live.cluster(true, None).await;
         assert!(node.0.load(Ordering::SeqCst) > surveys);
         closing.cancel();

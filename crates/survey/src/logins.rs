@@ -1,25 +1,26 @@
-//! What a node reports about logins, and about ways around them.
+//! What a node reports about failed logins, and about gaps in its authentication.
 
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-/// A series of wrong passwords.
+/// A series of failed logins of one user.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct FailingLogins {
-    /// `None` for names that no user has. People type their password there by mistake.
+    /// The user's name. `None` if no user has the name: it is not recorded, because people
+    /// sometimes type their password as the name.
     pub user: Option<String>,
     /// How many logins have failed.
     pub count: u64,
-    /// Where the last one came from.
+    /// The source address of the last failed login.
     pub address: Option<IpAddr>,
 }
 
-/// A way in which a caller could pass for a node.
+/// A gap in authentication that would let a caller impersonate a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Opening {
-    /// What is open.
+    /// A description of the gap.
     pub text: String,
-    /// How to close it.
+    /// How to close the gap.
     pub advice: String,
 }

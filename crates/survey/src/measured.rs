@@ -1,4 +1,4 @@
-//! Reads the metrics of a node.
+//! The metrics of a node that a survey uses, and a parser for their Prometheus text format.
 
 use serde::{Deserialize, Serialize};
 
@@ -16,7 +16,7 @@ pub struct Measured {
     pub config_waits: u64,
     /// Whether the node has refused the changed file.
     pub config_refused: bool,
-    /// When its certificate ends, in seconds since 1970; 0 without TLS.
+    /// When the node's certificate expires, in seconds since 1970; 0 without TLS.
     pub certificate_ends_s: u64,
     /// How long writes took.
     pub writes: Histogram,
@@ -27,7 +27,7 @@ pub struct Measured {
 }
 
 impl Measured {
-    /// Parses the text that released nodes send. Metrics that are missing get their defaults.
+    /// Parses the Prometheus text that older releases send. Missing metrics get their defaults.
     #[must_use]
     pub fn read(text: &str) -> Self {
         let mut found = Self::default();
@@ -53,7 +53,8 @@ impl Measured {
     }
 }
 
-/// The value of the label `name`. It must not contain quotes or commas; none of ours does.
+/// Returns the value of the label `name`. The value must not contain quotes or commas, which is
+/// true of all of paxosd's labels.
 fn label(labels: &str, name: &str) -> Option<String> {
     let value = |label: &str| {
         let value = label.strip_prefix(name)?.strip_prefix("=\"")?.strip_suffix('"')?;
@@ -88,12 +89,13 @@ impl Histogram {
         }
     }
 
-    /// The total count.
+    /// Returns the total number of observations.
     pub(super) fn count(&self) -> u64 {
         self.buckets.last().map_or(0, |(_, count)| *count)
     }
 
-    /// What was added after `before`. If the node has restarted, that is everything.
+    /// Returns the observations that were added after `before`. If the node has restarted since
+    /// then, returns all observations.
     pub(super) fn since(&self, before: &Self) -> Self {
         if before.count() > self.count() || before.buckets.len() != self.buckets.len() {
             return self.clone();
@@ -105,7 +107,8 @@ impl Histogram {
         Self { buckets }
     }
 
-    /// Adds the counts of another node. They are ignored if its version has other buckets.
+    /// Adds the counts of another node's histogram. Ignores them if that node's version uses
+    /// different buckets.
     pub(super) fn add(&mut self, other: &Self) {
         if self.buckets.is_empty() {
             self.clone_from(other);
@@ -120,14 +123,16 @@ impl Histogram {
         }
     }
 
-    /// A quantile in milliseconds, such as the median for 0.5. Like Prometheus, it assumes that
-    /// values are spread evenly within a bucket. `None` if the histogram is empty.
+    /// Returns a quantile in milliseconds, such as the median for a `share` of 0.5. Like
+    /// Prometheus, it assumes that values are spread evenly within a bucket. `None` if the
+    /// histogram is empty.
     pub(super) fn quantile_ms(&self, share: f64) -> Option<f64> {
         if self.count() == 0 {
             return None;
         }
         let rank = share * precise(self.count());
-        let (mut low, mut below) = (0.0, 0.0);
+        let mut low = 0.0;
+        let mut below = 0.0;
         for (bound, count) in &self.buckets {
             let count = precise(*count);
             if count >= rank && count > below {
@@ -135,7 +140,8 @@ impl Histogram {
                 let seconds = low + (high - low) * (rank - below) / (count - below);
                 return Some((seconds * 100_000.0).round() / 100.0);
             }
-            (low, below) = (bound.unwrap_or(low), count);
+            low = bound.unwrap_or(low);
+            below = count;
         }
         None
     }
@@ -145,7 +151,7 @@ impl Histogram {
     }
 }
 
-/// Converts a count to a floating point number. Above 4 billion it stays the same.
+/// Converts a count to `f64`, saturating at `u32::MAX`.
 pub(super) fn precise(count: u64) -> f64 {
     f64::from(u32::try_from(count).unwrap_or(u32::MAX))
 }

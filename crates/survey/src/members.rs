@@ -1,5 +1,5 @@
-//! Finds the members: the acceptors that vote and the learners that count. The epoch decides that,
-//! not the configuration, which may list more nodes or fewer.
+//! Determines the members: the acceptors that vote, and the learners that count as copies of the
+//! data. The epoch defines the members. The configuration may list more nodes or fewer.
 
 use paxosd_core::types::{NodeId, Role};
 use paxosd_http::Address;
@@ -8,14 +8,16 @@ use super::Target;
 use super::ask::{AskedNode, Silence, State};
 use super::cluster::Votes;
 
-/// Marks the members of the newest epoch that a node knows. Adds those that the plan does not have,
-/// as nodes that are down. If no node knows the members, those of the configuration count.
+/// Sets `votes` according to the newest epoch that any node reports. Members that are not in
+/// `nodes` are added as nodes that are down. If no node reports the members, all configured nodes
+/// remain members.
 pub(super) fn mark_members(nodes: &mut Vec<AskedNode>) {
     let knowing =
         nodes.iter().filter_map(AskedNode::state).filter(|state| !state.voters.is_empty());
     let newest = knowing.max_by_key(|state| (state.epoch_number, state.counted_learners.is_some()));
     let Some(newest) = newest else { return };
-    let (acceptors, learners) = (newest.voters.clone(), learners(newest, nodes));
+    let acceptors = newest.voters.clone();
+    let learners = learners(newest, nodes);
     mark(nodes, Role::Acceptor, &acceptors);
     if let Some(learners) = learners {
         mark(nodes, Role::Learner, &learners);
@@ -23,7 +25,7 @@ pub(super) fn mark_members(nodes: &mut Vec<AskedNode>) {
     nodes.sort_by_key(|seen| seen.target.id);
 }
 
-/// The ids of the learners that count. Older proposers tell only their names.
+/// Returns the ids of the learners that count as copies. Older proposers report only their names.
 fn learners(state: &State, nodes: &[AskedNode]) -> Option<Vec<u64>> {
     let id = |name: &String| {
         let named = nodes.iter().find(|seen| seen.target.name == *name);
@@ -46,15 +48,17 @@ fn mark(nodes: &mut Vec<AskedNode>, role: Role, members: &[u64]) {
     }
 }
 
-/// A member that neither the configuration nor gossip knows. One of the `nodes` may know its name.
+/// Creates an entry for a member that neither the configuration nor gossip knows. Uses its real
+/// name if one of the `nodes` has reported it.
 fn unlisted(id: NodeId, role: Role, nodes: &[AskedNode]) -> AskedNode {
     let is_free = |name: &String| nodes.iter().all(|seen| seen.target.name != *name);
-    let mut told = nodes
+    let mut reported = nodes
         .iter()
         .filter_map(AskedNode::state)
-        .flat_map(|it| it.unlisted.iter().chain(&it.member_names));
-    let known = told
-        .find(|(name, its)| **its == u64::from(id.get()) && id_in(name).is_none() && is_free(name));
+        .flat_map(|state| state.unlisted.iter().chain(&state.member_names));
+    let known = reported.find(|(name, reported_id)| {
+        **reported_id == u64::from(id.get()) && id_in(name).is_none() && is_free(name)
+    });
     let nowhere = Address::new("", 0);
     let target = Target {
         id,
@@ -71,13 +75,14 @@ fn unlisted(id: NodeId, role: Role, nodes: &[AskedNode]) -> AskedNode {
     AskedNode { target, answer: Err(Silence::Down) }
 }
 
-/// The id in the name of a node that no configuration lists, such as `acceptor 11` or `node 11`.
+/// Extracts the id from the placeholder name of an unlisted node, such as `acceptor 11` or
+/// `node 11`.
 #[must_use]
 pub fn id_in(name: &str) -> Option<u64> {
     name.split_once(' ')?.1.parse().ok()
 }
 
-/// How many members of `role` are healthy, and how many make a majority.
+/// Counts how many members of `role` are healthy, and how many are needed for a majority.
 pub(super) fn count(nodes: &[AskedNode], role: Role) -> Votes {
     let members = nodes.iter().filter(|seen| seen.target.role == role && seen.target.votes);
     let (healthy, missing): (Vec<&AskedNode>, Vec<&AskedNode>) =

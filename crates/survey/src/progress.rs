@@ -1,4 +1,4 @@
-//! Compares two surveys: what happened between them.
+//! Computes rates and latencies from the difference between two surveys.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,7 +9,8 @@ use super::ask::{AskedNode, Report};
 use super::cluster::Rates;
 use super::measured::{Histogram, precise};
 
-/// If more time has passed, the average says nothing about the present.
+/// Surveys that are further apart yield no rates, because their average would say little about the
+/// present.
 const PERIOD_MAX: Duration = Duration::from_secs(10);
 
 /// What a node did between two surveys.
@@ -18,9 +19,9 @@ pub(super) struct Progress {
     seconds: f64,
     writes: Histogram,
     reads: Histogram,
-    /// How long its disk took to sync.
+    /// The durations of the node's disk syncs.
     pub(super) syncs: Histogram,
-    /// How many values it delivered.
+    /// How many values the node delivered.
     values: u64,
 }
 
@@ -41,27 +42,28 @@ impl Progress {
         })
     }
 
-    /// How many values it delivered per second.
+    /// Returns how many values the node delivered per second.
     pub(super) fn values_per_s(&self) -> f64 {
         precise(self.values) / self.seconds
     }
 }
 
-/// Throughput and latency of the whole cluster.
+/// Computes the throughput and the latency of the whole cluster.
 pub(super) fn rates(nodes: &[AskedNode], progress: &BTreeMap<NodeId, Progress>) -> Rates {
-    let of = |is_meant: fn(Role) -> bool, what: fn(&Progress) -> &Histogram| {
+    let aggregate = |includes_role: fn(Role) -> bool, histogram_of: fn(&Progress) -> &Histogram| {
         let mut all = Histogram::default();
         let mut per_s = None;
-        for seen in nodes.iter().filter(|seen| is_meant(seen.target.role)) {
+        for seen in nodes.iter().filter(|seen| includes_role(seen.target.role)) {
             let Some(progress) = progress.get(&seen.target.id) else { continue };
-            let its = what(progress);
-            all.add(its);
-            *per_s.get_or_insert(0.0) += precise(its.count()) / progress.seconds;
+            let histogram = histogram_of(progress);
+            all.add(histogram);
+            *per_s.get_or_insert(0.0) += precise(histogram.count()) / progress.seconds;
         }
         (per_s.map(|rate: f64| (rate * 10.0).round() / 10.0), all.latency())
     };
     let is_gateway = |role| matches!(role, Role::Client | Role::Proposer);
-    let (writes_per_s, write_ms) = of(is_gateway, |progress| &progress.writes);
-    let (reads_per_s, read_ms) = of(|role| role == Role::Learner, |progress| &progress.reads);
+    let (writes_per_s, write_ms) = aggregate(is_gateway, |progress| &progress.writes);
+    let (reads_per_s, read_ms) =
+        aggregate(|role| role == Role::Learner, |progress| &progress.reads);
     Rates { writes_per_s, reads_per_s, write_ms, read_ms }
 }

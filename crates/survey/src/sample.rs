@@ -1,15 +1,15 @@
-//! Chooses the slots that the live page shows.
-//! A busy cluster has more than a page can draw.
+//! Samples the slots whose events the live page shows, because a busy cluster has more slots than a
+//! page can draw.
 
 use std::collections::VecDeque;
 
 /// Up to this many slots per second, all are shown.
 const SLOTS_ALL: u64 = 16;
 
-/// If there are more, at most this many per second are shown.
+/// In a busier cluster, at most this many slots per second are shown.
 const SLOTS_SOME: u64 = 8;
 
-/// How many rules are kept, for events that arrive late.
+/// How many sampling rules are kept. Older rules are still needed for events that arrive late.
 const RULES_MAX: usize = 8;
 
 /// From the slot `from_slot` on, only every `every`th slot is shown.
@@ -39,13 +39,13 @@ pub(super) struct Sampler {
 }
 
 impl Sampler {
-    /// `highest` is the highest slot of the cluster.
+    /// Creates a sampler that shows all slots. `highest` is the cluster's highest slot.
     pub(super) fn new(highest: u64) -> Self {
         let rules = VecDeque::from([Rule::ALL]);
         Self { rules, highest, began_at: highest }
     }
 
-    /// The rule for the newest slots.
+    /// Returns the rule for the newest slots.
     pub(super) fn newest(&self) -> Rule {
         self.rules.back().copied().unwrap_or(Rule::ALL)
     }
@@ -55,8 +55,8 @@ impl Sampler {
         slot.is_multiple_of(rule.or(self.rules.front()).map_or(1, |rule| rule.every))
     }
 
-    /// Must be called before [`Sampler::shows`] for new slots, with the highest of them. If there
-    /// are too many new slots in this second, most are left out.
+    /// Records the highest of some new slots. Must be called before [`Sampler::shows`] is called
+    /// for them. If this second has too many slots already, switches to a sparser rule.
     pub(super) fn reach(&mut self, slot: u64) {
         if slot <= self.highest {
             return;
@@ -68,21 +68,23 @@ impl Sampler {
         self.highest = slot;
     }
 
-    /// Must be called about once a second, with the highest slot of the cluster.
+    /// Switches to a denser rule if the load has fallen. Must be called about once a second, with
+    /// the cluster's highest slot.
     pub(super) fn end_second(&mut self, slot: u64) {
         self.reach(slot);
         let slots = self.highest - self.began_at;
         let every = every_for(slots);
         if every < self.newest().every {
-            // Nodes may still be answering requests with the last rule. Those answers lack events
-            // of the slots that come right now, so the new rule begins a little later.
+            // Requests with the previous, sparser rule may still be in flight. Their responses omit
+            // events of the next slots, so start the new rule about a second's worth of slots
+            // later.
             self.add(Rule { from_slot: self.highest + slots + 1, every });
         }
         self.began_at = self.highest;
     }
 
     fn add(&mut self, rule: Rule) {
-        // This also replaces a rule that has not begun.
+        // This also drops rules that have not taken effect yet.
         self.rules.retain(|known| known.from_slot < rule.from_slot);
         if self.rules.len() == RULES_MAX {
             self.rules.pop_front();
@@ -91,7 +93,7 @@ impl Sampler {
     }
 }
 
-/// Chooses `every` for this many slots per second.
+/// Returns the sampling interval, `Rule::every`, for this many slots per second.
 fn every_for(slots: u64) -> u64 {
     if slots <= SLOTS_ALL { 1 } else { slots.div_ceil(SLOTS_SOME).next_power_of_two() }
 }
@@ -113,7 +115,7 @@ mod tests {
         sampler.reach(1134);
         assert_eq!(sampler.newest(), Rule { from_slot: 111, every: 128 });
         assert_eq!(shown(&sampler, 111..=1134), 8);
-        // What was shown of earlier slots stays whole.
+        // The new rule does not apply to earlier slots.
         assert_eq!(shown(&sampler, 101..=110), 10);
     }
 

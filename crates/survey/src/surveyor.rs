@@ -1,4 +1,4 @@
-//! Asks all nodes for their state, and makes one report of the answers.
+//! Queries all nodes for their state, and combines the responses into one report.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,56 +15,62 @@ use super::members::{count, mark_members};
 use super::progress::{Progress, rates};
 use super::{LONG_TIMEOUT, Plan, hosts};
 
-/// If a finding must be confirmed, how long to wait before the nodes are asked again.
+/// How long to wait before the second survey that confirms a finding.
 const SECOND_LOOK: Duration = Duration::from_millis(300);
 
-/// Makes surveys. It compares each with the one before, so surveys within a few seconds have rates.
+/// Runs surveys. Keep one `Surveyor` for repeated surveys: it compares each survey with the
+/// previous one, to compute rates and to confirm findings that may be transient.
 #[derive(Debug)]
 pub struct Surveyor {
     client: HttpClient,
     /// The last report of each node.
     before: BTreeMap<NodeId, Report>,
-    /// Findings that count only if the next survey has them again.
+    /// The possibly transient findings of the last survey. They are reported only if the next
+    /// survey finds them again.
     doubtful: Vec<Finding>,
     /// Whether the last survey found lost or mixed directories.
     was_grave: bool,
 }
 
 impl Surveyor {
-    /// Uses `client` for its requests. If `client` names a cluster, nodes of other clusters do not
-    /// count.
+    /// Creates a surveyor that sends its requests with `client`. If `client` is bound to a cluster
+    /// name, nodes of other clusters are treated as foreign.
     #[must_use]
     pub fn new(client: HttpClient) -> Self {
         Self { client, before: BTreeMap::new(), doubtful: Vec::new(), was_grave: false }
     }
 
-    /// Asks all nodes of `plan` at once.
+    /// Queries all nodes of `plan` concurrently, and returns the report. May query them more than
+    /// once, if the DNS or the network is slow, or to confirm a finding.
     pub async fn look(&mut self, plan: &Plan) -> Cluster {
-        let mut seen = self.ask_within(plan, super::TIMEOUT).await;
-        let lookups = hosts::Lookups::of(&seen).await;
+        let mut nodes = self.ask_within(plan, super::TIMEOUT).await;
+        let lookups = hosts::Lookups::of(&nodes).await;
         if lookups.were_late() {
-            seen = self.ask_within(plan, super::TIMEOUT).await;
+            nodes = self.ask_within(plan, super::TIMEOUT).await;
         }
-        let (only, unresolved) = (lookups.only_finding(&seen), lookups.finding(&seen));
-        let seen = self.unless_network_is_slow(plan, lookups.excuse(seen)).await;
-        let (mut cluster, is_new) = self.judge(plan, seen);
-        if is_new {
-            // A node that was busy for a moment is no problem. A second survey shows that.
+        let only = lookups.only_finding(&seen);
+        let unresolved = lookups.finding(&seen);
+        let nodes = self.unless_network_is_slow(plan, lookups.excuse(nodes)).await;
+        let (mut cluster, needs_confirmation) = self.judge(plan, nodes);
+        if needs_confirmation {
+            // Survey again, so that a node that was only busy for a moment is not reported.
             sleep(SECOND_LOOK).await;
-            let seen = lookups.excuse(self.ask_within(plan, super::TIMEOUT).await);
-            let seen = self.unless_network_is_slow(plan, seen).await;
-            cluster = self.judge(plan, seen).0;
+            let nodes = lookups.excuse(self.ask_within(plan, super::TIMEOUT).await);
+            let nodes = self.unless_network_is_slow(plan, nodes).await;
+            cluster = self.judge(plan, nodes).0;
         }
-        if let Some(only) = only {
-            cluster.findings = vec![only];
+        if let Some(sole_finding) = sole_finding {
+            cluster.findings = vec![sole_finding];
         } else if let Some(unresolved) = unresolved {
-            cluster.findings.retain(|it| it.kind != unresolved.kind);
+            cluster.findings.retain(|finding| finding.kind != unresolved.kind);
             cluster.findings.push(unresolved);
         }
         cluster.findings.sort_by_key(|finding| finding.severity);
         cluster
     }
 
+    /// Queries all nodes again with a longer timeout if a slow network may explain the missing
+    /// responses. Otherwise returns `nodes` unchanged.
     async fn unless_network_is_slow(&self, plan: &Plan, nodes: Vec<AskedNode>) -> Vec<AskedNode> {
         if may_be_too_far(&nodes) { self.ask_within(plan, LONG_TIMEOUT).await } else { nodes }
     }
@@ -81,7 +87,7 @@ impl Surveyor {
         nodes
     }
 
-    /// Makes the document. Also returns whether findings have to be confirmed by another survey.
+    /// Builds the report. Also returns whether another survey is needed to confirm findings.
     fn judge(&mut self, plan: &Plan, mut nodes: Vec<AskedNode>) -> (Cluster, bool) {
         mark_members(&mut nodes);
         let mut progress = BTreeMap::new();
@@ -90,18 +96,20 @@ impl Surveyor {
             let between = reports.and_then(|(before, now)| Progress::between(before, now));
             progress.extend(between.map(|between| (seen.target.id, between)));
         }
-        let (leader, quorum) = (leader(&nodes), votes(&nodes));
+        let leader = leader(&nodes);
+        let quorum = votes(&nodes);
         let view =
             ClusterView { plan, nodes: &nodes, leader, quorum: &quorum, progress: &progress };
         let Findings { mut certain, doubtful } = view.findings();
-        // The nodes answer at different moments. So a cluster that is just forming can look as if
-        // it had lost directories, and the advice for that is drastic.
+        // The nodes respond at different moments, so a cluster that is just forming can look as if
+        // it had lost directories. The advice for that is drastic, so confirm such a finding.
         let grave = [Kind::AcceptorsLost, Kind::MixedDirectories].map(Kind::word);
         let is_grave = certain.iter().any(|finding| grave.contains(&finding.kind.as_str()));
         let is_newly_grave = !std::mem::replace(&mut self.was_grave, is_grave) && is_grave;
         let needs_another_look = progress.is_empty() && !doubtful.is_empty() || is_newly_grave;
         if !progress.is_empty() {
-            let is_known = |it: &&Finding| self.doubtful.iter().any(|known| is_alike(known, it));
+            let is_known =
+                |finding: &&Finding| self.doubtful.iter().any(|known| is_alike(known, finding));
             certain.extend(doubtful.iter().filter(is_known).cloned());
         }
         certain.sort_by_key(|finding| finding.severity);
@@ -127,14 +135,17 @@ impl Surveyor {
             quorum,
         };
         self.doubtful = doubtful;
-        let answered = nodes.into_iter().filter_map(|it| Some((it.target.id, it.answer.ok()?)));
+        let answered =
+            nodes.into_iter().filter_map(|node| Some((node.target.id, node.answer.ok()?)));
         self.before = answered.collect();
         (cluster, needs_another_look)
     }
 }
 
-/// Whether the network may explain why nodes have not answered. The advice would be to restart
-/// them. That all nodes hang is unlikely, and a first request with TLS takes three round trips.
+/// Returns whether network latency may explain why nodes have timed out, so that the advice to
+/// restart them would be wrong. That is the case if all nodes are silent, since it is unlikely that
+/// all of them hang, or if round trips are long: the first request over TLS takes three round
+/// trips.
 fn may_be_too_far(nodes: &[AskedNode]) -> bool {
     let round_trips = nodes.iter().filter_map(AskedNode::state).map(|it| &it.round_trips_us);
     let is_far = |us: &u64| Duration::from_micros(*us) >= super::TIMEOUT / 4;
@@ -143,13 +154,13 @@ fn may_be_too_far(nodes: &[AskedNode]) -> bool {
             || round_trips.flat_map(BTreeMap::values).any(is_far))
 }
 
-/// Whether two findings are about the same problem.
+/// Returns whether two findings are about the same problem.
 fn is_alike(one: &Finding, other: &Finding) -> bool {
     one.kind == other.kind && one.nodes == other.nodes
 }
 
-/// Separates clusters of the same name. The epoch that most acceptors have is the right one, or
-/// else that of most nodes. The other nodes belong to another cluster.
+/// Marks nodes of another cluster with the same name as foreign. The right epoch is the one that
+/// most acceptors report, with the number of all nodes as a tie-breaker.
 fn part_epochs(nodes: &mut [AskedNode], cluster: &str) {
     let mut counts = BTreeMap::<String, (usize, usize)>::new();
     let epoch_of = |seen: &AskedNode| seen.report()?.epoch.clone();
@@ -162,14 +173,15 @@ fn part_epochs(nodes: &mut [AskedNode], cluster: &str) {
     let Some((wanted, _)) = counts.into_iter().max_by_key(|(_, count)| *count) else { return };
     for seen in nodes {
         if let Some(found) = epoch_of(seen).filter(|found| *found != wanted) {
-            let (name, wanted) = (cluster.to_owned(), wanted.clone());
+            let name = cluster.to_owned();
+            let wanted = wanted.clone();
             seen.answer = Err(Silence::Stranger(OtherCluster::Epoch { name, found, wanted }));
         }
     }
 }
 
-/// Finds the leader. An old leader may not know yet that it was replaced. If two proposers claim to
-/// lead, the one with more followers counts.
+/// Finds the leader. An old leader may not know yet that it was replaced, so if two proposers claim
+/// to lead, the one with more followers wins.
 pub(super) fn leader(nodes: &[AskedNode]) -> Option<NodeId> {
     let followers = |leader: NodeId| {
         let id = Some(u64::from(leader.get()));
@@ -183,20 +195,25 @@ pub(super) fn leader(nodes: &[AskedNode]) -> Option<NodeId> {
         .max_by_key(|id| followers(*id))
 }
 
-/// The leader `id` with its ballot, which the acceptors know.
+/// Builds the report's entry for the leader `id`. Its ballot comes from the acceptors' promises:
+/// the last two digits of a ballot number are the proposer's id.
 fn shown_leader(nodes: &[AskedNode], id: NodeId) -> Option<Leader> {
     let seen = nodes.iter().find(|seen| seen.target.id == id)?;
     let promised = nodes.iter().filter_map(|seen| seen.state()?.highest_promised_number);
-    let its = promised.filter(|number| number % 100 == u64::from(id.get()));
-    Some(Leader { id: id.get(), name: seen.target.name.clone(), proposal_number: its.max() })
+    let own_ballots = promised.filter(|number| number % 100 == u64::from(id.get()));
+    Some(Leader {
+        id: id.get(),
+        name: seen.target.name.clone(),
+        proposal_number: own_ballots.max(),
+    })
 }
 
-/// How many acceptors vote, and how many are needed.
+/// Counts how many acceptors can vote, and how many are needed.
 pub(super) fn votes(nodes: &[AskedNode]) -> Votes {
     count(nodes, Role::Acceptor)
 }
 
-/// The newest values of the learner that has the most.
+/// Returns the newest values of the learner that is furthest ahead.
 fn newest_values(nodes: &[AskedNode]) -> Vec<Value> {
     let learners = nodes.iter().filter(|seen| seen.target.role == Role::Learner);
     let ahead = learners.filter_map(AskedNode::state).max_by_key(|state| state.delivered_index);

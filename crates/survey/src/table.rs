@@ -1,17 +1,19 @@
-//! The table of machines, as a node reports it.
+//! The table of machines, which an epoch stores in the log, as a node reports it to a survey.
 
 use serde::{Deserialize, Serialize};
 
-/// The table that one node knows.
+/// One node's view of the table of machines.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct TableReport {
-    /// The number of the epoch that has it.
+    /// The number of the epoch that the table belongs to.
     pub epoch: u64,
-    /// Its rows.
+    /// The machines in the table.
     pub machines: Vec<TableMachine>,
-    /// A digest of the node's file without its machines, which may lag.
+    /// A digest of the node's configuration file. It excludes the list of machines, which may
+    /// legitimately be out of date.
     pub settings: String,
-    /// Why the machines of that file do not count, if they do not.
+    /// If the node ignores the machines in its configuration file, what is wrong with the offending
+    /// line.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub void_line: Option<String>,
 }
@@ -19,45 +21,45 @@ pub struct TableReport {
 /// A machine in the table.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct TableMachine {
-    /// As `etcdctl` shows it.
+    /// The member id, as `etcdctl` shows it.
     pub id: String,
-    /// Its name in the configuration.
+    /// The machine's name in the configuration.
     pub name: String,
-    /// Its name in etcd's API.
+    /// The machine's name in etcd's API.
     pub member_name: Option<String>,
-    /// Where the other machines reach it.
+    /// The URL at which the other machines reach this machine.
     pub peer_url: String,
-    /// Whether it votes.
+    /// How far the machine is in joining the cluster.
     pub stage: MachineStage,
-    /// Whether `paxosd init` has added a machine that will replace it.
+    /// Whether `paxosd init` has added a machine that will replace this one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_successor: bool,
 }
 
-/// How far a machine is on its way to a vote.
+/// How far a machine is in becoming a voting member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MachineStage {
-    /// It was added, and has not started yet.
+    /// The machine was added, but has not started yet.
     Unstarted,
-    /// It will vote when it has caught up.
+    /// The machine will vote once it has caught up.
     CatchingUp,
-    /// It votes only after a promotion.
+    /// The machine will vote only after it is promoted.
     NotVoting,
-    /// It votes, and its new address has not answered yet.
+    /// The machine votes, but has not responded at its new address yet.
     Moving,
-    /// It votes.
+    /// The machine votes.
     Voting,
 }
 
 impl TableMachine {
-    /// Its name, address and stage, for people.
+    /// Describes the machine's name, address and stage, for people.
     #[must_use]
     pub fn sentence(&self) -> String {
         format!("{} at {} {}", self.label(), self.peer_url, self.stage.words())
     }
 
-    /// Its name, with that in etcd's API if it differs.
+    /// Returns the machine's name, followed by its name in etcd's API if that differs.
     #[must_use]
     pub fn label(&self) -> String {
         match self.member_name.as_ref().filter(|it| **it != self.name) {
@@ -68,7 +70,7 @@ impl TableMachine {
 }
 
 impl MachineStage {
-    /// What follows the name of a machine at this stage.
+    /// Returns the phrase that follows the name of a machine at this stage in a sentence.
     #[must_use]
     pub const fn words(self) -> &'static str {
         match self {

@@ -1,4 +1,5 @@
-//! An archive that is older than `backup.max_age_s` allows, or whose archiver has stopped.
+//! Findings about an archive that is older than `backup.max_age_s` allows, or whose archiver has
+//! stopped.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -8,27 +9,31 @@ use paxosd_core::types::Role;
 use super::{ClusterView, Kind, finding};
 use crate::cluster::{Archived, Destination, Finding, Severity};
 
-/// Without `backup.max_age_s`, an older archive is worth a note.
+/// If `backup.max_age_s` is not set, an archive that is older than this and behind the log gets a
+/// finding of severity `Info`.
 const NOTED_AFTER_S: u64 = 600;
 
 impl ClusterView<'_> {
-    /// The newest report that any learner has.
+    /// Returns the newest archiver report that any learner has.
     pub(crate) fn archived(&self) -> Option<Archived> {
         self.nodes.iter().filter_map(|seen| seen.state()?.archive).min_by_key(|it| it.age_s)
     }
 
-    /// The same for each place, the newest first.
+    /// Returns the newest report for each archive destination, newest first.
     pub(crate) fn destinations(&self) -> Vec<Destination> {
         let states = self.nodes.iter().filter_map(|seen| seen.state());
         let mut all: Vec<_> = states.flat_map(|state| &state.archives).collect();
-        all.sort_by_key(|it| (it.archived.age_s, Reverse(it.archived.slot)));
+        all.sort_by_key(|destination| {
+            (destination.archived.age_s, Reverse(destination.archived.slot))
+        });
         let mut named = BTreeSet::new();
-        all.into_iter().filter(|it| named.insert(&it.url)).cloned().collect()
+        all.into_iter().filter(|destination| named.insert(&destination.url)).cloned().collect()
     }
 
     pub(super) fn archive_late(&self) -> Option<Finding> {
-        let limits =
-            self.with_role(Role::Learner).filter_map(|it| Some(it.state()?.archive_max_age_s));
+        let limits = self
+            .with_role(Role::Learner)
+            .filter_map(|learner| Some(learner.state()?.archive_max_age_s));
         let Some(max_age_s) = limits.max().filter(|limit| *limit > 0) else {
             return self.archiver_stopped();
         };
@@ -43,9 +48,12 @@ impl ClusterView<'_> {
     }
 
     fn archiver_stopped(&self) -> Option<Finding> {
-        let slot =
-            self.with_role(Role::Learner).filter_map(|it| it.state()?.delivered_slot).max()?;
-        let archived = self.archived().filter(|it| it.age_s > NOTED_AFTER_S && it.slot < slot)?;
+        let slot = self
+            .with_role(Role::Learner)
+            .filter_map(|learner| learner.state()?.delivered_slot)
+            .max()?;
+        let archived =
+            self.archived().filter(|report| report.age_s > NOTED_AFTER_S && report.slot < slot)?;
         let text = format!("{} A restore would lose the newer writes.", archived.sentence());
         let advice = "Start `paxosd archive run URL`. If you no longer need the archive, run \
                       `paxosd archive retire`.";

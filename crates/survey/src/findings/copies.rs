@@ -1,5 +1,6 @@
-//! Fewer copies than the configuration suggests. Once the acceptors have trimmed a write, only the
-//! learners that count are sure to have it.
+//! Findings about fewer copies of the data than the configuration suggests. Once the acceptors have
+//! trimmed a write, only the learners that are members of the epoch ("that count") are sure to have
+//! it.
 
 use paxosd_core::types::Role;
 
@@ -32,19 +33,23 @@ impl ClusterView<'_> {
                 verb(&others, "does not count as a copy", "do not count as copies"),
                 verb(&others, "this learner has", "these learners have"),
             );
-            // A machine that votes without a copy counts for writes, but does not protect them.
+            // A machine whose acceptor votes but whose learner does not count helps to choose
+            // writes, but does not preserve them. That deserves a warning.
             let votes = |name: &String| self.named(name).is_some_and(AskedNode::is_member);
             let mut machines = others.iter().filter_map(|seen| self.machine_of(seen));
-            let is_half = machines.any(|machine| machine.nodes.iter().any(votes));
-            let unless =
-                if is_half { "" } else { " A learner that only serves reads need not count." };
+            let has_voting_acceptor = machines.any(|machine| machine.nodes.iter().any(votes));
+            let unless = if has_voting_acceptor {
+                ""
+            } else {
+                " A learner that only serves reads need not count."
+            };
             let mut note = finding(
                 Kind::LearnerNotCounted,
                 &others,
                 text,
                 format!("{}{add} changes that.{unless}", self.unless_removed(&others)),
             );
-            if is_half {
+            if has_voting_acceptor {
                 note.severity = Severity::Warning;
             }
             found.certain.push(note);

@@ -11,21 +11,21 @@ use crate::ask::{ACCESS, AskedNode};
 use crate::cluster::Finding;
 use crate::{FailingLogins, Opening};
 
-/// What a node reports about these files. Older nodes report nothing.
+/// What a node reports about its tokens, keys, certificates and users. Older nodes report nothing.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Credentials {
-    /// Why it does not use them as they are.
+    /// Why the node refuses the current contents of one of these files.
     refused: Option<String>,
     expiry: Option<Expiry>,
     renewals: Vec<Renewal>,
-    /// The digest of its token file. It is empty if there is no file.
+    /// The digest of the node's token file. Empty if there is no file.
     tokens: Option<String>,
-    /// Whether it has started with `api.users`.
+    /// Whether the node was started with `api.users`.
     obeys_users: bool,
-    /// How many users it knows.
+    /// How many users the node knows.
     users: Option<u64>,
-    /// Whether `auth enable` is in force, by the log of a learner in its process.
+    /// Whether `auth enable` is in force, according to the log of a learner in the node's process.
     users_enabled: bool,
     openings: Vec<Opening>,
     failing_logins: Vec<FailingLogins>,
@@ -60,7 +60,7 @@ impl ClusterView<'_> {
         findings.collect()
     }
 
-    /// One finding for each user.
+    /// Returns one finding for each user whose logins keep failing.
     fn logins_fail(&self) -> Vec<Finding> {
         let mut users = BTreeMap::new();
         for seen in self.nodes {
@@ -74,10 +74,11 @@ impl ClusterView<'_> {
         let advice = "Give that program the current name and password, or stop it. The lines with \
                       `audit` in the log have all addresses.";
         let findings = users.into_iter().map(|(user, (nodes, count, address))| {
-            let user = user.map_or("unknown users".to_owned(), |it| {
-                format!("the user `{}`", it.escape_debug())
+            let user = user.map_or("unknown users".to_owned(), |name| {
+                format!("the user `{}`", name.escape_debug())
             });
-            let from = address.map(|it| format!(", for example from {it}")).unwrap_or_default();
+            let from =
+                address.map(|address| format!(", for example from {address}")).unwrap_or_default();
             let text = format!("Logins of {user} keep failing: {count} so far{from}.");
             finding(Kind::LoginsFail, &nodes, text, advice).with_value(count)
         });
@@ -85,11 +86,15 @@ impl ClusterView<'_> {
     }
 
     fn users_ignored(&self) -> Option<Finding> {
-        let answering = self.nodes.iter().filter(|it| !it.fails(ACCESS));
-        let reports = answering.filter_map(|it| Some((it, &it.state()?.credentials)));
-        let has_users = reports.clone().any(|(_, it)| it.users_enabled || it.users > Some(0));
-        let nodes: Vec<&AskedNode> =
-            reports.filter(|(_, it)| !it.obeys_users).map(|it| it.0).collect();
+        let answering = self.nodes.iter().filter(|node| !node.fails(ACCESS));
+        let reports = answering.filter_map(|node| Some((node, &node.state()?.credentials)));
+        let has_users = reports
+            .clone()
+            .any(|(_, credentials)| credentials.users_enabled || credentials.users > Some(0));
+        let nodes: Vec<&AskedNode> = reports
+            .filter(|(_, credentials)| !credentials.obeys_users)
+            .map(|(node, _)| node)
+            .collect();
         if !has_users || nodes.is_empty() {
             return None;
         }
@@ -111,7 +116,8 @@ impl ClusterView<'_> {
         Some(finding(Kind::TokensDiffer, &nodes, text, advice))
     }
 
-    /// Gives the reason of the first node. Those of the others often differ only in a file name.
+    /// Reports nodes that refuse a file of credentials. Quotes only the first node's reason,
+    /// because the others often differ only in a file name.
     fn credentials_refused(&self) -> Option<Finding> {
         let reasons = self
             .nodes
@@ -132,7 +138,8 @@ impl ClusterView<'_> {
         Some(finding(Kind::CredentialsRefused, &nodes, text, advice))
     }
 
-    /// One finding for the certificates of the nodes, and one for each CA; the earliest first.
+    /// Returns one finding for the nodes' own expiring certificates, and one for each expiring CA,
+    /// the earliest first.
     fn certificates_expire(&self) -> Vec<Finding> {
         let mut groups = BTreeMap::<Position, (Expiry, Vec<&AskedNode>)>::new();
         for seen in self.nodes {
@@ -148,8 +155,8 @@ impl ClusterView<'_> {
     }
 }
 
-/// The certificate of a node that should be replaced. Older nodes tell only the first expiry,
-/// or only that of their own certificate in a metric.
+/// Returns the certificate in a node's chain that is due for renewal. Older nodes report only the
+/// earliest expiry, or only that of their own certificate in a metric.
 fn due(seen: &AskedNode) -> Option<Expiry> {
     let report = seen.report()?;
     let Credentials { expiry, renewals, .. } = &report.state.credentials;
@@ -162,7 +169,9 @@ fn due(seen: &AskedNode) -> Option<Expiry> {
 }
 
 fn expires(expiry: &Expiry, nodes: &[&AskedNode]) -> Finding {
-    let (position, names, when) = (&expiry.position, all_of(nodes), expiry.when());
+    let position = &expiry.position;
+    let names = all_of(nodes);
+    let when = expiry.when();
     let text = if *position == Position::Own && nodes.len() > 1 {
         format!("The certificates of {names} must be renewed. The first one {when}.")
     } else {

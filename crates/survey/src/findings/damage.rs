@@ -1,4 +1,5 @@
-//! Damaged files, values that no learner has any more, and states that were outvoted.
+//! Findings about damaged files, values that no learner has any more, and learner states that a
+//! majority has contradicted.
 
 use paxosd_core::types::Role;
 
@@ -46,7 +47,8 @@ impl ClusterView<'_> {
     }
 
     fn damaged(&self, seen: &AskedNode, files: &FileReport) -> Finding {
-        let (name, is_acceptor) = (&seen.target.name, seen.target.role == Role::Acceptor);
+        let name = &seen.target.name;
+        let is_acceptor = seen.target.role == Role::Acceptor;
         let text = if !files.damaged.is_empty() {
             format!("{name} has found damage in {}.", list(&files.damaged, "and"))
         } else if files.missing.is_empty() {
@@ -78,11 +80,13 @@ impl ClusterView<'_> {
         finding(Kind::FilesDamaged, &[seen], text, advice)
     }
 
-    /// The finding for values that each learner that answers has lost or deleted.
+    /// Returns the finding for values that every responding learner has either lost or deleted.
     fn values_lost(&self) -> Option<Finding> {
         let (silent, answering): (Vec<&AskedNode>, Vec<&AskedNode>) =
             self.with_role(Role::Learner).partition(|seen| seen.state().is_none());
         let states = || answering.iter().filter_map(|seen| seen.state());
+        // Start with all lost ranges, and intersect them with the ranges that each learner does not
+        // have.
         let mut gone: Vec<[u64; 2]> = states().flat_map(|it| it.files.missing.clone()).collect();
         for state in states() {
             let deleted = [0, state.oldest_index.unwrap_or(1).saturating_sub(1)];
@@ -136,7 +140,8 @@ fn lacks_repair_space(seen: &AskedNode, files: &FileReport) -> Option<Finding> {
     Some(finding(Kind::NoRepairSpace, &[seen], text, advice).with_value(bytes))
 }
 
-/// `the values from index 5 to 9 and 12 to 20`, or `the value at index 4`.
+/// Describes index ranges, as in `the values from index 5 to 9 and 12 to 20` or
+/// `the value at index 4`.
 fn values(ranges: &[[u64; 2]]) -> String {
     let is_single = |[first, last]: &[u64; 2]| first == last;
     let words = match ranges {

@@ -1,4 +1,5 @@
-//! Problems with the data of the nodes. No election and no restart ends them.
+//! Findings about lost or mixed-up data directories. Neither an election nor a restart fixes these
+//! problems.
 
 use paxosd_core::types::Role;
 use paxosd_http::OtherCluster;
@@ -9,21 +10,23 @@ use crate::ask::{AskedNode, EPOCH, Silence};
 use crate::cluster::{Finding, Severity};
 
 impl ClusterView<'_> {
-    /// Whether the cluster has worked before. If not, empty acceptors are new, and not lost.
+    /// Returns whether the cluster has ever worked. If not, empty acceptors are new, and have not
+    /// lost their data.
     pub(super) fn was_formed(&self) -> bool {
         self.nodes.iter().any(has_worked)
     }
 
-    /// The finding for a cluster in which too few acceptors still have their data.
+    /// Returns a finding if too few acceptors still have their data to form a quorum.
     pub(super) fn acceptors_lost(&self) -> Option<Finding> {
         let has_lost = |seen: &&AskedNode| seen.state().is_some_and(|it| it.voting == Some(false));
         let lost: Vec<&AskedNode> = self.members().filter(has_lost).collect();
-        let (all, need) = (self.members().count(), self.quorum.need);
+        let all = self.members().count();
+        let need = self.quorum.need;
         if lost.is_empty() || all - lost.len() >= need || !self.was_formed() {
             return None;
         }
-        let is_unread = |seen: &&AskedNode| seen.state().is_some_and(|it| !it.files.is_sound());
-        let (what, first) = if lost.iter().any(is_unread) {
+        let is_damaged = |seen: &&AskedNode| seen.state().is_some_and(|it| !it.files.is_sound());
+        let (what, first) = if lost.iter().any(is_damaged) {
             ("cannot read", "Check the disks: if the errors pass, the cluster goes on by itself.")
         } else {
             let what = verb(&lost, "has lost", "have lost");
@@ -46,14 +49,15 @@ impl ClusterView<'_> {
         Some(finding(Kind::AcceptorsLost, &lost, text, advice))
     }
 
-    /// The finding for nodes that run with the directories of different clusters.
+    /// Returns a finding if nodes run with the directories of different clusters.
     pub(super) fn mixed_directories(&self) -> Option<Finding> {
         let found = self.forgotten_in_a_restore().or_else(|| self.foreign_directories())?;
         let severity = if self.can_write() { Severity::Warning } else { found.severity };
         Some(Finding { severity, ..found })
     }
 
-    /// A learner was restored and acceptors were emptied, but some nodes have kept their old data.
+    /// Detects an incomplete restore: a learner was restored and acceptors were emptied, but some
+    /// nodes have kept their old data.
     fn forgotten_in_a_restore(&self) -> Option<Finding> {
         let restored: Vec<&AskedNode> =
             self.nodes.iter().filter(|seen| is_restored(seen)).collect();
@@ -62,7 +66,8 @@ impl ClusterView<'_> {
         if restored.is_empty() || old.is_empty() || self.quorum.have >= self.quorum.need {
             return None;
         }
-        // While acceptors are only down, the restored learner may still join a working cluster.
+        // Require an emptied acceptor. If acceptors are merely down, the restored learner may still
+        // join a working cluster.
         self.members().find(|seen| seen.state().is_some_and(|it| it.voting == Some(false)))?;
         let text = format!(
             "The directories of two clusters are mixed, so no leader can be elected: {} {} \
@@ -81,7 +86,7 @@ impl ClusterView<'_> {
         Some(finding(Kind::MixedDirectories, &old, text, advice))
     }
 
-    /// Some nodes have the data of another cluster than the others.
+    /// Detects nodes that have the data of a different cluster than the other nodes.
     fn foreign_directories(&self) -> Option<Finding> {
         let is_foreign = |seen: &&AskedNode| {
             let is_refused = seen.state().is_some_and(|it| it.not_serving_because.is_some());
@@ -106,7 +111,8 @@ impl ClusterView<'_> {
                     .to_owned()
             }
             Some(acceptor) => match self.machine_of(acceptor).filter(|_| self.has_etcd_flags()) {
-                // With its old flags, the first member would form a cluster again.
+                // Advise a replacement: started empty with its old flags, the first member would
+                // form a new cluster.
                 Some(machine) => format!("If those are lost, {}", self.replace(machine)),
                 None => format!(
                     "If those are lost, start with empty ones, and run `paxosd members replace \
@@ -125,7 +131,7 @@ impl ClusterView<'_> {
     }
 }
 
-/// Whether a node belongs to another cluster with the same name.
+/// Returns whether a node belongs to another cluster with the same name.
 pub(super) const fn is_of_a_namesake(seen: &AskedNode) -> bool {
     matches!(seen.answer, Err(Silence::Stranger(OtherCluster::Epoch { .. })))
 }
@@ -134,12 +140,13 @@ const fn has_directory(seen: &AskedNode) -> bool {
     matches!(seen.target.role, Role::Acceptor | Role::Learner)
 }
 
-/// Whether a node has been part of a working cluster.
+/// Returns whether a node has been part of a working cluster.
 fn has_worked(seen: &AskedNode) -> bool {
     let Some(report) = seen.report() else { return false };
     let state = &report.state;
     match seen.target.role {
-        // Acceptors store the first epoch before it is in force. A promise proves that it is.
+        // Acceptors store the first epoch before it is in force. Only a promise proves that the
+        // epoch was in force.
         Role::Acceptor => {
             state.voting == Some(true) && state.highest_promised_number.is_some_and(|it| it > 0)
         }
@@ -150,7 +157,8 @@ fn has_worked(seen: &AskedNode) -> bool {
     }
 }
 
-/// Whether a learner has data but no epoch, as after `paxosd restore` and `paxosd recover`.
+/// Returns whether a node is a learner with data but no epoch, as after `paxosd restore` or
+/// `paxosd recover`.
 fn is_restored(seen: &AskedNode) -> bool {
     let has_data = seen.state().is_some_and(|state| {
         state.delivered_slot.or(state.delivered_index).is_some_and(|it| it > 0)

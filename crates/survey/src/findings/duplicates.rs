@@ -1,4 +1,5 @@
-//! Two processes with the id of one node, such as a replaced machine that has booted again.
+//! Findings about duplicate processes: two processes with the same node id, such as a replaced
+//! machine that has booted again.
 
 use std::collections::BTreeMap;
 
@@ -10,22 +11,25 @@ use super::{ClusterView, Findings, Kind, finding};
 use crate::ask::AskedNode;
 
 impl ClusterView<'_> {
-    /// One finding for each place where twins run. Call it last: it removes what twins cause.
+    /// Adds one finding for each place where duplicate processes run. Must run after the check for
+    /// restarts, because it removes the restart findings that the duplicates cause.
     pub(super) fn twins(&self, found: &mut Findings) {
         let reported = || self.nodes.iter().filter_map(AskedNode::state).flat_map(|it| &it.twins);
         let mut places = BTreeMap::<(String, String), Vec<&AskedNode>>::new();
         for seen in self.nodes {
-            let its = reported().filter(|twin| twin.id == seen.target.id.get());
-            let best = its.max_by_key(|twin| (twin.address.is_some(), twin.from.is_some()));
+            let duplicates = reported().filter(|twin| twin.id == seen.target.id.get());
+            let best = duplicates.max_by_key(|twin| (twin.address.is_some(), twin.from.is_some()));
             if let Some(twin) = best {
                 places.entry(places_of(twin)).or_default().push(seen);
             }
         }
         for ((second, real), nodes) in places {
-            // Older nodes cannot tell the two apart, and pass on the gossip of both.
-            found.certain.retain(|it| {
-                let is_about_twin = nodes.iter().any(|seen| it.nodes.contains(&seen.target.name));
-                !(it.kind == Kind::Restarts.word() && is_about_twin)
+            // Older nodes cannot tell the two processes apart and gossip about both, which looks
+            // like restarts.
+            found.certain.retain(|finding| {
+                let is_about_duplicate =
+                    nodes.iter().any(|seen| finding.nodes.contains(&seen.target.name));
+                !(finding.kind == Kind::Restarts.word() && is_about_duplicate)
             });
             let text = format!(
                 "A second process{second} runs as {}, which {} at {real}. The other nodes ignore \
@@ -41,14 +45,14 @@ impl ClusterView<'_> {
     }
 }
 
-/// Where the twin is, as a part of a sentence, and where the real node is. Ports are only named if
-/// the hosts are the same, so that the nodes of a machine get one finding.
+/// Returns where the duplicate process is, as a part of a sentence, and where the real node is.
+/// Names ports only if both are on the same host, so that the nodes of a machine share one finding.
 fn places_of(twin: &Twin) -> (String, String) {
     let host = |address: &String| {
         address.parse::<Address>().map_or_else(|_| address.clone(), |address| address.host)
     };
     let real = &twin.node_address;
-    // Both may have the same address, if it is a name that leads to the new machine now.
+    // Both may claim the same address, if it is a host name that now resolves to the new machine.
     let (claimed, real) = match twin.address.as_ref().filter(|address| *address != real) {
         Some(address) if host(address) == host(real) => (Some(address.clone()), real.clone()),
         address => (address.map(host), host(real)),

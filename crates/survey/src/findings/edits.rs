@@ -1,4 +1,4 @@
-//! An edit of the configuration file that the members do not have yet.
+//! Findings about a change of members in a configuration file that is not in force yet.
 
 use paxosd_core::types::Role;
 
@@ -9,18 +9,21 @@ use crate::ask::{ADDRESS, AskedNode};
 use crate::cluster::Finding;
 
 impl ClusterView<'_> {
-    /// Replaces the findings about nodes that the edit is going to add: they need no command.
+    /// Reports a pending change of members. Removes the findings about nodes that the change will
+    /// add, because their advice to run a command would be wrong.
     pub(super) fn pending_edit(&self, found: &mut Findings) {
         // Without a leader, other findings say what to do first.
         let Some(leader) = self.leader else { return };
-        let edits =
-            self.with_role(Role::Proposer).filter_map(|it| Some((it, it.state()?.file.as_ref()?)));
+        let edits = self
+            .with_role(Role::Proposer)
+            .filter_map(|proposer| Some((proposer, proposer.state()?.file.as_ref()?)));
         let Some((seen, edit)) = edits.min_by_key(|(seen, _)| seen.target.id != leader) else {
             return;
         };
         let kinds = [Kind::AcceptorNotVoting, Kind::LearnerNotCounted].map(Kind::word);
-        let is_replaced = |it: &Finding| {
-            kinds.contains(&it.kind.as_str()) && it.nodes.iter().all(|it| edit.adds.contains(it))
+        let is_replaced = |finding: &Finding| {
+            kinds.contains(&finding.kind.as_str())
+                && finding.nodes.iter().all(|name| edit.adds.contains(name))
         };
         found.certain.retain(|it| !is_replaced(it));
         let (why, advice) = self.obstacle(seen, edit);
@@ -29,25 +32,27 @@ impl ClusterView<'_> {
         found.certain.push(finding(Kind::EditWaits, &nodes.collect::<Vec<_>>(), text, advice));
     }
 
-    /// Replaces the findings about a machine that runs, and is out because only some files list it.
+    /// Reports a running machine that is not a member because the leader's configuration file does
+    /// not list it. Replaces all other findings about that machine.
     pub(super) fn unknown_machines(&self, found: &mut Findings) {
         for machine in &self.plan.machines {
             let nodes: Vec<&AskedNode> =
                 machine.nodes.iter().filter_map(|it| self.named(it)).collect();
-            let is_stored =
-                |it: &&&AskedNode| matches!(it.target.role, Role::Acceptor | Role::Learner);
-            let is_out = nodes
+            let stores_data =
+                |node: &&&AskedNode| matches!(node.target.role, Role::Acceptor | Role::Learner);
+            let is_excluded = nodes
                 .iter()
-                .all(|it| self.leader_lacks(it) && !it.is_silent() && !it.fails(ADDRESS))
-                && nodes.iter().filter(is_stored).all(|it| !it.target.votes);
-            if !is_out || nodes.is_empty() {
+                .all(|node| self.leader_lacks(node) && !node.is_silent() && !node.fails(ADDRESS))
+                && nodes.iter().filter(stores_data).all(|node| !node.target.votes);
+            if !is_excluded || nodes.is_empty() {
                 continue;
             }
-            let is_about_it = |it: &Finding| {
-                !it.nodes.is_empty() && it.nodes.iter().all(|node| machine.nodes.contains(node))
+            let is_about_machine = |finding: &Finding| {
+                !finding.nodes.is_empty()
+                    && finding.nodes.iter().all(|node| machine.nodes.contains(node))
             };
-            found.certain.retain(|it| !is_about_it(it));
-            found.doubtful.retain(|it| !is_about_it(it));
+            found.certain.retain(|finding| !is_about_machine(finding));
+            found.doubtful.retain(|finding| !is_about_machine(finding));
             let name = &machine.name;
             let text = format!("{name} runs, but the file of the leader does not list it.");
             let advice = format!(
@@ -57,14 +62,15 @@ impl ClusterView<'_> {
         }
     }
 
-    /// Whether the leader has told that its file does not list this node.
+    /// Returns whether the leader has reported that its configuration file does not list this node.
     fn leader_lacks(&self, seen: &AskedNode) -> bool {
         let leader = self.nodes.iter().find(|it| Some(it.target.id) == self.leader);
         let listed = leader.and_then(|it| it.state()?.listed.as_ref());
         listed.is_some_and(|ids| !ids.contains(&seen.target.id.get()))
     }
 
-    /// What must precede the advice to add `nodes`: an edit may just have removed them.
+    /// Returns the caveat that must precede the advice to add `nodes`, if an edit may just have
+    /// removed them on purpose. Otherwise returns an empty string.
     pub(super) fn unless_removed(&self, nodes: &[&AskedNode]) -> String {
         let unlisted: Vec<&AskedNode> =
             nodes.iter().copied().filter(|it| self.leader_lacks(it)).collect();
@@ -74,7 +80,8 @@ impl ClusterView<'_> {
         format!("If you have removed {0}, stop {0}. Otherwise ", all_of(&unlisted))
     }
 
-    /// Why the edit of the proposer `seen` waits, as the end of a sentence, and what to do.
+    /// Returns why the edit of the proposer `seen` is not in force yet, as the end of a sentence,
+    /// and the advice.
     fn obstacle(&self, seen: &AskedNode, edit: &PendingEdit) -> (String, String) {
         let name = &seen.target.name;
         let leader = self.nodes.iter().find(|it| Some(it.target.id) == self.leader);
@@ -84,10 +91,10 @@ impl ClusterView<'_> {
              file, give it the new one."
         );
         if !edit.waits_for.is_empty() {
-            let lacking = edit.unconfirmed_by.iter().filter(|it| !edit.waits_for.contains(it));
+            let lacking = edit.unconfirmed_by.iter().filter(|name| !edit.waits_for.contains(name));
             let waited: Vec<String> = edit.waits_for.iter().chain(lacking).cloned().collect();
             let waited = list(&waited, "and");
-            // A leader that the file removes hands over by itself, unless its program is older.
+            // A leader that the file removes hands over by itself, unless it runs an older version.
             let advice = if edit.waits_for == [leader.clone()] && edit.unconfirmed_by.is_empty() {
                 format!("{same_file} If that does not help, restart {leader}.")
             } else {
@@ -99,7 +106,7 @@ impl ClusterView<'_> {
             let lacking = list(&edit.unconfirmed_by, "and");
             let why =
                 format!(", but too few proposers of the previous file have it: not {lacking}");
-            let runs = |it: &String| self.named(it).is_some_and(|it| !it.is_silent());
+            let runs = |name: &String| self.named(name).is_some_and(|node| !node.is_silent());
             if edit.unconfirmed_by.iter().all(runs) {
                 return (why, same_file);
             }

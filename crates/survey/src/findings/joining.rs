@@ -1,4 +1,4 @@
-//! Machines that were made to join a cluster, and do not find it.
+//! The finding about machines that were set up to join a cluster, but do not find it.
 
 use paxosd_core::types::Role;
 
@@ -8,9 +8,12 @@ use crate::ask::AskedNode;
 use crate::cluster::Finding;
 
 impl ClusterView<'_> {
-    /// Why no cluster is formed, if learners wait to join one and none has restored a backup.
+    /// Explains why no cluster has formed, if learners are waiting to join an existing cluster and
+    /// no learner has restored a backup.
     pub(super) fn cluster_not_found(&self) -> Option<Finding> {
-        let states = || self.with_role(Role::Learner).filter_map(|it| Some((it, it.state()?)));
+        let states = || {
+            self.with_role(Role::Learner).filter_map(|learner| Some((learner, learner.state()?)))
+        };
         if states().any(|(_, state)| state.delivered_slot > Some(0)) {
             return None;
         }

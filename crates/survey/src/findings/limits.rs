@@ -1,11 +1,11 @@
-//! Callers that nearly use up the connections or the watches of a node.
+//! Findings about a node whose connections or watches are nearly used up.
 
 use super::{ClusterView, Findings, Kind, finding};
 use crate::ask::AskedNode;
 use crate::cluster::Finding;
 use crate::limits::{Limited, Used};
 
-/// From this share on, a limit is nearly reached.
+/// A limit counts as nearly reached at this percentage or above.
 const NEAR_PERCENT: u64 = 80;
 
 impl ClusterView<'_> {
@@ -19,7 +19,8 @@ impl ClusterView<'_> {
 
     fn limit_near(&self, seen: &AskedNode, used: &Used) -> Option<Finding> {
         let name = self.machine_of(seen).map_or(&seen.target.name, |machine| &machine.name);
-        let (percent, max) = (used.percent(), used.max);
+        let percent = used.percent();
+        let max = used.max;
         let (mut text, advice) = match used.what {
             Limited::Connections { port } => (
                 format!("{percent}% of the {max} connections of {name} at port {port} are busy."),

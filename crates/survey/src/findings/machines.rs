@@ -1,4 +1,5 @@
-//! Speaks of whole machines: in advice, and once for a machine that is down.
+//! Groups nodes by machine, so that advice names machines, and a machine that is down gets one
+//! finding instead of four.
 
 use std::collections::BTreeSet;
 
@@ -9,37 +10,41 @@ use crate::cluster::{Finding, Machine};
 use crate::{MachineStage, TableMachine};
 
 impl ClusterView<'_> {
-    /// The machine of a node, if the configuration has one.
+    /// Returns the machine of a node, if the configuration has machines.
     pub(super) fn machine_of(&self, seen: &AskedNode) -> Option<&Machine> {
         self.plan.machines.iter().find(|machine| machine.nodes.contains(&seen.target.name))
     }
 
-    /// What `paxosd members` takes to add or remove `nodes`: their machines, if they have any. With
-    /// half a machine, the cluster would survive fewer failures than it seems to.
+    /// Returns the arguments of `paxosd members` that add or remove `nodes`, separated by spaces.
+    /// Names the nodes' machines where there are any, because with only a part of a machine as
+    /// members, the cluster would survive fewer failures than it seems to.
     pub(super) fn whole(&self, nodes: &[&AskedNode]) -> String {
         let name =
             |seen| self.machine_of(seen).map_or_else(|| argument(seen), |it| it.name.clone());
         distinct(nodes.iter().copied().map(name)).join(" ")
     }
 
-    /// The subject of a sentence about `nodes`, and the verb's form for `one` or for `many`. A
-    /// machine stands for its nodes if it is about all of them.
+    /// Returns the subject of a sentence about `nodes`, and the matching form of the verb: `one` or
+    /// `many`. If `nodes` has all nodes of a machine, the machine's name replaces them.
     pub(super) fn subject(
         &self,
         nodes: &[&AskedNode],
-        (one, many): (&'static str, &'static str),
+        one: &'static str,
+        many: &'static str,
     ) -> (String, &'static str) {
-        let is_meant = |name: &String| nodes.iter().any(|it| it.target.name == *name);
-        let names = self.names(nodes, |machine| machine.nodes.iter().all(is_meant));
+        let is_included = |name: &String| nodes.iter().any(|node| node.target.name == *name);
+        let names = self.names(nodes, |machine| machine.nodes.iter().all(is_included));
         (list(&names, "and"), if names.len() == 1 { one } else { many })
     }
 
-    /// Says how to get `enough` of these silent nodes back. A machine starts as a whole.
+    /// Returns the advice to start `enough` of these unresponsive nodes. Names the machine instead
+    /// if all its nodes are down.
     pub(super) fn start(&self, nodes: &[&AskedNode], enough: usize) -> String {
         start(nodes, &self.names(nodes, |machine| self.is_down(machine)), enough)
     }
 
-    /// The names of `nodes`. A machine that `is_whole` stands once for its nodes.
+    /// Returns the names of `nodes`. The nodes of a machine for which `is_whole` holds are replaced
+    /// by the machine's name.
     fn names(&self, nodes: &[&AskedNode], is_whole: impl Fn(&Machine) -> bool) -> Vec<String> {
         distinct(nodes.iter().map(|seen| {
             let machine = self.machine_of(seen).filter(|it| is_whole(it));
@@ -47,7 +52,8 @@ impl ClusterView<'_> {
         }))
     }
 
-    /// Says how to get all of these silent nodes back. They may run behind a firewall.
+    /// Returns the advice to start all of these unresponsive nodes, or else to check the network:
+    /// they may be running behind a firewall.
     pub(super) fn bring_back(&self, nodes: &[&AskedNode]) -> String {
         let start = self.start(nodes, usize::MAX);
         if nodes.iter().all(|seen| seen.target.is_paused) {
@@ -56,7 +62,8 @@ impl ClusterView<'_> {
         start + " If that does not help, check the network."
     }
 
-    /// Says how to replace a machine, in the way in which the cluster was started.
+    /// Returns the advice to replace a machine, with `etcdctl` if the cluster was started with
+    /// etcd's flags.
     pub(super) fn replace(&self, machine: &Machine) -> String {
         let Machine { name, nodes: [.., client] } = machine;
         let id = self
@@ -72,8 +79,10 @@ impl ClusterView<'_> {
         format!("`paxosd init HOST --replace {name}` prepares another machine.")
     }
 
-    /// An empty machine asks only those that it lists, and they may all have been replaced. But
-    /// after a restore it waits a while by design, and a restart begins that wait again.
+    /// Returns the advice for machines that wait to join. An empty machine contacts only the
+    /// machines that it lists, and those may all have been replaced. The advice suggests waiting
+    /// first, because after a restore a machine waits a while by design, and a restart would begin
+    /// that wait again.
     fn introduce(&self, names: &str) -> String {
         let list = if self.has_etcd_flags() {
             "today's members in `--initial-cluster`"
@@ -83,10 +92,12 @@ impl ClusterView<'_> {
         format!("Check the network. If this lasts 30 seconds, give {names} {list}, and restart it.")
     }
 
-    /// Whether `paxosd init` has run for it. The new machine has a finding of its own.
+    /// Returns whether `paxosd init` has already prepared a replacement for `machine`. The new
+    /// machine has its own finding.
     fn is_being_replaced(&self, machine: &Machine) -> bool {
-        self.in_table(machine).is_some_and(|it| {
-            it.has_successor || (it.stage == MachineStage::Unstarted && !self.has_etcd_flags())
+        self.in_table(machine).is_some_and(|entry| {
+            entry.has_successor
+                || (entry.stage == MachineStage::Unstarted && !self.has_etcd_flags())
         })
     }
 
@@ -113,9 +124,10 @@ impl ClusterView<'_> {
         let is_replaced = |finding: &Finding, kind: Kind| {
             finding.kind == kind.word() && finding.nodes.iter().all(is_down)
         };
-        let has_no_spare = found.certain.iter().any(|it| is_replaced(it, Kind::NoSpareAcceptor));
-        found.certain.retain(|it| {
-            !is_replaced(it, Kind::NodeDown) && !is_replaced(it, Kind::NoSpareAcceptor)
+        let has_no_spare =
+            found.certain.iter().any(|finding| is_replaced(finding, Kind::NoSpareAcceptor));
+        found.certain.retain(|finding| {
+            !is_replaced(finding, Kind::NodeDown) && !is_replaced(finding, Kind::NoSpareAcceptor)
         });
 
         let names = list(&down.iter().map(|it| it.name.clone()).collect::<Vec<_>>(), "and");

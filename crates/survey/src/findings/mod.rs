@@ -1,16 +1,27 @@
-//! Finds out what is wrong with a cluster and what to do. A healthy cluster has no findings.
+//! Diagnoses what is wrong with a cluster, and what to do about it. A healthy cluster has no
+//! findings.
+//!
+//! Each submodule adds checks to [`ClusterView`]. End-to-end tests match the texts of the findings
+//! sentence by sentence, and the manual quotes them.
 //!
 //! - `writes`: problems that stop writes or reads, or soon will.
-//! - `directories`: lost data, and data of two clusters.
-//! - `damage`: damaged files and lost values. `copies`: too few learners count.
-//! - `nodes`: problems of single nodes. `machines`: all nodes of a machine are down.
-//! - `setup`: configuration files, versions, restarts. `space`: the store and the disks.
-//! - `credentials`: tokens, keys and certificates. `twins`: two processes with one id.
-//! - `edits`: the members do not have an edit of the file yet.
-//! - `joining`: new machines do not find their cluster. `network`: slow names, damaged bytes.
-//! - `limits`: callers nearly use up connections or watches. `archive`: it is too old.
-//! - `promise`: what must be so before anybody says "All is well".
-//! - `words`: names and reasons as parts of sentences.
+//! - `directories`: lost data, and directories of two different clusters.
+//! - `damage`: damaged files and lost values.
+//! - `copies`: too few learners count as copies of the data.
+//! - `nodes`: problems of single nodes.
+//! - `machines`: machines whose nodes are all down.
+//! - `setup`: configuration files, versions and restarts.
+//! - `space`: a full store or disk.
+//! - `credentials`: tokens, keys and certificates.
+//! - `twins`: two processes with the same node id.
+//! - `edits`: a change of members in a configuration file that is not in force yet.
+//! - `table`: machines that are being added, moved or removed.
+//! - `joining`: new machines that do not find their cluster.
+//! - `network`: slow DNS, corrupted bytes, a distant leader, and queued writes.
+//! - `limits`: connections or watches that are nearly used up.
+//! - `archive`: an outdated archive.
+//! - `promise`: proof of redundancy, before the report says "All is well".
+//! - `words`: helpers for building sentences.
 
 mod archive;
 mod copies;
@@ -45,7 +56,7 @@ use super::{Plan, id_in};
 
 macro_rules! kinds {
     ($($(#[$doc:meta])* $kind:ident = $word:literal, $severity:ident;)+) => {
-        /// What a finding is about. Programs may rely on these words.
+        /// The kind of a finding. Scripts may rely on the identifiers that [`Kind::word`] returns.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub enum Kind {
             $($(#[$doc])* $kind,)+
@@ -55,7 +66,7 @@ macro_rules! kinds {
             /// All kinds.
             pub const ALL: &[Self] = &[$(Self::$kind),+];
 
-            /// Its word in the document.
+            /// Returns the kind's identifier in the JSON report, such as `no_quorum`.
             #[must_use]
             pub const fn word(self) -> &'static str {
                 match self {
@@ -63,7 +74,7 @@ macro_rules! kinds {
                 }
             }
 
-            /// How bad it is.
+            /// Returns the usual severity of findings of this kind.
             #[must_use]
             pub const fn severity(self) -> Severity {
                 match self {
@@ -75,7 +86,7 @@ macro_rules! kinds {
 }
 
 kinds! {
-    /// A new cluster waits until all acceptors run.
+    /// A new cluster has not formed yet, because it waits for all acceptors to run.
     NotFormed = "not_formed", Error;
     /// Most acceptors have lost their data.
     AcceptorsLost = "acceptors_lost", Error;
@@ -83,7 +94,7 @@ kinds! {
     MixedDirectories = "mixed_directories", Error;
     /// Too few acceptors vote.
     NoQuorum = "no_quorum", Error;
-    /// No proposer answers.
+    /// No proposer responds.
     NoProposer = "no_proposer", Error;
     /// There is no leader, although enough acceptors vote.
     NoLeader = "no_leader", Error;
@@ -93,19 +104,19 @@ kinds! {
     NoLearner = "no_learner", Error;
     /// No client node serves.
     NoClient = "no_client", Error;
-    /// A learner has different values than another one.
+    /// A learner's values differ from those of another learner.
     LearnerDiverged = "learner_diverged", Error;
     /// The key-value store refuses writes that let it grow.
     StoreFull = "store_full", Error;
-    /// No node of a machine answers.
+    /// No node of a machine responds.
     MachineDown = "machine_down", Warning;
     /// Just enough acceptors vote. One more failure stops writes.
     NoSpareAcceptor = "no_spare_acceptor", Warning;
-    /// A member does not answer, and the configuration does not list it.
+    /// A member does not respond, and the configuration does not list it.
     MemberUnlisted = "member_unlisted", Warning;
     /// An acceptor runs but does not vote.
     AcceptorNotVoting = "acceptor_not_voting", Warning;
-    /// A node does not answer.
+    /// A node does not respond.
     NodeDown = "node_down", Warning;
     /// A node reports that it is unhealthy.
     NodeUnhealthy = "node_unhealthy", Warning;
@@ -113,7 +124,7 @@ kinds! {
     CutOff = "cut_off", Warning;
     /// A client node does not reach the leader.
     ClientCutOff = "client_cut_off", Warning;
-    /// Messages between two nodes go through a third one.
+    /// Messages between two nodes go through a relay, because their direct link is down.
     Detour = "detour", Warning;
     /// A learner has fewer values than another one.
     LearnerBehind = "learner_behind", Warning;
@@ -147,29 +158,30 @@ kinds! {
     ConfigWaits = "config_waits", Info;
     /// Nodes run with different configuration files.
     ConfigDiffers = "config_differs", Info;
-    /// Nodes run different versions of the program.
+    /// Nodes run different versions of paxosd.
     VersionsDiffer = "versions_differ", Info;
-    /// Only the reserve of some disks is left. It is a warning while writes work.
+    /// Some disks are full, except for a reserve. Only a warning while writes still work.
     DiskFull = "disk_full", Error;
-    /// No learner that answers has a sound copy of some values.
+    /// No responding learner has an intact copy of some values.
     ValuesLost = "values_lost", Error;
     /// A node has damaged files that it has not repaired yet.
     FilesDamaged = "files_damaged", Warning;
-    /// A disk cannot sync or make a file, or its last scrub failed.
+    /// A disk cannot sync or create a file, or its last scrub failed.
     DiskFailing = "disk_failing", Warning;
-    /// A learner lacks the free space that a repair would need.
+    /// A learner does not have the free space that a repair would need.
     NoRepairSpace = "no_repair_space", Warning;
-    /// A learner keeps a state that most learners have contradicted.
+    /// A learner keeps a quarantined state that a majority of the learners has contradicted.
     LearnerOutvoted = "learner_outvoted", Warning;
-    /// Several acceptors vote, but only one learner counts.
+    /// Several acceptors vote, but only one learner counts as a copy of the data.
     OneCopy = "one_copy", Warning;
-    /// The configuration lists learners that do not count.
+    /// The configuration lists learners that do not count as copies of the data.
     LearnerNotCounted = "learner_not_counted", Info;
     /// A node has repaired damaged files since it started.
     FilesRepaired = "files_repaired", Info;
-    /// The members do not have an edit of the configuration file yet.
+    /// A change of members in the configuration file is not in force yet.
     EditWaits = "edit_waits", Warning;
-    /// Nodes that run have no link to each other. It is a note if only a command misses one.
+    /// Running nodes have no link to each other. Only of severity `Info` if it is just a command
+    /// that cannot reach a port.
     LinkDown = "link_down", Warning;
     /// The cluster would not survive the loss of one machine.
     NoSpareMachine = "no_spare_machine", Warning;
@@ -177,7 +189,7 @@ kinds! {
     LimitNear = "limit_near", Warning;
     /// Nodes run with different files of tokens.
     TokensDiffer = "tokens_differ", Warning;
-    /// The cluster has users, and a node lacks `api.users`.
+    /// The cluster has users, but a node runs without the setting `api.users`.
     UsersIgnored = "users_ignored", Error;
     /// The archive was last complete too long ago.
     ArchiveLate = "archive_late", Warning;
@@ -185,22 +197,23 @@ kinds! {
     HostUnresolved = "host_unresolved", Warning;
     /// The logins of a user keep failing.
     LoginsFail = "logins_fail", Warning;
-    /// Users are enabled, but a caller could pass for a node at the peer port.
+    /// Users are enabled, but a caller could impersonate a node on the peer port.
     PeerPortOpen = "peer_port_open", Warning;
-    /// A machine of the table has not started, does not vote, or has not moved yet.
+    /// A machine in the table of machines has not started, does not vote, or has not moved yet.
     MemberWaits = "member_waits", Warning;
 }
 
 /// The findings of a survey.
 #[derive(Debug, Default)]
 pub(super) struct Findings {
-    /// These are certain.
+    /// Findings that are reported at once.
     pub(super) certain: Vec<Finding>,
-    /// These may be over in a moment. They count if the next survey has them again.
+    /// Findings that may be transient. They are reported only if the next survey finds them again.
     pub(super) doubtful: Vec<Finding>,
 }
 
-/// Everything that a survey knows about the cluster.
+/// Everything that a survey has learned about the cluster. The submodules implement the checks as
+/// methods of this type.
 #[derive(Debug)]
 pub(super) struct ClusterView<'s> {
     pub(super) plan: &'s Plan,
@@ -212,7 +225,8 @@ pub(super) struct ClusterView<'s> {
 }
 
 impl ClusterView<'_> {
-    /// Everything that is wrong, the most important first.
+    /// Runs all checks, the most important first. The order matters, because later checks replace
+    /// or remove findings of earlier ones.
     pub(super) fn findings(&self) -> Findings {
         let mut found = Findings::default();
         self.stops_writes(&mut found);
@@ -242,21 +256,23 @@ impl ClusterView<'_> {
         self.nodes.iter().filter(move |seen| seen.target.role == role)
     }
 
-    /// The acceptors whose votes count.
+    /// Returns the acceptors that vote in the current epoch.
     fn members(&self) -> impl Iterator<Item = &AskedNode> {
         self.nodes.iter().filter(|seen| seen.is_member())
     }
 
+    /// Finds the node called `name`.
     fn named(&self, name: &str) -> Option<&AskedNode> {
-        // Nodes have different names for a node that their configuration does not list.
+        // Different nodes may use different names for a node that their configuration does not
+        // list, so also match by id.
         let mut states = self.nodes.iter().filter_map(AskedNode::state);
-        let id = id_in(name).or_else(|| states.find_map(|it| it.unlisted.get(name).copied()));
+        let id = id_in(name).or_else(|| states.find_map(|state| state.unlisted.get(name).copied()));
         let has_id = |seen: &AskedNode| id == Some(seen.target.id.get().into());
         self.nodes.iter().find(|seen| seen.target.name == name || has_id(seen))
     }
 }
 
-/// A finding about `nodes`.
+/// Creates a finding about `nodes`, with the usual severity of `kind`.
 fn finding(kind: Kind, nodes: &[&AskedNode], text: String, advice: impl Into<String>) -> Finding {
     Finding {
         kind: kind.word().to_owned(),

@@ -1,4 +1,4 @@
-//! What the nodes have noticed about the network between them.
+//! Findings about the network between the nodes.
 
 use std::collections::BTreeSet;
 
@@ -8,14 +8,16 @@ use crate::ask::{AskedNode, State};
 use crate::cluster::{Finding, Severity};
 use crate::hosts;
 
-/// For how long damaged bytes are worth a warning.
+/// Corrupted bytes on a link cause a warning for this many seconds.
 const DAMAGE_RECENT_S: u64 = 600;
 
-/// These are no [`Kind`], because a new variant would break programs that match all of them.
+/// These two kinds of findings are not variants of [`Kind`], because a new variant would break code
+/// that matches it exhaustively.
 const LEADER_FAR: &str = "leader_far";
 const WRITES_WAIT: &str = "writes_wait";
 
-/// A smaller gain is not worth another leader.
+/// The least improvement, beyond halving the round trip to a quorum, for which a change of leader
+/// is suggested.
 const GAIN_MS_MIN: u64 = 5;
 
 impl ClusterView<'_> {
@@ -27,7 +29,7 @@ impl ClusterView<'_> {
     }
 
     fn waiting_writes(&self) -> Option<Finding> {
-        let backlogs = self.nodes.iter().filter_map(|it| Some((it.state()?.backlog_ms?, it)));
+        let backlogs = self.nodes.iter().filter_map(|node| Some((node.state()?.backlog_ms?, node)));
         let (ms, node) = backlogs.max_by_key(|it| it.0)?;
         let name = &node.target.name;
         self.leader.is_some().then(|| Finding {
@@ -42,7 +44,8 @@ impl ClusterView<'_> {
         })
     }
 
-    /// Another proposer is much nearer to a quorum.
+    /// Returns a finding if another proposer has a much shorter round trip to a quorum than the
+    /// leader.
     fn far_leader(&self) -> Option<Finding> {
         let to_quorum_ms = |node: &AskedNode| {
             let mut times: Vec<u64> = node.state()?.round_trips_us.values().copied().collect();
@@ -51,10 +54,12 @@ impl ClusterView<'_> {
         };
         let leader = self.nodes.iter().find(|it| Some(it.target.id) == self.leader)?;
         let others = self.nodes.iter().filter(|it| it.is_healthy());
-        let (best, near_ms) =
-            others.filter_map(|it| Some((it, to_quorum_ms(it)?))).min_by_key(|it| it.1)?;
+        let (best, near_ms) = others
+            .filter_map(|node| Some((node, to_quorum_ms(node)?)))
+            .min_by_key(|(_, ms)| *ms)?;
         let far_ms = to_quorum_ms(leader).filter(|ms| *ms >= 2 * near_ms + GAIN_MS_MIN)?;
-        let (far, near) = (&leader.target.name, &best.target.name);
+        let far = &leader.target.name;
+        let near = &best.target.name;
         Some(Finding {
             kind: LEADER_FAR.to_owned(),
             severity: Severity::Info,
@@ -74,8 +79,10 @@ impl ClusterView<'_> {
     }
 
     fn damaged_bytes(&self) -> Option<Finding> {
-        let is_hit = |it: &State| it.link_damage_age_s.is_some_and(|age| age < DAMAGE_RECENT_S);
-        let nodes: Vec<_> = self.nodes.iter().filter(|it| it.state().is_some_and(is_hit)).collect();
+        let has_recent_damage =
+            |state: &State| state.link_damage_age_s.is_some_and(|age| age < DAMAGE_RECENT_S);
+        let nodes: Vec<_> =
+            self.nodes.iter().filter(|it| it.state().is_some_and(has_recent_damage)).collect();
         let advice = format!(
             "Nothing wrong was stored, but each such error breaks a link. Check the network cards, \
              switches and proxies. `paxosd get {} /metrics` counts the errors.",

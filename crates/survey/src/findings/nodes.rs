@@ -12,21 +12,21 @@ use crate::cluster::Finding;
 use crate::measured::precise;
 use crate::progress::Progress;
 
-/// A learner that lacks fewer values is not behind.
+/// A learner is reported as behind only if it is missing at least this many values.
 const BEHIND_MIN: u64 = 1000;
 
-/// Nor is one that will have the missing values within this many seconds.
+/// A learner is reported as behind only if it needs at least this many seconds to catch up.
 const BEHIND_S_MIN: f64 = 2.0;
 
-/// From this time on, a disk is slow.
+/// A disk is reported as slow if its median sync takes at least this long.
 const SYNC_MS_MAX: f64 = 200.0;
 
-/// The median of fewer syncs than this says nothing about a disk.
+/// The minimum number of syncs between two surveys for their median to be meaningful.
 const SYNCS_MIN: u64 = 5;
 
 impl ClusterView<'_> {
-    /// Whether a node is unhealthy only because the acceptors are missing. They have their own
-    /// finding.
+    /// Returns whether a node is unhealthy only because it waits for a quorum or a leader. That
+    /// cause has its own finding.
     pub(super) fn is_waiting(&self, seen: &AskedNode) -> bool {
         let failed = seen.report().map(|report| &report.failed[..]).unwrap_or_default();
         let is_new = seen.state().is_some_and(|state| state.delivered_slot == Some(0));
@@ -36,7 +36,8 @@ impl ClusterView<'_> {
     }
 
     pub(super) fn ill_nodes(&self, found: &mut Findings) {
-        // The advice for a single node would mislead if its directory is part of a larger problem.
+        // Skip nodes whose directory is part of a larger problem, because the advice for a single
+        // node would mislead.
         let explained = self.mixed_directories().or_else(|| self.acceptors_lost());
         let explained = explained.map(|finding| finding.nodes).unwrap_or_default();
         for seen in self.nodes.iter().filter(|seen| !explained.contains(&seen.target.name)) {
@@ -64,9 +65,10 @@ impl ClusterView<'_> {
         found.certain.extend(self.former_acceptors());
     }
 
-    /// The problem of a node that answers.
+    /// Returns the problem of a node that has responded, if it has one.
     fn illness(&self, seen: &AskedNode) -> Option<Finding> {
-        let (name, state) = (&seen.target.name, seen.state()?);
+        let name = &seen.target.name;
+        let state = seen.state()?;
         let reason = seen.reason().filter(|_| !self.is_waiting(seen));
         if state.not_serving_because.is_some() {
             let text =
@@ -151,32 +153,36 @@ impl ClusterView<'_> {
         Some(finding(Kind::NodeUnhealthy, &[seen], text, advice))
     }
 
-    /// The nodes of a role that do not answer. There are other findings for a role without any
-    /// healthy node, and for acceptors if every vote is needed.
+    /// Returns the finding for the unresponsive nodes of `role`. Returns `None` if a more severe
+    /// finding covers them: when the role has no working node, or when no acceptor is left to
+    /// spare.
     fn down(&self, role: Role) -> Option<Finding> {
         let is_needed = |seen: &&AskedNode| role != Role::Acceptor || seen.is_member();
         let is_down = |seen: &&AskedNode| seen.is_silent() && seen.target.has_address();
         let silent: Vec<&AskedNode> =
             self.with_role(role).filter(is_needed).filter(is_down).collect();
-        let is_known = match role {
+        let has_other_finding = match role {
             Role::Acceptor => self.quorum.have <= self.quorum.need,
             Role::Proposer => !self.with_role(role).any(|seen| seen.report().is_some()),
             Role::Learner | Role::Client => !self.with_role(role).any(AskedNode::is_healthy),
         };
-        if silent.is_empty() || is_known {
+        if silent.is_empty() || has_other_finding {
             return None;
         }
         let text = format!("{}.{}", because(&silent, ("", "")), self.risk_for_journals(&silent));
         Some(finding(Kind::NodeDown, &silent, text, self.bring_back(&silent)))
     }
 
-    /// What follows if learners that count are among the `silent` nodes: a sentence, or nothing.
+    /// Returns a sentence about the risk that the journals fill up, if member learners are among
+    /// the `silent` nodes. Otherwise returns an empty string.
     fn risk_for_journals(&self, silent: &[&AskedNode]) -> &'static str {
-        let counts = |seen: &&AskedNode| seen.target.role == Role::Learner && seen.target.votes;
-        let all = self.nodes.iter().filter(counts).count();
-        let away = self.nodes.iter().filter(counts).filter(|seen| seen.is_silent()).count();
-        match (all - away).cmp(&(all / 2 + 1)) {
-            _ if !silent.iter().any(counts) => "",
+        let is_member_learner =
+            |seen: &&AskedNode| seen.target.role == Role::Learner && seen.target.votes;
+        let all = self.nodes.iter().filter(is_member_learner).count();
+        let down =
+            self.nodes.iter().filter(is_member_learner).filter(|seen| seen.is_silent()).count();
+        match (all - down).cmp(&(all / 2 + 1)) {
+            _ if !silent.iter().any(is_member_learner) => "",
             Ordering::Less => {
                 " Until a majority of the learners is back, the acceptors keep every value, and \
                  their space is limited."
@@ -188,7 +194,7 @@ impl ClusterView<'_> {
         }
     }
 
-    /// The members that no node knows an address of.
+    /// Returns the finding for members whose address is unknown.
     fn unlisted_members(&self) -> Option<Finding> {
         let nodes: Vec<&AskedNode> =
             self.nodes.iter().filter(|it| !it.target.has_address()).collect();
@@ -218,10 +224,10 @@ impl ClusterView<'_> {
         Some(finding(Kind::MemberUnlisted, &nodes, text, advice))
     }
 
-    /// The acceptors of the configuration that neither vote nor answer.
+    /// Returns the finding for configured acceptors that are not members and do not respond.
     fn former_acceptors(&self) -> Option<Finding> {
-        let is_meant = |seen: &&AskedNode| !seen.is_member() && seen.is_silent();
-        let nodes: Vec<&AskedNode> = self.with_role(Role::Acceptor).filter(is_meant).collect();
+        let is_former = |seen: &&AskedNode| !seen.is_member() && seen.is_silent();
+        let nodes: Vec<&AskedNode> = self.with_role(Role::Acceptor).filter(is_former).collect();
         if nodes.is_empty() {
             return None;
         }
@@ -247,7 +253,8 @@ impl ClusterView<'_> {
             let syncs = self.progress.get(&seen.target.id).map(|it| &it.syncs);
             let median =
                 syncs.filter(|it| it.count() >= SYNCS_MIN).and_then(|it| it.quantile_ms(0.5));
-            // A very slow disk finishes too few syncs between two surveys.
+            // A very slow disk finishes too few syncs between two surveys for a median, so fall
+            // back to the node's latest sync time.
             let last =
                 seen.state().map(|it| precise(it.sync_ms)).filter(|ms| *ms >= 2.0 * SYNC_MS_MAX);
             if let Some(median) = median.or(last).filter(|ms| *ms >= SYNC_MS_MAX) {
@@ -264,7 +271,7 @@ impl ClusterView<'_> {
         found.doubtful.extend(self.nodes.iter().filter_map(|seen| self.detour(seen)));
     }
 
-    /// Client nodes that have no leader, although the cluster has one.
+    /// Returns the finding for client nodes that have no leader, although the cluster has one.
     fn clients_cut_off(&self) -> Option<Finding> {
         let leader = self.nodes.iter().find(|seen| Some(seen.target.id) == self.leader)?;
         let is_cut_off = |seen: &&AskedNode| seen.state().is_some_and(|state| state.is_cut_off);
@@ -287,25 +294,26 @@ impl ClusterView<'_> {
         Some(finding(Kind::ClientCutOff, &nodes, text, advice))
     }
 
-    /// The running nodes that `seen` reaches only through another node. Both ends must say so,
-    /// because a leader keeps a detour for a while after the link works again.
+    /// Returns the finding for running nodes that `seen` reaches only through a relay. Both ends
+    /// must report the relay, because a leader keeps using it for a while after the direct link has
+    /// recovered.
     fn detour(&self, seen: &AskedNode) -> Option<Finding> {
-        let has_detour = |from: &AskedNode, to: &AskedNode| {
+        let uses_relay = |from: &AskedNode, to: &AskedNode| {
             from.state().is_some_and(|state| state.detours.contains(&to.target.id.get().into()))
         };
-        let is_far = |it: &&AskedNode| has_detour(seen, it) && has_detour(it, seen);
-        let far: Vec<&AskedNode> = self.nodes.iter().filter(is_far).collect();
-        if far.is_empty() {
+        let is_relayed = |other: &&AskedNode| uses_relay(seen, other) && uses_relay(other, seen);
+        let relayed: Vec<&AskedNode> = self.nodes.iter().filter(is_relayed).collect();
+        if relayed.is_empty() {
             return None;
         }
         let text =
-            format!("{} reaches {} only through another node.", seen.target.name, all_of(&far));
+            format!("{} reaches {} only through another node.", seen.target.name, all_of(&relayed));
         let advice = "Check the network and the firewalls between them.";
-        let nodes: Vec<&AskedNode> = [seen].into_iter().chain(far).collect();
+        let nodes: Vec<&AskedNode> = [seen].into_iter().chain(relayed).collect();
         Some(finding(Kind::Detour, &nodes, text, advice))
     }
 
-    /// Healthy acceptors that the leader cannot reach.
+    /// Returns the finding for healthy acceptors that the leader cannot reach.
     fn cut_off(&self) -> Option<Finding> {
         let leader = self.nodes.iter().find(|seen| Some(seen.target.id) == self.leader)?;
         let missing = &leader.state()?.missing_acceptors;
@@ -326,7 +334,7 @@ impl ClusterView<'_> {
         Some(finding(Kind::CutOff, &nodes, text, advice))
     }
 
-    /// How many values fewer a learner has than the best one.
+    /// Returns by how many values a learner trails the learner that is furthest ahead.
     fn values_behind(&self, seen: &AskedNode) -> u64 {
         let index =
             |seen: &AskedNode| seen.state().and_then(|state| state.delivered_index).unwrap_or(0);
@@ -335,14 +343,16 @@ impl ClusterView<'_> {
     }
 
     fn behind(&self, seen: &AskedNode) -> Finding {
-        let (name, behind) = (&seen.target.name, self.values_behind(seen));
+        let name = &seen.target.name;
+        let behind = self.values_behind(seen);
         let text = match behind {
-            // It lacks only keys, or all learners are behind. Its own health check knows more.
+            // The learner is only behind on keys, or all learners are behind. Its own health check
+            // has the details.
             0 => {
                 let reason = seen.reason().unwrap_or_default();
                 format!("{name} has not caught up: {}.", reason.trim_start_matches("caught-up: "))
             }
-            // Only a restore that skips indices makes so high a number.
+            // Only a restore, which skips indices, causes such a large difference.
             _ if behind >= 1 << 40 => format!("{name} does not have the restored data yet."),
             _ => format!("{name} is {} values behind.", grouped(behind)),
         };
@@ -360,7 +370,7 @@ impl ClusterView<'_> {
     }
 }
 
-/// Writes a number with thousands separators.
+/// Formats a number with thousands separators.
 fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::new();

@@ -1,7 +1,8 @@
-//! Checks what "All is well" promises: the cluster would go on without any one machine.
+//! Verifies what "All is well" promises: that the cluster would survive the loss of any one
+//! machine.
 //!
-//! The other findings look for known faults. These checks ask for proof instead, so they also catch
-//! a fault that nobody has thought of. They run when nothing else gives a warning.
+//! The other checks look for known faults. These checks demand positive evidence instead, so they
+//! also catch faults that nobody has thought of. They run when no other check gives a warning.
 
 use std::collections::BTreeSet;
 
@@ -12,30 +13,33 @@ use super::{ClusterView, Findings, Kind, finding};
 use crate::ask::AskedNode;
 use crate::cluster::{Finding, Severity};
 
-/// With fewer machines or acceptors, nobody expects the cluster to survive a loss.
+/// A cluster with fewer machines or acceptors than this is not expected to survive a loss.
 const REDUNDANT_FROM: usize = 3;
 
-/// These warnings are about the last minutes, and explain nothing about the present.
+/// These warnings describe the last few minutes. They do not explain a present fault, so they do
+/// not suppress the checks in this module.
 const PAST: [Kind; 2] = [Kind::Restarts, Kind::LeaderChanges];
 
-/// A missing link can be the cause of these.
+/// Findings about lagging learners. A missing link can cause them, so the links are checked even if
+/// one of them is present.
 const LAGS: [Kind; 3] = [Kind::JournalsFull, Kind::JournalsFilling, Kind::LearnerBehind];
 
 impl ClusterView<'_> {
     pub(super) fn promise(&self, found: &mut Findings) {
         let has = |all: &[Finding], kinds: &[Kind]| {
-            all.iter().any(|it| kinds.iter().any(|kind| it.kind == kind.word()))
+            all.iter().any(|finding| kinds.iter().any(|kind| finding.kind == kind.word()))
         };
         let warns = |all: &[Finding]| {
-            let mut serious = all.iter().filter(|it| it.severity != Severity::Info);
-            serious.any(|it| PAST.iter().all(|kind| it.kind != kind.word()))
+            let mut serious = all.iter().filter(|finding| finding.severity != Severity::Info);
+            serious.any(|finding| PAST.iter().all(|kind| finding.kind != kind.word()))
         };
-        let (is_certain, is_doubtful) = (warns(&found.certain), warns(&found.doubtful));
+        let has_certain_warning = warns(&found.certain);
+        let has_doubtful_warning = warns(&found.doubtful);
         let lags = has(&found.certain, &LAGS) || has(&found.doubtful, &LAGS);
-        if !is_certain {
+        if !has_certain_warning {
             found.certain.extend(self.no_spare_machine());
         }
-        if !is_certain && !is_doubtful {
+        if !has_certain_warning && !has_doubtful_warning {
             found.doubtful.extend(self.link_down());
             found.doubtful.extend(self.out_of_step());
         } else if lags {
@@ -43,7 +47,8 @@ impl ClusterView<'_> {
         }
     }
 
-    /// The links that the present leader does not need are needed when it fails.
+    /// Returns the finding for missing links between running nodes. Links that are unused under the
+    /// current leader will be needed when it fails.
     fn link_down(&self) -> Option<Finding> {
         let lacks = |from: &AskedNode, to: &AskedNode| {
             let linked = from.state().and_then(|state| state.linked.as_ref());
@@ -70,7 +75,8 @@ impl ClusterView<'_> {
         Some(finding(Kind::LinkDown, &unreached, text, advice))
     }
 
-    /// The members that call themselves healthy, but do not show that they take part.
+    /// Returns the finding for members that report themselves as healthy, but do not show that they
+    /// work in the newest epoch.
     fn out_of_step(&self) -> Option<Finding> {
         let newest =
             self.nodes.iter().filter_map(AskedNode::state).map(|it| it.epoch_number).max()?;
@@ -81,7 +87,7 @@ impl ClusterView<'_> {
                 Role::Learner => state.delivered_index.is_some(),
                 Role::Proposer | Role::Client => return false,
             };
-            // Older programs tell less.
+            // Nodes of older versions, which send no `linked`, report too little for this check.
             let must_know = seen.target.votes && state.linked.is_some();
             must_know && (!works || state.epoch_number < newest)
         };
@@ -100,7 +106,7 @@ impl ClusterView<'_> {
         Some(finding(Kind::NodeUnhealthy, &nodes, text, advice))
     }
 
-    /// The first host that the cluster cannot do without.
+    /// Returns the finding for the first host whose loss the cluster would not survive.
     fn no_spare_machine(&self) -> Option<Finding> {
         let hosts: BTreeSet<&String> = self.nodes.iter().map(|it| &it.target.api.host).collect();
         let expected = self.plan.machines.len().max(self.members().count());
@@ -108,11 +114,12 @@ impl ClusterView<'_> {
             return None;
         }
         let roles = [Role::Acceptor, Role::Learner, Role::Proposer];
-        let mut losses = roles.into_iter().flat_map(|role| hosts.iter().map(move |it| (role, *it)));
+        let mut losses =
+            roles.into_iter().flat_map(|role| hosts.iter().map(move |host| (role, *host)));
         losses.find_map(|(role, host)| self.loss_of(host, role))
     }
 
-    /// The finding if too few nodes of `role` are left without `host`.
+    /// Returns a finding if too few nodes of `role` would be left without `host`.
     fn loss_of(&self, host: &str, role: Role) -> Option<Finding> {
         let counts = |seen: &&AskedNode| role == Role::Proposer || seen.target.votes;
         let (lost, left): (Vec<&AskedNode>, Vec<&AskedNode>) =
@@ -121,7 +128,8 @@ impl ClusterView<'_> {
         let (need, consequence) = match role {
             Role::Acceptor => (majority, "too few acceptors vote"),
             Role::Learner if left.is_empty() => (1, "the old writes are lost"),
-            // A file of single nodes may have two learners, and start a lost one again.
+            // A configuration without machines may have just two learners, and simply restart a
+            // lost one.
             Role::Learner if self.plan.machines.is_empty() => return None,
             Role::Learner => (majority, "the acceptors' journals fill up"),
             Role::Proposer | Role::Client => (1, "nobody can lead"),
@@ -136,7 +144,7 @@ impl ClusterView<'_> {
     }
 }
 
-/// Whether nodes of these roles send each other messages of the protocol.
+/// Returns whether nodes of these roles exchange protocol messages.
 const fn talk(one: Role, other: Role) -> bool {
     !matches!((one, other), (Role::Acceptor | Role::Client, Role::Acceptor | Role::Client))
 }

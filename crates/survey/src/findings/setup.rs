@@ -85,7 +85,7 @@ impl ClusterView<'_> {
         } else {
             self.unlike(|report| report.measured.config.as_ref())?
         };
-        let (subject, has) = self.subject(&nodes, ("has", "have"));
+        let (subject, has) = self.subject(&nodes, "has", "have");
         let text = format!("{subject} {has} another configuration file than the other nodes.");
         let advice = "Copy the same file to all machines.";
         Some(finding(Kind::ConfigDiffers, &nodes, text, advice))
@@ -99,14 +99,15 @@ impl ClusterView<'_> {
         if nodes.is_empty() {
             return None;
         }
-        let (subject, runs) = self.subject(&nodes, ("runs", "run"));
+        let (subject, runs) = self.subject(&nodes, "runs", "run");
         let text =
             format!("{subject} still {runs} an older version of paxosd than the other nodes.");
         let advice = "This is normal during an upgrade. Complete it.";
         Some(finding(Kind::VersionsDiffer, &nodes, text, advice))
     }
 
-    /// Compares a property of all nodes. Returns those that differ from most.
+    /// Compares the property `of` across all nodes. Returns the nodes whose value differs from the
+    /// most common value, or `None` if all agree.
     pub(super) fn unlike(
         &self,
         of: impl Fn(&Report) -> Option<&String>,
@@ -123,11 +124,11 @@ impl ClusterView<'_> {
     }
 }
 
-/// Orders programs by their age: a newer one has a higher format version, or else a higher version.
-/// `None` if the node did not tell its version.
+/// Returns a key by which newer binaries sort higher: the format version, and then the version
+/// number. `None` if the node did not report its version.
 fn age(report: &Report) -> Option<(u32, Vec<u32>)> {
     let version = report.measured.version.as_ref()?;
     let numbers = version.split('.').map(|number| number.parse().unwrap_or(0));
-    // The first release knows only the first format version, and does not say so.
+    // The first release supports only format version 1, and does not report that.
     Some((report.state.format_version_max.unwrap_or(1), numbers.collect()))
 }

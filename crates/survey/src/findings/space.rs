@@ -1,4 +1,5 @@
-//! A store or a disk that is full or nearly so, and machines that are too small for the store.
+//! Findings about a store or a disk that is full or nearly full, and about machines that are too
+//! small for the store.
 
 use paxosd_core::types::Role;
 
@@ -27,7 +28,8 @@ impl ClusterView<'_> {
         }
     }
 
-    /// Whether the leader refuses writes that add data. This is the rule of the leader.
+    /// Returns whether full disks make the leader refuse writes that add data. This must match the
+    /// rule that the leader applies.
     pub(super) fn are_disks_full(&self) -> bool {
         [Role::Acceptor, Role::Learner].into_iter().any(|role| {
             let members = || self.with_role(role).filter(|seen| seen.target.votes);
@@ -56,10 +58,10 @@ impl ClusterView<'_> {
             .then(|| Finding { severity, ..finding(Kind::DiskFull, &full, text, advice) })
     }
 
-    /// The store of the learner that is furthest ahead.
+    /// Returns the store's size, as reported by the learner that is furthest ahead.
     pub(crate) fn key_store(&self) -> Option<KeyStore> {
         let states = self.nodes.iter().filter_map(AskedNode::state);
-        let stores = states.filter_map(|it| Some((it.delivered_slot, it.capacity.keys?)));
+        let stores = states.filter_map(|state| Some((state.delivered_slot, state.capacity.keys?)));
         stores.max_by_key(|(slot, _)| *slot).map(|(_, keys)| keys)
     }
 }

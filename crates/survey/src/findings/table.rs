@@ -1,4 +1,5 @@
-//! Machines that a call has added or moved, and that are not there yet.
+//! Findings from the table of machines: machines that were added, moved or removed, and have not
+//! completed that change.
 
 use paxosd_core::types::Role;
 
@@ -8,12 +9,13 @@ use crate::cluster::Finding;
 use crate::{MachineStage, TableMachine, TableReport};
 
 impl ClusterView<'_> {
-    /// The newest table of machines that a node knows.
+    /// Returns the newest table of machines that any node has reported.
     pub(crate) fn table(&self) -> Option<&TableReport> {
         self.nodes.iter().filter_map(|it| it.state()?.table.as_ref()).max_by_key(|it| it.epoch)
     }
 
-    /// Replaces the findings about the single nodes of machines that do not vote.
+    /// Reports each machine in the table that does not vote yet, or is moving. For a machine that
+    /// does not vote, this replaces the findings about its single nodes.
     pub(super) fn waiting_members(&self, found: &mut Findings) {
         let Some(table) = self.table() else { return };
         for member in &table.machines {
@@ -22,10 +24,13 @@ impl ClusterView<'_> {
             let nodes: Vec<&AskedNode> = names.iter().filter_map(|it| self.named(it)).collect();
             let Some(advice) = self.next_step(member) else { continue };
             let kinds = [Kind::AcceptorNotVoting, Kind::LearnerNotCounted].map(Kind::word);
-            let is_replaced = |it: &Finding| {
-                kinds.contains(&&*it.kind) && it.nodes.iter().all(|it| names.contains(it))
+            let is_replaced = |finding: &Finding| {
+                kinds.contains(&&*finding.kind)
+                    && finding.nodes.iter().all(|name| names.contains(name))
             };
-            found.certain.retain(|it| !is_replaced(it) || member.stage == MachineStage::Moving);
+            found
+                .certain
+                .retain(|finding| !is_replaced(finding) || member.stage == MachineStage::Moving);
             let text = format!("{}.", member.sentence());
             found.certain.push(finding(Kind::MemberWaits, &nodes, text, advice));
         }
@@ -33,11 +38,14 @@ impl ClusterView<'_> {
         found.certain.extend(self.void_files());
     }
 
-    /// The machines that ignore the edit of their file.
+    /// Returns the finding for machines that ignore the list of machines in their configuration
+    /// file, because of an invalid line.
     fn void_files(&self) -> Option<Finding> {
         let why = |seen: &AskedNode| seen.state()?.table.as_ref()?.void_line.clone();
         let first = self.nodes.iter().find_map(why)?;
-        let nodes = self.with_role(Role::Proposer).filter(|it| why(it).as_ref() == Some(&first));
+        let nodes = self
+            .with_role(Role::Proposer)
+            .filter(|proposer| why(proposer).as_ref() == Some(&first));
         let nodes: Vec<&AskedNode> = nodes.collect();
         let names = self.whole(&nodes).replace(' ', ", ");
         let text = format!("The machines in the file of {names} do not count: {first}.");
@@ -47,10 +55,11 @@ impl ClusterView<'_> {
         Some(finding(Kind::EditWaits, &nodes, text, advice))
     }
 
-    /// Says that machines which still run were removed. If nobody else answers them, that is all
-    /// they know.
+    /// Reports removed machines that are still running. If a removed machine runs this survey and
+    /// sees no quorum, the members are refusing it, so all its other findings are dropped.
     pub(super) fn removed_machines(&self, found: &mut Findings) {
-        let is_removed = |it: &&AskedNode| it.state().is_some_and(|it| it.is_removed == Some(true));
+        let is_removed =
+            |node: &&AskedNode| node.state().is_some_and(|state| state.is_removed == Some(true));
         let removed: Vec<&AskedNode> = self.nodes.iter().filter(is_removed).collect();
         if removed.is_empty() {
             return;
@@ -58,26 +67,28 @@ impl ClusterView<'_> {
         let name = self.whole(&removed).replace(' ', ", ");
         let text =
             format!("The cluster has removed {name}. A removed machine refuses all callers.");
-        let is_asked = removed.iter().any(|it| Some(&it.target.name) == self.plan.asked.as_ref());
-        if is_asked && !self.has_quorum() {
+        let is_surveyor_removed =
+            removed.iter().any(|node| Some(&node.target.name) == self.plan.asked.as_ref());
+        if is_surveyor_removed && !self.has_quorum() {
             *found = Findings::default();
         }
         let advice = format!("Stop {name}, and ask a member.");
         found.certain.insert(0, finding(Kind::MemberWaits, &removed, text, advice));
     }
 
-    /// A removed machine does not learn the addresses of its successors. It must not call them
-    /// lost, so its other findings go.
+    /// Handles a survey that runs on a removed machine. That machine never learns the addresses of
+    /// its successors, and must not report them as lost, so this replaces all other findings.
     pub(super) fn outdated_view(&self, found: &mut Findings) {
         let Some(table) = self.table().filter(|_| self.leader.is_some()) else { return };
-        let (known, today) = (&self.plan.machines, &table.machines);
+        let known = &self.plan.machines;
+        let today = &table.machines;
         let is_unknown = |new: &TableMachine| known.iter().all(|it| it.name != new.name);
         let is_removed = |seen: &&AskedNode| {
             let machine = self.machine_of(seen).filter(|_| seen.report().is_some());
-            machine.is_some_and(|old| today.iter().all(|it| it.name != old.name))
+            machine.is_some_and(|old| current.iter().all(|it| it.name != old.name))
         };
         let removed: Vec<&AskedNode> = self.nodes.iter().filter(is_removed).collect();
-        if self.has_quorum() || removed.is_empty() || !today.iter().any(is_unknown) {
+        if self.has_quorum() || removed.is_empty() || !current.iter().any(is_unknown) {
             return;
         }
         let name = self.whole(&removed);
@@ -87,12 +98,13 @@ impl ClusterView<'_> {
         *found = Findings { certain, doubtful: Vec::new() };
     }
 
-    /// A machine that knows none of the living refuses their certificates.
+    /// Returns the finding for machines that may have missed changes of the members. A machine that
+    /// knows none of the current members refuses their certificates.
     fn sleepers(&self, epoch: u64) -> Option<Finding> {
         let is_behind = |seen: &&AskedNode| {
             seen.fails(ACCESS)
-                || seen.state().is_some_and(|it| {
-                    it.is_cut_off && it.table.as_ref().is_none_or(|it| it.epoch < epoch)
+                || seen.state().is_some_and(|state| {
+                    state.is_cut_off && state.table.as_ref().is_none_or(|table| table.epoch < epoch)
                 })
         };
         let nodes: Vec<&AskedNode> = self.nodes.iter().filter(is_behind).collect();
@@ -103,7 +115,8 @@ impl ClusterView<'_> {
         Some(finding(Kind::MemberWaits, &nodes, text, self.wake()))
     }
 
-    /// Says how a machine that has missed changes finds the others.
+    /// Returns the advice for a machine that has missed changes of the members, and cannot find the
+    /// others.
     fn wake(&self) -> &'static str {
         if self.has_etcd_flags() {
             "If it was down while the other members were replaced, restart it with today's members \
@@ -114,6 +127,7 @@ impl ClusterView<'_> {
         }
     }
 
+    /// Returns the advice that moves a machine to its next stage. `None` if it already votes.
     fn next_step(&self, TableMachine { id, name, stage, .. }: &TableMachine) -> Option<String> {
         let (start, promote, remove) = if self.has_etcd_flags() {
             let command = |verb| format!("etcdctl member {verb} {id}");

@@ -1,4 +1,4 @@
-//! Each kind of finding, and a healthy cluster without any.
+//! Tests each kind of finding, and that a healthy cluster has none.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::fixture::{healthy, ill, plan, report, seen, with};
 use crate::measured::Measured;
 use crate::surveyor::{leader, votes};
 
-/// What is found in `nodes`, the doubtful behind the certain.
+/// Returns all findings for `nodes`: the certain ones first, and then the possibly transient ones.
 fn found_with(
     plan: &Plan,
     nodes: &[AskedNode],
@@ -34,7 +34,7 @@ fn can_write(nodes: &[AskedNode]) -> bool {
     ClusterView { plan: &plan(), nodes, leader, quorum: &quorum, progress: &progress }.can_write()
 }
 
-/// The only thing that is found in `nodes`.
+/// Asserts that `nodes` have exactly one finding, and returns it.
 #[track_caller]
 fn only(nodes: &[AskedNode]) -> Finding {
     let mut found = found(nodes);
@@ -49,7 +49,7 @@ fn assert_says(finding: &Finding, kind: Kind, text: &str, advice: &str) {
     assert_eq!(finding.severity, kind.severity());
 }
 
-/// Takes the nodes `names` down.
+/// Returns a healthy cluster in which the nodes `names` are down.
 fn without(names: &[&str]) -> Vec<AskedNode> {
     let down = |nodes, name: &&str| with(nodes, name, |seen| seen.answer = Err(Silence::Down));
     let mut nodes = names.iter().fold(healthy(), down);
@@ -78,7 +78,7 @@ fn without_a_quorum_the_missing_acceptors_are_named() {
     assert_says(&finding, Kind::NoQuorum, text, "Start acceptor1 or acceptor2.");
     assert_eq!(finding.nodes, ["acceptor1", "acceptor2"]);
 
-    // One of them cannot be started, and it says itself why.
+    // One of the two acceptors cannot start voting, and reports the reason itself.
     let nodes = with(nodes, "acceptor2", |seen| {
         seen.answer = Ok(report(
             r#"{"voting":false,"not_voting_because":
@@ -408,7 +408,7 @@ fn configuration_files_and_versions_are_compared() {
         seen.answer.as_mut().unwrap().measured.version = Some("0.10.0".to_owned());
     };
     assert_eq!(only(&with(nodes.clone(), "learner1", newest)).nodes.len(), 9);
-    // Programs between two releases have the same version.
+    // Builds between two releases have the same version number.
     let knows_more = |seen: &mut AskedNode| {
         seen.answer.as_mut().unwrap().state.format_version_max = Some(2);
     };

@@ -1,11 +1,11 @@
-//! Words for problem reports: lists of node names, and why a node did not answer.
+//! Helpers for the sentences of findings: lists of node names, and why a node did not respond.
 
 use super::super::ask::{AskedNode, Silence};
 
 /// A sentence has at most this many names.
 const NAMES_MAX: usize = 6;
 
-/// Lists `names`, with the word `last` before the last one.
+/// Joins `names` with commas, and with the word `last` before the last name. Shortens a long list.
 pub(super) fn list(names: &[String], last: &str) -> String {
     match names {
         [] => String::new(),
@@ -22,28 +22,31 @@ pub(super) fn names(nodes: &[&AskedNode]) -> Vec<String> {
     nodes.iter().map(|seen| seen.target.name.clone()).collect()
 }
 
-/// What a command calls a node: its name, or its id if no configuration lists it.
+/// Returns how to refer to a node in a command: by its name, or by its id if no configuration lists
+/// it.
 pub(super) fn argument(seen: &AskedNode) -> String {
     let target = &seen.target;
     if target.name.contains(' ') { target.id.to_string() } else { target.name.clone() }
 }
 
-/// `a, b and c`.
+/// Joins the names of `nodes`, as in `a, b and c`.
 pub(super) fn all_of(nodes: &[&AskedNode]) -> String {
     list(&names(nodes), "and")
 }
 
-/// The right form of a verb: `one` for a single node, `many` for several.
+/// Returns the right form of a word: `one` for a single node, `many` for several.
 pub(super) fn verb(nodes: &[&AskedNode], one: &'static str, many: &'static str) -> &'static str {
     if nodes.len() == 1 { one } else { many }
 }
 
-/// Says what is wrong with `nodes`, such as `a and b do not answer and c does not vote`. For nodes
-/// that answer, it uses the verb `otherwise`, in its forms for one node and for several.
+/// Describes what is wrong with `nodes`, as in `a and b do not answer and c does not vote`. For
+/// nodes that did respond, it uses the phrase `otherwise`, given in its singular and plural form.
 pub(super) fn because(nodes: &[&AskedNode], otherwise: (&'static str, &'static str)) -> String {
-    let clause = |is_meant: &dyn Fn(&AskedNode) -> bool, (one, many)| {
-        let its: Vec<&AskedNode> = nodes.iter().copied().filter(|seen| is_meant(seen)).collect();
-        (!its.is_empty()).then(|| format!("{} {}", all_of(&its), verb(&its, one, many)))
+    let clause = |matches: &dyn Fn(&AskedNode) -> bool, (one, many)| {
+        let matching: Vec<&AskedNode> =
+            nodes.iter().copied().filter(|seen| matches(seen)).collect();
+        (!matching.is_empty())
+            .then(|| format!("{} {}", all_of(&matching), verb(&matching, one, many)))
     };
     let is_paused = |seen: &AskedNode| seen.is_silent() && seen.target.is_paused;
     let is_silent = |seen: &AskedNode| seen.is_silent() && !seen.target.is_paused;
@@ -57,13 +60,14 @@ pub(super) fn because(nodes: &[&AskedNode], otherwise: (&'static str, &'static s
     clauses.into_iter().flatten().collect::<Vec<_>>().join(" and ")
 }
 
-/// Says how to get `enough` of these nodes back, which it calls `names`. None of them answers.
+/// Returns the advice to start, restart or resume `enough` of these unresponsive nodes, which the
+/// sentence calls `names`.
 pub(super) fn start(nodes: &[&AskedNode], names: &[String], enough: usize) -> String {
     let are_all = |is_so: fn(&AskedNode) -> bool| nodes.iter().all(|seen| is_so(seen));
     let verb = if are_all(|seen| seen.target.is_paused) {
         "Resume"
     } else if are_all(|seen| matches!(seen.answer, Err(Silence::Mute))) {
-        // The process still runs, so a second one could not start.
+        // The process is hanging but still running, so a second process could not start.
         "Restart"
     } else {
         "Start"

@@ -9,28 +9,29 @@ use super::{ClusterView, Findings, Kind, finding};
 use crate::ask::{ACCESS, AskedNode, Silence};
 use crate::cluster::{Finding, Severity};
 
-/// What is said about unhealthy acceptors.
+/// The phrase for unhealthy acceptors, in singular and plural.
 const NO_VOTE: (&str, &str) = ("does not vote", "do not vote");
 
-/// What is said about other unhealthy nodes.
+/// The phrase for other unhealthy nodes, in singular and plural.
 const NO_SERVICE: (&str, &str) = ("does not serve", "do not serve");
 
-/// From this percentage on, a growing journal is worth a warning.
+/// A growing journal causes a warning when it is at least this percentage full.
 const FILLING_PERCENT: u64 = 50;
 
-/// A call with the default timeout does not outlast such a sync.
+/// A sync that takes this long counts as hanging, because a write with the default timeout would
+/// expire first.
 const HUNG_SYNC_MS: u64 = 5000;
 
 impl ClusterView<'_> {
-    /// Whether a write would succeed.
+    /// Returns whether a write would succeed now.
     pub(crate) fn can_write(&self) -> bool {
-        let is_learned = self.with_role(Role::Learner).any(AskedNode::is_healthy);
+        let has_healthy_learner = self.with_role(Role::Learner).any(AskedNode::is_healthy);
         self.leader.is_some()
             && self.has_quorum()
             && !self.are_journals_full()
             && !self.are_disks_full()
             && self.disks_hang().is_none()
-            && is_learned
+            && has_healthy_learner
     }
 
     pub(super) fn has_quorum(&self) -> bool {
@@ -38,13 +39,14 @@ impl ClusterView<'_> {
     }
 
     pub(super) fn stops_writes(&self, found: &mut Findings) {
-        let (mixed, formed) = (self.mixed_directories(), self.not_formed());
+        let mixed = self.mixed_directories();
+        let formed = self.not_formed();
         let is_formed = formed.is_none();
         if !self.has_quorum() && mixed.is_none() {
-            let cause = formed.or_else(|| self.acceptors_lost());
+            let cause = unformed.or_else(|| self.acceptors_lost());
             found.certain.push(cause.unwrap_or_else(|| self.no_quorum()));
         } else {
-            found.certain.extend(mixed.into_iter().chain(formed));
+            found.certain.extend(mixed.into_iter().chain(unformed));
         }
         let proposers: Vec<&AskedNode> = self.with_role(Role::Proposer).collect();
         if proposers.iter().all(|seen| seen.report().is_none()) && !proposers.is_empty() {
@@ -68,7 +70,7 @@ impl ClusterView<'_> {
         found.certain.extend(self.nobody_serves(Role::Client, Kind::NoClient, consequence));
     }
 
-    /// The finding if each quorum needs an acceptor whose sync does not end.
+    /// Returns a finding if every quorum needs an acceptor whose disk sync hangs.
     pub(super) fn disks_hang(&self) -> Option<Finding> {
         let sync_ms = |seen: &AskedNode| seen.state().map_or(0, |it| it.sync_ms);
         let voting = self.members().filter(|seen| seen.is_healthy());
@@ -81,18 +83,20 @@ impl ClusterView<'_> {
         stops.then_some(Finding { severity: Severity::Error, ..found })
     }
 
+    /// Returns the member acceptors that are down or unhealthy.
     fn missing(&self) -> Vec<&AskedNode> {
         self.members().filter(|seen| !seen.is_healthy()).collect()
     }
 
-    /// The finding for a new cluster that waits until all acceptors run.
+    /// Returns the finding for a new cluster that has not formed yet, because it needs all
+    /// acceptors and learners to run.
     fn not_formed(&self) -> Option<Finding> {
         let is_new = |seen: &AskedNode| {
             let state = seen.state();
             state.is_some_and(|it| it.voting == Some(false) && it.not_voting_because.is_none())
         };
         let has_voter =
-            self.members().any(|it| it.state().is_some_and(|it| it.voting == Some(true)));
+            self.members().any(|node| node.state().is_some_and(|state| state.voting == Some(true)));
         if has_voter || self.was_formed() || !self.members().any(is_new) {
             return None;
         }
@@ -144,8 +148,8 @@ impl ClusterView<'_> {
         finding(Kind::NoQuorum, &missing, text, advice)
     }
 
-    /// The finding for a cluster with a quorum but without a leader. Either the proposers are
-    /// electing one, or they cannot reach the acceptors.
+    /// Returns the finding for a cluster with a quorum but without a leader. Either the proposers
+    /// are electing one, or they cannot reach the acceptors.
     fn no_leader(&self, proposers: &[&AskedNode]) -> Finding {
         let members = self.members().count();
         let reaches_quorum = |seen: &&&AskedNode| {
@@ -182,14 +186,15 @@ impl ClusterView<'_> {
         self.plan.journal_bytes_max > 0 && bytes >= self.plan.journal_bytes_max
     }
 
-    /// Whether the leader refuses writes. This is the same rule as that of the leader.
+    /// Returns whether full journals make the leader refuse writes. This must match the rule that
+    /// the leader applies.
     fn are_journals_full(&self) -> bool {
         let healthy = || self.members().filter(|seen| seen.is_healthy());
         let open = healthy().filter(|seen| !self.is_full(seen)).count();
         healthy().any(|seen| self.is_full(seen)) && open < self.quorum.need
     }
 
-    /// The learners that keep the acceptors from trimming their journals.
+    /// Returns the learners that keep the acceptors from trimming their journals.
     fn lagging(&self) -> Vec<&AskedNode> {
         let states = self.members().filter_map(AskedNode::state);
         let names: BTreeSet<&String> = states.flat_map(|state| &state.lagging_learners).collect();
@@ -205,7 +210,7 @@ impl ClusterView<'_> {
         finding(Kind::JournalsFull, &lagging, text, self.help_learners(&lagging))
     }
 
-    /// Says how to make the journals shrink again.
+    /// Returns the advice on how to let the acceptors trim their journals again.
     fn help_learners(&self, lagging: &[&AskedNode]) -> String {
         let silent: Vec<&AskedNode> =
             lagging.iter().copied().filter(|seen| seen.is_silent()).collect();
@@ -222,7 +227,8 @@ impl ClusterView<'_> {
         if !self.plan.machines.is_empty() {
             return format!("{start}, or run `paxosd members remove {}`.", self.whole(&silent));
         }
-        // An edit needs no permission, and a removal would leave fewer copies.
+        // Suggest adding learners: an edit of the file needs no permission, and a removal would
+        // leave fewer copies.
         let counted = self.with_role(Role::Learner).filter(|seen| seen.target.votes).count();
         let (learners, them) = match (2 * silent.len() + 1).saturating_sub(counted) {
             1 if counted == 2 => ("a third learner".to_owned(), "it"),
@@ -236,7 +242,7 @@ impl ClusterView<'_> {
         )
     }
 
-    /// The finding for a role without any healthy node.
+    /// Returns a finding if `role` has no healthy node.
     fn nobody_serves(&self, role: Role, kind: Kind, consequence: &str) -> Option<Finding> {
         let nodes: Vec<&AskedNode> = self.with_role(role).collect();
         if nodes.is_empty() || nodes.iter().any(|seen| seen.is_healthy() || self.is_waiting(seen)) {
