@@ -17,41 +17,41 @@ use super::measured::Measured;
 use super::{Brief, LONG_TIMEOUT, TIMEOUT, Target};
 
 /// The health check that fails until a node knows the epoch.
-pub(super) const EPOCH: &str = "epoch";
+pub(super) const EPOCH_CHECK: &str = "epoch";
 
 /// The health check that fails while a learner is far behind, or has never caught up.
-pub(super) const CAUGHT_UP: &str = "caught-up";
+pub(super) const CAUGHT_UP_CHECK: &str = "caught-up";
 
 /// The health check that fails on a machine that has formed a second cluster.
 pub const ONLY_CLUSTER: &str = "only-cluster";
 
 /// A failed check that the survey itself adds if a node rejects its credentials, or if TLS fails on
 /// a certificate.
-pub(super) const ACCESS: &str = "access";
+pub(super) const ACCESS_CHECK: &str = "access";
 
 /// A failed check that the survey itself adds if a different node of the cluster responds at the
 /// address.
-pub(super) const ADDRESS: &str = "address";
+pub(super) const ADDRESS_CHECK: &str = "address";
 
 /// A node and the result of querying it.
 #[derive(Debug, Clone)]
 pub(super) struct AskedNode {
     pub(super) target: Target,
-    pub(super) answer: Result<Report, Silence>,
+    pub(super) result: Result<Report, QueryFailure>,
 }
 
 /// Why a node returned no usable report.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Silence {
+pub(super) enum QueryFailure {
     /// Nothing listens at the address.
     Down,
     /// Something listens at the address, but does not respond or is still starting.
-    Mute,
+    Unresponsive,
     /// The node's machine has an empty data directory, and waits for a member to tell it how to
     /// join.
     Joining,
     /// A node of another cluster responded at the address.
-    Stranger(OtherCluster),
+    Foreign(OtherCluster),
 }
 
 /// What a node reports about itself.
@@ -177,30 +177,30 @@ fn failed_checks(reply: &Reply) -> Vec<Check> {
 
 /// Queries `target` for its state, its health and its metrics.
 pub(super) async fn ask(client: &HttpClient, target: Target, timeout: Duration) -> AskedNode {
-    let answer = match view_logs(client, &target, timeout).await {
+    let result = match view_logs(client, &target, timeout).await {
         Ok(reply) if matches!(reply.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => {
             let detail = "it refuses the key or the token of the one who asks";
             Ok(Report::new(
-                vec![Check::failed(ACCESS, detail)],
+                vec![Check::failed(ACCESS_CHECK, detail)],
                 None,
                 State::default(),
                 Measured::default(),
             ))
         }
-        Ok(reply) if is_away(&reply, "starting") => Err(Silence::Mute),
-        Ok(reply) if is_away(&reply, "joining") => Err(Silence::Joining),
+        Ok(reply) if is_unavailable_because(&reply, "starting") => Err(QueryFailure::Unresponsive),
+        Ok(reply) if is_unavailable_because(&reply, "joining") => Err(QueryFailure::Joining),
         Ok(reply) => {
             let mut state = State::of(&reply);
             // A removed machine may still be running at the address of the machine that replaced
             // it.
             if state.node_id.is_some_and(|id| id != target.id.get()) {
-                let failed = Check::failed(ADDRESS, &format!("{} answers there", state.name));
-                let answer =
+                let failed = Check::failed(ADDRESS_CHECK, &format!("{} answers there", state.name));
+                let result =
                     Ok(Report::new(vec![failed], None, State::default(), Measured::default()));
-                return AskedNode { target, answer };
+                return AskedNode { target, result };
             }
             if !state.voters.is_empty() && state.counted_learners.is_none() {
-                state.learner_names = ask_learners(client, &target.api).await;
+                state.learner_names = ask_learner_names(client, &target.api).await;
             }
             let of_text = state.metrics.take().as_deref().map(Measured::read);
             match (state.checks.take(), state.measured.take().or(of_text)) {
@@ -208,7 +208,7 @@ pub(super) async fn ask(client: &HttpClient, target: Target, timeout: Duration) 
                     checks.retain(|check| !check.ok);
                     Ok(Report::new(checks, epoch_of(&reply.headers), state, measured))
                 }
-                (_, _) => ask_older(client, &target, state).await,
+                (_, _) => ask_health_and_metrics(client, &target, state).await,
             }
         }
         // A certificate was rejected. The node is running, so do not report it as down: the advice
@@ -217,14 +217,14 @@ pub(super) async fn ask(client: &HttpClient, target: Target, timeout: Duration) 
             error: ClientError::NotSent { cause, .. } | ClientError::Broken { cause, .. },
             is_certificate: true,
         }) => Ok(Report::new(
-            vec![Check::failed(ACCESS, &cause)],
+            vec![Check::failed(ACCESS_CHECK, &cause)],
             None,
             State::default(),
             Measured::default(),
         )),
-        Err(fault) => Err(Silence::of(fault.error)),
+        Err(fault) => Err(QueryFailure::of(fault.error)),
     };
-    AskedNode { target, answer }
+    AskedNode { target, result }
 }
 
 /// Requests the node's state from `/view-logs`, with the timeout `after`.
@@ -248,13 +248,13 @@ async fn view_logs(client: &HttpClient, target: &Target, after: Duration) -> Res
 
 /// Returns whether the node's machine has responded with 503 on behalf of a node that does not
 /// serve yet. `why` is the field of the problem document that gives the reason.
-fn is_away(reply: &Reply, why: &str) -> bool {
+fn is_unavailable_because(reply: &Reply, why: &str) -> bool {
     let problem = || serde_json::from_slice::<serde_json::Value>(&reply.body).unwrap_or_default();
     reply.status == StatusCode::SERVICE_UNAVAILABLE && problem().get(why).is_some()
 }
 
 /// Requests the names of the learners that count as copies from an older proposer.
-async fn ask_learners(client: &HttpClient, api: &Address) -> Option<Vec<String>> {
+async fn ask_learner_names(client: &HttpClient, api: &Address) -> Option<Vec<String>> {
     #[derive(Deserialize)]
     struct Members {
         learners: Vec<String>,
@@ -266,28 +266,28 @@ async fn ask_learners(client: &HttpClient, api: &Address) -> Option<Vec<String>>
 
 /// Requests health and metrics separately. This is needed for nodes of older versions, and for
 /// nodes whose role task does not respond.
-async fn ask_older(
+async fn ask_health_and_metrics(
     client: &HttpClient,
     node: &Target,
     mut state: State,
-) -> Result<Report, Silence> {
+) -> Result<Report, QueryFailure> {
     let get = async |path| client.get(&node.ask_at, &node.path(path), TIMEOUT).await;
     let (health, metrics) = tokio::join!(get("/health"), get("/metrics"));
-    let health = health.map_err(Silence::of)?;
+    let health = health.map_err(QueryFailure::of)?;
     state.format_version_max = Health::of(&health).format_version_max;
     let metrics = metrics.map(|metrics| metrics.body).unwrap_or_default();
     let measured = Measured::read(&String::from_utf8_lossy(&metrics));
     Ok(Report::new(failed_checks(&health), epoch_of(&health.headers), state, measured))
 }
 
-impl Silence {
+impl QueryFailure {
     fn of(error: ClientError) -> Self {
         match error {
-            ClientError::OtherCluster { other, .. } => Self::Stranger(other),
+            ClientError::OtherCluster { other, .. } => Self::Foreign(other),
             ClientError::NotSent { .. } | ClientError::NoUri { .. } => Self::Down,
             ClientError::Broken { .. }
             | ClientError::Timeout { .. }
-            | ClientError::TooLarge { .. } => Self::Mute,
+            | ClientError::TooLarge { .. } => Self::Unresponsive,
         }
     }
 }
@@ -301,7 +301,8 @@ impl Report {
     ) -> Self {
         // An older acceptor reports itself as healthy while its directory is empty.
         if failed.is_empty() && state.voting == Some(false) {
-            failed.push(Check::failed(EPOCH, "its directory is empty, and it knows no epoch"));
+            failed
+                .push(Check::failed(EPOCH_CHECK, "its directory is empty, and it knows no epoch"));
         }
         Self { failed, epoch, state, measured, at: Instant::now() }
     }
@@ -355,7 +356,7 @@ impl Learned {
 
 impl AskedNode {
     pub(super) fn report(&self) -> Option<&Report> {
-        self.answer.as_ref().ok()
+        self.result.as_ref().ok()
     }
 
     pub(super) fn state(&self) -> Option<&State> {
@@ -378,17 +379,20 @@ impl AskedNode {
 
     /// Returns whether no node has responded at the address, not even one of another cluster.
     pub(super) fn is_silent(&self) -> bool {
-        matches!(self.answer, Err(Silence::Down | Silence::Mute | Silence::Joining))
+        matches!(
+            self.result,
+            Err(QueryFailure::Down | QueryFailure::Unresponsive | QueryFailure::Joining)
+        )
     }
 
     /// Returns the label for the `state` field of the report, such as `leader` or `down`.
-    fn word(&self) -> &'static str {
-        let report = match &self.answer {
+    fn state_label(&self) -> &'static str {
+        let report = match &self.result {
             Ok(report) => report,
-            Err(Silence::Down) => return "down",
-            Err(Silence::Mute) if self.target.is_paused => return "paused",
-            Err(Silence::Mute | Silence::Joining) => return "no answer",
-            Err(Silence::Stranger(_)) => return "other cluster",
+            Err(QueryFailure::Down) => return "down",
+            Err(QueryFailure::Unresponsive) if self.target.is_paused => return "paused",
+            Err(QueryFailure::Unresponsive | QueryFailure::Joining) => return "no answer",
+            Err(QueryFailure::Foreign(_)) => return "other cluster",
         };
         match self.target.role {
             _ if !report.failed.is_empty() => "unhealthy",
@@ -403,18 +407,18 @@ impl AskedNode {
 
     /// Returns why the node is unhealthy, if that is known.
     pub(super) fn reason(&self) -> Option<String> {
-        match &self.answer {
+        match &self.result {
             Ok(report) => reason(&report.failed),
-            Err(Silence::Stranger(other)) => Some(format!("the node there {other}")),
-            Err(Silence::Joining) => Some("its machine waits to join the cluster".to_owned()),
-            Err(Silence::Down | Silence::Mute) => (!self.target.has_address())
+            Err(QueryFailure::Foreign(other)) => Some(format!("the node there {other}")),
+            Err(QueryFailure::Joining) => Some("its machine waits to join the cluster".to_owned()),
+            Err(QueryFailure::Down | QueryFailure::Unresponsive) => (!self.target.has_address())
                 .then(|| "it is a member, but the configuration does not list it".to_owned()),
         }
     }
 
     /// Converts the node into its entry in the report. Leaves `sync_ms` unset, because computing it
     /// needs two surveys.
-    pub(super) fn node(&self) -> Node {
+    pub(super) fn to_report_entry(&self) -> Node {
         let target = &self.target;
         let state = self.state();
         let url = |address: &Address| target.url(address);
@@ -425,7 +429,7 @@ impl AskedNode {
             api: if target.has_address() { url(&target.api) } else { String::new() },
             monitor: target.monitor.as_ref().map(url),
             healthy: self.is_healthy(),
-            state: self.word().to_owned(),
+            state: self.state_label().to_owned(),
             reason: self.reason(),
             version: self.report().and_then(|report| report.measured.version.clone()),
             current_leader: state.and_then(|state| state.current_leader),

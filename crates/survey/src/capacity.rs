@@ -13,10 +13,10 @@ const WARNING_PERCENT: u64 = 80;
 /// the leases.
 const LEASES_PERCENT: u64 = 10;
 
-const FREE_KEYS: &str = "Delete keys, or raise `keys.max_bytes` if the learners have the memory. \
-                         `paxosd keys usage` shows what fills the store.";
-const FREE_LEASES: &str = "A program may leak leases. `paxosd leases prune` ends those without \
-                           keys, and `paxosd keys usage` shows what else fills the store.";
+const FREE_KEYS_ADVICE: &str = "Delete keys, or raise `keys.max_bytes` if the learners have the \
+    memory. `paxosd keys usage` shows what fills the store.";
+const FREE_LEASES_ADVICE: &str = "A program may leak leases. `paxosd leases prune` ends those \
+    without keys, and `paxosd keys usage` shows what else fills the store.";
 
 /// The memory that a learner needs in addition to its store; see docs/operate/sizing.md.
 const OTHER_MEMORY_BYTES: u64 = 200 << 20;
@@ -121,11 +121,11 @@ impl KeyStore {
         let [all, keys, leases, most] =
             [self.bytes, self.bytes - lease_bytes, lease_bytes, self.bytes_max].map(size);
         let (taken, advice) = if percent(lease_bytes, self.bytes) < LEASES_PERCENT {
-            (format!("the keys take {all} of {most}"), FREE_KEYS)
+            (format!("the keys take {all} of {most}"), FREE_KEYS_ADVICE)
         } else {
             (
                 format!("{} leases take {leases} of {most}, and the keys {keys}", self.leases),
-                FREE_LEASES,
+                FREE_LEASES_ADVICE,
             )
         };
         let (kind, text) = if self.is_full {

@@ -327,7 +327,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_members_stay_where_older_scripts_look_for_them() {
+    fn the_first_fields_stay_where_older_scripts_look_for_them() {
         let text = serde_json::to_string(&Cluster::default()).unwrap();
         let first = r#"{"leader":null,"quorum":{"need":0,"have":0,"missing":[]},"nodes":["#;
         assert!(text.starts_with(first), "{text}");

@@ -20,8 +20,8 @@ pub async fn closed_entrance(client: &HttpClient, plan: &Plan) -> Option<Finding
             // Retry with a longer timeout, so that a lost packet or a slow handshake is not
             // mistaken for a firewall.
             for timeout in [TIMEOUT, LONG_TIMEOUT] {
-                let answer = client.get(&target.api, &target.path("/health"), timeout).await;
-                if !matches!(answer, Err(ClientError::NotSent { .. } | ClientError::Timeout { .. }))
+                let result = client.get(&target.api, &target.path("/health"), timeout).await;
+                if !matches!(result, Err(ClientError::NotSent { .. } | ClientError::Timeout { .. }))
                 {
                     return None;
                 }

@@ -17,28 +17,28 @@ use super::sample::{Rule, Sampler};
 use super::{TIMEOUT, Target};
 
 /// How often to poll the nodes and publish their new events.
-const PART_INTERVAL: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The poll interval while the cluster is busy. It is longer, so that watching does not slow the
 /// cluster down.
-const PART_INTERVAL_BUSY: Duration = Duration::from_secs(2);
+const POLL_INTERVAL_BUSY: Duration = Duration::from_secs(2);
 
 /// After the first node has sent events, how long to wait for the events of the other nodes. Only
 /// events that are published together can be sorted.
-const GATHER: Duration = Duration::from_millis(100);
+const GATHER_WINDOW: Duration = Duration::from_millis(100);
 
 /// How long a node holds a long poll open before it responds that it has no new event.
-const WAIT: Duration = Duration::from_secs(1);
+const LONG_POLL_WAIT: Duration = Duration::from_secs(1);
 
 /// The maximum number of events in one response of a node.
 const EVENTS_MAX: usize = 200;
 
 /// A new stream starts with the events of this many recent slots.
-const SLOTS_BEFORE: usize = 16;
+const INITIAL_SLOTS: usize = 16;
 
 /// The kinds of events that a slot goes through, in order. A busy cluster has too many of these
 /// events, so they are only shown for a sample of the slots.
-const WAY: [&str; 6] = ["propose", "accept", "chosen", "learn", "deliver", "answer"];
+const SLOT_STEPS: [&str; 6] = ["propose", "accept", "chosen", "learn", "deliver", "answer"];
 
 /// An event, as `/view-logs` sends it.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -57,7 +57,7 @@ pub(super) struct EventLine {
 
 /// An event together with its node, as `/cluster/events` sends it.
 #[derive(Debug, Serialize)]
-struct Told<'e> {
+struct PublishedEvent<'e> {
     node: &'e str,
     node_id: u8,
     role: &'static str,
@@ -92,13 +92,13 @@ struct NodeEvents {
 
 impl EventLine {
     /// Returns the event's slot, if the event is one of the steps that a slot goes through.
-    fn way(&self) -> Option<u64> {
-        self.slot.filter(|_| WAY.contains(&self.kind.as_str()))
+    fn step_slot(&self) -> Option<u64> {
+        self.slot.filter(|_| SLOT_STEPS.contains(&self.kind.as_str()))
     }
 
     /// Returns the sort key. Events of the same millisecond are sorted by slot and step.
-    fn order(&self) -> (&str, Option<u64>, Option<usize>) {
-        let step = WAY.iter().position(|kind| *kind == self.kind);
+    fn sort_key(&self) -> (&str, Option<u64>, Option<usize>) {
+        let step = SLOT_STEPS.iter().position(|kind| *kind == self.kind);
         (&self.at, step.and(self.slot), step)
     }
 }
@@ -108,11 +108,11 @@ impl EventLine {
 pub(super) struct Collector {
     client: HttpClient,
     /// The polls in flight.
-    asking: JoinSet<NodeEvents>,
+    polls: JoinSet<NodeEvents>,
     /// The nodes that have a poll in flight.
-    asked: BTreeSet<NodeId>,
+    polled: BTreeSet<NodeId>,
     /// For each node, the sequence number of the last event received.
-    seen: BTreeMap<NodeId, u64>,
+    last_seqs: BTreeMap<NodeId, u64>,
     merger: Merger,
 }
 
@@ -120,9 +120,9 @@ impl Collector {
     pub(super) fn new(client: HttpClient) -> Self {
         Self {
             client,
-            asking: JoinSet::new(),
-            asked: BTreeSet::new(),
-            seen: BTreeMap::new(),
+            polls: JoinSet::new(),
+            polled: BTreeSet::new(),
+            last_seqs: BTreeMap::new(),
             merger: Merger::default(),
         }
     }
@@ -148,24 +148,26 @@ impl Collector {
                 self.merger.end_second(slots.max().unwrap_or(0));
             }
             let begun = Instant::now();
-            self.ask(&survey.targets);
-            let answers = self.answers().await;
-            feed.push(&self.merger.merge(&answers));
+            self.start_polls(&survey.targets);
+            let responses = self.wait_for_responses().await;
+            feed.push(&self.merger.merge(&responses));
             let is_busy = self.merger.rule().every > 1;
-            let interval = if is_busy { PART_INTERVAL_BUSY } else { PART_INTERVAL };
+            let interval = if is_busy { POLL_INTERVAL_BUSY } else { POLL_INTERVAL };
             sleep_until(begun + interval).await;
         }
     }
 
     /// Starts a poll of each target that has none in flight.
-    fn ask(&mut self, targets: &[Target]) {
+    fn start_polls(&mut self, targets: &[Target]) {
         let Rule { from_slot, every } = self.merger.rule();
         for target in targets {
-            if !self.asked.insert(target.id) {
+            if !self.polled.insert(target.id) {
                 continue;
             }
-            let newest = match self.seen.get(&target.id) {
-                Some(seq) if every == 1 => format!("&since={seq}&wait_ms={}", WAIT.as_millis()),
+            let newest = match self.last_seqs.get(&target.id) {
+                Some(seq) if every == 1 => {
+                    format!("&since={seq}&wait_ms={}", LONG_POLL_WAIT.as_millis())
+                }
                 // A busy cluster always has events, so there is nothing to wait for.
                 Some(seq) => format!("&since={seq}"),
                 None => String::new(),
@@ -174,8 +176,8 @@ impl Collector {
             let path = target.path(&format!("/view-logs?state=false&{sample}{newest}"));
             let client = self.client.clone();
             let from = target.clone();
-            self.asking.spawn(async move {
-                let reply = client.get(&from.ask_at, &path, WAIT + TIMEOUT).await;
+            self.polls.spawn(async move {
+                let reply = client.get(&from.ask_at, &path, LONG_POLL_WAIT + TIMEOUT).await;
                 let page = reply
                     .ok()
                     .and_then(|reply| serde_json::from_slice::<EventsPage>(&reply.body).ok());
@@ -186,22 +188,22 @@ impl Collector {
 
     /// Waits for the next responses. The first call waits for all nodes, up to the timeout. Later
     /// calls return shortly after the first response with events.
-    async fn answers(&mut self) -> Vec<NodeEvents> {
-        let mut answers = Vec::new();
+    async fn wait_for_responses(&mut self) -> Vec<NodeEvents> {
+        let mut responses = Vec::new();
         let mut deadline = Instant::now() + TIMEOUT;
-        while let Ok(Some(Ok(answer))) = timeout_at(deadline, self.asking.join_next()).await {
-            self.asked.remove(&answer.from.id);
-            if let Some(events) = &answer.events {
+        while let Ok(Some(Ok(response))) = timeout_at(deadline, self.polls.join_next()).await {
+            self.polled.remove(&response.from.id);
+            if let Some(events) = &response.events {
                 let last = events.last().map(|event| event.seq);
-                let known = self.seen.get(&answer.from.id).copied();
-                self.seen.insert(answer.from.id, last.or(known).unwrap_or(0));
+                let known = self.last_seqs.get(&response.from.id).copied();
+                self.last_seqs.insert(response.from.id, last.or(known).unwrap_or(0));
                 if self.merger.has_begun() && !events.is_empty() {
-                    deadline = deadline.min(Instant::now() + GATHER);
+                    deadline = deadline.min(Instant::now() + GATHER_WINDOW);
                 }
             }
-            answers.push(answer);
+            responses.push(response);
         }
-        answers
+        responses
     }
 }
 
@@ -213,7 +215,7 @@ struct Merger {
     /// The steps of slots below this slot are not shown.
     first_slot: u64,
     /// The highest slot of the cluster before the first events arrived.
-    reached: u64,
+    initial_slot: u64,
     /// The id of the last event that was published.
     last_id: u64,
 }
@@ -233,56 +235,58 @@ impl Merger {
     fn end_second(&mut self, slot: u64) {
         match &mut self.sampler {
             Some(sampler) => sampler.end_second(slot),
-            None => self.reached = slot,
+            None => self.initial_slot = slot,
         }
     }
 
     /// Samples, sorts and formats the events in the responses of several nodes.
-    fn merge(&mut self, answers: &[NodeEvents]) -> Vec<EventText> {
-        let ways = |answer: &NodeEvents| {
-            let events = answer.events.as_deref().unwrap_or_default().iter();
-            events.filter_map(EventLine::way).collect::<Vec<_>>()
+    fn merge(&mut self, responses: &[NodeEvents]) -> Vec<EventText> {
+        let step_slots = |response: &NodeEvents| {
+            let events = response.events.as_deref().unwrap_or_default().iter();
+            events.filter_map(EventLine::step_slot).collect::<Vec<_>>()
         };
-        if answers.iter().all(|answer| answer.events.is_none()) {
+        if responses.iter().all(|response| response.events.is_none()) {
             return Vec::new();
         }
-        let newest = answers.iter().flat_map(ways).max().unwrap_or(0);
-        let reached = self.reached;
+        let newest = responses.iter().flat_map(step_slots).max().unwrap_or(0);
+        let initial_slot = self.initial_slot;
         let first_slot = &mut self.first_slot;
         let sampler = &mut self.sampler;
         let sampler = sampler.get_or_insert_with(|| {
             // If a node's response hit `EVENTS_MAX`, the events of its lowest slot may be
             // incomplete.
-            let is_cut = |answer: &&NodeEvents| {
-                answer.events.as_ref().is_some_and(|events| events.len() >= EVENTS_MAX)
+            let is_cut = |response: &&NodeEvents| {
+                response.events.as_ref().is_some_and(|events| events.len() >= EVENTS_MAX)
             };
-            let cut =
-                answers.iter().filter(is_cut).filter_map(|answer| ways(answer).into_iter().min());
-            let whole_from = cut.max().map_or(0, |slot| slot + 1);
+            let cut = responses
+                .iter()
+                .filter(is_cut)
+                .filter_map(|response| step_slots(response).into_iter().min());
+            let first_complete_slot = cut.max().map_or(0, |slot| slot + 1);
             // Count only slots with events. Slots that merely advance the lease clock have none.
-            let slots: BTreeSet<u64> = answers.iter().flat_map(ways).collect();
-            let too_old = slots.into_iter().nth_back(SLOTS_BEFORE).unwrap_or(0);
-            *first_slot = whole_from.max(too_old + 1);
-            Sampler::new(newest.max(reached))
+            let slots: BTreeSet<u64> = responses.iter().flat_map(step_slots).collect();
+            let too_old = slots.into_iter().nth_back(INITIAL_SLOTS).unwrap_or(0);
+            *first_slot = first_complete_slot.max(too_old + 1);
+            Sampler::new(newest.max(initial_slot))
         });
-        sampler.reach(newest);
-        let mut told: Vec<(&Target, &EventLine)> = Vec::new();
-        for answer in answers {
-            let events = answer.events.as_deref().unwrap_or_default().iter();
+        sampler.observe_slot(newest);
+        let mut published: Vec<(&Target, &EventLine)> = Vec::new();
+        for response in responses {
+            let events = response.events.as_deref().unwrap_or_default().iter();
             let is_shown = |event: &&EventLine| {
-                event.way().is_none_or(|slot| slot >= *first_slot && sampler.shows(slot))
+                event.step_slot().is_none_or(|slot| slot >= *first_slot && sampler.shows(slot))
             };
-            told.extend(events.filter(is_shown).map(|event| (&answer.from, event)));
+            published.extend(events.filter(is_shown).map(|event| (&response.from, event)));
         }
-        told.sort_by_key(|(_, event)| event.order());
-        told.into_iter().map(|(from, event)| self.write(from, event)).collect()
+        published.sort_by_key(|(_, event)| event.sort_key());
+        published.into_iter().map(|(from, event)| self.format_event(from, event)).collect()
     }
 
     /// Formats an event as a server-sent event. Its id is its time in microseconds, so that a
     /// reader can reconnect to another node and continue from the same id.
-    fn write(&mut self, from: &Target, event: &EventLine) -> EventText {
+    fn format_event(&mut self, from: &Target, event: &EventLine) -> EventText {
         self.last_id = unix_us(&event.at).unwrap_or(0).max(self.last_id + 1);
-        let told = Told {
+        let published = PublishedEvent {
             node: &from.name,
             node_id: from.id.get(),
             role: from.role.as_str(),
@@ -297,9 +301,9 @@ impl Merger {
             revision: event.revision,
             text: &event.text,
         };
-        let data = serde_json::to_string(&told).unwrap_or_default();
+        let data = serde_json::to_string(&published).unwrap_or_default();
         let text = format!("id: {}\ndata: {data}\n\n", self.last_id);
-        EventText { id: self.last_id, slot: event.way(), text }
+        EventText { id: self.last_id, slot: event.step_slot(), text }
     }
 }
 
@@ -323,7 +327,7 @@ mod tests {
     use crate::fixture::plan;
 
     /// Builds a response of the node `name`, with an event of each of `kinds` for each of `slots`.
-    fn answer(name: &str, slots: std::ops::RangeInclusive<u64>, kinds: &[&str]) -> NodeEvents {
+    fn response(name: &str, slots: std::ops::RangeInclusive<u64>, kinds: &[&str]) -> NodeEvents {
         let from = plan().nodes.into_iter().find(|target| target.name == name).unwrap();
         let line = |slot: u64, kind: &str| EventLine {
             seq: slot,
@@ -344,22 +348,26 @@ mod tests {
     fn shown(events: &[EventText]) -> Vec<(u64, String)> {
         let kind = |text: &str| {
             let data = text.lines().find_map(|line| line.strip_prefix("data: ")).unwrap();
-            let told: serde_json::Value = serde_json::from_str(data).unwrap();
-            format!("{} {}", told["node"].as_str().unwrap(), told["kind"].as_str().unwrap())
+            let published: serde_json::Value = serde_json::from_str(data).unwrap();
+            format!(
+                "{} {}",
+                published["node"].as_str().unwrap(),
+                published["kind"].as_str().unwrap()
+            )
         };
         events.iter().map(|event| (event.slot.unwrap_or(0), kind(&event.text))).collect()
     }
 
     #[test]
-    fn the_way_of_a_slot_is_told_in_its_order() {
+    fn the_steps_of_a_slot_are_published_in_order() {
         let mut merger = Merger::default();
-        let told = merger.merge(&[
-            answer("client1", 7..=7, &["answer"]),
-            answer("learner1", 7..=7, &["learn", "deliver"]),
-            answer("acceptor1", 7..=7, &["accept"]),
-            answer("proposer1", 7..=7, &["propose", "chosen"]),
+        let published = merger.merge(&[
+            response("client1", 7..=7, &["answer"]),
+            response("learner1", 7..=7, &["learn", "deliver"]),
+            response("acceptor1", 7..=7, &["accept"]),
+            response("proposer1", 7..=7, &["propose", "chosen"]),
         ]);
-        let way: Vec<String> = shown(&told).into_iter().map(|(_, what)| what).collect();
+        let step_slot: Vec<String> = shown(&published).into_iter().map(|(_, what)| what).collect();
         let expected = [
             "proposer1 propose",
             "acceptor1 accept",
@@ -368,43 +376,43 @@ mod tests {
             "learner1 deliver",
             "client1 answer",
         ];
-        assert_eq!(way, expected);
-        assert!(told.is_sorted_by(|one, next| one.id < next.id));
+        assert_eq!(step_slot, expected);
+        assert!(published.is_sorted_by(|one, next| one.id < next.id));
     }
 
     #[test]
-    fn it_begins_with_whole_slots() {
+    fn a_new_stream_begins_with_complete_slots() {
         let mut merger = Merger::default();
         // The proposer has two events per slot, so a response of the same size covers fewer slots.
-        let told = merger.merge(&[
-            answer("acceptor1", 801..=900, &["accept"]),
-            answer("proposer1", 801..=900, &["propose", "chosen"]),
+        let published = merger.merge(&[
+            response("acceptor1", 801..=900, &["accept"]),
+            response("proposer1", 801..=900, &["propose", "chosen"]),
         ]);
-        let slots: Vec<u64> = shown(&told).into_iter().map(|(slot, _)| slot).collect();
+        let slots: Vec<u64> = shown(&published).into_iter().map(|(slot, _)| slot).collect();
         assert_eq!((slots.len(), slots[0], slots[47]), (48, 885, 900));
         let mut merger = Merger::default();
-        let told = merger.merge(&[
-            answer("acceptor1", 990..=1000, &["accept"]),
-            answer("proposer1", 999..=1000, &["propose"; 100]),
+        let published = merger.merge(&[
+            response("acceptor1", 990..=1000, &["accept"]),
+            response("proposer1", 999..=1000, &["propose"; 100]),
         ]);
-        assert!(told.iter().all(|event| event.slot == Some(1000)));
+        assert!(published.iter().all(|event| event.slot == Some(1000)));
     }
 
     #[test]
-    fn under_load_all_nodes_tell_of_the_same_slots() {
+    fn under_load_the_same_slots_are_sampled_on_all_nodes() {
         let mut merger = Merger::default();
-        merger.merge(&[answer("acceptor1", 1..=5, &["accept"])]);
-        let mut told = Vec::new();
+        merger.merge(&[response("acceptor1", 1..=5, &["accept"])]);
+        let mut published = Vec::new();
         for from in [6, 506, 1006] {
             // The learner is always a step behind.
             let slots = from..=from + 499;
-            told.extend(merger.merge(&[answer("acceptor1", slots, &["accept"])]));
+            published.extend(merger.merge(&[response("acceptor1", slots, &["accept"])]));
             let slots = from.saturating_sub(500).max(6)..=from - 1;
-            told.extend(merger.merge(&[answer("learner1", slots, &["deliver"])]));
+            published.extend(merger.merge(&[response("learner1", slots, &["deliver"])]));
         }
-        told.extend(merger.merge(&[answer("learner1", 1006..=1505, &["deliver"])]));
+        published.extend(merger.merge(&[response("learner1", 1006..=1505, &["deliver"])]));
         let of = |kind: &str| {
-            let all = shown(&told).into_iter().filter(|(_, what)| what.ends_with(kind));
+            let all = shown(&published).into_iter().filter(|(_, what)| what.ends_with(kind));
             all.map(|(slot, _)| slot).collect::<Vec<_>>()
         };
         assert_eq!(of("accept"), of("deliver"));

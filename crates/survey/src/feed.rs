@@ -30,7 +30,7 @@ struct Batch {
 }
 
 #[derive(Debug, Default)]
-struct NodeLog {
+struct Buffer {
     batches: VecDeque<Batch>,
     /// The total number of events in `batches`.
     events: usize,
@@ -43,7 +43,7 @@ struct NodeLog {
 /// The newest events.
 #[derive(Debug)]
 pub(super) struct Feed {
-    log: Mutex<NodeLog>,
+    log: Mutex<Buffer>,
     /// The id of the newest event.
     newest: watch::Sender<u64>,
 }
@@ -88,9 +88,9 @@ impl Feed {
     /// the remaining events of their slots are omitted too, so that no slot is shown incompletely.
     pub(super) fn after(&self, seen: u64) -> Vec<Bytes> {
         let log = self.log.lock();
-        let whole_from = if seen < log.dropped_id { log.dropped_slot + 1 } else { 0 };
+        let first_complete_slot = if seen < log.dropped_id { log.dropped_slot + 1 } else { 0 };
         let is_wanted = |(id, slot, _): &&(u64, Option<u64>, Range<usize>)| {
-            *id > seen && slot.is_none_or(|slot| slot >= whole_from)
+            *id > seen && slot.is_none_or(|slot| slot >= first_complete_slot)
         };
         let mut pieces = Vec::new();
         for batch in &log.batches {
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_goes_on_where_it_was() {
+    fn a_reader_resumes_after_its_last_event() {
         let feed = Feed::new();
         let changes = feed.changes();
         feed.push(&[event(3, None), event(4, Some(1))]);
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_missed_events_gets_whole_slots_only() {
+    fn a_reader_that_missed_events_gets_only_complete_slots() {
         let feed = Feed::new();
         let event = |id, slot| EventText { id, slot: Some(slot), text: format!("{slot} ") };
         for slot in 1..=2000 {

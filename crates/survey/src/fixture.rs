@@ -7,7 +7,7 @@ use paxosd_http::{ClientLimits, HttpClient};
 use tokio::time::Instant;
 
 use super::Plan;
-use super::ask::{AskedNode, Check, Report, Silence, State};
+use super::ask::{AskedNode, Check, QueryFailure, Report, State};
 use super::measured::Measured;
 
 /// The ten nodes of the shipped configuration, on one machine.
@@ -19,13 +19,14 @@ pub(super) fn plan() -> Plan {
 
 /// Returns the nodes of [`plan`] with these states, given as name and JSON. All other nodes are
 /// down.
-pub(super) fn seen(states: &[(&str, &str)]) -> Vec<AskedNode> {
-    let answer = |name: &str| {
-        let (_, state) = states.iter().find(|(named, _)| *named == name).ok_or(Silence::Down)?;
+pub(super) fn nodes_with_states(states: &[(&str, &str)]) -> Vec<AskedNode> {
+    let result = |name: &str| {
+        let (_, state) =
+            states.iter().find(|(named, _)| *named == name).ok_or(QueryFailure::Down)?;
         Ok(report(state))
     };
     let nodes = plan().nodes.into_iter();
-    nodes.map(|target| AskedNode { answer: answer(&target.name), target }).collect()
+    nodes.map(|target| AskedNode { result: result(&target.name), target }).collect()
 }
 
 pub(super) fn report(state: &str) -> Report {
@@ -40,7 +41,7 @@ pub(super) fn healthy() -> Vec<AskedNode> {
         "durable_slot":12,"trimmed_slot":3,"journal_bytes":16777216}"#;
     let learner = r#"{"current_leader":1,"chosen_slot":12,"delivered_index":17}"#;
     let follower = r#"{"current_leader":1,"first_unchosen_slot":13}"#;
-    seen(&[
+    nodes_with_states(&[
         ("proposer1", r#"{"is_leader":true,"current_leader":1,"first_unchosen_slot":13}"#),
         ("proposer2", follower),
         ("proposer3", follower),
@@ -60,14 +61,19 @@ pub(super) fn with(
     name: &str,
     change: impl FnOnce(&mut AskedNode),
 ) -> Vec<AskedNode> {
-    change(nodes.iter_mut().find(|seen| seen.target.name == name).unwrap());
+    change(nodes.iter_mut().find(|node| node.target.name == name).unwrap());
     nodes
 }
 
 /// Makes the node `name` fail a health check.
-pub(super) fn ill(nodes: Vec<AskedNode>, name: &str, check: &str, detail: &str) -> Vec<AskedNode> {
-    with(nodes, name, |seen| {
-        seen.answer.as_mut().unwrap().failed.push(Check::failed(check, detail));
+pub(super) fn with_failed_check(
+    nodes: Vec<AskedNode>,
+    name: &str,
+    check: &str,
+    detail: &str,
+) -> Vec<AskedNode> {
+    with(nodes, name, |node| {
+        node.result.as_mut().unwrap().failed.push(Check::failed(check, detail));
     })
 }
 
@@ -100,9 +106,9 @@ async fn answer_after(delay: Duration, mut stream: tokio::net::TcpStream) {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
     let body = r#"{"checks": [], "metrics": ""}"#;
-    let answer = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+    let result = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
     tokio::time::sleep(delay).await;
     while stream.read(&mut [0; 4096]).await.is_ok_and(|count| count > 0) {
-        drop(stream.write_all(answer.as_bytes()).await);
+        drop(stream.write_all(result.as_bytes()).await);
     }
 }

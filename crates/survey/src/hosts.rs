@@ -7,7 +7,7 @@ use paxosd_http::resolver::{LOOKUP_TIMEOUT, RESOLVER};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::ask::{AskedNode, Silence};
+use super::ask::{AskedNode, QueryFailure};
 use super::cluster::{Finding, Severity};
 use super::{Kind, TIMEOUT};
 
@@ -24,22 +24,22 @@ pub(super) struct Lookups {
 
 impl Lookups {
     /// Resolves the hosts of those `nodes` that did not respond.
-    pub(super) async fn of(nodes: &[AskedNode]) -> Self {
+    pub(super) async fn resolve_silent_hosts(nodes: &[AskedNode]) -> Self {
         let silent = nodes.iter().filter(|node| node.is_silent() && node.target.has_address());
         let mut lookups = JoinSet::new();
-        let known = RESOLVER.slow_names();
+        let known_slow = RESOLVER.slow_names();
         for host in silent.map(|it| it.target.ask_at.host.clone()).collect::<BTreeSet<_>>() {
             let wait = if known_slow.contains(&host) { TIMEOUT } else { LOOKUP_TIMEOUT };
             lookups.spawn(async move { (timeout(wait, RESOLVER.resolve(&host, 0)).await, host) });
         }
         let results = lookups.join_all().await;
         let mut found = Self::default();
-        let slow = RESOLVER.slow_names();
+        let slow_hosts = RESOLVER.slow_names();
         for (result, host) in results {
             match result {
                 Err(_) => found.hanging.insert(host),
                 Ok(Err(_)) => found.failed.insert(host),
-                Ok(Ok(_)) if slow.contains(&host) && !known_slow.contains(&host) => {
+                Ok(Ok(_)) if slow_hosts.contains(&host) && !known_slow.contains(&host) => {
                     found.late.insert(host)
                 }
                 Ok(Ok(_)) => continue,
@@ -49,17 +49,17 @@ impl Lookups {
     }
 
     /// Returns whether a host resolved too late, in which case the nodes should be queried again.
-    pub(super) fn were_late(&self) -> bool {
+    pub(super) fn has_late_lookups(&self) -> bool {
         !self.late.is_empty()
     }
 
     /// Marks nodes whose host did not resolve as down instead of hanging: the request never reached
     /// them.
-    pub(super) fn excuse(&self, mut nodes: Vec<AskedNode>) -> Vec<AskedNode> {
-        let uncalled = &self.failed | &self.hanging;
-        for node in nodes.iter_mut().filter(|node| uncalled.contains(&node.target.ask_at.host)) {
-            if matches!(node.answer, Err(Silence::Mute)) {
-                node.answer = Err(Silence::Down);
+    pub(super) fn mark_unresolved_as_down(&self, mut nodes: Vec<AskedNode>) -> Vec<AskedNode> {
+        let unresolved = &self.failed | &self.hanging;
+        for node in nodes.iter_mut().filter(|node| unresolved.contains(&node.target.ask_at.host)) {
+            if matches!(node.result, Err(QueryFailure::Unresponsive)) {
+                node.result = Err(QueryFailure::Down);
             }
         }
         nodes
@@ -67,10 +67,11 @@ impl Lookups {
 
     /// If no node's host resolves, nothing is known about the cluster. Returns a finding that says
     /// so, and that should replace all other findings.
-    pub(super) fn only_finding(&self, nodes: &[AskedNode]) -> Option<Finding> {
-        let uncalled = &self.failed | &self.hanging;
-        let is_blind = nodes.iter().all(|node| uncalled.contains(&node.target.ask_at.host));
-        let mut finding = self.finding(nodes).filter(|_| is_blind)?;
+    pub(super) fn all_unresolved_finding(&self, nodes: &[AskedNode]) -> Option<Finding> {
+        let unresolved = &self.failed | &self.hanging;
+        let are_all_unresolved =
+            nodes.iter().all(|node| unresolved.contains(&node.target.ask_at.host));
+        let mut finding = self.finding(nodes).filter(|_| are_all_unresolved)?;
         finding.text.push_str(" So no node could be asked, and the cluster may well work.");
         Some(Finding { severity: Severity::Error, ..finding })
     }
@@ -78,31 +79,39 @@ impl Lookups {
     /// Returns the finding about hosts that do not resolve, or else about slow lookups.
     pub(super) fn finding(&self, nodes: &[AskedNode]) -> Option<Finding> {
         let text = match self.failed.len() {
-            0 => return slow(&(&self.late | &self.hanging), nodes),
+            0 => return slow_lookups_finding(&(&self.late | &self.hanging), nodes),
             1 => format!("The host {} does not resolve.", joined(&self.failed)),
             _ => format!("The hosts {} do not resolve.", joined(&self.failed)),
         };
         let advice = "Check `host` in the configuration, and the DNS. On Kubernetes, a host needs \
                       its Service and the right cluster domain. In Docker, its container must run.";
-        Some(about(&self.failed, nodes, text, advice))
+        Some(host_finding(&self.failed, nodes, text, advice))
     }
 }
 
 /// Returns a finding if DNS lookups of this process are slow.
 #[must_use]
 pub fn own_slow_lookups() -> Option<Finding> {
-    slow(&RESOLVER.slow_names().into_iter().collect(), &[])
+    slow_lookups_finding(&RESOLVER.slow_names().into_iter().collect(), &[])
 }
 
 /// Returns the finding about `hosts` whose lookups are slow. `None` if `hosts` is empty.
-pub(super) fn slow(hosts: &BTreeSet<String>, nodes: &[AskedNode]) -> Option<Finding> {
+pub(super) fn slow_lookups_finding(
+    hosts: &BTreeSet<String>,
+    nodes: &[AskedNode],
+) -> Option<Finding> {
     let text = format!("The DNS needs seconds for {}.", joined(hosts));
     let advice = "Check the name servers in /etc/resolv.conf. Let the nodes run meanwhile: they \
                   remember the addresses.";
-    (!hosts.is_empty()).then(|| about(hosts, nodes, text, advice))
+    (!hosts.is_empty()).then(|| host_finding(hosts, nodes, text, advice))
 }
 
-fn about(hosts: &BTreeSet<String>, nodes: &[AskedNode], text: String, advice: &str) -> Finding {
+fn host_finding(
+    hosts: &BTreeSet<String>,
+    nodes: &[AskedNode],
+    text: String,
+    advice: &str,
+) -> Finding {
     let affected = nodes.iter().filter(|node| hosts.contains(&node.target.ask_at.host));
     Finding {
         kind: Kind::HostUnresolved.word().to_owned(),

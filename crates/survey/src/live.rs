@@ -44,12 +44,12 @@ pub(super) struct Snapshot {
 }
 
 /// The end of the JSON if `send` is null, as it is on a port that accepts no values.
-const NO_SEND: &str = "null}";
+const NULL_SEND_SUFFIX: &str = "null}";
 
 impl Snapshot {
     fn new(cluster: Cluster, targets: Vec<Target>) -> Self {
         let json = String::from_utf8(with_ok(true, &cluster)).unwrap_or_default();
-        let json = json.strip_suffix(NO_SEND).unwrap_or(&json).to_owned();
+        let json = json.strip_suffix(NULL_SEND_SUFFIX).unwrap_or(&json).to_owned();
         Self { cluster, targets, json }
     }
 
@@ -57,13 +57,13 @@ impl Snapshot {
     fn json(&self, send: Option<&str>) -> String {
         match send {
             Some(path) => format!("{}\"{path}\"}}", self.json),
-            None => format!("{}{NO_SEND}", self.json),
+            None => format!("{}{NULL_SEND_SUFFIX}", self.json),
         }
     }
 }
 
 /// The last survey and its start time.
-type Last = Option<(Instant, Arc<Snapshot>)>;
+type LastSurvey = Option<(Instant, Arc<Snapshot>)>;
 
 /// Serves `GET /cluster` and `GET /cluster/events`. All callers share at most one survey per
 /// second, so the load on the nodes does not grow with the number of callers. Without callers, it
@@ -72,7 +72,7 @@ type Last = Option<(Instant, Arc<Snapshot>)>;
 pub struct Live<S> {
     source: S,
     client: HttpClient,
-    surveys: Arc<tokio::sync::Mutex<(Surveyor, Last)>>,
+    surveys: Arc<tokio::sync::Mutex<(Surveyor, LastSurvey)>>,
     stream: Mutex<Weak<Stream>>,
     closing: CancellationToken,
     tracker: TaskTracker,
@@ -165,7 +165,7 @@ impl<S: Source> Live<S> {
         let stream = Arc::new(Stream { feed: Feed::new(), surveys: watch::Sender::new(None) });
         *running = Arc::downgrade(&stream);
         let live = Arc::clone(self);
-        let its = Arc::clone(&stream);
+        let task_stream = Arc::clone(&stream);
         self.tracker.spawn(async move {
             let collector = Collector::new(live.client.clone());
             tokio::select! {
@@ -217,7 +217,7 @@ impl Stream {
                 biased;
                 Ok(()) = surveys.changed() => {
                     let survey = surveys.borrow_and_update().clone();
-                    survey.map(|survey| written(&survey, send)).into_iter().collect()
+                    survey.map(|survey| survey_event(&survey, send)).into_iter().collect()
                 }
                 Ok(()) = events.changed() => {
                     let newest = *events.borrow_and_update();
@@ -237,7 +237,7 @@ impl Stream {
 }
 
 /// Formats a survey as a server-sent event.
-fn written(survey: &Snapshot, send: Option<&str>) -> Bytes {
+fn survey_event(survey: &Snapshot, send: Option<&str>) -> Bytes {
     format!("event: cluster\ndata: {}\n\n", survey.json(send)).into()
 }
 
@@ -286,9 +286,9 @@ mod tests {
 
     /// A cluster of one acceptor.
     #[derive(Debug)]
-    struct Alone(Address);
+    struct SingleAcceptor(Address);
 
-    impl Source for Alone {
+    impl Source for SingleAcceptor {
         async fn plan(&self) -> Plan {
             let mut plan = plan();
             plan.nodes.retain(|target| target.name == "acceptor1");
@@ -297,14 +297,14 @@ mod tests {
         }
     }
 
-    async fn start() -> (Arc<Node>, Arc<Live<Alone>>, CancellationToken) {
+    async fn start() -> (Arc<Node>, Arc<Live<SingleAcceptor>>, CancellationToken) {
         let listener = bind(&Address::new("127.0.0.1", 0)).await.unwrap();
         let address = Address::from(listener.local_addr().unwrap());
         let (node, closing, tracker) =
             (Arc::<Node>::default(), CancellationToken::new(), TaskTracker::new());
         let served = serve(listener, || LIMITS, node.clone(), closing.clone(), tracker.clone());
         tracker.spawn(served);
-        let live = Live::new(Alone(address), client(), closing.clone(), tracker);
+        let live = Live::new(SingleAcceptor(address), client(), closing.clone(), tracker);
         (node, live, closing)
     }
 

@@ -130,11 +130,11 @@ impl Histogram {
         if self.count() == 0 {
             return None;
         }
-        let rank = share * precise(self.count());
+        let rank = share * count_as_f64(self.count());
         let mut low = 0.0;
         let mut below = 0.0;
         for (bound, count) in &self.buckets {
-            let count = precise(*count);
+            let count = count_as_f64(*count);
             if count >= rank && count > below {
                 let high = bound.unwrap_or(low);
                 let seconds = low + (high - low) * (rank - below) / (count - below);
@@ -152,7 +152,7 @@ impl Histogram {
 }
 
 /// Converts a count to `f64`, saturating at `u32::MAX`.
-pub(super) fn precise(count: u64) -> f64 {
+pub(super) fn count_as_f64(count: u64) -> f64 {
     f64::from(u32::try_from(count).unwrap_or(u32::MAX))
 }
 

@@ -5,7 +5,7 @@ use paxosd_core::types::{NodeId, Role};
 use paxosd_http::Address;
 
 use super::Target;
-use super::ask::{AskedNode, Silence, State};
+use super::ask::{AskedNode, QueryFailure, State};
 use super::cluster::Votes;
 
 /// Sets `votes` according to the newest epoch that any node reports. Members that are not in
@@ -22,14 +22,14 @@ pub(super) fn mark_members(nodes: &mut Vec<AskedNode>) {
     if let Some(learners) = learners {
         mark(nodes, Role::Learner, &learners);
     }
-    nodes.sort_by_key(|seen| seen.target.id);
+    nodes.sort_by_key(|node| node.target.id);
 }
 
 /// Returns the ids of the learners that count as copies. Older proposers report only their names.
 fn learners(state: &State, nodes: &[AskedNode]) -> Option<Vec<u64>> {
     let id = |name: &String| {
-        let named = nodes.iter().find(|seen| seen.target.name == *name);
-        named.map(|seen| seen.target.id.get().into()).or_else(|| id_in(name))
+        let named = nodes.iter().find(|node| node.target.name == *name);
+        named.map(|node| node.target.id.get().into()).or_else(|| id_in(name))
     };
     state
         .counted_learners
@@ -38,11 +38,11 @@ fn learners(state: &State, nodes: &[AskedNode]) -> Option<Vec<u64>> {
 }
 
 fn mark(nodes: &mut Vec<AskedNode>, role: Role, members: &[u64]) {
-    for seen in nodes.iter_mut().filter(|seen| seen.target.role == role) {
-        seen.target.votes = members.contains(&seen.target.id.get().into());
+    for node in nodes.iter_mut().filter(|node| node.target.role == role) {
+        node.target.votes = members.contains(&node.target.id.get().into());
     }
     for id in members.iter().filter_map(|id| NodeId::new(*id).ok()) {
-        if !nodes.iter().any(|seen| (seen.target.id, seen.target.role) == (id, role)) {
+        if !nodes.iter().any(|node| (node.target.id, node.target.role) == (id, role)) {
             nodes.push(unlisted(id, role, nodes));
         }
     }
@@ -51,7 +51,7 @@ fn mark(nodes: &mut Vec<AskedNode>, role: Role, members: &[u64]) {
 /// Creates an entry for a member that neither the configuration nor gossip knows. Uses its real
 /// name if one of the `nodes` has reported it.
 fn unlisted(id: NodeId, role: Role, nodes: &[AskedNode]) -> AskedNode {
-    let is_free = |name: &String| nodes.iter().all(|seen| seen.target.name != *name);
+    let is_free = |name: &String| nodes.iter().all(|node| node.target.name != *name);
     let mut reported = nodes
         .iter()
         .filter_map(AskedNode::state)
@@ -72,7 +72,7 @@ fn unlisted(id: NodeId, role: Role, nodes: &[AskedNode]) -> AskedNode {
         votes: true,
         is_paused: false,
     };
-    AskedNode { target, answer: Err(Silence::Down) }
+    AskedNode { target, result: Err(QueryFailure::Down) }
 }
 
 /// Extracts the id from the placeholder name of an unlisted node, such as `acceptor 11` or
@@ -83,15 +83,15 @@ pub fn id_in(name: &str) -> Option<u64> {
 }
 
 /// Counts how many members of `role` are healthy, and how many are needed for a majority.
-pub(super) fn count(nodes: &[AskedNode], role: Role) -> Votes {
-    let members = nodes.iter().filter(|seen| seen.target.role == role && seen.target.votes);
+pub(super) fn count_members(nodes: &[AskedNode], role: Role) -> Votes {
+    let members = nodes.iter().filter(|node| node.target.role == role && node.target.votes);
     let (healthy, missing): (Vec<&AskedNode>, Vec<&AskedNode>) =
-        members.partition(|seen| seen.is_healthy());
+        members.partition(|node| node.is_healthy());
     let all = healthy.len() + missing.len();
     Votes {
         need: all / 2 + 1,
         have: healthy.len(),
-        missing: missing.iter().map(|seen| seen.target.name.clone()).collect(),
+        missing: missing.iter().map(|node| node.target.name.clone()).collect(),
     }
 }
 
@@ -102,7 +102,7 @@ mod tests {
 
     fn marked(states: &[(&str, &str)]) -> Vec<AskedNode> {
         let tell = |nodes, (name, state): &(&str, &str)| {
-            with(nodes, name, |seen| seen.answer = Ok(report(state)))
+            with(nodes, name, |node| node.result = Ok(report(state)))
         };
         let mut nodes = states.iter().fold(healthy(), tell);
         mark_members(&mut nodes);
@@ -119,8 +119,11 @@ mod tests {
             ("proposer1", r#"{"epoch_number":1,"voters":[4,5,6],"counted_learners":[7,8]}"#),
             ("learner1", r#"{"epoch_number":2,"voters":[5,6,11,12],"counted_learners":[7,13]}"#),
         ]);
-        assert_eq!(count(&nodes, Role::Acceptor), votes(3, 2, &["acceptor 11", "acceptor 12"]));
-        assert_eq!(count(&nodes, Role::Learner), votes(2, 1, &["learner 13"]));
+        assert_eq!(
+            count_members(&nodes, Role::Acceptor),
+            votes(3, 2, &["acceptor 11", "acceptor 12"])
+        );
+        assert_eq!(count_members(&nodes, Role::Learner), votes(2, 1, &["learner 13"]));
     }
 
     #[test]
@@ -130,19 +133,22 @@ mod tests {
             ("proposer2", r#"{"member_names":{"listed_there":13}}"#),
             ("learner1", r#"{"unlisted":{"old":11}}"#),
         ]);
-        assert_eq!(count(&nodes, Role::Acceptor).missing, ["old", "acceptor 12", "listed_there"]);
+        assert_eq!(
+            count_members(&nodes, Role::Acceptor).missing,
+            ["old", "acceptor 12", "listed_there"]
+        );
     }
 
     #[test]
     fn an_older_proposer_names_the_learners() {
         let state = r#"{"epoch_number":1,"voters":[4],"learner_names":["learner2","node 13"]}"#;
         let nodes = marked(&[("proposer1", state)]);
-        assert_eq!(count(&nodes, Role::Learner), votes(2, 1, &["learner 13"]));
+        assert_eq!(count_members(&nodes, Role::Learner), votes(2, 1, &["learner 13"]));
     }
 
     #[test]
     fn until_a_node_knows_the_members_those_of_the_configuration_count() {
-        assert_eq!(count(&marked(&[]), Role::Acceptor), votes(2, 3, &[]));
-        assert_eq!(count(&marked(&[]), Role::Learner), votes(2, 2, &[]));
+        assert_eq!(count_members(&marked(&[]), Role::Acceptor), votes(2, 3, &[]));
+        assert_eq!(count_members(&marked(&[]), Role::Learner), votes(2, 2, &[]));
     }
 }

@@ -7,7 +7,7 @@ use paxosd_core::types::{NodeId, Role};
 
 use super::ask::{AskedNode, Report};
 use super::cluster::Rates;
-use super::measured::{Histogram, precise};
+use super::measured::{Histogram, count_as_f64};
 
 /// Surveys that are further apart yield no rates, because their average would say little about the
 /// present.
@@ -44,7 +44,7 @@ impl Progress {
 
     /// Returns how many values the node delivered per second.
     pub(super) fn values_per_s(&self) -> f64 {
-        precise(self.values) / self.seconds
+        count_as_f64(self.values) / self.seconds
     }
 }
 
@@ -53,11 +53,11 @@ pub(super) fn rates(nodes: &[AskedNode], progress: &BTreeMap<NodeId, Progress>) 
     let aggregate = |includes_role: fn(Role) -> bool, histogram_of: fn(&Progress) -> &Histogram| {
         let mut all = Histogram::default();
         let mut per_s = None;
-        for seen in nodes.iter().filter(|seen| includes_role(seen.target.role)) {
-            let Some(progress) = progress.get(&seen.target.id) else { continue };
+        for node in nodes.iter().filter(|node| includes_role(node.target.role)) {
+            let Some(progress) = progress.get(&node.target.id) else { continue };
             let histogram = histogram_of(progress);
             all.add(histogram);
-            *per_s.get_or_insert(0.0) += precise(histogram.count()) / progress.seconds;
+            *per_s.get_or_insert(0.0) += count_as_f64(histogram.count()) / progress.seconds;
         }
         (per_s.map(|rate: f64| (rate * 10.0).round() / 10.0), all.latency())
     };

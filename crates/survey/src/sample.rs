@@ -4,10 +4,10 @@
 use std::collections::VecDeque;
 
 /// Up to this many slots per second, all are shown.
-const SLOTS_ALL: u64 = 16;
+const UNSAMPLED_SLOTS_PER_S_MAX: u64 = 16;
 
 /// In a busier cluster, at most this many slots per second are shown.
-const SLOTS_SOME: u64 = 8;
+const SAMPLED_SLOTS_PER_S_MAX: u64 = 8;
 
 /// How many sampling rules are kept. Older rules are still needed for events that arrive late.
 const RULES_MAX: usize = 8;
@@ -35,14 +35,14 @@ pub(super) struct Sampler {
     /// The highest slot that a node has reported.
     highest: u64,
     /// The highest slot when the current second began.
-    began_at: u64,
+    second_start_slot: u64,
 }
 
 impl Sampler {
     /// Creates a sampler that shows all slots. `highest` is the cluster's highest slot.
     pub(super) fn new(highest: u64) -> Self {
         let rules = VecDeque::from([Rule::ALL]);
-        Self { rules, highest, began_at: highest }
+        Self { rules, highest, second_start_slot: highest }
     }
 
     /// Returns the rule for the newest slots.
@@ -57,11 +57,11 @@ impl Sampler {
 
     /// Records the highest of some new slots. Must be called before [`Sampler::shows`] is called
     /// for them. If this second has too many slots already, switches to a sparser rule.
-    pub(super) fn reach(&mut self, slot: u64) {
+    pub(super) fn observe_slot(&mut self, slot: u64) {
         if slot <= self.highest {
             return;
         }
-        let every = every_for(slot - self.began_at);
+        let every = every_for(slot - self.second_start_slot);
         if every > self.newest().every {
             self.add(Rule { from_slot: self.highest + 1, every });
         }
@@ -71,8 +71,8 @@ impl Sampler {
     /// Switches to a denser rule if the load has fallen. Must be called about once a second, with
     /// the cluster's highest slot.
     pub(super) fn end_second(&mut self, slot: u64) {
-        self.reach(slot);
-        let slots = self.highest - self.began_at;
+        self.observe_slot(slot);
+        let slots = self.highest - self.second_start_slot;
         let every = every_for(slots);
         if every < self.newest().every {
             // Requests with the previous, sparser rule may still be in flight. Their responses omit
@@ -80,7 +80,7 @@ impl Sampler {
             // later.
             self.add(Rule { from_slot: self.highest + slots + 1, every });
         }
-        self.began_at = self.highest;
+        self.second_start_slot = self.highest;
     }
 
     fn add(&mut self, rule: Rule) {
@@ -95,7 +95,11 @@ impl Sampler {
 
 /// Returns the sampling interval, `Rule::every`, for this many slots per second.
 fn every_for(slots: u64) -> u64 {
-    if slots <= SLOTS_ALL { 1 } else { slots.div_ceil(SLOTS_SOME).next_power_of_two() }
+    if slots <= UNSAMPLED_SLOTS_PER_S_MAX {
+        1
+    } else {
+        slots.div_ceil(SAMPLED_SLOTS_PER_S_MAX).next_power_of_two()
+    }
 }
 
 #[cfg(test)]
@@ -109,10 +113,10 @@ mod tests {
     #[test]
     fn a_quiet_cluster_is_shown_whole_and_a_busy_one_is_not() {
         let mut sampler = Sampler::new(100);
-        sampler.reach(110);
+        sampler.observe_slot(110);
         sampler.end_second(110);
         assert_eq!(shown(&sampler, 101..=110), 10);
-        sampler.reach(1134);
+        sampler.observe_slot(1134);
         assert_eq!(sampler.newest(), Rule { from_slot: 111, every: 128 });
         assert_eq!(shown(&sampler, 111..=1134), 8);
         // The new rule does not apply to earlier slots.
@@ -120,14 +124,14 @@ mod tests {
     }
 
     #[test]
-    fn a_slot_that_was_judged_is_never_judged_otherwise() {
+    fn the_sampling_decision_for_a_slot_never_changes() {
         let mut sampler = Sampler::new(0);
         let (mut slot, mut judged) = (0, Vec::new());
         for rate in [5, 3000, 40, 0, 0, 7, 7, 900, 900, 1, 0, 2, 2] {
             for _ in 0..4 {
                 let first = slot + 1;
                 slot += rate / 4 + 1;
-                sampler.reach(slot);
+                sampler.observe_slot(slot);
                 judged.extend((first..=slot).map(|slot| (slot, sampler.shows(slot))));
             }
             sampler.end_second(slot);
@@ -137,9 +141,9 @@ mod tests {
     }
 
     #[test]
-    fn after_the_rush_every_slot_is_shown_again() {
+    fn every_slot_is_shown_again_when_the_load_falls() {
         let mut sampler = Sampler::new(0);
-        sampler.reach(5000);
+        sampler.observe_slot(5000);
         sampler.end_second(5000);
         sampler.end_second(5000);
         assert_eq!(sampler.newest(), Rule { from_slot: 5001, every: 1 });

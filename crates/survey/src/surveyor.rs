@@ -8,15 +8,15 @@ use paxosd_http::{HttpClient, OtherCluster};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::ask::{AskedNode, Report, Silence, State, ask};
+use super::ask::{AskedNode, QueryFailure, Report, State, ask};
 use super::cluster::{Cluster, Finding, Leader, Node, Value, Votes};
 use super::findings::{ClusterView, Findings, Kind};
-use super::members::{count, mark_members};
+use super::members::{count_members, mark_members};
 use super::progress::{Progress, rates};
 use super::{LONG_TIMEOUT, Plan, hosts};
 
 /// How long to wait before the second survey that confirms a finding.
-const SECOND_LOOK: Duration = Duration::from_millis(300);
+const CONFIRMATION_DELAY: Duration = Duration::from_millis(300);
 
 /// Runs surveys. Keep one `Surveyor` for repeated surveys: it compares each survey with the
 /// previous one, to compute rates and to confirm findings that may be transient.
@@ -27,9 +27,9 @@ pub struct Surveyor {
     before: BTreeMap<NodeId, Report>,
     /// The possibly transient findings of the last survey. They are reported only if the next
     /// survey finds them again.
-    doubtful: Vec<Finding>,
+    tentative: Vec<Finding>,
     /// Whether the last survey found lost or mixed directories.
-    was_grave: bool,
+    had_directory_finding: bool,
 }
 
 impl Surveyor {
@@ -37,27 +37,34 @@ impl Surveyor {
     /// name, nodes of other clusters are treated as foreign.
     #[must_use]
     pub fn new(client: HttpClient) -> Self {
-        Self { client, before: BTreeMap::new(), doubtful: Vec::new(), was_grave: false }
+        Self {
+            client,
+            before: BTreeMap::new(),
+            tentative: Vec::new(),
+            had_directory_finding: false,
+        }
     }
 
     /// Queries all nodes of `plan` concurrently, and returns the report. May query them more than
     /// once, if the DNS or the network is slow, or to confirm a finding.
     pub async fn look(&mut self, plan: &Plan) -> Cluster {
         let mut nodes = self.ask_within(plan, super::TIMEOUT).await;
-        let lookups = hosts::Lookups::of(&nodes).await;
-        if lookups.were_late() {
+        let lookups = hosts::Lookups::resolve_silent_hosts(&nodes).await;
+        if lookups.has_late_lookups() {
             nodes = self.ask_within(plan, super::TIMEOUT).await;
         }
-        let only = lookups.only_finding(&seen);
-        let unresolved = lookups.finding(&seen);
-        let nodes = self.unless_network_is_slow(plan, lookups.excuse(nodes)).await;
-        let (mut cluster, needs_confirmation) = self.judge(plan, nodes);
+        let sole_finding = lookups.all_unresolved_finding(&nodes);
+        let unresolved = lookups.finding(&nodes);
+        let nodes =
+            self.retry_if_network_is_slow(plan, lookups.mark_unresolved_as_down(nodes)).await;
+        let (mut cluster, needs_confirmation) = self.build_report(plan, nodes);
         if needs_confirmation {
             // Survey again, so that a node that was only busy for a moment is not reported.
-            sleep(SECOND_LOOK).await;
-            let nodes = lookups.excuse(self.ask_within(plan, super::TIMEOUT).await);
-            let nodes = self.unless_network_is_slow(plan, nodes).await;
-            cluster = self.judge(plan, nodes).0;
+            sleep(CONFIRMATION_DELAY).await;
+            let nodes =
+                lookups.mark_unresolved_as_down(self.ask_within(plan, super::TIMEOUT).await);
+            let nodes = self.retry_if_network_is_slow(plan, nodes).await;
+            cluster = self.build_report(plan, nodes).0;
         }
         if let Some(sole_finding) = sole_finding {
             cluster.findings = vec![sole_finding];
@@ -71,8 +78,8 @@ impl Surveyor {
 
     /// Queries all nodes again with a longer timeout if a slow network may explain the missing
     /// responses. Otherwise returns `nodes` unchanged.
-    async fn unless_network_is_slow(&self, plan: &Plan, nodes: Vec<AskedNode>) -> Vec<AskedNode> {
-        if may_be_too_far(&nodes) { self.ask_within(plan, LONG_TIMEOUT).await } else { nodes }
+    async fn retry_if_network_is_slow(&self, plan: &Plan, nodes: Vec<AskedNode>) -> Vec<AskedNode> {
+        if may_network_be_slow(&nodes) { self.ask_within(plan, LONG_TIMEOUT).await } else { nodes }
     }
 
     async fn ask_within(&self, plan: &Plan, timeout: Duration) -> Vec<AskedNode> {
@@ -82,63 +89,67 @@ impl Surveyor {
             asking.spawn(async move { ask(&client, target, timeout).await });
         }
         let mut nodes = asking.join_all().await;
-        nodes.sort_by_key(|seen| seen.target.id);
-        part_epochs(&mut nodes, &plan.cluster);
+        nodes.sort_by_key(|node| node.target.id);
+        mark_foreign_epochs(&mut nodes, &plan.cluster);
         nodes
     }
 
     /// Builds the report. Also returns whether another survey is needed to confirm findings.
-    fn judge(&mut self, plan: &Plan, mut nodes: Vec<AskedNode>) -> (Cluster, bool) {
+    fn build_report(&mut self, plan: &Plan, mut nodes: Vec<AskedNode>) -> (Cluster, bool) {
         mark_members(&mut nodes);
         let mut progress = BTreeMap::new();
-        for seen in &nodes {
-            let reports = self.before.get(&seen.target.id).zip(seen.report());
+        for node in &nodes {
+            let reports = self.before.get(&node.target.id).zip(node.report());
             let between = reports.and_then(|(before, now)| Progress::between(before, now));
-            progress.extend(between.map(|between| (seen.target.id, between)));
+            progress.extend(between.map(|between| (node.target.id, between)));
         }
         let leader = leader(&nodes);
         let quorum = votes(&nodes);
         let view =
             ClusterView { plan, nodes: &nodes, leader, quorum: &quorum, progress: &progress };
-        let Findings { mut certain, doubtful } = view.findings();
+        let Findings { mut confirmed, tentative } = view.findings();
         // The nodes respond at different moments, so a cluster that is just forming can look as if
         // it had lost directories. The advice for that is drastic, so confirm such a finding.
-        let grave = [Kind::AcceptorsLost, Kind::MixedDirectories].map(Kind::word);
-        let is_grave = certain.iter().any(|finding| grave.contains(&finding.kind.as_str()));
-        let is_newly_grave = !std::mem::replace(&mut self.was_grave, is_grave) && is_grave;
-        let needs_another_look = progress.is_empty() && !doubtful.is_empty() || is_newly_grave;
+        let directory_kinds = [Kind::AcceptorsLost, Kind::MixedDirectories].map(Kind::word);
+        let has_directory_finding =
+            confirmed.iter().any(|finding| directory_kinds.contains(&finding.kind.as_str()));
+        let is_new_directory_finding =
+            !std::mem::replace(&mut self.had_directory_finding, has_directory_finding)
+                && has_directory_finding;
+        let needs_confirmation =
+            progress.is_empty() && !tentative.is_empty() || is_new_directory_finding;
         if !progress.is_empty() {
             let is_known =
-                |finding: &&Finding| self.doubtful.iter().any(|known| is_alike(known, finding));
-            certain.extend(doubtful.iter().filter(is_known).cloned());
+                |finding: &&Finding| self.tentative.iter().any(|known| is_alike(known, finding));
+            confirmed.extend(tentative.iter().filter(is_known).cloned());
         }
-        certain.sort_by_key(|finding| finding.severity);
+        confirmed.sort_by_key(|finding| finding.severity);
         let cluster = Cluster {
-            leader: leader.and_then(|id| shown_leader(&nodes, id)),
+            leader: leader.and_then(|id| leader_entry(&nodes, id)),
             can_write: view.can_write(),
             cluster: plan.cluster.clone(),
-            epoch: nodes.iter().find_map(|seen| seen.report()?.epoch.clone()),
+            epoch: nodes.iter().find_map(|node| node.report()?.epoch.clone()),
             at: plan.at.clone(),
             asked: plan.asked.clone(),
             rates: rates(&nodes, &progress),
             values: newest_values(&nodes),
-            nodes: nodes.iter().map(|seen| shown(seen, &progress)).collect(),
+            nodes: nodes.iter().map(|node| node_entry(node, &progress)).collect(),
             machines: plan.machines.clone(),
             machines_in_log: view.table().is_some(),
-            learners: Some(count(&nodes, Role::Learner)),
+            learners: Some(count_members(&nodes, Role::Learner)),
             keys: view.key_store(),
-            archive: view.archived(),
+            archive: view.newest_archive_report(),
             archives: view.destinations(),
-            findings: certain,
+            findings: confirmed,
             controls: plan.controls,
             send: None,
             quorum,
         };
-        self.doubtful = doubtful;
+        self.tentative = tentative;
         let answered =
-            nodes.into_iter().filter_map(|node| Some((node.target.id, node.answer.ok()?)));
+            nodes.into_iter().filter_map(|node| Some((node.target.id, node.result.ok()?)));
         self.before = answered.collect();
-        (cluster, needs_another_look)
+        (cluster, needs_confirmation)
     }
 }
 
@@ -146,10 +157,10 @@ impl Surveyor {
 /// restart them would be wrong. That is the case if all nodes are silent, since it is unlikely that
 /// all of them hang, or if round trips are long: the first request over TLS takes three round
 /// trips.
-fn may_be_too_far(nodes: &[AskedNode]) -> bool {
+fn may_network_be_slow(nodes: &[AskedNode]) -> bool {
     let round_trips = nodes.iter().filter_map(AskedNode::state).map(|it| &it.round_trips_us);
     let is_far = |us: &u64| Duration::from_micros(*us) >= super::TIMEOUT / 4;
-    nodes.iter().any(|seen| matches!(seen.answer, Err(Silence::Mute)))
+    nodes.iter().any(|node| matches!(node.result, Err(QueryFailure::Unresponsive)))
         && (nodes.iter().all(AskedNode::is_silent)
             || round_trips.flat_map(BTreeMap::values).any(is_far))
 }
@@ -161,21 +172,21 @@ fn is_alike(one: &Finding, other: &Finding) -> bool {
 
 /// Marks nodes of another cluster with the same name as foreign. The right epoch is the one that
 /// most acceptors report, with the number of all nodes as a tie-breaker.
-fn part_epochs(nodes: &mut [AskedNode], cluster: &str) {
+fn mark_foreign_epochs(nodes: &mut [AskedNode], cluster: &str) {
     let mut counts = BTreeMap::<String, (usize, usize)>::new();
-    let epoch_of = |seen: &AskedNode| seen.report()?.epoch.clone();
-    for seen in nodes.iter() {
-        let Some(epoch) = epoch_of(seen) else { continue };
+    let epoch_of = |node: &AskedNode| node.report()?.epoch.clone();
+    for node in nodes.iter() {
+        let Some(epoch) = epoch_of(node) else { continue };
         let (acceptors, all) = counts.entry(epoch).or_default();
-        *acceptors += usize::from(seen.target.role == Role::Acceptor);
+        *acceptors += usize::from(node.target.role == Role::Acceptor);
         *all += 1;
     }
     let Some((wanted, _)) = counts.into_iter().max_by_key(|(_, count)| *count) else { return };
-    for seen in nodes {
-        if let Some(found) = epoch_of(seen).filter(|found| *found != wanted) {
+    for node in nodes {
+        if let Some(found) = epoch_of(node).filter(|found| *found != wanted) {
             let name = cluster.to_owned();
             let wanted = wanted.clone();
-            seen.answer = Err(Silence::Stranger(OtherCluster::Epoch { name, found, wanted }));
+            node.result = Err(QueryFailure::Foreign(OtherCluster::Epoch { name, found, wanted }));
         }
     }
 }
@@ -188,58 +199,58 @@ pub(super) fn leader(nodes: &[AskedNode]) -> Option<NodeId> {
         let states = nodes.iter().filter_map(AskedNode::state);
         states.filter(|state| state.current_leader == id).count()
     };
-    let proposers = nodes.iter().filter(|seen| seen.target.role == Role::Proposer);
+    let proposers = nodes.iter().filter(|node| node.target.role == Role::Proposer);
     proposers
-        .filter(|seen| seen.state().is_some_and(|state| state.is_leader))
-        .map(|seen| seen.target.id)
+        .filter(|node| node.state().is_some_and(|state| state.is_leader))
+        .map(|node| node.target.id)
         .max_by_key(|id| followers(*id))
 }
 
 /// Builds the report's entry for the leader `id`. Its ballot comes from the acceptors' promises:
 /// the last two digits of a ballot number are the proposer's id.
-fn shown_leader(nodes: &[AskedNode], id: NodeId) -> Option<Leader> {
-    let seen = nodes.iter().find(|seen| seen.target.id == id)?;
-    let promised = nodes.iter().filter_map(|seen| seen.state()?.highest_promised_number);
+fn leader_entry(nodes: &[AskedNode], id: NodeId) -> Option<Leader> {
+    let node = nodes.iter().find(|node| node.target.id == id)?;
+    let promised = nodes.iter().filter_map(|node| node.state()?.highest_promised_number);
     let own_ballots = promised.filter(|number| number % 100 == u64::from(id.get()));
     Some(Leader {
         id: id.get(),
-        name: seen.target.name.clone(),
+        name: node.target.name.clone(),
         proposal_number: own_ballots.max(),
     })
 }
 
 /// Counts how many acceptors can vote, and how many are needed.
 pub(super) fn votes(nodes: &[AskedNode]) -> Votes {
-    count(nodes, Role::Acceptor)
+    count_members(nodes, Role::Acceptor)
 }
 
 /// Returns the newest values of the learner that is furthest ahead.
 fn newest_values(nodes: &[AskedNode]) -> Vec<Value> {
-    let learners = nodes.iter().filter(|seen| seen.target.role == Role::Learner);
+    let learners = nodes.iter().filter(|node| node.target.role == Role::Learner);
     let ahead = learners.filter_map(AskedNode::state).max_by_key(|state| state.delivered_index);
     ahead.map(State::values).unwrap_or_default()
 }
 
-fn shown(seen: &AskedNode, progress: &BTreeMap<NodeId, Progress>) -> Node {
-    let progress = progress.get(&seen.target.id).filter(|_| seen.target.role == Role::Acceptor);
+fn node_entry(node: &AskedNode, progress: &BTreeMap<NodeId, Progress>) -> Node {
+    let progress = progress.get(&node.target.id).filter(|_| node.target.role == Role::Acceptor);
     let sync_ms = progress.and_then(|progress| progress.syncs.quantile_ms(0.5));
-    Node { sync_ms, ..seen.node() }
+    Node { sync_ms, ..node.to_report_entry() }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixture::{healthy, nodes_with_handshakes_of, plan, seen, with};
+    use crate::fixture::{healthy, nodes_with_handshakes_of, nodes_with_states, plan, with};
 
     #[test]
-    fn a_mute_node_gets_more_time_only_in_a_far_cluster() {
+    fn an_unresponsive_node_gets_more_time_only_if_round_trips_are_long() {
         for (us, is_far) in [(40_000, false), (600_000, true)] {
             let nodes = with(healthy(), "proposer1", |it| {
-                it.answer.as_mut().unwrap().state.round_trips_us.insert("acceptor3".into(), us);
+                it.result.as_mut().unwrap().state.round_trips_us.insert("acceptor3".into(), us);
             });
-            assert!(!may_be_too_far(&nodes));
-            let nodes = with(nodes, "acceptor3", |it| it.answer = Err(Silence::Mute));
-            assert_eq!(may_be_too_far(&nodes), is_far);
+            assert!(!may_network_be_slow(&nodes));
+            let nodes = with(nodes, "acceptor3", |it| it.result = Err(QueryFailure::Unresponsive));
+            assert_eq!(may_network_be_slow(&nodes), is_far);
         }
     }
 
@@ -251,26 +262,26 @@ mod tests {
             ("acceptor1", r#"{"current_leader":1,"highest_promised_number":501}"#),
             ("acceptor2", r#"{"highest_promised_number":602}"#),
         ];
-        let (cluster, _) = surveyor().judge(&plan(), seen(&both));
+        let (cluster, _) = surveyor().build_report(&plan(), nodes_with_states(&both));
         let leader = cluster.leader.unwrap();
         assert_eq!((leader.id, leader.proposal_number), (1, Some(501)));
-        let none = seen(&[("proposer1", r#"{"current_leader":2}"#)]);
-        assert_eq!(surveyor().judge(&plan(), none).0.leader, None);
+        let none = nodes_with_states(&[("proposer1", r#"{"current_leader":2}"#)]);
+        assert_eq!(surveyor().build_report(&plan(), none).0.leader, None);
     }
 
     #[test]
     fn a_node_of_another_cluster_does_not_count() {
         let leads = r#"{"is_leader":true,"current_leader":1}"#;
         let names = ["proposer1", "acceptor1", "acceptor2", "acceptor3", "learner1", "client1"];
-        let mut nodes = seen(&names.map(|name| (name, leads)));
-        for seen in &mut nodes {
-            let is_far = ["proposer1", "acceptor2"].contains(&seen.target.name.as_str());
-            if let Ok(report) = &mut seen.answer {
+        let mut nodes = nodes_with_states(&names.map(|name| (name, leads)));
+        for node in &mut nodes {
+            let is_far = ["proposer1", "acceptor2"].contains(&node.target.name.as_str());
+            if let Ok(report) = &mut node.result {
                 report.epoch = Some(if is_far { "b" } else { "a" }.to_owned());
             }
         }
-        part_epochs(&mut nodes, "paxos");
-        let (cluster, _) = surveyor().judge(&plan(), nodes);
+        mark_foreign_epochs(&mut nodes, "paxos");
+        let (cluster, _) = surveyor().build_report(&plan(), nodes);
         assert_eq!((cluster.leader, cluster.quorum.have), (None, 2));
         assert_eq!(cluster.nodes[0].state, "other cluster");
         let reason = cluster.nodes[4].reason.clone().unwrap();
@@ -278,27 +289,27 @@ mod tests {
     }
 
     #[test]
-    fn a_doubtful_finding_counts_when_it_is_found_again() {
+    fn a_tentative_finding_is_reported_when_it_is_found_again() {
         let behind = || {
-            let mut nodes = seen(&[
+            let mut nodes = nodes_with_states(&[
                 ("learner1", r#"{"delivered_index":100000}"#),
                 ("learner2", r#"{"delivered_index":5}"#),
             ]);
-            nodes.retain(|seen| seen.target.role == Role::Learner);
+            nodes.retain(|node| node.target.role == Role::Learner);
             nodes
         };
         let is_found =
             |cluster: &Cluster| cluster.findings.iter().any(|it| it.kind == "learner_behind");
         let mut surveyor = surveyor();
-        let (first, needs_another_look) = surveyor.judge(&plan(), behind());
-        assert!(!is_found(&first) && needs_another_look);
+        let (first, needs_confirmation) = surveyor.build_report(&plan(), behind());
+        assert!(!is_found(&first) && needs_confirmation);
         std::thread::sleep(Duration::from_millis(1));
-        let (second, needs_another_look) = surveyor.judge(&plan(), behind());
-        assert!(is_found(&second) && !needs_another_look);
+        let (second, needs_confirmation) = surveyor.build_report(&plan(), behind());
+        assert!(is_found(&second) && !needs_confirmation);
     }
 
     #[tokio::test]
-    async fn a_cluster_whose_answers_are_all_slow_is_not_called_dead() {
+    async fn a_cluster_whose_responses_are_all_slow_is_not_reported_as_down() {
         let plan = nodes_with_handshakes_of(&[1200]).await;
         assert!(!surveyor().ask_all(&plan).await[0].is_silent());
     }
@@ -313,7 +324,7 @@ mod tests {
 
     impl Surveyor {
         async fn ask_all(&self, plan: &Plan) -> Vec<AskedNode> {
-            self.unless_network_is_slow(plan, self.ask_within(plan, crate::TIMEOUT).await).await
+            self.retry_if_network_is_slow(plan, self.ask_within(plan, crate::TIMEOUT).await).await
         }
     }
 

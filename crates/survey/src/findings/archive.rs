@@ -11,17 +11,17 @@ use crate::cluster::{Archived, Destination, Finding, Severity};
 
 /// If `backup.max_age_s` is not set, an archive that is older than this and behind the log gets a
 /// finding of severity `Info`.
-const NOTED_AFTER_S: u64 = 600;
+const INFO_AFTER_S: u64 = 600;
 
 impl ClusterView<'_> {
     /// Returns the newest archiver report that any learner has.
-    pub(crate) fn archived(&self) -> Option<Archived> {
-        self.nodes.iter().filter_map(|seen| seen.state()?.archive).min_by_key(|it| it.age_s)
+    pub(crate) fn newest_archive_report(&self) -> Option<Archived> {
+        self.nodes.iter().filter_map(|node| node.state()?.archive).min_by_key(|it| it.age_s)
     }
 
     /// Returns the newest report for each archive destination, newest first.
     pub(crate) fn destinations(&self) -> Vec<Destination> {
-        let states = self.nodes.iter().filter_map(|seen| seen.state());
+        let states = self.nodes.iter().filter_map(|node| node.state());
         let mut all: Vec<_> = states.flat_map(|state| &state.archives).collect();
         all.sort_by_key(|destination| {
             (destination.archived.age_s, Reverse(destination.archived.slot))
@@ -37,7 +37,7 @@ impl ClusterView<'_> {
         let Some(max_age_s) = limits.max().filter(|limit| *limit > 0) else {
             return self.archiver_stopped();
         };
-        let state = match self.archived() {
+        let state = match self.newest_archive_report() {
             Some(archived) if archived.age_s <= max_age_s => return None,
             Some(archived) => archived.sentence(),
             None => "No archiver has reported a complete archive.".to_owned(),
@@ -52,8 +52,9 @@ impl ClusterView<'_> {
             .with_role(Role::Learner)
             .filter_map(|learner| learner.state()?.delivered_slot)
             .max()?;
-        let archived =
-            self.archived().filter(|report| report.age_s > NOTED_AFTER_S && report.slot < slot)?;
+        let archived = self
+            .newest_archive_report()
+            .filter(|report| report.age_s > INFO_AFTER_S && report.slot < slot)?;
         let text = format!("{} A restore would lose the newer writes.", archived.sentence());
         let advice = "Start `paxosd archive run URL`. If you no longer need the archive, run \
                       `paxosd archive retire`.";

@@ -4,39 +4,39 @@
 
 use paxosd_core::types::Role;
 
-use super::words::{all_of, verb};
+use super::words::{join_names, singular_or_plural};
 use super::{ClusterView, Findings, Kind, finding};
 use crate::ask::AskedNode;
 use crate::cluster::Severity;
 
 impl ClusterView<'_> {
-    pub(super) fn copies(&self, found: &mut Findings) {
+    pub(super) fn check_copies(&self, found: &mut Findings) {
         let (counted, others): (Vec<&AskedNode>, Vec<&AskedNode>) =
-            self.with_role(Role::Learner).partition(|seen| seen.target.votes);
+            self.with_role(Role::Learner).partition(|node| node.target.votes);
         let add = format!(
             "`paxosd members add {}`",
-            if others.is_empty() { "NAME".to_owned() } else { self.whole(&others) }
+            if others.is_empty() { "NAME".to_owned() } else { self.member_arguments(&others) }
         );
-        if let ([only], acceptors @ 2..) = (&counted[..], self.members().count()) {
+        if let ([only], acceptors @ 2..) = (&counted[..], self.voting_acceptors().count()) {
             let text = format!(
                 "{acceptors} acceptors vote, but only the learner {} counts. Acceptors delete old \
                  writes, so these are lost with its disk.",
                 only.target.name
             );
             let advice = format!("Run a learner on another machine, and let it count: {add}.");
-            found.certain.push(finding(Kind::OneCopy, &counted, text, advice));
+            found.confirmed.push(finding(Kind::OneCopy, &counted, text, advice));
         }
         if !others.is_empty() {
             let text = format!(
                 "{} {}: acceptors may delete a write before {} it.",
-                all_of(&others),
-                verb(&others, "does not count as a copy", "do not count as copies"),
-                verb(&others, "this learner has", "these learners have"),
+                join_names(&others),
+                singular_or_plural(&others, "does not count as a copy", "do not count as copies"),
+                singular_or_plural(&others, "this learner has", "these learners have"),
             );
             // A machine whose acceptor votes but whose learner does not count helps to choose
             // writes, but does not preserve them. That deserves a warning.
-            let votes = |name: &String| self.named(name).is_some_and(AskedNode::is_member);
-            let mut machines = others.iter().filter_map(|seen| self.machine_of(seen));
+            let votes = |name: &String| self.node_named(name).is_some_and(AskedNode::is_member);
+            let mut machines = others.iter().filter_map(|node| self.machine_of(node));
             let has_voting_acceptor = machines.any(|machine| machine.nodes.iter().any(votes));
             let unless = if has_voting_acceptor {
                 ""
@@ -47,12 +47,12 @@ impl ClusterView<'_> {
                 Kind::LearnerNotCounted,
                 &others,
                 text,
-                format!("{}{add} changes that.{unless}", self.unless_removed(&others)),
+                format!("{}{add} changes that.{unless}", self.removal_caveat(&others)),
             );
             if has_voting_acceptor {
                 note.severity = Severity::Warning;
             }
-            found.certain.push(note);
+            found.confirmed.push(note);
         }
     }
 }

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use paxosd_http::tls::{Expiry, Position, Renewal};
 use serde::Deserialize;
 
-use super::words::{all_of, verb};
+use super::words::{join_names, singular_or_plural};
 use super::{ClusterView, Findings, Kind, finding};
-use crate::ask::{ACCESS, AskedNode};
+use crate::ask::{ACCESS_CHECK, AskedNode};
 use crate::cluster::Finding;
 use crate::{FailingLogins, Opening};
 
@@ -32,26 +32,26 @@ pub(crate) struct Credentials {
 }
 
 impl ClusterView<'_> {
-    pub(super) fn credentials(&self, found: &mut Findings) {
-        found.certain.extend(self.credentials_refused());
-        found.certain.extend(self.certificates_expire());
-        found.certain.extend(self.users_ignored());
-        found.certain.extend(self.peer_ports_open());
-        found.certain.extend(self.logins_fail());
-        found.doubtful.extend(self.tokens_differ());
+    pub(super) fn check_credentials(&self, found: &mut Findings) {
+        found.confirmed.extend(self.credentials_refused());
+        found.confirmed.extend(self.certificates_expire());
+        found.confirmed.extend(self.users_ignored());
+        found.confirmed.extend(self.peer_ports_open());
+        found.confirmed.extend(self.logins_fail());
+        found.tentative.extend(self.tokens_differ());
     }
 
     fn peer_ports_open(&self) -> Vec<Finding> {
         let mut kinds = BTreeMap::new();
-        for seen in self.nodes {
-            let openings = seen.state().into_iter().flat_map(|it| &it.credentials.openings);
+        for node in self.nodes {
+            let openings = node.state().into_iter().flat_map(|it| &it.credentials.openings);
             for Opening { text, advice } in openings {
-                kinds.entry(text).or_insert((advice, Vec::new())).1.push(seen);
+                kinds.entry(text).or_insert((advice, Vec::new())).1.push(node);
             }
         }
         let findings = kinds.into_iter().map(|(text, (advice, nodes))| {
-            let name = |seen: &&AskedNode| {
-                self.machine_of(seen).map_or(&seen.target.name, |it| &it.name).clone()
+            let name = |node: &&AskedNode| {
+                self.machine_of(node).map_or(&node.target.name, |it| &it.name).clone()
             };
             let names: Vec<String> = nodes.iter().map(name).collect();
             let text = format!("{text} This concerns {}.", names.join(", "));
@@ -63,11 +63,11 @@ impl ClusterView<'_> {
     /// Returns one finding for each user whose logins keep failing.
     fn logins_fail(&self) -> Vec<Finding> {
         let mut users = BTreeMap::new();
-        for seen in self.nodes {
-            for series in seen.state().iter().flat_map(|it| &it.credentials.failing_logins) {
+        for node in self.nodes {
+            for series in node.state().iter().flat_map(|it| &it.credentials.failing_logins) {
                 let user = users.entry(series.user.clone());
                 let (nodes, count, _) = user.or_insert((Vec::new(), 0, series.address));
-                nodes.push(seen);
+                nodes.push(node);
                 *count += series.count;
             }
         }
@@ -86,7 +86,7 @@ impl ClusterView<'_> {
     }
 
     fn users_ignored(&self) -> Option<Finding> {
-        let answering = self.nodes.iter().filter(|node| !node.fails(ACCESS));
+        let answering = self.nodes.iter().filter(|node| !node.fails(ACCESS_CHECK));
         let reports = answering.filter_map(|node| Some((node, &node.state()?.credentials)));
         let has_users = reports
             .clone()
@@ -100,17 +100,17 @@ impl ClusterView<'_> {
         }
         let text = format!(
             "The cluster has users, but they do not count at {}. Their calls can fail there.",
-            self.whole(&nodes).replace(' ', ", "),
+            self.member_arguments(&nodes).replace(' ', ", "),
         );
         let advice = "Write `users: true` under `api:` in the configuration there, and restart.";
         Some(finding(Kind::UsersIgnored, &nodes, text, advice))
     }
 
     fn tokens_differ(&self) -> Option<Finding> {
-        let nodes = self.unlike(|report| report.state.credentials.tokens.as_ref())?;
+        let nodes = self.outliers(|report| report.state.credentials.tokens.as_ref())?;
         let text = format!(
             "The tokens of {} differ from those of the others. A removed token may still work.",
-            self.whole(&nodes).replace(' ', ", "),
+            self.member_arguments(&nodes).replace(' ', ", "),
         );
         let advice = "Copy the newest token file to all machines. Running nodes follow.";
         Some(finding(Kind::TokensDiffer, &nodes, text, advice))
@@ -122,14 +122,14 @@ impl ClusterView<'_> {
         let reasons = self
             .nodes
             .iter()
-            .filter_map(|seen| Some((seen, seen.state()?.credentials.refused.as_ref()?)));
+            .filter_map(|node| Some((node, node.state()?.credentials.refused.as_ref()?)));
         let (nodes, reasons): (Vec<&AskedNode>, Vec<&String>) = reasons.unzip();
         let (first, reason) = nodes.first().zip(reasons.first())?;
         let text = format!(
             "{} {} a file of tokens, keys or certificates. Until it is corrected, a removed token \
              may still work, and a node that stops cannot start again. {} says: {}.",
-            all_of(&nodes),
-            verb(&nodes, "refuses", "refuse"),
+            join_names(&nodes),
+            singular_or_plural(&nodes, "refuses", "refuse"),
             first.target.name,
             reason,
         );
@@ -142,23 +142,23 @@ impl ClusterView<'_> {
     /// the earliest first.
     fn certificates_expire(&self) -> Vec<Finding> {
         let mut groups = BTreeMap::<Position, (Expiry, Vec<&AskedNode>)>::new();
-        for seen in self.nodes {
-            let Some(expiry) = due(seen) else { continue };
+        for node in self.nodes {
+            let Some(expiry) = certificate_due(node) else { continue };
             let group = groups.entry(expiry.position.clone());
             let (first, nodes) = group.or_insert_with(|| (expiry.clone(), Vec::new()));
             first.at_s = first.at_s.min(expiry.at_s);
-            nodes.push(seen);
+            nodes.push(node);
         }
         let mut groups: Vec<_> = groups.into_values().collect();
         groups.sort_by_key(|(expiry, _)| expiry.at_s);
-        groups.iter().map(|(expiry, nodes)| expires(expiry, nodes)).collect()
+        groups.iter().map(|(expiry, nodes)| expiry_finding(expiry, nodes)).collect()
     }
 }
 
 /// Returns the certificate in a node's chain that is due for renewal. Older nodes report only the
 /// earliest expiry, or only that of their own certificate in a metric.
-fn due(seen: &AskedNode) -> Option<Expiry> {
-    let report = seen.report()?;
+fn certificate_due(node: &AskedNode) -> Option<Expiry> {
+    let report = node.report()?;
     let Credentials { expiry, renewals, .. } = &report.state.credentials;
     if !renewals.is_empty() {
         return Renewal::due(renewals).cloned();
@@ -168,9 +168,9 @@ fn due(seen: &AskedNode) -> Option<Expiry> {
     expiry.clone().or(own).filter(|it| it.days_if_soon().is_some())
 }
 
-fn expires(expiry: &Expiry, nodes: &[&AskedNode]) -> Finding {
+fn expiry_finding(expiry: &Expiry, nodes: &[&AskedNode]) -> Finding {
     let position = &expiry.position;
-    let names = all_of(nodes);
+    let names = join_names(nodes);
     let when = expiry.when();
     let text = if *position == Position::Own && nodes.len() > 1 {
         format!("The certificates of {names} must be renewed. The first one {when}.")

@@ -3,21 +3,23 @@
 
 use paxosd_core::types::Role;
 
-use super::words::{argument, list};
+use super::words::{command_argument, list};
 use super::{ClusterView, Findings, Kind, finding};
 use crate::ask::AskedNode;
 use crate::cluster::Finding;
 use crate::files::FileReport;
 
 impl ClusterView<'_> {
-    pub(super) fn damage(&self, found: &mut Findings) {
-        found.certain.extend(self.values_lost());
-        for seen in self.nodes {
-            let Some(files) = seen.state().map(|state| &state.files) else { continue };
-            let name = &seen.target.name;
-            found.certain.extend(failing(seen, files).or_else(|| lacks_repair_space(seen, files)));
+    pub(super) fn check_damage(&self, found: &mut Findings) {
+        found.confirmed.extend(self.values_lost());
+        for node in self.nodes {
+            let Some(files) = node.state().map(|state| &state.files) else { continue };
+            let name = &node.target.name;
+            found
+                .confirmed
+                .extend(disk_failing(node, files).or_else(|| lacks_repair_space(node, files)));
             if !files.is_sound() {
-                found.certain.push(self.damaged(seen, files));
+                found.confirmed.push(self.files_damaged(node, files));
             } else if files.repaired > 0 {
                 let text = format!(
                     "{name} has repaired damaged files since it started: {}.",
@@ -26,10 +28,10 @@ impl ClusterView<'_> {
                 let advice = format!(
                     "`paxosd logs {}` names them. If this happens again, replace its disk. To end \
                      this note, restart it.",
-                    argument(seen)
+                    command_argument(node)
                 );
-                found.certain.push(
-                    finding(Kind::FilesRepaired, &[seen], text, advice).with_value(files.repaired),
+                found.confirmed.push(
+                    finding(Kind::FilesRepaired, &[node], text, advice).with_value(files.repaired),
                 );
             }
             if !files.outvoted.is_empty() {
@@ -41,20 +43,20 @@ impl ClusterView<'_> {
                      not, `paxosd recover DIR` can read the old state in it.",
                     list(&files.outvoted, "and")
                 );
-                found.certain.push(finding(Kind::LearnerOutvoted, &[seen], text, advice));
+                found.confirmed.push(finding(Kind::LearnerOutvoted, &[node], text, advice));
             }
         }
     }
 
-    fn damaged(&self, seen: &AskedNode, files: &FileReport) -> Finding {
-        let name = &seen.target.name;
-        let is_acceptor = seen.target.role == Role::Acceptor;
+    fn files_damaged(&self, node: &AskedNode, files: &FileReport) -> Finding {
+        let name = &node.target.name;
+        let is_acceptor = node.target.role == Role::Acceptor;
         let text = if !files.damaged.is_empty() {
             format!("{name} has found damage in {}.", list(&files.damaged, "and"))
         } else if files.missing.is_empty() {
             format!("{name} has found damage, and keeps its old files.")
         } else {
-            format!("{name} has lost {} to damage.", values(&files.missing))
+            format!("{name} has lost {} to damage.", describe_ranges(&files.missing))
         };
         let advice = if files.is_full {
             "Free space on its disk. It then repairs itself.".to_owned()
@@ -65,9 +67,9 @@ impl ClusterView<'_> {
         } else if is_acceptor {
             format!(
                 "It repairs itself. If this lasts, run `paxosd members replace {}`.",
-                argument(seen)
+                command_argument(node)
             )
-        } else if self.values_lost().is_some() || seen.state().is_some_and(|it| it.is_stranded) {
+        } else if self.values_lost().is_some() || node.state().is_some_and(|it| it.is_stranded) {
             "Check its disk first: it reads its old files again by itself. No node that answers \
              has what it lacks. Its other finding names the way out."
                 .to_owned()
@@ -77,14 +79,14 @@ impl ClusterView<'_> {
         } else {
             "It repairs itself. That needs format version 8.".to_owned()
         };
-        finding(Kind::FilesDamaged, &[seen], text, advice)
+        finding(Kind::FilesDamaged, &[node], text, advice)
     }
 
     /// Returns the finding for values that every responding learner has either lost or deleted.
     fn values_lost(&self) -> Option<Finding> {
         let (silent, answering): (Vec<&AskedNode>, Vec<&AskedNode>) =
-            self.with_role(Role::Learner).partition(|seen| seen.state().is_none());
-        let states = || answering.iter().filter_map(|seen| seen.state());
+            self.with_role(Role::Learner).partition(|node| node.state().is_none());
+        let states = || answering.iter().filter_map(|node| node.state());
         // Start with all lost ranges, and intersect them with the ranges that each learner does not
         // have.
         let mut gone: Vec<[u64; 2]> = states().flat_map(|it| it.files.missing.clone()).collect();
@@ -102,7 +104,7 @@ impl ClusterView<'_> {
         let text = format!(
             "No learner that answers has a sound copy of {}. Reads of these indices and \
              backups fail. Other values and the keys work.",
-            values(&gone)
+            describe_ranges(&gone)
         );
         let advice = if silent.is_empty() {
             let later = states().filter_map(|it| it.delivered_index).min()?.saturating_sub(last);
@@ -114,14 +116,14 @@ impl ClusterView<'_> {
                 later.max(1)
             )
         } else {
-            self.start(&silent, usize::MAX)
+            self.start_advice(&silent, usize::MAX)
         };
         Some(finding(Kind::ValuesLost, &answering, text, advice).with_value(last))
     }
 }
 
-fn failing(seen: &AskedNode, files: &FileReport) -> Option<Finding> {
-    let name = &seen.target.name;
+fn disk_failing(node: &AskedNode, files: &FileReport) -> Option<Finding> {
+    let name = &node.target.name;
     let (text, advice) = if let Some(failure) = &files.failure {
         let advice = "Check the disk and its mount, with `dmesg` and `df -i`. Keep the other nodes \
                       running, and delete no files of paxosd.";
@@ -130,19 +132,19 @@ fn failing(seen: &AskedNode, files: &FileReport) -> Option<Finding> {
         let advice = "Check the disk and the permissions of the file. Then run `paxosd scrub`.";
         (format!("The last scrub of {name} failed: {}.", files.scrub.error.as_ref()?), advice)
     };
-    Some(finding(Kind::DiskFailing, &[seen], text, advice))
+    Some(finding(Kind::DiskFailing, &[node], text, advice))
 }
 
-fn lacks_repair_space(seen: &AskedNode, files: &FileReport) -> Option<Finding> {
+fn lacks_repair_space(node: &AskedNode, files: &FileReport) -> Option<Finding> {
     let bytes = Some(files.repair_lacks_bytes).filter(|bytes| *bytes > 0 && !files.is_full)?;
-    let text = format!("The disk of {} is too full to repair a damaged file.", seen.target.name);
+    let text = format!("The disk of {} is too full to repair a damaged file.", node.target.name);
     let advice = format!("Enlarge the disk, or free at least {} MiB.", bytes.div_ceil(1 << 20));
-    Some(finding(Kind::NoRepairSpace, &[seen], text, advice).with_value(bytes))
+    Some(finding(Kind::NoRepairSpace, &[node], text, advice).with_value(bytes))
 }
 
 /// Describes index ranges, as in `the values from index 5 to 9 and 12 to 20` or
 /// `the value at index 4`.
-fn values(ranges: &[[u64; 2]]) -> String {
+fn describe_ranges(ranges: &[[u64; 2]]) -> String {
     let is_single = |[first, last]: &[u64; 2]| first == last;
     let words = match ranges {
         [only] if is_single(only) => "value at",
@@ -162,9 +164,9 @@ mod tests {
 
     #[test]
     fn a_single_value_is_not_shown_as_a_range() {
-        assert_eq!(values(&[[4, 4]]), "the value at index 4");
-        assert_eq!(values(&[[4, 4], [7, 7]]), "the values at index 4 and 7");
-        assert_eq!(values(&[[4, 4], [7, 9]]), "the values from index 4 and 7 to 9");
-        assert_eq!(values(&[[5, 9], [12, 12]]), "the values from index 5 to 9 and 12");
+        assert_eq!(describe_ranges(&[[4, 4]]), "the value at index 4");
+        assert_eq!(describe_ranges(&[[4, 4], [7, 7]]), "the values at index 4 and 7");
+        assert_eq!(describe_ranges(&[[4, 4], [7, 9]]), "the values from index 4 and 7 to 9");
+        assert_eq!(describe_ranges(&[[5, 9], [12, 12]]), "the values from index 5 to 9 and 12");
     }
 }

@@ -6,41 +6,41 @@ use std::collections::BTreeMap;
 use paxosd_http::Address;
 use paxosd_http::link::Twin;
 
-use super::words::{all_of, verb};
+use super::words::{join_names, singular_or_plural};
 use super::{ClusterView, Findings, Kind, finding};
 use crate::ask::AskedNode;
 
 impl ClusterView<'_> {
     /// Adds one finding for each place where duplicate processes run. Must run after the check for
     /// restarts, because it removes the restart findings that the duplicates cause.
-    pub(super) fn twins(&self, found: &mut Findings) {
+    pub(super) fn check_duplicate_processes(&self, found: &mut Findings) {
         let reported = || self.nodes.iter().filter_map(AskedNode::state).flat_map(|it| &it.twins);
         let mut places = BTreeMap::<(String, String), Vec<&AskedNode>>::new();
-        for seen in self.nodes {
-            let duplicates = reported().filter(|twin| twin.id == seen.target.id.get());
+        for node in self.nodes {
+            let duplicates = reported().filter(|twin| twin.id == node.target.id.get());
             let best = duplicates.max_by_key(|twin| (twin.address.is_some(), twin.from.is_some()));
             if let Some(twin) = best {
-                places.entry(places_of(twin)).or_default().push(seen);
+                places.entry(places_of(twin)).or_default().push(node);
             }
         }
         for ((second, real), nodes) in places {
             // Older nodes cannot tell the two processes apart and gossip about both, which looks
             // like restarts.
-            found.certain.retain(|finding| {
+            found.confirmed.retain(|finding| {
                 let is_about_duplicate =
-                    nodes.iter().any(|seen| finding.nodes.contains(&seen.target.name));
+                    nodes.iter().any(|node| finding.nodes.contains(&node.target.name));
                 !(finding.kind == Kind::Restarts.word() && is_about_duplicate)
             });
             let text = format!(
                 "A second process{second} runs as {}, which {} at {real}. The other nodes ignore \
                  it.",
-                all_of(&nodes),
-                verb(&nodes, "is", "are"),
+                join_names(&nodes),
+                singular_or_plural(&nodes, "is", "are"),
             );
             let advice = "If that machine was replaced, stop paxosd there with `sudo systemctl \
                           stop 'paxosd*'`, and disable it or remove the package. If it is the \
                           right one, correct its address in the configuration of all machines.";
-            found.certain.push(finding(Kind::Twin, &nodes, text, advice));
+            found.confirmed.push(finding(Kind::Twin, &nodes, text, advice));
         }
     }
 }
@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_twin_is_named_by_what_tells_it_from_the_real_node() {
+    fn a_duplicate_process_is_named_by_what_distinguishes_it() {
         for (address, from, second, real) in [
             (Some("10.0.0.3:1"), Some("10.0.0.3"), " at 10.0.0.3", "m3"),
             (Some("old:1"), Some("10.0.0.3"), " at old (its calls come from 10.0.0.3)", "m3"),

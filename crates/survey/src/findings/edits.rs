@@ -2,22 +2,22 @@
 
 use paxosd_core::types::Role;
 
-use super::words::{all_of, list};
+use super::words::{join_names, list};
 use super::{ClusterView, Findings, Kind, finding};
 use crate::PendingEdit;
-use crate::ask::{ADDRESS, AskedNode};
+use crate::ask::{ADDRESS_CHECK, AskedNode};
 use crate::cluster::Finding;
 
 impl ClusterView<'_> {
     /// Reports a pending change of members. Removes the findings about nodes that the change will
     /// add, because their advice to run a command would be wrong.
-    pub(super) fn pending_edit(&self, found: &mut Findings) {
+    pub(super) fn check_pending_edit(&self, found: &mut Findings) {
         // Without a leader, other findings say what to do first.
         let Some(leader) = self.leader else { return };
         let edits = self
             .with_role(Role::Proposer)
             .filter_map(|proposer| Some((proposer, proposer.state()?.file.as_ref()?)));
-        let Some((seen, edit)) = edits.min_by_key(|(seen, _)| seen.target.id != leader) else {
+        let Some((node, edit)) = edits.min_by_key(|(node, _)| node.target.id != leader) else {
             return;
         };
         let kinds = [Kind::AcceptorNotVoting, Kind::LearnerNotCounted].map(Kind::word);
@@ -25,25 +25,24 @@ impl ClusterView<'_> {
             kinds.contains(&finding.kind.as_str())
                 && finding.nodes.iter().all(|name| edit.adds.contains(name))
         };
-        found.certain.retain(|it| !is_replaced(it));
-        let (why, advice) = self.obstacle(seen, edit);
-        let text = format!("The file of {} {}{why}.", seen.target.name, edit.described());
-        let nodes = edit.adds.iter().chain(&edit.removes).filter_map(|it| self.named(it));
-        found.certain.push(finding(Kind::EditWaits, &nodes.collect::<Vec<_>>(), text, advice));
+        found.confirmed.retain(|it| !is_replaced(it));
+        let (why, advice) = self.edit_obstacle(node, edit);
+        let text = format!("The file of {} {}{why}.", node.target.name, edit.described());
+        let nodes = edit.adds.iter().chain(&edit.removes).filter_map(|it| self.node_named(it));
+        found.confirmed.push(finding(Kind::EditWaits, &nodes.collect::<Vec<_>>(), text, advice));
     }
 
     /// Reports a running machine that is not a member because the leader's configuration file does
     /// not list it. Replaces all other findings about that machine.
-    pub(super) fn unknown_machines(&self, found: &mut Findings) {
+    pub(super) fn check_unlisted_machines(&self, found: &mut Findings) {
         for machine in &self.plan.machines {
             let nodes: Vec<&AskedNode> =
-                machine.nodes.iter().filter_map(|it| self.named(it)).collect();
+                machine.nodes.iter().filter_map(|it| self.node_named(it)).collect();
             let stores_data =
                 |node: &&&AskedNode| matches!(node.target.role, Role::Acceptor | Role::Learner);
-            let is_excluded = nodes
-                .iter()
-                .all(|node| self.leader_lacks(node) && !node.is_silent() && !node.fails(ADDRESS))
-                && nodes.iter().filter(stores_data).all(|node| !node.target.votes);
+            let is_excluded = nodes.iter().all(|node| {
+                self.is_unlisted_by_leader(node) && !node.is_silent() && !node.fails(ADDRESS_CHECK)
+            }) && nodes.iter().filter(stores_data).all(|node| !node.target.votes);
             if !is_excluded || nodes.is_empty() {
                 continue;
             }
@@ -51,41 +50,41 @@ impl ClusterView<'_> {
                 !finding.nodes.is_empty()
                     && finding.nodes.iter().all(|node| machine.nodes.contains(node))
             };
-            found.certain.retain(|finding| !is_about_machine(finding));
-            found.doubtful.retain(|finding| !is_about_machine(finding));
+            found.confirmed.retain(|finding| !is_about_machine(finding));
+            found.tentative.retain(|finding| !is_about_machine(finding));
             let name = &machine.name;
             let text = format!("{name} runs, but the file of the leader does not list it.");
             let advice = format!(
                 "If you have removed {name}, stop {name}. Otherwise give all nodes the same file."
             );
-            found.certain.push(finding(Kind::EditWaits, &nodes, text, advice));
+            found.confirmed.push(finding(Kind::EditWaits, &nodes, text, advice));
         }
     }
 
     /// Returns whether the leader has reported that its configuration file does not list this node.
-    fn leader_lacks(&self, seen: &AskedNode) -> bool {
+    fn is_unlisted_by_leader(&self, node: &AskedNode) -> bool {
         let leader = self.nodes.iter().find(|it| Some(it.target.id) == self.leader);
         let listed = leader.and_then(|it| it.state()?.listed.as_ref());
-        listed.is_some_and(|ids| !ids.contains(&seen.target.id.get()))
+        listed.is_some_and(|ids| !ids.contains(&node.target.id.get()))
     }
 
     /// Returns the caveat that must precede the advice to add `nodes`, if an edit may just have
     /// removed them on purpose. Otherwise returns an empty string.
-    pub(super) fn unless_removed(&self, nodes: &[&AskedNode]) -> String {
+    pub(super) fn removal_caveat(&self, nodes: &[&AskedNode]) -> String {
         let unlisted: Vec<&AskedNode> =
-            nodes.iter().copied().filter(|it| self.leader_lacks(it)).collect();
+            nodes.iter().copied().filter(|it| self.is_unlisted_by_leader(it)).collect();
         if unlisted.is_empty() {
             return String::new();
         }
-        format!("If you have removed {0}, stop {0}. Otherwise ", all_of(&unlisted))
+        format!("If you have removed {0}, stop {0}. Otherwise ", join_names(&unlisted))
     }
 
-    /// Returns why the edit of the proposer `seen` is not in force yet, as the end of a sentence,
+    /// Returns why the edit of the proposer `node` is not in force yet, as the end of a sentence,
     /// and the advice.
-    fn obstacle(&self, seen: &AskedNode, edit: &PendingEdit) -> (String, String) {
-        let name = &seen.target.name;
+    fn edit_obstacle(&self, node: &AskedNode, edit: &PendingEdit) -> (String, String) {
+        let name = &node.target.name;
         let leader = self.nodes.iter().find(|it| Some(it.target.id) == self.leader);
-        let leader = &leader.unwrap_or(seen).target.name;
+        let leader = &leader.unwrap_or(node).target.name;
         let same_file = format!(
             "Give all nodes the same file, and start those that it lists. If {name} has an old \
              file, give it the new one."
@@ -106,7 +105,7 @@ impl ClusterView<'_> {
             let lacking = list(&edit.unconfirmed_by, "and");
             let why =
                 format!(", but too few proposers of the previous file have it: not {lacking}");
-            let runs = |name: &String| self.named(name).is_some_and(|node| !node.is_silent());
+            let runs = |name: &String| self.node_named(name).is_some_and(|node| !node.is_silent());
             if edit.unconfirmed_by.iter().all(runs) {
                 return (why, same_file);
             }

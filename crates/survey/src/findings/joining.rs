@@ -2,7 +2,7 @@
 
 use paxosd_core::types::Role;
 
-use super::words::{all_of, verb};
+use super::words::{join_names, singular_or_plural};
 use super::{ClusterView, Kind, finding};
 use crate::ask::AskedNode;
 use crate::cluster::Finding;
@@ -18,13 +18,13 @@ impl ClusterView<'_> {
             return None;
         }
         let waiting =
-            states().filter_map(|(seen, state)| Some((seen, state.join_marker.as_ref()?)));
+            states().filter_map(|(node, state)| Some((node, state.join_marker.as_ref()?)));
         let (nodes, markers): (Vec<&AskedNode>, Vec<&String>) = waiting.unzip();
         let marker = markers.first()?;
         let text = format!(
             "{} {} made to join a cluster, but no node that answers knows it.",
-            all_of(&nodes),
-            verb(&nodes, "was", "were")
+            join_names(&nodes),
+            singular_or_plural(&nodes, "was", "were")
         );
         let advice = format!(
             "Start the machines that have the data. If the file lacks them, list them again on all \

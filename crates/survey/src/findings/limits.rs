@@ -9,16 +9,16 @@ use crate::limits::{Limited, Used};
 const NEAR_PERCENT: u64 = 80;
 
 impl ClusterView<'_> {
-    pub(super) fn limits(&self, found: &mut Findings) {
-        for seen in self.nodes {
-            let all = seen.state().into_iter().flat_map(|state| &state.limits);
+    pub(super) fn check_limits(&self, found: &mut Findings) {
+        for node in self.nodes {
+            let all = node.state().into_iter().flat_map(|state| &state.limits);
             let near = all.filter(|used| used.percent() >= NEAR_PERCENT);
-            found.certain.extend(near.filter_map(|used| self.limit_near(seen, used)));
+            found.confirmed.extend(near.filter_map(|used| self.limit_near(node, used)));
         }
     }
 
-    fn limit_near(&self, seen: &AskedNode, used: &Used) -> Option<Finding> {
-        let name = self.machine_of(seen).map_or(&seen.target.name, |machine| &machine.name);
+    fn limit_near(&self, node: &AskedNode, used: &Used) -> Option<Finding> {
+        let name = self.machine_of(node).map_or(&node.target.name, |machine| &machine.name);
         let percent = used.percent();
         let max = used.max;
         let (mut text, advice) = match used.what {
@@ -37,6 +37,6 @@ impl ClusterView<'_> {
             let unit = if used.what == Limited::Watches { " bytes" } else { "" };
             text = format!("{text} Most come from {caller}: {count}{unit}.");
         }
-        Some(finding(Kind::LimitNear, &[seen], text, advice).with_value(percent))
+        Some(finding(Kind::LimitNear, &[node], text, advice).with_value(percent))
     }
 }

@@ -3,60 +3,70 @@
 
 use std::collections::BTreeSet;
 
-use super::words::{argument, list, start};
+use super::words::{command_argument, list, start_sentence};
 use super::{ClusterView, Findings, Kind, finding};
-use crate::ask::{AskedNode, Silence};
+use crate::ask::{AskedNode, QueryFailure};
 use crate::cluster::{Finding, Machine};
 use crate::{MachineStage, TableMachine};
 
 impl ClusterView<'_> {
     /// Returns the machine of a node, if the configuration has machines.
-    pub(super) fn machine_of(&self, seen: &AskedNode) -> Option<&Machine> {
-        self.plan.machines.iter().find(|machine| machine.nodes.contains(&seen.target.name))
+    pub(super) fn machine_of(&self, node: &AskedNode) -> Option<&Machine> {
+        self.plan.machines.iter().find(|machine| machine.nodes.contains(&node.target.name))
     }
 
     /// Returns the arguments of `paxosd members` that add or remove `nodes`, separated by spaces.
     /// Names the nodes' machines where there are any, because with only a part of a machine as
     /// members, the cluster would survive fewer failures than it seems to.
-    pub(super) fn whole(&self, nodes: &[&AskedNode]) -> String {
-        let name =
-            |seen| self.machine_of(seen).map_or_else(|| argument(seen), |it| it.name.clone());
+    pub(super) fn member_arguments(&self, nodes: &[&AskedNode]) -> String {
+        let name = |node| {
+            self.machine_of(node).map_or_else(|| command_argument(node), |it| it.name.clone())
+        };
         distinct(nodes.iter().copied().map(name)).join(" ")
     }
 
     /// Returns the subject of a sentence about `nodes`, and the matching form of the verb: `one` or
     /// `many`. If `nodes` has all nodes of a machine, the machine's name replaces them.
-    pub(super) fn subject(
+    pub(super) fn subject_and_verb(
         &self,
         nodes: &[&AskedNode],
         one: &'static str,
         many: &'static str,
     ) -> (String, &'static str) {
         let is_included = |name: &String| nodes.iter().any(|node| node.target.name == *name);
-        let names = self.names(nodes, |machine| machine.nodes.iter().all(is_included));
+        let names =
+            self.node_or_machine_names(nodes, |machine| machine.nodes.iter().all(is_included));
         (list(&names, "and"), if names.len() == 1 { one } else { many })
     }
 
     /// Returns the advice to start `enough` of these unresponsive nodes. Names the machine instead
     /// if all its nodes are down.
-    pub(super) fn start(&self, nodes: &[&AskedNode], enough: usize) -> String {
-        start(nodes, &self.names(nodes, |machine| self.is_down(machine)), enough)
+    pub(super) fn start_advice(&self, nodes: &[&AskedNode], enough: usize) -> String {
+        start_sentence(
+            nodes,
+            &self.node_or_machine_names(nodes, |machine| self.is_down(machine)),
+            enough,
+        )
     }
 
     /// Returns the names of `nodes`. The nodes of a machine for which `is_whole` holds are replaced
     /// by the machine's name.
-    fn names(&self, nodes: &[&AskedNode], is_whole: impl Fn(&Machine) -> bool) -> Vec<String> {
-        distinct(nodes.iter().map(|seen| {
-            let machine = self.machine_of(seen).filter(|it| is_whole(it));
-            machine.map_or(&seen.target.name, |machine| &machine.name).clone()
+    fn node_or_machine_names(
+        &self,
+        nodes: &[&AskedNode],
+        is_whole: impl Fn(&Machine) -> bool,
+    ) -> Vec<String> {
+        distinct(nodes.iter().map(|node| {
+            let machine = self.machine_of(node).filter(|it| is_whole(it));
+            machine.map_or(&node.target.name, |machine| &machine.name).clone()
         }))
     }
 
     /// Returns the advice to start all of these unresponsive nodes, or else to check the network:
     /// they may be running behind a firewall.
-    pub(super) fn bring_back(&self, nodes: &[&AskedNode]) -> String {
-        let start = self.start(nodes, usize::MAX);
-        if nodes.iter().all(|seen| seen.target.is_paused) {
+    pub(super) fn start_or_network_advice(&self, nodes: &[&AskedNode]) -> String {
+        let start = self.start_advice(nodes, usize::MAX);
+        if nodes.iter().all(|node| node.target.is_paused) {
             return start;
         }
         start + " If that does not help, check the network."
@@ -64,12 +74,12 @@ impl ClusterView<'_> {
 
     /// Returns the advice to replace a machine, with `etcdctl` if the cluster was started with
     /// etcd's flags.
-    pub(super) fn replace(&self, machine: &Machine) -> String {
+    pub(super) fn replace_advice(&self, machine: &Machine) -> String {
         let Machine { name, nodes: [.., client] } = machine;
         let id = self
-            .in_table(machine)
+            .table_entry(machine)
             .map(|it| it.id.clone())
-            .or_else(|| Some(format!("{:x}", self.named(client)?.target.id.get())));
+            .or_else(|| Some(format!("{:x}", self.node_named(client)?.target.id.get())));
         if let Some(id) = id.filter(|_| self.has_etcd_flags()) {
             return format!(
                 "run `etcdctl member remove {id}` and `etcdctl member add NAME --peer-urls URL`. \
@@ -83,7 +93,7 @@ impl ClusterView<'_> {
     /// machines that it lists, and those may all have been replaced. The advice suggests waiting
     /// first, because after a restore a machine waits a while by design, and a restart would begin
     /// that wait again.
-    fn introduce(&self, names: &str) -> String {
+    fn join_advice(&self, names: &str) -> String {
         let list = if self.has_etcd_flags() {
             "today's members in `--initial-cluster`"
         } else {
@@ -95,13 +105,13 @@ impl ClusterView<'_> {
     /// Returns whether `paxosd init` has already prepared a replacement for `machine`. The new
     /// machine has its own finding.
     fn is_being_replaced(&self, machine: &Machine) -> bool {
-        self.in_table(machine).is_some_and(|entry| {
+        self.table_entry(machine).is_some_and(|entry| {
             entry.has_successor
                 || (entry.stage == MachineStage::Unstarted && !self.has_etcd_flags())
         })
     }
 
-    fn in_table(&self, machine: &Machine) -> Option<&TableMachine> {
+    fn table_entry(&self, machine: &Machine) -> Option<&TableMachine> {
         self.table()?.machines.iter().find(|it| it.name == machine.name)
     }
 
@@ -110,12 +120,12 @@ impl ClusterView<'_> {
     }
 
     fn is_down(&self, machine: &Machine) -> bool {
-        machine.nodes.iter().all(|name| self.named(name).is_some_and(AskedNode::is_silent))
+        machine.nodes.iter().all(|name| self.node_named(name).is_some_and(AskedNode::is_silent))
     }
 
     /// Replaces the warnings about the nodes of machines that are down with one finding. Errors
     /// stay, because they say what no longer works.
-    pub(super) fn machines_down(&self, found: &mut Findings) {
+    pub(super) fn check_machines_down(&self, found: &mut Findings) {
         let down: Vec<&Machine> = self.plan.machines.iter().filter(|it| self.is_down(it)).collect();
         if down.is_empty() {
             return;
@@ -125,22 +135,22 @@ impl ClusterView<'_> {
             finding.kind == kind.word() && finding.nodes.iter().all(is_down)
         };
         let has_no_spare =
-            found.certain.iter().any(|finding| is_replaced(finding, Kind::NoSpareAcceptor));
-        found.certain.retain(|finding| {
+            found.confirmed.iter().any(|finding| is_replaced(finding, Kind::NoSpareAcceptor));
+        found.confirmed.retain(|finding| {
             !is_replaced(finding, Kind::NodeDown) && !is_replaced(finding, Kind::NoSpareAcceptor)
         });
 
         let names = list(&down.iter().map(|it| it.name.clone()).collect::<Vec<_>>(), "and");
         let label = |machine: &&Machine| {
-            self.in_table(machine).map_or_else(|| machine.name.clone(), TableMachine::label)
+            self.table_entry(machine).map_or_else(|| machine.name.clone(), TableMachine::label)
         };
         let labels = list(&down.iter().map(label).collect::<Vec<_>>(), "and");
         let nodes: Vec<&AskedNode> =
             self.nodes.iter().filter(|it| is_down(&it.target.name)).collect();
         let are = if down.len() == 1 { "is" } else { "are" };
         let (mut text, mut advice) =
-            if nodes.iter().all(|it| matches!(it.answer, Err(Silence::Joining))) {
-                (format!("{labels} {are} waiting to join the cluster."), self.introduce(&names))
+            if nodes.iter().all(|it| matches!(it.result, Err(QueryFailure::Joining))) {
+                (format!("{labels} {are} waiting to join the cluster."), self.join_advice(&names))
             } else {
                 let advice = format!("Start paxosd on {names}, or check the network.");
                 (format!("{labels} {are} down."), advice)
@@ -152,14 +162,14 @@ impl ClusterView<'_> {
         if self.has_quorum()
             && let Some(first) = down.iter().find(|it| !self.is_being_replaced(it))
         {
-            advice = format!("{advice} If {} is lost, {}", first.name, self.replace(first));
+            advice = format!("{advice} If {} is lost, {}", first.name, self.replace_advice(first));
         }
-        found.certain.insert(0, finding(Kind::MachineDown, &nodes, text, advice));
+        found.confirmed.insert(0, finding(Kind::MachineDown, &nodes, text, advice));
     }
 }
 
 /// `names` in their order, each once.
 fn distinct(names: impl Iterator<Item = String>) -> Vec<String> {
-    let mut seen = BTreeSet::new();
-    names.filter(|name| seen.insert(name.clone())).collect()
+    let mut used = BTreeSet::new();
+    names.filter(|name| used.insert(name.clone())).collect()
 }

@@ -207,9 +207,9 @@ kinds! {
 #[derive(Debug, Default)]
 pub(super) struct Findings {
     /// Findings that are reported at once.
-    pub(super) certain: Vec<Finding>,
+    pub(super) confirmed: Vec<Finding>,
     /// Findings that may be transient. They are reported only if the next survey finds them again.
-    pub(super) doubtful: Vec<Finding>,
+    pub(super) tentative: Vec<Finding>,
 }
 
 /// Everything that a survey has learned about the cluster. The submodules implement the checks as
@@ -229,46 +229,46 @@ impl ClusterView<'_> {
     /// or remove findings of earlier ones.
     pub(super) fn findings(&self) -> Findings {
         let mut found = Findings::default();
-        self.stops_writes(&mut found);
-        self.stops_writes_soon(&mut found);
-        self.ill_nodes(&mut found);
-        self.slow_nodes(&mut found);
-        self.space(&mut found);
-        self.limits(&mut found);
-        self.damage(&mut found);
-        self.copies(&mut found);
-        found.doubtful.extend(self.archive_late());
-        self.setup(&mut found);
-        self.credentials(&mut found);
-        self.twins(&mut found);
-        self.machines_down(&mut found);
-        self.unknown_machines(&mut found);
-        self.pending_edit(&mut found);
-        self.waiting_members(&mut found);
-        self.promise(&mut found);
-        self.network(&mut found);
-        self.removed_machines(&mut found);
-        self.outdated_view(&mut found);
+        self.check_write_blockers(&mut found);
+        self.check_write_risks(&mut found);
+        self.check_unhealthy_nodes(&mut found);
+        self.check_slow_nodes(&mut found);
+        self.check_space(&mut found);
+        self.check_limits(&mut found);
+        self.check_damage(&mut found);
+        self.check_copies(&mut found);
+        found.tentative.extend(self.archive_late());
+        self.check_setup(&mut found);
+        self.check_credentials(&mut found);
+        self.check_duplicate_processes(&mut found);
+        self.check_machines_down(&mut found);
+        self.check_unlisted_machines(&mut found);
+        self.check_pending_edit(&mut found);
+        self.check_waiting_members(&mut found);
+        self.check_redundancy(&mut found);
+        self.check_network(&mut found);
+        self.check_removed_machines(&mut found);
+        self.check_outdated_view(&mut found);
         found
     }
 
     fn with_role(&self, role: Role) -> impl Iterator<Item = &AskedNode> {
-        self.nodes.iter().filter(move |seen| seen.target.role == role)
+        self.nodes.iter().filter(move |node| node.target.role == role)
     }
 
     /// Returns the acceptors that vote in the current epoch.
-    fn members(&self) -> impl Iterator<Item = &AskedNode> {
-        self.nodes.iter().filter(|seen| seen.is_member())
+    fn voting_acceptors(&self) -> impl Iterator<Item = &AskedNode> {
+        self.nodes.iter().filter(|node| node.is_member())
     }
 
     /// Finds the node called `name`.
-    fn named(&self, name: &str) -> Option<&AskedNode> {
+    fn node_named(&self, name: &str) -> Option<&AskedNode> {
         // Different nodes may use different names for a node that their configuration does not
         // list, so also match by id.
         let mut states = self.nodes.iter().filter_map(AskedNode::state);
         let id = id_in(name).or_else(|| states.find_map(|state| state.unlisted.get(name).copied()));
-        let has_id = |seen: &AskedNode| id == Some(seen.target.id.get().into());
-        self.nodes.iter().find(|seen| seen.target.name == name || has_id(seen))
+        let has_id = |node: &AskedNode| id == Some(node.target.id.get().into());
+        self.nodes.iter().find(|node| node.target.name == name || has_id(node))
     }
 }
 

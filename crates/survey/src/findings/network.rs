@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::words::{all_of, argument};
+use super::words::{command_argument, join_names};
 use super::{ClusterView, Findings, Kind, finding};
 use crate::ask::{AskedNode, State};
 use crate::cluster::{Finding, Severity};
@@ -21,11 +21,11 @@ const WRITES_WAIT: &str = "writes_wait";
 const GAIN_MS_MIN: u64 = 5;
 
 impl ClusterView<'_> {
-    pub(super) fn network(&self, found: &mut Findings) {
-        found.certain.extend(self.slow_names());
-        found.certain.extend(self.damaged_bytes());
-        found.doubtful.extend(self.far_leader());
-        found.doubtful.extend(self.waiting_writes());
+    pub(super) fn check_network(&self, found: &mut Findings) {
+        found.confirmed.extend(self.slow_names());
+        found.confirmed.extend(self.damaged_bytes());
+        found.tentative.extend(self.far_leader());
+        found.tentative.extend(self.waiting_writes());
     }
 
     fn waiting_writes(&self) -> Option<Finding> {
@@ -67,7 +67,10 @@ impl ClusterView<'_> {
             text: format!(
                 "The leader {far} is {far_ms} ms from a quorum, and {near} only {near_ms} ms."
             ),
-            advice: format!("For quicker writes, run `paxosd members lead {}`.", argument(best)),
+            advice: format!(
+                "For quicker writes, run `paxosd members lead {}`.",
+                command_argument(best)
+            ),
             value: Some(far_ms),
         })
     }
@@ -75,7 +78,7 @@ impl ClusterView<'_> {
     fn slow_names(&self) -> Option<Finding> {
         let states = self.nodes.iter().filter_map(AskedNode::state);
         let names: BTreeSet<_> = states.flat_map(|it| it.slow_names.iter().cloned()).collect();
-        hosts::slow(&names, self.nodes)
+        hosts::slow_lookups_finding(&names, self.nodes)
     }
 
     fn damaged_bytes(&self) -> Option<Finding> {
@@ -86,9 +89,9 @@ impl ClusterView<'_> {
         let advice = format!(
             "Nothing wrong was stored, but each such error breaks a link. Check the network cards, \
              switches and proxies. `paxosd get {} /metrics` counts the errors.",
-            argument(nodes.first()?)
+            command_argument(nodes.first()?)
         );
-        let text = format!("The network has changed bytes on their way to {}.", all_of(&nodes));
+        let text = format!("The network has changed bytes on their way to {}.", join_names(&nodes));
         Some(finding(Kind::LinkDown, &nodes, text, advice))
     }
 }

@@ -4,16 +4,19 @@ use std::cmp::Ordering;
 
 use paxosd_core::types::Role;
 
-use super::directories::is_of_a_namesake;
-use super::words::{all_of, argument, because, verb};
+use super::directories::is_in_same_named_cluster;
+use super::words::{command_argument, describe_problems, join_names, singular_or_plural};
 use super::{ClusterView, Findings, Kind, finding};
-use crate::ask::{ACCESS, ADDRESS, AskedNode, CAUGHT_UP, EPOCH, ONLY_CLUSTER, Silence};
+use crate::ask::{
+    ACCESS_CHECK, ADDRESS_CHECK, AskedNode, CAUGHT_UP_CHECK, EPOCH_CHECK, ONLY_CLUSTER,
+    QueryFailure,
+};
 use crate::cluster::Finding;
-use crate::measured::precise;
+use crate::measured::count_as_f64;
 use crate::progress::Progress;
 
 /// A learner is reported as behind only if it is missing at least this many values.
-const BEHIND_MIN: u64 = 1000;
+const BEHIND_VALUES_MIN: u64 = 1000;
 
 /// A learner is reported as behind only if it needs at least this many seconds to catch up.
 const BEHIND_S_MIN: f64 = 2.0;
@@ -27,68 +30,68 @@ const SYNCS_MIN: u64 = 5;
 impl ClusterView<'_> {
     /// Returns whether a node is unhealthy only because it waits for a quorum or a leader. That
     /// cause has its own finding.
-    pub(super) fn is_waiting(&self, seen: &AskedNode) -> bool {
-        let failed = seen.report().map(|report| &report.failed[..]).unwrap_or_default();
-        let is_new = seen.state().is_some_and(|state| state.delivered_slot == Some(0));
-        let needs_others = |name: &str| name == EPOCH || is_new && name == CAUGHT_UP;
+    pub(super) fn is_waiting_for_cluster(&self, node: &AskedNode) -> bool {
+        let failed = node.report().map(|report| &report.failed[..]).unwrap_or_default();
+        let is_new = node.state().is_some_and(|state| state.delivered_slot == Some(0));
+        let needs_others = |name: &str| name == EPOCH_CHECK || is_new && name == CAUGHT_UP_CHECK;
         let waits = !failed.is_empty() && failed.iter().all(|check| needs_others(&check.name));
         waits && (!self.has_quorum() || self.leader.is_none())
     }
 
-    pub(super) fn ill_nodes(&self, found: &mut Findings) {
+    pub(super) fn check_unhealthy_nodes(&self, found: &mut Findings) {
         // Skip nodes whose directory is part of a larger problem, because the advice for a single
         // node would mislead.
         let explained = self.mixed_directories().or_else(|| self.acceptors_lost());
         let explained = explained.map(|finding| finding.nodes).unwrap_or_default();
-        for seen in self.nodes.iter().filter(|seen| !explained.contains(&seen.target.name)) {
-            match &seen.answer {
-                Err(Silence::Stranger(other)) => {
-                    let name = &seen.target.name;
+        for node in self.nodes.iter().filter(|node| !explained.contains(&node.target.name)) {
+            match &node.result {
+                Err(QueryFailure::Foreign(other)) => {
+                    let name = &node.target.name;
                     let text = format!(
                         "At the address of {name} ({}) is a node that {other}.",
-                        seen.target.ask_at
+                        node.target.ask_at
                     );
                     let mut advice = format!("Correct the address of {name} in the configuration.");
-                    if is_of_a_namesake(seen) {
+                    if is_in_same_named_cluster(node) {
                         advice += " If the cluster was restored or formed again, restart the node.";
                     }
-                    found.certain.push(finding(Kind::OtherCluster, &[seen], text, advice));
+                    found.confirmed.push(finding(Kind::OtherCluster, &[node], text, advice));
                 }
-                Err(Silence::Down | Silence::Mute | Silence::Joining) => {}
-                Ok(_) => found.certain.extend(self.illness(seen)),
+                Err(QueryFailure::Down | QueryFailure::Unresponsive | QueryFailure::Joining) => {}
+                Ok(_) => found.confirmed.extend(self.diagnose_node(node)),
             }
         }
         for role in [Role::Acceptor, Role::Proposer, Role::Learner, Role::Client] {
-            found.certain.extend(self.down(role));
+            found.confirmed.extend(self.nodes_down(role));
         }
-        found.certain.extend(self.unlisted_members());
-        found.certain.extend(self.former_acceptors());
+        found.confirmed.extend(self.unlisted_members());
+        found.confirmed.extend(self.former_acceptors());
     }
 
     /// Returns the problem of a node that has responded, if it has one.
-    fn illness(&self, seen: &AskedNode) -> Option<Finding> {
-        let name = &seen.target.name;
-        let state = seen.state()?;
-        let reason = seen.reason().filter(|_| !self.is_waiting(seen));
+    fn diagnose_node(&self, node: &AskedNode) -> Option<Finding> {
+        let name = &node.target.name;
+        let state = node.state()?;
+        let reason = node.reason().filter(|_| !self.is_waiting_for_cluster(node));
         if state.not_serving_because.is_some() {
             let text =
                 format!("{name} has stopped serving: its values differ from another learner's.");
             let advice = "A majority of the learners decides this, so start those that are down. \
                           Without one, compare `state_hash` and `keys_hash` in their /view-logs, \
                           move the directory of the wrong one away, and start it again.";
-            return Some(finding(Kind::LearnerDiverged, &[seen], text, advice));
+            return Some(finding(Kind::LearnerDiverged, &[node], text, advice));
         }
-        if seen.fails(ADDRESS) {
+        if node.fails(ADDRESS_CHECK) {
             let who = reason?.replacen("address: ", "", 1);
-            let text = format!("{name} is not at its address {}: {who}.", seen.target.ask_at);
+            let text = format!("{name} is not at its address {}: {who}.", node.target.ask_at);
             let advice = format!(
                 "Stop what runs there, and start {}. Or correct the address in the configuration.",
-                self.whole(&[seen])
+                self.member_arguments(&[node])
             );
-            return Some(finding(Kind::NodeUnhealthy, &[seen], text, advice));
+            return Some(finding(Kind::NodeUnhealthy, &[node], text, advice));
         }
-        if seen.fails(ONLY_CLUSTER) {
-            let machine = self.whole(&[seen]);
+        if node.fails(ONLY_CLUSTER) {
+            let machine = self.member_arguments(&[node]);
             let text = format!(
                 "{machine} has formed a new, empty cluster, but the members of an older one still \
                  call it."
@@ -104,34 +107,34 @@ impl ClusterView<'_> {
                     "Then start it with a file that lists today's machines."
                 }
             );
-            return Some(finding(Kind::OtherCluster, &[seen], text, advice));
+            return Some(finding(Kind::OtherCluster, &[node], text, advice));
         }
-        if seen.fails(ACCESS) {
+        if node.fails(ACCESS_CHECK) {
             let why = reason?.replacen("access: ", "", 1);
             let text = format!("{name} runs, but cannot be asked: {why}.");
             let advice = "All nodes need the same key, tokens and CA, and valid certificates. On \
                           its machine, `paxosd check FILE` tests the files of the configuration. \
                           A node also refuses the machines that it does not list, so give all the \
                           same file.";
-            return Some(finding(Kind::NodeUnhealthy, &[seen], text, advice));
+            return Some(finding(Kind::NodeUnhealthy, &[node], text, advice));
         }
-        let argument = argument(seen);
-        if seen.target.role == Role::Acceptor && !seen.target.votes {
+        let argument = command_argument(node);
+        if node.target.role == Role::Acceptor && !node.target.votes {
             let text = format!("{name} runs, but it is not one of the acceptors that vote.");
-            let whole = self.whole(&[seen]);
+            let whole = self.member_arguments(&[node]);
             let advice = format!(
                 "{}`paxosd members add {whole}` lets it vote. If you do not need {}, stop it and \
                  remove it from the configuration.",
-                self.unless_removed(&[seen]),
-                self.machine_of(seen).map_or("it", |machine| &machine.name)
+                self.removal_caveat(&[node]),
+                self.machine_of(node).map_or("it", |machine| &machine.name)
             );
-            return Some(finding(Kind::AcceptorNotVoting, &[seen], text, advice));
+            return Some(finding(Kind::AcceptorNotVoting, &[node], text, advice));
         }
-        if seen.target.role == Role::Acceptor && state.files.has_aside {
+        if node.target.role == Role::Acceptor && state.files.has_aside {
             // The finding about its damage says what to do.
             return None;
         }
-        if seen.target.role == Role::Acceptor {
+        if node.target.role == Role::Acceptor {
             let why = state.not_voting_because.clone().or(reason)?;
             let why = why.trim_start_matches("journal: ").trim_start_matches("epoch: ");
             let why = why.trim_start_matches("this acceptor does not vote: ");
@@ -141,46 +144,47 @@ impl ClusterView<'_> {
                  acceptor with an empty one and run `paxosd members replace {argument}`. Never \
                  copy the directory of another one."
             );
-            return Some(finding(Kind::AcceptorNotVoting, &[seen], text, advice));
+            return Some(finding(Kind::AcceptorNotVoting, &[node], text, advice));
         }
         let reason = reason?;
-        if seen.fails(CAUGHT_UP) {
-            return Some(self.behind(seen));
+        if node.fails(CAUGHT_UP_CHECK) {
+            return Some(self.learner_behind(node));
         }
         let text = format!("{name} is unhealthy: {reason}.");
         let advice =
             format!("`paxosd logs {argument}` shows what it did. If it hangs, restart it.");
-        Some(finding(Kind::NodeUnhealthy, &[seen], text, advice))
+        Some(finding(Kind::NodeUnhealthy, &[node], text, advice))
     }
 
     /// Returns the finding for the unresponsive nodes of `role`. Returns `None` if a more severe
     /// finding covers them: when the role has no working node, or when no acceptor is left to
     /// spare.
-    fn down(&self, role: Role) -> Option<Finding> {
-        let is_needed = |seen: &&AskedNode| role != Role::Acceptor || seen.is_member();
-        let is_down = |seen: &&AskedNode| seen.is_silent() && seen.target.has_address();
+    fn nodes_down(&self, role: Role) -> Option<Finding> {
+        let is_needed = |node: &&AskedNode| role != Role::Acceptor || node.is_member();
+        let is_down = |node: &&AskedNode| node.is_silent() && node.target.has_address();
         let silent: Vec<&AskedNode> =
             self.with_role(role).filter(is_needed).filter(is_down).collect();
         let has_other_finding = match role {
             Role::Acceptor => self.quorum.have <= self.quorum.need,
-            Role::Proposer => !self.with_role(role).any(|seen| seen.report().is_some()),
+            Role::Proposer => !self.with_role(role).any(|node| node.report().is_some()),
             Role::Learner | Role::Client => !self.with_role(role).any(AskedNode::is_healthy),
         };
         if silent.is_empty() || has_other_finding {
             return None;
         }
-        let text = format!("{}.{}", because(&silent, ("", "")), self.risk_for_journals(&silent));
-        Some(finding(Kind::NodeDown, &silent, text, self.bring_back(&silent)))
+        let text =
+            format!("{}.{}", describe_problems(&silent, ("", "")), self.risk_for_journals(&silent));
+        Some(finding(Kind::NodeDown, &silent, text, self.start_or_network_advice(&silent)))
     }
 
     /// Returns a sentence about the risk that the journals fill up, if member learners are among
     /// the `silent` nodes. Otherwise returns an empty string.
     fn risk_for_journals(&self, silent: &[&AskedNode]) -> &'static str {
         let is_member_learner =
-            |seen: &&AskedNode| seen.target.role == Role::Learner && seen.target.votes;
+            |node: &&AskedNode| node.target.role == Role::Learner && node.target.votes;
         let all = self.nodes.iter().filter(is_member_learner).count();
         let down =
-            self.nodes.iter().filter(is_member_learner).filter(|seen| seen.is_silent()).count();
+            self.nodes.iter().filter(is_member_learner).filter(|node| node.is_silent()).count();
         match (all - down).cmp(&(all / 2 + 1)) {
             _ if !silent.iter().any(is_member_learner) => "",
             Ordering::Less => {
@@ -201,11 +205,11 @@ impl ClusterView<'_> {
         if nodes.is_empty() {
             return None;
         }
-        let them = verb(&nodes, "it", "them");
+        let them = singular_or_plural(&nodes, "it", "them");
         let text = format!(
             "{} {}, and the configuration does not list {them}.{}",
-            all_of(&nodes),
-            verb(
+            join_names(&nodes),
+            singular_or_plural(
                 &nodes,
                 "is still a member, but does not answer",
                 "are still members, but do not answer"
@@ -216,7 +220,7 @@ impl ClusterView<'_> {
         let advice = if self.has_quorum() {
             format!(
                 "{again} Or remove {them} for good: `paxosd members remove {}`.",
-                self.whole(&nodes)
+                self.member_arguments(&nodes)
             )
         } else {
             again
@@ -226,108 +230,113 @@ impl ClusterView<'_> {
 
     /// Returns the finding for configured acceptors that are not members and do not respond.
     fn former_acceptors(&self) -> Option<Finding> {
-        let is_former = |seen: &&AskedNode| !seen.is_member() && seen.is_silent();
+        let is_former = |node: &&AskedNode| !node.is_member() && node.is_silent();
         let nodes: Vec<&AskedNode> = self.with_role(Role::Acceptor).filter(is_former).collect();
         if nodes.is_empty() {
             return None;
         }
-        let them = verb(&nodes, "it", "them");
-        let text = format!("{}. No write waits for {them}.", because(&nodes, ("", "")));
+        let them = singular_or_plural(&nodes, "it", "them");
+        let text = format!("{}. No write waits for {them}.", describe_problems(&nodes, ("", "")));
         let advice = format!(
             "{} If you do not need {them}, remove {them} from the configuration.",
-            self.start(&nodes, usize::MAX)
+            self.start_advice(&nodes, usize::MAX)
         );
         Some(finding(Kind::NodeDown, &nodes, text, advice))
     }
 
-    pub(super) fn slow_nodes(&self, found: &mut Findings) {
-        for seen in self.with_role(Role::Learner).filter(|seen| seen.is_healthy()) {
-            let rate = self.progress.get(&seen.target.id).map_or(0.0, Progress::values_per_s);
-            let behind = self.values_behind(seen);
-            let seconds = precise(behind) / rate.max(1.0);
-            if behind >= BEHIND_MIN && seconds >= BEHIND_S_MIN {
-                found.doubtful.push(self.behind(seen));
+    pub(super) fn check_slow_nodes(&self, found: &mut Findings) {
+        for node in self.with_role(Role::Learner).filter(|node| node.is_healthy()) {
+            let rate = self.progress.get(&node.target.id).map_or(0.0, Progress::values_per_s);
+            let behind = self.values_behind(node);
+            let seconds = count_as_f64(behind) / rate.max(1.0);
+            if behind >= BEHIND_VALUES_MIN && seconds >= BEHIND_S_MIN {
+                found.tentative.push(self.learner_behind(node));
             }
         }
-        for seen in self.members().filter(|_| self.disks_hang().is_none()) {
-            let syncs = self.progress.get(&seen.target.id).map(|it| &it.syncs);
+        for node in self.voting_acceptors().filter(|_| self.disks_hang().is_none()) {
+            let syncs = self.progress.get(&node.target.id).map(|it| &it.syncs);
             let median =
                 syncs.filter(|it| it.count() >= SYNCS_MIN).and_then(|it| it.quantile_ms(0.5));
             // A very slow disk finishes too few syncs between two surveys for a median, so fall
             // back to the node's latest sync time.
-            let last =
-                seen.state().map(|it| precise(it.sync_ms)).filter(|ms| *ms >= 2.0 * SYNC_MS_MAX);
+            let last = node
+                .state()
+                .map(|it| count_as_f64(it.sync_ms))
+                .filter(|ms| *ms >= 2.0 * SYNC_MS_MAX);
             if let Some(median) = median.or(last).filter(|ms| *ms >= SYNC_MS_MAX) {
                 let ms = format!("{median:.0}");
-                let text = format!("The disk of {} needs {ms} ms for a sync.", seen.target.name);
+                let text = format!("The disk of {} needs {ms} ms for a sync.", node.target.name);
                 let advice = "Every write waits for the disks of a majority. Find out what else \
                               uses this disk, or move the acceptor to a faster one.";
-                let finding = finding(Kind::SlowDisk, &[seen], text, advice);
-                found.doubtful.push(finding.with_value(ms.parse().unwrap_or(0)));
+                let finding = finding(Kind::SlowDisk, &[node], text, advice);
+                found.tentative.push(finding.with_value(ms.parse().unwrap_or(0)));
             }
         }
-        found.doubtful.extend(self.cut_off());
-        found.doubtful.extend(self.clients_cut_off());
-        found.doubtful.extend(self.nodes.iter().filter_map(|seen| self.detour(seen)));
+        found.tentative.extend(self.acceptors_cut_off());
+        found.tentative.extend(self.clients_cut_off());
+        found.tentative.extend(self.nodes.iter().filter_map(|node| self.relayed_links(node)));
     }
 
     /// Returns the finding for client nodes that have no leader, although the cluster has one.
     fn clients_cut_off(&self) -> Option<Finding> {
-        let leader = self.nodes.iter().find(|seen| Some(seen.target.id) == self.leader)?;
-        let is_cut_off = |seen: &&AskedNode| seen.state().is_some_and(|state| state.is_cut_off);
+        let leader = self.nodes.iter().find(|node| Some(node.target.id) == self.leader)?;
+        let is_cut_off = |node: &&AskedNode| node.state().is_some_and(|state| state.is_cut_off);
         let nodes: Vec<&AskedNode> = self.with_role(Role::Client).filter(is_cut_off).collect();
         if nodes.is_empty() || !self.has_quorum() {
             return None;
         }
         let text = format!(
             "{} {} cut off from the leader {}, and {} writes.",
-            all_of(&nodes),
-            verb(&nodes, "is", "are"),
+            join_names(&nodes),
+            singular_or_plural(&nodes, "is", "are"),
             leader.target.name,
-            verb(&nodes, "refuses", "refuse"),
+            singular_or_plural(&nodes, "refuses", "refuse"),
         );
         let advice = format!(
             "Check the network and the firewalls between them; `paxosd logs {}` shows which links \
              are down. Until then, use other client nodes.",
-            argument(nodes.first()?)
+            command_argument(nodes.first()?)
         );
         Some(finding(Kind::ClientCutOff, &nodes, text, advice))
     }
 
-    /// Returns the finding for running nodes that `seen` reaches only through a relay. Both ends
+    /// Returns the finding for running nodes that `node` reaches only through a relay. Both ends
     /// must report the relay, because a leader keeps using it for a while after the direct link has
     /// recovered.
-    fn detour(&self, seen: &AskedNode) -> Option<Finding> {
+    fn relayed_links(&self, node: &AskedNode) -> Option<Finding> {
         let uses_relay = |from: &AskedNode, to: &AskedNode| {
             from.state().is_some_and(|state| state.detours.contains(&to.target.id.get().into()))
         };
-        let is_relayed = |other: &&AskedNode| uses_relay(seen, other) && uses_relay(other, seen);
+        let is_relayed = |other: &&AskedNode| uses_relay(node, other) && uses_relay(other, node);
         let relayed: Vec<&AskedNode> = self.nodes.iter().filter(is_relayed).collect();
         if relayed.is_empty() {
             return None;
         }
-        let text =
-            format!("{} reaches {} only through another node.", seen.target.name, all_of(&relayed));
+        let text = format!(
+            "{} reaches {} only through another node.",
+            node.target.name,
+            join_names(&relayed)
+        );
         let advice = "Check the network and the firewalls between them.";
-        let nodes: Vec<&AskedNode> = [seen].into_iter().chain(relayed).collect();
+        let nodes: Vec<&AskedNode> = [node].into_iter().chain(relayed).collect();
         Some(finding(Kind::Detour, &nodes, text, advice))
     }
 
     /// Returns the finding for healthy acceptors that the leader cannot reach.
-    fn cut_off(&self) -> Option<Finding> {
-        let leader = self.nodes.iter().find(|seen| Some(seen.target.id) == self.leader)?;
+    fn acceptors_cut_off(&self) -> Option<Finding> {
+        let leader = self.nodes.iter().find(|node| Some(node.target.id) == self.leader)?;
         let missing = &leader.state()?.missing_acceptors;
         let is_cut_off =
-            |seen: &&AskedNode| seen.is_healthy() && missing.contains(&seen.target.name);
-        let cut_off: Vec<&AskedNode> = self.members().filter(is_cut_off).collect();
+            |node: &&AskedNode| node.is_healthy() && missing.contains(&node.target.name);
+        let cut_off: Vec<&AskedNode> = self.voting_acceptors().filter(is_cut_off).collect();
         if cut_off.is_empty() {
             return None;
         }
         let text = format!(
             "{} leads and does not reach {}, which {} healthy.",
             leader.target.name,
-            all_of(&cut_off),
-            verb(&cut_off, "is", "are")
+            join_names(&cut_off),
+            singular_or_plural(&cut_off, "is", "are")
         );
         let advice = "Check the network and the firewalls between them.";
         let nodes: Vec<&AskedNode> = [leader].into_iter().chain(cut_off).collect();
@@ -335,30 +344,30 @@ impl ClusterView<'_> {
     }
 
     /// Returns by how many values a learner trails the learner that is furthest ahead.
-    fn values_behind(&self, seen: &AskedNode) -> u64 {
+    fn values_behind(&self, node: &AskedNode) -> u64 {
         let index =
-            |seen: &AskedNode| seen.state().and_then(|state| state.delivered_index).unwrap_or(0);
+            |node: &AskedNode| node.state().and_then(|state| state.delivered_index).unwrap_or(0);
         let most = self.with_role(Role::Learner).map(index).max().unwrap_or(0);
-        most - index(seen)
+        most - index(node)
     }
 
-    fn behind(&self, seen: &AskedNode) -> Finding {
-        let name = &seen.target.name;
-        let behind = self.values_behind(seen);
+    fn learner_behind(&self, node: &AskedNode) -> Finding {
+        let name = &node.target.name;
+        let behind = self.values_behind(node);
         let text = match behind {
             // The learner is only behind on keys, or all learners are behind. Its own health check
             // has the details.
             0 => {
-                let reason = seen.reason().unwrap_or_default();
+                let reason = node.reason().unwrap_or_default();
                 format!("{name} has not caught up: {}.", reason.trim_start_matches("caught-up: "))
             }
             // Only a restore, which skips indices, causes such a large difference.
             _ if behind >= 1 << 40 => format!("{name} does not have the restored data yet."),
-            _ => format!("{name} is {} values behind.", grouped(behind)),
+            _ => format!("{name} is {} values behind.", with_thousands_separators(behind)),
         };
-        let advice = if seen.state().is_some_and(|state| state.files.is_full) {
+        let advice = if node.state().is_some_and(|state| state.files.is_full) {
             "It catches up when its disk has space."
-        } else if seen.state().is_some_and(|state| state.is_stranded) {
+        } else if node.state().is_some_and(|state| state.is_stranded) {
             "The acceptors have deleted these writes. Start a learner that has them, and check the \
              network to it. If there is none, begin a new cluster: `paxosd recover DIR` takes what \
              is left, and `paxosd restore FILE` a backup."
@@ -366,12 +375,12 @@ impl ClusterView<'_> {
             "It catches up by itself. If the number does not fall, look at its disk, its processor \
              and its network."
         };
-        finding(Kind::LearnerBehind, &[seen], text, advice).with_value(behind)
+        finding(Kind::LearnerBehind, &[node], text, advice).with_value(behind)
     }
 }
 
 /// Formats a number with thousands separators.
-fn grouped(number: u64) -> String {
+fn with_thousands_separators(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::new();
     for (at, digit) in digits.chars().enumerate() {

@@ -8,99 +8,101 @@ use std::collections::BTreeSet;
 
 use paxosd_core::types::Role;
 
-use super::words::{all_of, argument, verb};
+use super::words::{command_argument, join_names, singular_or_plural};
 use super::{ClusterView, Findings, Kind, finding};
 use crate::ask::AskedNode;
 use crate::cluster::{Finding, Severity};
 
 /// A cluster with fewer machines or acceptors than this is not expected to survive a loss.
-const REDUNDANT_FROM: usize = 3;
+const REDUNDANT_MACHINES_MIN: usize = 3;
 
 /// These warnings describe the last few minutes. They do not explain a present fault, so they do
 /// not suppress the checks in this module.
-const PAST: [Kind; 2] = [Kind::Restarts, Kind::LeaderChanges];
+const HISTORICAL_KINDS: [Kind; 2] = [Kind::Restarts, Kind::LeaderChanges];
 
 /// Findings about lagging learners. A missing link can cause them, so the links are checked even if
 /// one of them is present.
-const LAGS: [Kind; 3] = [Kind::JournalsFull, Kind::JournalsFilling, Kind::LearnerBehind];
+const LAG_KINDS: [Kind; 3] = [Kind::JournalsFull, Kind::JournalsFilling, Kind::LearnerBehind];
 
 impl ClusterView<'_> {
-    pub(super) fn promise(&self, found: &mut Findings) {
+    pub(super) fn check_redundancy(&self, found: &mut Findings) {
         let has = |all: &[Finding], kinds: &[Kind]| {
             all.iter().any(|finding| kinds.iter().any(|kind| finding.kind == kind.word()))
         };
         let warns = |all: &[Finding]| {
             let mut serious = all.iter().filter(|finding| finding.severity != Severity::Info);
-            serious.any(|finding| PAST.iter().all(|kind| finding.kind != kind.word()))
+            serious.any(|finding| HISTORICAL_KINDS.iter().all(|kind| finding.kind != kind.word()))
         };
-        let has_certain_warning = warns(&found.certain);
-        let has_doubtful_warning = warns(&found.doubtful);
-        let lags = has(&found.certain, &LAGS) || has(&found.doubtful, &LAGS);
-        if !has_certain_warning {
-            found.certain.extend(self.no_spare_machine());
+        let has_confirmed_warning = warns(&found.confirmed);
+        let has_tentative_warning = warns(&found.tentative);
+        let lags = has(&found.confirmed, &LAG_KINDS) || has(&found.tentative, &LAG_KINDS);
+        if !has_confirmed_warning {
+            found.confirmed.extend(self.no_spare_machine());
         }
-        if !has_certain_warning && !has_doubtful_warning {
-            found.doubtful.extend(self.link_down());
-            found.doubtful.extend(self.out_of_step());
+        if !has_confirmed_warning && !has_tentative_warning {
+            found.tentative.extend(self.link_down());
+            found.tentative.extend(self.members_outside_newest_epoch());
         } else if lags {
-            found.doubtful.extend(self.link_down());
+            found.tentative.extend(self.link_down());
         }
     }
 
     /// Returns the finding for missing links between running nodes. Links that are unused under the
     /// current leader will be needed when it fails.
     fn link_down(&self) -> Option<Finding> {
-        let lacks = |from: &AskedNode, to: &AskedNode| {
+        let lacks_link = |from: &AskedNode, to: &AskedNode| {
             let linked = from.state().and_then(|state| state.linked.as_ref());
             let is_missing = linked.is_some_and(|ids| !ids.contains(&to.target.id.get().into()));
-            is_missing && from.target.id != to.target.id && talk(from.target.role, to.target.role)
+            is_missing
+                && from.target.id != to.target.id
+                && exchange_messages(from.target.role, to.target.role)
         };
         let is_unreached =
-            |to: &&AskedNode| !to.is_silent() && self.nodes.iter().any(|from| lacks(from, to));
+            |to: &&AskedNode| !to.is_silent() && self.nodes.iter().any(|from| lacks_link(from, to));
         let unreached: Vec<&AskedNode> = self.nodes.iter().filter(is_unreached).collect();
-        let is_caller = |from: &&AskedNode| unreached.iter().any(|to| lacks(from, to));
+        let is_caller = |from: &&AskedNode| unreached.iter().any(|to| lacks_link(from, to));
         let callers: Vec<&AskedNode> = self.nodes.iter().filter(is_caller).collect();
         let first = callers.first()?;
         let text = format!(
             "{} {} no link to {}. The cluster may need it when a machine fails.",
-            all_of(&callers),
-            verb(&callers, "has", "have"),
-            all_of(&unreached),
+            join_names(&callers),
+            singular_or_plural(&callers, "has", "have"),
+            join_names(&unreached),
         );
         let advice = format!(
             "Check the network and the firewalls between them. Give all nodes the same file. If \
              this lasts, `paxosd logs {}` says why a link is down.",
-            argument(first)
+            command_argument(first)
         );
         Some(finding(Kind::LinkDown, &unreached, text, advice))
     }
 
     /// Returns the finding for members that report themselves as healthy, but do not show that they
     /// work in the newest epoch.
-    fn out_of_step(&self) -> Option<Finding> {
+    fn members_outside_newest_epoch(&self) -> Option<Finding> {
         let newest =
             self.nodes.iter().filter_map(AskedNode::state).map(|it| it.epoch_number).max()?;
-        let is_out = |seen: &&AskedNode| {
-            let Some(state) = seen.state() else { return false };
-            let works = match seen.target.role {
+        let is_out = |node: &&AskedNode| {
+            let Some(state) = node.state() else { return false };
+            let works = match node.target.role {
                 Role::Acceptor => state.voting == Some(true),
                 Role::Learner => state.delivered_index.is_some(),
                 Role::Proposer | Role::Client => return false,
             };
             // Nodes of older versions, which send no `linked`, report too little for this check.
-            let must_know = seen.target.votes && state.linked.is_some();
+            let must_know = node.target.votes && state.linked.is_some();
             must_know && (!works || state.epoch_number < newest)
         };
         let nodes: Vec<&AskedNode> = self.nodes.iter().filter(is_out).collect();
         let first = nodes.first()?;
         let text = format!(
             "{} {} not joined the newest members yet.",
-            all_of(&nodes),
-            verb(&nodes, "has", "have")
+            join_names(&nodes),
+            singular_or_plural(&nodes, "has", "have")
         );
         let advice = format!(
             "`paxosd logs {}` shows what it did. If this lasts, restart {}.",
-            argument(first),
+            command_argument(first),
             first.target.name
         );
         Some(finding(Kind::NodeUnhealthy, &nodes, text, advice))
@@ -109,21 +111,21 @@ impl ClusterView<'_> {
     /// Returns the finding for the first host whose loss the cluster would not survive.
     fn no_spare_machine(&self) -> Option<Finding> {
         let hosts: BTreeSet<&String> = self.nodes.iter().map(|it| &it.target.api.host).collect();
-        let expected = self.plan.machines.len().max(self.members().count());
-        if hosts.len().min(expected) < REDUNDANT_FROM {
+        let expected = self.plan.machines.len().max(self.voting_acceptors().count());
+        if hosts.len().min(expected) < REDUNDANT_MACHINES_MIN {
             return None;
         }
         let roles = [Role::Acceptor, Role::Learner, Role::Proposer];
         let mut losses =
             roles.into_iter().flat_map(|role| hosts.iter().map(move |host| (role, *host)));
-        losses.find_map(|(role, host)| self.loss_of(host, role))
+        losses.find_map(|(role, host)| self.check_loss_of_host(host, role))
     }
 
     /// Returns a finding if too few nodes of `role` would be left without `host`.
-    fn loss_of(&self, host: &str, role: Role) -> Option<Finding> {
-        let counts = |seen: &&AskedNode| role == Role::Proposer || seen.target.votes;
+    fn check_loss_of_host(&self, host: &str, role: Role) -> Option<Finding> {
+        let counts = |node: &&AskedNode| role == Role::Proposer || node.target.votes;
         let (lost, left): (Vec<&AskedNode>, Vec<&AskedNode>) =
-            self.with_role(role).filter(counts).partition(|seen| seen.target.api.host == host);
+            self.with_role(role).filter(counts).partition(|node| node.target.api.host == host);
         let majority = usize::midpoint(lost.len(), left.len()) + 1;
         let (need, consequence) = match role {
             Role::Acceptor => (majority, "too few acceptors vote"),
@@ -134,17 +136,17 @@ impl ClusterView<'_> {
             Role::Learner => (majority, "the acceptors' journals fill up"),
             Role::Proposer | Role::Client => (1, "nobody can lead"),
         };
-        if left.iter().filter(|seen| seen.is_healthy()).count() >= need {
+        if left.iter().filter(|node| node.is_healthy()).count() >= need {
             return None;
         }
         let name = self.machine_of(lost.first()?).map_or(host, |machine| &machine.name);
-        let text = format!("If {name} fails, {consequence}: it has {}.", all_of(&lost));
+        let text = format!("If {name} fails, {consequence}: it has {}.", join_names(&lost));
         let advice = format!("Spread the {role}s over more machines, and make them members.");
         Some(finding(Kind::NoSpareMachine, &lost, text, advice))
     }
 }
 
 /// Returns whether nodes of these roles exchange protocol messages.
-const fn talk(one: Role, other: Role) -> bool {
+const fn exchange_messages(one: Role, other: Role) -> bool {
     !matches!((one, other), (Role::Acceptor | Role::Client, Role::Acceptor | Role::Client))
 }

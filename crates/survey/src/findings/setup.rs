@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::words::{all_of, verb};
+use super::words::{join_names, singular_or_plural};
 use super::{ClusterView, Findings, Kind, finding};
 use crate::ask::{AskedNode, Report};
 use crate::cluster::Finding;
@@ -14,16 +14,16 @@ const RESTARTS_MIN: u64 = 3;
 const LEADER_CHANGES_MIN: u64 = 10;
 
 impl ClusterView<'_> {
-    pub(super) fn setup(&self, found: &mut Findings) {
-        for seen in self.nodes {
-            let restarts = self.plan.restarts.get(&seen.target.id).copied().unwrap_or(0);
+    pub(super) fn check_setup(&self, found: &mut Findings) {
+        for node in self.nodes {
+            let restarts = self.plan.restarts.get(&node.target.id).copied().unwrap_or(0);
             if restarts >= RESTARTS_MIN {
-                let name = &seen.target.name;
+                let name = &node.target.name;
                 let text = format!("{name} has restarted {restarts} times in ten minutes.");
                 let advice = "Read what it printed before it ended: in its log, or with \
                               `journalctl` or `kubectl logs --previous`.";
-                let finding = finding(Kind::Restarts, &[seen], text, advice);
-                found.certain.push(finding.with_value(restarts));
+                let finding = finding(Kind::Restarts, &[node], text, advice);
+                found.confirmed.push(finding.with_value(restarts));
             }
         }
         let changes = self.plan.leader_changes;
@@ -32,28 +32,30 @@ impl ClusterView<'_> {
             let advice = "Look for slow disks, a bad network, or machines without CPU time. \
                           `paxosd logs` shows why each leader stepped down. Planned restarts and \
                           changes of the members count too.";
-            found.certain.push(finding(Kind::LeaderChanges, &[], text, advice).with_value(changes));
+            found
+                .confirmed
+                .push(finding(Kind::LeaderChanges, &[], text, advice).with_value(changes));
         }
-        found.certain.extend(self.config_refused());
-        found.certain.extend(self.config_waits());
-        found.doubtful.extend(self.config_differs());
-        found.certain.extend(self.versions_differ());
+        found.confirmed.extend(self.config_refused());
+        found.confirmed.extend(self.config_waits());
+        found.tentative.extend(self.config_differs());
+        found.confirmed.extend(self.versions_differ());
     }
 
     fn reports(&self) -> impl Iterator<Item = (&AskedNode, &Report)> {
-        self.nodes.iter().filter_map(|seen| Some((seen, seen.report()?)))
+        self.nodes.iter().filter_map(|node| Some((node, node.report()?)))
     }
 
     fn config_refused(&self) -> Option<Finding> {
         let is_refused = |(_, report): &(&AskedNode, &Report)| report.measured.config_refused;
         let nodes: Vec<&AskedNode> =
-            self.reports().filter(is_refused).map(|(seen, _)| seen).collect();
+            self.reports().filter(is_refused).map(|(node, _)| node).collect();
         let first = nodes.first()?;
         let text = format!(
             "{} {} refused the changed configuration file, and {} as before.",
-            all_of(&nodes),
-            verb(&nodes, "has", "have"),
-            verb(&nodes, "runs", "run"),
+            join_names(&nodes),
+            singular_or_plural(&nodes, "has", "have"),
+            singular_or_plural(&nodes, "runs", "run"),
         );
         let advice = format!(
             "`paxosd logs {}` says why. Correct the file, or undo the change.",
@@ -64,7 +66,7 @@ impl ClusterView<'_> {
 
     fn config_waits(&self) -> Option<Finding> {
         let waits = |(_, report): &(&AskedNode, &Report)| report.measured.config_waits > 0;
-        let nodes: Vec<&AskedNode> = self.reports().filter(waits).map(|(seen, _)| seen).collect();
+        let nodes: Vec<&AskedNode> = self.reports().filter(waits).map(|(node, _)| node).collect();
         let most = self.reports().map(|(_, report)| report.measured.config_waits).max()?;
         if nodes.is_empty() {
             return None;
@@ -72,8 +74,8 @@ impl ClusterView<'_> {
         let settings = if most == 1 { "A changed setting takes" } else { "Changed settings take" };
         let text = format!(
             "{settings} effect when {} {}.",
-            all_of(&nodes),
-            verb(&nodes, "restarts", "restart")
+            join_names(&nodes),
+            singular_or_plural(&nodes, "restarts", "restart")
         );
         let advice = "Restart one node after the other.";
         Some(finding(Kind::ConfigWaits, &nodes, text, advice).with_value(most))
@@ -81,25 +83,26 @@ impl ClusterView<'_> {
 
     fn config_differs(&self) -> Option<Finding> {
         let nodes = if self.table().is_some() {
-            self.unlike(|report| Some(&report.state.table.as_ref()?.settings))?
+            self.outliers(|report| Some(&report.state.table.as_ref()?.settings))?
         } else {
-            self.unlike(|report| report.measured.config.as_ref())?
+            self.outliers(|report| report.measured.config.as_ref())?
         };
-        let (subject, has) = self.subject(&nodes, "has", "have");
+        let (subject, has) = self.subject_and_verb(&nodes, "has", "have");
         let text = format!("{subject} {has} another configuration file than the other nodes.");
         let advice = "Copy the same file to all machines.";
         Some(finding(Kind::ConfigDiffers, &nodes, text, advice))
     }
 
     fn versions_differ(&self) -> Option<Finding> {
-        let newest = self.reports().filter_map(|(_, report)| age(report)).max()?;
-        let is_old =
-            |(_, report): &(&AskedNode, &Report)| age(report).is_some_and(|age| age < newest);
-        let nodes: Vec<&AskedNode> = self.reports().filter(is_old).map(|(seen, _)| seen).collect();
+        let newest = self.reports().filter_map(|(_, report)| version_key(report)).max()?;
+        let is_old = |(_, report): &(&AskedNode, &Report)| {
+            version_key(report).is_some_and(|version_key| version_key < newest)
+        };
+        let nodes: Vec<&AskedNode> = self.reports().filter(is_old).map(|(node, _)| node).collect();
         if nodes.is_empty() {
             return None;
         }
-        let (subject, runs) = self.subject(&nodes, "runs", "run");
+        let (subject, runs) = self.subject_and_verb(&nodes, "runs", "run");
         let text =
             format!("{subject} still {runs} an older version of paxosd than the other nodes.");
         let advice = "This is normal during an upgrade. Complete it.";
@@ -108,7 +111,7 @@ impl ClusterView<'_> {
 
     /// Compares the property `of` across all nodes. Returns the nodes whose value differs from the
     /// most common value, or `None` if all agree.
-    pub(super) fn unlike(
+    pub(super) fn outliers(
         &self,
         of: impl Fn(&Report) -> Option<&String>,
     ) -> Option<Vec<&AskedNode>> {
@@ -119,14 +122,14 @@ impl ClusterView<'_> {
         let (most, _) = counts.into_iter().max_by_key(|(_, count)| *count)?;
         let differs = |report: &Report| of(report).is_some_and(|what| what != most);
         let nodes = self.reports().filter(|(_, report)| differs(report));
-        let nodes: Vec<&AskedNode> = nodes.map(|(seen, _)| seen).collect();
+        let nodes: Vec<&AskedNode> = nodes.map(|(node, _)| node).collect();
         (!nodes.is_empty()).then_some(nodes)
     }
 }
 
 /// Returns a key by which newer binaries sort higher: the format version, and then the version
 /// number. `None` if the node did not report its version.
-fn age(report: &Report) -> Option<(u32, Vec<u32>)> {
+fn version_key(report: &Report) -> Option<(u32, Vec<u32>)> {
     let version = report.measured.version.as_ref()?;
     let numbers = version.split('.').map(|number| number.parse().unwrap_or(0));
     // The first release supports only format version 1, and does not report that.

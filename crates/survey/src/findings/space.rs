@@ -3,26 +3,26 @@
 
 use paxosd_core::types::Role;
 
-use super::words::{all_of, verb};
+use super::words::{join_names, singular_or_plural};
 use super::{ClusterView, Findings, Kind, finding};
 use crate::ask::AskedNode;
 use crate::capacity::{KeyStore, Shortage};
 use crate::cluster::{Finding, Severity};
 
 impl ClusterView<'_> {
-    pub(super) fn space(&self, found: &mut Findings) {
-        found.certain.extend(self.disks_full());
+    pub(super) fn check_space(&self, found: &mut Findings) {
+        found.confirmed.extend(self.disks_full());
         let mut add = |nodes: &[&AskedNode], Shortage { kind, text, advice, value }| {
-            found.certain.push(finding(kind, nodes, text, advice).with_value(value));
+            found.confirmed.push(finding(kind, nodes, text, advice).with_value(value));
         };
         if let Some(shortage) = self.key_store().and_then(|keys| keys.shortage()) {
             add(&[], shortage);
         }
-        for seen in self.nodes {
-            let Some(state) = seen.state() else { continue };
-            for shortage in state.capacity.machine_shortages(&seen.target.name) {
+        for node in self.nodes {
+            let Some(state) = node.state() else { continue };
+            for shortage in state.capacity.machine_shortages(&node.target.name) {
                 if shortage.kind != Kind::DiskFilling || !state.files.is_full {
-                    add(&[seen], shortage);
+                    add(&[node], shortage);
                 }
             }
         }
@@ -32,14 +32,14 @@ impl ClusterView<'_> {
     /// rule that the leader applies.
     pub(super) fn are_disks_full(&self) -> bool {
         [Role::Acceptor, Role::Learner].into_iter().any(|role| {
-            let members = || self.with_role(role).filter(|seen| seen.target.votes);
-            let open = members().filter(|seen| seen.state().is_some() && !is_full(seen)).count();
+            let members = || self.with_role(role).filter(|node| node.target.votes);
+            let open = members().filter(|node| node.state().is_some() && !is_full(node)).count();
             members().any(is_full) && open <= members().count() / 2
         })
     }
 
     fn disks_full(&self) -> Option<Finding> {
-        let full: Vec<&AskedNode> = self.nodes.iter().filter(|seen| is_full(seen)).collect();
+        let full: Vec<&AskedNode> = self.nodes.iter().filter(|node| is_full(node)).collect();
         let (severity, consequence) = if self.are_disks_full() {
             (Severity::Error, "Writes that add data are refused. Reads and backups work.")
         } else {
@@ -47,9 +47,9 @@ impl ClusterView<'_> {
         };
         let text = format!(
             "The {} of {} {} full, except for a reserve. {consequence}",
-            verb(&full, "disk", "disks"),
-            all_of(&full),
-            verb(&full, "is", "are")
+            singular_or_plural(&full, "disk", "disks"),
+            join_names(&full),
+            singular_or_plural(&full, "is", "are")
         );
         let advice = "Enlarge the disk, or delete files of other programs. Or lower \
                       `learner.retain_bytes`, or delete keys and then compact their history. The \
@@ -66,6 +66,6 @@ impl ClusterView<'_> {
     }
 }
 
-fn is_full(seen: &AskedNode) -> bool {
-    seen.state().is_some_and(|state| state.files.is_full)
+fn is_full(node: &AskedNode) -> bool {
+    node.state().is_some_and(|state| state.files.is_full)
 }

@@ -4,7 +4,7 @@
 use paxosd_core::types::Role;
 
 use super::{ClusterView, Findings, Kind, finding};
-use crate::ask::{ACCESS, AskedNode};
+use crate::ask::{ACCESS_CHECK, AskedNode};
 use crate::cluster::Finding;
 use crate::{MachineStage, TableMachine, TableReport};
 
@@ -16,38 +16,39 @@ impl ClusterView<'_> {
 
     /// Reports each machine in the table that does not vote yet, or is moving. For a machine that
     /// does not vote, this replaces the findings about its single nodes.
-    pub(super) fn waiting_members(&self, found: &mut Findings) {
+    pub(super) fn check_waiting_members(&self, found: &mut Findings) {
         let Some(table) = self.table() else { return };
         for member in &table.machines {
             let machine = self.plan.machines.iter().find(|it| it.name == member.name);
             let names = machine.map_or(&[][..], |it| &it.nodes);
-            let nodes: Vec<&AskedNode> = names.iter().filter_map(|it| self.named(it)).collect();
-            let Some(advice) = self.next_step(member) else { continue };
+            let nodes: Vec<&AskedNode> =
+                names.iter().filter_map(|it| self.node_named(it)).collect();
+            let Some(advice) = self.next_step_advice(member) else { continue };
             let kinds = [Kind::AcceptorNotVoting, Kind::LearnerNotCounted].map(Kind::word);
             let is_replaced = |finding: &Finding| {
                 kinds.contains(&&*finding.kind)
                     && finding.nodes.iter().all(|name| names.contains(name))
             };
             found
-                .certain
+                .confirmed
                 .retain(|finding| !is_replaced(finding) || member.stage == MachineStage::Moving);
             let text = format!("{}.", member.sentence());
-            found.certain.push(finding(Kind::MemberWaits, &nodes, text, advice));
+            found.confirmed.push(finding(Kind::MemberWaits, &nodes, text, advice));
         }
-        found.doubtful.extend(self.sleepers(table.epoch));
-        found.certain.extend(self.void_files());
+        found.tentative.extend(self.outdated_machines(table.epoch));
+        found.confirmed.extend(self.ignored_machine_lists());
     }
 
     /// Returns the finding for machines that ignore the list of machines in their configuration
     /// file, because of an invalid line.
-    fn void_files(&self) -> Option<Finding> {
-        let why = |seen: &AskedNode| seen.state()?.table.as_ref()?.void_line.clone();
+    fn ignored_machine_lists(&self) -> Option<Finding> {
+        let why = |node: &AskedNode| node.state()?.table.as_ref()?.void_line.clone();
         let first = self.nodes.iter().find_map(why)?;
         let nodes = self
             .with_role(Role::Proposer)
             .filter(|proposer| why(proposer).as_ref() == Some(&first));
         let nodes: Vec<&AskedNode> = nodes.collect();
-        let names = self.whole(&nodes).replace(' ', ", ");
+        let names = self.member_arguments(&nodes).replace(' ', ", ");
         let text = format!("The machines in the file of {names} do not count: {first}.");
         let advice = "If the file is old, put the current one back. Otherwise correct or delete \
                       that line; a new machine needs a new number. `paxosd members` shows \
@@ -57,14 +58,14 @@ impl ClusterView<'_> {
 
     /// Reports removed machines that are still running. If a removed machine runs this survey and
     /// sees no quorum, the members are refusing it, so all its other findings are dropped.
-    pub(super) fn removed_machines(&self, found: &mut Findings) {
+    pub(super) fn check_removed_machines(&self, found: &mut Findings) {
         let is_removed =
             |node: &&AskedNode| node.state().is_some_and(|state| state.is_removed == Some(true));
         let removed: Vec<&AskedNode> = self.nodes.iter().filter(is_removed).collect();
         if removed.is_empty() {
             return;
         }
-        let name = self.whole(&removed).replace(' ', ", ");
+        let name = self.member_arguments(&removed).replace(' ', ", ");
         let text =
             format!("The cluster has removed {name}. A removed machine refuses all callers.");
         let is_surveyor_removed =
@@ -73,51 +74,51 @@ impl ClusterView<'_> {
             *found = Findings::default();
         }
         let advice = format!("Stop {name}, and ask a member.");
-        found.certain.insert(0, finding(Kind::MemberWaits, &removed, text, advice));
+        found.confirmed.insert(0, finding(Kind::MemberWaits, &removed, text, advice));
     }
 
     /// Handles a survey that runs on a removed machine. That machine never learns the addresses of
     /// its successors, and must not report them as lost, so this replaces all other findings.
-    pub(super) fn outdated_view(&self, found: &mut Findings) {
+    pub(super) fn check_outdated_view(&self, found: &mut Findings) {
         let Some(table) = self.table().filter(|_| self.leader.is_some()) else { return };
         let known = &self.plan.machines;
-        let today = &table.machines;
+        let current = &table.machines;
         let is_unknown = |new: &TableMachine| known.iter().all(|it| it.name != new.name);
-        let is_removed = |seen: &&AskedNode| {
-            let machine = self.machine_of(seen).filter(|_| seen.report().is_some());
+        let is_removed = |node: &&AskedNode| {
+            let machine = self.machine_of(node).filter(|_| node.report().is_some());
             machine.is_some_and(|old| current.iter().all(|it| it.name != old.name))
         };
         let removed: Vec<&AskedNode> = self.nodes.iter().filter(is_removed).collect();
         if self.has_quorum() || removed.is_empty() || !current.iter().any(is_unknown) {
             return;
         }
-        let name = self.whole(&removed);
+        let name = self.member_arguments(&removed);
         let text = format!("{name} was removed, and this report lacks some of today's machines.");
         let advice = format!("Stop {name}, and ask a member.");
-        let certain = vec![finding(Kind::MemberWaits, &removed, text, advice)];
-        *found = Findings { certain, doubtful: Vec::new() };
+        let confirmed = vec![finding(Kind::MemberWaits, &removed, text, advice)];
+        *found = Findings { confirmed, tentative: Vec::new() };
     }
 
     /// Returns the finding for machines that may have missed changes of the members. A machine that
     /// knows none of the current members refuses their certificates.
-    fn sleepers(&self, epoch: u64) -> Option<Finding> {
-        let is_behind = |seen: &&AskedNode| {
-            seen.fails(ACCESS)
-                || seen.state().is_some_and(|state| {
+    fn outdated_machines(&self, epoch: u64) -> Option<Finding> {
+        let is_behind = |node: &&AskedNode| {
+            node.fails(ACCESS_CHECK)
+                || node.state().is_some_and(|state| {
                     state.is_cut_off && state.table.as_ref().is_none_or(|table| table.epoch < epoch)
                 })
         };
         let nodes: Vec<&AskedNode> = self.nodes.iter().filter(is_behind).collect();
         let text = format!(
             "{} refuses the others, or misses them. It may not know today's machines.",
-            self.whole(nodes.get(..1)?)
+            self.member_arguments(nodes.get(..1)?)
         );
-        Some(finding(Kind::MemberWaits, &nodes, text, self.wake()))
+        Some(finding(Kind::MemberWaits, &nodes, text, self.rejoin_advice()))
     }
 
     /// Returns the advice for a machine that has missed changes of the members, and cannot find the
     /// others.
-    fn wake(&self) -> &'static str {
+    fn rejoin_advice(&self) -> &'static str {
         if self.has_etcd_flags() {
             "If it was down while the other members were replaced, restart it with today's members \
              in `--initial-cluster`."
@@ -128,9 +129,12 @@ impl ClusterView<'_> {
     }
 
     /// Returns the advice that moves a machine to its next stage. `None` if it already votes.
-    fn next_step(&self, TableMachine { id, name, stage, .. }: &TableMachine) -> Option<String> {
+    fn next_step_advice(
+        &self,
+        TableMachine { id, name, stage, .. }: &TableMachine,
+    ) -> Option<String> {
         let (start, promote, remove) = if self.has_etcd_flags() {
-            let command = |verb| format!("etcdctl member {verb} {id}");
+            let command = |subcommand| format!("etcdctl member {subcommand} {id}");
             (
                 "with an empty directory, and the flags that `etcdctl member add` has printed",
                 command("promote"),

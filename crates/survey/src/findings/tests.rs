@@ -7,9 +7,9 @@ use paxosd_http::OtherCluster;
 use serde_json::json;
 
 use super::*;
-use crate::ask::Silence;
+use crate::ask::QueryFailure;
 use crate::cluster::Machine;
-use crate::fixture::{healthy, ill, plan, report, seen, with};
+use crate::fixture::{healthy, nodes_with_states, plan, report, with, with_failed_check};
 use crate::measured::Measured;
 use crate::surveyor::{leader, votes};
 
@@ -21,8 +21,8 @@ fn found_with(
 ) -> Vec<Finding> {
     let (leader, quorum) = (leader(nodes), votes(nodes));
     let view = ClusterView { plan, nodes, leader, quorum: &quorum, progress };
-    let Findings { certain, doubtful } = view.findings();
-    certain.into_iter().chain(doubtful).collect()
+    let Findings { confirmed, tentative } = view.findings();
+    confirmed.into_iter().chain(tentative).collect()
 }
 
 fn found(nodes: &[AskedNode]) -> Vec<Finding> {
@@ -51,11 +51,11 @@ fn assert_says(finding: &Finding, kind: Kind, text: &str, advice: &str) {
 
 /// Returns a healthy cluster in which the nodes `names` are down.
 fn without(names: &[&str]) -> Vec<AskedNode> {
-    let down = |nodes, name: &&str| with(nodes, name, |seen| seen.answer = Err(Silence::Down));
+    let down = |nodes, name: &&str| with(nodes, name, |node| node.result = Err(QueryFailure::Down));
     let mut nodes = names.iter().fold(healthy(), down);
     if names.contains(&"proposer1") || names.len() > 1 && names[0].starts_with("acceptor") {
-        for seen in &mut nodes {
-            if let Ok(report) = &mut seen.answer {
+        for node in &mut nodes {
+            if let Ok(report) = &mut node.result {
                 (report.state.is_leader, report.state.current_leader) = (false, None);
             }
         }
@@ -79,13 +79,13 @@ fn without_a_quorum_the_missing_acceptors_are_named() {
     assert_eq!(finding.nodes, ["acceptor1", "acceptor2"]);
 
     // One of the two acceptors cannot start voting, and reports the reason itself.
-    let nodes = with(nodes, "acceptor2", |seen| {
-        seen.answer = Ok(report(
+    let nodes = with(nodes, "acceptor2", |node| {
+        node.result = Ok(report(
             r#"{"voting":false,"not_voting_because":
                 "this acceptor does not vote: its journal is damaged"}"#,
         ));
     });
-    let nodes = ill(nodes, "acceptor2", "journal", "its journal is damaged");
+    let nodes = with_failed_check(nodes, "acceptor2", "journal", "its journal is damaged");
     let both = found(&nodes);
     let text = "There is no leader, because acceptor1 does not answer and acceptor2 does not vote.";
     assert_says(&both[0], Kind::NoQuorum, text, "Start acceptor1.");
@@ -96,23 +96,24 @@ fn without_a_quorum_the_missing_acceptors_are_named() {
 
 #[test]
 fn a_process_that_hangs_is_restarted_and_a_paused_one_resumed() {
-    let mute =
-        |nodes, name| with(nodes, name, |seen: &mut AskedNode| seen.answer = Err(Silence::Mute));
+    let mute = |nodes, name| {
+        with(nodes, name, |node: &mut AskedNode| node.result = Err(QueryFailure::Unresponsive))
+    };
     let nodes = mute(mute(without(&["acceptor1", "acceptor2"]), "acceptor1"), "acceptor2");
     assert_eq!(only(&nodes).advice, "Restart acceptor1 or acceptor2.");
-    let nodes = with(nodes, "acceptor1", |seen| seen.target.is_paused = true);
+    let nodes = with(nodes, "acceptor1", |node| node.target.is_paused = true);
     assert_eq!(
         only(&nodes).text,
         "There is no leader, because acceptor2 does not answer and acceptor1 is paused."
     );
-    let nodes = with(nodes, "acceptor2", |seen| seen.target.is_paused = true);
+    let nodes = with(nodes, "acceptor2", |node| node.target.is_paused = true);
     assert_eq!(only(&nodes).advice, "Resume acceptor1 or acceptor2.");
 }
 
 #[test]
 fn a_new_cluster_waits_for_all_acceptors() {
     let new = r#"{"voting":false,"not_voting_because":null}"#;
-    let mut nodes = seen(&[
+    let mut nodes = nodes_with_states(&[
         ("proposer1", "{}"),
         ("acceptor1", new),
         ("acceptor2", new),
@@ -120,7 +121,7 @@ fn a_new_cluster_waits_for_all_acceptors() {
         ("client1", "{}"),
     ]);
     for name in ["proposer1", "acceptor1", "acceptor2", "learner1"] {
-        nodes = ill(nodes, name, "epoch", "the cluster is not formed");
+        nodes = with_failed_check(nodes, name, "epoch", "the cluster is not formed");
     }
     let found = found(&nodes);
     let text = "The new cluster does not work yet, because acceptor3 does not answer.";
@@ -134,10 +135,10 @@ fn a_new_cluster_waits_for_all_acceptors() {
 fn wiped(names: &[&str]) -> Vec<AskedNode> {
     let wipe = |nodes, name: &&str| {
         let state = if name.starts_with("acceptor") { r#"{"voting":false}"# } else { "{}" };
-        let nodes = with(nodes, name, |seen| seen.answer = Ok(report(state)));
-        ill(nodes, name, "epoch", "the cluster is not formed")
+        let nodes = with(nodes, name, |node| node.result = Ok(report(state)));
+        with_failed_check(nodes, name, "epoch", "the cluster is not formed")
     };
-    let nodes = with(healthy(), "proposer1", |seen| seen.answer = Ok(report("{}")));
+    let nodes = with(healthy(), "proposer1", |node| node.result = Ok(report("{}")));
     names.iter().fold(nodes, wipe)
 }
 
@@ -146,7 +147,7 @@ fn a_new_cluster_also_waits_for_all_learners() {
     let nodes = wiped(&["acceptor1", "acceptor2", "acceptor3", "learner1", "learner2"]);
     let text = "The new cluster does not work yet, although all acceptors and learners run.";
     assert_says(&only(&nodes), Kind::NotFormed, text, "A proposer must reach");
-    let nodes = with(nodes, "learner2", |seen| seen.answer = Err(Silence::Down));
+    let nodes = with(nodes, "learner2", |node| node.result = Err(QueryFailure::Down));
     let text = "The new cluster does not work yet, because learner2 does not answer.";
     assert_says(&found(&nodes)[0], Kind::NotFormed, text, "Start learner2.");
 }
@@ -156,12 +157,13 @@ fn recovery_is_advised_only_when_no_majority_can_come_back() {
     let lost = only(&wiped(&["acceptor2", "acceptor3", "learner2"]));
     assert_eq!(lost.kind, "acceptors_lost");
     assert!(lost.advice.contains("`paxosd recover DIR --name learner1`"), "{lost:?}");
-    let nodes = with(wiped(&["acceptor2"]), "acceptor3", |seen| seen.answer = Err(Silence::Down));
+    let nodes =
+        with(wiped(&["acceptor2"]), "acceptor3", |node| node.result = Err(QueryFailure::Down));
     let text = "There is no leader, because acceptor3 does not answer and acceptor2 does not vote.";
     assert_says(&only(&nodes), Kind::NoQuorum, text, "Start acceptor3.");
     // Only a learner remembers that there was a cluster.
-    let nodes = with(wiped(&["acceptor1", "acceptor2", "acceptor3"]), "learner1", |seen| {
-        seen.answer.as_mut().unwrap().state.epoch_number = 1;
+    let nodes = with(wiped(&["acceptor1", "acceptor2", "acceptor3"]), "learner1", |node| {
+        node.result.as_mut().unwrap().state.epoch_number = 1;
     });
     assert_eq!(only(&nodes).kind, "acceptors_lost");
 }
@@ -169,7 +171,7 @@ fn recovery_is_advised_only_when_no_majority_can_come_back() {
 #[test]
 fn a_client_without_a_leader_is_cut_off_only_if_the_cluster_has_one() {
     let cut = |nodes| {
-        with(nodes, "client2", |seen| seen.answer.as_mut().unwrap().state.is_cut_off = true)
+        with(nodes, "client2", |node| node.result.as_mut().unwrap().state.is_cut_off = true)
     };
     let text = "client2 is cut off from the leader proposer1, and refuses writes.";
     assert_says(&only(&cut(healthy())), Kind::ClientCutOff, text, "Check the network");
@@ -177,14 +179,14 @@ fn a_client_without_a_leader_is_cut_off_only_if_the_cluster_has_one() {
 }
 
 #[test]
-fn a_detour_counts_only_if_both_ends_run_and_use_it() {
-    let nodes = with(without(&["proposer2"]), "client1", |seen| {
-        seen.answer.as_mut().unwrap().state.detours = vec![1, 2];
+fn a_relay_is_reported_only_if_both_ends_run_and_use_it() {
+    let nodes = with(without(&["proposer2"]), "client1", |node| {
+        node.result.as_mut().unwrap().state.detours = vec![1, 2];
     });
     assert!(found(&nodes).iter().all(|finding| finding.kind != Kind::Detour.word()));
-    let client = nodes.iter().find(|seen| seen.target.name == "client1").unwrap().target.id;
-    let nodes = with(nodes, "proposer1", |seen| {
-        seen.answer.as_mut().unwrap().state.detours = vec![client.get().into()];
+    let client = nodes.iter().find(|node| node.target.name == "client1").unwrap().target.id;
+    let nodes = with(nodes, "proposer1", |node| {
+        node.result.as_mut().unwrap().state.detours = vec![client.get().into()];
     });
     let text = "client1 reaches proposer1 only through another node.";
     assert_says(found(&nodes).last().unwrap(), Kind::Detour, text, "Check the network");
@@ -192,16 +194,16 @@ fn a_detour_counts_only_if_both_ends_run_and_use_it() {
 
 #[test]
 fn proposers_that_refuse_the_caller_are_not_said_to_be_electing() {
-    let nodes = ill(wiped(&[]), "proposer1", "access", "it refuses the key");
+    let nodes = with_failed_check(wiped(&[]), "proposer1", "access", "it refuses the key");
     let text = "No leader is known, because proposer1 cannot be asked.";
     assert_says(&found(&nodes)[0], Kind::NoLeader, text, "Give all nodes the same key");
 }
 
 #[test]
 fn a_node_that_refuses_the_caller_may_have_a_wrong_file_and_still_obey_users() {
-    let mut nodes = ill(healthy(), "client2", "access", "it refuses the key");
-    for seen in nodes.iter_mut().filter(|seen| seen.target.name != "client2") {
-        seen.answer.as_mut().unwrap().state.credentials =
+    let mut nodes = with_failed_check(healthy(), "client2", "access", "it refuses the key");
+    for node in nodes.iter_mut().filter(|node| node.target.name != "client2") {
+        node.result.as_mut().unwrap().state.credentials =
             serde_json::from_str(r#"{"obeys_users": true, "users": 1}"#).unwrap();
     }
     assert!(only(&nodes).advice.contains("the same file"));
@@ -215,7 +217,7 @@ fn without_proposers_nobody_can_lead() {
 }
 
 #[test]
-fn an_election_is_told_from_a_network_that_is_cut() {
+fn an_election_is_distinguished_from_a_network_partition() {
     let nodes = without(&["proposer1"]);
     let both = found(&nodes);
     let text = "There is no leader. The proposers are electing one.";
@@ -223,8 +225,8 @@ fn an_election_is_told_from_a_network_that_is_cut() {
     assert_says(&both[1], Kind::NodeDown, "proposer1 does not answer.", "Start proposer1.");
     let missing = vec!["acceptor1".to_owned(), "acceptor3".to_owned()];
     let nodes = ["proposer2", "proposer3"].into_iter().fold(nodes, |nodes, name| {
-        with(nodes, name, |seen| {
-            seen.answer.as_mut().unwrap().state.missing_acceptors.clone_from(&missing);
+        with(nodes, name, |node| {
+            node.result.as_mut().unwrap().state.missing_acceptors.clone_from(&missing);
         })
     });
     let text = "There is no leader, because proposer2 and proposer3 do not reach enough acceptors.";
@@ -235,8 +237,8 @@ fn an_election_is_told_from_a_network_that_is_cut() {
 fn learners_that_are_away_fill_the_journals() {
     let with_journals = |bytes: u64| {
         let mut nodes = without(&["learner2"]);
-        for seen in nodes.iter_mut().filter(|seen| seen.is_member()) {
-            let state = &mut seen.answer.as_mut().unwrap().state;
+        for node in nodes.iter_mut().filter(|node| node.is_member()) {
+            let state = &mut node.result.as_mut().unwrap().state;
             state.journal_bytes = bytes;
             state.lagging_learners = vec!["learner2".to_owned()];
         }
@@ -276,18 +278,18 @@ fn callers_need_a_learner_and_a_client() {
 }
 
 #[test]
-fn a_learner_that_differs_is_no_learner_that_is_slow() {
-    let nodes = ill(healthy(), "learner2", "state", "the state at index 3 differs");
-    let nodes = with(nodes, "learner2", |seen| {
-        let state = &mut seen.answer.as_mut().unwrap().state;
+fn a_diverged_learner_is_distinguished_from_a_slow_one() {
+    let nodes = with_failed_check(healthy(), "learner2", "state", "the state at index 3 differs");
+    let nodes = with(nodes, "learner2", |node| {
+        let state = &mut node.result.as_mut().unwrap().state;
         state.not_serving_because = Some("the state at index 3 differs".to_owned());
     });
     let text = "learner2 has stopped serving: its values differ from another learner's.";
     assert_says(&only(&nodes), Kind::LearnerDiverged, text, "A majority of the learners decides");
 
     let behind = |by: u64| {
-        with(healthy(), "learner1", |seen| {
-            seen.answer.as_mut().unwrap().state.delivered_index = Some(17 + by);
+        with(healthy(), "learner1", |node| {
+            node.result.as_mut().unwrap().state.delivered_index = Some(17 + by);
         })
     };
     let finding = only(&behind(12_000));
@@ -295,7 +297,7 @@ fn a_learner_that_differs_is_no_learner_that_is_slow() {
     assert_says(&finding, Kind::LearnerBehind, text, "It catches up by itself.");
     assert_eq!(finding.value, Some(12_000));
     assert_eq!(found(&behind(900)), []);
-    let far = ill(healthy(), "learner2", "caught-up", "5000 slots behind");
+    let far = with_failed_check(healthy(), "learner2", "caught-up", "5000 slots behind");
     let text = "learner2 has not caught up: 5000 slots behind.";
     assert_says(&only(&far), Kind::LearnerBehind, text, "It catches up");
 }
@@ -309,16 +311,16 @@ fn one_loss_more_would_stop_writes() {
 }
 
 #[test]
-fn a_node_that_is_ill_says_why() {
-    let nodes = ill(healthy(), "client1", "loop", "the role does not answer");
+fn an_unhealthy_node_is_reported_with_its_reason() {
+    let nodes = with_failed_check(healthy(), "client1", "loop", "the role does not answer");
     let text = "client1 is unhealthy: loop: the role does not answer.";
     assert_says(&only(&nodes), Kind::NodeUnhealthy, text, "`paxosd logs client1`");
 }
 
 #[test]
 fn the_leader_reaches_fewer_acceptors_than_we_do() {
-    let nodes = with(healthy(), "proposer1", |seen| {
-        let state = &mut seen.answer.as_mut().unwrap().state;
+    let nodes = with(healthy(), "proposer1", |node| {
+        let state = &mut node.result.as_mut().unwrap().state;
         state.missing_acceptors = vec!["acceptor2".to_owned()];
     });
     let text = "proposer1 leads and does not reach acceptor2, which is healthy.";
@@ -336,10 +338,10 @@ fn a_disk_is_slow_when_most_of_its_syncs_are() {
         ))
     };
     let nodes = healthy();
-    let acceptor = nodes.iter().find(|seen| seen.target.name == "acceptor1").unwrap();
+    let acceptor = nodes.iter().find(|node| node.target.name == "acceptor1").unwrap();
     let found = |fast, slow| {
         let (mut before, mut now) =
-            (acceptor.answer.clone().unwrap(), acceptor.answer.clone().unwrap());
+            (acceptor.result.clone().unwrap(), acceptor.result.clone().unwrap());
         before.measured = syncs(0, 0);
         now.measured = syncs(fast, slow);
         now.at = before.at + Duration::from_secs(1);
@@ -355,14 +357,14 @@ fn a_disk_is_slow_when_most_of_its_syncs_are() {
 #[test]
 fn an_address_of_another_cluster_is_to_be_corrected() {
     let other = OtherCluster::Name { found: "y".to_owned(), wanted: "x".to_owned() };
-    let nodes = with(healthy(), "client2", |seen| seen.answer = Err(Silence::Stranger(other)));
+    let nodes = with(healthy(), "client2", |node| node.result = Err(QueryFailure::Foreign(other)));
     let text = "At the address of client2 (127.0.0.1:8010) is a node that belongs to cluster `y`, \
                 not `x`.";
     assert_says(&only(&nodes), Kind::OtherCluster, text, "Correct the address of client2");
 }
 
 #[test]
-fn what_happens_again_and_again_has_a_cause() {
+fn frequent_restarts_and_leader_changes_are_reported() {
     let mut plan = plan();
     let id = plan.nodes[3].id;
     plan.restarts = BTreeMap::from([(id, 2)]);
@@ -380,13 +382,13 @@ fn what_happens_again_and_again_has_a_cause() {
 #[test]
 fn configuration_files_and_versions_are_compared() {
     let mut nodes = healthy();
-    for seen in &mut nodes {
-        let measured = &mut seen.answer.as_mut().unwrap().measured;
+    for node in &mut nodes {
+        let measured = &mut node.result.as_mut().unwrap().measured;
         (measured.version, measured.config) = (Some("0.2.0".to_owned()), Some("a".to_owned()));
     }
     assert_eq!(found(&nodes), []);
     let change = |name, change: fn(&mut Measured)| {
-        let change = |seen: &mut AskedNode| change(&mut seen.answer.as_mut().unwrap().measured);
+        let change = |node: &mut AskedNode| change(&mut node.result.as_mut().unwrap().measured);
         only(&with(nodes.clone(), name, change))
     };
     let finding = change("learner1", |its| its.config_refused = true);
@@ -404,13 +406,13 @@ fn configuration_files_and_versions_are_compared() {
     let finding = change("learner1", |its| its.version = Some("0.1.0".to_owned()));
     let text = "learner1 still runs an older version of paxosd than the other nodes.";
     assert_says(&finding, Kind::VersionsDiffer, text, "This is normal during an upgrade");
-    let newest = |seen: &mut AskedNode| {
-        seen.answer.as_mut().unwrap().measured.version = Some("0.10.0".to_owned());
+    let newest = |node: &mut AskedNode| {
+        node.result.as_mut().unwrap().measured.version = Some("0.10.0".to_owned());
     };
     assert_eq!(only(&with(nodes.clone(), "learner1", newest)).nodes.len(), 9);
     // Builds between two releases have the same version number.
-    let knows_more = |seen: &mut AskedNode| {
-        seen.answer.as_mut().unwrap().state.format_version_max = Some(2);
+    let knows_more = |node: &mut AskedNode| {
+        node.result.as_mut().unwrap().state.format_version_max = Some(2);
     };
     assert_eq!(only(&with(nodes, "learner1", knows_more)).nodes.len(), 9);
 }
@@ -418,8 +420,8 @@ fn configuration_files_and_versions_are_compared() {
 #[test]
 fn the_store_and_the_disks_are_named_from_80_percent_on() {
     let showing = |capacity: serde_json::Value| {
-        with(healthy(), "learner2", |seen| {
-            seen.answer.as_mut().unwrap().state.capacity =
+        with(healthy(), "learner2", |node| {
+            node.result.as_mut().unwrap().state.capacity =
                 serde_json::from_value(capacity).unwrap();
         })
     };
@@ -476,9 +478,9 @@ fn a_machine_that_is_down_is_named_once_and_other_nodes_still_count() {
 fn a_machine_with_an_older_version_is_named_in_place_of_its_nodes() {
     let old = ["proposer2", "acceptor2", "learner2", "client2"].map(str::to_owned);
     let mut nodes = healthy();
-    for seen in &mut nodes {
-        let version = if old.contains(&seen.target.name) { "0.3.0" } else { "0.4.0" };
-        seen.answer.as_mut().unwrap().measured.version = Some(version.to_owned());
+    for node in &mut nodes {
+        let version = if old.contains(&node.target.name) { "0.3.0" } else { "0.4.0" };
+        node.result.as_mut().unwrap().measured.version = Some(version.to_owned());
     }
     let plan = Plan { machines: vec![Machine { name: "m2".to_owned(), nodes: old }], ..plan() };
     let text = "m2 still runs an older version of paxosd than the other nodes.";
@@ -502,9 +504,9 @@ fn every_kind_has_a_word_of_its_own_and_is_explained() {
 }
 
 #[test]
-fn a_link_that_only_a_later_leader_needs_is_missed() {
+fn a_missing_link_is_reported_even_if_only_a_later_leader_needs_it() {
     let linked = |ids: Vec<u64>| {
-        with(healthy(), "proposer2", |seen| seen.answer.as_mut().unwrap().state.linked = Some(ids))
+        with(healthy(), "proposer2", |node| node.result.as_mut().unwrap().state.linked = Some(ids))
     };
     assert_eq!(found(&linked((1..=10).collect())), []);
     let text = "proposer2 has no link to acceptor2. The cluster may need it when a machine fails.";
@@ -516,33 +518,33 @@ fn a_link_that_only_a_later_leader_needs_is_missed() {
 
 #[test]
 fn a_healthy_member_must_show_that_it_is_in_the_newest_epoch() {
-    let nodes = with(healthy(), "proposer1", |seen| {
-        seen.answer.as_mut().unwrap().state.epoch_number = 2;
+    let nodes = with(healthy(), "proposer1", |node| {
+        node.result.as_mut().unwrap().state.epoch_number = 2;
     });
-    let nodes = with(nodes, "learner2", |seen| {
-        seen.answer.as_mut().unwrap().state.linked = Some((1..=10).collect());
+    let nodes = with(nodes, "learner2", |node| {
+        node.result.as_mut().unwrap().state.linked = Some((1..=10).collect());
     });
     let text = "learner2 has not joined the newest members yet.";
     assert_says(&only(&nodes), Kind::NodeUnhealthy, text, "`paxosd logs learner2`");
 }
 
 #[test]
-fn a_host_with_most_acceptors_is_no_spare_one() {
+fn a_host_with_most_acceptors_is_a_single_point_of_failure() {
     let mut nodes = healthy();
-    for seen in &mut nodes {
-        seen.target.api.host.clone_from(&seen.target.name);
+    for node in &mut nodes {
+        node.target.api.host.clone_from(&node.target.name);
     }
     assert_eq!(found(&nodes), []);
-    let nodes = with(nodes, "acceptor2", |seen| seen.target.api.host = "acceptor1".to_owned());
+    let nodes = with(nodes, "acceptor2", |node| node.target.api.host = "acceptor1".to_owned());
     let text = "If acceptor1 fails, too few acceptors vote: it has acceptor1 and acceptor2.";
     assert_says(&only(&nodes), Kind::NoSpareMachine, text, "Spread the acceptors");
 }
 
 #[test]
 fn nobody_is_told_to_add_an_acceptor_that_an_edit_has_just_removed() {
-    let nodes = with(healthy(), "acceptor3", |seen| seen.target.votes = false);
-    let nodes = with(nodes, "proposer1", |seen| {
-        seen.answer.as_mut().unwrap().state.listed = Some(vec![1, 2, 3, 4, 5, 7, 8, 9, 10]);
+    let nodes = with(healthy(), "acceptor3", |node| node.target.votes = false);
+    let nodes = with(nodes, "proposer1", |node| {
+        node.result.as_mut().unwrap().state.listed = Some(vec![1, 2, 3, 4, 5, 7, 8, 9, 10]);
     });
     let advice = only(&nodes).advice;
     assert!(advice.starts_with("If you have removed acceptor3, stop acceptor3. Otherwise `paxosd"));
@@ -553,7 +555,7 @@ fn a_leader_far_from_the_others_should_hand_over() {
     let measured = |nodes, name, ms: [u64; 3]| {
         let times = (1..).zip(ms).map(|(at, ms)| (format!("acceptor{at}"), 1000 * ms));
         with(nodes, name, |it| {
-            it.answer.as_mut().unwrap().state.round_trips_us = times.clone().collect();
+            it.result.as_mut().unwrap().state.round_trips_us = times.clone().collect();
         })
     };
     let far = measured(healthy(), "proposer1", [0, 40, 41]);
@@ -563,9 +565,9 @@ fn a_leader_far_from_the_others_should_hand_over() {
 }
 
 #[test]
-fn writes_that_queue_for_seconds_are_not_well() {
+fn writes_that_queue_for_seconds_cause_a_warning() {
     let waiting = |ms| {
-        with(healthy(), "client1", |it| it.answer.as_mut().unwrap().state.backlog_ms = Some(ms))
+        with(healthy(), "client1", |it| it.result.as_mut().unwrap().state.backlog_ms = Some(ms))
     };
     assert!(only(&waiting(3000)).text.starts_with("Writes queue at client1"));
 }
@@ -573,7 +575,7 @@ fn writes_that_queue_for_seconds_are_not_well() {
 #[test]
 fn syncs_that_hang_are_an_error_if_each_quorum_needs_one() {
     let hang =
-        |nodes, name| with(nodes, name, |it| it.answer.as_mut().unwrap().state.sync_ms = 8000);
+        |nodes, name| with(nodes, name, |it| it.result.as_mut().unwrap().state.sync_ms = 8000);
     let one = hang(healthy(), "acceptor1");
     assert!(can_write(&one) && only(&one).severity == Severity::Warning);
     let two = hang(one, "acceptor2");

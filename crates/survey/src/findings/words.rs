@@ -1,6 +1,6 @@
 //! Helpers for the sentences of findings: lists of node names, and why a node did not respond.
 
-use super::super::ask::{AskedNode, Silence};
+use super::super::ask::{AskedNode, QueryFailure};
 
 /// A sentence has at most this many names.
 const NAMES_MAX: usize = 6;
@@ -19,54 +19,62 @@ pub(super) fn list(names: &[String], last: &str) -> String {
 }
 
 pub(super) fn names(nodes: &[&AskedNode]) -> Vec<String> {
-    nodes.iter().map(|seen| seen.target.name.clone()).collect()
+    nodes.iter().map(|node| node.target.name.clone()).collect()
 }
 
 /// Returns how to refer to a node in a command: by its name, or by its id if no configuration lists
 /// it.
-pub(super) fn argument(seen: &AskedNode) -> String {
-    let target = &seen.target;
+pub(super) fn command_argument(node: &AskedNode) -> String {
+    let target = &node.target;
     if target.name.contains(' ') { target.id.to_string() } else { target.name.clone() }
 }
 
 /// Joins the names of `nodes`, as in `a, b and c`.
-pub(super) fn all_of(nodes: &[&AskedNode]) -> String {
+pub(super) fn join_names(nodes: &[&AskedNode]) -> String {
     list(&names(nodes), "and")
 }
 
 /// Returns the right form of a word: `one` for a single node, `many` for several.
-pub(super) fn verb(nodes: &[&AskedNode], one: &'static str, many: &'static str) -> &'static str {
+pub(super) fn singular_or_plural(
+    nodes: &[&AskedNode],
+    one: &'static str,
+    many: &'static str,
+) -> &'static str {
     if nodes.len() == 1 { one } else { many }
 }
 
 /// Describes what is wrong with `nodes`, as in `a and b do not answer and c does not vote`. For
 /// nodes that did respond, it uses the phrase `otherwise`, given in its singular and plural form.
-pub(super) fn because(nodes: &[&AskedNode], otherwise: (&'static str, &'static str)) -> String {
+pub(super) fn describe_problems(
+    nodes: &[&AskedNode],
+    otherwise: (&'static str, &'static str),
+) -> String {
     let clause = |matches: &dyn Fn(&AskedNode) -> bool, (one, many)| {
         let matching: Vec<&AskedNode> =
-            nodes.iter().copied().filter(|seen| matches(seen)).collect();
-        (!matching.is_empty())
-            .then(|| format!("{} {}", all_of(&matching), verb(&matching, one, many)))
+            nodes.iter().copied().filter(|node| matches(node)).collect();
+        (!matching.is_empty()).then(|| {
+            format!("{} {}", join_names(&matching), singular_or_plural(&matching, one, many))
+        })
     };
-    let is_paused = |seen: &AskedNode| seen.is_silent() && seen.target.is_paused;
-    let is_silent = |seen: &AskedNode| seen.is_silent() && !seen.target.is_paused;
-    let is_stranger = |seen: &AskedNode| matches!(seen.answer, Err(Silence::Stranger(_)));
+    let is_paused = |node: &AskedNode| node.is_silent() && node.target.is_paused;
+    let is_silent = |node: &AskedNode| node.is_silent() && !node.target.is_paused;
+    let is_foreign = |node: &AskedNode| matches!(node.result, Err(QueryFailure::Foreign(_)));
     let clauses = [
         clause(&is_silent, ("does not answer", "do not answer")),
         clause(&is_paused, ("is paused", "are paused")),
-        clause(&is_stranger, ("belongs to another cluster", "belong to another cluster")),
-        clause(&|seen| seen.report().is_some(), otherwise),
+        clause(&is_foreign, ("belongs to another cluster", "belong to another cluster")),
+        clause(&|node| node.report().is_some(), otherwise),
     ];
     clauses.into_iter().flatten().collect::<Vec<_>>().join(" and ")
 }
 
 /// Returns the advice to start, restart or resume `enough` of these unresponsive nodes, which the
 /// sentence calls `names`.
-pub(super) fn start(nodes: &[&AskedNode], names: &[String], enough: usize) -> String {
-    let are_all = |is_so: fn(&AskedNode) -> bool| nodes.iter().all(|seen| is_so(seen));
-    let verb = if are_all(|seen| seen.target.is_paused) {
+pub(super) fn start_sentence(nodes: &[&AskedNode], names: &[String], enough: usize) -> String {
+    let are_all = |is_so: fn(&AskedNode) -> bool| nodes.iter().all(|node| is_so(node));
+    let verb = if are_all(|node| node.target.is_paused) {
         "Resume"
-    } else if are_all(|seen| matches!(seen.answer, Err(Silence::Mute))) {
+    } else if are_all(|node| matches!(node.result, Err(QueryFailure::Unresponsive))) {
         // The process is hanging but still running, so a second process could not start.
         "Restart"
     } else {
