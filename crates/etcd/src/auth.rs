@@ -1,5 +1,5 @@
-//! The messages about users and roles, in calls and in snapshots. Messages of etcd that have the
-//! same fields share a type.
+//! The messages about users and roles, in calls and in snapshots. Where several of etcd's messages
+//! have the same fields, they share one type here.
 
 #![allow(non_snake_case, reason = "some of etcd's names are written so")]
 #![allow(unreachable_pub, reason = "the macros also make the exported messages")]
@@ -19,9 +19,9 @@ use super::requests::range_end;
 use super::schema::{enumerations, messages};
 
 messages! {
-    /// Gets or deletes a user, or adds a role.
+    /// The request to get or delete a user, or to add a role.
     NameRequest { 1 name: String }
-    /// Gets or deletes a role.
+    /// The request to get or delete a role.
     RoleRequest { 1 role: String }
     UserAddRequest { 1 name: String, 2 password: String, 3 options: Option<UserOptions> }
     UserOptions { 1 no_password: bool }
@@ -32,13 +32,14 @@ messages! {
     RevokePermissionRequest { 1 role: String, 2 key: Bytes, 3 range_end: Bytes }
     Permission { 1 permType: PermissionType, 2 key: Bytes, 3 range_end: Bytes }
 
-    /// The answer to every change.
+    /// The response to any change of users or roles.
     EditResponse { 1 header: Option<ResponseHeader> }
     UsersResponse { 1 header: Option<ResponseHeader>, 2 users: Vec<String> }
     RolesResponse { 1 header: Option<ResponseHeader>, 2 roles: Vec<String> }
     RoleResponse { 1 header: Option<ResponseHeader>, 2 perm: Vec<Permission> }
 
-    /// In a snapshot. etcd ignores the fields from 100 on, which are our own.
+    /// A user as a snapshot stores it. The fields from 100 on are paxosd's extensions, which etcd
+    /// ignores.
     StoredUser {
         1 name: String, 2 password: Bytes, 3 roles: Vec<String>, 4 options: Option<UserOptions>,
         100 token: Bytes, 101 common_name: String,
@@ -54,7 +55,8 @@ enumerations! {
 }
 
 impl Permission {
-    /// The same for the table. `None` if its type is unknown.
+    /// Converts to a permission of the store's user table. `None` if the permission type is
+    /// unknown.
     #[doc(hidden)]
     pub fn for_table(self) -> Option<users::Permission> {
         let (may_read, may_write) = match self.permType {

@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+// Generates `Rpc`. Each entry has the variant, the path of its route, and its other paths. The
+// first of the other paths is the gRPC path.
 macro_rules! calls {
     ($($(#[$about:meta])* $call:ident $path:literal $($other:literal)*,)*) => {
         /// A call of etcd's API.
@@ -11,7 +13,7 @@ macro_rules! calls {
         }
 
         impl Rpc {
-            /// The path of its route.
+            /// Returns the path of the route that serves this call.
             #[must_use]
             pub const fn path(self) -> &'static str {
                 match self {
@@ -19,7 +21,7 @@ macro_rules! calls {
                 }
             }
 
-            /// Its path in gRPC.
+            /// Returns the call's gRPC path.
             #[doc(hidden)]
             pub const fn grpc_path(self) -> &'static str {
                 match self {
@@ -28,7 +30,7 @@ macro_rules! calls {
             }
         }
 
-        /// The route of a path that gRPC uses, or that is written in another way.
+        /// Maps a gRPC path, or an alternative JSON path, to the path of its route.
         fn other_path(path: &str) -> Option<&'static str> {
             match path {
                 $($($other => Some($path),)*)*
@@ -41,70 +43,70 @@ macro_rules! calls {
 calls! {
     /// Reads keys.
     Range "/v3/kv/range" "/etcdserverpb.KV/Range",
-    /// Streams the same keys in several messages.
+    /// Reads keys like `Range`, but streams them in several messages.
     RangeStream "/v3/kv/rangestream" "/etcdserverpb.KV/RangeStream",
     /// Writes a key.
     Put "/v3/kv/put" "/etcdserverpb.KV/Put",
     /// Deletes keys.
     DeleteRange "/v3/kv/deleterange" "/etcdserverpb.KV/DeleteRange",
-    /// Does several things together, if conditions hold.
+    /// Applies several operations atomically, depending on conditions.
     Txn "/v3/kv/txn" "/etcdserverpb.KV/Txn",
-    /// Forgets earlier revisions.
+    /// Discards the history before a revision.
     Compact "/v3/kv/compaction" "/etcdserverpb.KV/Compact",
     /// Streams changes.
     Watch "/v3/watch" "/etcdserverpb.Watch/Watch",
     /// Creates a lease.
     LeaseGrant "/v3/lease/grant" "/etcdserverpb.Lease/LeaseGrant",
-    /// Ends a lease.
+    /// Revokes a lease.
     LeaseRevoke "/v3/lease/revoke" "/etcdserverpb.Lease/LeaseRevoke" "/v3/kv/lease/revoke",
-    /// Lets leases begin again.
+    /// Renews leases.
     LeaseKeepAlive "/v3/lease/keepalive" "/etcdserverpb.Lease/LeaseKeepAlive",
-    /// Tells how long a lease still lasts.
+    /// Returns the remaining time of a lease.
     LeaseTimeToLive "/v3/lease/timetolive" "/etcdserverpb.Lease/LeaseTimeToLive"
         "/v3/kv/lease/timetolive",
     /// Lists the leases.
     LeaseLeases "/v3/lease/leases" "/etcdserverpb.Lease/LeaseLeases" "/v3/kv/lease/leases",
     /// Lists the servers that clients can use.
     MemberList "/v3/cluster/member/list" "/etcdserverpb.Cluster/MemberList",
-    /// Describes the server.
+    /// Returns the status of the server.
     Status "/v3/maintenance/status" "/etcdserverpb.Maintenance/Status",
-    /// Lists what is wrong.
+    /// Lists the active alarms.
     Alarm "/v3/maintenance/alarm" "/etcdserverpb.Maintenance/Alarm",
-    /// Has nothing to do here.
+    /// Does nothing, because paxosd has no database file to defragment.
     Defragment "/v3/maintenance/defragment" "/etcdserverpb.Maintenance/Defragment",
     /// Hashes the keys, to compare servers.
     HashKv "/v3/maintenance/hashkv" "/etcdserverpb.Maintenance/HashKV",
-    /// The same for all of them.
+    /// Like `HashKv`, but always at the current revision.
     Hash "/v3/maintenance/hash" "/etcdserverpb.Maintenance/Hash",
     /// Streams the keys as a file that etcd can restore.
     Snapshot "/v3/maintenance/snapshot" "/etcdserverpb.Maintenance/Snapshot",
-    /// Gives a token for a name and a password.
+    /// Returns a token in exchange for a name and a password.
     Authenticate "/v3/auth/authenticate" "/etcdserverpb.Auth/Authenticate",
-    /// Tells whether callers need a token.
+    /// Returns whether authentication is enabled.
     AuthStatus "/v3/auth/status" "/etcdserverpb.Auth/AuthStatus",
-    /// Takes a lock.
+    /// Acquires a lock.
     Lock "/v3/lock/lock" "/v3lockpb.Lock/Lock",
-    /// Gives it back.
+    /// Releases a lock.
     Unlock "/v3/lock/unlock" "/v3lockpb.Lock/Unlock",
-    /// Waits until the caller leads.
+    /// Waits until the caller wins an election.
     Campaign "/v3/election/campaign" "/v3electionpb.Election/Campaign",
-    /// Changes the value of the leader.
+    /// Changes the value of an election's leader.
     Proclaim "/v3/election/proclaim" "/v3electionpb.Election/Proclaim",
-    /// Tells who leads.
+    /// Returns the leader of an election.
     Leader "/v3/election/leader" "/v3electionpb.Election/Leader",
-    /// Streams who leads.
+    /// Streams the leaders of an election.
     Observe "/v3/election/observe" "/v3electionpb.Election/Observe",
-    /// Lets the next one lead.
+    /// Gives up the leadership of an election.
     Resign "/v3/election/resign" "/v3electionpb.Election/Resign",
-    /// Tells whether the server can serve calls. This is gRPC's own service.
+    /// Returns whether the server can serve calls. This is gRPC's standard health service.
     HealthCheck "/grpc.health.v1.Health/Check",
-    /// Streams the same.
+    /// Streams the server's health.
     HealthWatch "/grpc.health.v1.Health/Watch",
-    /// One that is not offered.
+    /// Any call that paxosd does not implement.
     Unknown "/v3/{*call}",
-    /// Makes callers say who they are.
+    /// Enables authentication.
     AuthEnable "/v3/auth/enable" "/etcdserverpb.Auth/AuthEnable",
-    /// Ends that.
+    /// Disables authentication.
     AuthDisable "/v3/auth/disable" "/etcdserverpb.Auth/AuthDisable",
     /// Adds a user.
     UserAdd "/v3/auth/user/add" "/etcdserverpb.Auth/UserAdd",
@@ -118,21 +120,21 @@ calls! {
     UserChangePassword "/v3/auth/user/changepw" "/etcdserverpb.Auth/UserChangePassword",
     /// Gives a user a role.
     UserGrantRole "/v3/auth/user/grant" "/etcdserverpb.Auth/UserGrantRole",
-    /// Takes it away.
+    /// Removes a role from a user.
     UserRevokeRole "/v3/auth/user/revoke" "/etcdserverpb.Auth/UserRevokeRole",
     /// Adds a role.
     RoleAdd "/v3/auth/role/add" "/etcdserverpb.Auth/RoleAdd",
-    /// Lists what a role allows.
+    /// Lists the permissions of a role.
     RoleGet "/v3/auth/role/get" "/etcdserverpb.Auth/RoleGet",
     /// Lists the roles.
     RoleList "/v3/auth/role/list" "/etcdserverpb.Auth/RoleList",
     /// Deletes a role.
     RoleDelete "/v3/auth/role/delete" "/etcdserverpb.Auth/RoleDelete",
-    /// Gives a role rights on keys.
+    /// Grants a role a permission on keys.
     RoleGrantPermission "/v3/auth/role/grant" "/etcdserverpb.Auth/RoleGrantPermission",
-    /// Takes them away.
+    /// Revokes a permission of a role.
     RoleRevokePermission "/v3/auth/role/revoke" "/etcdserverpb.Auth/RoleRevokePermission",
-    /// Lets another member lead.
+    /// Transfers the cluster's leadership to another member.
     MoveLeader "/v3/maintenance/transfer-leadership" "/etcdserverpb.Maintenance/MoveLeader",
     /// Adds a member.
     MemberAdd "/v3/cluster/member/add" "/etcdserverpb.Cluster/MemberAdd",
@@ -140,11 +142,12 @@ calls! {
     MemberRemove "/v3/cluster/member/remove" "/etcdserverpb.Cluster/MemberRemove",
     /// Gives a member another peer URL.
     MemberUpdate "/v3/cluster/member/update" "/etcdserverpb.Cluster/MemberUpdate",
-    /// Lets a learner vote.
+    /// Promotes a non-voting member, which etcd calls a learner.
     MemberPromote "/v3/cluster/member/promote" "/etcdserverpb.Cluster/MemberPromote",
 }
 
-/// The path of the route that serves `path`. Clients of an older etcd write `v3beta`.
+/// Returns the path of the route that serves `path`. Accepts gRPC paths, and the prefix `/v3beta`
+/// that clients of older etcd versions use.
 #[must_use]
 pub fn route_of(path: &str) -> Cow<'_, str> {
     let path = match path.strip_prefix("/v3beta/") {
@@ -153,7 +156,7 @@ pub fn route_of(path: &str) -> Cow<'_, str> {
     };
     match other_path(&path) {
         Some(route) => Cow::Borrowed(route),
-        // Another call of a service that clients of etcd know.
+        // An unimplemented call of one of etcd's gRPC services.
         None if ["/etcdserverpb.", "/v3lockpb.", "/v3electionpb."]
             .iter()
             .any(|service| path.starts_with(service)) =>

@@ -1,4 +1,5 @@
-//! Errors as etcd gives them. Its clients compare the texts, so they are the same to the letter.
+//! The errors of etcd's API. etcd's clients compare the error texts, so these must match etcd's
+//! exactly.
 
 use std::borrow::Cow;
 
@@ -8,34 +9,34 @@ use serde::Serialize;
 /// The kind of an error: a status code of gRPC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Code {
-    /// Something that fits nowhere else.
+    /// An error that fits no other code.
     Unknown,
     /// The request can never succeed.
     InvalidArgument,
     /// The caller's own timeout has passed.
     DeadlineExceeded,
-    /// There is no such thing.
+    /// The requested item does not exist.
     NotFound,
-    /// The caller may not do this.
+    /// The caller does not have the required permission.
     PermissionDenied,
-    /// There is no room for it now.
+    /// A quota or a size limit is exceeded.
     ResourceExhausted,
-    /// The state does not allow it now.
+    /// The current state does not allow the request.
     FailedPrecondition,
     /// A revision or a time is out of its range.
     OutOfRange,
-    /// This server does not have the call.
+    /// This server does not implement the call.
     Unimplemented,
     /// The call breaks the rules of gRPC.
     Internal,
-    /// The server cannot answer now. Clients try another one.
+    /// The server cannot serve the call now. Clients try another server.
     Unavailable,
-    /// The caller must say who it is.
+    /// The caller must authenticate.
     Unauthenticated,
 }
 
 impl Code {
-    /// Its number.
+    /// Returns the numeric gRPC status code.
     #[must_use]
     pub const fn number(self) -> u16 {
         match self {
@@ -54,7 +55,7 @@ impl Code {
         }
     }
 
-    /// The status of an answer over HTTP.
+    /// Returns the corresponding HTTP status, for the JSON API.
     #[must_use]
     pub const fn status(self) -> u16 {
         match self {
@@ -72,13 +73,13 @@ impl Code {
     }
 }
 
-/// An error with the text that clients read.
+/// An error of etcd's API: a gRPC status code and a message.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text}")]
 pub struct Error {
-    /// Its kind.
+    /// The gRPC status code.
     pub code: Code,
-    /// What is wrong.
+    /// The message, which clients may compare with etcd's texts.
     pub text: Cow<'static, str>,
 }
 
@@ -91,49 +92,49 @@ struct Body<'a> {
 }
 
 impl Error {
-    /// An error with this text.
+    /// Creates an error with this code and text.
     #[must_use]
     pub fn new(code: Code, text: impl Into<Cow<'static, str>>) -> Self {
         Self { code, text: text.into() }
     }
 
-    /// The request can never succeed.
+    /// Creates an `InvalidArgument` error, for a request that can never succeed.
     #[must_use]
     pub fn invalid(text: impl Into<Cow<'static, str>>) -> Self {
         Self::new(Code::InvalidArgument, text)
     }
 
-    /// The server cannot answer now.
+    /// Creates an `Unavailable` error, after which clients try another server.
     #[must_use]
     pub fn unavailable(text: impl Into<Cow<'static, str>>) -> Self {
         Self::new(Code::Unavailable, text)
     }
 
-    /// There was no answer in time, so the request may have been applied or not.
+    /// Creates etcd's error for a timeout. The request may or may not have been applied.
     #[must_use]
     pub fn timed_out() -> Self {
         Self::unavailable("etcdserver: request timed out")
     }
 
-    /// The caller may not do this.
+    /// Creates etcd's error for a missing permission.
     #[must_use]
     pub fn permission_denied() -> Self {
         Self::new(Code::PermissionDenied, "etcdserver: permission denied")
     }
 
-    /// The request is longer than allowed.
+    /// Creates etcd's error for a request that exceeds the size limit.
     #[must_use]
     pub fn too_large() -> Self {
         Self::invalid("etcdserver: request is too large")
     }
 
-    /// Paxosd does not offer this.
+    /// Creates the error for a feature, named by `what`, that paxosd does not implement.
     #[must_use]
     pub fn unimplemented(what: &str) -> Self {
         Self::new(Code::Unimplemented, format!("paxosd does not offer {what}"))
     }
 
-    /// The error as JSON.
+    /// Returns the body of the error for the JSON API.
     #[must_use]
     pub fn to_json(&self) -> impl Serialize {
         Body { error: &self.text, message: &self.text, code: self.code.number() }
@@ -148,7 +149,7 @@ impl From<OutOfScope> for Error {
 
 impl From<Refusal> for Error {
     fn from(refusal: Refusal) -> Self {
-        let in_own_words = |code| Self::new(code, format!("etcdserver: {refusal}"));
+        let with_refusal_text = |code| Self::new(code, format!("etcdserver: {refusal}"));
         let (code, text) = match refusal {
             Refusal::EmptyKey => (Code::InvalidArgument, "etcdserver: key is not provided"),
             Refusal::TooManyOperations => {
@@ -175,11 +176,11 @@ impl From<Refusal> for Error {
             }
             Refusal::SharedLease => return Self::permission_denied(),
             Refusal::NotAdmitted => return Self::unavailable(refusal.to_string()),
-            Refusal::UsersFull => return in_own_words(Code::ResourceExhausted),
+            Refusal::UsersFull => return with_refusal_text(Code::ResourceExhausted),
             Refusal::NoUserName
             | Refusal::NoRoleName
             | Refusal::InvalidUsers
-            | Refusal::WrongPassword => return in_own_words(Code::InvalidArgument),
+            | Refusal::WrongPassword => return with_refusal_text(Code::InvalidArgument),
             Refusal::UserExists
             | Refusal::UserNotFound
             | Refusal::RoleExists
@@ -187,7 +188,7 @@ impl From<Refusal> for Error {
             | Refusal::RoleNotGranted
             | Refusal::PermissionNotGranted
             | Refusal::NoRootUser
-            | Refusal::NoRootRole => return in_own_words(Code::FailedPrecondition),
+            | Refusal::NoRootRole => return with_refusal_text(Code::FailedPrecondition),
             Refusal::Malformed => return Self::invalid(refusal.to_string()),
         };
         Self::new(code, text)

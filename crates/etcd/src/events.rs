@@ -1,4 +1,4 @@
-//! Writes the answers of a watch piece by piece, so that no node needs a large revision in memory.
+//! Encodes watch responses incrementally, so that no node has to hold a large revision in memory.
 
 use std::mem;
 
@@ -15,71 +15,78 @@ use super::error::{Code, Error};
 use super::messages::{KeyValue, WatchResponse};
 use super::ranges::{KEY, VALUE, entry_bytes, field_bytes, numbers, put_number, wide, write_json};
 
-/// The tag of `WatchResponse.events`, and those of an `Event`.
+/// The protobuf tags of `WatchResponse.events`, and of the fields of an `Event`.
 const EVENTS: u32 = 11;
 const TYPE: u32 = 1;
 const KV: u32 = 2;
 const PREV_KV: u32 = 3;
 
-/// The bytes that `event` takes in a `WatchResponse` in protobuf.
+/// Returns how many bytes `event` takes in a `WatchResponse` in protobuf.
 #[must_use]
 pub fn encoded_len(event: &Event) -> usize {
-    usize::try_from(field_bytes(event_bytes(event, value_lengths(event)))).unwrap_or(usize::MAX)
+    let (value_len, previous_len) = value_lengths(event);
+    usize::try_from(field_bytes(event_bytes(event, value_len, previous_len))).unwrap_or(usize::MAX)
 }
 
-/// Writes the messages of one stream of watches, in gRPC or as lines of JSON.
+/// Encodes the messages of one watch stream, as gRPC messages or as lines of JSON.
+///
+/// Write complete messages with [`message`](Self::message) or [`events`](Self::events). For a
+/// revision that arrives in pieces, call [`begin`](Self::begin), and then [`piece`](Self::piece)
+/// for each piece up to `Piece::End`; no other message may be written in between. Call
+/// [`take`](Self::take) at any time to get the bytes to send.
 #[derive(Debug)]
 pub struct WatchWriter {
     is_json: bool,
     out: Vec<u8>,
-    /// Whether the next event is the first one of its message.
+    /// Whether the next event is the first of its message, and so needs no comma in JSON.
     is_first: bool,
     unfinished: Option<Unfinished>,
     value: Option<OpenValue>,
 }
 
-/// A revision of which only some pieces are written.
+/// A revision that has been written only in part.
 #[derive(Debug)]
 struct Unfinished {
-    /// If it is sent in fragments, what each of them begins with.
+    /// If the revision is sent in fragments, the fields with which each fragment begins.
     fragment: Option<WatchResponse>,
-    /// The [`encoded_len`] of the events that have not begun.
+    /// The total [`encoded_len`] of the events that have not been started yet.
     bytes_left: u64,
 }
 
-/// A value of which only some bytes are written.
+/// A value that has been written only in part.
 #[derive(Debug)]
 struct OpenValue {
     bytes_left: u64,
     base64: Base64Writer,
-    /// The previous version, if it follows, and the length of its value.
+    /// The key's previous version, if it must be written next, and the length of its value.
     previous: Option<(Entry, u64)>,
 }
 
 impl WatchWriter {
-    /// A writer of lines of JSON, or else of gRPC messages.
+    /// Creates a writer of JSON lines if `is_json` is true, and otherwise of gRPC messages.
     #[must_use]
     pub const fn new(is_json: bool) -> Self {
         Self { is_json, out: Vec::new(), is_first: true, unfinished: None, value: None }
     }
 
-    /// Takes what was written.
+    /// Removes and returns the bytes that were written so far.
     pub fn take(&mut self) -> Bytes {
         mem::take(&mut self.out).into()
     }
 
-    /// Makes space for about so many more bytes.
+    /// Reserves capacity for `bytes` more bytes of output.
     pub fn reserve(&mut self, bytes: usize) {
         self.out.reserve(bytes);
     }
 
-    /// Whether a revision has begun and not ended. No other message may be written then.
+    /// Returns whether a revision has begun and not yet ended. No other message may be written
+    /// during that time.
     #[must_use]
     pub const fn is_inside_revision(&self) -> bool {
         self.unfinished.is_some()
     }
 
-    /// Writes a whole message.
+    /// Writes a complete message.
     pub fn message(&mut self, message: &WatchResponse) {
         if self.is_json {
             self.out.extend_from_slice(b"{\"result\":");
@@ -90,8 +97,8 @@ impl WatchWriter {
         }
     }
 
-    /// Writes whole revisions as one message that begins with `head`, or as fragments if it is long
-    /// and the caller allows them.
+    /// Writes the events of complete revisions as one message with the other fields of `head`. If
+    /// the message is long and `may_split` is true, writes several fragments instead.
     pub fn events(&mut self, head: WatchResponse, events: &[Event], may_split: bool) {
         let bytes: usize = events.iter().map(encoded_len).sum();
         if may_split && bytes > PART_BYTES_MAX {
@@ -108,10 +115,11 @@ impl WatchWriter {
         self.finish();
     }
 
-    /// Begins a revision whose events have `bytes` of [`encoded_len`]. Its pieces follow.
+    /// Begins a revision whose pieces will follow. `bytes` is the total [`encoded_len`] of its
+    /// events.
     ///
     /// # Errors
-    /// When it would be one message of more than the 4 GiB that gRPC allows.
+    /// If the revision would be one message of more than the 4 GiB that gRPC allows.
     pub fn begin(&mut self, head: WatchResponse, bytes: u64, may_split: bool) -> Result<(), Error> {
         let is_split = may_split && bytes > wide(PART_BYTES_MAX);
         if !is_split {
@@ -126,7 +134,7 @@ impl WatchWriter {
         Ok(())
     }
 
-    /// Writes the next piece of the revision that has begun.
+    /// Writes the next piece of the revision that [`begin`](Self::begin) has started.
     pub fn piece(&mut self, piece: Piece) {
         match piece {
             Piece::Begin { .. } => {}
@@ -138,9 +146,8 @@ impl WatchWriter {
                 self.finish_fragment();
             }
             Piece::Outline(Outline { event, value_len, previous_len, .. }) => {
-                let lengths = (value_len, previous_len);
-                self.start_fragment(field_bytes(event_bytes(&event, lengths)));
-                self.start_event(&event, lengths);
+                self.start_fragment(field_bytes(event_bytes(&event, value_len, previous_len)));
+                self.start_event(&event, value_len, previous_len);
                 self.open_value(
                     KV,
                     &event.entry,
@@ -157,12 +164,14 @@ impl WatchWriter {
         }
     }
 
-    /// Begins a message with the fields of `head`. Events of so many bytes follow.
+    /// Begins a message with the fields of `head`. Events with a total length of `events_bytes`
+    /// must follow.
     fn start(&mut self, head: &WatchResponse, events_bytes: u64) {
         self.is_first = true;
         if self.is_json {
             self.out.extend_from_slice(b"{\"result\":");
             write_json(head, &mut self.out);
+            // Reopen the object by removing its closing brace.
             self.out.pop();
             self.out.extend_from_slice(b",\"events\":[");
         } else {
@@ -174,7 +183,7 @@ impl WatchWriter {
     }
 
     fn finish(&mut self) {
-        self.json(b"]}}\n");
+        self.write_if_json(b"]}}\n");
     }
 
     fn start_fragment(&mut self, bytes: u64) {
@@ -193,44 +202,47 @@ impl WatchWriter {
     }
 
     fn event(&mut self, event: &Event) {
-        self.start_event(event, value_lengths(event));
+        let (value_len, previous_len) = value_lengths(event);
+        self.start_event(event, value_len, previous_len);
         for (tag, entry) in [(KV, Some(&event.entry)), (PREV_KV, event.previous.as_ref())] {
             let Some(entry) = entry else { continue };
-            let (value, mut base64) = (entry.value(), Base64Writer::default());
+            let value = entry.value();
+            let mut base64 = Base64Writer::default();
             self.start_entry(tag, entry, wide(value.len()));
             self.value_bytes(value, &mut base64);
             self.finish_entry(!value.is_empty(), base64);
         }
-        self.json(b"}");
+        self.write_if_json(b"}");
     }
 
-    fn start_event(&mut self, event: &Event, lengths: (u64, u64)) {
+    fn start_event(&mut self, event: &Event, value_len: u64, previous_len: u64) {
         let is_deletion = event.entry.is_deletion();
         if self.is_json {
             let comma: &[u8] = if mem::take(&mut self.is_first) { b"" } else { b"," };
-            self.json(comma);
-            self.json(if is_deletion { b"{\"type\":\"DELETE\"," } else { b"{" });
+            self.write_if_json(comma);
+            self.write_if_json(if is_deletion { b"{\"type\":\"DELETE\"," } else { b"{" });
         } else {
-            self.start_field(EVENTS, event_bytes(event, lengths));
-            put_number((TYPE, is_deletion.into()), &mut self.out);
+            self.start_field(EVENTS, event_bytes(event, value_len, previous_len));
+            put_number(TYPE, is_deletion.into(), &mut self.out);
         }
     }
 
-    /// Writes a version up to where its value begins. So the value is the last field.
+    /// Writes a `KeyValue` up to the first byte of its value. The value is written as the last
+    /// field, so that it can be streamed.
     fn start_entry(&mut self, tag: u32, entry: &Entry, value_len: u64) {
         if self.is_json {
-            self.json(if tag == KV { b"\"kv\":" } else { b",\"prev_kv\":" });
+            self.write_if_json(if tag == KV { b"\"kv\":" } else { b",\"prev_kv\":" });
             write_json(&KeyValue::from(&entry.without_value()), &mut self.out);
             self.out.pop();
-            self.json(if value_len > 0 { b",\"value\":\"" } else { b"" });
+            self.write_if_json(if value_len > 0 { b",\"value\":\"" } else { b"" });
             return;
         }
         self.start_field(tag, kv_bytes(entry, value_len));
         let key = entry.key().as_bytes();
         self.start_field(KEY, wide(key.len()));
         self.out.extend_from_slice(key);
-        for number in numbers(entry) {
-            put_number(number, &mut self.out);
+        for (tag, number) in numbers(entry) {
+            put_number(tag, number, &mut self.out);
         }
         if value_len > 0 {
             self.start_field(VALUE, value_len);
@@ -247,10 +259,10 @@ impl WatchWriter {
 
     fn finish_entry(&mut self, has_value: bool, base64: Base64Writer) {
         base64.finish(&mut self.out);
-        self.json(if has_value { b"\"}" } else { b"}" });
+        self.write_if_json(if has_value { b"\"}" } else { b"}" });
     }
 
-    /// Begins a version of an outlined event.
+    /// Begins a `KeyValue` of an event whose values arrive in later pieces.
     fn open_value(&mut self, tag: u32, entry: &Entry, length: u64, previous: Option<(Entry, u64)>) {
         self.start_entry(tag, entry, length);
         let value = OpenValue { bytes_left: length, base64: Base64Writer::default(), previous };
@@ -277,7 +289,7 @@ impl WatchWriter {
         if let Some((previous, length)) = previous {
             return self.open_value(PREV_KV, &previous, length, None);
         }
-        self.json(b"}");
+        self.write_if_json(b"}");
         self.finish_fragment();
     }
 
@@ -286,30 +298,30 @@ impl WatchWriter {
         encode_varint(length, &mut self.out);
     }
 
-    /// Writes text that only JSON has.
-    fn json(&mut self, text: &[u8]) {
+    /// Writes `text` if the output is JSON, and nothing otherwise.
+    fn write_if_json(&mut self, text: &[u8]) {
         if self.is_json {
             self.out.extend_from_slice(text);
         }
     }
 }
 
-/// Writes base64 of bytes that arrive in parts.
+/// A streaming base64 encoder, for bytes that arrive in parts.
 #[derive(Debug, Default)]
 pub struct Base64Writer {
-    /// The last one or two bytes. Three make four characters.
+    /// Up to two bytes that are not encoded yet, because base64 encodes groups of three.
     rest: Vec<u8>,
 }
 
 impl Base64Writer {
-    /// Appends the text of the next `bytes` to `out`, as far as it is known.
+    /// Encodes the next `bytes`, and appends all complete groups to `out`.
     pub fn write(&mut self, bytes: &[u8], out: &mut Vec<u8>) {
         self.rest.extend_from_slice(bytes);
         let rest = self.rest.split_off(self.rest.len() - self.rest.len() % 3);
         out.extend_from_slice(STANDARD.encode(mem::replace(&mut self.rest, rest)).as_bytes());
     }
 
-    /// Appends the end of the text.
+    /// Appends the last, padded group to `out`.
     pub fn finish(self, out: &mut Vec<u8>) {
         if !self.rest.is_empty() {
             out.extend_from_slice(STANDARD.encode(self.rest).as_bytes());
@@ -317,14 +329,14 @@ impl Base64Writer {
     }
 }
 
-/// The lengths of the value and of the previous value.
+/// Returns the lengths of the event's value and of its previous value.
 fn value_lengths(Event { entry, previous }: &Event) -> (u64, u64) {
     (wide(entry.value().len()), previous.as_ref().map_or(0, |it| wide(it.value().len())))
 }
 
-/// The length of an `Event` whose values have these lengths.
-fn event_bytes(event: &Event, (value_len, previous_len): (u64, u64)) -> u64 {
-    let previous = event.previous.as_ref().map(|it| field_bytes(kv_bytes(it, previous_len)));
+/// Returns the protobuf length of an `Event` whose values have these lengths.
+fn event_bytes(event: &Event, value_len: u64, previous_len: u64) -> u64 {
+    let previous = event.previous.as_ref().map(|entry| field_bytes(kv_bytes(entry, previous_len)));
     let kind = if event.entry.is_deletion() { 2 } else { 0 };
     kind + field_bytes(kv_bytes(&event.entry, value_len)) + previous.unwrap_or(0)
 }
@@ -372,8 +384,8 @@ mod tests {
             let messages = messages(&mut writer);
             let flags: Vec<bool> = messages.iter().map(|message| message.fragment).collect();
             assert_eq!(flags, if may_split { &[true, true, false][..] } else { &[false] });
-            let told = messages.into_iter().flat_map(|message| message.events);
-            assert!(told.eq(events.iter().map(answers::event)));
+            let written = messages.into_iter().flat_map(|message| message.events);
+            assert!(written.eq(events.iter().map(answers::event)));
         }
     }
 

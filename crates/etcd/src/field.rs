@@ -1,6 +1,7 @@
-//! The types of the fields of messages: how each is written as protobuf and as JSON.
+//! The types that fields of messages can have, and how each is encoded in protobuf and in JSON.
 //!
-//! In JSON, 64-bit numbers are strings, bytes are base64, and `null` is the same as nothing.
+//! In JSON, 64-bit numbers are strings, bytes are base64, and `null` is the same as an absent
+//! field.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -15,14 +16,15 @@ use serde::de::{DeserializeOwned, Error as _, SeqAccess, Unexpected, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 
-/// The most elements of a list in a request: more than `txn.operations` can allow. An empty
-/// operation takes two bytes here, and hundreds in memory.
+/// The maximum number of elements of a list in a request. It is higher than any allowed value of
+/// `txn.operations`. The limit is needed because an empty operation takes two bytes on the wire,
+/// but hundreds in memory.
 const ELEMENTS_MAX: usize = 16_385;
 
-/// How much of a wrong value an error repeats.
+/// How many characters of an invalid value an error message quotes.
 const SHOWN_CHARS_MAX: usize = 40;
 
-/// Some clients leave out the padding. etcd also ignores the bits that are left over at the end.
+/// A lenient base64 decoder. Some clients omit the padding, and etcd also ignores trailing bits.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
     &alphabet::STANDARD,
     GeneralPurposeConfig::new()
@@ -32,12 +34,12 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 
 /// A type that a field can have.
 pub(super) trait Field: Default + PartialEq {
-    /// Whether the field is left out.
+    /// Returns whether the field has its default value, and is therefore not encoded.
     fn is_default(&self) -> bool {
         *self == Self::default()
     }
 
-    /// The length as protobuf, with the tag.
+    /// Returns the field's length in protobuf, including the tag.
     fn size(&self, tag: u32) -> usize;
 
     fn write(&self, tag: u32, to: &mut impl BufMut);
@@ -49,7 +51,8 @@ pub(super) trait Field: Default + PartialEq {
         context: DecodeContext,
     ) -> Result<(), DecodeError>;
 
-    /// Reads one more element of a list. Numbers may come several at once.
+    /// Reads the next element of a repeated field into `list`. Enums override this, because
+    /// protobuf can pack several of them into one field.
     fn read_more(
         list: &mut Vec<Self>,
         wire: WireType,
@@ -57,7 +60,8 @@ pub(super) trait Field: Default + PartialEq {
         context: DecodeContext,
     ) -> Result<(), DecodeError> {
         if list.len() == ELEMENTS_MAX {
-            // The rest is left out. The request has too many operations anyway, and is refused.
+            // Skip the remaining elements. The request already has too many operations, and will be
+            // refused.
             return encoding::skip_field(wire, 1, from, context);
         }
         let mut element = Self::default();
@@ -71,7 +75,7 @@ pub(super) trait Field: Default + PartialEq {
     fn from_json<'de, D: Deserializer<'de>>(from: D) -> Result<Self, D::Error>;
 }
 
-/// Writes a field as JSON.
+/// Adapts a [`Field`] to serde's `Serialize`.
 pub(super) struct Json<'a, T>(pub(super) &'a T);
 
 impl<T: Field> Serialize for Json<'_, T> {
@@ -80,7 +84,7 @@ impl<T: Field> Serialize for Json<'_, T> {
     }
 }
 
-/// A field that was read as JSON.
+/// Adapts a [`Field`] to serde's `Deserialize`.
 pub(super) struct OfJson<T>(pub(super) T);
 
 impl<'de, T: Field> Deserialize<'de> for OfJson<T> {
@@ -89,7 +93,8 @@ impl<'de, T: Field> Deserialize<'de> for OfJson<T> {
     }
 }
 
-/// Whether a field of this name is meant. Names may also be written `likeThis`.
+/// Returns whether the JSON key `written` names `field`. Ignores case and underscores, so that both
+/// `snake_case` and `camelCase` match.
 pub(super) fn is_named(written: &str, field: &str) -> bool {
     fn letters(text: &str) -> impl Iterator<Item = u8> {
         text.bytes().filter(|byte| *byte != b'_').map(|byte| byte.to_ascii_lowercase())
@@ -97,12 +102,12 @@ pub(super) fn is_named(written: &str, field: &str) -> bool {
     written == field || letters(written).eq(letters(field))
 }
 
-/// The name of a field, which may be a word of Rust.
+/// Returns the wire name of a field, without the `r#` of a raw identifier such as `r#type`.
 pub(super) fn name(field: &'static str) -> &'static str {
     field.strip_prefix("r#").unwrap_or(field)
 }
 
-/// The functions for protobuf, from one of prost's modules.
+/// Implements the protobuf methods of [`Field`] with one of prost's encoding modules.
 macro_rules! protobuf {
     ($module:ident) => {
         fn size(&self, tag: u32) -> usize {
@@ -182,7 +187,8 @@ impl Field for Bytes {
     fn from_json<'de, D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         let text: Option<String> = Option::deserialize(from)?;
         let text = text.unwrap_or_default();
-        // Most texts have the usual alphabet and no line breaks, so that is tried first.
+        // Try the standard alphabet first, which most clients use. Then allow line breaks and the
+        // URL-safe alphabet.
         let decoded = BASE64.decode(&text).or_else(|_| {
             BASE64.decode(text.replace(['\r', '\n'], "").replace('-', "+").replace('_', "/"))
         });
@@ -190,15 +196,15 @@ impl Field for Bytes {
     }
 }
 
-/// Something that may be absent.
+/// An optional field. `Some` is encoded even if it holds the default value.
 impl<T: Field> Field for Option<T> {
     fn size(&self, tag: u32) -> usize {
         self.as_ref().map_or(0, |it| it.size(tag))
     }
 
     fn write(&self, tag: u32, to: &mut impl BufMut) {
-        if let Some(it) = self {
-            it.write(tag, to);
+        if let Some(item) = self {
+            item.write(tag, to);
         }
     }
 
@@ -217,17 +223,17 @@ impl<T: Field> Field for Option<T> {
 
     fn from_json<'de, D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         let found: Option<OfJson<T>> = Option::deserialize(from)?;
-        Ok(found.map(|it| it.0))
+        Ok(found.map(|item| item.0))
     }
 }
 
 impl<T: Field> Field for Vec<T> {
     fn size(&self, tag: u32) -> usize {
-        self.iter().map(|it| it.size(tag)).sum()
+        self.iter().map(|item| item.size(tag)).sum()
     }
 
     fn write(&self, tag: u32, to: &mut impl BufMut) {
-        for it in self {
+        for item in self {
             it.write(tag, to);
         }
     }
@@ -250,7 +256,7 @@ impl<T: Field> Field for Vec<T> {
     }
 }
 
-/// Reads a list.
+/// The serde visitor for a repeated field. It enforces `ELEMENTS_MAX`.
 struct List<T>(PhantomData<T>);
 
 impl<'de, T: Field> Visitor<'de> for List<T> {
@@ -278,7 +284,7 @@ impl<'de, T: Field> Visitor<'de> for List<T> {
     }
 }
 
-/// A message inside of another one.
+/// Marks the message types, so that a message can be a field of another message.
 pub(super) trait Part: Message + Default + PartialEq + Serialize + DeserializeOwned {}
 
 impl<T: Part> Field for T {
@@ -293,8 +299,8 @@ impl<T: Part> Field for T {
     }
 }
 
-/// Reads a whole number, which may be written as a string. It reads the text itself, because a
-/// float would round the id of a lease.
+/// Reads an integer, which may be written as a string. Parses the raw JSON text, because going
+/// through a float would round large numbers such as lease ids.
 fn number<'de, D: Deserializer<'de>, T: TryFrom<i128> + Default>(from: D) -> Result<T, D::Error> {
     let written = Box::<RawValue>::deserialize(from)?;
     let number = match written.get() {
@@ -310,7 +316,8 @@ fn number<'de, D: Deserializer<'de>, T: TryFrom<i128> + Default>(from: D) -> Res
     })
 }
 
-/// The number in `text`, such as `30`, `30.0` or `3e1`, if it is whole and fits into `T`.
+/// Parses a number such as `30`, `30.0` or `3e1`. Returns `None` unless it is an integer that fits
+/// into `T`.
 pub(super) fn whole_number<T: TryFrom<i128>>(text: &str) -> Option<T> {
     if let Ok(number) = text.parse::<i128>() {
         return T::try_from(number).ok();

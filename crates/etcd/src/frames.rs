@@ -1,5 +1,5 @@
-//! How gRPC writes messages into a stream: a byte that says whether the message is compressed, its
-//! length in four bytes, and the message.
+//! The framing of gRPC messages in a stream: one byte that says whether the message is compressed,
+//! four bytes with its length, and then the message.
 
 use std::io::Read as _;
 
@@ -9,15 +9,16 @@ use prost::Message;
 
 use super::error::{Code, Error};
 
-/// The longest message that is read. etcd reads as much.
+/// The size limit of a received message. It is the same as etcd's.
 const MESSAGE_BYTES_MAX: usize = 2 << 20;
 
-/// The longest message that is unpacked without a budget for its memory. Only writes have one.
+/// The longest message that is decompressed without reserving memory from a budget. Only writes
+/// have such a budget.
 const UNPACKED_BYTES_MAX: usize = 32 << 10;
 
 const HEAD_BYTES: usize = 5;
 
-/// Cuts a stream into its messages.
+/// Buffers the bytes of a gRPC stream, and splits them into messages.
 #[derive(Debug, Default)]
 pub struct Frames(BytesMut);
 
@@ -27,36 +28,38 @@ impl Frames {
         self.0.extend_from_slice(bytes);
     }
 
-    /// The length of the next message, as soon as it is known.
+    /// Returns the length of the next message, once its header has arrived.
     #[must_use]
     pub fn next_length(&self) -> Option<usize> {
         let &[_, a, b, c, d] = self.0.first_chunk::<HEAD_BYTES>()?;
         usize::try_from(u32::from_be_bytes([a, b, c, d])).ok()
     }
 
-    /// Takes the next message, if it is complete.
+    /// Removes and decodes the next message. Returns `None` if it has not fully arrived yet.
     ///
     /// # Errors
-    /// When it is invalid or too long. The rest of the stream cannot be read then.
+    /// If the message is invalid or too long. The rest of the stream cannot be read then.
     pub fn take<T: Message + Default>(&mut self) -> Result<Option<T>, Error> {
         let Some(length) = first_length(&self.0, MESSAGE_BYTES_MAX)? else { return Ok(None) };
         unframe(self.0.split_to(HEAD_BYTES + length).freeze()).map(Some)
     }
 }
 
-/// One message as it was sent, perhaps with gzip.
+/// One gRPC message as it was received, possibly compressed with gzip.
 #[derive(Debug)]
 pub struct Packed {
     bytes: Bytes,
-    /// The length that gzip announces for the message itself.
+    /// The uncompressed length that the gzip trailer announces. `None` if the message is not
+    /// compressed.
     pub unpacked_bytes: Option<usize>,
 }
 
 impl Packed {
-    /// The first message in `bytes`, if it has at most `bytes_max`, packed and unpacked.
+    /// Extracts the first message in `bytes`. Both its compressed and its announced uncompressed
+    /// length must be at most `bytes_max`.
     ///
     /// # Errors
-    /// When it is incomplete, malformed or too long.
+    /// If the message is incomplete, malformed or too long.
     pub fn first_in(mut bytes: Bytes, bytes_max: usize) -> Result<Self, Error> {
         let length = first_length(&bytes, bytes_max)?;
         let length = length.ok_or_else(|| Error::invalid("the message is not complete"))?;
@@ -72,10 +75,11 @@ impl Packed {
         Ok(Self { bytes, unpacked_bytes })
     }
 
-    /// As [`Self::unpack`], unless that takes much time and memory.
+    /// Like [`Self::unpack`], but refuses a compressed message of more than 32 KiB, which would
+    /// take much time and memory.
     ///
     /// # Errors
-    /// When it is damaged, or too long when unpacked.
+    /// If the message is damaged, or too long when unpacked.
     pub fn unpack_short(self) -> Result<Bytes, Error> {
         if self.unpacked_bytes > Some(UNPACKED_BYTES_MAX) {
             let text = "with gzip, only a write may have more than 32 KiB; do not compress this";
@@ -84,14 +88,16 @@ impl Packed {
         self.unpack()
     }
 
-    /// The message, still encoded. It never unpacks more than was announced.
+    /// Returns the decompressed protobuf bytes. Never decompresses more than the announced length.
     ///
     /// # Errors
-    /// When it is damaged, or does not have the announced length.
+    /// If the message is damaged, or does not have the announced length.
     pub fn unpack(self) -> Result<Bytes, Error> {
         let Some(length) = self.unpacked_bytes else { return Ok(self.bytes) };
-        let (mut message, mut gzip) = (vec![0; length], GzDecoder::new(&*self.bytes));
-        // The last read compares the checksum.
+        let mut message = vec![0; length];
+        let mut gzip = GzDecoder::new(&*self.bytes);
+        // The extra read reaches the end of the stream, which makes the decoder verify the
+        // checksum.
         match gzip.read_exact(&mut message).and_then(|()| gzip.read(&mut [0])) {
             Ok(0) if gzip.get_ref().is_empty() => Ok(message.into()),
             Ok(_) | Err(_) => Err(Error::invalid("the message is not valid gzip")),
@@ -99,7 +105,7 @@ impl Packed {
     }
 }
 
-/// The length of the first message in `bytes`, if it is complete.
+/// Returns the length of the first message in `bytes`, or `None` if that message is incomplete.
 fn first_length(bytes: &[u8], bytes_max: usize) -> Result<Option<usize>, Error> {
     let Some((&[_, a, b, c, d], rest)) = bytes.split_first_chunk::<HEAD_BYTES>() else {
         return Ok(None);
@@ -115,26 +121,26 @@ fn at_most(length: u32, bytes_max: usize) -> Result<usize, Error> {
     })
 }
 
-/// The first message in `bytes`. It shares their memory.
+/// Decodes the first message in `bytes`. The result shares the memory of `bytes`.
 ///
 /// # Errors
-/// When it is incomplete, invalid or too long.
+/// If the message is incomplete, invalid or too long.
 pub fn unframe<T: Message + Default>(bytes: Bytes) -> Result<T, Error> {
     T::decode(message_in(bytes)?).map_err(|error| Error::invalid(error.to_string()))
 }
 
-/// The first message in `bytes`, still encoded.
+/// Returns the protobuf bytes of the first message in `bytes`, decompressed if necessary.
 ///
 /// # Errors
-/// When it is incomplete, badly compressed or too long.
+/// If the message is incomplete, badly compressed or too long.
 pub fn message_in(bytes: Bytes) -> Result<Bytes, Error> {
     Packed::first_in(bytes, MESSAGE_BYTES_MAX)?.unpack_short()
 }
 
-/// A message as a part of a stream.
+/// Encodes `message` with its gRPC frame header.
 ///
 /// # Panics
-/// When it has more than 4 GiB, which no answer has.
+/// If the message is longer than 4 GiB, which no response is.
 #[must_use]
 pub fn frame(message: &impl Message) -> Bytes {
     let length = message.encoded_len();

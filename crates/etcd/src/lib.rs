@@ -1,14 +1,19 @@
-//! The API of etcd v3: its messages, what they mean for the keys, and its errors.
+//! The data formats of etcd's v3 API: its messages and errors, their translation to and from the
+//! key-value store, and etcd's snapshot files. The server that uses them is in the crate
+//! `paxosd-api`.
 //!
-//! - `messages` has the messages. Each is written as protobuf and as JSON, out of one definition:
-//!   `schema` makes both out of the types of the fields, which `field` has.
-//! - `requests` translates requests for the keys, and `answers` the answers. `weight` refuses
-//!   requests that would take too much memory. [`ranges`] writes long answers part by part, and
-//!   [`events`] those of watches. `auth` has the messages about users and roles.
-//! - [`Rpc`] lists the calls, and [`Error`] is every error. [`Frames`] cuts a gRPC stream into its
-//!   messages.
-//! - [`Snapshot`] writes a file that etcd can restore, [`Saved`] reads one, and `bolt` has their
-//!   format.
+//! - `messages` defines the messages, and `auth` those about users and roles. The macros in
+//!   `schema` generate both the protobuf and the JSON encoding from one definition, with the field
+//!   types in `field`.
+//! - `requests` converts etcd's requests into requests to the store, and `answers` converts the
+//!   results into etcd's responses. `weight` rejects requests that would take too much memory to
+//!   decode.
+//! - [`ranges`] encodes long range responses incrementally, and [`events`] does the same for watch
+//!   responses.
+//! - [`Rpc`] lists the calls, and [`Error`] represents their errors. [`Frames`] splits a gRPC
+//!   stream into messages.
+//! - [`Snapshot`] writes a file that etcd can restore, and [`Saved`] reads one. `bolt` implements
+//!   their file format, bbolt.
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 

@@ -1,4 +1,4 @@
-//! The messages of etcd v3, with their fields as etcd's own definitions have them.
+//! The messages of etcd v3. Field names and tags match etcd's own protobuf definitions.
 
 #![allow(missing_docs, reason = "etcd's documentation describes its fields")]
 #![allow(non_snake_case, reason = "some of etcd's names are written so")]
@@ -15,7 +15,7 @@ use super::field::{self, Field, Json, OfJson, Part};
 use super::schema::{enumerations, messages};
 
 messages! {
-    /// With every answer: who gave it, and the revision of the keys then.
+    /// The header of every response: the responding server, and the store's revision at that time.
     ResponseHeader { 1 cluster_id: u64, 2 member_id: u64, 3 revision: i64, 4 raft_term: u64 }
 
     /// A key with one of its versions.
@@ -49,7 +49,7 @@ messages! {
         1 header: Option<ResponseHeader>, 2 deleted: i64, 3 prev_kvs: Vec<KeyValue>,
     }
 
-    /// One operation of a transaction. It has one of the fields.
+    /// One operation of a transaction. Exactly one of the fields is set.
     RequestOp {
         1 request_range: Option<RangeRequest>, 2 request_put: Option<PutRequest>,
         3 request_delete_range: Option<DeleteRangeRequest>, 4 request_txn: Option<TxnRequest>,
@@ -59,7 +59,7 @@ messages! {
         3 response_delete_range: Option<DeleteRangeResponse>, 4 response_txn: Option<TxnResponse>,
     }
 
-    /// A condition on keys. It has one of the fields from `version` to `lease`.
+    /// A condition on keys. One of the fields from `version` to `lease` is set.
     Compare {
         1 result: CompareResult, 2 target: CompareTarget, 3 key: Bytes, 4 version: Option<i64>,
         5 create_revision: Option<i64>, 6 mod_revision: Option<i64>, 7 value: Option<Bytes>,
@@ -72,11 +72,11 @@ messages! {
         1 header: Option<ResponseHeader>, 2 succeeded: bool, 3 responses: Vec<ResponseOp>,
     }
 
-    /// Forgets earlier revisions.
+    /// Discards the history before a revision.
     CompactionRequest { 1 revision: i64, 2 physical: bool }
     CompactionResponse { 1 header: Option<ResponseHeader> }
 
-    /// What a caller says on a stream of watches. It has one of the fields.
+    /// A request on a watch stream. Exactly one of the fields is set.
     WatchRequest {
         1 create_request: Option<WatchCreateRequest>, 2 cancel_request: Option<WatchCancelRequest>,
         3 progress_request: Option<WatchProgressRequest>,
@@ -151,11 +151,11 @@ messages! {
     HashRequest {}
     HashResponse { 1 header: Option<ResponseHeader>, 2 hash: u32 }
     SnapshotRequest {}
-    /// A part of the file.
+    /// One chunk of the snapshot file.
     SnapshotResponse {
         1 header: Option<ResponseHeader>, 2 remaining_bytes: u64, 3 blob: Bytes, 4 version: String,
     }
-    /// A lease in such a file.
+    /// A lease as a snapshot file stores it.
     StoredLease { 1 ID: i64, 2 TTL: i64, 3 RemainingTTL: i64 }
 
     AuthenticateRequest { 1 name: String, 2 password: String }
@@ -178,7 +178,7 @@ messages! {
     ResignRequest { 1 leader: Option<LeaderKey> }
     ResignResponse { 1 header: Option<ResponseHeader> }
 
-    /// Of gRPC's health service. An empty name means the whole server.
+    /// The request of gRPC's standard health service. An empty `service` means the whole server.
     HealthCheckRequest { 1 service: String }
     HealthCheckResponse { 1 status: ServingStatus }
 }
@@ -312,7 +312,7 @@ mod tests {
             range_end: Bytes::from_static(b"b"),
             ..Compare::default()
         };
-        // A condition on the revision 0 is written, unlike other zeros.
+        // A condition on the revision 0 is encoded, unlike other fields that are zero.
         let bytes = [8, 3, 16, 2, 26, 1, b'a', 48, 0, 130, 4, 1, b'b'];
         assert_eq!(compare.encode_to_vec(), bytes);
         assert_eq!(compare.encoded_len(), bytes.len());

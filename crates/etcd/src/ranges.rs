@@ -1,7 +1,9 @@
-//! Writes the answer to a range part by part, so that no node needs all of it in memory.
+//! Encodes the response to a range request in parts, so that no node has to hold all of it in
+//! memory.
 //!
-//! A *part* is a `RangeResponse` in protobuf that has only keys. Protobuf merges messages that
-//! follow each other, so the header, the parts and the totals together are the whole answer.
+//! A *part* is a protobuf `RangeResponse` that has only the field `kvs`. Protobuf merges
+//! concatenated messages, so the header, the parts and the totals together form the complete
+//! response.
 
 use bytes::{BufMut as _, Bytes};
 use paxosd_core::kv::{Entry, Extent, Head, LeaseId};
@@ -12,7 +14,7 @@ use serde::Serialize;
 use super::error::{Code, Error};
 use super::messages::{RangeResponse, ResponseHeader};
 
-/// The tags of `RangeResponse.kvs`, and of the key and the value in a `KeyValue`.
+/// The protobuf tags of `RangeResponse.kvs`, and of the key and the value in a `KeyValue`.
 const KVS: u32 = 2;
 pub(super) const KEY: u32 = 1;
 pub(super) const VALUE: u32 = 5;
@@ -20,21 +22,22 @@ pub(super) const VALUE: u32 = 5;
 /// The tag of `RangeStreamResponse.range_response`.
 const RANGE_RESPONSE: u32 = 1;
 
-/// The longest key or value that is copied into a part.
+/// Keys and values up to this length are copied into a part. Longer ones share the store's memory.
 const COPIED_BYTES_MAX: usize = 16 << 10;
 
-/// The bytes that `entry` takes in a part.
+/// Returns how many bytes `entry` takes in a part.
 #[must_use]
 pub fn part_bytes(entry: &Entry, with_value: bool) -> u64 {
     field_bytes(entry_bytes(entry, with_value))
 }
 
-/// Encodes a part, in chunks. Long keys and values are chunks of their own, which share the memory
-/// of the store. So a reader holds little, however long they are.
+/// Encodes a part as a list of chunks. Long keys and values become chunks of their own that share
+/// the store's memory, so a slow reader holds little extra memory, however long they are.
 #[must_use]
 pub fn part(entries: &[Entry], with_values: bool) -> Vec<Bytes> {
     let is_copied = |bytes: &u64| *bytes <= wide(COPIED_BYTES_MAX);
-    let copied: u64 = entries.iter().map(|it| part_bytes(it, with_values)).filter(is_copied).sum();
+    let copied: u64 =
+        entries.iter().map(|entry| part_bytes(entry, with_values)).filter(is_copied).sum();
     let mut to =
         Chunks { done: Vec::new(), open: Vec::with_capacity(usize::try_from(copied).unwrap_or(0)) };
     for entry in entries {
@@ -42,22 +45,23 @@ pub fn part(entries: &[Entry], with_values: bool) -> Vec<Bytes> {
         encode_varint(entry_bytes(entry, with_values), &mut to.open);
         let [created, modified, version, lease] = numbers(entry);
         to.put_bytes(KEY, entry, |entry| entry.key().as_bytes());
-        for number in [created, modified, version] {
-            put_number(number, &mut to.open);
+        for (tag, number) in [created, modified, version] {
+            put_number(tag, number, &mut to.open);
         }
         if with_values {
             to.put_bytes(VALUE, entry, Entry::value);
         }
-        put_number(lease, &mut to.open);
+        let (tag, number) = lease;
+        put_number(tag, number, &mut to.open);
     }
     to.close();
     to.done
 }
 
-/// What stands before a part of `bytes` bytes in a message of `RangeStream` in gRPC.
+/// Returns the prefix that turns a part of `bytes` bytes into one gRPC message of `RangeStream`.
 ///
 /// # Panics
-/// When the part has 4 GiB, which no part has.
+/// If the part is 4 GiB or longer, which no part is.
 #[must_use]
 pub fn before_streamed_part(bytes: usize) -> Bytes {
     let length = u32::try_from(field_bytes(wide(bytes))).expect("a part is far below 4 GiB");
@@ -67,22 +71,23 @@ pub fn before_streamed_part(bytes: usize) -> Bytes {
     head.into()
 }
 
-/// Decodes a part. Its keys and values share the memory of `part`.
+/// Decodes a part. The keys and values of the result share the memory of `part`.
 ///
 /// # Errors
-/// When it is no `RangeResponse`, which no learner sends.
+/// If `part` is not a `RangeResponse`, which does not happen with parts from a learner.
 pub fn decode_part(part: Bytes) -> Result<RangeResponse, Error> {
     RangeResponse::decode(part).map_err(|error| Error::new(Code::Internal, error.to_string()))
 }
 
-/// The fields of an answer that come after its keys.
+/// Returns the fields of a range response that follow its keys: `more` and `count`.
 #[must_use]
 pub fn totals(extent: &Extent) -> RangeResponse {
     let count = i64::try_from(extent.count).unwrap_or(i64::MAX);
     RangeResponse { more: extent.has_more, count, ..RangeResponse::default() }
 }
 
-/// What stands before and after the parts in one gRPC message.
+/// Returns the bytes to send before and after the parts, so that together they form one gRPC
+/// message.
 ///
 /// # Errors
 /// When the message would be longer than the 4 GiB that gRPC allows.
@@ -99,7 +104,7 @@ pub fn around_grpc(
     Ok(([&[0], &length.to_be_bytes()[..], &header].concat().into(), end.into()))
 }
 
-/// What stands before and after the keys in one line of JSON.
+/// Returns the text to send before and after the keys, so that together they form one line of JSON.
 #[must_use]
 pub fn around_json(header: Option<ResponseHeader>, extent: &Extent) -> (Bytes, Bytes) {
     let fields = |message: &RangeResponse| {
@@ -113,7 +118,8 @@ pub fn around_json(header: Option<ResponseHeader>, extent: &Extent) -> (Bytes, B
     (format!("{{{header}{open}").into(), format!("{close}{comma}{totals}}}\n").into())
 }
 
-/// The keys of a part in JSON. `is_first` says that no key stands before them.
+/// Converts the keys of a part to JSON. `is_first` says that no key precedes them, so that no
+/// leading comma is needed.
 ///
 /// # Errors
 /// As [`decode_part`].
@@ -136,20 +142,22 @@ pub(super) fn write_json(message: &impl Serialize, to: &mut Vec<u8>) {
     serde_json::to_writer(to, message).expect("messages have only texts and numbers");
 }
 
-/// The length of a `KeyValue`. Each tag takes one byte, and a field without content is left out.
+/// Returns the protobuf length of a `KeyValue`. Each tag takes one byte, and empty fields are
+/// omitted.
 pub(super) fn entry_bytes(entry: &Entry, with_value: bool) -> u64 {
     let texts = [entry.key().as_bytes(), value(entry, with_value)].into_iter();
-    let texts = texts.filter(|it| !it.is_empty()).map(|it| field_bytes(wide(it.len())));
+    let texts = texts.filter(|text| !text.is_empty()).map(|text| field_bytes(wide(text.len())));
     let numbers = numbers(entry).into_iter().filter(|(_, number)| *number != 0);
     texts.chain(numbers.map(|(_, number)| 1 + wide(encoded_len_varint(number)))).sum()
 }
 
-/// The bytes of a field whose content has `length` bytes.
+/// Returns the protobuf length of a length-delimited field with a one-byte tag and `length` bytes
+/// of content.
 pub(super) fn field_bytes(length: u64) -> u64 {
     1 + wide(encoded_len_varint(length)) + length
 }
 
-/// The numbers of a `KeyValue`, each with its tag.
+/// Returns the numeric fields of a `KeyValue`, as pairs of tag and value.
 pub(super) fn numbers(entry: &Entry) -> [(u32, u64); 4] {
     let Head { created, modified, version, lease } = *entry.head();
     let lease = lease.map_or(0, LeaseId::get).cast_unsigned();
@@ -166,7 +174,7 @@ struct Chunks {
     open: Vec<u8>,
 }
 
-/// The key or the value of an entry.
+/// Owns an entry, and exposes its key or its value, so that `Bytes` can share the entry's memory.
 struct Shared(Entry, fn(&Entry) -> &[u8]);
 
 impl Chunks {
@@ -197,7 +205,8 @@ impl AsRef<[u8]> for Shared {
     }
 }
 
-pub(super) fn put_number((tag, number): (u32, u64), to: &mut Vec<u8>) {
+/// Writes a varint field, unless it is zero.
+pub(super) fn put_number(tag: u32, number: u64, to: &mut Vec<u8>) {
     if number != 0 {
         encode_key(tag, WireType::Varint, to);
         encode_varint(number, to);

@@ -41,7 +41,8 @@ impl TryFrom<RangeRequest> for Range {
     }
 }
 
-/// Without an order, keys are in their own, and everything else is ascending.
+/// Converts etcd's sort options. `None` means the natural order of keys. As in etcd, any other
+/// target without an order sorts in ascending order.
 fn sort(order: SortOrder, target: SortTarget) -> Result<Option<Sort>, Error> {
     let unknown = || Error::invalid("etcdserver: invalid sort option");
     let by = match target {
@@ -116,7 +117,7 @@ impl TryFrom<RequestOp> for Op {
             RequestOp { request_put: Some(put), .. } => put.try_into().map(Self::Put),
             RequestOp { request_delete_range: Some(delete), .. } => Ok(Self::Delete(delete.into())),
             RequestOp { request_txn: Some(txn), .. } => txn.try_into().map(Self::Txn),
-            // This is what etcd says about an operation without content.
+            // etcd returns this error for an empty operation.
             RequestOp { .. } => Err(kv::Refusal::KeyNotFound.into()),
         }
     }
@@ -149,10 +150,10 @@ impl TryFrom<Compare> for kv::Compare {
     }
 }
 
-/// What a watch wants to know. Without a key, it begins with the first possible one.
+/// Converts the request to create a watch. An empty key stands for the smallest possible key.
 ///
 /// # Errors
-/// When it can contain no key. The text is the one of etcd.
+/// If the range cannot contain any key. The error is etcd's text for that case.
 pub fn watch(request: &WatchCreateRequest) -> Result<Watch, &'static str> {
     let key = if request.key.is_empty() { Bytes::from_static(&[0]) } else { request.key.clone() };
     let keys = KeyRange::new(key, request.range_end.clone());
@@ -167,7 +168,7 @@ pub fn watch(request: &WatchCreateRequest) -> Result<Watch, &'static str> {
     })
 }
 
-/// The field `range_end` of a message that means `keys`.
+/// Returns the value of etcd's `range_end` field that represents `keys`.
 pub(crate) fn range_end(keys: &KeyRange) -> Bytes {
     match keys {
         KeyRange::One(_) => Bytes::new(),
@@ -176,7 +177,7 @@ pub(crate) fn range_end(keys: &KeyRange) -> Bytes {
     }
 }
 
-/// A revision that is negative comes before all others.
+/// Converts a revision. A negative number becomes 0, which is before all revisions.
 fn revision(number: i64) -> Revision {
     Revision::new(u64::try_from(number).unwrap_or(0))
 }

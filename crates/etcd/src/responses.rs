@@ -1,4 +1,4 @@
-//! Converts the answers of the key-value store into etcd's response messages.
+//! Converts results of the key-value store into etcd's response messages.
 
 use bytes::Bytes;
 use paxosd_core::kv::{self, DeleteAnswer, Entry, Head, LeaseId, OpAnswer, RangeAnswer, TxnAnswer};
@@ -10,23 +10,24 @@ use super::messages::{
     PutResponse, RangeResponse, ResponseHeader, ResponseOp, TxnResponse, WatchResponse,
 };
 
-/// The server that answers, as its clients see it.
+/// The identity of the responding server, as etcd's clients see it in each response header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Member {
-    /// The number of the cluster.
+    /// The id of the cluster.
     pub cluster_id: u64,
-    /// The number of the server.
+    /// The id of the server.
     pub member_id: u64,
 }
 
 impl Member {
-    /// The header of an answer that has seen everything through `revision`, in the first term.
+    /// Builds the header of a response that reflects all changes through `revision`. Its
+    /// `raft_term` is 1.
     #[must_use]
     pub fn header(self, revision: Revision) -> Option<ResponseHeader> {
         self.header_in(1, revision)
     }
 
-    /// The same in any term.
+    /// Like [`Member::header`], but with the given `raft_term`.
     #[doc(hidden)]
     #[must_use]
     pub fn header_in(self, raft_term: u64, revision: Revision) -> Option<ResponseHeader> {
@@ -36,7 +37,8 @@ impl Member {
     }
 }
 
-/// In a transaction, an answer names only the revision that the keys had after its operation.
+/// Builds the header of a response inside a transaction. Such a header has only the store's
+/// revision after the operation.
 fn inside(revision: Revision) -> ResponseHeader {
     ResponseHeader { revision: long(revision.get()), ..ResponseHeader::default() }
 }
@@ -62,17 +64,19 @@ impl From<DeleteAnswer> for DeleteRangeResponse {
 }
 
 impl TxnResponse {
-    /// The answer to a transaction. The keys had the revision `before` it.
+    /// Converts the result of a transaction. `before` is the store's revision before the
+    /// transaction.
     #[must_use]
     pub fn new(answer: TxnAnswer, before: Revision) -> Self {
         let mut now = before;
         Self::part(answer, before, &mut now)
     }
 
-    /// `now` is the revision that the operation sees.
+    /// Converts the result of a transaction, which may be nested. `now` tracks the revision that
+    /// the current operation sees: it advances past `before` at the first write.
     fn part(answer: TxnAnswer, before: Revision, now: &mut Revision) -> Self {
         let TxnAnswer { succeeded, answers } = answer;
-        let responses = answers.into_iter().map(|it| ResponseOp::part(it, before, now)).collect();
+        let responses = answers.into_iter().map(|op| ResponseOp::part(op, before, now)).collect();
         Self { header: None, succeeded, responses }
     }
 }
@@ -120,7 +124,8 @@ impl From<&Entry> for KeyValue {
 }
 
 impl KeyValue {
-    /// Its revisions, version and lease. A negative number becomes 0, which no key has.
+    /// Returns the key's revisions, version and lease. A negative revision or version becomes 0,
+    /// which no stored key has.
     #[doc(hidden)]
     pub fn head(&self) -> Head {
         let number = |number: i64| u64::try_from(number).unwrap_or(0);
@@ -133,7 +138,7 @@ impl KeyValue {
     }
 }
 
-/// An event of a watch.
+/// Converts a watch event of the store into etcd's `Event`.
 #[must_use]
 pub fn event(event: &kv::Event) -> Event {
     let is_deletion = event.entry.is_deletion();
@@ -144,22 +149,26 @@ pub fn event(event: &kv::Event) -> Event {
     }
 }
 
-/// Numbers of the store are far below the limit.
+/// Converts to etcd's signed integers. The store's revisions and counts are far below `i64::MAX`.
 fn long(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
 
-/// The most bytes of an answer that may be sent in parts.
+/// The size above which a watch response is split, if the caller allows fragments: 1.5 MiB.
 pub(super) const PART_BYTES_MAX: usize = 3 << 19;
 
-/// Splits the events of an answer that is long, if the caller wants that. Others get it whole.
+/// Splits a long watch response into fragments between its events, if the caller has asked for
+/// fragments (`is_wanted`). Otherwise returns the response unsplit.
 #[must_use]
 pub fn fragments(answer: WatchResponse, is_wanted: bool) -> Vec<WatchResponse> {
     if !is_wanted || answer.encoded_len() <= PART_BYTES_MAX {
         return vec![answer];
     }
-    let (events, empty) = (answer.events, WatchResponse { events: Vec::new(), ..answer });
-    let (mut parts, mut bytes) = (Vec::<WatchResponse>::new(), usize::MAX);
+    let events = answer.events;
+    let empty = WatchResponse { events: Vec::new(), ..answer };
+    let mut parts = Vec::<WatchResponse>::new();
+    // Starting at the maximum makes the first event open a new fragment.
+    let mut bytes = usize::MAX;
     for event in events {
         let length = event.encoded_len();
         bytes = bytes.saturating_add(length);
@@ -177,7 +186,7 @@ pub fn fragments(answer: WatchResponse, is_wanted: bool) -> Vec<WatchResponse> {
 }
 
 impl MemberAddResponse {
-    /// The response after the member `id` was added to `list`.
+    /// Builds the response for the new member `id`. `list` must already contain that member.
     #[must_use]
     #[doc(hidden)]
     pub fn new(list: MemberListResponse, id: u64) -> Self {

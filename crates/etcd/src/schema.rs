@@ -1,7 +1,7 @@
-//! Macros that generate the messages and enums of etcd, with their forms in protobuf and JSON.
+//! Macros that generate etcd's messages and enums, with their protobuf and JSON encodings.
 
-/// Each field is written as `TAG NAME: TYPE`. As in protobuf, a field that has its default value is
-/// not sent, and unknown fields are ignored.
+/// Generates message structs. Each field is written as `TAG NAME: TYPE`. As in protobuf, a field
+/// with its default value is not sent, and unknown fields are ignored.
 macro_rules! messages {
     ($($(#[$about:meta])* $name:ident { $($tag:literal $field:ident: $type:ty),* $(,)? })*) => {$(
         $(#[$about])*
@@ -89,8 +89,8 @@ macro_rules! messages {
 }
 pub(super) use messages;
 
-/// Each choice is written as `NUMBER NAME "TEXT"`, where the text is its name in JSON. The first
-/// one is the default.
+/// Generates enums. Each variant is written as `NUMBER NAME "TEXT"`, where the text is its name in
+/// JSON. The first variant is the default.
 macro_rules! enumerations {
     ($($(#[$about:meta])* $name:ident {
         $zero:literal $first:ident $first_text:literal
@@ -102,7 +102,7 @@ macro_rules! enumerations {
             #[default]
             $first,
             $($choice,)*
-            /// A number that this program does not know.
+            /// A number that this version of paxosd does not know.
             Other(i32),
         }
 

@@ -1,6 +1,8 @@
-//! Recognises the write-ahead log that `etcdutl snapshot restore` leaves, and reads its members.
+//! Recognises the write-ahead log that `etcdutl snapshot restore` creates, and reads the members
+//! from it.
 //!
-//! That log has a fixed form. As soon as etcd takes part in an election, it appends to it.
+//! A freshly restored log has a fixed sequence of records. etcd appends to the log as soon as it
+//! takes part in an election, so a log with any other sequence has been used since the restore.
 
 use bytes::{Buf as _, Bytes};
 use prost::Message;
@@ -13,13 +15,14 @@ const STATE: u64 = 3;
 const CHECKSUM: u64 = 4;
 const SNAPSHOT: u64 = 5;
 
-/// A member that the restore was told of.
+/// A member of the cluster that was given to the restore.
 #[derive(Debug, Deserialize)]
 pub struct RestoredMember {
     id: u64,
     pub name: String,
     #[serde(rename = "peerURLs")]
     pub peer_urls: Vec<String>,
+    /// Whether this is the member that the log belongs to.
     #[serde(skip)]
     pub is_own: bool,
 }
@@ -32,8 +35,10 @@ struct Record {
     data: Bytes,
 }
 
-/// The messages inside records begin with a number: the member's id, or the term of a state. An
-/// entry has a change of members as its content, and that has the member in JSON.
+/// The two fields that are needed from any of the messages inside records.
+///
+/// `number` is the member id in the metadata, and the term in a state. In an entry, `content` is a
+/// change of members, whose own `content` is the member in JSON.
 #[derive(Message)]
 struct Inner {
     #[prost(uint64, tag = "1")]
@@ -42,7 +47,7 @@ struct Inner {
     content: Bytes,
 }
 
-/// The members in the `log`. `None` unless a restore has written all of it.
+/// Returns the members in `log`. `None` unless the log is exactly as a restore leaves it.
 pub fn restored_members(log: Bytes) -> Option<Vec<RestoredMember>> {
     let records = records_in(log)?;
     let [
@@ -66,7 +71,8 @@ pub fn restored_members(log: Bytes) -> Option<Vec<RestoredMember>> {
     (inner(state)?.number == 1 && members.iter().any(|it| it.is_own)).then_some(members)
 }
 
-/// Each record follows its length, and is padded to eight bytes. Only zeros follow the last one.
+/// Splits the log into pairs of record kind and data. Each record is preceded by its length, and
+/// padded to eight bytes. Only zeros may follow the last record.
 fn records_in(mut log: Bytes) -> Option<Vec<(u64, Bytes)>> {
     let mut records = Vec::new();
     while let Ok(head @ 1..) = log.try_get_u64_le() {

@@ -1,24 +1,25 @@
-//! Refuses requests that are short to send, but would take much memory to read. An empty operation
-//! of a transaction takes two bytes in a request, and hundreds in memory.
+//! Rejects requests that are small on the wire, but would take much memory to decode. An empty
+//! operation of a transaction takes two bytes in a request, and hundreds in memory.
 
 use paxosd_core::kv::Refusal;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 
 use super::error::Error;
 
-/// The most objects in a request. With the usual limits, a transaction of two levels has fewer.
+/// The maximum number of objects in a request. With the default limits, the largest valid
+/// transaction with two levels of nesting has fewer.
 const OBJECTS_MAX: usize = 50_000;
 
-/// The fields of a transaction that list operations.
+/// The tags of `TxnRequest.success` and `TxnRequest.failure`.
 const BRANCHES: [u32; 2] = [2, 3];
 
-/// The field of an operation that holds another transaction.
+/// The tag of `RequestOp.request_txn`, which holds a nested transaction.
 const NESTED: u32 = 4;
 
-/// Checks any request in JSON.
+/// Checks that a JSON request does not have too many objects, by counting opening braces.
 ///
 /// # Errors
-/// When it has too many objects.
+/// If the request has too many objects.
 pub fn weigh_json(request: &[u8]) -> Result<(), Error> {
     if request.len() > OBJECTS_MAX
         && request.split(|byte| *byte == b'{').nth(OBJECTS_MAX + 1).is_some()
@@ -28,15 +29,16 @@ pub fn weigh_json(request: &[u8]) -> Result<(), Error> {
     Ok(())
 }
 
-/// Checks a transaction in protobuf. No other request can contain lists inside of lists.
+/// Checks that a protobuf transaction does not have too many objects, without decoding it. Other
+/// requests need no check, because they cannot contain nested lists.
 ///
 /// # Errors
-/// When it has too many operations and conditions, or is invalid.
+/// If the transaction has too many operations and conditions, or is invalid.
 pub fn weigh_txn(txn: &[u8]) -> Result<(), Error> {
     if txn.len() <= OBJECTS_MAX {
         return Ok(());
     }
-    // Messages to look into, and whether each is a transaction. The others are operations.
+    // The messages still to scan, each with `true` for a transaction and `false` for an operation.
     let mut unread = vec![(txn, true)];
     let mut objects = 0;
     while let Some((mut message, is_txn)) = unread.pop() {
@@ -54,7 +56,8 @@ pub fn weigh_txn(txn: &[u8]) -> Result<(), Error> {
     Ok(())
 }
 
-/// Takes the first field of `message`. Returns its tag and content, if it can be a message.
+/// Removes the first field from `message`. Returns its tag and content if it is length-delimited,
+/// and so might be a nested message.
 fn next_field<'a>(message: &mut &'a [u8]) -> Result<Option<(u32, &'a [u8])>, Error> {
     let invalid = |error: prost::DecodeError| Error::invalid(error.to_string());
     let (tag, wire) = decode_key(message).map_err(invalid)?;

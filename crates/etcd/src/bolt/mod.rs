@@ -1,8 +1,9 @@
-//! Databases of bbolt: the files in which etcd keeps its keys.
+//! Reads and writes the file format of bbolt, the database in which etcd keeps its keys.
 //!
-//! A file consists of pages. The first two describe the database, and the newer one counts. The
-//! next one lists free pages. Buckets are trees of pages, and one tree has the buckets: each is the
-//! id of its root, or its own only page if it is small.
+//! A file consists of pages. The first two are *meta pages*, which describe the database; the newer
+//! of the two is valid. The next page lists the free pages. Each bucket is a B+ tree of pages. A
+//! root tree maps each bucket's name to the id of its root page, or holds the bucket's only page
+//! inline if the bucket is small.
 
 mod read;
 mod write;
@@ -12,37 +13,39 @@ use bytes::Bytes;
 pub use self::read::{BoltError, Pairs, Reader};
 pub use self::write::Database;
 
-/// The length of a page. Any is allowed, and this one is usual.
+/// The page size of files that we write, in bytes. bbolt allows other sizes, but this one is usual.
 const PAGE: usize = 4096;
 
 /// A key with its value.
 pub type Pair = (Bytes, Bytes);
 
-/// Before what a page contains: its id, kind, number of elements, and how many pages follow that
-/// belong to it.
+/// The length of a page's header: its id, its kind, its number of elements, and the number of
+/// overflow pages that follow it.
 const PAGE_HEAD: usize = 8 + 2 + 2 + 4;
 
-/// Before the keys and values of a page, for each element: where they are and how long.
+/// The length of an element's header, which gives the offset and the lengths of its key and value.
+/// All element headers of a page precede its keys and values.
 const ELEMENT_HEAD: usize = 16;
 
+// The kinds of pages.
 const BRANCH: u16 = 1;
 const LEAF: u16 = 2;
 const META: u16 = 4;
 const FREE: u16 = 16;
 
-/// Marks an element that is a bucket.
+/// The flag that marks an element as a bucket.
 const BUCKET: u32 = 1;
 
 const MAGIC: u32 = 0xED0C_DAED;
 
-/// Whether a file that begins with `head` claims to be a database.
+/// Returns whether a file that begins with `head` has bbolt's magic number.
 #[doc(hidden)]
 #[must_use]
 pub fn is_database(head: &[u8]) -> bool {
     head.get(PAGE_HEAD..).is_some_and(|meta| meta.starts_with(&MAGIC.to_le_bytes()))
 }
 
-/// The checksum of a description: FNV-1a.
+/// Computes the checksum of a meta page, which is FNV-1a.
 fn checksum(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3)
@@ -55,7 +58,7 @@ mod tests {
 
     use super::*;
 
-    /// So many pairs. Every hundredth value is longer than a page.
+    /// Returns `count` pairs. Every hundredth value is longer than a page.
     fn pairs(count: u32) -> Vec<Pair> {
         let value = |number: u32| {
             let length =
@@ -94,8 +97,8 @@ mod tests {
         }
     }
 
-    /// Checks the page `id` and all below it, as bbolt expects them. Returns how many levels they
-    /// have, and the first key. `used` gets the ids of the pages.
+    /// Checks that the page `id` and all pages below it are as bbolt expects them. Returns the
+    /// depth of the subtree and its first key. Adds the ids of the pages to `used`.
     fn check_tree<'a>(file: &'a [u8], id: usize, used: &mut Vec<usize>) -> (usize, &'a [u8]) {
         let page = &file[id * PAGE..];
         let number = |at: usize, length: usize| {
@@ -122,7 +125,7 @@ mod tests {
         (levels[0] + 1, key(PAGE_HEAD, PAGE_HEAD))
     }
 
-    /// Writes and checks a tree with so many leaves. Returns how many levels it has.
+    /// Writes and checks a tree with this many leaves, and returns its depth.
     fn levels_of(leaves: u32, key_bytes: usize) -> usize {
         let value = Bytes::from(vec![b'x'; PAGE / 2]);
         let pair = |number: u32| {
@@ -144,8 +147,8 @@ mod tests {
 
     #[test]
     fn every_shape_of_a_tree_is_one_that_bbolt_accepts() {
-        // With these keys a branch has room for 5, 4, 3, 2, 1 and no children. So the last page of
-        // each of several levels gets every number of children.
+        // With these key lengths, a branch page can hold 5, 4, 3, 2, 1 and 0 children. So the last
+        // page of several levels is tested with every possible number of children.
         for key_bytes in [800, 1000, 1300, 2000, 3000, 5000] {
             let levels = (1..=130).map(|leaves| levels_of(leaves, key_bytes)).max();
             assert!(levels >= Some(4), "{key_bytes}: {levels:?}");
@@ -177,7 +180,7 @@ mod tests {
         for at in (0..file.len()).step_by(7) {
             let mut damaged = file.clone();
             damaged[at] ^= 0xff;
-            // Whatever comes, it comes without a panic, and soon.
+            // Any result is fine, as long as reading neither panics nor hangs.
             drop(read(&damaged, "large"));
         }
         for length in (0..file.len()).step_by(PAGE / 2) {

@@ -1,4 +1,5 @@
-//! Reads a database, page by page. It may be damaged, so nothing in it is believed.
+//! Reads a bbolt database, page by page. The file may be damaged, so every offset and length is
+//! checked.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read, Seek, SeekFrom};
@@ -7,10 +8,10 @@ use bytes::{Buf as _, Bytes};
 
 use super::{BRANCH, BUCKET, ELEMENT_HEAD, LEAF, MAGIC, META, PAGE, PAGE_HEAD, Pair, checksum};
 
-/// Trees are far lower.
+/// The maximum depth of a tree. Real trees are far shallower, so a deeper one is damaged.
 const LEVELS_MAX: usize = 64;
 
-/// The longest page. etcd refuses values that are far shorter.
+/// The size limit of a page with its overflow pages. etcd's own limit for values is far lower.
 const PAGE_BYTES_MAX: usize = 1 << 30;
 
 /// Why a database cannot be read.
@@ -19,18 +20,18 @@ pub enum BoltError {
     /// The file cannot be read.
     #[error("cannot read it: {0}")]
     Io(#[from] io::Error),
-    /// It is another kind of file.
+    /// The file is not a bbolt database.
     #[error("it is no database of etcd")]
     Foreign,
-    /// Something in it is impossible.
+    /// The file's structure is invalid.
     #[error("it is damaged at byte {at}")]
     Damaged {
-        /// Where the damaged page begins.
+        /// The byte offset of the damaged page.
         at: u64,
     },
 }
 
-/// A database in a file.
+/// Reads the buckets of a bbolt database file.
 #[derive(Debug)]
 pub struct Reader<R> {
     file: R,
@@ -40,19 +41,20 @@ pub struct Reader<R> {
     pages: u64,
 }
 
-/// What a page that describes the database says.
+/// The fields of a meta page.
 struct Meta {
     page_bytes: usize,
     root: u64,
     pages: u64,
+    /// The transaction id. The meta page with the higher id is the valid one.
     number: u64,
 }
 
 impl<R: Read + Seek> Reader<R> {
-    /// Begins to read `file`.
+    /// Opens the database in `file`, by reading its meta pages.
     ///
     /// # Errors
-    /// When it is no database.
+    /// If the file cannot be read, or is not a bbolt database.
     pub fn open(mut file: R) -> Result<Self, BoltError> {
         let first = meta_at(&mut file, 0)?;
         let page_bytes = first.as_ref().map_or(PAGE, |meta| meta.page_bytes);
@@ -62,12 +64,12 @@ impl<R: Read + Seek> Reader<R> {
         Ok(Self { file, page_bytes, root, pages })
     }
 
-    /// The length that the file must have at least.
+    /// Returns the minimum length of the file, in bytes, according to its meta page.
     pub fn bytes(&self) -> u64 {
         self.pages.saturating_mul(u64::try_from(self.page_bytes).unwrap_or(u64::MAX))
     }
 
-    /// Whether there is a bucket with this name.
+    /// Returns whether there is a bucket with this name.
     ///
     /// # Errors
     /// When the file cannot be read, or is damaged.
@@ -75,7 +77,8 @@ impl<R: Read + Seek> Reader<R> {
         Ok(!self.bucket(name)?.open.is_empty())
     }
 
-    /// The pairs of a bucket. A bucket that does not exist is empty.
+    /// Returns an iterator over the pairs of a bucket. A bucket that does not exist counts as
+    /// empty.
     ///
     /// # Errors
     /// When the file cannot be read, or is damaged.
@@ -90,6 +93,8 @@ impl<R: Read + Seek> Reader<R> {
         Ok(Pairs { database: self, seen: BTreeSet::new(), open: Vec::new() })
     }
 
+    /// Opens a bucket, given its value in the root tree. A root page id of 0 means that the
+    /// bucket's only page follows inline.
     fn inside(&mut self, mut bucket: Bytes) -> Result<Pairs<'_, R>, BoltError> {
         let damaged = |_| BoltError::Damaged { at: 0 };
         let root = bucket.try_get_u64_le().map_err(damaged)?;
@@ -118,7 +123,7 @@ impl<R: Read + Seek> Reader<R> {
     }
 }
 
-/// Reads what there is of `length` bytes.
+/// Reads `length` bytes at the offset `at`, or fewer if the file ends earlier.
 fn read_at(file: &mut (impl Read + Seek), at: u64, length: usize) -> io::Result<Vec<u8>> {
     file.seek(SeekFrom::Start(at))?;
     let mut bytes = Vec::new();
@@ -126,7 +131,7 @@ fn read_at(file: &mut (impl Read + Seek), at: u64, length: usize) -> io::Result<
     Ok(bytes)
 }
 
-/// The description of the database at `at`, if it is whole.
+/// Reads the meta page at the offset `at`. Returns `None` if it is missing or invalid.
 fn meta_at(file: &mut (impl Read + Seek), at: usize) -> io::Result<Option<Meta>> {
     const BYTES: usize = 56;
     let page = read_at(file, u64::try_from(at).unwrap_or(u64::MAX), PAGE_HEAD + BYTES + 8)?;
@@ -150,7 +155,7 @@ fn meta_at(file: &mut (impl Read + Seek), at: usize) -> io::Result<Option<Meta>>
     Ok(is_possible.then_some(Meta { page_bytes, root, pages, number }))
 }
 
-/// A page in memory, and where it is in the file.
+/// A page in memory, and its byte offset in the file.
 #[derive(Debug)]
 struct BoltPage {
     at: u64,
@@ -161,7 +166,8 @@ struct BoltPage {
 type Element = (u32, Bytes, Bytes);
 
 impl BoltPage {
-    /// An element, if there are so many, and whether the page is a branch.
+    /// Returns whether the page is a branch, and its element with the index `number`. `None` if the
+    /// page has fewer elements.
     fn element(&self, number: usize) -> Result<Option<(bool, Element)>, BoltError> {
         let damaged = || BoltError::Damaged { at: self.at };
         let mut head = self.bytes.get(8..12).ok_or_else(damaged)?;
@@ -197,9 +203,10 @@ impl BoltPage {
 #[derive(Debug)]
 pub struct Pairs<'a, R> {
     database: &'a mut Reader<R>,
-    /// The page of each level that is being read, and its next element.
+    /// The path from the root to the current page: each page with the index of its next element.
     open: Vec<(BoltPage, usize)>,
-    /// The pages that were opened. In a tree, none comes twice.
+    /// The ids of the pages visited so far. A page that appears twice means that the tree is
+    /// damaged.
     seen: BTreeSet<u64>,
 }
 
@@ -216,7 +223,8 @@ impl<R: Read + Seek> Pairs<'_, R> {
             if !is_branch {
                 return Ok(Some(element));
             }
-            let (at, mut child) = (page.at, element.2);
+            let at = page.at;
+            let (_, _, mut child) = element;
             let child = child.get_u64_le();
             if levels == LEVELS_MAX || !self.seen.insert(child) {
                 return Err(BoltError::Damaged { at });
@@ -233,7 +241,7 @@ impl<R: Read + Seek> Iterator for Pairs<'_, R> {
     fn next(&mut self) -> Option<Self::Item> {
         let element = self.element().transpose()?;
         if element.is_err() {
-            // Nothing after a damaged page is certain.
+            // Stop iterating, because nothing after a damaged page can be trusted.
             self.open.clear();
         }
         Some(element.map(|(_, key, value)| (key, value)))

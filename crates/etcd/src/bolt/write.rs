@@ -1,8 +1,8 @@
-//! Writes a database, page by page.
+//! Writes a bbolt database, page by page.
 //!
-//! Each tree is written from the leaves up, so only one page of each level is in memory. But the
-//! first pages of the file tell where the roots are. So the trees are made twice, and the pages of
-//! the first time are dropped.
+//! Each tree is written from the leaves up, so only one page per level is in memory. But the first
+//! pages of the file must already name the root page of each tree. So each tree is built twice: the
+//! first pass only computes the page ids, and discards the pages.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -13,24 +13,28 @@ use super::{
     BRANCH, BUCKET, ELEMENT_HEAD, FREE, LEAF, MAGIC, META, PAGE, PAGE_HEAD, Pair, checksum,
 };
 
-/// The page with the list of free pages, and the one with the buckets.
+/// The id of the page with the list of free pages.
 const FREE_PAGE: u64 = 2;
+/// The id of the page that lists the buckets.
 const ROOT_PAGE: u64 = 3;
 
-/// The pages of a database, in order. A page with a long value is longer.
+/// An iterator over the pages of a new database file, in order. A page with a long value includes
+/// its overflow pages.
 #[derive(Debug)]
 pub struct Database<I> {
+    /// The pages before the trees that are still to be returned.
     first: VecDeque<Vec<u8>>,
     trees: VecDeque<Tree<I>>,
     pages: u64,
 }
 
 impl<I: Iterator<Item = Pair> + Clone> Database<I> {
-    /// A database with these buckets. Those in `small` fit into a page together, and those in
-    /// `large` have any number of pairs. All pairs are in the order of their keys.
+    /// Creates a database with these buckets. The buckets in `small` are stored inline, and must
+    /// fit into one page together. Those in `large` can have any number of pairs. The pairs of each
+    /// bucket must be sorted by key.
     ///
     /// # Panics
-    /// When those in `small` do not fit.
+    /// If the buckets in `small` do not fit into one page.
     pub fn new(small: Vec<(&'static str, Vec<Pair>)>, large: Vec<(&'static str, I)>) -> Self {
         let mut next = ROOT_PAGE + 1;
         let mut buckets = Vec::new();
@@ -55,12 +59,12 @@ impl<I: Iterator<Item = Pair> + Clone> Database<I> {
         let root = page(ROOT_PAGE, &buckets);
         assert_eq!(root.len(), PAGE, "small buckets fit into a page");
         let free = padded(page_head(FREE_PAGE, FREE, 0, 0));
-        // The second one is older, so it does not count.
+        // The second meta page gets the lower transaction id, so the first one is the valid one.
         let first = VecDeque::from([meta(2, next), meta(1, next), free, root]);
         Self { first, trees, pages: next }
     }
 
-    /// The length of the file.
+    /// Returns the length of the file in bytes.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.pages * long(PAGE)
@@ -88,12 +92,12 @@ impl<I: Iterator<Item = Pair>> Iterator for Database<I> {
 #[derive(Debug)]
 struct Tree<I> {
     pairs: I,
-    /// The elements of each level that are not written yet, the leaf first.
+    /// For each level, starting at the leaves, the elements that are not written to a page yet.
     open: Vec<Vec<Element>>,
-    /// Pages that are complete.
+    /// Complete pages that the iterator has not returned yet.
     written: VecDeque<Vec<u8>>,
     next_page: u64,
-    /// The id of the highest page, in the end. An empty tree has none.
+    /// The id of the root page, once the tree is finished. An empty tree has none.
     root: Option<u64>,
 }
 
@@ -102,8 +106,8 @@ impl<I: Iterator<Item = Pair>> Tree<I> {
         Self { pairs, open: Vec::new(), written: VecDeque::new(), next_page, root: None }
     }
 
-    /// Adds an element to a level. A full page is written as soon as enough elements are left for
-    /// the next one.
+    /// Adds an element to a level. A full page is only written once enough further elements have
+    /// arrived to give the next page its minimum.
     fn add(&mut self, level: usize, element: Element) {
         if self.open.len() == level {
             self.open.push(Vec::new());
@@ -129,7 +133,8 @@ impl<I: Iterator<Item = Pair>> Tree<I> {
         self.add(level + 1, Element { key: first.key.clone(), content: Content::Page(id) });
     }
 
-    /// Writes what is left. The highest page is the only one that the level above knows.
+    /// Writes the remaining elements of all levels. The root is the page that ends up as the only
+    /// element of the top level.
     fn finish(&mut self) {
         let mut level = 0;
         while let Some(left) = self.open.get_mut(level).map(mem::take) {
@@ -165,7 +170,7 @@ impl<I: Iterator<Item = Pair>> Iterator for Tree<I> {
     }
 }
 
-/// A part of a page: a key and what belongs to it.
+/// An entry of a page: a key with a value, a bucket or a child page.
 #[derive(Debug)]
 struct Element {
     key: Bytes,
@@ -175,9 +180,9 @@ struct Element {
 #[derive(Debug)]
 enum Content {
     Value(Bytes),
-    /// A bucket: the id of its root, and the page itself if it is small.
+    /// A bucket: the id of its root page, followed by its only page if it is stored inline.
     Bucket(Vec<u8>),
-    /// A page of the level below, which begins with the key.
+    /// The id of a child page whose first key is the element's key.
     Page(u64),
 }
 
@@ -187,7 +192,7 @@ impl Element {
     }
 
     fn bucket(name: &'static str, root: u64, page: &[u8]) -> Self {
-        // Behind the root is a number that programs can use.
+        // The root id is followed by the bucket's sequence counter, which stays 0.
         let bucket = [&root.to_le_bytes(), &[0; 8][..], page].concat();
         Self { key: Bytes::from_static(name.as_bytes()), content: Content::Bucket(bucket) }
     }
@@ -205,33 +210,34 @@ impl Element {
     }
 }
 
-/// The fewest elements that a page of this level has. bbolt panics when it changes a page whose
-/// branch has no other child.
+/// Returns the minimum number of elements in a page of this level. bbolt panics when it modifies a
+/// page that is the only child of its branch.
 const fn elements_min(level: usize) -> usize {
     if level == 0 { 1 } else { 2 }
 }
 
-/// Whether these elements fit into one page.
+/// Returns whether these elements fit into one page.
 fn fits(elements: &[Element]) -> bool {
     PAGE_HEAD + elements.iter().map(Element::bytes).sum::<usize>() <= PAGE
 }
 
-/// A page of a tree, as it is in the file.
+/// Encodes a page of a tree, padded to a multiple of the page size.
 fn page(id: u64, elements: &[Element]) -> Vec<u8> {
     padded(content(id, elements))
 }
 
-/// The same without the unused space at its end.
+/// Encodes a page without padding, as an inline bucket stores it.
 fn content(id: u64, elements: &[Element]) -> Vec<u8> {
     let is_branch = elements.iter().any(|it| matches!(it.content, Content::Page(_)));
     let bytes = PAGE_HEAD + elements.iter().map(Element::bytes).sum::<usize>();
     let further = short(bytes.div_ceil(PAGE) - 1);
     let count = u16::try_from(elements.len()).expect("a page has at most a few hundred elements");
     let mut page = page_head(id, if is_branch { BRANCH } else { LEAF }, count, further);
-    // Counted from the head of the element.
+    // The offset of each key is relative to the header of its own element.
     let mut at = ELEMENT_HEAD * elements.len();
     for element in elements {
-        let (key, value) = (short(element.key.len()), short(element.value().len()));
+        let key = short(element.key.len());
+        let value = short(element.value().len());
         match element.content {
             Content::Page(child) => {
                 page.put_u32_le(short(at));
@@ -264,7 +270,8 @@ fn page_head(id: u64, kind: u16, count: u16, further: u32) -> Vec<u8> {
     head
 }
 
-/// A page that describes the database. The one with the higher number counts.
+/// Encodes a meta page with the transaction id `number`, for a file of `pages` pages. The meta page
+/// with the higher id is the valid one.
 fn meta(number: u64, pages: u64) -> Vec<u8> {
     const VERSION: u32 = 2;
     let mut page = page_head(number % 2, META, 0, 0);
@@ -272,8 +279,8 @@ fn meta(number: u64, pages: u64) -> Vec<u8> {
     page.put_u32_le(VERSION);
     page.put_u32_le(short(PAGE));
     page.put_u32_le(0);
-    for it in [ROOT_PAGE, 0, FREE_PAGE, pages, number] {
-        page.put_u64_le(it);
+    for field in [ROOT_PAGE, 0, FREE_PAGE, pages, number] {
+        page.put_u64_le(field);
     }
     let checksum = checksum(page.split_at(PAGE_HEAD).1);
     page.put_u64_le(checksum);

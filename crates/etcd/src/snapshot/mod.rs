@@ -1,7 +1,9 @@
-//! The files of `etcdctl snapshot save`: a database of etcd, and its checksum at the end.
+//! The files of `etcdctl snapshot save`: a bbolt database of etcd, followed by its SHA-256
+//! checksum.
 //!
-//! Versions of keys are under their revision and a number inside it. The newest version of a key
-//! counts, and a deletion is one too.
+//! The bucket `key` stores each version of a key under a *revision key*, which consists of the
+//! revision and a sequence number within that revision. Deletions are stored as versions too. The
+//! newest version of a key is its current state.
 
 mod other;
 mod read;
@@ -14,21 +16,22 @@ use paxosd_core::types::Revision;
 pub use self::read::{Saved, SavedError};
 pub use self::write::Snapshot;
 
-/// The buckets that matter here.
+/// The names of the buckets with the keys, the leases and the metadata.
 const KEYS: &str = "key";
 const LEASES: &str = "lease";
 const META: &str = "meta";
 
-/// Under these names, `META` has the place of the compacted revision.
+/// The entries of the bucket `META` that hold the revision key of the last compaction.
 const COMPACTED: [&str; 2] = ["finishedCompactRev", "scheduledCompactRev"];
 
 /// The length of the checksum.
 const HASH_BYTES: usize = 32;
 
-/// Behind the place of a deletion.
+/// The suffix that marks a revision key as a deletion, which etcd calls a tombstone.
 const DELETED: u8 = b't';
 
-/// The place of a version: its revision, and a number inside the revision.
+/// Encodes the revision key of a version: its revision, and its sequence `number` within that
+/// revision.
 fn place(revision: Revision, number: u64) -> Bytes {
     let mut place = BytesMut::with_capacity(17);
     place.put_u64(revision.get());

@@ -1,12 +1,12 @@
-//! Tells what a file is that somebody took for a snapshot of etcd.
+//! Identifies a file that was mistaken for a snapshot of etcd, to give a helpful error.
 
 use super::SavedError;
 use crate::bolt::BoltError;
 
-/// So many bytes from the beginning of a file tell its kind.
+/// This many bytes at the start of a file are enough to identify its kind.
 pub(super) const HEAD_BYTES: u64 = 512;
 
-/// Formats that pack files, each with the place and the bytes of its magic number.
+/// Compression and archive formats, each with the offset and the bytes of its magic number.
 const PACKED: [(&str, usize, &[u8]); 7] = [
     ("gzip", 0, b"\x1f\x8b"),
     ("zstd", 0, b"\x28\xb5\x2f\xfd"),
@@ -17,7 +17,7 @@ const PACKED: [(&str, usize, &[u8]); 7] = [
     ("tar", 257, b"ustar"),
 ];
 
-/// The error for a file that begins with `head`, and is no database.
+/// Returns the error for a file that begins with `head` and is not a bbolt database.
 pub(super) fn error_for(head: &[u8]) -> SavedError {
     let has = |at: usize, magic| head.get(at..).is_some_and(|rest| rest.starts_with(magic));
     let is_text = |byte: &u8| !byte.is_ascii_control() || byte.is_ascii_whitespace();

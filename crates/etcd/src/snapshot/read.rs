@@ -14,37 +14,38 @@ use super::{COMPACTED, DELETED, HASH_BYTES, KEYS, LEASES, META, place};
 use crate::bolt::{BoltError, Reader};
 use crate::messages::{KeyValue, StoredLease};
 
-/// The length of a file with a checksum is this much more than a multiple of a sector.
+/// A database's length is a multiple of this size. So the remainder of a file's length shows
+/// whether a checksum follows the database.
 const SECTOR_BYTES: u64 = 512;
 
-/// Why the file cannot be used.
+/// Why a snapshot file cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum SavedError {
     /// The database cannot be read.
     #[error(transparent)]
     Database(#[from] BoltError),
-    /// It has no bytes.
+    /// The file is empty.
     #[error("it is empty")]
     Empty,
-    /// It is compressed, or an archive, in this format.
+    /// The file is compressed or is an archive, in the named format.
     #[error("it is a {0} file")]
     Packed(&'static str),
-    /// `paxosd backup` wrote it.
+    /// The file is a backup that `paxosd backup` wrote.
     #[error("it is a backup of paxosd, not a snapshot of etcd")]
     Backup,
-    /// It is text, such as the output of `etcdctl get`.
+    /// The file is text, such as the output of `etcdctl get`.
     #[error("it is text, not a snapshot of etcd")]
     Text,
-    /// It is a database of bbolt without the keys of etcd.
+    /// The file is a bbolt database without etcd's bucket of keys.
     #[error("it is a bbolt database of another program than etcd")]
     OtherProgram,
-    /// The end is missing.
+    /// The file is truncated.
     #[error("it is not complete")]
     Cut,
-    /// The checksum is another one.
+    /// The checksum does not match the file's content.
     #[error("it was changed or damaged since it was saved: its checksum is wrong")]
     Changed,
-    /// The newest version of a key cannot be told.
+    /// The revisions are out of order, so the newest version of a key cannot be determined.
     #[error("it is damaged: its revisions are not in order")]
     Disordered,
     /// A key or a lease cannot be read.
@@ -53,7 +54,7 @@ pub enum SavedError {
 }
 
 impl SavedError {
-    /// What the user can do about it.
+    /// Returns advice for the user on how to fix the problem.
     #[must_use]
     pub const fn hint(&self) -> &'static str {
         if matches!(self, Self::Packed(_)) {
@@ -72,23 +73,25 @@ impl From<io::Error> for SavedError {
     }
 }
 
-/// The keys and leases in a file. Only the names of the keys are in memory.
+/// Reads the keys and leases in a snapshot file of etcd. Keeps the names of the keys in memory, but
+/// reads their values from the file on demand.
 #[derive(Debug)]
 pub struct Saved<R> {
     database: Reader<R>,
-    /// The place of the newest version of each key.
+    /// For each existing key, the revision key of its newest version.
     newest: BTreeMap<Vec<u8>, Vec<u8>>,
     /// The newest revision.
     revision: u64,
     /// The first revision that can be read.
     compacted: u64,
-    /// The time of each lease, in seconds.
+    /// The TTL of each lease in seconds, by lease id.
     leases: BTreeMap<i64, i64>,
     has_checksum: bool,
 }
 
 impl<R: Read + Seek> Saved<R> {
-    /// Reads which keys there are. A file without a checksum is a copy of etcd's own database.
+    /// Opens a snapshot, verifies its checksum, and indexes its keys. Also accepts a file without a
+    /// checksum, which is a copy of etcd's own database file.
     ///
     /// # Errors
     /// When the file is damaged, or another kind of file.
@@ -98,7 +101,8 @@ impl<R: Read + Seek> Saved<R> {
         if !database.has_bucket(KEYS)? {
             return Err(SavedError::OtherProgram);
         }
-        let (mut newest, mut revision) = (BTreeMap::new(), 0);
+        let mut newest = BTreeMap::new();
+        let mut revision = 0;
         let mut last = Bytes::new();
         for pair in database.bucket(KEYS)? {
             let (place, value) = pair?;
@@ -108,19 +112,20 @@ impl<R: Read + Seek> Saved<R> {
             last = place.clone();
             let key = KeyValue::decode(value)?.key.to_vec();
             revision = place.clone().try_get_u64().unwrap_or(revision);
-            // `--bump-revision` leaves a version without a key.
+            // A restore with `--bump-revision` leaves a version with an empty key.
             if is_deletion(&place) || key.is_empty() {
                 newest.remove(&key);
             } else {
                 newest.insert(key, place.to_vec());
             }
         }
-        // A compaction removes the newest revision if that was a deletion, and a restore can raise
-        // the revision without a change.
+        // The store's revision can be higher than that of any version: a compaction removes the
+        // newest version if it was a deletion, and a restore can raise the revision without a
+        // change.
         let mut compacted = 0;
         for pair in database.bucket(META)? {
             let (name, mut place) = pair?;
-            if COMPACTED.iter().any(|it| name == it.as_bytes()) {
+            if COMPACTED.iter().any(|known| name == known.as_bytes()) {
                 compacted = compacted.max(place.try_get_u64().unwrap_or(0));
             }
         }
@@ -133,38 +138,39 @@ impl<R: Read + Seek> Saved<R> {
         Ok(Self { database, newest, revision, compacted, leases, has_checksum })
     }
 
-    /// Whether the file has a checksum. Without one, a changed value is not noticed.
+    /// Returns whether the file has a checksum. Without one, a corrupted value goes unnoticed.
     #[must_use]
     pub const fn has_checksum(&self) -> bool {
         self.has_checksum
     }
 
-    /// The newest revision.
+    /// Returns the store's revision in the snapshot.
     #[must_use]
     pub const fn revision(&self) -> u64 {
         self.revision
     }
 
-    /// How long each lease lasts, in seconds.
+    /// Returns the TTL of each lease in seconds, by lease id.
     #[must_use]
     pub const fn leases(&self) -> &BTreeMap<i64, i64> {
         &self.leases
     }
 
-    /// The first revision that can be read.
+    /// Returns the first revision that can be read, which is that of the last compaction.
     #[doc(hidden)]
     pub const fn compacted(&self) -> u64 {
         self.compacted
     }
 
-    /// The last version of each key before the compacted revision, and then all changes. Each comes
-    /// with whether it is the current version of its key.
+    /// Iterates over the last version of each key before the compacted revision, and then over all
+    /// later changes. The flag of each item says whether it is the current version of its key.
     #[doc(hidden)]
     pub fn history(
         &mut self,
     ) -> Result<impl Iterator<Item = Result<(KeyValue, bool), SavedError>>, SavedError> {
         // etcd compacts in the background, so the file may still have earlier versions.
-        let (first, mut oldest) = (place(Revision::new(self.compacted), 0), BTreeMap::new());
+        let first = place(Revision::new(self.compacted), 0);
+        let mut oldest = BTreeMap::new();
         for pair in self.database.bucket(KEYS)? {
             let (place, value) = pair?;
             if place >= first {
@@ -176,7 +182,7 @@ impl<R: Read + Seek> Saved<R> {
         let read = move |(mut place, value): (Bytes, Bytes)| {
             let mut version = KeyValue::decode(value)?;
             let is_in = |all: &BTreeMap<Vec<u8>, Vec<u8>>| {
-                all.get(&version.key[..]).is_some_and(|it| place == it)
+                all.get(&version.key[..]).is_some_and(|known| place == known)
             };
             let is_kept = place >= first || is_in(&oldest) && !is_deletion(&place);
             let is_current = is_in(newest);
@@ -189,13 +195,13 @@ impl<R: Read + Seek> Saved<R> {
         Ok(pairs.filter_map(move |pair| pair.map_err(SavedError::from).and_then(&read).transpose()))
     }
 
-    /// The users and roles.
+    /// Reads the users and roles.
     #[doc(hidden)]
     pub fn users(&mut self) -> Result<Table, SavedError> {
         super::users::read(&mut self.database)
     }
 
-    /// The keys, in the order in which they were written.
+    /// Iterates over the current version of each key, in the order in which they were written.
     ///
     /// # Errors
     /// When the file cannot be read any more.
@@ -206,7 +212,8 @@ impl<R: Read + Seek> Saved<R> {
         Ok(self.database.bucket(KEYS)?.filter_map(|pair| {
             let read = pair.map_err(SavedError::from).and_then(|(place, value)| {
                 let key = KeyValue::decode(value)?;
-                let is_newest = newest.get(&key.key[..]).is_some_and(|it| place == it);
+                let is_newest =
+                    newest.get(&key.key[..]).is_some_and(|newest_key| place == newest_key);
                 Ok(is_newest.then_some(key))
             });
             read.transpose()
@@ -218,8 +225,8 @@ fn is_deletion(at: &[u8]) -> bool {
     at.len() > place(Revision::ZERO, 0).len() && at.last() == Some(&DELETED)
 }
 
-/// Checks that the file is a whole database, and compares the checksum at its end. Returns whether
-/// it has one.
+/// Checks that the file holds a complete database, and verifies the checksum at its end. Returns
+/// whether the file has a checksum.
 fn check(file: &mut (impl Read + Seek)) -> Result<bool, SavedError> {
     let length = file.seek(SeekFrom::End(0))?;
     let needed = match Reader::open(&mut *file) {
@@ -240,7 +247,8 @@ fn check(file: &mut (impl Read + Seek)) -> Result<bool, SavedError> {
         return Ok(false);
     }
     file.seek(SeekFrom::Start(0))?;
-    let (mut hash, mut left) = (Sha256::new(), length - hash_bytes);
+    let mut hash = Sha256::new();
+    let mut left = length - hash_bytes;
     let mut part = vec![0; 1 << 16];
     while left > 0 {
         let most = usize::try_from(left).unwrap_or(usize::MAX).min(part.len());

@@ -1,4 +1,4 @@
-//! The users and roles in a snapshot of etcd, in both directions.
+//! Reads and writes the users and roles in a snapshot of etcd.
 
 use std::io::{Read, Seek};
 
@@ -14,7 +14,7 @@ const AUTH: &str = "auth";
 const USERS: &str = "authUsers";
 const ROLES: &str = "authRoles";
 
-/// The names in `AUTH`.
+/// The keys in the bucket `AUTH`.
 const ENABLED: &str = "authEnabled";
 const REVISION: &str = "authRevision";
 
@@ -31,7 +31,8 @@ pub(super) fn read(database: &mut Reader<impl Read + Seek>) -> Result<Table, Sav
         table.users.insert(stored.name, user);
     }
     for pair in database.bucket(ROLES)? {
-        let (stored, mut role) = (StoredRole::decode(pair?.1)?, Role::default());
+        let stored = StoredRole::decode(pair?.1)?;
+        let mut role = Role::default();
         role.powers.administer = stored.administer;
         role.powers.backup = stored.backup;
         role.powers.monitor = stored.monitor;
@@ -43,16 +44,22 @@ pub(super) fn read(database: &mut Reader<impl Read + Seek>) -> Result<Table, Sav
     Ok(table)
 }
 
-/// The buckets for `table`, each with its pairs in order.
+/// Returns the buckets that represent `table`, each with its pairs sorted by key.
 pub(super) fn buckets(table: &Table) -> [(&'static str, Vec<Pair>); 3] {
-    let switch = [
+    let settings = [
         (ENABLED.into(), vec![u8::from(table.is_enabled)].into()),
         (REVISION.into(), (table.version + 1).to_be_bytes().to_vec().into()),
     ];
     [
-        (AUTH, if table.is_used() { switch.into() } else { Vec::new() }),
-        (USERS, table.users.iter().map(|(name, it)| pair(name, &stored_user(name, it))).collect()),
-        (ROLES, table.roles.iter().map(|(name, it)| pair(name, &stored_role(name, it))).collect()),
+        (AUTH, if table.is_used() { settings.into() } else { Vec::new() }),
+        (
+            USERS,
+            table.users.iter().map(|(name, user)| pair(name, &stored_user(name, user))).collect(),
+        ),
+        (
+            ROLES,
+            table.roles.iter().map(|(name, role)| pair(name, &stored_role(name, role))).collect(),
+        ),
     ]
 }
 

@@ -1,6 +1,6 @@
-//! Writes the keys as a file that etcd can restore.
+//! Writes the store as a snapshot file that etcd can restore.
 //!
-//! It has the keys with their history, the leases and the users.
+//! The file has the keys with their history, the leases and the users.
 
 use std::iter;
 use std::sync::Arc;
@@ -14,24 +14,26 @@ use super::{COMPACTED, DELETED, HASH_BYTES, KEYS, LEASES, META, place};
 use crate::bolt::{Database, Pair};
 use crate::messages::{KeyValue, StoredLease};
 
-/// The buckets that etcd has besides those with keys, leases, revisions and users.
+/// The other buckets that etcd's files have. They are written empty.
 const EMPTY: [&str; 4] = ["alarm", "cluster", "members", "members_removed"];
 
-/// The parts of the file, in order.
+/// An iterator over the chunks of a snapshot file of etcd, in order.
 #[derive(Debug)]
 pub struct Snapshot {
     database: Database<Rows>,
-    /// The checksum of everything so far. It is the last part.
+    /// The running checksum of the chunks so far. It becomes the last chunk.
     hash: Option<Sha256>,
 }
 
 impl Snapshot {
-    /// The keys of `store` as they are now.
+    /// Creates a snapshot of the current state of `store`.
     #[must_use]
     pub fn of(store: &Store) -> Self {
         let mut entries: Vec<Entry> = store.all_versions().collect();
         entries.sort_by_key(Entry::modified);
-        // etcd continues after the last change, or after the compacted revision if that is higher.
+        // etcd resumes at the revision of the last change, or at the compacted revision if that is
+        // higher. If the store's revision is beyond its last change, record that revision as
+        // compacted, so that the revision does not go back.
         let last = entries.last().map_or(Revision::FIRST, Entry::modified);
         let first = if last < store.revision() { store.revision() } else { store.compacted() };
         let lease = |id| Some((id, store.lease(id)?.ttl));
@@ -53,7 +55,7 @@ impl Snapshot {
         Self { database, hash: Some(Sha256::new()) }
     }
 
-    /// The length of the file.
+    /// Returns the length of the file in bytes.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.database.bytes() + u64::try_from(HASH_BYTES).unwrap_or(0)
@@ -74,14 +76,14 @@ impl Iterator for Snapshot {
     }
 }
 
-/// The pairs of a large bucket, made one by one.
+/// An iterator over the pairs of a large bucket, which encodes them on demand.
 #[derive(Debug, Clone)]
 enum Rows {
-    /// Versions of keys, under their revision and a number inside it.
+    /// Versions of keys. `last` is the revision and the sequence number of the previous version.
     Keys { entries: Arc<[Entry]>, next: usize, last: (Revision, u64) },
-    /// Leases with their time, in seconds.
+    /// Leases, each with its TTL in seconds.
     Leases { leases: Arc<[(LeaseId, u64)]>, next: usize },
-    /// Users or roles, which are few.
+    /// Pairs that are already encoded: users or roles, which are few.
     Made(std::vec::IntoIter<Pair>),
 }
 
@@ -107,7 +109,8 @@ impl Iterator for Rows {
             Self::Leases { leases, next } => {
                 let (id, ttl) = *leases.get(*next)?;
                 *next += 1;
-                let (id, ttl) = (id.get(), i64::try_from(ttl).unwrap_or(i64::MAX));
+                let id = id.get();
+                let ttl = i64::try_from(ttl).unwrap_or(i64::MAX);
                 let lease = StoredLease { ID: id, TTL: ttl, RemainingTTL: 0 };
                 Some((Bytes::copy_from_slice(&id.to_be_bytes()), written(&lease)))
             }
