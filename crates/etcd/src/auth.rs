@@ -13,7 +13,7 @@ use prost::encoding::{DecodeContext, WireType, int32, skip_field};
 use serde::de::{Deserialize, Deserializer, IgnoredAny, MapAccess, Unexpected, Visitor};
 use serde::ser::{Serialize, SerializeMap as _, Serializer};
 
-use super::field::{self, Field, Json, OfJson, Part};
+use super::field::{self, Field, FromJson, Json, NestedMessage};
 use super::messages::ResponseHeader;
 use super::requests::range_end;
 use super::schema::{enumerations, messages};

@@ -31,7 +31,7 @@ macro_rules! calls {
         }
 
         /// Maps a gRPC path, or an alternative JSON path, to the path of its route.
-        fn other_path(path: &str) -> Option<&'static str> {
+        fn route_of_alias(path: &str) -> Option<&'static str> {
             match path {
                 $($($other => Some($path),)*)*
                 _ => None,
@@ -154,7 +154,7 @@ pub fn route_of(path: &str) -> Cow<'_, str> {
         Some(rest) => Cow::Owned(format!("/v3/{rest}")),
         None => Cow::Borrowed(path),
     };
-    match other_path(&path) {
+    match route_of_alias(&path) {
         Some(route) => Cow::Borrowed(route),
         // An unimplemented call of one of etcd's gRPC services.
         None if ["/etcdserverpb.", "/v3lockpb.", "/v3electionpb."]

@@ -10,16 +10,18 @@ use paxosd_core::watch::{Outline, Piece};
 use prost::Message as _;
 use prost::encoding::{WireType, encode_key, encode_varint};
 
-use super::answers::{self, PART_BYTES_MAX, fragments};
+use super::answers::{self, FRAGMENT_BYTES_MAX, fragments};
 use super::error::{Code, Error};
 use super::messages::{KeyValue, WatchResponse};
-use super::ranges::{KEY, VALUE, entry_bytes, field_bytes, numbers, put_number, wide, write_json};
+use super::ranges::{
+    KEY_TAG, VALUE_TAG, entry_bytes, field_bytes, numeric_fields, put_number, to_u64, write_json,
+};
 
 /// The protobuf tags of `WatchResponse.events`, and of the fields of an `Event`.
-const EVENTS: u32 = 11;
-const TYPE: u32 = 1;
-const KV: u32 = 2;
-const PREV_KV: u32 = 3;
+const EVENTS_TAG: u32 = 11;
+const TYPE_TAG: u32 = 1;
+const KV_TAG: u32 = 2;
+const PREV_KV_TAG: u32 = 3;
 
 /// Returns how many bytes `event` takes in a `WatchResponse` in protobuf.
 #[must_use]
@@ -40,13 +42,13 @@ pub struct WatchWriter {
     out: Vec<u8>,
     /// Whether the next event is the first of its message, and so needs no comma in JSON.
     is_first: bool,
-    unfinished: Option<Unfinished>,
-    value: Option<OpenValue>,
+    unfinished: Option<PartialRevision>,
+    value: Option<PartialValue>,
 }
 
 /// A revision that has been written only in part.
 #[derive(Debug)]
-struct Unfinished {
+struct PartialRevision {
     /// If the revision is sent in fragments, the fields with which each fragment begins.
     fragment: Option<WatchResponse>,
     /// The total [`encoded_len`] of the events that have not been started yet.
@@ -55,7 +57,7 @@ struct Unfinished {
 
 /// A value that has been written only in part.
 #[derive(Debug)]
-struct OpenValue {
+struct PartialValue {
     bytes_left: u64,
     base64: Base64Writer,
     /// The key's previous version, if it must be written next, and the length of its value.
@@ -101,14 +103,14 @@ impl WatchWriter {
     /// the message is long and `may_split` is true, writes several fragments instead.
     pub fn events(&mut self, head: WatchResponse, events: &[Event], may_split: bool) {
         let bytes: usize = events.iter().map(encoded_len).sum();
-        if may_split && bytes > PART_BYTES_MAX {
+        if may_split && bytes > FRAGMENT_BYTES_MAX {
             let events = events.iter().map(answers::event).collect();
             for part in fragments(WatchResponse { events, ..head }, true) {
                 self.message(&part);
             }
             return;
         }
-        self.start(&head, wide(bytes));
+        self.start(&head, to_u64(bytes));
         for event in events {
             self.event(event);
         }
@@ -121,16 +123,16 @@ impl WatchWriter {
     /// # Errors
     /// If the revision would be one message of more than the 4 GiB that gRPC allows.
     pub fn begin(&mut self, head: WatchResponse, bytes: u64, may_split: bool) -> Result<(), Error> {
-        let is_split = may_split && bytes > wide(PART_BYTES_MAX);
+        let is_split = may_split && bytes > to_u64(FRAGMENT_BYTES_MAX);
         if !is_split {
-            if !self.is_json && u32::try_from(bytes + wide(head.encoded_len())).is_err() {
+            if !self.is_json && u32::try_from(bytes + to_u64(head.encoded_len())).is_err() {
                 let text = "a revision is longer than the 4 GiB of a gRPC message; allow fragments";
                 return Err(Error::new(Code::ResourceExhausted, text));
             }
             self.start(&head, bytes);
         }
         self.unfinished =
-            Some(Unfinished { fragment: is_split.then_some(head), bytes_left: bytes });
+            Some(PartialRevision { fragment: is_split.then_some(head), bytes_left: bytes });
         Ok(())
     }
 
@@ -139,7 +141,7 @@ impl WatchWriter {
         match piece {
             Piece::Begin { .. } => {}
             Piece::Events(events) => {
-                self.start_fragment(wide(events.iter().map(encoded_len).sum()));
+                self.start_fragment(to_u64(events.iter().map(encoded_len).sum()));
                 for event in &events {
                     self.event(event);
                 }
@@ -149,7 +151,7 @@ impl WatchWriter {
                 self.start_fragment(field_bytes(event_bytes(&event, value_len, previous_len)));
                 self.start_event(&event, value_len, previous_len);
                 self.open_value(
-                    KV,
+                    KV_TAG,
                     &event.entry,
                     value_len,
                     event.previous.zip(Some(previous_len)),
@@ -175,7 +177,7 @@ impl WatchWriter {
             self.out.pop();
             self.out.extend_from_slice(b",\"events\":[");
         } else {
-            let length = u32::try_from(wide(head.encoded_len()) + events_bytes);
+            let length = u32::try_from(to_u64(head.encoded_len()) + events_bytes);
             self.out.push(0);
             self.out.extend(length.expect("a longer message is refused").to_be_bytes());
             head.encode(&mut self.out).expect("a vector grows");
@@ -204,11 +206,11 @@ impl WatchWriter {
     fn event(&mut self, event: &Event) {
         let (value_len, previous_len) = value_lengths(event);
         self.start_event(event, value_len, previous_len);
-        for (tag, entry) in [(KV, Some(&event.entry)), (PREV_KV, event.previous.as_ref())] {
+        for (tag, entry) in [(KV_TAG, Some(&event.entry)), (PREV_KV_TAG, event.previous.as_ref())] {
             let Some(entry) = entry else { continue };
             let value = entry.value();
             let mut base64 = Base64Writer::default();
-            self.start_entry(tag, entry, wide(value.len()));
+            self.start_entry(tag, entry, to_u64(value.len()));
             self.value_bytes(value, &mut base64);
             self.finish_entry(!value.is_empty(), base64);
         }
@@ -222,8 +224,8 @@ impl WatchWriter {
             self.write_if_json(comma);
             self.write_if_json(if is_deletion { b"{\"type\":\"DELETE\"," } else { b"{" });
         } else {
-            self.start_field(EVENTS, event_bytes(event, value_len, previous_len));
-            put_number(TYPE, is_deletion.into(), &mut self.out);
+            self.start_field(EVENTS_TAG, event_bytes(event, value_len, previous_len));
+            put_number(TYPE_TAG, is_deletion.into(), &mut self.out);
         }
     }
 
@@ -231,7 +233,7 @@ impl WatchWriter {
     /// field, so that it can be streamed.
     fn start_entry(&mut self, tag: u32, entry: &Entry, value_len: u64) {
         if self.is_json {
-            self.write_if_json(if tag == KV { b"\"kv\":" } else { b",\"prev_kv\":" });
+            self.write_if_json(if tag == KV_TAG { b"\"kv\":" } else { b",\"prev_kv\":" });
             write_json(&KeyValue::from(&entry.without_value()), &mut self.out);
             self.out.pop();
             self.write_if_json(if value_len > 0 { b",\"value\":\"" } else { b"" });
@@ -239,13 +241,13 @@ impl WatchWriter {
         }
         self.start_field(tag, kv_bytes(entry, value_len));
         let key = entry.key().as_bytes();
-        self.start_field(KEY, wide(key.len()));
+        self.start_field(KEY_TAG, to_u64(key.len()));
         self.out.extend_from_slice(key);
-        for (tag, number) in numbers(entry) {
+        for (tag, number) in numeric_fields(entry) {
             put_number(tag, number, &mut self.out);
         }
         if value_len > 0 {
-            self.start_field(VALUE, value_len);
+            self.start_field(VALUE_TAG, value_len);
         }
     }
 
@@ -265,7 +267,7 @@ impl WatchWriter {
     /// Begins a `KeyValue` of an event whose values arrive in later pieces.
     fn open_value(&mut self, tag: u32, entry: &Entry, length: u64, previous: Option<(Entry, u64)>) {
         self.start_entry(tag, entry, length);
-        let value = OpenValue { bytes_left: length, base64: Base64Writer::default(), previous };
+        let value = PartialValue { bytes_left: length, base64: Base64Writer::default(), previous };
         if length == 0 {
             self.close_value(value, false);
         } else {
@@ -276,7 +278,7 @@ impl WatchWriter {
     fn continue_value(&mut self, bytes: &[u8]) {
         let Some(mut value) = self.value.take() else { return };
         self.value_bytes(bytes, &mut value.base64);
-        value.bytes_left = value.bytes_left.saturating_sub(wide(bytes.len()));
+        value.bytes_left = value.bytes_left.saturating_sub(to_u64(bytes.len()));
         if value.bytes_left == 0 {
             self.close_value(value, true);
         } else {
@@ -284,10 +286,14 @@ impl WatchWriter {
         }
     }
 
-    fn close_value(&mut self, OpenValue { base64, previous, .. }: OpenValue, has_value: bool) {
+    fn close_value(
+        &mut self,
+        PartialValue { base64, previous, .. }: PartialValue,
+        has_value: bool,
+    ) {
         self.finish_entry(has_value, base64);
         if let Some((previous, length)) = previous {
-            return self.open_value(PREV_KV, &previous, length, None);
+            return self.open_value(PREV_KV_TAG, &previous, length, None);
         }
         self.write_if_json(b"}");
         self.finish_fragment();
@@ -331,7 +337,7 @@ impl Base64Writer {
 
 /// Returns the lengths of the event's value and of its previous value.
 fn value_lengths(Event { entry, previous }: &Event) -> (u64, u64) {
-    (wide(entry.value().len()), previous.as_ref().map_or(0, |it| wide(it.value().len())))
+    (to_u64(entry.value().len()), previous.as_ref().map_or(0, |it| to_u64(it.value().len())))
 }
 
 /// Returns the protobuf length of an `Event` whose values have these lengths.
@@ -417,7 +423,7 @@ mod tests {
     }
 
     fn write_in_pieces(to: &mut WatchWriter, events: &[Event], piece_bytes: usize, split: bool) {
-        to.begin(head(), wide(events.iter().map(encoded_len).sum()), split).unwrap();
+        to.begin(head(), to_u64(events.iter().map(encoded_len).sum()), split).unwrap();
         for event in events {
             if encoded_len(event) <= piece_bytes {
                 to.piece(Piece::Events(vec![event.clone()]));

@@ -53,7 +53,7 @@ pub(super) trait Field: Default + PartialEq {
 
     /// Reads the next element of a repeated field into `list`. Enums override this, because
     /// protobuf can pack several of them into one field.
-    fn read_more(
+    fn read_repeated(
         list: &mut Vec<Self>,
         wire: WireType,
         from: &mut impl Buf,
@@ -85,9 +85,9 @@ impl<T: Field> Serialize for Json<'_, T> {
 }
 
 /// Adapts a [`Field`] to serde's `Deserialize`.
-pub(super) struct OfJson<T>(pub(super) T);
+pub(super) struct FromJson<T>(pub(super) T);
 
-impl<'de, T: Field> Deserialize<'de> for OfJson<T> {
+impl<'de, T: Field> Deserialize<'de> for FromJson<T> {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         T::from_json(from).map(Self)
     }
@@ -95,7 +95,7 @@ impl<'de, T: Field> Deserialize<'de> for OfJson<T> {
 
 /// Returns whether the JSON key `written` names `field`. Ignores case and underscores, so that both
 /// `snake_case` and `camelCase` match.
-pub(super) fn is_named(written: &str, field: &str) -> bool {
+pub(super) fn matches_field_name(written: &str, field: &str) -> bool {
     fn letters(text: &str) -> impl Iterator<Item = u8> {
         text.bytes().filter(|byte| *byte != b'_').map(|byte| byte.to_ascii_lowercase())
     }
@@ -129,7 +129,7 @@ macro_rules! protobuf {
     };
 }
 
-macro_rules! long_numbers {
+macro_rules! int64_fields {
     ($($type:ty = $module:ident)*) => {$(
         impl Field for $type {
             protobuf!($module);
@@ -145,9 +145,9 @@ macro_rules! long_numbers {
     )*};
 }
 
-long_numbers! { i64 = int64 u64 = uint64 }
+int64_fields! { i64 = int64 u64 = uint64 }
 
-macro_rules! plain {
+macro_rules! plain_fields {
     ($($type:ty = $module:ident)*) => {$(
         impl Field for $type {
             protobuf!($module);
@@ -163,7 +163,7 @@ macro_rules! plain {
     )*};
 }
 
-plain! { bool = bool String = string }
+plain_fields! { bool = bool String = string }
 
 impl Field for u32 {
     protobuf!(uint32);
@@ -222,7 +222,7 @@ impl<T: Field> Field for Option<T> {
     }
 
     fn from_json<'de, D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        let found: Option<OfJson<T>> = Option::deserialize(from)?;
+        let found: Option<FromJson<T>> = Option::deserialize(from)?;
         Ok(found.map(|item| item.0))
     }
 }
@@ -234,7 +234,7 @@ impl<T: Field> Field for Vec<T> {
 
     fn write(&self, tag: u32, to: &mut impl BufMut) {
         for item in self {
-            it.write(tag, to);
+            item.write(tag, to);
         }
     }
 
@@ -244,7 +244,7 @@ impl<T: Field> Field for Vec<T> {
         from: &mut impl Buf,
         context: DecodeContext,
     ) -> Result<(), DecodeError> {
-        T::read_more(self, wire, from, context)
+        T::read_repeated(self, wire, from, context)
     }
 
     fn to_json<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
@@ -252,14 +252,14 @@ impl<T: Field> Field for Vec<T> {
     }
 
     fn from_json<'de, D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        from.deserialize_any(List(PhantomData))
+        from.deserialize_any(ListVisitor(PhantomData))
     }
 }
 
 /// The serde visitor for a repeated field. It enforces `ELEMENTS_MAX`.
-struct List<T>(PhantomData<T>);
+struct ListVisitor<T>(PhantomData<T>);
 
-impl<'de, T: Field> Visitor<'de> for List<T> {
+impl<'de, T: Field> Visitor<'de> for ListVisitor<T> {
     type Value = Vec<T>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -268,7 +268,7 @@ impl<'de, T: Field> Visitor<'de> for List<T> {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut from: A) -> Result<Vec<T>, A::Error> {
         let mut list = Vec::new();
-        while let Some(OfJson(element)) = from.next_element()? {
+        while let Some(FromJson(element)) = from.next_element()? {
             if list.len() == ELEMENTS_MAX {
                 return Err(A::Error::custom(format!(
                     "a list has more than {ELEMENTS_MAX} elements"
@@ -285,9 +285,12 @@ impl<'de, T: Field> Visitor<'de> for List<T> {
 }
 
 /// Marks the message types, so that a message can be a field of another message.
-pub(super) trait Part: Message + Default + PartialEq + Serialize + DeserializeOwned {}
+pub(super) trait NestedMessage:
+    Message + Default + PartialEq + Serialize + DeserializeOwned
+{
+}
 
-impl<T: Part> Field for T {
+impl<T: NestedMessage> Field for T {
     protobuf!(message);
 
     fn to_json<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
@@ -306,9 +309,9 @@ fn number<'de, D: Deserializer<'de>, T: TryFrom<i128> + Default>(from: D) -> Res
     let number = match written.get() {
         "null" => Some(T::default()),
         text if text.starts_with('"') => {
-            serde_json::from_str::<String>(text).ok().and_then(|text| whole_number(&text))
+            serde_json::from_str::<String>(text).ok().and_then(|text| parse_integer(&text))
         }
-        text => whole_number(text),
+        text => parse_integer(text),
     };
     number.ok_or_else(|| {
         let shown: String = written.get().chars().take(SHOWN_CHARS_MAX).collect();
@@ -318,7 +321,7 @@ fn number<'de, D: Deserializer<'de>, T: TryFrom<i128> + Default>(from: D) -> Res
 
 /// Parses a number such as `30`, `30.0` or `3e1`. Returns `None` unless it is an integer that fits
 /// into `T`.
-pub(super) fn whole_number<T: TryFrom<i128>>(text: &str) -> Option<T> {
+pub(super) fn parse_integer<T: TryFrom<i128>>(text: &str) -> Option<T> {
     if let Ok(number) = text.parse::<i128>() {
         return T::try_from(number).ok();
     }

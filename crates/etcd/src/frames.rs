@@ -16,7 +16,7 @@ const MESSAGE_BYTES_MAX: usize = 2 << 20;
 /// have such a budget.
 const UNPACKED_BYTES_MAX: usize = 32 << 10;
 
-const HEAD_BYTES: usize = 5;
+const HEADER_BYTES: usize = 5;
 
 /// Buffers the bytes of a gRPC stream, and splits them into messages.
 #[derive(Debug, Default)]
@@ -31,7 +31,7 @@ impl Frames {
     /// Returns the length of the next message, once its header has arrived.
     #[must_use]
     pub fn next_length(&self) -> Option<usize> {
-        let &[_, a, b, c, d] = self.0.first_chunk::<HEAD_BYTES>()?;
+        let &[_, a, b, c, d] = self.0.first_chunk::<HEADER_BYTES>()?;
         usize::try_from(u32::from_be_bytes([a, b, c, d])).ok()
     }
 
@@ -40,8 +40,10 @@ impl Frames {
     /// # Errors
     /// If the message is invalid or too long. The rest of the stream cannot be read then.
     pub fn take<T: Message + Default>(&mut self) -> Result<Option<T>, Error> {
-        let Some(length) = first_length(&self.0, MESSAGE_BYTES_MAX)? else { return Ok(None) };
-        unframe(self.0.split_to(HEAD_BYTES + length).freeze()).map(Some)
+        let Some(length) = first_message_length(&self.0, MESSAGE_BYTES_MAX)? else {
+            return Ok(None);
+        };
+        unframe(self.0.split_to(HEADER_BYTES + length).freeze()).map(Some)
     }
 }
 
@@ -61,14 +63,14 @@ impl Packed {
     /// # Errors
     /// If the message is incomplete, malformed or too long.
     pub fn first_in(mut bytes: Bytes, bytes_max: usize) -> Result<Self, Error> {
-        let length = first_length(&bytes, bytes_max)?;
+        let length = first_message_length(&bytes, bytes_max)?;
         let length = length.ok_or_else(|| Error::invalid("the message is not complete"))?;
-        let flags = bytes.split_to(HEAD_BYTES).get_u8();
+        let flags = bytes.split_to(HEADER_BYTES).get_u8();
         bytes.truncate(length);
         let unpacked_bytes = match (flags, &*bytes) {
             (0, _) => None,
             (1, &[0x1f, 0x8b, .., a, b, c, d]) => {
-                Some(at_most(u32::from_le_bytes([a, b, c, d]), bytes_max)?)
+                Some(check_length(u32::from_le_bytes([a, b, c, d]), bytes_max)?)
             }
             _ => return Err(Error::unimplemented("another compression than gzip")),
         };
@@ -106,15 +108,15 @@ impl Packed {
 }
 
 /// Returns the length of the first message in `bytes`, or `None` if that message is incomplete.
-fn first_length(bytes: &[u8], bytes_max: usize) -> Result<Option<usize>, Error> {
-    let Some((&[_, a, b, c, d], rest)) = bytes.split_first_chunk::<HEAD_BYTES>() else {
+fn first_message_length(bytes: &[u8], bytes_max: usize) -> Result<Option<usize>, Error> {
+    let Some((&[_, a, b, c, d], rest)) = bytes.split_first_chunk::<HEADER_BYTES>() else {
         return Ok(None);
     };
-    let length = at_most(u32::from_be_bytes([a, b, c, d]), bytes_max)?;
+    let length = check_length(u32::from_be_bytes([a, b, c, d]), bytes_max)?;
     Ok((rest.len() >= length).then_some(length))
 }
 
-fn at_most(length: u32, bytes_max: usize) -> Result<usize, Error> {
+fn check_length(length: u32, bytes_max: usize) -> Result<usize, Error> {
     usize::try_from(length).ok().filter(|length| *length <= bytes_max).ok_or_else(|| {
         let text = format!("grpc: received message larger than max ({length} vs. {bytes_max})");
         Error::new(Code::ResourceExhausted, text)
@@ -144,7 +146,7 @@ pub fn message_in(bytes: Bytes) -> Result<Bytes, Error> {
 #[must_use]
 pub fn frame(message: &impl Message) -> Bytes {
     let length = message.encoded_len();
-    let mut bytes = BytesMut::with_capacity(HEAD_BYTES + length);
+    let mut bytes = BytesMut::with_capacity(HEADER_BYTES + length);
     bytes.put_u8(0);
     bytes.put_u32(u32::try_from(length).expect("answers are far below 4 GiB"));
     message.encode(&mut bytes).expect("there is room for the message");

@@ -11,7 +11,7 @@ use prost::encoding::{DecodeContext, WireType, int32, skip_field};
 use serde::de::{Deserialize, Deserializer, IgnoredAny, MapAccess, Unexpected, Visitor};
 use serde::ser::{Serialize, SerializeMap as _, Serializer};
 
-use super::field::{self, Field, Json, OfJson, Part};
+use super::field::{self, Field, FromJson, Json, NestedMessage};
 use super::schema::{enumerations, messages};
 
 messages! {
@@ -283,7 +283,7 @@ mod tests {
     #[test]
     fn json_leaves_out_what_is_zero() {
         let kv = KeyValue { key: Bytes::from_static(b"a"), version: 1, ..KeyValue::default() };
-        let answer = WatchResponse {
+        let response = WatchResponse {
             header: Some(ResponseHeader { cluster_id: u64::MAX, ..ResponseHeader::default() }),
             watch_id: -1,
             events: vec![
@@ -297,9 +297,9 @@ mod tests {
             "watch_id": "-1",
             "events": [{ "kv": { "key": "YQ==", "version": "1" } }, { "type": "DELETE" }],
         });
-        assert_eq!(serde_json::to_value(&answer).unwrap(), expected);
-        assert_eq!(serde_json::from_value::<WatchResponse>(expected).unwrap(), answer);
-        assert_eq!(WatchResponse::decode(&*answer.encode_to_vec()).unwrap(), answer);
+        assert_eq!(serde_json::to_value(&response).unwrap(), expected);
+        assert_eq!(serde_json::from_value::<WatchResponse>(expected).unwrap(), response);
+        assert_eq!(WatchResponse::decode(&*response.encode_to_vec()).unwrap(), response);
     }
 
     #[test]

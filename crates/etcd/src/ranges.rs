@@ -15,12 +15,12 @@ use super::error::{Code, Error};
 use super::messages::{RangeResponse, ResponseHeader};
 
 /// The protobuf tags of `RangeResponse.kvs`, and of the key and the value in a `KeyValue`.
-const KVS: u32 = 2;
-pub(super) const KEY: u32 = 1;
-pub(super) const VALUE: u32 = 5;
+const KVS_TAG: u32 = 2;
+pub(super) const KEY_TAG: u32 = 1;
+pub(super) const VALUE_TAG: u32 = 5;
 
 /// The tag of `RangeStreamResponse.range_response`.
-const RANGE_RESPONSE: u32 = 1;
+const RANGE_RESPONSE_TAG: u32 = 1;
 
 /// Keys and values up to this length are copied into a part. Longer ones share the store's memory.
 const COPIED_BYTES_MAX: usize = 16 << 10;
@@ -35,21 +35,21 @@ pub fn part_bytes(entry: &Entry, with_value: bool) -> u64 {
 /// the store's memory, so a slow reader holds little extra memory, however long they are.
 #[must_use]
 pub fn part(entries: &[Entry], with_values: bool) -> Vec<Bytes> {
-    let is_copied = |bytes: &u64| *bytes <= wide(COPIED_BYTES_MAX);
+    let is_copied = |bytes: &u64| *bytes <= to_u64(COPIED_BYTES_MAX);
     let copied: u64 =
         entries.iter().map(|entry| part_bytes(entry, with_values)).filter(is_copied).sum();
     let mut to =
         Chunks { done: Vec::new(), open: Vec::with_capacity(usize::try_from(copied).unwrap_or(0)) };
     for entry in entries {
-        encode_key(KVS, WireType::LengthDelimited, &mut to.open);
+        encode_key(KVS_TAG, WireType::LengthDelimited, &mut to.open);
         encode_varint(entry_bytes(entry, with_values), &mut to.open);
-        let [created, modified, version, lease] = numbers(entry);
-        to.put_bytes(KEY, entry, |entry| entry.key().as_bytes());
+        let [created, modified, version, lease] = numeric_fields(entry);
+        to.put_bytes(KEY_TAG, entry, |entry| entry.key().as_bytes());
         for (tag, number) in [created, modified, version] {
             put_number(tag, number, &mut to.open);
         }
         if with_values {
-            to.put_bytes(VALUE, entry, Entry::value);
+            to.put_bytes(VALUE_TAG, entry, Entry::value);
         }
         let (tag, number) = lease;
         put_number(tag, number, &mut to.open);
@@ -64,10 +64,10 @@ pub fn part(entries: &[Entry], with_values: bool) -> Vec<Bytes> {
 /// If the part is 4 GiB or longer, which no part is.
 #[must_use]
 pub fn before_streamed_part(bytes: usize) -> Bytes {
-    let length = u32::try_from(field_bytes(wide(bytes))).expect("a part is far below 4 GiB");
+    let length = u32::try_from(field_bytes(to_u64(bytes))).expect("a part is far below 4 GiB");
     let mut head = [&[0], &length.to_be_bytes()[..]].concat();
-    encode_key(RANGE_RESPONSE, WireType::LengthDelimited, &mut head);
-    encode_varint(wide(bytes), &mut head);
+    encode_key(RANGE_RESPONSE_TAG, WireType::LengthDelimited, &mut head);
+    encode_varint(to_u64(bytes), &mut head);
     head.into()
 }
 
@@ -97,7 +97,7 @@ pub fn around_grpc(
 ) -> Result<(Bytes, Bytes), Error> {
     let header = RangeResponse { header, ..RangeResponse::default() }.encode_to_vec();
     let end = totals(extent).encode_to_vec();
-    let length = u32::try_from(extent.bytes + wide(header.len() + end.len())).map_err(|_| {
+    let length = u32::try_from(extent.bytes + to_u64(header.len() + end.len())).map_err(|_| {
         let text = "the answer is longer than the 4 GiB of a gRPC message; read it in pages";
         Error::new(Code::ResourceExhausted, text)
     })?;
@@ -146,19 +146,19 @@ pub(super) fn write_json(message: &impl Serialize, to: &mut Vec<u8>) {
 /// omitted.
 pub(super) fn entry_bytes(entry: &Entry, with_value: bool) -> u64 {
     let texts = [entry.key().as_bytes(), value(entry, with_value)].into_iter();
-    let texts = texts.filter(|text| !text.is_empty()).map(|text| field_bytes(wide(text.len())));
-    let numbers = numbers(entry).into_iter().filter(|(_, number)| *number != 0);
-    texts.chain(numbers.map(|(_, number)| 1 + wide(encoded_len_varint(number)))).sum()
+    let texts = texts.filter(|text| !text.is_empty()).map(|text| field_bytes(to_u64(text.len())));
+    let numeric_fields = numeric_fields(entry).into_iter().filter(|(_, number)| *number != 0);
+    texts.chain(numeric_fields.map(|(_, number)| 1 + to_u64(encoded_len_varint(number)))).sum()
 }
 
 /// Returns the protobuf length of a length-delimited field with a one-byte tag and `length` bytes
 /// of content.
 pub(super) fn field_bytes(length: u64) -> u64 {
-    1 + wide(encoded_len_varint(length)) + length
+    1 + to_u64(encoded_len_varint(length)) + length
 }
 
 /// Returns the numeric fields of a `KeyValue`, as pairs of tag and value.
-pub(super) fn numbers(entry: &Entry) -> [(u32, u64); 4] {
+pub(super) fn numeric_fields(entry: &Entry) -> [(u32, u64); 4] {
     let Head { created, modified, version, lease } = *entry.head();
     let lease = lease.map_or(0, LeaseId::get).cast_unsigned();
     [(2, created.get()), (3, modified.get()), (4, version), (6, lease)]
@@ -175,7 +175,7 @@ struct Chunks {
 }
 
 /// Owns an entry, and exposes its key or its value, so that `Bytes` can share the entry's memory.
-struct Shared(Entry, fn(&Entry) -> &[u8]);
+struct EntryField(Entry, fn(&Entry) -> &[u8]);
 
 impl Chunks {
     fn put_bytes(&mut self, tag: u32, entry: &Entry, field: fn(&Entry) -> &[u8]) {
@@ -184,12 +184,12 @@ impl Chunks {
             return;
         }
         encode_key(tag, WireType::LengthDelimited, &mut self.open);
-        encode_varint(wide(bytes.len()), &mut self.open);
+        encode_varint(to_u64(bytes.len()), &mut self.open);
         if bytes.len() <= COPIED_BYTES_MAX {
             return self.open.put_slice(bytes);
         }
         self.close();
-        self.done.push(Bytes::from_owner(Shared(entry.clone(), field)));
+        self.done.push(Bytes::from_owner(EntryField(entry.clone(), field)));
     }
 
     fn close(&mut self) {
@@ -199,7 +199,7 @@ impl Chunks {
     }
 }
 
-impl AsRef<[u8]> for Shared {
+impl AsRef<[u8]> for EntryField {
     fn as_ref(&self) -> &[u8] {
         self.1(&self.0)
     }
@@ -213,7 +213,7 @@ pub(super) fn put_number(tag: u32, number: u64, to: &mut Vec<u8>) {
     }
 }
 
-pub(super) fn wide(number: usize) -> u64 {
+pub(super) fn to_u64(number: usize) -> u64 {
     u64::try_from(number).unwrap_or(u64::MAX)
 }
 
@@ -229,7 +229,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_parts_make_the_same_bytes_as_the_whole_answer(
+        fn the_parts_make_the_same_bytes_as_the_complete_response(
             entries in prop::collection::vec(any_entry(), 0..6),
             with_values: bool,
             has_more: bool,
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_above_4_gib_is_refused() {
+    fn a_response_above_4_gib_is_refused() {
         let extent = |bytes| Extent { revision: Revision::FIRST, count: 1, has_more: false, bytes };
         assert!(around_grpc(None, &extent((4 << 30) - 3)).is_ok());
         assert_eq!(around_grpc(None, &extent(4 << 30)).unwrap_err().code, Code::ResourceExhausted);

@@ -32,21 +32,21 @@ impl Member {
     #[must_use]
     pub fn header_in(self, raft_term: u64, revision: Revision) -> Option<ResponseHeader> {
         let Self { cluster_id, member_id } = self;
-        let revision = long(revision.get());
+        let revision = to_i64(revision.get());
         Some(ResponseHeader { cluster_id, member_id, revision, raft_term })
     }
 }
 
 /// Builds the header of a response inside a transaction. Such a header has only the store's
 /// revision after the operation.
-fn inside(revision: Revision) -> ResponseHeader {
-    ResponseHeader { revision: long(revision.get()), ..ResponseHeader::default() }
+fn op_header(revision: Revision) -> ResponseHeader {
+    ResponseHeader { revision: to_i64(revision.get()), ..ResponseHeader::default() }
 }
 
 impl From<RangeAnswer> for RangeResponse {
     fn from(RangeAnswer { entries, has_more, count }: RangeAnswer) -> Self {
         let kvs = entries.iter().map(KeyValue::from).collect();
-        Self { header: None, kvs, more: has_more, count: long(count) }
+        Self { header: None, kvs, more: has_more, count: to_i64(count) }
     }
 }
 
@@ -59,7 +59,7 @@ impl From<Option<Entry>> for PutResponse {
 impl From<DeleteAnswer> for DeleteRangeResponse {
     fn from(DeleteAnswer { count, previous }: DeleteAnswer) -> Self {
         let prev_kvs = previous.iter().map(KeyValue::from).collect();
-        Self { header: None, deleted: long(count), prev_kvs }
+        Self { header: None, deleted: to_i64(count), prev_kvs }
     }
 }
 
@@ -67,42 +67,43 @@ impl TxnResponse {
     /// Converts the result of a transaction. `before` is the store's revision before the
     /// transaction.
     #[must_use]
-    pub fn new(answer: TxnAnswer, before: Revision) -> Self {
+    pub fn new(result: TxnAnswer, before: Revision) -> Self {
         let mut now = before;
-        Self::part(answer, before, &mut now)
+        Self::from_result(result, before, &mut now)
     }
 
     /// Converts the result of a transaction, which may be nested. `now` tracks the revision that
     /// the current operation sees: it advances past `before` at the first write.
-    fn part(answer: TxnAnswer, before: Revision, now: &mut Revision) -> Self {
-        let TxnAnswer { succeeded, answers } = answer;
-        let responses = answers.into_iter().map(|op| ResponseOp::part(op, before, now)).collect();
+    fn from_result(result: TxnAnswer, before: Revision, now: &mut Revision) -> Self {
+        let TxnAnswer { succeeded, answers } = result;
+        let responses =
+            answers.into_iter().map(|op| ResponseOp::from_result(op, before, now)).collect();
         Self { header: None, succeeded, responses }
     }
 }
 
 impl ResponseOp {
-    fn part(answer: OpAnswer, before: Revision, now: &mut Revision) -> Self {
-        match answer {
-            OpAnswer::Range(answer) => {
-                let range = RangeResponse { header: Some(inside(*now)), ..answer.into() };
+    fn from_result(result: OpAnswer, before: Revision, now: &mut Revision) -> Self {
+        match result {
+            OpAnswer::Range(result) => {
+                let range = RangeResponse { header: Some(op_header(*now)), ..result.into() };
                 Self { response_range: Some(range), ..Self::default() }
             }
             OpAnswer::Put(previous) => {
                 *now = before.next();
-                let put = PutResponse { header: Some(inside(*now)), ..previous.into() };
+                let put = PutResponse { header: Some(op_header(*now)), ..previous.into() };
                 Self { response_put: Some(put), ..Self::default() }
             }
-            OpAnswer::Delete(answer) => {
-                if answer.count > 0 {
+            OpAnswer::Delete(result) => {
+                if result.count > 0 {
                     *now = before.next();
                 }
-                let delete = DeleteRangeResponse { header: Some(inside(*now)), ..answer.into() };
+                let delete = DeleteRangeResponse { header: Some(op_header(*now)), ..result.into() };
                 Self { response_delete_range: Some(delete), ..Self::default() }
             }
-            OpAnswer::Txn(answer) => {
+            OpAnswer::Txn(result) => {
                 let header = Some(ResponseHeader::default());
-                let txn = TxnResponse { header, ..TxnResponse::part(answer, before, now) };
+                let txn = TxnResponse { header, ..TxnResponse::from_result(result, before, now) };
                 Self { response_txn: Some(txn), ..Self::default() }
             }
         }
@@ -114,9 +115,9 @@ impl From<&Entry> for KeyValue {
         let Head { created, modified, version, lease } = *entry.head();
         Self {
             key: Bytes::copy_from_slice(entry.key().as_bytes()),
-            create_revision: long(created.get()),
-            mod_revision: long(modified.get()),
-            version: long(version),
+            create_revision: to_i64(created.get()),
+            mod_revision: to_i64(modified.get()),
+            version: to_i64(version),
             value: Bytes::copy_from_slice(entry.value()),
             lease: lease.map_or(0, LeaseId::get),
         }
@@ -150,29 +151,29 @@ pub fn event(event: &kv::Event) -> Event {
 }
 
 /// Converts to etcd's signed integers. The store's revisions and counts are far below `i64::MAX`.
-fn long(number: u64) -> i64 {
+fn to_i64(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
 
 /// The size above which a watch response is split, if the caller allows fragments: 1.5 MiB.
-pub(super) const PART_BYTES_MAX: usize = 3 << 19;
+pub(super) const FRAGMENT_BYTES_MAX: usize = 3 << 19;
 
 /// Splits a long watch response into fragments between its events, if the caller has asked for
 /// fragments (`is_wanted`). Otherwise returns the response unsplit.
 #[must_use]
-pub fn fragments(answer: WatchResponse, is_wanted: bool) -> Vec<WatchResponse> {
-    if !is_wanted || answer.encoded_len() <= PART_BYTES_MAX {
-        return vec![answer];
+pub fn fragments(response: WatchResponse, is_wanted: bool) -> Vec<WatchResponse> {
+    if !is_wanted || response.encoded_len() <= FRAGMENT_BYTES_MAX {
+        return vec![response];
     }
-    let events = answer.events;
-    let empty = WatchResponse { events: Vec::new(), ..answer };
+    let events = response.events;
+    let empty = WatchResponse { events: Vec::new(), ..response };
     let mut parts = Vec::<WatchResponse>::new();
     // Starting at the maximum makes the first event open a new fragment.
     let mut bytes = usize::MAX;
     for event in events {
         let length = event.encoded_len();
         bytes = bytes.saturating_add(length);
-        if let Some(part) = parts.last_mut().filter(|_| bytes <= PART_BYTES_MAX) {
+        if let Some(part) = parts.last_mut().filter(|_| bytes <= FRAGMENT_BYTES_MAX) {
             part.events.push(event);
         } else {
             parts.push(WatchResponse { events: vec![event], fragment: true, ..empty.clone() });
@@ -201,15 +202,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_answer_is_split_between_its_events() {
+    fn a_long_response_is_split_between_its_events() {
         let event = |length: usize| {
             let kv = KeyValue { value: vec![b'x'; length].into(), ..KeyValue::default() };
             Event { kv: Some(kv), ..Event::default() }
         };
         let events: Vec<Event> = [1 << 20, 1 << 18, 1 << 20, 2 << 20, 10].map(event).into();
-        let answer = WatchResponse { watch_id: 7, events: events.clone(), ..Default::default() };
-        assert_eq!(fragments(answer.clone(), false), vec![answer.clone()]);
-        let parts = fragments(answer, true);
+        let response = WatchResponse { watch_id: 7, events: events.clone(), ..Default::default() };
+        assert_eq!(fragments(response.clone(), false), vec![response.clone()]);
+        let parts = fragments(response, true);
         let counts: Vec<(usize, bool)> =
             parts.iter().map(|part| (part.events.len(), part.fragment)).collect();
         assert_eq!(counts, [(2, true), (1, true), (1, true), (1, false)]);

@@ -10,7 +10,7 @@ macro_rules! messages {
             $(pub $field: $type,)*
         }
 
-        impl Part for $name {}
+        impl NestedMessage for $name {}
 
         #[allow(
             unused_variables,
@@ -72,8 +72,8 @@ macro_rules! messages {
                     fn visit_map<A: MapAccess<'de>>(self, mut from: A) -> Result<$name, A::Error> {
                         let mut message = $name::default();
                         while let Some(name) = from.next_key::<String>()? {
-                            $(if field::is_named(&name, field::name(stringify!($field))) {
-                                message.$field = from.next_value::<OfJson<$type>>()?.0;
+                            $(if field::matches_field_name(&name, field::name(stringify!($field))) {
+                                message.$field = from.next_value::<FromJson<$type>>()?.0;
                                 continue;
                             })*
                             from.next_value::<IgnoredAny>()?;
@@ -145,7 +145,7 @@ macro_rules! enumerations {
                 Ok(())
             }
 
-            fn read_more(
+            fn read_repeated(
                 list: &mut Vec<Self>,
                 wire: WireType,
                 from: &mut impl Buf,
@@ -194,7 +194,7 @@ macro_rules! enumerations {
                     }
 
                     fn visit_f64<E: serde::de::Error>(self, number: f64) -> Result<$name, E> {
-                        let whole = field::whole_number(&number.to_string());
+                        let whole = field::parse_integer(&number.to_string());
                         let wrong = || E::invalid_value(Unexpected::Float(number), &self);
                         whole.map($name::of_number).ok_or_else(wrong)
                     }

@@ -40,7 +40,7 @@ struct Record {
 /// `number` is the member id in the metadata, and the term in a state. In an entry, `content` is a
 /// change of members, whose own `content` is the member in JSON.
 #[derive(Message)]
-struct Inner {
+struct RecordPayload {
     #[prost(uint64, tag = "1")]
     number: u64,
     #[prost(bytes = "bytes", tag = "4")]
@@ -61,7 +61,7 @@ pub fn restored_members(log: Bytes) -> Option<Vec<RestoredMember>> {
     else {
         return None;
     };
-    let inner = |data: &Bytes| Inner::decode(data.clone()).ok();
+    let inner = |data: &Bytes| RecordPayload::decode(data.clone()).ok();
     let member = |(kind, entry): &(u64, Bytes)| {
         let change = inner(&inner(entry).filter(|_| *kind == ENTRY)?.content)?;
         let member: RestoredMember = serde_json::from_slice(&change.content).ok()?;

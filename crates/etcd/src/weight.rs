@@ -11,10 +11,10 @@ use super::error::Error;
 const OBJECTS_MAX: usize = 50_000;
 
 /// The tags of `TxnRequest.success` and `TxnRequest.failure`.
-const BRANCHES: [u32; 2] = [2, 3];
+const BRANCH_TAGS: [u32; 2] = [2, 3];
 
 /// The tag of `RequestOp.request_txn`, which holds a nested transaction.
-const NESTED: u32 = 4;
+const NESTED_TXN_TAG: u32 = 4;
 
 /// Checks that a JSON request does not have too many objects, by counting opening braces.
 ///
@@ -44,7 +44,7 @@ pub fn weigh_txn(txn: &[u8]) -> Result<(), Error> {
     while let Some((mut message, is_txn)) = unread.pop() {
         while !message.is_empty() {
             let Some((tag, content)) = next_field(&mut message)? else { continue };
-            if is_txn && BRANCHES.contains(&tag) || !is_txn && tag == NESTED {
+            if is_txn && BRANCH_TAGS.contains(&tag) || !is_txn && tag == NESTED_TXN_TAG {
                 unread.push((content, !is_txn));
             }
             objects += 1;

@@ -14,10 +14,10 @@ const SEEDS: u64 = 200;
 
 #[test]
 fn a_put_is_applied_at_most_once_and_its_outcome_is_true() {
-    let [new, mixed, older_nodes] = [&[][..], &[0], &[0, 1, 2]].map(count_unknown_outcomes);
-    assert!(older_nodes > SEEDS && mixed > 0, "{mixed}, {older_nodes}");
+    let [new, mixed, all_older] = [&[][..], &[0], &[0, 1, 2]].map(count_unknown_outcomes);
+    assert!(all_older > SEEDS && mixed > 0, "{mixed}, {all_older}");
     // If the only node hangs, no time is left for a retry.
-    assert!(new < older_nodes / 5, "retries settle most doubts: {new}, {older_nodes}");
+    assert!(new < all_older / 5, "retries settle most doubts: {new}, {all_older}");
 }
 
 /// Counts the puts whose outcome stays unknown when `older_nodes` run an older release.

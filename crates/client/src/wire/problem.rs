@@ -112,8 +112,8 @@ impl Problem {
             [] => String::new(),
             names => format!("; missing: {}", names.join(", ")),
         };
-        let describe_node = node.name().unwrap_or(node.url());
-        let message = format!("{what}{missing} ({} from {describe_node})", status.as_u16());
+        let node_name = node.name().unwrap_or(node.url());
+        let message = format!("{what}{missing} ({} from {node_name})", status.as_u16());
         let mut error = Error::new(self.kind(is_for_leader), message).with_outcome(self.outcome());
         error.0.problem = Some(Self { node: node.name().map(str::to_owned), ..self });
         error

@@ -14,27 +14,27 @@ pub use self::read::{BoltError, Pairs, Reader};
 pub use self::write::Database;
 
 /// The page size of files that we write, in bytes. bbolt allows other sizes, but this one is usual.
-const PAGE: usize = 4096;
+const PAGE_BYTES: usize = 4096;
 
 /// A key with its value.
 pub type Pair = (Bytes, Bytes);
 
 /// The length of a page's header: its id, its kind, its number of elements, and the number of
 /// overflow pages that follow it.
-const PAGE_HEAD: usize = 8 + 2 + 2 + 4;
+const PAGE_HEADER_BYTES: usize = 8 + 2 + 2 + 4;
 
 /// The length of an element's header, which gives the offset and the lengths of its key and value.
 /// All element headers of a page precede its keys and values.
-const ELEMENT_HEAD: usize = 16;
+const ELEMENT_HEADER_BYTES: usize = 16;
 
 // The kinds of pages.
-const BRANCH: u16 = 1;
-const LEAF: u16 = 2;
-const META: u16 = 4;
-const FREE: u16 = 16;
+const BRANCH_PAGE: u16 = 1;
+const LEAF_PAGE: u16 = 2;
+const META_PAGE: u16 = 4;
+const FREELIST_PAGE: u16 = 16;
 
 /// The flag that marks an element as a bucket.
-const BUCKET: u32 = 1;
+const BUCKET_FLAG: u32 = 1;
 
 const MAGIC: u32 = 0xED0C_DAED;
 
@@ -42,7 +42,7 @@ const MAGIC: u32 = 0xED0C_DAED;
 #[doc(hidden)]
 #[must_use]
 pub fn is_database(head: &[u8]) -> bool {
-    head.get(PAGE_HEAD..).is_some_and(|meta| meta.starts_with(&MAGIC.to_le_bytes()))
+    head.get(PAGE_HEADER_BYTES..).is_some_and(|meta| meta.starts_with(&MAGIC.to_le_bytes()))
 }
 
 /// Computes the checksum of a meta page, which is FNV-1a.
@@ -100,34 +100,34 @@ mod tests {
     /// Checks that the page `id` and all pages below it are as bbolt expects them. Returns the
     /// depth of the subtree and its first key. Adds the ids of the pages to `used`.
     fn check_tree<'a>(file: &'a [u8], id: usize, used: &mut Vec<usize>) -> (usize, &'a [u8]) {
-        let page = &file[id * PAGE..];
+        let page = &file[id * PAGE_BYTES..];
         let number = |at: usize, length: usize| {
             page[at..at + length].iter().rev().fold(0, |sum, byte| sum << 8 | usize::from(*byte))
         };
-        let (kind, count, further) = (number(8, 2), number(10, 2), number(12, 4));
+        let (kind, count, overflow_pages) = (number(8, 2), number(10, 2), number(12, 4));
         assert_eq!(number(0, 8), id);
-        used.extend(id..=id + further);
+        used.extend(id..=id + overflow_pages);
         let key = |head: usize, at: usize| &page[head + number(at, 4)..][..number(at + 4, 4)];
-        if kind == usize::from(LEAF) {
+        if kind == usize::from(LEAF_PAGE) {
             assert!(count >= 1, "leaf {id} is empty");
-            return (1, key(PAGE_HEAD, PAGE_HEAD + 4));
+            return (1, key(PAGE_HEADER_BYTES, PAGE_HEADER_BYTES + 4));
         }
         assert!(count >= 2, "branch {id} has {count} child");
-        assert!(further == 0 || count < 4, "branch {id} could be split");
+        assert!(overflow_pages == 0 || count < 4, "branch {id} could be split");
         let child = |place: usize| {
-            let head = PAGE_HEAD + ELEMENT_HEAD * place;
+            let head = PAGE_HEADER_BYTES + ELEMENT_HEADER_BYTES * place;
             let (levels, first) = check_tree(file, number(head + 8, 8), used);
             assert!(first == key(head, head), "branch {id} has another key than its child");
             levels
         };
         let levels: Vec<usize> = (0..count).map(child).collect();
         assert!(levels.iter().all(|it| *it == levels[0]), "the leaves of {id} differ in depth");
-        (levels[0] + 1, key(PAGE_HEAD, PAGE_HEAD))
+        (levels[0] + 1, key(PAGE_HEADER_BYTES, PAGE_HEADER_BYTES))
     }
 
     /// Writes and checks a tree with this many leaves, and returns its depth.
     fn levels_of(leaves: u32, key_bytes: usize) -> usize {
-        let value = Bytes::from(vec![b'x'; PAGE / 2]);
+        let value = Bytes::from(vec![b'x'; PAGE_BYTES / 2]);
         let pair = |number: u32| {
             let mut key = number.to_be_bytes().to_vec();
             key.resize(key_bytes, 0);
@@ -136,12 +136,12 @@ mod tests {
         let database = Database::new(Vec::new(), vec![("large", (0..leaves).map(pair))]);
         let file = database.collect::<Vec<_>>().concat();
         assert!(read(&file, "large").unwrap().into_iter().eq((0..leaves).map(pair)));
-        let bucket = 3 * PAGE + PAGE_HEAD + ELEMENT_HEAD + "large".len();
+        let bucket = 3 * PAGE_BYTES + PAGE_HEADER_BYTES + ELEMENT_HEADER_BYTES + "large".len();
         let root = usize::from_le_bytes(*file[bucket..].first_chunk().unwrap());
         let mut used = Vec::new();
         let (levels, _) = check_tree(&file, root, &mut used);
         used.sort_unstable();
-        assert!(used.into_iter().eq(4..file.len() / PAGE), "each page is used once");
+        assert!(used.into_iter().eq(4..file.len() / PAGE_BYTES), "each page is used once");
         levels
     }
 
@@ -167,9 +167,11 @@ mod tests {
     #[test]
     fn a_page_that_is_named_twice_is_an_error() {
         let mut file = written(&pairs(150));
-        for page in file.chunks_mut(PAGE).filter(|page| page[8..10] == BRANCH.to_le_bytes()) {
-            let child = PAGE_HEAD + 8;
-            page.copy_within(child..child + 8, child + ELEMENT_HEAD);
+        for page in
+            file.chunks_mut(PAGE_BYTES).filter(|page| page[8..10] == BRANCH_PAGE.to_le_bytes())
+        {
+            let child = PAGE_HEADER_BYTES + 8;
+            page.copy_within(child..child + 8, child + ELEMENT_HEADER_BYTES);
         }
         assert!(matches!(read(&file, "large"), Err(BoltError::Damaged { .. })));
     }
@@ -183,7 +185,7 @@ mod tests {
             // Any result is fine, as long as reading neither panics nor hangs.
             drop(read(&damaged, "large"));
         }
-        for length in (0..file.len()).step_by(PAGE / 2) {
+        for length in (0..file.len()).step_by(PAGE_BYTES / 2) {
             assert!(read(&file[..length], "more").is_err(), "{length}");
         }
         assert!(matches!(read(&[0; 9000], "large"), Err(BoltError::Foreign)));

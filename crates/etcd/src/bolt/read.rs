@@ -6,7 +6,10 @@ use std::io::{self, Read, Seek, SeekFrom};
 
 use bytes::{Buf as _, Bytes};
 
-use super::{BRANCH, BUCKET, ELEMENT_HEAD, LEAF, MAGIC, META, PAGE, PAGE_HEAD, Pair, checksum};
+use super::{
+    BRANCH_PAGE, BUCKET_FLAG, ELEMENT_HEADER_BYTES, LEAF_PAGE, MAGIC, META_PAGE, PAGE_BYTES,
+    PAGE_HEADER_BYTES, Pair, checksum,
+};
 
 /// The maximum depth of a tree. Real trees are far shallower, so a deeper one is damaged.
 const LEVELS_MAX: usize = 64;
@@ -47,7 +50,7 @@ struct Meta {
     root: u64,
     pages: u64,
     /// The transaction id. The meta page with the higher id is the valid one.
-    number: u64,
+    txid: u64,
 }
 
 impl<R: Read + Seek> Reader<R> {
@@ -57,9 +60,9 @@ impl<R: Read + Seek> Reader<R> {
     /// If the file cannot be read, or is not a bbolt database.
     pub fn open(mut file: R) -> Result<Self, BoltError> {
         let first = meta_at(&mut file, 0)?;
-        let page_bytes = first.as_ref().map_or(PAGE, |meta| meta.page_bytes);
+        let page_bytes = first.as_ref().map_or(PAGE_BYTES, |meta| meta.page_bytes);
         let second = meta_at(&mut file, page_bytes)?;
-        let newest = first.into_iter().chain(second).max_by_key(|meta| meta.number);
+        let newest = first.into_iter().chain(second).max_by_key(|meta| meta.txid);
         let Meta { page_bytes, root, pages, .. } = newest.ok_or(BoltError::Foreign)?;
         Ok(Self { file, page_bytes, root, pages })
     }
@@ -74,7 +77,7 @@ impl<R: Read + Seek> Reader<R> {
     /// # Errors
     /// When the file cannot be read, or is damaged.
     pub fn has_bucket(&mut self, name: &str) -> Result<bool, BoltError> {
-        Ok(!self.bucket(name)?.open.is_empty())
+        Ok(!self.bucket(name)?.stack.is_empty())
     }
 
     /// Returns an iterator over the pairs of a bucket. A bucket that does not exist counts as
@@ -84,23 +87,23 @@ impl<R: Read + Seek> Reader<R> {
     /// When the file cannot be read, or is damaged.
     pub fn bucket(&mut self, name: &str) -> Result<Pairs<'_, R>, BoltError> {
         let root = self.page(self.root)?;
-        let mut buckets = Pairs { database: self, seen: BTreeSet::new(), open: vec![(root, 0)] };
+        let mut buckets = Pairs { database: self, seen: BTreeSet::new(), stack: vec![(root, 0)] };
         while let Some((flags, key, value)) = buckets.element()? {
-            if flags == BUCKET && key == name.as_bytes() {
-                return self.inside(value);
+            if flags == BUCKET_FLAG && key == name.as_bytes() {
+                return self.open_bucket(value);
             }
         }
-        Ok(Pairs { database: self, seen: BTreeSet::new(), open: Vec::new() })
+        Ok(Pairs { database: self, seen: BTreeSet::new(), stack: Vec::new() })
     }
 
     /// Opens a bucket, given its value in the root tree. A root page id of 0 means that the
     /// bucket's only page follows inline.
-    fn inside(&mut self, mut bucket: Bytes) -> Result<Pairs<'_, R>, BoltError> {
+    fn open_bucket(&mut self, mut bucket: Bytes) -> Result<Pairs<'_, R>, BoltError> {
         let damaged = |_| BoltError::Damaged { at: 0 };
         let root = bucket.try_get_u64_le().map_err(damaged)?;
         bucket.try_get_u64_le().map_err(damaged)?;
         let page = if root == 0 { BoltPage { at: 0, bytes: bucket } } else { self.page(root)? };
-        Ok(Pairs { database: self, seen: BTreeSet::new(), open: vec![(page, 0)] })
+        Ok(Pairs { database: self, seen: BTreeSet::new(), stack: vec![(page, 0)] })
     }
 
     fn page(&mut self, id: u64) -> Result<BoltPage, BoltError> {
@@ -108,12 +111,12 @@ impl<R: Read + Seek> Reader<R> {
         let at = id.checked_mul(length).ok_or(BoltError::Damaged { at: 0 })?;
         let damaged = || BoltError::Damaged { at };
         let first = read_at(&mut self.file, at, self.page_bytes)?;
-        let mut head = first.get(..PAGE_HEAD).ok_or_else(damaged)?;
-        let is_itself = head.get_u64_le() == id;
+        let mut head = first.get(..PAGE_HEADER_BYTES).ok_or_else(damaged)?;
+        let has_expected_id = head.get_u64_le() == id;
         head.advance(4);
         let pages = usize::try_from(head.get_u32_le()).ok().and_then(|it| it.checked_add(1));
         let bytes = pages.and_then(|pages| pages.checked_mul(self.page_bytes));
-        let bytes = bytes.filter(|bytes| is_itself && *bytes <= PAGE_BYTES_MAX);
+        let bytes = bytes.filter(|bytes| has_expected_id && *bytes <= PAGE_BYTES_MAX);
         let bytes = bytes.ok_or_else(damaged)?;
         let page = if bytes == first.len() { first } else { read_at(&mut self.file, at, bytes)? };
         if page.len() < bytes {
@@ -134,11 +137,13 @@ fn read_at(file: &mut (impl Read + Seek), at: u64, length: usize) -> io::Result<
 /// Reads the meta page at the offset `at`. Returns `None` if it is missing or invalid.
 fn meta_at(file: &mut (impl Read + Seek), at: usize) -> io::Result<Option<Meta>> {
     const BYTES: usize = 56;
-    let page = read_at(file, u64::try_from(at).unwrap_or(u64::MAX), PAGE_HEAD + BYTES + 8)?;
-    let Some((mut head, mut meta)) = page.split_at_checked(PAGE_HEAD) else { return Ok(None) };
+    let page = read_at(file, u64::try_from(at).unwrap_or(u64::MAX), PAGE_HEADER_BYTES + BYTES + 8)?;
+    let Some((mut head, mut meta)) = page.split_at_checked(PAGE_HEADER_BYTES) else {
+        return Ok(None);
+    };
     let Some((described, mut sum)) = meta.split_at_checked(BYTES) else { return Ok(None) };
     head.advance(8);
-    if head.get_u16_le() != META
+    if head.get_u16_le() != META_PAGE
         || sum.try_get_u64_le().ok() != Some(checksum(described))
         || meta.get_u32_le() != MAGIC
     {
@@ -150,9 +155,9 @@ fn meta_at(file: &mut (impl Read + Seek), at: usize) -> io::Result<Option<Meta>>
     let root = meta.get_u64_le();
     meta.advance(16);
     let pages = meta.get_u64_le();
-    let number = meta.get_u64_le();
+    let txid = meta.get_u64_le();
     let is_possible = (1024..=PAGE_BYTES_MAX).contains(&page_bytes);
-    Ok(is_possible.then_some(Meta { page_bytes, root, pages, number }))
+    Ok(is_possible.then_some(Meta { page_bytes, root, pages, txid }))
 }
 
 /// A page in memory, and its byte offset in the file.
@@ -172,21 +177,22 @@ impl BoltPage {
         let damaged = || BoltError::Damaged { at: self.at };
         let mut head = self.bytes.get(8..12).ok_or_else(damaged)?;
         let (kind, count) = (head.get_u16_le(), head.get_u16_le());
-        if kind != BRANCH && kind != LEAF {
+        if kind != BRANCH_PAGE && kind != LEAF_PAGE {
             return Err(damaged());
         }
         if number >= usize::from(count) {
             return Ok(None);
         }
-        let begin = PAGE_HEAD + ELEMENT_HEAD * number;
-        let mut element = self.bytes.get(begin..begin + ELEMENT_HEAD).ok_or_else(damaged)?;
+        let begin = PAGE_HEADER_BYTES + ELEMENT_HEADER_BYTES * number;
+        let mut element =
+            self.bytes.get(begin..begin + ELEMENT_HEADER_BYTES).ok_or_else(damaged)?;
         let mut next = || usize::try_from(element.get_u32_le()).unwrap_or(usize::MAX);
         let part = |at: usize, length: usize| {
             let from = begin.checked_add(at)?;
             let to = from.checked_add(length).filter(|to| *to <= self.bytes.len())?;
             Some(self.bytes.slice(from..to))
         };
-        let (flags, key, value) = if kind == BRANCH {
+        let (flags, key, value) = if kind == BRANCH_PAGE {
             let (at, key) = (next(), next());
             (0, part(at, key), part(8, 8))
         } else {
@@ -195,7 +201,7 @@ impl BoltPage {
         };
         let flags = u32::try_from(flags).unwrap_or(u32::MAX);
         let element = (flags, key.ok_or_else(damaged)?, value.ok_or_else(damaged)?);
-        Ok(Some((kind == BRANCH, element)))
+        Ok(Some((kind == BRANCH_PAGE, element)))
     }
 }
 
@@ -204,7 +210,7 @@ impl BoltPage {
 pub struct Pairs<'a, R> {
     database: &'a mut Reader<R>,
     /// The path from the root to the current page: each page with the index of its next element.
-    open: Vec<(BoltPage, usize)>,
+    stack: Vec<(BoltPage, usize)>,
     /// The ids of the pages visited so far. A page that appears twice means that the tree is
     /// damaged.
     seen: BTreeSet<u64>,
@@ -213,10 +219,10 @@ pub struct Pairs<'a, R> {
 impl<R: Read + Seek> Pairs<'_, R> {
     fn element(&mut self) -> Result<Option<Element>, BoltError> {
         loop {
-            let levels = self.open.len();
-            let Some((page, next)) = self.open.last_mut() else { return Ok(None) };
+            let levels = self.stack.len();
+            let Some((page, next)) = self.stack.last_mut() else { return Ok(None) };
             let Some((is_branch, element)) = page.element(*next)? else {
-                self.open.pop();
+                self.stack.pop();
                 continue;
             };
             *next += 1;
@@ -230,7 +236,7 @@ impl<R: Read + Seek> Pairs<'_, R> {
                 return Err(BoltError::Damaged { at });
             }
             let child = self.database.page(child)?;
-            self.open.push((child, 0));
+            self.stack.push((child, 0));
         }
     }
 }
@@ -242,7 +248,7 @@ impl<R: Read + Seek> Iterator for Pairs<'_, R> {
         let element = self.element().transpose()?;
         if element.is_err() {
             // Stop iterating, because nothing after a damaged page can be trusted.
-            self.open.clear();
+            self.stack.clear();
         }
         Some(element.map(|(_, key, value)| (key, value)))
     }

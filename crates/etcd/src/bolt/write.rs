@@ -10,13 +10,14 @@ use std::mem;
 use bytes::{BufMut as _, Bytes};
 
 use super::{
-    BRANCH, BUCKET, ELEMENT_HEAD, FREE, LEAF, MAGIC, META, PAGE, PAGE_HEAD, Pair, checksum,
+    BRANCH_PAGE, BUCKET_FLAG, ELEMENT_HEADER_BYTES, FREELIST_PAGE, LEAF_PAGE, MAGIC, META_PAGE,
+    PAGE_BYTES, PAGE_HEADER_BYTES, Pair, checksum,
 };
 
 /// The id of the page with the list of free pages.
-const FREE_PAGE: u64 = 2;
+const FREELIST_PAGE_ID: u64 = 2;
 /// The id of the page that lists the buckets.
-const ROOT_PAGE: u64 = 3;
+const ROOT_PAGE_ID: u64 = 3;
 
 /// An iterator over the pages of a new database file, in order. A page with a long value includes
 /// its overflow pages.
@@ -36,11 +37,11 @@ impl<I: Iterator<Item = Pair> + Clone> Database<I> {
     /// # Panics
     /// If the buckets in `small` do not fit into one page.
     pub fn new(small: Vec<(&'static str, Vec<Pair>)>, large: Vec<(&'static str, I)>) -> Self {
-        let mut next = ROOT_PAGE + 1;
+        let mut next = ROOT_PAGE_ID + 1;
         let mut buckets = Vec::new();
         for (name, pairs) in small {
             let elements = pairs.into_iter().map(Element::of_pair).collect::<Vec<_>>();
-            buckets.push(Element::bucket(name, 0, &content(0, &elements)));
+            buckets.push(Element::bucket(name, 0, &unpadded_page(0, &elements)));
         }
         let mut trees = VecDeque::new();
         for (name, pairs) in large {
@@ -52,13 +53,13 @@ impl<I: Iterator<Item = Pair> + Clone> Database<I> {
                     trees.push_back(Tree::new(pairs, next));
                     next = tree.next_page;
                 }
-                None => buckets.push(Element::bucket(name, 0, &content(0, &[]))),
+                None => buckets.push(Element::bucket(name, 0, &unpadded_page(0, &[]))),
             }
         }
         buckets.sort_by(|one, other| one.key.cmp(&other.key));
-        let root = page(ROOT_PAGE, &buckets);
-        assert_eq!(root.len(), PAGE, "small buckets fit into a page");
-        let free = padded(page_head(FREE_PAGE, FREE, 0, 0));
+        let root = page(ROOT_PAGE_ID, &buckets);
+        assert_eq!(root.len(), PAGE_BYTES, "small buckets fit into a page");
+        let free = padded(page_header(FREELIST_PAGE_ID, FREELIST_PAGE, 0, 0));
         // The second meta page gets the lower transaction id, so the first one is the valid one.
         let first = VecDeque::from([meta(2, next), meta(1, next), free, root]);
         Self { first, trees, pages: next }
@@ -67,7 +68,7 @@ impl<I: Iterator<Item = Pair> + Clone> Database<I> {
     /// Returns the length of the file in bytes.
     #[must_use]
     pub fn bytes(&self) -> u64 {
-        self.pages * long(PAGE)
+        self.pages * to_u64(PAGE_BYTES)
     }
 }
 
@@ -128,7 +129,7 @@ impl<I: Iterator<Item = Pair>> Tree<I> {
         let Some(first) = elements.first() else { return };
         let id = self.next_page;
         let page = page(id, elements);
-        self.next_page += long(page.len() / PAGE);
+        self.next_page += to_u64(page.len() / PAGE_BYTES);
         self.written.push_back(page);
         self.add(level + 1, Element { key: first.key.clone(), content: Content::Page(id) });
     }
@@ -206,7 +207,7 @@ impl Element {
     }
 
     fn bytes(&self) -> usize {
-        ELEMENT_HEAD + self.key.len() + self.value().len()
+        ELEMENT_HEADER_BYTES + self.key.len() + self.value().len()
     }
 }
 
@@ -218,41 +219,42 @@ const fn elements_min(level: usize) -> usize {
 
 /// Returns whether these elements fit into one page.
 fn fits(elements: &[Element]) -> bool {
-    PAGE_HEAD + elements.iter().map(Element::bytes).sum::<usize>() <= PAGE
+    PAGE_HEADER_BYTES + elements.iter().map(Element::bytes).sum::<usize>() <= PAGE_BYTES
 }
 
 /// Encodes a page of a tree, padded to a multiple of the page size.
 fn page(id: u64, elements: &[Element]) -> Vec<u8> {
-    padded(content(id, elements))
+    padded(unpadded_page(id, elements))
 }
 
 /// Encodes a page without padding, as an inline bucket stores it.
-fn content(id: u64, elements: &[Element]) -> Vec<u8> {
+fn unpadded_page(id: u64, elements: &[Element]) -> Vec<u8> {
     let is_branch = elements.iter().any(|it| matches!(it.content, Content::Page(_)));
-    let bytes = PAGE_HEAD + elements.iter().map(Element::bytes).sum::<usize>();
-    let further = short(bytes.div_ceil(PAGE) - 1);
+    let bytes = PAGE_HEADER_BYTES + elements.iter().map(Element::bytes).sum::<usize>();
+    let overflow_pages = to_u32(bytes.div_ceil(PAGE_BYTES) - 1);
     let count = u16::try_from(elements.len()).expect("a page has at most a few hundred elements");
-    let mut page = page_head(id, if is_branch { BRANCH } else { LEAF }, count, further);
+    let mut page =
+        page_header(id, if is_branch { BRANCH_PAGE } else { LEAF_PAGE }, count, overflow_pages);
     // The offset of each key is relative to the header of its own element.
-    let mut at = ELEMENT_HEAD * elements.len();
+    let mut at = ELEMENT_HEADER_BYTES * elements.len();
     for element in elements {
-        let key = short(element.key.len());
-        let value = short(element.value().len());
+        let key = to_u32(element.key.len());
+        let value = to_u32(element.value().len());
         match element.content {
             Content::Page(child) => {
-                page.put_u32_le(short(at));
+                page.put_u32_le(to_u32(at));
                 page.put_u32_le(key);
                 page.put_u64_le(child);
             }
             Content::Value(_) | Content::Bucket(_) => {
                 let is_bucket = matches!(element.content, Content::Bucket(_));
-                page.put_u32_le(if is_bucket { BUCKET } else { 0 });
-                page.put_u32_le(short(at));
+                page.put_u32_le(if is_bucket { BUCKET_FLAG } else { 0 });
+                page.put_u32_le(to_u32(at));
                 page.put_u32_le(key);
                 page.put_u32_le(value);
             }
         }
-        at = at + element.bytes() - 2 * ELEMENT_HEAD;
+        at = at + element.bytes() - 2 * ELEMENT_HEADER_BYTES;
     }
     for element in elements {
         page.extend_from_slice(&element.key);
@@ -261,41 +263,41 @@ fn content(id: u64, elements: &[Element]) -> Vec<u8> {
     page
 }
 
-fn page_head(id: u64, kind: u16, count: u16, further: u32) -> Vec<u8> {
-    let mut head = Vec::with_capacity(PAGE);
+fn page_header(id: u64, kind: u16, count: u16, overflow_pages: u32) -> Vec<u8> {
+    let mut head = Vec::with_capacity(PAGE_BYTES);
     head.put_u64_le(id);
     head.put_u16_le(kind);
     head.put_u16_le(count);
-    head.put_u32_le(further);
+    head.put_u32_le(overflow_pages);
     head
 }
 
-/// Encodes a meta page with the transaction id `number`, for a file of `pages` pages. The meta page
+/// Encodes a meta page with the transaction id `txid`, for a file of `pages` pages. The meta page
 /// with the higher id is the valid one.
-fn meta(number: u64, pages: u64) -> Vec<u8> {
+fn meta(txid: u64, pages: u64) -> Vec<u8> {
     const VERSION: u32 = 2;
-    let mut page = page_head(number % 2, META, 0, 0);
+    let mut page = page_header(txid % 2, META_PAGE, 0, 0);
     page.put_u32_le(MAGIC);
     page.put_u32_le(VERSION);
-    page.put_u32_le(short(PAGE));
+    page.put_u32_le(to_u32(PAGE_BYTES));
     page.put_u32_le(0);
-    for field in [ROOT_PAGE, 0, FREE_PAGE, pages, number] {
+    for field in [ROOT_PAGE_ID, 0, FREELIST_PAGE_ID, pages, txid] {
         page.put_u64_le(field);
     }
-    let checksum = checksum(page.split_at(PAGE_HEAD).1);
+    let checksum = checksum(page.split_at(PAGE_HEADER_BYTES).1);
     page.put_u64_le(checksum);
     padded(page)
 }
 
 fn padded(mut page: Vec<u8>) -> Vec<u8> {
-    page.resize(page.len().next_multiple_of(PAGE), 0);
+    page.resize(page.len().next_multiple_of(PAGE_BYTES), 0);
     page
 }
 
-fn short(length: usize) -> u32 {
+fn to_u32(length: usize) -> u32 {
     u32::try_from(length).expect("a key with its value is far below 4 GiB")
 }
 
-fn long(length: usize) -> u64 {
+fn to_u64(length: usize) -> u64 {
     u64::try_from(length).unwrap_or(u64::MAX)
 }

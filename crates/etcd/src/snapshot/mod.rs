@@ -17,27 +17,27 @@ pub use self::read::{Saved, SavedError};
 pub use self::write::Snapshot;
 
 /// The names of the buckets with the keys, the leases and the metadata.
-const KEYS: &str = "key";
-const LEASES: &str = "lease";
-const META: &str = "meta";
+const KEYS_BUCKET: &str = "key";
+const LEASES_BUCKET: &str = "lease";
+const META_BUCKET: &str = "meta";
 
-/// The entries of the bucket `META` that hold the revision key of the last compaction.
-const COMPACTED: [&str; 2] = ["finishedCompactRev", "scheduledCompactRev"];
+/// The entries of the bucket `META_BUCKET` that hold the revision key of the last compaction.
+const COMPACTION_ENTRIES: [&str; 2] = ["finishedCompactRev", "scheduledCompactRev"];
 
 /// The length of the checksum.
 const HASH_BYTES: usize = 32;
 
 /// The suffix that marks a revision key as a deletion, which etcd calls a tombstone.
-const DELETED: u8 = b't';
+const TOMBSTONE: u8 = b't';
 
 /// Encodes the revision key of a version: its revision, and its sequence `number` within that
 /// revision.
-fn place(revision: Revision, number: u64) -> Bytes {
-    let mut place = BytesMut::with_capacity(17);
-    place.put_u64(revision.get());
-    place.put_u8(b'_');
-    place.put_u64(number);
-    place.freeze()
+fn revision_key(revision: Revision, number: u64) -> Bytes {
+    let mut key = BytesMut::with_capacity(17);
+    key.put_u64(revision.get());
+    key.put_u8(b'_');
+    key.put_u64(number);
+    key.freeze()
 }
 
 #[cfg(test)]
@@ -145,8 +145,8 @@ mod tests {
 
     #[test]
     fn a_file_whose_revisions_are_not_in_order_is_refused() {
-        let pairs = [3, 2].map(|revision| (place(Revision::new(revision), 0), Bytes::new()));
-        let database = Database::new(Vec::new(), vec![(KEYS, pairs.into_iter())]);
+        let pairs = [3, 2].map(|revision| (revision_key(Revision::new(revision), 0), Bytes::new()));
+        let database = Database::new(Vec::new(), vec![(KEYS_BUCKET, pairs.into_iter())]);
         let file: Vec<u8> = database.flatten().collect();
         assert!(matches!(saved(&file), Err(SavedError::Disordered)));
     }
@@ -175,14 +175,14 @@ mod tests {
 
     #[test]
     fn a_bumped_revision_is_no_key_and_hides_the_history() {
-        let at = |revision| place(Revision::new(revision), 0);
+        let at = |revision| revision_key(Revision::new(revision), 0);
         let version = |version| KeyValue { key: "a".into(), version, ..KeyValue::default() };
         let pairs = [(2, version(1)), (3, version(2)), (900, KeyValue::default())];
         let pairs =
             pairs.map(|(revision, it)| (at(revision), prost::Message::encode_to_vec(&it).into()));
-        let meta = vec![(META, vec![(COMPACTED[1].into(), at(900))])];
+        let meta = vec![(META_BUCKET, vec![(COMPACTION_ENTRIES[1].into(), at(900))])];
         let file: Vec<u8> =
-            Database::new(meta, vec![(KEYS, pairs.into_iter())]).flatten().collect();
+            Database::new(meta, vec![(KEYS_BUCKET, pairs.into_iter())]).flatten().collect();
         assert_eq!(saved(&file).unwrap(), [version(2)]);
         let mut read = Saved::open(Cursor::new(file)).unwrap();
         assert!(read.history().unwrap().map(Result::unwrap).eq([(version(2), true)]));

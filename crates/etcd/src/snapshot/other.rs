@@ -7,7 +7,7 @@ use crate::bolt::BoltError;
 pub(super) const HEAD_BYTES: u64 = 512;
 
 /// Compression and archive formats, each with the offset and the bytes of its magic number.
-const PACKED: [(&str, usize, &[u8]); 7] = [
+const PACKED_FORMATS: [(&str, usize, &[u8]); 7] = [
     ("gzip", 0, b"\x1f\x8b"),
     ("zstd", 0, b"\x28\xb5\x2f\xfd"),
     ("xz", 0, b"\xfd7zXZ\0"),
@@ -23,7 +23,7 @@ pub(super) fn error_for(head: &[u8]) -> SavedError {
     let is_text = |byte: &u8| !byte.is_ascii_control() || byte.is_ascii_whitespace();
     if head.is_empty() {
         SavedError::Empty
-    } else if let Some((name, ..)) = PACKED.iter().find(|(_, at, magic)| has(*at, *magic)) {
+    } else if let Some((name, ..)) = PACKED_FORMATS.iter().find(|(_, at, magic)| has(*at, *magic)) {
         SavedError::Packed(name)
     } else if paxosd_core::backup::is_backup(head) {
         SavedError::Backup

@@ -10,7 +10,10 @@ use prost::{DecodeError, Message as _};
 use sha2::{Digest as _, Sha256};
 
 use super::other::{HEAD_BYTES, error_for};
-use super::{COMPACTED, DELETED, HASH_BYTES, KEYS, LEASES, META, place};
+use super::{
+    COMPACTION_ENTRIES, HASH_BYTES, KEYS_BUCKET, LEASES_BUCKET, META_BUCKET, TOMBSTONE,
+    revision_key,
+};
 use crate::bolt::{BoltError, Reader};
 use crate::messages::{KeyValue, StoredLease};
 
@@ -96,42 +99,42 @@ impl<R: Read + Seek> Saved<R> {
     /// # Errors
     /// When the file is damaged, or another kind of file.
     pub fn open(mut file: R) -> Result<Self, SavedError> {
-        let has_checksum = check(&mut file)?;
+        let has_checksum = verify_file(&mut file)?;
         let mut database = Reader::open(file)?;
-        if !database.has_bucket(KEYS)? {
+        if !database.has_bucket(KEYS_BUCKET)? {
             return Err(SavedError::OtherProgram);
         }
         let mut newest = BTreeMap::new();
         let mut revision = 0;
         let mut last = Bytes::new();
-        for pair in database.bucket(KEYS)? {
-            let (place, value) = pair?;
-            if place <= last {
+        for pair in database.bucket(KEYS_BUCKET)? {
+            let (stored_key, value) = pair?;
+            if stored_key <= last {
                 return Err(SavedError::Disordered);
             }
-            last = place.clone();
+            last = stored_key.clone();
             let key = KeyValue::decode(value)?.key.to_vec();
-            revision = place.clone().try_get_u64().unwrap_or(revision);
+            revision = stored_key.clone().try_get_u64().unwrap_or(revision);
             // A restore with `--bump-revision` leaves a version with an empty key.
-            if is_deletion(&place) || key.is_empty() {
+            if is_deletion(&stored_key) || key.is_empty() {
                 newest.remove(&key);
             } else {
-                newest.insert(key, place.to_vec());
+                newest.insert(key, stored_key.to_vec());
             }
         }
         // The store's revision can be higher than that of any version: a compaction removes the
         // newest version if it was a deletion, and a restore can raise the revision without a
         // change.
         let mut compacted = 0;
-        for pair in database.bucket(META)? {
-            let (name, mut place) = pair?;
-            if COMPACTED.iter().any(|known| name == known.as_bytes()) {
-                compacted = compacted.max(place.try_get_u64().unwrap_or(0));
+        for pair in database.bucket(META_BUCKET)? {
+            let (name, mut stored_key) = pair?;
+            if COMPACTION_ENTRIES.iter().any(|known| name == known.as_bytes()) {
+                compacted = compacted.max(stored_key.try_get_u64().unwrap_or(0));
             }
         }
         let revision = revision.max(compacted);
         let mut leases = BTreeMap::new();
-        for pair in database.bucket(LEASES)? {
+        for pair in database.bucket(LEASES_BUCKET)? {
             let lease = StoredLease::decode(pair?.1)?;
             leases.insert(lease.ID, lease.TTL);
         }
@@ -169,29 +172,29 @@ impl<R: Read + Seek> Saved<R> {
         &mut self,
     ) -> Result<impl Iterator<Item = Result<(KeyValue, bool), SavedError>>, SavedError> {
         // etcd compacts in the background, so the file may still have earlier versions.
-        let first = place(Revision::new(self.compacted), 0);
+        let first = revision_key(Revision::new(self.compacted), 0);
         let mut oldest = BTreeMap::new();
-        for pair in self.database.bucket(KEYS)? {
-            let (place, value) = pair?;
-            if place >= first {
+        for pair in self.database.bucket(KEYS_BUCKET)? {
+            let (stored_key, value) = pair?;
+            if stored_key >= first {
                 break;
             }
-            oldest.insert(KeyValue::decode(value)?.key.to_vec(), place.to_vec());
+            oldest.insert(KeyValue::decode(value)?.key.to_vec(), stored_key.to_vec());
         }
         let newest = &self.newest;
-        let read = move |(mut place, value): (Bytes, Bytes)| {
+        let read = move |(mut stored_key, value): (Bytes, Bytes)| {
             let mut version = KeyValue::decode(value)?;
             let is_in = |all: &BTreeMap<Vec<u8>, Vec<u8>>| {
-                all.get(&version.key[..]).is_some_and(|known| place == known)
+                all.get(&version.key[..]).is_some_and(|known| stored_key == known)
             };
-            let is_kept = place >= first || is_in(&oldest) && !is_deletion(&place);
+            let is_kept = stored_key >= first || is_in(&oldest) && !is_deletion(&stored_key);
             let is_current = is_in(newest);
-            if is_deletion(&place) {
-                version.mod_revision = place.get_i64();
+            if is_deletion(&stored_key) {
+                version.mod_revision = stored_key.get_i64();
             }
             Ok((is_kept && !version.key.is_empty()).then_some((version, is_current)))
         };
-        let pairs = self.database.bucket(KEYS)?;
+        let pairs = self.database.bucket(KEYS_BUCKET)?;
         Ok(pairs.filter_map(move |pair| pair.map_err(SavedError::from).and_then(&read).transpose()))
     }
 
@@ -209,11 +212,11 @@ impl<R: Read + Seek> Saved<R> {
         &mut self,
     ) -> Result<impl Iterator<Item = Result<KeyValue, SavedError>>, SavedError> {
         let newest = &self.newest;
-        Ok(self.database.bucket(KEYS)?.filter_map(|pair| {
-            let read = pair.map_err(SavedError::from).and_then(|(place, value)| {
+        Ok(self.database.bucket(KEYS_BUCKET)?.filter_map(|pair| {
+            let read = pair.map_err(SavedError::from).and_then(|(stored_key, value)| {
                 let key = KeyValue::decode(value)?;
                 let is_newest =
-                    newest.get(&key.key[..]).is_some_and(|newest_key| place == newest_key);
+                    newest.get(&key.key[..]).is_some_and(|newest_key| stored_key == newest_key);
                 Ok(is_newest.then_some(key))
             });
             read.transpose()
@@ -222,12 +225,12 @@ impl<R: Read + Seek> Saved<R> {
 }
 
 fn is_deletion(at: &[u8]) -> bool {
-    at.len() > place(Revision::ZERO, 0).len() && at.last() == Some(&DELETED)
+    at.len() > revision_key(Revision::ZERO, 0).len() && at.last() == Some(&TOMBSTONE)
 }
 
 /// Checks that the file holds a complete database, and verifies the checksum at its end. Returns
 /// whether the file has a checksum.
-fn check(file: &mut (impl Read + Seek)) -> Result<bool, SavedError> {
+fn verify_file(file: &mut (impl Read + Seek)) -> Result<bool, SavedError> {
     let length = file.seek(SeekFrom::End(0))?;
     let needed = match Reader::open(&mut *file) {
         Ok(database) => database.bytes(),

@@ -10,27 +10,27 @@ use super::SavedError;
 use crate::auth::{Permission, StoredRole, StoredUser, UserOptions};
 use crate::bolt::{Pair, Reader};
 
-const AUTH: &str = "auth";
-const USERS: &str = "authUsers";
-const ROLES: &str = "authRoles";
+const AUTH_BUCKET: &str = "auth";
+const USERS_BUCKET: &str = "authUsers";
+const ROLES_BUCKET: &str = "authRoles";
 
-/// The keys in the bucket `AUTH`.
+/// The keys in the bucket `AUTH_BUCKET`.
 const ENABLED: &str = "authEnabled";
 const REVISION: &str = "authRevision";
 
 pub(super) fn read(database: &mut Reader<impl Read + Seek>) -> Result<Table, SavedError> {
     let mut table = Table::default();
-    for pair in database.bucket(AUTH)? {
+    for pair in database.bucket(AUTH_BUCKET)? {
         let (name, value) = pair?;
         table.is_enabled |= name == ENABLED && *value == [1];
     }
-    for pair in database.bucket(USERS)? {
+    for pair in database.bucket(USERS_BUCKET)? {
         let stored = StoredUser::decode(pair?.1)?;
         let mut user = User::new(credential_of(&stored));
         user.roles.extend(stored.roles);
         table.users.insert(stored.name, user);
     }
-    for pair in database.bucket(ROLES)? {
+    for pair in database.bucket(ROLES_BUCKET)? {
         let stored = StoredRole::decode(pair?.1)?;
         let mut role = Role::default();
         role.powers.administer = stored.administer;
@@ -51,13 +51,13 @@ pub(super) fn buckets(table: &Table) -> [(&'static str, Vec<Pair>); 3] {
         (REVISION.into(), (table.version + 1).to_be_bytes().to_vec().into()),
     ];
     [
-        (AUTH, if table.is_used() { settings.into() } else { Vec::new() }),
+        (AUTH_BUCKET, if table.is_used() { settings.into() } else { Vec::new() }),
         (
-            USERS,
+            USERS_BUCKET,
             table.users.iter().map(|(name, user)| pair(name, &stored_user(name, user))).collect(),
         ),
         (
-            ROLES,
+            ROLES_BUCKET,
             table.roles.iter().map(|(name, role)| pair(name, &stored_role(name, role))).collect(),
         ),
     ]

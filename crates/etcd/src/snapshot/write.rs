@@ -10,12 +10,15 @@ use paxosd_core::kv::{Entry, LeaseId, Store};
 use paxosd_core::types::Revision;
 use sha2::{Digest as _, Sha256};
 
-use super::{COMPACTED, DELETED, HASH_BYTES, KEYS, LEASES, META, place};
+use super::{
+    COMPACTION_ENTRIES, HASH_BYTES, KEYS_BUCKET, LEASES_BUCKET, META_BUCKET, TOMBSTONE,
+    revision_key,
+};
 use crate::bolt::{Database, Pair};
 use crate::messages::{KeyValue, StoredLease};
 
 /// The other buckets that etcd's files have. They are written empty.
-const EMPTY: [&str; 4] = ["alarm", "cluster", "members", "members_removed"];
+const EMPTY_BUCKETS: [&str; 4] = ["alarm", "cluster", "members", "members_removed"];
 
 /// An iterator over the chunks of a snapshot file of etcd, in order.
 #[derive(Debug)]
@@ -39,18 +42,20 @@ impl Snapshot {
         let lease = |id| Some((id, store.lease(id)?.ttl));
         let mut leases: Vec<(LeaseId, u64)> = store.leases().filter_map(lease).collect();
         leases.sort_by_key(|(id, _)| id.get().to_be_bytes());
-        let compacted = place(first, 0);
+        let compacted = revision_key(first, 0);
         let revisions =
-            COMPACTED.map(|name| (Bytes::from_static(name.as_bytes()), compacted.clone()));
-        let small =
-            iter::once((META, if first > Revision::ZERO { revisions.into() } else { Vec::new() }))
-                .chain(EMPTY.map(|name| (name, Vec::new())))
-                .collect();
+            COMPACTION_ENTRIES.map(|name| (Bytes::from_static(name.as_bytes()), compacted.clone()));
+        let small = iter::once((
+            META_BUCKET,
+            if first > Revision::ZERO { revisions.into() } else { Vec::new() },
+        ))
+        .chain(EMPTY_BUCKETS.map(|name| (name, Vec::new())))
+        .collect();
         let keys = Rows::Keys { entries: entries.into(), next: 0, last: (Revision::ZERO, 0) };
         let leases = Rows::Leases { leases: leases.into(), next: 0 };
-        let mut large = vec![(KEYS, keys), (LEASES, leases)];
+        let mut large = vec![(KEYS_BUCKET, keys), (LEASES_BUCKET, leases)];
         let users = super::users::buckets(store.users());
-        large.extend(users.map(|(name, pairs)| (name, Rows::Made(pairs.into_iter()))));
+        large.extend(users.map(|(name, pairs)| (name, Rows::Encoded(pairs.into_iter()))));
         let database = Database::new(small, large);
         Self { database, hash: Some(Sha256::new()) }
     }
@@ -84,7 +89,7 @@ enum Rows {
     /// Leases, each with its TTL in seconds.
     Leases { leases: Arc<[(LeaseId, u64)]>, next: usize },
     /// Pairs that are already encoded: users or roles, which are few.
-    Made(std::vec::IntoIter<Pair>),
+    Encoded(std::vec::IntoIter<Pair>),
 }
 
 impl Iterator for Rows {
@@ -92,19 +97,19 @@ impl Iterator for Rows {
 
     fn next(&mut self) -> Option<Pair> {
         match self {
-            Self::Made(pairs) => pairs.next(),
+            Self::Encoded(pairs) => pairs.next(),
             Self::Keys { entries, next, last } => {
                 let entry = entries.get(*next)?;
                 *next += 1;
                 let revision = entry.modified();
                 *last = (revision, if last.0 == revision { last.1 + 1 } else { 0 });
-                let at = place(revision, last.1);
+                let at = revision_key(revision, last.1);
                 if entry.is_deletion() {
                     let key = Bytes::copy_from_slice(entry.key().as_bytes());
                     let deleted = KeyValue { key, ..KeyValue::default() };
-                    return Some(([&at[..], &[DELETED]].concat().into(), written(&deleted)));
+                    return Some(([&at[..], &[TOMBSTONE]].concat().into(), encode(&deleted)));
                 }
-                Some((at, written(&KeyValue::from(entry))))
+                Some((at, encode(&KeyValue::from(entry))))
             }
             Self::Leases { leases, next } => {
                 let (id, ttl) = *leases.get(*next)?;
@@ -112,12 +117,12 @@ impl Iterator for Rows {
                 let id = id.get();
                 let ttl = i64::try_from(ttl).unwrap_or(i64::MAX);
                 let lease = StoredLease { ID: id, TTL: ttl, RemainingTTL: 0 };
-                Some((Bytes::copy_from_slice(&id.to_be_bytes()), written(&lease)))
+                Some((Bytes::copy_from_slice(&id.to_be_bytes()), encode(&lease)))
             }
         }
     }
 }
 
-fn written(message: &impl prost::Message) -> Bytes {
+fn encode(message: &impl prost::Message) -> Bytes {
     message.encode_to_vec().into()
 }
