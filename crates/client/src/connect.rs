@@ -157,7 +157,8 @@ impl Transport for Node {
             let url = url.ok_or_else(|| invalid("use a transaction for the keys `.` and `..`"))?;
             let sent = self.http.request(head.method, url).headers(head.headers).body(body).send();
             let mut received = sent.await.map_err(|error| self.classify_error(&error))?;
-            let (status, headers) = (received.status(), std::mem::take(received.headers_mut()));
+            let status = received.status();
+            let headers = std::mem::take(received.headers_mut());
             let broken = |error| Error::maybe_sent(ErrorKind::NoResponse, cause(&error));
             let mut response = Response::new(received.bytes_stream().map_err(broken).boxed());
             *response.status_mut() = status;

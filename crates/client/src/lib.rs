@@ -23,10 +23,11 @@
 //!
 //! # Errors
 //!
-//! Every call fails with an [`Error`]. [`Error::kind`] says what went wrong, and
+//! A failed call returns an [`Error`]. [`Error::kind`] says what went wrong, and
 //! [`Error::is_temporary`] whether the call may work later. Before you repeat a write, check
 //! [`Error::outcome`]: if it is [`Outcome::Unknown`], the write may have been applied, or may still
-//! be applied later. [`Client::append_once`] and [`Client::txn_once`] are safe to repeat even then.
+//! be applied later. Even then, you can safely repeat [`Client::append_once`] and
+//! [`Client::txn_once`] with the same idempotency key.
 //!
 //! # Cancellation
 //!

@@ -44,7 +44,11 @@ impl Client {
                 Err(error) if error.kind() == ErrorKind::NotFound => {
                     self.avoid(self.preferred_node());
                 }
-                Err(error) if error.problem().is_some_and(|it| it.status == Some(409)) => break,
+                Err(error)
+                    if error.problem().is_some_and(|problem| problem.status == Some(409)) =>
+                {
+                    break;
+                }
                 raised => return Ok(Some(raised?.into_inner())),
             }
         }

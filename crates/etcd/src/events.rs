@@ -337,7 +337,10 @@ impl Base64Writer {
 
 /// Returns the lengths of the event's value and of its previous value.
 fn value_lengths(Event { entry, previous }: &Event) -> (u64, u64) {
-    (to_u64(entry.value().len()), previous.as_ref().map_or(0, |it| to_u64(it.value().len())))
+    (
+        to_u64(entry.value().len()),
+        previous.as_ref().map_or(0, |previous| to_u64(previous.value().len())),
+    )
 }
 
 /// Returns the protobuf length of an `Event` whose values have these lengths.

@@ -192,7 +192,7 @@ impl MemberAddResponse {
     #[doc(hidden)]
     pub fn new(list: MemberListResponse, id: u64) -> Self {
         let MemberListResponse { header, members } = list;
-        let member = members.iter().find(|it| it.ID == id).cloned();
+        let member = members.iter().find(|member| member.ID == id).cloned();
         Self { header, member, members }
     }
 }

@@ -31,6 +31,6 @@ impl Used {
     #[must_use]
     pub fn percent(&self) -> u64 {
         let percent = (100 * self.taken.min(self.max)).checked_div(self.max);
-        percent.and_then(|it| it.try_into().ok()).unwrap_or(0)
+        percent.and_then(|percent| percent.try_into().ok()).unwrap_or(0)
     }
 }

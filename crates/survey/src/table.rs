@@ -62,7 +62,7 @@ impl TableMachine {
     /// Returns the machine's name, followed by its name in etcd's API if that differs.
     #[must_use]
     pub fn label(&self) -> String {
-        match self.member_name.as_ref().filter(|it| **it != self.name) {
+        match self.member_name.as_ref().filter(|name| **name != self.name) {
             Some(member) => format!("{} ({})", self.name, member.escape_debug()),
             None => self.name.clone(),
         }

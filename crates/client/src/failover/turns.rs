@@ -84,7 +84,8 @@ impl<'c> Turns<'c> {
         let Some(node) = self.untried.pop_front() else { return };
         self.began.get_or_insert_with(Instant::now);
         let left = self.timeout.saturating_sub(spent.unwrap_or_default());
-        let (client, call) = (self.client, call.clone());
+        let client = self.client;
+        let call = call.clone();
         self.in_flight
             .push(Box::pin(async move { (node, client.attempt(node, &call, left).await) }));
     }

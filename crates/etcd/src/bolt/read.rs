@@ -176,7 +176,8 @@ impl BoltPage {
     fn element(&self, number: usize) -> Result<Option<(bool, Element)>, BoltError> {
         let damaged = || BoltError::Damaged { at: self.at };
         let mut head = self.bytes.get(8..12).ok_or_else(damaged)?;
-        let (kind, count) = (head.get_u16_le(), head.get_u16_le());
+        let kind = head.get_u16_le();
+        let count = head.get_u16_le();
         if kind != BRANCH_PAGE && kind != LEAF_PAGE {
             return Err(damaged());
         }
@@ -193,11 +194,15 @@ impl BoltPage {
             Some(self.bytes.slice(from..to))
         };
         let (flags, key, value) = if kind == BRANCH_PAGE {
-            let (at, key) = (next(), next());
-            (0, part(at, key), part(8, 8))
+            let offset = next();
+            let key_len = next();
+            (0, part(offset, key_len), part(8, 8))
         } else {
-            let (flags, at, key, value) = (next(), next(), next(), next());
-            (flags, part(at, key), part(at.saturating_add(key), value))
+            let flags = next();
+            let offset = next();
+            let key_len = next();
+            let value_len = next();
+            (flags, part(offset, key_len), part(offset.saturating_add(key_len), value_len))
         };
         let flags = u32::try_from(flags).unwrap_or(u32::MAX);
         let element = (flags, key.ok_or_else(damaged)?, value.ok_or_else(damaged)?);

@@ -229,7 +229,7 @@ fn page(id: u64, elements: &[Element]) -> Vec<u8> {
 
 /// Encodes a page without padding, as an inline bucket stores it.
 fn unpadded_page(id: u64, elements: &[Element]) -> Vec<u8> {
-    let is_branch = elements.iter().any(|it| matches!(it.content, Content::Page(_)));
+    let is_branch = elements.iter().any(|element| matches!(element.content, Content::Page(_)));
     let bytes = PAGE_HEADER_BYTES + elements.iter().map(Element::bytes).sum::<usize>();
     let overflow_pages = to_u32(bytes.div_ceil(PAGE_BYTES) - 1);
     let count = u16::try_from(elements.len()).expect("a page has at most a few hundred elements");

@@ -165,7 +165,7 @@ fn certificate_due(node: &AskedNode) -> Option<Expiry> {
     }
     let at_s = report.measured.certificate_ends_s;
     let own = (at_s > 0).then_some(Expiry { at_s, position: Position::Own });
-    expiry.clone().or(own).filter(|it| it.days_if_soon().is_some())
+    expiry.clone().or(own).filter(|expiry| expiry.days_if_soon().is_some())
 }
 
 fn expiry_finding(expiry: &Expiry, nodes: &[&AskedNode]) -> Finding {

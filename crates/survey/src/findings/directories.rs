@@ -18,7 +18,8 @@ impl ClusterView<'_> {
 
     /// Returns a finding if too few acceptors still have their data to form a quorum.
     pub(super) fn acceptors_lost(&self) -> Option<Finding> {
-        let has_lost = |node: &&AskedNode| node.state().is_some_and(|it| it.voting == Some(false));
+        let has_lost =
+            |node: &&AskedNode| node.state().is_some_and(|state| state.voting == Some(false));
         let lost: Vec<&AskedNode> = self.voting_acceptors().filter(has_lost).collect();
         let all = self.voting_acceptors().count();
         let need = self.quorum.need;
@@ -69,7 +70,7 @@ impl ClusterView<'_> {
         // Require an emptied acceptor. If acceptors are merely down, the restored learner may still
         // join a working cluster.
         self.voting_acceptors()
-            .find(|node| node.state().is_some_and(|it| it.voting == Some(false)))?;
+            .find(|node| node.state().is_some_and(|state| state.voting == Some(false)))?;
         let text = format!(
             "The directories of two clusters are mixed, so no leader can be elected: {} {} \
              restored for a new cluster, but {} still {} the data of the old one.",
@@ -150,7 +151,8 @@ fn has_worked(node: &AskedNode) -> bool {
         // Acceptors store the first epoch before it is in force. Only a promise proves that the
         // epoch was in force.
         Role::Acceptor => {
-            state.voting == Some(true) && state.highest_promised_number.is_some_and(|it| it > 0)
+            state.voting == Some(true)
+                && state.highest_promised_number.is_some_and(|ballot| ballot > 0)
         }
         Role::Proposer | Role::Learner => {
             !node.fails(EPOCH_CHECK) && (state.epoch_number > 0 || report.epoch.is_some())
@@ -163,7 +165,7 @@ fn has_worked(node: &AskedNode) -> bool {
 /// `paxosd recover`.
 fn is_restored_learner(node: &AskedNode) -> bool {
     let has_data = node.state().is_some_and(|state| {
-        state.delivered_slot.or(state.delivered_index).is_some_and(|it| it > 0)
+        state.delivered_slot.or(state.delivered_index).is_some_and(|position| position > 0)
     });
     node.target.role == Role::Learner && has_data && node.fails(EPOCH_CHECK)
 }

@@ -25,10 +25,10 @@ impl ClusterView<'_> {
             kinds.contains(&finding.kind.as_str())
                 && finding.nodes.iter().all(|name| edit.adds.contains(name))
         };
-        found.confirmed.retain(|it| !is_replaced(it));
+        found.confirmed.retain(|finding| !is_replaced(finding));
         let (why, advice) = self.edit_obstacle(node, edit);
         let text = format!("The file of {} {}{why}.", node.target.name, edit.described());
-        let nodes = edit.adds.iter().chain(&edit.removes).filter_map(|it| self.node_named(it));
+        let nodes = edit.adds.iter().chain(&edit.removes).filter_map(|name| self.node_named(name));
         found.confirmed.push(finding(Kind::EditWaits, &nodes.collect::<Vec<_>>(), text, advice));
     }
 
@@ -37,7 +37,7 @@ impl ClusterView<'_> {
     pub(super) fn check_unlisted_machines(&self, found: &mut Findings) {
         for machine in &self.plan.machines {
             let nodes: Vec<&AskedNode> =
-                machine.nodes.iter().filter_map(|it| self.node_named(it)).collect();
+                machine.nodes.iter().filter_map(|name| self.node_named(name)).collect();
             let stores_data =
                 |node: &&&AskedNode| matches!(node.target.role, Role::Acceptor | Role::Learner);
             let is_excluded = nodes.iter().all(|node| {
@@ -63,8 +63,8 @@ impl ClusterView<'_> {
 
     /// Returns whether the leader has reported that its configuration file does not list this node.
     fn is_unlisted_by_leader(&self, node: &AskedNode) -> bool {
-        let leader = self.nodes.iter().find(|it| Some(it.target.id) == self.leader);
-        let listed = leader.and_then(|it| it.state()?.listed.as_ref());
+        let leader = self.nodes.iter().find(|other| Some(other.target.id) == self.leader);
+        let listed = leader.and_then(|leader| leader.state()?.listed.as_ref());
         listed.is_some_and(|ids| !ids.contains(&node.target.id.get()))
     }
 
@@ -72,7 +72,7 @@ impl ClusterView<'_> {
     /// removed them on purpose. Otherwise returns an empty string.
     pub(super) fn removal_caveat(&self, nodes: &[&AskedNode]) -> String {
         let unlisted: Vec<&AskedNode> =
-            nodes.iter().copied().filter(|it| self.is_unlisted_by_leader(it)).collect();
+            nodes.iter().copied().filter(|node| self.is_unlisted_by_leader(node)).collect();
         if unlisted.is_empty() {
             return String::new();
         }
@@ -83,7 +83,7 @@ impl ClusterView<'_> {
     /// and the advice.
     fn edit_obstacle(&self, node: &AskedNode, edit: &PendingEdit) -> (String, String) {
         let name = &node.target.name;
-        let leader = self.nodes.iter().find(|it| Some(it.target.id) == self.leader);
+        let leader = self.nodes.iter().find(|other| Some(other.target.id) == self.leader);
         let leader = &leader.unwrap_or(node).target.name;
         let same_file = format!(
             "Give all nodes the same file, and start those that it lists. If {name} has an old \

@@ -57,7 +57,7 @@ impl ClusterView<'_> {
         is_whole: impl Fn(&Machine) -> bool,
     ) -> Vec<String> {
         distinct(nodes.iter().map(|node| {
-            let machine = self.machine_of(node).filter(|it| is_whole(it));
+            let machine = self.machine_of(node).filter(|machine| is_whole(machine));
             machine.map_or(&node.target.name, |machine| &machine.name).clone()
         }))
     }
@@ -112,11 +112,14 @@ impl ClusterView<'_> {
     }
 
     fn table_entry(&self, machine: &Machine) -> Option<&TableMachine> {
-        self.table()?.machines.iter().find(|it| it.name == machine.name)
+        self.table()?.machines.iter().find(|entry| entry.name == machine.name)
     }
 
     pub(super) fn has_etcd_flags(&self) -> bool {
-        self.nodes.iter().filter_map(AskedNode::state).any(|it| it.has_etcd_flags == Some(true))
+        self.nodes
+            .iter()
+            .filter_map(AskedNode::state)
+            .any(|state| state.has_etcd_flags == Some(true))
     }
 
     fn is_down(&self, machine: &Machine) -> bool {
@@ -126,7 +129,8 @@ impl ClusterView<'_> {
     /// Replaces the warnings about the nodes of machines that are down with one finding. Errors
     /// stay, because they say what no longer works.
     pub(super) fn check_machines_down(&self, found: &mut Findings) {
-        let down: Vec<&Machine> = self.plan.machines.iter().filter(|it| self.is_down(it)).collect();
+        let down: Vec<&Machine> =
+            self.plan.machines.iter().filter(|machine| self.is_down(machine)).collect();
         if down.is_empty() {
             return;
         }
@@ -146,10 +150,10 @@ impl ClusterView<'_> {
         };
         let labels = list(&down.iter().map(label).collect::<Vec<_>>(), "and");
         let nodes: Vec<&AskedNode> =
-            self.nodes.iter().filter(|it| is_down(&it.target.name)).collect();
+            self.nodes.iter().filter(|node| is_down(&node.target.name)).collect();
         let are = if down.len() == 1 { "is" } else { "are" };
         let (mut text, mut advice) =
-            if nodes.iter().all(|it| matches!(it.result, Err(QueryFailure::Joining))) {
+            if nodes.iter().all(|node| matches!(node.result, Err(QueryFailure::Joining))) {
                 (format!("{labels} {are} waiting to join the cluster."), self.join_advice(&names))
             } else {
                 let advice = format!("Start paxosd on {names}, or check the network.");
@@ -160,7 +164,7 @@ impl ClusterView<'_> {
         }
         // Without a quorum, the members cannot change.
         if self.has_quorum()
-            && let Some(first) = down.iter().find(|it| !self.is_being_replaced(it))
+            && let Some(first) = down.iter().find(|machine| !self.is_being_replaced(machine))
         {
             advice = format!("{advice} If {} is lost, {}", first.name, self.replace_advice(first));
         }

@@ -52,7 +52,7 @@ impl ClusterView<'_> {
             times.sort_unstable();
             Some(times.get(self.quorum.need.checked_sub(1)?)? / 1000)
         };
-        let leader = self.nodes.iter().find(|it| Some(it.target.id) == self.leader)?;
+        let leader = self.nodes.iter().find(|node| Some(node.target.id) == self.leader)?;
         let others = self.nodes.iter().filter(|it| it.is_healthy());
         let (best, near_ms) = others
             .filter_map(|node| Some((node, to_quorum_ms(node)?)))
@@ -77,7 +77,8 @@ impl ClusterView<'_> {
 
     fn slow_names(&self) -> Option<Finding> {
         let states = self.nodes.iter().filter_map(AskedNode::state);
-        let names: BTreeSet<_> = states.flat_map(|it| it.slow_names.iter().cloned()).collect();
+        let names: BTreeSet<_> =
+            states.flat_map(|state| state.slow_names.iter().cloned()).collect();
         hosts::slow_lookups_finding(&names, self.nodes)
     }
 
@@ -85,7 +86,7 @@ impl ClusterView<'_> {
         let has_recent_damage =
             |state: &State| state.link_damage_age_s.is_some_and(|age| age < DAMAGE_RECENT_S);
         let nodes: Vec<_> =
-            self.nodes.iter().filter(|it| it.state().is_some_and(has_recent_damage)).collect();
+            self.nodes.iter().filter(|node| node.state().is_some_and(has_recent_damage)).collect();
         let advice = format!(
             "Nothing wrong was stored, but each such error breaks a link. Check the network cards, \
              switches and proxies. `paxosd get {} /metrics` counts the errors.",

@@ -261,7 +261,7 @@ impl ClusterView<'_> {
             // back to the node's latest sync time.
             let last = node
                 .state()
-                .map(|it| count_as_f64(it.sync_ms))
+                .map(|state| count_as_f64(state.sync_ms))
                 .filter(|ms| *ms >= 2.0 * SYNC_MS_MAX);
             if let Some(median) = median.or(last).filter(|ms| *ms >= SYNC_MS_MAX) {
                 let ms = format!("{median:.0}");

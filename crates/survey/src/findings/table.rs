@@ -19,10 +19,10 @@ impl ClusterView<'_> {
     pub(super) fn check_waiting_members(&self, found: &mut Findings) {
         let Some(table) = self.table() else { return };
         for member in &table.machines {
-            let machine = self.plan.machines.iter().find(|it| it.name == member.name);
+            let machine = self.plan.machines.iter().find(|machine| machine.name == member.name);
             let names = machine.map_or(&[][..], |it| &it.nodes);
             let nodes: Vec<&AskedNode> =
-                names.iter().filter_map(|it| self.node_named(it)).collect();
+                names.iter().filter_map(|name| self.node_named(name)).collect();
             let Some(advice) = self.next_step_advice(member) else { continue };
             let kinds = [Kind::AcceptorNotVoting, Kind::LearnerNotCounted].map(Kind::word);
             let is_replaced = |finding: &Finding| {
@@ -83,10 +83,10 @@ impl ClusterView<'_> {
         let Some(table) = self.table().filter(|_| self.leader.is_some()) else { return };
         let known = &self.plan.machines;
         let current = &table.machines;
-        let is_unknown = |new: &TableMachine| known.iter().all(|it| it.name != new.name);
+        let is_unknown = |new: &TableMachine| known.iter().all(|old| old.name != new.name);
         let is_removed = |node: &&AskedNode| {
             let machine = self.machine_of(node).filter(|_| node.report().is_some());
-            machine.is_some_and(|old| current.iter().all(|it| it.name != old.name))
+            machine.is_some_and(|old| current.iter().all(|entry| entry.name != old.name))
         };
         let removed: Vec<&AskedNode> = self.nodes.iter().filter(is_removed).collect();
         if self.has_quorum() || removed.is_empty() || !current.iter().any(is_unknown) {

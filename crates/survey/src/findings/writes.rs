@@ -97,7 +97,9 @@ impl ClusterView<'_> {
     fn not_formed(&self) -> Option<Finding> {
         let is_new = |node: &AskedNode| {
             let state = node.state();
-            state.is_some_and(|it| it.voting == Some(false) && it.not_voting_because.is_none())
+            state.is_some_and(|state| {
+                state.voting == Some(false) && state.not_voting_because.is_none()
+            })
         };
         let has_voter = self
             .voting_acceptors()
@@ -109,7 +111,7 @@ impl ClusterView<'_> {
             return Some(finding);
         }
         let mut missing: Vec<&AskedNode> =
-            self.missing_acceptors().into_iter().filter(|it| !is_new(it)).collect();
+            self.missing_acceptors().into_iter().filter(|node| !is_new(node)).collect();
         if missing.is_empty() {
             missing.extend(self.with_role(Role::Learner).filter(|node| node.report().is_none()));
         }
@@ -148,7 +150,8 @@ impl ClusterView<'_> {
             }
             _ => self.start_advice(&silent, lacking),
         };
-        if missing.len() > 1 && silent.iter().any(|it| matches!(it.result, Err(QueryFailure::Down)))
+        if missing.len() > 1
+            && silent.iter().any(|node| matches!(node.result, Err(QueryFailure::Down)))
         {
             advice += " If most acceptors are lost for good, `paxosd recover DIR` begins a new \
                        cluster with what is left.";
@@ -249,7 +252,11 @@ impl ClusterView<'_> {
         format!(
             "{start}. Or add {learners} to `nodes:` in the configuration, and start {them}. On \
              Kubernetes, edit config/cluster.yaml and run `./deploy-paxos-k8s.sh {}`.",
-            names(&silent).iter().flat_map(|it| ["--without", it]).collect::<Vec<_>>().join(" ")
+            names(&silent)
+                .iter()
+                .flat_map(|name| ["--without", name])
+                .collect::<Vec<_>>()
+                .join(" ")
         )
     }
 
