@@ -27,7 +27,7 @@ use tokio::time::Instant;
 pub use self::answer::Answer;
 pub use self::call::{Call, Effect};
 use self::failures::Failures;
-pub use self::turns::Turns;
+pub use self::turns::HedgedAttempts;
 use crate::{Client, Error, ErrorKind, Outcome, Response, Result};
 
 /// The path of a cheap read that tests whether a node reaches a quorum. It reads a lease, which is
@@ -101,8 +101,8 @@ impl Client {
     }
 
     /// Returns the hedged attempts on all nodes, for a caller that evaluates each response itself.
-    pub fn turns(&self) -> Turns<'_> {
-        Turns::new(self, self.nodes_in_order(), self.timeout)
+    pub fn turns(&self) -> HedgedAttempts<'_> {
+        HedgedAttempts::new(self, self.nodes_in_order(), self.timeout)
     }
 }
 
@@ -206,7 +206,7 @@ impl Client {
         nodes: VecDeque<usize>,
         left: Duration,
     ) -> Result<usize, Failures> {
-        let mut turns = Turns::new(self, nodes, left);
+        let mut turns = HedgedAttempts::new(self, nodes, left);
         let began = Instant::now();
         let mut failures = Failures::default();
         let mut first_responder = None;

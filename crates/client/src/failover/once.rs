@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
 use super::failures::Failures;
-use super::{Answer, Call, Effect, Turns};
+use super::{Answer, Call, Effect, HedgedAttempts};
 use crate::client::RETRY_PAUSE;
 use crate::wire::problem::Problem;
 use crate::{Client, Error, ErrorKind, Outcome, Response, Result};
@@ -125,7 +125,7 @@ impl Client {
             let node = chosen.map_err(|probes| RoundError::Temporary(probes.into_error()))?;
             nodes.rotate_left(nodes.iter().take_while(|slower| **slower != node).count());
         }
-        let round = || round(Turns::new(self, nodes.clone(), left()), call);
+        let round = || round(HedgedAttempts::new(self, nodes.clone(), left()), call);
         let doubt = match round().await {
             Err(RoundError::Temporary(error)) if error.outcome() == Outcome::Unknown => error,
             ended => return ended,
@@ -144,7 +144,7 @@ impl Client {
 
 /// Tries each node once. After a final refusal, starts no more attempts, but waits for those in
 /// flight.
-async fn round(mut turns: Turns<'_>, call: &Call) -> Result<Answer, RoundError> {
+async fn round(mut turns: HedgedAttempts<'_>, call: &Call) -> Result<Answer, RoundError> {
     let mut failures = Failures::default();
     let mut failed: fn(Error) -> RoundError = RoundError::Temporary;
     while let Some((_, response)) = turns.next(call).await {

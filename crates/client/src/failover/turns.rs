@@ -18,7 +18,7 @@ const HEDGE_DELAY: Duration = Duration::from_secs(1);
 /// next node is tried as soon as an attempt fails or takes too long. Slow attempts stay in flight.
 #[derive(Debug)]
 #[must_use]
-pub struct Turns<'c> {
+pub struct HedgedAttempts<'c> {
     client: &'c Client,
     /// The nodes that have not been tried yet.
     untried: VecDeque<usize>,
@@ -29,7 +29,7 @@ pub struct Turns<'c> {
     hedge: Option<Duration>,
 }
 
-impl<'c> Turns<'c> {
+impl<'c> HedgedAttempts<'c> {
     pub(super) fn new(client: &'c Client, nodes: VecDeque<usize>, timeout: Duration) -> Self {
         let share = timeout / u32::try_from(nodes.len()).unwrap_or(u32::MAX).max(1);
         Self {
