@@ -1,4 +1,8 @@
-//! Reads and decodes the fields of a checkpoint on several threads, while one takes them in order.
+//! Decodes a checkpoint on several threads, to shorten the start of a learner with many keys.
+//!
+//! A checkpoint is a sequence of protobuf fields. The decoder threads take turns reading one field
+//! from the file, and decode their fields in parallel. The calling thread consumes the decoded
+//! fields in file order.
 
 use std::io::{self, Read};
 use std::num::NonZero;
@@ -11,17 +15,19 @@ use paxosd_core::types::locks::Mutex;
 
 use super::checkpoint::READ_BYTES;
 
-/// More threads would only wait for the one that takes the fields.
+/// Maximum number of decoder threads. More would only wait for the single consuming thread.
 const THREADS_MAX: usize = 4;
 
-/// So many fields for each thread may wait.
+/// Maximum number of fields, per decoder thread, that may be queued for the consumer.
 const WAITING_MAX: usize = 4;
 
-/// Gets a field when its thread has decoded it.
+/// Receives one field as soon as its decoder thread has finished decoding it.
 type Coming = Receiver<Result<Field, Unreadable>>;
 
-/// Passes the fields in the rest of `file` to `take`, until one is unreadable. Returns the checksum
-/// of that whole rest, and whether all fields were taken.
+/// Decodes the fields in the rest of `file` and passes them to `take` in order, stopping at the
+/// first field that cannot be decoded or that `take` rejects.
+///
+/// Returns the CRC32C of all remaining bytes of `file`, and whether every field was consumed.
 pub(super) fn read_ahead(
     file: impl Read + Send,
     mut take: impl FnMut(Field) -> Result<(), Unreadable>,
@@ -29,32 +35,37 @@ pub(super) fn read_ahead(
     let threads = thread::available_parallelism().map_or(1, NonZero::get).min(THREADS_MAX);
     let source = Mutex::new(SharedFile { file, early: Vec::new(), sum: 0 });
     let is_taken = thread::scope(|scope| {
-        // When the receiver is dropped, also by a panic of `take`, the threads end.
+        // The decoder threads exit once the receiver is dropped, even by a panic in `take`.
         let (to_taker, in_order) = mpsc::sync_channel(threads * WAITING_MAX);
         let start = |to_taker| {
-            let (thread, source) = (thread::Builder::new().name("checkpoint".into()), &source);
-            thread.spawn_scoped(scope, move || decode(source, &to_taker))
+            let builder = thread::Builder::new().name("checkpoint".into());
+            let source = &source;
+            builder.spawn_scoped(scope, move || decode(source, &to_taker))
         };
         let decoders: io::Result<Vec<_>> = vec![to_taker; threads].into_iter().map(start).collect();
         let decoders = decoders?;
-        let taken = in_order.into_iter().try_for_each(|it| take(it.recv().or(Err(Unreadable))??));
+        let taken =
+            in_order.into_iter().try_for_each(|pending| take(pending.recv().or(Err(Unreadable))??));
         for decoder in decoders {
             decoder.join().unwrap_or_else(|panic| resume_unwind(panic))?;
         }
         io::Result::Ok(taken.is_ok())
     })?;
+    // Read any bytes after a bad field too, so that the caller can tell a wrong checksum from
+    // intact contents that this version cannot decode.
     let mut source = source.into_inner();
     while source.read(&mut Vec::new(), READ_BYTES)? > 0 {}
     Ok((source.sum, is_taken))
 }
 
-/// Decodes one field after the other, until the file or the taker has ended.
+/// Runs one decoder thread, until the file ends or the consumer stops receiving.
 fn decode(source: &Mutex<SharedFile<impl Read>>, to_taker: &SyncSender<Coming>) -> io::Result<()> {
     loop {
         let (reply, coming) = mpsc::sync_channel(1);
         let mut source = source.lock();
         let bytes = source.next_field()?;
-        // The lock keeps the order.
+        // Queue the receiver while holding the lock, so that the consumer sees the fields in file
+        // order. The slow decoding happens after the lock is released.
         if bytes.is_empty() || to_taker.send(coming).is_err() {
             return Ok(());
         }
@@ -63,17 +74,18 @@ fn decode(source: &Mutex<SharedFile<impl Read>>, to_taker: &SyncSender<Coming>) 
     }
 }
 
-/// The file, which one thread reads at a time.
+/// The checkpoint file, which the decoder threads take turns reading.
 struct SharedFile<R> {
     file: R,
-    /// What was read beyond the last field.
+    /// Bytes that were read past the end of the previous field.
     early: Vec<u8>,
-    /// The checksum of all that was read.
+    /// The CRC32C of all bytes read so far.
     sum: u32,
 }
 
 impl<R: Read> SharedFile<R> {
-    /// The next field in a buffer of its own, or some bytes that are none. Empty at the end.
+    /// Returns the bytes of the next field, or an empty buffer at the end of the file. If the
+    /// field's header is invalid, returns the bytes read so far, which then fail to decode.
     fn next_field(&mut self) -> io::Result<Vec<u8>> {
         let mut bytes = std::mem::take(&mut self.early);
         self.read(&mut bytes, Field::HEAD_BYTES_MAX)?;
@@ -83,14 +95,16 @@ impl<R: Read> SharedFile<R> {
         Ok(bytes)
     }
 
-    /// Reads until `bytes` have this `length`, or the file ends. Returns how many are new.
+    /// Appends to `bytes` until it has `length` bytes or the file ends. Returns the number of bytes
+    /// appended.
     fn read(&mut self, bytes: &mut Vec<u8>, length: usize) -> io::Result<usize> {
-        let (known, missing) = (bytes.len(), length.saturating_sub(bytes.len()));
-        // A damaged length can be anything.
+        let old_length = bytes.len();
+        let missing = length.saturating_sub(bytes.len());
+        // A damaged header can claim any length, so limit how much is allocated up front.
         bytes.reserve_exact(missing.min(4 * READ_BYTES));
-        let most = u64::try_from(missing).unwrap_or(u64::MAX);
-        let count = (&mut self.file).take(most).read_to_end(bytes)?;
-        self.sum = crc32c::crc32c_append(self.sum, bytes.split_at(known).1);
+        let limit = u64::try_from(missing).unwrap_or(u64::MAX);
+        let count = (&mut self.file).take(limit).read_to_end(bytes)?;
+        self.sum = crc32c::crc32c_append(self.sum, bytes.split_at(old_length).1);
         Ok(count)
     }
 }
@@ -115,14 +129,15 @@ mod tests {
             prost::encoding::bytes::encode(1, &contents, &mut field);
             field
         });
-        let (fields, mut taken) = (fields.collect::<Vec<_>>(), Vec::new());
+        let fields = fields.collect::<Vec<_>>();
+        let mut taken = Vec::new();
         let take = |field| {
             taken.push(format!("{field:?}"));
             Ok(())
         };
         let bytes = fields.concat();
         assert_eq!(read_ahead(&bytes[..], take).unwrap(), (crc32c::crc32c(&bytes), true));
-        let decoded = fields.into_iter().map(|it| Field::decode(it.into()).unwrap());
+        let decoded = fields.into_iter().map(|bytes| Field::decode(bytes.into()).unwrap());
         assert!(decoded.map(|field| format!("{field:?}")).eq(taken));
     }
 

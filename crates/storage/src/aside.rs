@@ -1,8 +1,11 @@
-//! Moves files out of the way that may still be needed.
+//! Quarantines files that a node can no longer use, but whose data may still be needed.
 //!
-//! `damaged` has the files that a repair has not replaced yet, and the node deletes it afterwards.
-//! `outvoted-1` has a state that most learners contradict, and only an operator deletes it. Inside,
-//! both look like the directory of a node.
+//! There are two kinds of quarantine folder. Both have the same layout as a node's directory.
+//!
+//! - `damaged` holds the files that a repair has not replaced yet. The repair salvages their intact
+//!   batches, and the node deletes the folder afterwards.
+//! - `outvoted-N` holds a learner's state that a majority of the learners contradicts. Only an
+//!   operator deletes it.
 
 use std::fs;
 use std::io;
@@ -21,18 +24,20 @@ use super::segments::{self, list, names};
 use super::whole::{is_complete, path_of};
 use super::{Directory, DiskError, Snapshots, snapshots, volumes};
 
+/// The quarantine folder for damaged files, inside a node's directory.
 pub(super) const DAMAGED: &str = "damaged";
+/// The name of a quarantine folder for an outvoted state, before its `-N` suffix.
 const OUTVOTED: &str = "outvoted";
 
 impl Directory {
-    /// Whether files are set aside because of damage.
+    /// Returns whether any files are in quarantine because of damage.
     #[doc(hidden)]
     pub fn has_damaged(&self) -> Result<bool, DiskError> {
         Ok(!damaged_folders(self.path())?.is_empty())
     }
 
-    /// Deletes the saved state of a learner, so that it takes back a newer one that is set aside.
-    /// Its segments and volumes stay.
+    /// Deletes a learner's checkpoint, snapshots and `start` file, so that the next opening
+    /// restores a newer state from quarantine. Keeps the segments and value files.
     #[doc(hidden)]
     pub fn drop_state(&self) -> Result<(), DiskError> {
         let snapshots = self.snapshots().all()?.into_iter().map(FileId::Snapshot);
@@ -43,13 +48,16 @@ impl Directory {
         Ok(())
     }
 
-    /// Keeps all that a learner has for the operator, and leaves it empty. Returns where it is.
+    /// Moves all of a learner's data into a new `outvoted-N` folder for the operator to inspect,
+    /// and leaves the learner empty. Returns the path of that folder.
     #[doc(hidden)]
     pub fn set_outvoted_aside(&self) -> Result<PathBuf, DiskError> {
-        let (dir, to) = (self.path(), unused_folder(self.path(), OUTVOTED));
-        // The values go first: after a crash in between, a repair must not use them.
+        let dir = self.path();
+        let to = unused_folder(self.path(), OUTVOTED);
+        // Move the files that contain values first. If a crash interrupts the move, a later repair
+        // must not salvage values from the outvoted state.
         move_into(dir, &[DAMAGED, volumes::DIRECTORY, segments::DIRECTORY], &to)?;
-        Newest::forget(dir)?;
+        Newest::delete(dir)?;
         move_into(dir, &[volumes::START, snapshots::DIRECTORY, checkpoint::NAME], &to)?;
         duplicate(&dir.join(IDENTITY), &to.join(IDENTITY))
             .map_err(DiskError::io("copy into", &to))?;
@@ -59,7 +67,8 @@ impl Directory {
 
 impl LogDirectory for Directory {
     fn inventory(&self) -> Result<Inventory, StorageError> {
-        let (dir, aside) = (self.path(), self.path().join(DAMAGED));
+        let dir = self.path();
+        let aside = self.path().join(DAMAGED);
         let mut files = Inventory::default();
         files.segments.extend(list(&dir.join(segments::DIRECTORY))?);
         files.volumes = volumes::lengths(dir)?;
@@ -86,11 +95,13 @@ impl LogDirectory for Directory {
         if !has_state_aside(self.path()) {
             return Ok(());
         }
-        let (dir, aside) = (self.path().to_owned(), self.path().join(DAMAGED));
+        let dir = self.path().to_owned();
+        let aside = self.path().join(DAMAGED);
         self.set_aside(SetAside::Segments)?;
         let volumes = volumes::lengths(&aside)?.into_keys().map(Volume::generation_of);
         let snapshots = Snapshots::of(&aside).all()?.into_iter().rev().map(FileId::Snapshot);
-        // The state comes last, so that the next start continues after a crash.
+        // Move the checkpoint and the snapshots last. Until one of them is back, `has_state_aside`
+        // stays true, so the next start resumes the move after a crash.
         let files = volumes.map(FileId::Log).chain([FileId::Start, FileId::Checkpoint]);
         for file in files.chain(snapshots) {
             rename(&path_of(&aside, file), &path_of(&dir, file))?;
@@ -98,10 +109,12 @@ impl LogDirectory for Directory {
         Ok(())
     }
 
-    fn set_aside(&mut self, what: SetAside) -> Result<(), StorageError> {
-        let (dir, aside, found) = (self.path(), self.path().join(DAMAGED), self.inventory()?);
+    fn set_aside(&mut self, scope: SetAside) -> Result<(), StorageError> {
+        let dir = self.path();
+        let aside = self.path().join(DAMAGED);
+        let found = self.inventory()?;
         let mut files: Vec<FileId> = found.segments.into_iter().map(FileId::Log).collect();
-        if what == SetAside::Everything {
+        if scope == SetAside::Everything {
             files.extend(found.volumes.into_keys().map(Volume::generation_of).map(FileId::Log));
             files.extend(found.cuts.into_iter().map(FileId::Snapshot));
             files.extend([FileId::Checkpoint, FileId::Start]);
@@ -109,15 +122,16 @@ impl LogDirectory for Directory {
         for file in files {
             let from = path_of(dir, file);
             rename(&from, &path_of(&aside, file))?;
-            // If the file had both names already, it still has.
+            // If both paths were already hard links to the same file, the rename did nothing, so
+            // the old name must be removed explicitly.
             durable::remove(&from).map_err(DiskError::io("delete", &from))?;
         }
-        Ok(Newest::forget(dir)?)
+        Ok(Newest::delete(dir)?)
     }
 }
 
-/// The newest snapshot that the learner in `dir` has set aside, if it is after `slot`, and sound.
-/// It comes without its keys.
+/// Returns the newest quarantined snapshot of the learner in `dir`, if that snapshot is intact and
+/// later than `slot`. The keys of the key-value store are not loaded.
 #[must_use]
 pub fn snapshot_aside(dir: &Path, slot: Slot) -> Option<Checkpoint> {
     let aside = Snapshots::of(&dir.join(DAMAGED));
@@ -125,7 +139,8 @@ pub fn snapshot_aside(dir: &Path, slot: Slot) -> Option<Checkpoint> {
     aside.open(newest).ok()?.without_keys().ok()
 }
 
-/// Whether the learner in `dir` has no saved state, but can now read one that it has set aside.
+/// Returns whether the learner in `dir` has neither a checkpoint nor a snapshot, while one in its
+/// quarantine has become readable again.
 pub fn has_state_aside(dir: &Path) -> bool {
     let aside = dir.join(DAMAGED);
     let snapshots = |dir| Snapshots::of(dir).all().unwrap_or_default();
@@ -136,7 +151,8 @@ pub fn has_state_aside(dir: &Path) -> bool {
         && states.any(|file| is_complete(&aside, file).unwrap_or(false))
 }
 
-/// Gives a segment or a volume in `dir` its second name, unless it is missing.
+/// Durably links or copies a segment or value file of `dir` into quarantine, so that its data
+/// survives when the log deletes the original. Does nothing if the file is missing.
 pub(super) fn keep(dir: &Path, file: Generation) -> Result<(), DiskError> {
     let (from, to) = (path_of(dir, FileId::Log(file)), path_of(dir, FileId::Aside(file)));
     let exists = from.try_exists().map_err(DiskError::io("find", &from))?;
@@ -146,18 +162,18 @@ pub(super) fn keep(dir: &Path, file: Generation) -> Result<(), DiskError> {
     sync_directory(folder)
 }
 
-/// Deletes a segment or a volume that was set aside in `dir`.
+/// Deletes one quarantined segment or value file of the node's directory `dir`.
 pub(super) fn release_one(dir: &Path, file: Generation) -> Result<(), DiskError> {
     let path = path_of(dir, FileId::Aside(file));
     durable::remove(&path).map_err(DiskError::io("delete", &path))
 }
 
-/// Deletes all that was set aside in `dir` because of damage.
+/// Deletes all quarantine folders for damaged files in `dir`. Outvoted states are kept.
 pub(super) fn release(dir: &Path) -> Result<(), DiskError> {
     damaged_folders(dir)?.iter().try_for_each(|folder| remove_folder(folder))
 }
 
-/// Deletes a folder with all in it, if it exists.
+/// Recursively deletes a folder. A missing folder is not an error.
 pub(super) fn remove_folder(path: &Path) -> Result<(), DiskError> {
     match fs::remove_dir_all(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -165,12 +181,13 @@ pub(super) fn remove_folder(path: &Path) -> Result<(), DiskError> {
     }
 }
 
-/// The folders in `dir` with damaged files.
+/// Returns the quarantine folders for damaged files in `dir`: `damaged` and `damaged-N`.
 pub(super) fn damaged_folders(dir: &Path) -> Result<Vec<PathBuf>, DiskError> {
     folders(dir, DAMAGED)
 }
 
-/// The folders in `dir` with outvoted states.
+/// Returns the `outvoted-N` folders in `dir`, each of which holds a learner's state that the other
+/// learners contradicted.
 ///
 /// # Errors
 /// When `dir` cannot be listed.
@@ -178,7 +195,8 @@ pub fn outvoted_folders(dir: &Path) -> Result<Vec<PathBuf>, DiskError> {
     folders(dir, OUTVOTED)
 }
 
-/// Moves those of `names` that exist from `dir` into `to`, durably and in order.
+/// Moves the entries `names` from `dir` into `to`, skipping missing ones. Each move is durable
+/// before the next begins, so callers can rely on the order after a crash.
 pub(super) fn move_into(
     dir: &Path,
     names: &[impl AsRef<Path>],
@@ -187,10 +205,11 @@ pub(super) fn move_into(
     names.iter().try_for_each(|name| rename(&dir.join(name), &to.join(name)))
 }
 
+/// Returns the paths in `dir` that are named `kind` or `kind-N`, sorted by name.
 fn folders(dir: &Path, kind: &str) -> Result<Vec<PathBuf>, DiskError> {
     let is_numbered = |name: &str| {
         name.split_once('-')
-            .is_some_and(|(its, number)| its == kind && number.parse::<u32>().is_ok())
+            .is_some_and(|(prefix, number)| prefix == kind && number.parse::<u32>().is_ok())
     };
     let mut names = names(dir)?;
     names.sort_unstable();
@@ -201,19 +220,22 @@ fn folders(dir: &Path, kind: &str) -> Result<Vec<PathBuf>, DiskError> {
         .collect())
 }
 
+/// Returns the first of the paths `kind-1`, `kind-2`, ... in `dir` that does not exist yet.
 pub(super) fn unused_folder(dir: &Path, kind: &str) -> PathBuf {
     let mut all = (1..=u32::MAX).map(|number| dir.join(format!("{kind}-{number}")));
     all.find(|path| !path.exists()).expect("no directory has billions of folders")
 }
 
-/// Moves `from` durably, unless it is missing.
+/// Durably renames `from` to `to`, creating the parent of `to` if necessary. Does nothing if `from`
+/// is missing, so an interrupted sequence of moves can be repeated.
 pub(super) fn rename(from: &Path, to: &Path) -> Result<(), DiskError> {
     let exists = from.try_exists().map_err(DiskError::io("find", from))?;
-    let Some((old, new)) = from.parent().zip(to.parent()).filter(|_| exists) else {
+    let Some((old_parent, new_parent)) = from.parent().zip(to.parent()).filter(|_| exists) else {
         return Ok(());
     };
-    make_directory(new)?;
+    make_directory(new_parent)?;
     fs::rename(from, to).map_err(DiskError::writing("move", from, 0))?;
-    sync_directory(new)?;
-    sync_directory(old)
+    // Sync the new name before the removal of the old one, so that a crash cannot lose both.
+    sync_directory(new_parent)?;
+    sync_directory(old_parent)
 }

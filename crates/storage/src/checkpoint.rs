@@ -1,7 +1,9 @@
-//! The checkpoint of a learner.
+//! Writes and reads a learner's checkpoint: its saved state, which spares a restart from replaying
+//! the whole log.
 //!
-//! A checkpoint with many keys is large, so it is written and read in parts. Snapshots are copies
-//! of checkpoints.
+//! A checkpoint with many keys is large, so it is written and read in parts. It is written under a
+//! temporary name and then renamed, so a crash leaves either the old or the new checkpoint. A
+//! snapshot is a hard link to a checkpoint, or a copy of one.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -18,25 +20,32 @@ pub(super) const NAME: &str = "checkpoint";
 const DRAFT: &str = "checkpoint.tmp";
 const MAGIC: [u8; 8] = *b"PXCHECK1";
 
-/// The bytes before those of the state: the magic number and a checksum of the state.
+/// Size of the file header in bytes: the magic number, then a CRC32C of the encoded state.
 const HEADER: u64 = 12;
 
-/// Bytes that are read at once.
+/// Number of bytes to read from a file at once.
 pub(super) const READ_BYTES: usize = 1 << 20;
 
-/// After so many bytes, a new checkpoint is synced. So no sync takes long, and the log does not
-/// wait long for the disk.
+/// A large file is synced each time this many bytes have been written. One big sync at the end
+/// would occupy the disk for a long time, and delay the syncs of the log.
 pub(super) const SYNC_BYTES: u64 = 8 << 20;
 
-/// The largest checkpoint that is stored twice while there is no other snapshot.
+/// The largest sole snapshot that `separate` copies, in bytes. A larger one remains a hard link to
+/// the checkpoint.
 const SEPARATE_BYTES_MAX: u64 = 256 << 20;
 
-/// A checkpoint that is being written.
+/// A new checkpoint that is being written under a temporary name.
+///
+/// Call `begin`, then `add` for each part, then `finish`. Dropping an unfinished draft deletes its
+/// file and leaves the current checkpoint unchanged.
 #[derive(Debug)]
 pub(super) struct Draft {
     new: Replacement,
+    /// The CRC32C of the state written so far.
     crc: u32,
+    /// Bytes of state written so far, without the header.
     bytes: u64,
+    /// Bytes written since the last sync.
     unsynced: u64,
 }
 
@@ -46,10 +55,12 @@ impl Draft {
         let path = dir.join(DRAFT);
         let writing = |act| DiskError::writing(act, &path, 0);
         let mut new = Replacement::begin(&dir.join(NAME), &path).map_err(writing("create"))?;
+        // The checksum is not known yet. `finish` overwrites this header.
         new.file.write_all(&header_of(0)).map_err(writing("write"))?;
         Ok(Self { new, crc: 0, bytes: 0, unsynced: 0 })
     }
 
+    /// Appends the next part of the encoded state.
     pub(super) fn add(&mut self, bytes: &[u8]) -> Result<(), DiskError> {
         let length = u64::try_from(bytes.len()).unwrap_or(u64::MAX);
         self.crc = crc32c::crc32c_append(self.crc, bytes);
@@ -64,22 +75,25 @@ impl Draft {
         Ok(())
     }
 
-    /// Replaces the checkpoint in `dir`. First gives the new one a second name, if one is given.
-    pub(super) fn finish(self, dir: &Path, copy: Option<&Path>) -> Result<(), DiskError> {
+    /// Durably replaces the checkpoint in `dir` with this draft. If `snapshot` is given, also stores
+    /// the draft as a snapshot at that path.
+    pub(super) fn finish(self, dir: &Path, snapshot: Option<&Path>) -> Result<(), DiskError> {
         let path = self.new.path().to_owned();
         let writing = |act| DiskError::writing(act, &path, self.bytes);
         self.new.file.write_all_at(&header_of(self.crc), 0).map_err(writing("write"))?;
         let synced = self.new.sync().map_err(writing("sync"))?;
-        if let Some(copy) = copy {
-            duplicate(&path, copy).map_err(writing("copy"))?;
-            sync_directory(copy.parent().unwrap_or(dir))?;
+        // The new checkpoint may refer to the snapshot, so the snapshot must be durable first.
+        if let Some(snapshot) = snapshot {
+            duplicate(&path, snapshot).map_err(writing("copy"))?;
+            sync_directory(snapshot.parent().unwrap_or(dir))?;
         }
         synced.rename().map_err(writing("rename"))?;
         sync_directory(dir)
     }
 }
 
-/// The checksum in the header that `bytes` begin with, and what follows it.
+/// Splits `bytes` into the checksum from the header and the bytes after the header. Returns `None`
+/// if `bytes` does not begin with a checkpoint header.
 pub(super) fn split_header(bytes: &[u8]) -> Option<(u32, &[u8])> {
     let (crc, rest) = bytes.strip_prefix(&MAGIC)?.split_first_chunk()?;
     Some((u32::from_le_bytes(*crc), rest))
@@ -89,24 +103,28 @@ fn header_of(crc: u32) -> Vec<u8> {
     [&MAGIC[..], &crc.to_le_bytes()].concat()
 }
 
-/// Where the state begins in a snapshot. Those of format versions 4 and 5 have no header.
+/// Returns the offset at which the encoded state begins in a snapshot file. Snapshots of format
+/// versions 4 and 5 have no header.
 pub(super) fn state_offset(file: &File) -> io::Result<u64> {
     let mut magic = [0; MAGIC.len()];
     file.read_exact_at(&mut magic, 0)?;
     Ok(if magic == MAGIC { HEADER } else { 0 })
 }
 
-/// Gives a `snapshot` in `dir` blocks of its own, if it shares them with the checkpoint, and if a
-/// copy costs little. Otherwise one bad sector would take both.
+/// Replaces `snapshot` with a real copy if it is a hard link to the checkpoint in `dir`. Otherwise
+/// one bad sector would destroy both. Does nothing if the file is large, or would take more than a
+/// quarter of the free space.
 pub(super) fn separate(dir: &Path, snapshot: &Path) -> io::Result<()> {
     let mut from = File::open(snapshot)?;
-    let found = from.metadata()?;
-    let is_cheap = found.len() <= SEPARATE_BYTES_MAX.min(free_bytes(dir) / 4);
-    if found.ino() != fs::metadata(dir.join(NAME))?.ino() || !is_cheap {
+    let metadata = from.metadata()?;
+    let is_cheap = metadata.len() <= SEPARATE_BYTES_MAX.min(free_bytes(dir) / 4);
+    if metadata.ino() != fs::metadata(dir.join(NAME))?.ino() || !is_cheap {
         return Ok(());
     }
-    let (mut new, mut part) = (Replacement::begin(snapshot, &dir.join(DRAFT))?, Vec::new());
-    // A copy by the kernel could share the blocks again.
+    let mut new = Replacement::begin(snapshot, &dir.join(DRAFT))?;
+    let mut part = Vec::new();
+    // Copy through a buffer: `io::copy` lets the kernel make a reflink, which would share the disk
+    // blocks again.
     while (&mut from).take(SYNC_BYTES / 4).read_to_end(&mut part)? > 0 {
         new.file.write_all(&part)?;
         new.file.sync_data()?;
@@ -115,7 +133,7 @@ pub(super) fn separate(dir: &Path, snapshot: &Path) -> io::Result<()> {
     new.sync()?.rename()
 }
 
-/// Whether there is a checkpoint in `dir`.
+/// Returns whether there is a checkpoint file in `dir`.
 pub(super) fn has_checkpoint(dir: &Path) -> bool {
     dir.join(NAME).exists()
 }
@@ -141,11 +159,12 @@ pub fn read_checkpoint(dir: &Path) -> Result<Option<Checkpoint>, DiskError> {
     let (crc, _) =
         split_header(&header).ok_or_else(|| damaged("it is not a checkpoint of this version"))?;
     let mut state = Decoder::without_digest();
-    let (sum, is_read) = read_ahead(&file, |field| state.add_field(field)).map_err(failed)?;
-    if sum != crc {
+    let (actual_crc, is_decoded) =
+        read_ahead(&file, |field| state.add_field(field)).map_err(failed)?;
+    if actual_crc != crc {
         return Err(damaged("its checksum is wrong"));
     }
-    let state = is_read.then_some(state).and_then(Decoder::finish_checked);
+    let state = is_decoded.then_some(state).and_then(Decoder::finish_checked);
     state.map(Some).ok_or_else(|| damaged("its contents are wrong, or a later version wrote it"))
 }
 
@@ -159,7 +178,7 @@ pub(super) mod tests {
     use crate::fixture::{LIMITS, deliver, node};
     use crate::{Directory, Identity};
 
-    /// Replaces the checkpoint with these bytes.
+    /// Replaces the checkpoint with `bytes`, and also stores it as a snapshot if `cut` is given.
     pub(crate) fn write(directory: &mut Directory, bytes: &[u8], cut: Option<Cut>) {
         directory.begin_checkpoint().unwrap();
         for byte in bytes.chunks(1) {
@@ -168,7 +187,7 @@ pub(super) mod tests {
         directory.finish_checkpoint(cut).unwrap();
     }
 
-    /// Writes a checkpoint of a log with so many slots.
+    /// Writes a checkpoint of a log with `slots` slots, and returns the state that was saved.
     fn save(dir: &Path, slots: usize) -> StateMachine {
         let identity = Identity { cluster: "old".to_owned(), node: node(7), role: Role::Learner };
         let mut directory = Directory::open(dir, &identity).unwrap();
@@ -209,15 +228,15 @@ pub(super) mod tests {
         let dir = tempfile::tempdir().unwrap();
         save(dir.path(), 2);
         let path = dir.path().join(NAME);
-        let whole = fs::read(&path).unwrap();
-        for byte in 0..whole.len() {
+        let intact = fs::read(&path).unwrap();
+        for byte in 0..intact.len() {
             for bit in 0..8 {
-                let mut flipped = whole.clone();
+                let mut flipped = intact.clone();
                 flipped[byte] ^= 1 << bit;
                 fs::write(&path, &flipped).unwrap();
                 assert!(matches!(read_checkpoint(dir.path()), Err(DiskError::Damaged { .. })));
             }
-            fs::write(&path, &whole[..byte]).unwrap();
+            fs::write(&path, &intact[..byte]).unwrap();
             assert!(matches!(read_checkpoint(dir.path()), Err(DiskError::Damaged { .. })));
         }
     }

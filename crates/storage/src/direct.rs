@@ -1,10 +1,10 @@
-//! Writes a file in order, either directly to the disk or through the page cache.
+//! Writes a file sequentially, either with direct I/O (`O_DIRECT`) or through the page cache.
 //!
 //! A journal is written once, synced at once, and rarely read. With the page cache, each write
-//! would copy the data, mark its pages, and let the sync search for them. Direct writes avoid this,
-//! but they can only write whole blocks. So the writer keeps the last blocks in memory, and writes
-//! them again together with the next batch. Their old contents stay the same, just as when the
-//! cache writes a page again.
+//! would copy the data and mark its pages dirty, and each sync would have to search for those
+//! pages. Direct I/O avoids that work, but can only write whole blocks. So the writer keeps the
+//! last blocks in memory, and writes them again together with the next batch. The bytes of earlier
+//! batches are rewritten unchanged, just as when the kernel writes back a page again.
 
 use std::fmt;
 use std::fs::File;
@@ -15,48 +15,56 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{FallocateFlags, Mode, OFlags, fallocate};
 use rustix::io::{Errno, pwritev, retry_on_intr};
 
-/// Disks need offsets and memory addresses that are multiples of 512 or 4096 bytes.
+/// Alignment for direct I/O, in bytes. Disks require file offsets and memory addresses to be
+/// multiples of 512 or 4096.
 const BLOCK: usize = 4096;
 /// Zeros that fill the rest of a block after a batch.
 static PADDING: [u8; BLOCK] = [0; BLOCK];
-/// Maximum number of bytes written at once.
+/// Size of the aligned buffer, and so the maximum size of one direct write.
 const MEMORY: usize = 1 << 20;
 
-/// How to write segments.
+/// Whether segment writes go through the page cache.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Route {
-    /// Through the page cache, for files that are read soon.
+    /// Write through the page cache. Used for files that will be read soon.
     Cached,
-    /// Directly to the disk, if it supports this.
+    /// Bypass the page cache, if the file system and the disk support direct I/O.
     Direct,
 }
 
-/// Writes a file in order. The first write can start anywhere.
+/// Writes a file sequentially. The first write can start at any offset.
+///
+/// Written bytes are durable only after `sync`, even with direct I/O, because the disk has a cache
+/// of its own.
 #[derive(Debug)]
 pub(super) struct Writer {
     file: File,
     path: PathBuf,
     /// The writer never writes at or after this offset.
     end: u64,
-    /// `None` if the page cache is used.
+    /// The buffer for direct I/O. `None` if writes go through the page cache.
     blocks: Option<Blocks>,
-    /// The first and the last offset of the writes to the cache since the last sync.
+    /// The start and end offsets of the bytes written to the page cache since the last sync.
     unsynced: Option<(u64, u64)>,
 }
 
-/// The blocks that are being written, in aligned memory. After a write, it keeps the last two: a
-/// batch ends with zeros, and the next batch replaces them.
+/// A block-aligned buffer for direct I/O.
+///
+/// After a write, the buffer keeps the last two blocks. A batch is followed by zeros that the next
+/// batch overwrites, so the next write can begin in either block.
 struct Blocks {
+    /// The block size in bytes.
     block: usize,
+    /// The allocation, with one extra block so that the buffer can start at an aligned address.
     memory: Box<[u8]>,
-    /// The offset of the first block in the file.
+    /// The file offset that corresponds to the start of the buffer.
     start: u64,
-    /// How many bytes from `start` on are in memory.
+    /// How many bytes at the start of the buffer match the file's contents.
     known: usize,
 }
 
 impl Writer {
-    /// Opens the file at `path`, to write before the offset `end`.
+    /// Opens the existing file at `path`. The writer may use the bytes before the offset `end`.
     pub(super) fn open(path: &Path, end: u64, route: Route) -> io::Result<Self> {
         match route {
             Route::Cached => Self::cached(path, end),
@@ -70,11 +78,13 @@ impl Writer {
     }
 
     fn direct(path: &Path, end: u64) -> io::Result<Self> {
-        // If the last block is not complete, the rest of it does not belong to the segment.
+        // Direct I/O writes whole blocks. If the segment ends within a block, that would overwrite
+        // the end mark that follows the segment.
         if !end.is_multiple_of(bytes(BLOCK)) {
             return Self::cached(path, end);
         }
-        // The first write needs to read one block.
+        // Open for reading too: if the first write starts within a block, the beginning of that
+        // block must be read from the file.
         let flags = OFlags::RDWR | OFlags::DIRECT | OFlags::CLOEXEC;
         match rustix::fs::open(path, flags, Mode::empty()) {
             Ok(file) => {
@@ -86,6 +96,7 @@ impl Writer {
         }
     }
 
+    /// Opens the file for cached writes, after the kernel has rejected direct I/O.
     fn refused(path: &Path, end: u64) -> io::Result<Self> {
         tracing::debug!(path = %path.display(), "direct writes fail; using the page cache");
         Self::cached(path, end)
@@ -111,8 +122,8 @@ impl Writer {
         self.write_cached(offset, batch)
     }
 
-    /// Fills the last page. Otherwise the kernel would have to read the rest of it, if it is not in
-    /// the cache.
+    /// Writes `batch` through the page cache, padded with zeros to the end of the last page. For a
+    /// partial page that is not cached, the kernel would first have to read the rest from disk.
     fn write_cached(&mut self, mut offset: u64, batch: &[&[u8]]) -> io::Result<()> {
         let end = offset + bytes_in(batch);
         let padded = end.next_multiple_of(bytes(BLOCK)).min(self.end);
@@ -141,8 +152,9 @@ impl Writer {
     pub(super) fn sync(&mut self) -> io::Result<()> {
         let unsynced = self.unsynced.take();
         self.file.sync_data().inspect_err(|_| {
-            // If their blocks were only reserved, ext4 lets nobody read the failed pages until it
-            // is mounted again. Nobody got an answer for them, so they can go.
+            // If the sync fails on blocks that were only preallocated, ext4 refuses to read those
+            // pages until it is mounted again. These writes were never acknowledged, so punch a
+            // hole over them. Round the start up, to keep the block shared with synced data.
             let Some((first, end)) = unsynced else { return };
             let first = first.next_multiple_of(bytes(BLOCK));
             let punch = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
@@ -157,11 +169,12 @@ impl Writer {
 
 impl Blocks {
     fn new(block: usize) -> Self {
-        // Memory that is never used takes no space.
+        // Pages of this zeroed allocation take no physical memory until they are used.
         let memory = vec![0; MEMORY + block].into_boxed_slice();
         Self { block, memory, start: 0, known: 0 }
     }
 
+    /// Copies `batch` into the buffer and writes it at `offset`, in whole blocks.
     fn write(&mut self, file: &File, offset: u64, batch: &[&[u8]]) -> io::Result<()> {
         let start = offset - offset % bytes(self.block);
         let mut end = usize::try_from(offset - start).map_err(io::Error::other)?;
@@ -173,45 +186,51 @@ impl Blocks {
                     end = 0;
                     self.know(file, self.start + bytes(self.known), end)?;
                 }
-                let (now, rest) = part.split_at(part.len().min(MEMORY - end));
-                self.first(end + now.len()).split_at_mut(end).1.copy_from_slice(now);
-                (end, part) = (end + now.len(), rest);
+                let (chunk, rest) = part.split_at(part.len().min(MEMORY - end));
+                self.aligned_prefix(end + chunk.len()).split_at_mut(end).1.copy_from_slice(chunk);
+                end += chunk.len();
+                part = rest;
             }
         }
         self.write_first(file, end)
     }
 
-    /// Makes sure that the first `head` bytes of the block at `start` are in memory.
+    /// Moves the buffer to the file offset `start`, and fills its first `head` bytes with the
+    /// file's contents. Reads from the file only if those bytes are not buffered already.
     fn know(&mut self, file: &File, start: u64, head: usize) -> io::Result<()> {
         let block = self.block;
-        let kept = start.checked_sub(self.start).and_then(|skipped| usize::try_from(skipped).ok());
-        match kept.filter(|skipped| skipped.saturating_add(head) <= self.known) {
-            Some(skipped) => self.first(skipped + head).copy_within(skipped.., 0),
+        let offset_in_buffer =
+            start.checked_sub(self.start).and_then(|skipped| usize::try_from(skipped).ok());
+        match offset_in_buffer.filter(|skipped| skipped.saturating_add(head) <= self.known) {
+            Some(skipped) => self.aligned_prefix(skipped + head).copy_within(skipped.., 0),
             None if head > 0 => {
                 self.known = 0;
-                file.read_exact_at(self.first(block), start)?;
+                file.read_exact_at(self.aligned_prefix(block), start)?;
             }
             None => {}
         }
-        (self.start, self.known) = (start, head);
+        self.start = start;
+        self.known = head;
         Ok(())
     }
 
-    /// Writes the first `end` bytes of the memory. Keeps the last two blocks.
+    /// Writes the first `end` bytes of the buffer to the file, padded with zeros to a whole block.
+    /// Then moves the last two blocks to the front of the buffer.
     fn write_first(&mut self, file: &File, end: usize) -> io::Result<()> {
-        let (block, start) = (self.block, self.start);
-        let blocks = self.first(end.next_multiple_of(block));
+        let block = self.block;
+        let start = self.start;
+        let blocks = self.aligned_prefix(end.next_multiple_of(block));
         blocks.split_at_mut(end).1.fill(0);
         file.write_all_at(blocks, start)?;
-        let kept = (end - end % block).saturating_sub(block);
-        blocks.copy_within(kept.., 0);
-        self.start += bytes(kept);
-        self.known = end - kept;
+        let dropped_bytes = (end - end % block).saturating_sub(block);
+        blocks.copy_within(dropped_bytes.., 0);
+        self.start += bytes(dropped_bytes);
+        self.known = end - dropped_bytes;
         Ok(())
     }
 
-    /// The first `length` bytes of the aligned memory.
-    fn first(&mut self, length: usize) -> &mut [u8] {
+    /// Returns the first `length` bytes of the aligned buffer.
+    fn aligned_prefix(&mut self, length: usize) -> &mut [u8] {
         let unaligned = self.memory.as_ptr().align_offset(self.block);
         self.memory.split_at_mut(unaligned).1.split_at_mut(length).0
     }
@@ -228,6 +247,7 @@ impl fmt::Debug for Blocks {
     }
 }
 
+/// Returns the total length of `parts` in bytes.
 pub(super) fn bytes_in(parts: &[&[u8]]) -> u64 {
     parts.iter().map(|part| bytes(part.len())).sum()
 }
@@ -246,7 +266,7 @@ mod tests {
 
     const ROUTES: [Route; 2] = [Route::Cached, Route::Direct];
 
-    /// Offsets and lengths near the limits of blocks and of the memory.
+    /// Offsets and lengths of writes near block boundaries and near the size of the buffer.
     const WRITES: [(u64, usize); 12] = [
         (0, 1),
         (8, 4080),
@@ -304,14 +324,14 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
 
-        /// Writes like a journal: each batch replaces the zeros at the end of the one before.
+        /// Writes like a journal: each batch overwrites the zeros that follow the previous batch.
         #[test]
         fn batches_of_any_length_follow_each_other(
             lengths in vec(1..3 * BLOCK, 1..40),
             reopened in 0..40_usize,
             route in select(&ROUTES),
         ) {
-            const BEHIND: usize = 40;
+            const TRAILING_ZEROS: usize = 40;
             let temp = tempfile::tempdir().unwrap();
             let path = temp.path().join("7.seg");
             let capacity = 128 * BLOCK;
@@ -323,12 +343,12 @@ mod tests {
                     writer = open();
                 }
                 let content = u8::try_from(nth + 100).unwrap();
-                let batch = [vec![content; length], vec![0; BEHIND]].concat();
+                let batch = [vec![content; length], vec![0; TRAILING_ZEROS]].concat();
                 writer.write(bytes(end), &[&batch]).unwrap();
                 expected.truncate(end);
                 expected.extend(batch);
                 end += length.next_multiple_of(8);
-                expected.resize(end + BEHIND, 0);
+                expected.resize(end + TRAILING_ZEROS, 0);
             }
             let found = std::fs::read(&path).unwrap();
             prop_assert!(found[..end] == expected[..end]);

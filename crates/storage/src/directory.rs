@@ -23,20 +23,26 @@ use super::{DiskError, Identity, Reader, Segments, Snapshots, is_full, read_chec
 
 const LOCK: &str = "lock";
 
-/// A locked directory. The lock is released when this value and all [`Segments`] from it are
-/// dropped.
+/// The locked storage directory of one node.
+///
+/// Opening the directory takes an exclusive lock, and checks that `identity.json` names the
+/// expected node. An acceptor then opens its journal with [`Directory::segments`]. A learner reads
+/// its checkpoint, opens its log on the segments, and calls [`Directory::take_over`].
+///
+/// The lock is released when this value and all [`Segments`] opened from it are dropped.
 #[derive(Debug)]
 pub struct Directory {
     path: PathBuf,
     identity: Identity,
+    /// The storage id from `identity.json`.
     pub(super) storage: StorageId,
-    /// The same id, for the thread that repairs the identity file.
+    /// A copy of the storage id, shared with the thread that repairs the identity file.
     repaired_as: Arc<Mutex<StorageId>>,
     is_new: bool,
     reader: Reader,
-    /// A checkpoint that is being written.
+    /// The checkpoint that is being written, if any.
     pub(super) draft: Option<Draft>,
-    /// Whether a lone snapshot may stay the same file as the checkpoint.
+    /// If true, a sole snapshot stays a hard link to the checkpoint, and is not copied.
     pub(super) keeps_one_copy: bool,
     lock: Arc<File>,
 }
@@ -51,8 +57,10 @@ impl Directory {
         Self::open_with(path, identity, Err)
     }
 
-    /// The same for a node that starts. It writes a lost or damaged identity file again, and
-    /// refuses the remains of a restore. Also returns whether the file was damaged.
+    /// Like [`Directory::open`], for a node that is starting. Rewrites a missing or damaged
+    /// identity file, and refuses a directory with an unfinished restore.
+    ///
+    /// Also returns whether the identity file had to be rewritten.
     #[doc(hidden)]
     pub fn open_repairing(path: &Path, identity: &Identity) -> Result<(Self, bool), DiskError> {
         check_finished(path)?;
@@ -65,6 +73,8 @@ impl Directory {
         Ok((directory, was_damaged))
     }
 
+    /// Locks the directory and reads its storage id. If the identity file cannot be used, calls
+    /// `repair` with the error, which either returns the storage id or fails.
     fn open_with(
         path: &Path,
         identity: &Identity,
@@ -72,19 +82,23 @@ impl Directory {
     ) -> Result<Self, DiskError> {
         let failed = || DiskError::io("create the directory", path);
         fs::create_dir_all(path.parent().unwrap_or(path)).map_err(failed())?;
-        // Values and keys may be secrets, so other users may not look in.
+        // Values and keys may be secrets, so deny access to users outside the group.
         DirBuilder::new().recursive(true).mode(0o750).create(path).map_err(failed())?;
         let lock = Arc::new(lock(path)?);
+        // An interrupted adoption leaves no identity file, so finish it before reading that file.
         super::standby::finish_adoption(path)?;
         let (storage, is_new) = match read_identity(path, identity) {
             Ok(Some(storage)) => (storage, false),
             Ok(None) => (write_identity(path, identity, new_storage_id())?, true),
             Err(error) => (repair(error)?, false),
         };
-        // The process that created the directory may have been killed before its name was durable.
+        // An earlier process may have been killed after it renamed a file here, such as the
+        // identity file, but before it synced the directory.
         sync_directory(path)?;
-        let (identity, reader) = (identity.clone(), Reader::new(path));
-        let (path, repaired_as) = (path.to_owned(), Arc::new(Mutex::new(storage)));
+        let identity = identity.clone();
+        let reader = Reader::new(path);
+        let path = path.to_owned();
+        let repaired_as = Arc::new(Mutex::new(storage));
         Ok(Self {
             path,
             identity,
@@ -102,17 +116,19 @@ impl Directory {
         &self.identity
     }
 
-    /// Keeps other threads from repairing the identity file, so that the storage id can change.
+    /// Blocks repairs of the identity file while the guard is held. Hold it to change the storage
+    /// id, or a concurrent repair could write the old id back.
     pub(super) fn lock_storage_id(&self) -> MutexGuard<'_, StorageId> {
         self.repaired_as.lock()
     }
 
-    /// What checks the identity file on another thread, and writes it again if it is not sound. It
-    /// returns whether it did.
+    /// Returns a function that checks the identity file and rewrites it if it is missing or
+    /// damaged. The function can run on another thread, and returns whether it rewrote the file.
     #[doc(hidden)]
     pub fn identity_repair(&self) -> impl Fn() -> Result<bool, DiskError> + Clone + use<> {
-        let (path, identity, storage) =
-            (self.path.clone(), self.identity.clone(), self.repaired_as.clone());
+        let path = self.path.clone();
+        let identity = self.identity.clone();
+        let storage = self.repaired_as.clone();
         move || {
             let storage = storage.lock();
             match read_identity(&path, &identity) {
@@ -126,14 +142,15 @@ impl Directory {
         }
     }
 
-    /// Reads its files, also after its segments were opened again.
+    /// Returns a reader for this directory's files. The reader stays valid when the segments are
+    /// reopened.
     #[doc(hidden)]
     #[must_use]
     pub fn reader(&self) -> Reader {
         self.reader.clone()
     }
 
-    /// Deletes the checkpoint that was begun, if there is one.
+    /// Discards the partly written checkpoint, if there is one.
     #[doc(hidden)]
     pub fn drop_draft(&mut self) {
         self.draft = None;
@@ -145,20 +162,20 @@ impl Directory {
         &self.path
     }
 
-    /// The storage id, which was drawn when the directory was created.
+    /// The storage id, which was chosen at random when the directory was created.
     #[must_use]
     pub const fn storage_id(&self) -> StorageId {
         self.storage
     }
 
-    /// Whether [`Directory::open`] has just created it.
+    /// Whether [`Directory::open`] found the directory missing or empty, and initialized it.
     #[must_use]
     pub const fn is_new(&self) -> bool {
         self.is_new
     }
 
-    /// Whether it lies on the root file system. So does the empty directory that remains where a
-    /// volume is not mounted. If in doubt, the answer is yes.
+    /// Returns whether the directory is on the root file system, or `true` if that cannot be
+    /// determined. The mount point of a volume that failed to mount is such a directory.
     #[must_use]
     pub fn is_on_root_disk(&self) -> bool {
         let device = |path: &Path| fs::metadata(path).map(|it| it.dev());
@@ -168,18 +185,18 @@ impl Directory {
         }
     }
 
-    /// Opens the segments of this directory. New ones will have `segment_bytes` bytes. Drop them
-    /// before you call this again.
+    /// Opens the segment files of this directory. New segments will have `segment_bytes` bytes.
+    /// Drop the returned value before calling this method again.
     ///
     /// # Errors
     /// When the disk returns an error.
     pub fn segments(&self, segment_bytes: u64) -> Result<Segments, DiskError> {
         let route = match self.identity.role {
             Role::Acceptor => Route::Direct,
-            // Callers read a learner's log, so it should be in the cache.
+            // A learner serves reads from its log, so the log should be in the page cache.
             Role::Learner | Role::Proposer | Role::Client => Route::Cached,
         };
-        Segments::open((&self.path, self.reader()), segment_bytes, route, Arc::clone(&self.lock))
+        Segments::open(&self.path, self.reader(), segment_bytes, route, Arc::clone(&self.lock))
     }
 
     /// The snapshots in this directory.
@@ -188,10 +205,11 @@ impl Directory {
         Snapshots::of(&self.path)
     }
 
-    /// Tells the `log` in this directory which other files it has.
+    /// Registers this directory's `start` file, snapshots and value files with `log`, which was
+    /// just opened on the directory's segments.
     ///
     /// # Errors
-    /// When one that it needs is missing or damaged.
+    /// When a file that the log needs is missing or damaged.
     pub fn take_over(&self, log: LogFile<Segments>) -> Result<LogFile<Segments>, DiskError> {
         super::volumes::take_over(&self.path, log)
     }
@@ -204,7 +222,8 @@ impl Directory {
         read_checkpoint(&self.path)
     }
 
-    /// Reads the checkpoint. If it is damaged, reads the one in the newest snapshot that is not.
+    /// Reads the checkpoint. If the checkpoint is unreadable, falls back to the newest intact
+    /// snapshot. Returns `None` if there is no checkpoint, or no snapshot to fall back to.
     ///
     /// # Errors
     /// When the snapshots cannot be listed.
@@ -213,7 +232,7 @@ impl Directory {
     }
 }
 
-/// The same as [`Directory::newest_checkpoint`], for the directory `dir`.
+/// Implements [`Directory::newest_checkpoint`] for a directory that need not be open.
 pub(super) fn newest_checkpoint(dir: &Path) -> Result<Option<Checkpoint>, DiskError> {
     let error = match read_checkpoint(dir) {
         Ok(checkpoint) => return Ok(checkpoint),
@@ -224,8 +243,8 @@ pub(super) fn newest_checkpoint(dir: &Path) -> Result<Option<Checkpoint>, DiskEr
     Ok(snapshots.all()?.iter().rev().find_map(|cut| snapshots.load(*cut).ok().flatten()))
 }
 
-/// Locks the directory, and writes into the lock file which process has it. The kernel releases the
-/// lock when the process ends.
+/// Takes the exclusive lock on `dir`, and records this process's id and host in the lock file. The
+/// kernel releases the lock when the process exits.
 fn lock(dir: &Path) -> Result<File, DiskError> {
     let path = dir.join(LOCK);
     let mut file = File::options()
@@ -235,37 +254,37 @@ fn lock(dir: &Path) -> Result<File, DiskError> {
         .truncate(false)
         .open(&path)
         .map_err(DiskError::io("open", &path))?;
-    take(&mut file, dir, FlockOperation::NonBlockingLockExclusive)?;
-    let holder = format!("{} {}\n", std::process::id(), host());
+    acquire_flock(&mut file, dir, FlockOperation::NonBlockingLockExclusive)?;
+    let holder = format!("{} {}\n", std::process::id(), hostname());
     match file.set_len(0).and_then(|()| file.write_all(holder.as_bytes())) {
-        // The text is only for people, so a node starts on a full disk too.
+        // The text only improves an error message, so a full disk must not prevent the start.
         Err(error) if !is_full(&error) => Err(DiskError::io("write", &path)(error)),
         Ok(()) | Err(_) => Ok(file),
     }
 }
 
-/// Locks the directory of a node that has stopped, and changes nothing in it. Others can read it at
-/// the same time.
+/// Takes a shared lock on the directory of a stopped node, without modifying the directory. The
+/// lock keeps the node from starting, but admits other readers.
 pub(super) fn lock_to_read(dir: &Path) -> Result<File, DiskError> {
     let path = dir.join(LOCK);
     let opened = match File::open(&path) {
-        // A node would have created this file, so none runs here.
+        // A running node would have created the lock file, so no node is running here.
         Err(error) if error.kind() == io::ErrorKind::NotFound => File::open(dir),
         opened => opened,
     };
     let mut file = opened.map_err(DiskError::io("open", &path))?;
-    // An exclusive lock needs a file that can be written, at least on NFS.
-    take(&mut file, dir, FlockOperation::NonBlockingLockShared)?;
+    // The file is open read-only, and an exclusive lock needs a writable file, at least on NFS.
+    acquire_flock(&mut file, dir, FlockOperation::NonBlockingLockShared)?;
     Ok(file)
 }
 
-/// Locks the lock file of `dir`.
-fn take(file: &mut File, dir: &Path, how: FlockOperation) -> Result<(), DiskError> {
-    match flock(&*file, how) {
+/// Applies `flock` to `file`, the lock file of `dir`. On a conflict, the error names the holder.
+fn acquire_flock(file: &mut File, dir: &Path, operation: FlockOperation) -> Result<(), DiskError> {
+    match flock(&*file, operation) {
         Ok(()) => Ok(()),
         Err(rustix::io::Errno::WOULDBLOCK) => {
             let mut text = String::new();
-            // The other process may be writing this text now. Then its name stays unknown.
+            // The holder may be writing the file right now. In that case the error omits its name.
             let holder = file.read_to_string(&mut text).ok().and_then(|_| holder_of(&text));
             Err(DiskError::InUse { path: dir.to_owned(), holder })
         }
@@ -274,11 +293,12 @@ fn take(file: &mut File, dir: &Path, how: FlockOperation) -> Result<(), DiskErro
 }
 
 /// The name of this machine, container or pod.
-fn host() -> String {
+fn hostname() -> String {
     uname().nodename().to_string_lossy().into_owned()
 }
 
-/// The process that `text` in the lock file describes. `None` if the line is not complete.
+/// Describes the lock's holder, given the `text` of the lock file. Returns `None` if the line is
+/// incomplete.
 fn holder_of(text: &str) -> Option<String> {
     let (pid, host) = text.strip_suffix('\n')?.split_once(' ')?;
     let pid: u32 = pid.parse().ok()?;
@@ -295,7 +315,7 @@ mod tests {
 
     #[test]
     fn a_directory_keeps_its_identity() {
-        let (_temp, path) = place();
+        let (_temp, path) = temp_node_path();
         let first = Directory::open(&path, &acceptor(4)).unwrap();
         assert!(first.is_new());
         let id = first.storage_id();
@@ -313,20 +333,20 @@ mod tests {
         let top = fs::canonicalize(temp.path()).unwrap();
         let nested = top.join("srv").join("paxos");
         fs::create_dir_all(nested.join("node")).unwrap();
-        let found = above(&nested.join("node")).unwrap();
+        let found = ancestors_to_sync(&nested.join("node")).unwrap();
         assert_eq!(found[..3], [nested, top.join("srv"), top]);
-        // The mounted file systems above it cannot lose the directory.
-        assert_eq!(above(Path::new("/proc/self")).unwrap(), [Path::new("/proc")]);
+        // The search stops at the mount point: other file systems cannot lose the directory.
+        assert_eq!(ancestors_to_sync(Path::new("/proc/self")).unwrap(), [Path::new("/proc")]);
     }
 
     #[test]
     fn a_second_process_is_refused_and_learns_who_uses_the_directory() {
-        let (_temp, path) = place();
+        let (_temp, path) = temp_node_path();
         let first = Directory::open(&path, &acceptor(4)).unwrap();
         let segments = first.segments(4096).unwrap();
         drop(first);
         let error = Directory::open(&path, &acceptor(4)).unwrap_err();
-        let holder = format!("(process {} on {})", std::process::id(), host());
+        let holder = format!("(process {} on {})", std::process::id(), hostname());
         assert!(matches!(error, DiskError::InUse { .. }), "{error}");
         assert!(error.to_string().ends_with(&holder), "{error} does not end with {holder}");
         drop(segments);
@@ -343,7 +363,7 @@ mod tests {
 
     #[test]
     fn another_node_role_or_cluster_is_refused_with_both_names() {
-        let (_temp, path) = place();
+        let (_temp, path) = temp_node_path();
         drop(Directory::open(&path, &acceptor(4)).unwrap());
         let others = [
             acceptor(5),
@@ -359,7 +379,7 @@ mod tests {
 
     #[test]
     fn data_without_an_identity_is_refused() {
-        let (_temp, path) = place();
+        let (_temp, path) = temp_node_path();
         let directory = Directory::open(&path, &acceptor(4)).unwrap();
         directory.segments(4096).unwrap().create(Generation::FIRST).unwrap();
         drop(directory);
@@ -370,7 +390,7 @@ mod tests {
 
     #[test]
     fn a_damaged_identity_or_one_of_another_format_is_refused() {
-        let (_temp, path) = place();
+        let (_temp, path) = temp_node_path();
         drop(Directory::open(&path, &acceptor(4)).unwrap());
         let file = path.join(IDENTITY);
         let text = fs::read_to_string(&file).unwrap();
@@ -386,27 +406,27 @@ mod tests {
 
     #[test]
     fn an_identity_with_any_damage_is_refused_or_unchanged() {
-        let (_temp, path) = place();
+        let (_temp, path) = temp_node_path();
         let storage = Directory::open(&path, &acceptor(4)).unwrap().storage_id();
         let file = path.join(IDENTITY);
-        let whole = fs::read(&file).unwrap();
-        let flips = (0..whole.len()).flat_map(|byte| (0..8).map(move |bit| (byte, bit)));
+        let intact = fs::read(&file).unwrap();
+        let flips = (0..intact.len()).flat_map(|byte| (0..8).map(move |bit| (byte, bit)));
         let flipped = flips.map(|(byte, bit)| {
-            let mut text = whole.clone();
+            let mut text = intact.clone();
             text[byte] ^= 1 << bit;
             text
         });
-        let cut = (0..whole.len()).map(|byte| whole[..byte].to_vec());
-        for harmed in flipped.chain(cut) {
-            fs::write(&file, &harmed).unwrap();
+        let truncated = (0..intact.len()).map(|byte| intact[..byte].to_vec());
+        for corrupted in flipped.chain(truncated) {
+            fs::write(&file, &corrupted).unwrap();
             match read_identity(&path, &acceptor(4)) {
-                Ok(found) => assert_eq!(found, Some(storage), "{}", harmed.escape_ascii()),
+                Ok(found) => assert_eq!(found, Some(storage), "{}", corrupted.escape_ascii()),
                 Err(error) => assert!(matches!(error, DiskError::Damaged { .. }), "{error}"),
             }
         }
     }
 
-    fn place() -> (tempfile::TempDir, PathBuf) {
+    fn temp_node_path() -> (tempfile::TempDir, PathBuf) {
         let temp = tempfile::tempdir().unwrap();
         let path = temp.path().join("data").join("node");
         (temp, path)

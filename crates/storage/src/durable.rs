@@ -1,4 +1,8 @@
 //! Changes files and directories so that a crash leaves either the old state or the new one.
+//!
+//! A file is replaced in four steps: write the new contents under a temporary name, sync the file,
+//! rename it, and sync the directory. Without the first sync, a crash could leave the final name on
+//! incomplete contents. Without the second, a crash could undo the rename.
 
 use std::ffi::OsStr;
 use std::fs::{self, File, TryLockError};
@@ -13,63 +17,74 @@ use uuid::Uuid;
 
 use super::DiskError;
 
-/// A temporary name in a shared directory is `TARGET.new-RANDOM.part`. Without the mark, the random
-/// digits could be the date in the name of another backup.
+/// In a directory that other processes may write, a temporary file is named
+/// `TARGET.new-RANDOM.part`. Without this infix, the eight random digits could be confused with the
+/// date in the name of another backup.
 const MARK: &str = ".new-";
 const PART: &str = ".part";
 
-/// The longest file name on most file systems.
+/// The longest file name on most file systems, in bytes.
 const NAME_BYTES_MAX: usize = 255;
 
-/// Linux follows no more links in a row.
+/// The longest chain of symbolic links that Linux follows.
 const LINKS_MAX: usize = 40;
 
-/// The new contents of a file, under a temporary name until they are complete. Dropping it deletes
-/// them, because a full disk needs the space.
+/// The new contents of a file, kept under a temporary name until they are complete.
+///
+/// Write to `file`, and then call either `finish`, or `sync` and `TemporaryName::rename`. Dropping
+/// the value earlier deletes the temporary file, so that a failed write on a full disk frees its
+/// space.
 #[derive(Debug)]
 pub struct Replacement {
-    /// Takes the contents. Read them back through this handle: on SMB, its lock refuses others.
+    /// The temporary file. To read the contents back, use this handle: on SMB, its lock blocks
+    /// other handles.
     pub file: File,
     name: TemporaryName,
 }
 
-/// A replacement's name until the rename. Callers get it only after a sync.
+/// A synced temporary file that is ready to be renamed. Dropping it deletes the file.
+///
+/// Only `Replacement::sync` returns this type, so a caller cannot rename before syncing.
 #[derive(Debug)]
 pub struct TemporaryName {
+    /// The temporary path. Empty after the rename, so that `drop` deletes nothing.
     path: PathBuf,
     target: PathBuf,
 }
 
 impl Replacement {
-    /// Begins the file that will be `target`, under the name `temporary`. It must have no other
-    /// writer.
+    /// Begins a replacement for `target` at the path `temporary`. The caller must ensure that no
+    /// other process writes the same path.
     ///
     /// # Errors
-    /// When it cannot be created.
+    /// When the temporary file cannot be created.
     pub fn begin(target: &Path, temporary: &Path) -> io::Result<Self> {
         Self::create(target, temporary.into(), 0o666)
     }
 
-    /// Begins a file that only its owner can read.
+    /// Begins a replacement for `target` that only the file's owner can read.
     ///
     /// # Errors
-    /// When it cannot be created, `target` has another writer, or [`check`](Self::check) fails.
+    /// When the temporary file cannot be created, another process is replacing `target`, or
+    /// [`check`](Self::check) fails.
     pub fn private(target: &Path) -> io::Result<Self> {
         Self::check(target)?;
         Self::create_shared(target, 0o600)
     }
 
-    /// Checks that a file may take the place of `target`.
+    /// Checks that `target` is missing or a regular file, and so may be replaced by a rename.
     ///
     /// # Errors
-    /// When it is a directory, or something like `/dev/null` or `/dev/stdout`.
+    /// When `target` is a directory, or a special file such as `/dev/null` or `/dev/stdout`.
     pub fn check(target: &Path) -> io::Result<()> {
         let follow = |link: &PathBuf| Some(directory_of(link).join(link.read_link().ok()?));
         let mut links = successors(Some(target.to_owned()), follow).take(LINKS_MAX);
-        let is_descriptor = links.any(|it| {
-            directory_of(&it)
+        // `/dev/stdout` links into `/proc/PID/fd`. It looks like a regular file when the output is
+        // redirected to one, but a rename would replace the link itself.
+        let is_descriptor = links.any(|link| {
+            directory_of(&link)
                 .canonicalize()
-                .is_ok_and(|it| it.starts_with("/proc") && it.ends_with("fd"))
+                .is_ok_and(|dir| dir.starts_with("/proc") && dir.ends_with("fd"))
         });
         if is_descriptor || target.metadata().is_ok_and(|it| !it.is_file()) {
             return Err(io::Error::new(InvalidInput, "it exists, and is not a regular file"));
@@ -77,13 +92,14 @@ impl Replacement {
         Ok(())
     }
 
-    /// Where it is until it is complete.
+    /// The path of the temporary file.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.name.path
     }
 
-    /// Syncs the contents and closes the file. Some network shares rename no open file.
+    /// Syncs the contents and closes the file, because some network shares cannot rename an open
+    /// file.
     ///
     /// # Errors
     /// When the disk fails, or is full. The target is unchanged.
@@ -92,7 +108,8 @@ impl Replacement {
         Ok(self.name)
     }
 
-    /// Syncs and renames a file in a directory of the user's, and syncs that directory if possible.
+    /// Syncs the file, renames it to the target, and syncs the directory if possible. Meant for
+    /// directories that the user has chosen, where a directory sync may be unavailable.
     ///
     /// # Errors
     /// When the disk fails, or is full.
@@ -100,8 +117,8 @@ impl Replacement {
         let target = self.name.target.clone();
         self.sync()?.rename()?;
         match File::open(directory_of(&target)).and_then(|dir| dir.sync_all()) {
-            // The user may write the directory but not read it, or the file system syncs none.
-            // Most then store the name with the file.
+            // The directory is writable but not readable, or the file system cannot sync
+            // directories. Sync the file instead: most file systems then persist its name too.
             Err(error) if matches!(error.kind(), PermissionDenied | InvalidInput | Unsupported) => {
                 File::options().write(true).open(&target)?.sync_all()
             }
@@ -109,21 +126,25 @@ impl Replacement {
         }
     }
 
-    /// Begins a file in a directory that other processes may write too.
+    /// Begins a replacement in a directory that other processes may write too. The temporary file
+    /// gets a random name and a lock, so that concurrent writers cannot mix their contents.
     fn create_shared(target: &Path, mode: u32) -> io::Result<Self> {
-        let (dir, name) = (directory_of(target), target.file_name().unwrap_or_default().as_bytes());
-        let end = format!("{MARK}{:08x}{PART}", Uuid::new_v4().as_fields().0);
-        let name = shortened(name, NAME_BYTES_MAX - end.len());
+        let dir = directory_of(target);
+        let name = target.file_name().unwrap_or_default().as_bytes();
+        let suffix = format!("{MARK}{:08x}{PART}", Uuid::new_v4().as_fields().0);
+        let name = shortened(name, NAME_BYTES_MAX - suffix.len());
         remove_parts(dir, name)?;
-        let path = dir.join(OsStr::from_bytes(&[name, end.as_bytes()].concat()));
+        let path = dir.join(OsStr::from_bytes(&[name, suffix.as_bytes()].concat()));
         let new = Self::create(target, path, mode)?;
-        // Without the lock, a later writer may delete this file. The rename then fails.
+        // The lock shows later writers that this file is in use. If locking fails, a later writer
+        // may delete the file. That is safe, because our rename then fails.
         drop(new.file.try_lock());
         Ok(new)
     }
 
     fn create(target: &Path, path: PathBuf, mode: u32) -> io::Result<Self> {
-        // What a crash has left may have another mode, or a second name as a snapshot.
+        // Do not reuse a file left by a crash. It may have other permissions, or be a hard link to
+        // a snapshot, which writing would destroy.
         remove(&path)?;
         let file =
             File::options().read(true).write(true).create_new(true).mode(mode).open(&path)?;
@@ -132,7 +153,8 @@ impl Replacement {
 }
 
 impl TemporaryName {
-    /// Replaces the target. That is durable once the caller has synced its directory.
+    /// Renames the temporary file to the target. The rename is durable only after the caller has
+    /// synced the target's directory.
     ///
     /// # Errors
     /// When the disk fails, or is full.
@@ -146,19 +168,21 @@ impl TemporaryName {
 impl Drop for TemporaryName {
     fn drop(&mut self) {
         if !self.path.as_os_str().is_empty() {
-            // If it cannot be deleted, the next attempt tries again.
+            // If this fails, the next replacement of the same target removes the file.
             drop(fs::remove_file(&self.path));
         }
     }
 }
 
-/// Durably replaces the file `name` in `dir` with `parts`.
+/// Durably replaces the file `name` in `dir` with the concatenation of `parts`. The temporary name
+/// is fixed, so the caller must be the only writer of `dir`.
 pub(super) fn replace(dir: &Path, name: &str, parts: &[&[u8]]) -> Result<(), DiskError> {
     let temporary = dir.join(format!("{name}.tmp"));
     replace_with(&dir.join(name), |target| Replacement::begin(target, &temporary), parts)
 }
 
-/// The same for a file that other processes may write too.
+/// Durably replaces the file at `path` with `bytes`, creating its directory if necessary. Safe to
+/// use when other processes may write the same file.
 ///
 /// # Errors
 /// When the disk fails or is full, or another process is writing the file.
@@ -168,6 +192,7 @@ pub fn replace_file(path: &Path, bytes: &[u8]) -> Result<(), DiskError> {
     replace_with(&path, |target| Replacement::create_shared(target, 0o666), &[bytes])
 }
 
+/// Writes `parts` to the temporary file that `begin` creates, and durably renames it to `target`.
 fn replace_with(
     target: &Path,
     begin: impl FnOnce(&Path) -> io::Result<Replacement>,
@@ -181,7 +206,8 @@ fn replace_with(
     sync_directory(directory_of(target))
 }
 
-/// Replaces a file in a directory of the user's, so that only its owner can read it.
+/// Replaces the file at `path`, which the user has chosen, with one that contains `bytes` and that
+/// only its owner can read.
 ///
 /// # Errors
 /// When the disk fails or is full, or `path` is not a regular file.
@@ -191,7 +217,7 @@ pub fn replace_private(path: &Path, bytes: &[u8]) -> io::Result<()> {
     new.finish()
 }
 
-/// Creates the directory `path` durably, with those above it, unless it exists.
+/// Durably creates the directory `path` and its missing parents. Does nothing if `path` exists.
 pub(super) fn make_directory(path: &Path) -> Result<(), DiskError> {
     let Some(parent) = path.parent().filter(|_| !path.exists()) else { return Ok(()) };
     make_directory(parent)?;
@@ -199,12 +225,13 @@ pub(super) fn make_directory(path: &Path) -> Result<(), DiskError> {
     sync_directory(parent)
 }
 
-/// Makes the file names in `dir` durable.
+/// Syncs the directory `dir`, which makes earlier creations, renames and deletions in it durable.
 pub(super) fn sync_directory(dir: &Path) -> Result<(), DiskError> {
     File::open(dir).and_then(|dir| dir.sync_all()).map_err(DiskError::io("sync the directory", dir))
 }
 
-/// Gives the file `from` a second name. Where that is not possible, copies it.
+/// Makes `to` a hard link to `from`, or a synced copy if linking fails. Replaces an existing `to`.
+/// The caller must sync the directory of `to`.
 pub(super) fn duplicate(from: &Path, to: &Path) -> io::Result<()> {
     remove(to)?;
     if fs::hard_link(from, to).is_ok() {
@@ -224,22 +251,28 @@ pub(super) fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
-/// At most `bytes` of `name`, without half a character. Some file systems take only UTF-8.
+/// Truncates `name` to at most `bytes` bytes without splitting a character, because some file
+/// systems accept only valid UTF-8 names.
 fn shortened(name: &[u8], bytes: usize) -> &[u8] {
     let is_boundary =
-        |end: &usize| str::from_utf8(name).map_or(true, |it| it.is_char_boundary(*end));
+        |end: &usize| str::from_utf8(name).map_or(true, |text| text.is_char_boundary(*end));
     name.get(..(0..=bytes).rfind(is_boundary).unwrap_or(0)).unwrap_or(name)
 }
 
-/// Removes what dead writers have left of the file `name` in `dir`, as far as `dir` allows. Fails
-/// if a writer lives: taking its file away could keep every backup from finishing.
+/// Removes the temporary files that dead processes have left for the target `name` in `dir`, as far
+/// as the permissions allow.
+///
+/// Fails if a live writer holds the lock on such a file. If each backup deleted the file of the
+/// previous one, overlapping backups might never finish.
 fn remove_parts(dir: &Path, name: &[u8]) -> io::Result<()> {
-    let is_random = |it: &[u8]| it.len() == 8 && it.iter().all(u8::is_ascii_hexdigit);
+    let is_random = |digits: &[u8]| digits.len() == 8 && digits.iter().all(u8::is_ascii_hexdigit);
     let is_locked = |file: File| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock));
     for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
-        let found = entry.file_name();
-        let end = found.as_encoded_bytes().strip_prefix(name);
-        let Some(middle) = end.and_then(|end| end.strip_suffix(PART.as_bytes())) else { continue };
+        let file_name = entry.file_name();
+        let suffix = file_name.as_encoded_bytes().strip_prefix(name);
+        let Some(middle) = suffix.and_then(|suffix| suffix.strip_suffix(PART.as_bytes())) else {
+            continue;
+        };
         // Earlier releases wrote `TARGET.part`.
         if middle.is_empty() || middle.strip_prefix(MARK.as_bytes()).is_some_and(is_random) {
             let path = entry.path();
@@ -247,7 +280,7 @@ fn remove_parts(dir: &Path, name: &[u8]) -> io::Result<()> {
                 Some(Ok(true)) => {
                     return Err(io::Error::new(ResourceBusy, "another process is writing it"));
                 }
-                // It is another user's, whose writer may live.
+                // The file belongs to another user, whose process may still be writing it.
                 Some(Err(error)) if error.kind() == PermissionDenied => {}
                 Some(_) | None => drop(fs::remove_file(path)),
             }
@@ -256,7 +289,7 @@ fn remove_parts(dir: &Path, name: &[u8]) -> io::Result<()> {
     Ok(())
 }
 
-/// The directory that contains `file`. For a bare name, it is `.`.
+/// Returns the directory that contains `file`, which is `.` for a bare file name.
 #[must_use]
 pub fn directory_of(file: &Path) -> &Path {
     file.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."))

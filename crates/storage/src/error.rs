@@ -25,7 +25,7 @@ pub enum DiskError {
     Full {
         /// The file that was being written.
         path: PathBuf,
-        /// How many bytes it needs.
+        /// How many bytes the failed operation needed.
         bytes: u64,
         /// The error of the operating system.
         source: io::Error,
@@ -38,8 +38,8 @@ pub enum DiskError {
     InUse {
         /// The directory.
         path: PathBuf,
-        /// The process that has locked it, according to the lock file: `process 7 on acceptor1`.
-        /// The host is the name of the container or pod, because its process is often number 1.
+        /// The process that holds the lock, according to the lock file: `process 7 on acceptor1`.
+        /// The host name identifies the container or pod, where the process id is often just 1.
         holder: Option<String>,
     },
     /// The directory belongs to another node.
@@ -63,7 +63,7 @@ pub enum DiskError {
     Unidentified {
         /// The directory.
         path: PathBuf,
-        /// What it contains.
+        /// The kind of data that was found: `segments` or `a checkpoint`.
         found: &'static str,
     },
     /// A file is damaged.
@@ -74,7 +74,7 @@ pub enum DiskError {
         /// What is wrong.
         reason: String,
     },
-    /// The thread that deletes and prepares segments has ended.
+    /// The background thread that deletes and prepares segment files has exited.
     #[error("segments in {path} can no longer be deleted; restart the node")]
     SegmentRecycler {
         /// The directory of the segments.
@@ -88,28 +88,32 @@ impl DiskError {
         matches!(self, Self::Io { source, .. } if source.kind() == io::ErrorKind::NotFound)
     }
 
-    /// Whether the file is missing, too short, wrong, or on a bad sector.
+    /// Whether the error means that stored data is lost: the file is missing, truncated, corrupt,
+    /// or on a bad sector.
     pub(super) fn is_damage(&self) -> bool {
-        let is_lost =
-            |it: &io::Error| it.kind() == io::ErrorKind::UnexpectedEof || is_bad_sector(it);
+        let is_lost = |error: &io::Error| {
+            error.kind() == io::ErrorKind::UnexpectedEof || is_bad_sector(error)
+        };
         self.is_missing()
             || matches!(self, Self::Damaged { .. })
             || matches!(self, Self::Io { source, .. } if is_lost(source))
     }
 
-    /// Adds the operation and the path to an error of the operating system.
+    /// Returns a function for `map_err` that adds the operation and the path to an I/O error.
     pub(super) fn io<E: Into<io::Error>>(act: &'static str, path: &Path) -> impl FnOnce(E) -> Self {
         move |source| Self::Io { act, path: path.to_owned(), source: source.into() }
     }
 
-    /// The same as [`DiskError::io`], for an operation that needs `bytes` bytes of free space.
+    /// Like [`DiskError::io`], for an operation that needs `bytes` bytes of free space. Reports a
+    /// full disk as [`DiskError::Full`].
     pub(super) fn writing<E: Into<io::Error>>(
         act: &'static str,
         path: &Path,
         bytes: u64,
     ) -> impl FnOnce(E) -> Self {
         move |source| {
-            let (path, source) = (path.to_owned(), source.into());
+            let path = path.to_owned();
+            let source = source.into();
             if is_full(&source) {
                 Self::Full { path, bytes, source }
             } else {
@@ -119,11 +123,13 @@ impl DiskError {
     }
 }
 
-/// Whether a full disk has caused `error`.
+/// Returns whether `error` or one of its causes reports a full disk or an exceeded quota.
 pub fn is_full(error: &(dyn std::error::Error + 'static)) -> bool {
     let full = [io::ErrorKind::StorageFull, io::ErrorKind::QuotaExceeded];
     let causes = std::iter::successors(Some(error), |&error| error.source());
-    causes.filter_map(|cause| cause.downcast_ref::<io::Error>()).any(|it| full.contains(&it.kind()))
+    causes
+        .filter_map(|cause| cause.downcast_ref::<io::Error>())
+        .any(|cause| full.contains(&cause.kind()))
 }
 
 impl From<DiskError> for StorageError {

@@ -1,4 +1,4 @@
-//! What the tests of this folder share: slots that a learner has delivered, and a backup of them.
+//! Test data for this crate: slots that a learner has delivered, and a backup of those slots.
 
 use bytes::Bytes;
 use paxosd_core::paxos::log_file::{Entry, StoredEntry};
@@ -22,16 +22,17 @@ pub(super) fn ballot() -> Ballot {
     Ballot { round: 5, proposer: ProposerId(node(1)), incarnation: Incarnation(3) }
 }
 
-/// Delivers the next slot. The first one opens a session, and the others each have two values,
-/// written under a key.
+/// Delivers the next slot. Slot 1 opens a session. Each later slot writes two values, with the slot
+/// number as its idempotency key.
 pub(super) fn deliver(log: &mut StateMachine) -> Entry {
     let number = log.slot().next().get();
     let delivered = deliver_as(log, number, number);
     Entry { delivered, at_ms: 1_000 + number }
 }
 
-/// Sends the write of slot `first` again as a new command, and returns the outcome.
-pub(super) fn again(log: &mut StateMachine, first: u64) -> Outcome {
+/// Repeats the write of slot `first` as a new command with the same idempotency key, and returns
+/// the outcome.
+pub(super) fn repeat_write(log: &mut StateMachine, first: u64) -> Outcome {
     deliver_as(log, first, 1_000).deliveries[0].outcome
 }
 
@@ -47,7 +48,7 @@ fn deliver_as(log: &mut StateMachine, number: u64, sequence: u64) -> Delivered {
     log.deliver(log.slot().next(), ballot(), Batch::of(&[command])).unwrap()
 }
 
-/// A backup of so many slots, and the log that it contains.
+/// Returns a backup of `slots` slots, and the state that it contains.
 pub(super) fn backup_of(slots: u64) -> (Vec<u8>, StateMachine) {
     let mut log = StateMachine::new(LIMITS);
     let entries: Vec<Entry> = (0..slots).map(|_| deliver(&mut log)).collect();
@@ -59,10 +60,13 @@ pub(super) fn backup_of(slots: u64) -> (Vec<u8>, StateMachine) {
         succession: None,
         machines: None,
     };
-    let (slot, index, format, hash) = (log.slot(), log.index(), log.format(), log.hash());
+    let slot = log.slot();
+    let index = log.index();
+    let format = log.format();
+    let hash = log.hash();
     let mut bytes = Contents { epoch, slot, index, format, hash }.to_bytes();
-    for some in entries.chunks(3) {
-        bytes.extend(slots_part(some.iter().map(StoredEntry::from).collect()));
+    for chunk in entries.chunks(3) {
+        bytes.extend(slots_part(chunk.iter().map(StoredEntry::from).collect()));
     }
     bytes.extend(end_part());
     (bytes, log)

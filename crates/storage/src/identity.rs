@@ -1,4 +1,9 @@
-//! The file that says which node a directory belongs to, and which storage id it has.
+//! Reads and writes `identity.json`, which records the node that owns a directory and the
+//! directory's storage id.
+//!
+//! The storage id is a random number chosen when the directory is created. An epoch names the
+//! storage id of each acceptor, so an acceptor that has lost its directory, and with it its
+//! promises, cannot vote as if nothing had happened.
 
 use std::fmt;
 use std::fs;
@@ -18,6 +23,7 @@ use super::segments::holds_segments;
 use super::{DiskError, Reader};
 
 pub(super) const IDENTITY: &str = "identity.json";
+/// The version of the layout of `identity.json`. It is unrelated to the cluster's format version.
 const FORMAT: u32 = 2;
 
 /// The node that a directory belongs to.
@@ -27,15 +33,16 @@ pub struct Identity {
     pub cluster: String,
     /// The node's id.
     pub node: NodeId,
-    /// Its role.
+    /// The node's role.
     pub role: Role,
 }
 
 impl Identity {
-    /// The node that the directory `path` belongs to. Returns `None` if it belongs to none.
+    /// Reads the identity of the node that owns the directory `path`. Returns `None` if the
+    /// directory has no identity file.
     ///
     /// # Errors
-    /// When this cannot be read, or is damaged.
+    /// When the identity file cannot be read or is damaged.
     pub fn of(path: &Path) -> Result<Option<Self>, DiskError> {
         Ok(stored_identity(path)?.map(|(identity, _)| identity))
     }
@@ -61,7 +68,8 @@ struct Stored {
     check: u32,
 }
 
-/// The field that all formats have, so that errors can name an unknown format.
+/// The one field that every version of the file has. It is parsed first, so that the error for an
+/// unknown version can name that version.
 #[derive(Deserialize)]
 struct AnyFormat {
     format: u32,
@@ -75,7 +83,7 @@ impl Stored {
 }
 
 /// Reads the storage id, and checks that the directory belongs to `expected`. Returns `None` if the
-/// directory is empty.
+/// directory has neither an identity file nor data. Data without an identity file is an error.
 pub(super) fn read_identity(
     dir: &Path,
     expected: &Identity,
@@ -94,7 +102,7 @@ pub(super) fn read_identity(
     Ok(Some(storage))
 }
 
-/// Which data of a node the directory contains, if any.
+/// Returns which kind of node data `dir` contains, worded for an error message, or `None`.
 pub(super) fn data_in(dir: &Path) -> Result<Option<&'static str>, DiskError> {
     Ok(if holds_segments(dir)? {
         Some("segments")
@@ -134,26 +142,29 @@ pub(super) fn stored_identity(dir: &Path) -> Result<Option<(Identity, StorageId)
     Ok(Some((found, StorageId(storage))))
 }
 
-/// The parent directories of `dir` in the same file system, the nearest first. A directory that
-/// this process may not read is left out, because it cannot be new.
-pub(super) fn above(dir: &Path) -> io::Result<Vec<PathBuf>> {
+/// Returns the ancestors of `dir` on the same file system, nearest first. Omits those that this
+/// process may not read, because it cannot have created them.
+pub(super) fn ancestors_to_sync(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let dir = fs::canonicalize(dir)?;
     let device = fs::metadata(&dir)?.dev();
-    let is_beside = |above: &&Path| fs::metadata(above).is_ok_and(|found| found.dev() == device);
-    let above = dir.ancestors().skip(1).take_while(is_beside);
-    Ok(above.filter(|above| fs::read_dir(above).is_ok()).map(Path::to_owned).collect())
+    let is_on_same_device =
+        |ancestor: &&Path| fs::metadata(ancestor).is_ok_and(|found| found.dev() == device);
+    let ancestors = dir.ancestors().skip(1).take_while(is_on_same_device);
+    Ok(ancestors.filter(|ancestor| fs::read_dir(ancestor).is_ok()).map(Path::to_owned).collect())
 }
 
-/// Writes the identity file, and returns the id in it.
+/// Durably writes the identity file, and returns the storage id that was written.
 pub(super) fn write_identity(
     dir: &Path,
     identity: &Identity,
     StorageId(storage): StorageId,
 ) -> Result<StorageId, DiskError> {
-    // The directory's name must be durable before its contents count. The parent directories may be
-    // new as well, so sync them too.
-    for above in above(dir).map_err(DiskError::io("list the directories above", dir))? {
-        sync_directory(&above)?;
+    // A crash must not lose the whole directory after the node has begun to use it. The directory
+    // and any of its ancestors may be new, so sync all ancestors first.
+    for ancestor in
+        ancestors_to_sync(dir).map_err(DiskError::io("list the directories above", dir))?
+    {
+        sync_directory(&ancestor)?;
     }
     let mut stored = Stored {
         format: FORMAT,
@@ -171,31 +182,38 @@ pub(super) fn write_identity(
     Ok(StorageId(storage))
 }
 
-/// The storage id for the directory of `expected`, whose identity file is lost or damaged: that in
-/// its journal, or else a new one. `None` if the directory may be that of another node or program.
+/// Chooses the storage id for a directory whose identity file is missing or damaged: the id
+/// recorded in the journal, or a new id if the journal has none.
+///
+/// Returns `None` if rewriting the file is unsafe. The directory may then belong to another node
+/// than `expected` or to another version of paxosd, or it cannot be read right now.
 pub(super) fn lost_storage_id(dir: &Path, expected: &Identity) -> Option<StorageId> {
     let text = fs::read(dir.join(IDENTITY));
-    // A read error may pass. A new id would overwrite the one that fits the journal.
-    let may_return = text.as_ref().is_err_and(|error| error.kind() != io::ErrorKind::NotFound);
+    // A read error may be temporary. A new id would then overwrite the correct one.
+    let may_be_readable_later =
+        text.as_ref().is_err_and(|error| error.kind() != io::ErrorKind::NotFound);
     let text = text.unwrap_or_default();
     let is_other_format =
         serde_json::from_slice(&text).is_ok_and(|AnyFormat { format }| format != FORMAT);
-    let has_flipped =
+    // If the checksum matches with our format number, the other number is just a flipped bit.
+    let is_only_format_corrupt =
         |stored: Stored| stored.check == Stored { format: FORMAT, ..stored }.checksum();
-    if is_other_format && !serde_json::from_slice(&text).is_ok_and(has_flipped) {
+    if is_other_format && !serde_json::from_slice(&text).is_ok_and(is_only_format_corrupt) {
         return None;
     }
     let (reader, segments) = Reader::of(dir).ok()?;
     let (role, storage, epoch) =
         match newest_summary(&reader, &Vec::from_iter(segments)).ok()?.ok()? {
             Some(Summary::Acceptor { storage, epoch, .. }) => {
-                (Role::Acceptor, storage, epoch.map(|(it, _)| it))
+                (Role::Acceptor, storage, epoch.map(|(epoch, _)| epoch))
             }
             Some(Summary::Learner { storage, epoch, .. }) => (Role::Learner, storage, epoch),
-            None => return (!may_return).then(new_storage_id),
+            None => return (!may_be_readable_later).then(new_storage_id),
         };
+    // The journal's epoch must be of this cluster, and must not assign the id to another acceptor.
     let is_ours = epoch.is_none_or(|epoch| {
-        let mut owners = epoch.acceptors.iter().filter(|(_, its)| **its == storage);
+        let mut owners =
+            epoch.acceptors.iter().filter(|(_, owner_storage)| **owner_storage == storage);
         epoch.cluster == expected.cluster && owners.all(|(owner, _)| owner.node() == expected.node)
     });
     (role == expected.role && is_ours).then_some(storage)

@@ -1,4 +1,4 @@
-//! The file in which a learner keeps the snapshot of another one, until all of it has arrived.
+//! The temporary file in which a learner collects a snapshot transfer from another learner.
 
 use std::cell::Cell;
 use std::fs::File;
@@ -15,25 +15,30 @@ use super::durable::remove;
 
 const NAME: &str = "incoming";
 
-/// Bytes that are freed at once.
+/// Disk space is freed in multiples of this many bytes.
 const FREED_BYTES: u64 = 256 << 10;
 
-/// The parts that have arrived. The file has no name, so it disappears with this value or with
-/// the process.
+/// The received part of a snapshot transfer.
+///
+/// The file is unlinked right after it is created, so the kernel frees it when this value is
+/// dropped or the process dies. A crash leaves nothing to clean up.
 #[derive(Debug)]
 pub struct Incoming {
     file: File,
     path: PathBuf,
+    /// Bytes received so far.
     bytes: u64,
+    /// Bytes received since the last sync.
     unsynced: u64,
-    /// The bytes that need not be kept.
+    /// A range of the transfer that the learner does not need. `add` skips a part that lies
+    /// entirely within this range.
     pub needless: Range<u64>,
-    /// The bytes before this offset are freed.
+    /// The disk space before this offset has been freed.
     freed: Cell<u64>,
 }
 
 impl Incoming {
-    /// An empty file in the node's directory `dir`.
+    /// Creates an empty temporary file in the node's directory `dir`.
     ///
     /// # Errors
     /// When the file cannot be created.
@@ -62,7 +67,8 @@ impl Incoming {
         }
         self.bytes += length;
         self.unsynced += length;
-        // The file need not be durable. But votes would wait if the kernel wrote it all at once.
+        // The file need not be durable. Sync it in steps anyway: if the kernel wrote it back all at
+        // once, an acceptor on the same disk would have to wait with its votes.
         if self.unsynced >= SYNC_BYTES {
             self.unsynced = 0;
             self.file.sync_data().map_err(writing("sync"))?;
@@ -70,25 +76,26 @@ impl Incoming {
         Ok(())
     }
 
-    /// Whether the file system can free a part of the file.
+    /// Returns whether the file system can punch holes, which `free_before` needs to free space.
     pub fn can_shrink(&self) -> bool {
-        self.free(self.bytes..self.bytes + 1)
+        self.punch_hole(self.bytes..self.bytes + 1)
     }
 
-    /// Frees the disk space of the bytes before `offset`, which nobody reads again.
+    /// Frees the disk space of the bytes before `offset`. The caller must not read them again.
     pub fn free_before(&self, offset: u64) {
         let end = offset - offset % FREED_BYTES;
         if end > self.freed.get() {
-            self.free(self.freed.replace(end)..end);
+            self.punch_hole(self.freed.replace(end)..end);
         }
     }
 
-    fn free(&self, Range { start, end }: Range<u64>) -> bool {
+    /// Deallocates a byte range of the file. Returns whether that succeeded.
+    fn punch_hole(&self, Range { start, end }: Range<u64>) -> bool {
         let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
         fallocate(&self.file, flags, start, end - start).is_ok()
     }
 
-    /// Reads up to `length` bytes from `offset`, and fewer only at the end.
+    /// Reads `length` bytes at `offset`, or fewer at the end of the received data.
     ///
     /// # Errors
     /// When the disk fails.

@@ -1,5 +1,19 @@
-//! Files on disk: a locked directory for each node, with the segment files of its journal, a
-//! checkpoint, snapshots and volumes. And backups.
+//! Stores the state of acceptors and learners on disk, and restores it from backups.
+//!
+//! The core crate decides what to store and when. This crate implements the core's storage traits
+//! on real files, and so determines what survives a crash.
+//!
+//! - [`Directory`] is the locked storage directory of one node. Start reading there.
+//! - [`Segments`] holds the journal of an acceptor or the log of a learner. A [`Reader`] reads
+//!   those files from other threads.
+//! - A learner also has a checkpoint (its newest saved state), [`Snapshots`] (the saved states at
+//!   which its log can begin), and value files (the list's values from deleted slots).
+//! - [`restore_directory`] creates a learner's directory from a backup. [`Survivors`] builds a
+//!   backup from the directories of a cluster that has lost its quorum.
+//!
+//! Two rules explain most of the syncs. A file's contents are durable only after the file is
+//! synced, so a new file is synced before it is renamed into place. A file's name is durable only
+//! after its directory is synced, so the directory is synced before anything relies on the name.
 
 mod ahead;
 mod aside;

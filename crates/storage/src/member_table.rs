@@ -1,4 +1,6 @@
-//! The file in which a machine keeps its [`Roster`]: a line with a checksum, and one with JSON.
+//! Stores a machine's local member table ([`Roster`]), its copy of the cluster's table of machines.
+//!
+//! The file has two lines: a checksum, and then the JSON that the checksum covers.
 
 use std::fs;
 use std::path::Path;
@@ -12,11 +14,15 @@ use serde::{Deserialize, Serialize};
 
 use super::{DiskError, durable, replace_file};
 
-/// An epoch with a table. In JSON it is its seal in base64, so that it keeps its digest.
+/// An epoch that has members and a table of machines.
+///
+/// In JSON, the epoch is its binary seal record in base64. Keeping that encoding preserves the
+/// epoch's digest.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct TableEpoch(Epoch);
 
+/// The JSON line of the file.
 #[derive(Serialize, Deserialize)]
 struct Stored {
     notes: Notes,
@@ -24,11 +30,13 @@ struct Stored {
 }
 
 impl TableEpoch {
+    /// Wraps `epoch`. Returns `None` if it has no members or no table of machines.
     #[must_use]
     pub fn new(epoch: Epoch) -> Option<Self> {
         (epoch.machines.is_some() && epoch.has_members()).then_some(Self(epoch))
     }
 
+    /// Returns the epoch of a local member table.
     #[must_use]
     pub fn of(roster: &Roster) -> Self {
         Self(roster.epoch().clone())
@@ -39,6 +47,7 @@ impl TableEpoch {
         &self.0
     }
 
+    /// Returns the epoch's table of machines.
     #[must_use]
     pub fn table(&self) -> &Table {
         self.0.machines.as_ref().expect("it was made with a table")
@@ -55,12 +64,14 @@ impl TryFrom<String> for TableEpoch {
     type Error = &'static str;
 
     fn try_from(text: String) -> Result<Self, Self::Error> {
-        let epoch = STANDARD.decode(text).ok().and_then(|it| Batch::from_bytes(it.into()).sealed());
+        let epoch =
+            STANDARD.decode(text).ok().and_then(|bytes| Batch::from_bytes(bytes.into()).sealed());
         epoch.and_then(Self::new).ok_or("this is no epoch with a table of machines")
     }
 }
 
-/// `None` if the file is missing or damaged. The acceptor and the learner have the epoch too.
+/// Reads the local member table from `file`. Returns `None` if the file is missing or damaged. That
+/// is recoverable, because the machine's acceptor and learner store the epoch too.
 #[must_use]
 pub fn load(file: &Path) -> Option<Roster> {
     let text = fs::read_to_string(file).ok()?;
@@ -69,9 +80,10 @@ pub fn load(file: &Path) -> Option<Roster> {
     Roster::stored(epoch.0, notes)
 }
 
-/// Replaces the file, unless it has this roster already. Without a roster, deletes it.
+/// Durably writes `roster` to `file`, unless the file already contains it. If `roster` is `None`,
+/// deletes the file.
 pub fn store(file: &Path, roster: Option<&Roster>) -> Result<(), DiskError> {
-    let parts = |it: &Roster| (it.epoch().id(), it.notes().clone());
+    let parts = |roster: &Roster| (roster.epoch().id(), roster.notes().clone());
     if load(file).as_ref().map(parts) == roster.map(parts) {
         return Ok(());
     }
@@ -83,16 +95,18 @@ pub fn store(file: &Path, roster: Option<&Roster>) -> Result<(), DiskError> {
     replace_file(file, format!("{}\n{json}", checksum(&json)).as_bytes())
 }
 
-/// Whether the acceptor or the learner of the machine `number` has files in `data_dir`. Without
-/// them its roster is void, because a restored cluster may be about to form.
+/// Returns whether the acceptor or the learner of machine `number` has files in `data_dir`. If not,
+/// the machine's local member table must be ignored, because a restored cluster may be about to
+/// form.
 #[must_use]
 pub fn has_data(data_dir: &Path, number: u64) -> bool {
     ["acceptor", "learner"].into_iter().any(|role| {
         // A folder that cannot be listed may have data.
         let folder = data_dir.join(format!("{role}{number}"));
         let is_data = |name: std::ffi::OsString| name != "lost+found";
-        fs::read_dir(&folder)
-            .map_or(folder.exists(), |it| it.flatten().map(|it| it.file_name()).any(is_data))
+        fs::read_dir(&folder).map_or(folder.exists(), |entries| {
+            entries.flatten().map(|entry| entry.file_name()).any(is_data)
+        })
     })
 }
 

@@ -1,8 +1,10 @@
-//! The empty file whose name tells how far a journal was written, such as `newest-segment-7-4096`.
+//! The end marker: an empty file whose name records how far the journal has been written, such as
+//! `newest-segment-7-4096` for offset 4096 of segment 7.
 //!
-//! A journal that has lost its last file, or its last batches, looks complete without them. The
-//! name is never ahead of the journal. It may be behind: it follows the offset only once a second,
-//! it is not synced, and older programs ignore it.
+//! A journal that has lost its last file or its last batches would look complete without the
+//! marker. The marker is never ahead of the journal, so a journal that ends before the marker has
+//! lost data. The marker may lag behind: it is updated only about once a second, it is not synced,
+//! and older binaries do not maintain it.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -14,14 +16,16 @@ use super::segments::names;
 
 const PREFIX: &str = "newest-segment-";
 
-/// The file in a node's directory.
+/// The end marker file of the journal in a node's directory.
 #[derive(Debug)]
 pub(super) struct Newest {
     dir: PathBuf,
+    /// The position in the marker's name. `None` if there is no marker file.
     end: Option<Position>,
 }
 
 impl Newest {
+    /// Reads the end marker in `dir`. If there are several, the highest position is used.
     pub(super) fn find(dir: &Path) -> Result<Self, DiskError> {
         let end_in = |name: &String| {
             let (segment, offset) = name.strip_prefix(PREFIX)?.split_once('-')?;
@@ -33,9 +37,12 @@ impl Newest {
         Ok(Self { dir: dir.to_owned(), end: names(dir)?.iter().filter_map(end_in).max() })
     }
 
-    /// Removes the file, because a new journal begins in `dir`.
-    pub(super) fn forget(dir: &Path) -> Result<(), DiskError> {
-        for path in names(dir)?.iter().filter(|it| it.starts_with(PREFIX)).map(|it| dir.join(it)) {
+    /// Deletes the end marker, because a new journal begins in `dir`. With the old marker, the new
+    /// journal would seem to have lost its end.
+    pub(super) fn delete(dir: &Path) -> Result<(), DiskError> {
+        for path in
+            names(dir)?.iter().filter(|name| name.starts_with(PREFIX)).map(|name| dir.join(name))
+        {
             fs::remove_file(&path).map_err(DiskError::io("delete", &path))?;
         }
         Ok(())
@@ -45,10 +52,13 @@ impl Newest {
         self.end
     }
 
-    /// All before `end` is durable now. After an error, the name stays behind.
-    pub(super) fn raise(&mut self, end: Option<Position>) {
+    /// Advances the marker to `end`, up to which the journal must be durable. Ignores errors,
+    /// because a marker that lags behind is harmless.
+    pub(super) fn advance(&mut self, end: Option<Position>) {
         let Some(end) = end.filter(|_| end > self.end) else { return };
-        let path = |it: Position| self.dir.join(format!("{PREFIX}{}-{}", it.generation, it.offset));
+        let path = |position: Position| {
+            self.dir.join(format!("{PREFIX}{}-{}", position.generation, position.offset))
+        };
         let is_renamed = self.end.is_some_and(|old| fs::rename(path(old), path(end)).is_ok());
         if is_renamed || File::create(path(end)).is_ok() {
             self.end = Some(end);

@@ -1,4 +1,4 @@
-//! Reads the directories of nodes that have stopped for good, to recover a cluster from them.
+//! Opens the directories of permanently stopped nodes read-only, for `paxosd recover`.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -21,7 +21,8 @@ use super::directory::{lock_to_read, newest_checkpoint};
 use super::identity::{data_in, stored_identity};
 use super::{DiskError, Identity, Reader, Snapshots, SurvivorsError, standby, volumes};
 
-/// The directory of a node. No node can use it as long as this lives.
+/// The directory of a stopped node. A shared lock keeps the node from starting while this value
+/// exists.
 #[derive(Debug)]
 pub(super) struct OldDirectory {
     pub(super) path: PathBuf,
@@ -31,7 +32,7 @@ pub(super) struct OldDirectory {
 }
 
 impl OldDirectory {
-    /// Returns `None` if `path` does not belong to a node.
+    /// Locks and opens the directory at `path`. Returns `None` if it is not a node's directory.
     pub(super) fn open(path: &Path) -> Result<Option<Self>, SurvivorsError> {
         let Some((identity, storage)) = stored_identity(path)? else {
             let unidentified =
@@ -45,8 +46,10 @@ impl OldDirectory {
     }
 }
 
-/// The segments of such a node. A journal can open them and clear a torn batch, but nothing of that
-/// reaches the disk. So never commit to this journal.
+/// A read-only view of the segments of a stopped node.
+///
+/// Opening a journal clears a torn last batch, so writes must succeed, but they are silently
+/// discarded. Never commit to a journal that was opened on this storage.
 #[derive(Debug)]
 pub(super) struct OldSegments {
     live: BTreeSet<Generation>,
@@ -59,7 +62,7 @@ impl Storage for OldSegments {
         self.live.iter().copied().collect()
     }
 
-    /// There will be no new segment, so this only has to be a possible size.
+    /// No segment is ever created, so any valid size will do.
     fn segment_bytes(&self) -> u64 {
         1 << 20
     }
@@ -94,28 +97,31 @@ impl Storage for OldSegments {
     }
 }
 
-/// A learner that is left.
+/// The state of a surviving learner, loaded from its directory.
 #[derive(Debug)]
 pub(super) struct OldLearner {
     pub(super) path: PathBuf,
     pub(super) epoch: Epoch,
+    /// The learner's state after its last delivered slot.
     pub(super) log: StateMachine,
-    /// The snapshot after which its slots begin. `None` if it has all of them.
+    /// The snapshot after which the learner's usable slots begin. `None` if no slot was deleted.
     pub(super) begin: Option<Cut>,
+    /// Positions in the log at which a scan can start.
     pub(super) marks: Vec<Mark>,
     pub(super) reader: Reader,
     pub(super) snapshots: Snapshots,
-    /// The end of its journal, if that cannot be read.
+    /// The last batch of the learner's log, if that batch is incomplete or unreadable.
     pub(super) torn: Option<Torn>,
-    /// Keeps the directory locked.
+    /// The open log. It also holds the lock on the directory.
     store: LogFile<OldSegments>,
 }
 
 impl OldLearner {
-    /// Returns `None` if the learner has never been in a cluster.
+    /// Loads the learner's state. Returns `None` if the learner has never been in a cluster.
     pub(super) fn open(directory: OldDirectory) -> Result<Option<Self>, SurvivorsError> {
         let OldDirectory { path, storage, segments, .. } = directory;
-        let (snapshots, reader) = (Snapshots::of(&path), segments.reader.clone());
+        let snapshots = Snapshots::of(&path);
+        let reader = segments.reader.clone();
         let checkpoint = newest_checkpoint(&path)?;
         let (store, kept) = LogFile::open(storage, segments, checkpoint)
             .map_err(SurvivorsError::unreadable(&path))?;
@@ -125,7 +131,7 @@ impl OldLearner {
         let deleted = store.deleted().slot;
         let mut begin = None;
         if deleted > Slot::ZERO {
-            // If the first snapshot is damaged, a later one is as good, with fewer values.
+            // If the first snapshot is damaged, use a later one. The backup then has fewer slots.
             let mut cuts = cuts.iter().filter(|cut| (deleted..=log.slot()).contains(&cut.slot));
             let is_readable = |cut: &&Cut| snapshots.load(**cut).is_ok_and(|it| it.is_some());
             begin = Some(*cuts.find(is_readable).ok_or_else(|| DiskError::Damaged {
@@ -146,11 +152,14 @@ impl OldLearner {
         }))
     }
 
-    /// Where the values before its first slot are: marks, each with the slot before which to stop.
+    /// Returns where to find the list's values from before the snapshot `begin`. Each item is a
+    /// position at which to start scanning, and the slot before which to stop.
     pub(super) fn old_values(&self) -> Vec<(Mark, Slot)> {
-        let (cut, end) = (self.store.deleted(), self.begin_slot().next());
+        let cut = self.store.deleted();
+        let end = self.begin_slot().next();
         let mut parts: Vec<_> = self.volumes().iter().map(|volume| (volume.mark(), end)).collect();
-        // If the snapshot at the start is damaged, more values lie between it and the next one.
+        // If the log's first snapshot is damaged, `begin` is a later one. The values between the
+        // two are still in the segments.
         let slot = cut.slot.next();
         if slot < end && !parts.is_empty() {
             let before = self.marks.iter().rev().find(|mark| mark.slot <= slot);
@@ -159,35 +168,36 @@ impl OldLearner {
         parts
     }
 
-    /// The lowest index that it has not deleted.
+    /// Returns the index of the oldest value that can be recovered from this learner.
     pub(super) fn oldest(&self) -> Index {
         let after_cut = self.begin.map_or(Index::FIRST, |cut| cut.index.next());
         self.volumes().first().map_or(after_cut, |volume| volume.first)
     }
 
-    /// Its volumes after the last values that it has lost. A backup has no holes.
+    /// Returns the value files after the last hole (a range of lost values). Earlier files are
+    /// unusable, because a backup cannot contain holes.
     fn volumes(&self) -> &[Volume] {
         self.store.start().volumes.rsplit(Volume::is_hole).next().unwrap_or_default()
     }
 
-    /// The last slot that it does not have any more.
+    /// Returns the slot of the snapshot `begin`, after which the usable slots start, or slot 0.
     pub(super) fn begin_slot(&self) -> Slot {
         self.begin.map_or(Slot::ZERO, |cut| cut.slot)
     }
 }
 
-/// An acceptor that is left.
+/// The votes of a surviving acceptor, loaded from its directory.
 #[derive(Debug)]
 pub(super) struct OldAcceptor {
     pub(super) id: AcceptorId,
     pub(super) path: PathBuf,
-    /// Absent if it cannot vote, because its journal is damaged.
+    /// The acceptor's storage id. `None` if it cannot vote, because its journal is damaged.
     pub(super) storage: Option<StorageId>,
-    /// Its state, and what is intact in its damaged journals.
+    /// One state for each usable journal, current or quarantined, built from its intact records.
     states: Vec<Acceptor>,
-    /// The intact records of all its journals.
+    /// The intact records of the same journals.
     pub(super) records: Vec<Record>,
-    /// The end of its journal, if that cannot be read.
+    /// The last batch of the current journal, if that batch is incomplete or unreadable.
     pub(super) torn: Option<Torn>,
     _lock: File,
 }
@@ -195,18 +205,23 @@ pub(super) struct OldAcceptor {
 impl OldAcceptor {
     pub(super) fn open(directory: OldDirectory) -> Result<Self, SurvivorsError> {
         let OldDirectory { path, identity, storage, segments } = directory;
-        let (id, lock) = (AcceptorId(identity.node), lock_to_read(&path)?);
+        let id = AcceptorId(identity.node);
+        let lock = lock_to_read(&path)?;
         let (storage, torn) = match open_votes(identity, storage, segments) {
             Ok((_, recovery)) => (Some(storage), recovery.torn),
-            // The node has met this damage too, so it is no fault of a copy.
-            Err(error) if error.is_damage() && standby::find(&path)?.is_some() => (None, None),
+            // A standby identity shows that the node itself found this damage. So the damage is not
+            // the result of a bad copy, and copying the directory again would not help.
+            Err(error) if error.is_damage() && standby::find_own_epoch(&path)?.is_some() => {
+                (None, None)
+            }
             Err(error) => return Err(SurvivorsError::unreadable(&path)(error)),
         };
-        let (mut states, mut records) = (Vec::new(), Vec::new());
+        let mut states = Vec::new();
+        let mut records = Vec::new();
         for folder in damaged_folders(&path)?.iter().chain([&path]) {
-            if let Some((state, its)) = salvage(folder)? {
+            if let Some((state, salvaged_records)) = salvage(folder)? {
                 states.push(state);
-                records.extend(its);
+                records.extend(salvaged_records);
             }
         }
         Ok(Self { id, path, storage, states, records, torn, _lock: lock })
@@ -217,15 +232,16 @@ impl OldAcceptor {
     }
 }
 
-/// The intact records of the journal in `folder`, and the state that they give.
+/// Returns the acceptor state that the intact records of the journal in `folder` produce, and those
+/// records. Returns `None` if `folder` has no identity file, or the records are unusable.
 fn salvage(folder: &Path) -> Result<Option<(Acceptor, Vec<Record>)>, DiskError> {
     let Some((identity, storage)) = stored_identity(folder)? else { return Ok(None) };
     let damaged = |reason| DiskError::Damaged { path: folder.to_owned(), reason };
     let (reader, segments) = Reader::of(folder)?;
-    let records =
-        sound_records(&reader, &Vec::from_iter(segments)).map_err(|it| damaged(it.to_string()))?;
+    let records = sound_records(&reader, &Vec::from_iter(segments))
+        .map_err(|error| damaged(error.to_string()))?;
     let state = Acceptor::salvaged(config_of(identity, storage), records.clone()).ok();
-    // Without the record of their epoch, the votes mean nothing.
+    // Votes are meaningless without the record of the epoch in which they were cast.
     Ok(state.filter(|it| it.epoch().is_some()).map(|state| (state, records)))
 }
 
@@ -239,7 +255,7 @@ pub(super) fn open_votes<S: Storage>(
 }
 
 fn config_of(identity: Identity, storage: StorageId) -> AcceptorConfig {
-    // It answers nobody, so the limits mean nothing.
+    // This acceptor never handles a request, so the limits are irrelevant.
     AcceptorConfig {
         me: AcceptorId(identity.node),
         cluster: identity.cluster,

@@ -1,4 +1,4 @@
-//! Reads the segments and volumes of a directory, on any thread.
+//! Reads the segments and value files of a node's directory, from any thread.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -25,28 +25,31 @@ use super::{DiskError, whole};
 /// Maximum number of files that a reader keeps open.
 const OPEN_FILES_MAX: usize = 16;
 
-/// Reads batches while another thread writes. It can read everything that was committed before.
+/// Reads batches while another thread appends to the journal. Every batch that was committed before
+/// a read began is visible. Clones share their open files.
 #[derive(Debug, Clone)]
 pub struct Reader {
     /// The directory of the node.
     dir: Arc<Path>,
+    /// A cache of open segment files.
     files: Arc<Mutex<BTreeMap<Generation, Arc<Open>>>>,
-    /// The volumes of the log, if the learner has told them.
+    /// The log's value files, as last passed to `expect_volumes`.
     volumes: Arc<Mutex<Arc<[Volume]>>>,
-    /// The files in which reads have failed.
+    /// The files in which a read has failed since `suspects` last returned.
     suspects: Arc<AssertUnwindSafe<watch::Sender<BTreeSet<FileId>>>>,
 }
 
-/// An open file.
+/// An open segment or value file.
 #[derive(Debug)]
 struct Open {
     file: File,
     path: PathBuf,
+    /// The length of the file's data, and whether the file is complete.
     extent: Extent,
 }
 
 impl Reader {
-    /// A reader of the node's directory `dir`.
+    /// Creates a reader for the node's directory `dir`.
     pub(super) fn new(dir: &Path) -> Self {
         Self {
             dir: dir.into(),
@@ -56,7 +59,8 @@ impl Reader {
         }
     }
 
-    /// Finds the segments in `parent`, and changes nothing there. There may be none.
+    /// Creates a reader for the node's directory `parent`, and lists the segments there, if any.
+    /// Evicts the segments from the page cache, but modifies nothing.
     pub(super) fn of(parent: &Path) -> Result<(Self, BTreeSet<Generation>), DiskError> {
         let dir = parent.join(DIRECTORY);
         let live = list(&dir)?;
@@ -85,25 +89,27 @@ impl Reader {
         })
     }
 
-    /// The log has these volumes now.
+    /// Records the log's current value files, so that reads can check their lengths.
     #[doc(hidden)]
     pub fn expect_volumes(&self, volumes: Arc<[Volume]>) {
         *self.volumes.lock() = volumes;
     }
 
-    /// Waits until reads have failed, and returns in which files. Cancel-safe.
+    /// Waits until a read has failed, and then returns and clears the set of affected files.
+    /// Cancel-safe.
     #[doc(hidden)]
     pub async fn suspects(&self) -> BTreeSet<FileId> {
         drop(self.suspects.subscribe().wait_for(|suspects| !suspects.is_empty()).await);
         self.suspects.send_replace(BTreeSet::new())
     }
 
-    /// Closes the files of the segments that `is_gone` names.
+    /// Closes the cached file of each segment for which `is_gone` returns true.
     pub(super) fn close(&self, is_gone: impl Fn(Generation) -> bool) {
         self.lock_files().retain(|generation, _| !is_gone(*generation));
     }
 
-    /// Of a missing segment, no byte is left.
+    /// Returns the length and completeness of a segment. A missing segment is reported as truncated
+    /// to zero bytes.
     pub(super) fn extent(&self, generation: Generation) -> Result<Extent, DiskError> {
         match self.file(generation) {
             Err(error) if error.is_missing() => Ok(Extent::Cut(0)),
@@ -111,6 +117,7 @@ impl Reader {
         }
     }
 
+    /// Reads `length` raw bytes at `offset` of a segment or value file, or fewer at its end.
     #[doc(hidden)]
     pub fn bytes(
         &self,
@@ -122,9 +129,11 @@ impl Reader {
         read_at(&open, offset, length).map_err(DiskError::io("read", &open.path))
     }
 
+    /// Opens a segment or value file, or returns it from the cache.
     fn file(&self, generation: Generation) -> Result<Arc<Open>, DiskError> {
         if Volume::number_of(generation).is_some() {
-            // It is not kept open, because it is deleted without the journal's knowledge.
+            // Do not cache a value file. It is deleted without a call to `close`, and an open
+            // handle would keep its disk space in use.
             let path = whole::path_of(&self.dir, FileId::Log(generation));
             let file = File::open(&path).map_err(DiskError::io("open", &path))?;
             let bytes = file.metadata().map_err(DiskError::io("inspect", &path))?.len();
@@ -137,7 +146,7 @@ impl Reader {
         let path = whole::path_of(&self.dir, FileId::Log(generation));
         let file = File::open(&path).map_err(DiskError::io("open", &path))?;
         let extent = extent(&file).map_err(DiskError::io("inspect", &path))?;
-        // For replays. Advice about single ranges was slower on a fast disk.
+        // Speed up replays. Advising the kernel about single ranges was slower on a fast disk.
         fadvise(&file, 0, None, Advice::Sequential).ok();
         let open = Arc::new(Open { file, path, extent });
         if files.len() >= OPEN_FILES_MAX {
@@ -183,12 +192,12 @@ fn read_at(Open { file, extent, .. }: &Open, offset: u64, length: usize) -> io::
     let length = usize::try_from(left).map_or(length, |left| left.min(length));
     let mut bytes = Vec::with_capacity(length);
     while bytes.len() < length {
-        let at = offset + u64::try_from(bytes.len()).unwrap_or(u64::MAX);
-        if retry_on_intr(|| pread(file, spare_capacity(&mut bytes), at))? == 0 {
+        let position = offset + u64::try_from(bytes.len()).unwrap_or(u64::MAX);
+        if retry_on_intr(|| pread(file, spare_capacity(&mut bytes), position))? == 0 {
             break;
         }
     }
-    // The memory may have room for more than `length` bytes.
+    // The vector's capacity may exceed `length`, and `pread` may have filled all of it.
     bytes.truncate(length);
     Ok(bytes.into())
 }

@@ -1,7 +1,9 @@
-//! Creates the directory of a learner from a backup. A new cluster begins with it.
+//! Creates a learner's directory from a backup. A new cluster is then formed from that directory.
 //!
-//! The directory may be a mount point. So the files are written into a folder inside it, and then
-//! move up, the identity file last. Until then, no node starts there.
+//! The directory may be a mount point, so it cannot be built elsewhere and renamed into place.
+//! Instead, the files are written into its subfolder `restoring` and then moved up, the identity
+//! file last. A node refuses to start while that subfolder exists and the identity file does not,
+//! so it never runs on half a restore.
 
 use std::fs::{self, Permissions};
 use std::io::Read;
@@ -20,30 +22,32 @@ use super::identity::IDENTITY;
 use super::segments::names;
 use super::{Directory, DiskError, Identity};
 
+/// The subfolder in which a restore writes its files.
 const RESTORING: &str = "restoring";
 
-/// What an empty directory may contain.
+/// Entries that do not count when checking whether a directory is empty.
 const IGNORED: [&str; 2] = [RESTORING, "lost+found"];
 
-/// How the names begin that move up before the identity file.
+/// Name prefixes of the entries that a restore moves up before the identity file. An interrupted
+/// restore may have left them behind.
 const RESTORED: [&str; 7] =
     ["checkpoint", "lock", "newest-segment-", "segments", "snapshots", "start", "values"];
 
-/// Why a backup was not restored. The directory has none of it.
+/// The reason why a restore failed. The directory then contains no usable part of the backup.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
-    /// There is something in the directory.
+    /// The target directory is not empty.
     #[error("the directory {path} is not empty")]
     Occupied {
         /// The directory.
         path: PathBuf,
     },
-    /// The backup goes on to a higher index.
+    /// The requested next index is not above the highest index in the backup.
     #[error("the backup has a value at index {newest}, so the next one cannot have index {to}")]
     Behind {
         /// The highest index of the backup.
         newest: Index,
-        /// The index that was asked for.
+        /// The requested next index.
         to: Index,
     },
     /// The backup cannot be used.
@@ -52,7 +56,7 @@ pub enum RestoreError {
     /// The directory cannot be written.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// The log in it cannot be written.
+    /// The learner's log cannot be written.
     #[error(transparent)]
     Log(#[from] JournalError),
     /// The checkpoint cannot be written.
@@ -71,10 +75,10 @@ impl From<LoadError> for RestoreError {
 }
 
 /// Checks whether a backup with the highest index `newest` can be restored into the directory
-/// `path`.
+/// `path`. `skip_to` is the index requested for the first new value, if any.
 ///
 /// # Errors
-/// When there is something in the directory already, or the backup goes on to `skip_to`.
+/// When the directory is not empty, or `skip_to` is not above `newest`.
 pub fn check_target(
     path: &Path,
     newest: Index,
@@ -89,11 +93,13 @@ pub fn check_target(
     Ok(())
 }
 
-/// Creates the learner's directory `path` with everything that `backup` contains. Only its owner
-/// can read it. Returns the keys as they are in the backup.
+/// Creates the learner's directory `path` from `backup`, readable only by its owner. Returns the
+/// key-value store as it is in the backup.
+///
+/// `settings` holds the size of a segment in bytes, and the current Unix time in milliseconds.
 ///
 /// # Errors
-/// When the backup cannot be used, there is something in the directory already, or the disk fails.
+/// When the backup is unusable, the directory is not empty, or the disk fails.
 pub fn restore_directory<R: Read>(
     path: &Path,
     identity: &Identity,
@@ -103,23 +109,28 @@ pub fn restore_directory<R: Read>(
 ) -> Result<Store, RestoreError> {
     let continuation = continuation.into();
     check_target(path, backup.contents().index, continuation.skip_to)?;
-    let (is_new, inside) = (!path.exists(), path.join(RESTORING));
+    let is_new = !path.exists();
+    let inside = path.join(RESTORING);
     begin(path)?;
-    let created = create(&inside, identity, backup, continuation, settings);
+    let (segment_bytes, now_ms) = settings;
+    let created = create(&inside, identity, backup, continuation, segment_bytes, now_ms);
     match &created {
         Ok(_) => {
             let mut files = names(&inside)?;
+            // Move the identity file last: its arrival marks the restore as complete.
             files.sort_by_key(|name| name == IDENTITY);
             move_into(&inside, &files, path)?;
             remove_folder(&inside)?;
         }
         Err(RestoreError::Backup(_)) => remove_folder(if is_new { path } else { &inside })?,
+        // Free the space, but keep the empty subfolder, so that no node starts here without data.
         Err(_) => clear(&inside)?,
     }
     created
 }
 
-/// Refuses a directory into which a restore has not finished. Nodes would form an empty cluster.
+/// Fails if `path` holds an unfinished restore. Nodes that started there would form an empty
+/// cluster.
 pub(super) fn check_finished(path: &Path) -> Result<(), DiskError> {
     let remains = [path.join(RESTORING), beside(path)].into_iter().find(|it| it.exists());
     remains.filter(|_| !path.join(IDENTITY).exists()).map_or(Ok(()), |remains| {
@@ -131,35 +142,39 @@ pub(super) fn check_finished(path: &Path) -> Result<(), DiskError> {
     })
 }
 
-/// Leaves nothing in `path` but the empty folder of a restore.
+/// Starts a restore: deletes the contents of `path`, and leaves only an empty `restoring`
+/// subfolder, which keeps nodes from starting there.
 ///
 /// # Errors
 /// When a file cannot be removed, or the folder cannot be created.
 pub fn begin(path: &Path) -> Result<(), DiskError> {
     let inside = path.join(RESTORING);
     fs::create_dir_all(&inside).map_err(DiskError::io("create the directory", &inside))?;
-    // A mount point may belong to another user, who has chosen its rights then.
+    // Ignore a failure: a mount point may belong to another user, who then controls its
+    // permissions.
     drop(fs::set_permissions(path, Permissions::from_mode(0o700)));
+    // The subfolder must be durable before anything is deleted, so that a crash cannot leave a
+    // directory that merely looks new.
     sync_directory(path)?;
     clear(path)?;
     clear(&inside)?;
     remove_folder(&beside(path))
 }
 
-/// Where older programs restore.
+/// Returns the sibling folder `PATH.restoring`, in which older binaries wrote a restore.
 fn beside(path: &Path) -> PathBuf {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     path.with_file_name(format!("{name}.{RESTORING}"))
 }
 
-/// Writes everything into the new directory `path`. The settings are the size of a segment and the
-/// time.
+/// Creates a complete learner's directory at `path` from `backup`.
 fn create<R: Read>(
     path: &Path,
     identity: &Identity,
     backup: Backup<R>,
     continuation: Continuation,
-    (segment_bytes, now_ms): (u64, u64),
+    segment_bytes: u64,
+    now_ms: u64,
 ) -> Result<Store, RestoreError> {
     let mut directory = Directory::open(path, identity)?;
     let segments = directory.segments(segment_bytes)?;
@@ -170,7 +185,7 @@ fn create<R: Read>(
 /// Like [`restore_directory`], but it does not return the keys.
 ///
 /// # Errors
-/// The same.
+/// The same as for [`restore_directory`].
 #[deprecated = "use `restore_directory`"]
 pub fn restore<R: Read>(
     path: &Path,
@@ -185,7 +200,7 @@ pub fn restore<R: Read>(
 /// Like [`load`], but it does not return the keys.
 ///
 /// # Errors
-/// The same.
+/// The same as for [`load`].
 #[deprecated = "use `backup::load`"]
 pub fn fill<S: Storage, R: Read>(
     log: LogFile<S>,
@@ -199,14 +214,15 @@ pub fn fill<S: Storage, R: Read>(
     Ok(())
 }
 
-/// Whether `path` has nothing, or only what an earlier attempt has left.
+/// Returns whether `path` is empty, apart from the leftovers of an interrupted restore.
 fn is_empty(path: &Path) -> Result<bool, DiskError> {
     let is_unfinished = path.join(RESTORING).join(IDENTITY).exists();
-    let is_left = |name: &str| is_unfinished && RESTORED.iter().any(|it| name.starts_with(it));
-    Ok(names(path)?.iter().all(|name| IGNORED.contains(&name.as_str()) || is_left(name)))
+    let is_leftover =
+        |name: &str| is_unfinished && RESTORED.iter().any(|prefix| name.starts_with(prefix));
+    Ok(names(path)?.iter().all(|name| IGNORED.contains(&name.as_str()) || is_leftover(name)))
 }
 
-/// Deletes what an earlier attempt has left in `dir`.
+/// Deletes all entries of `dir` except those in `IGNORED`.
 fn clear(dir: &Path) -> Result<(), DiskError> {
     for name in names(dir)?.iter().filter(|name| !IGNORED.contains(&name.as_str())) {
         let path = dir.join(name);
@@ -230,7 +246,7 @@ mod tests {
     use tempfile::TempDir;
     use uuid::Uuid;
 
-    use super::super::fixture::{again, backup_of, ballot, deliver};
+    use super::super::fixture::{backup_of, ballot, deliver, repeat_write};
     use super::*;
 
     const SETTINGS: (u64, u64) = (1 << 20, 7);
@@ -253,7 +269,7 @@ mod tests {
         restored_with(bytes, skip_to.map(Index::new).into())
     }
 
-    /// What a learner finds in its directory after a restore.
+    /// Restores a backup, and returns the epoch and the state that a learner then loads.
     fn restored_with(bytes: &[u8], continuation: Continuation) -> (TempDir, Epoch, StateMachine) {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("learner1");
@@ -308,8 +324,9 @@ mod tests {
         let next = deliver(&mut found).delivered;
         assert_eq!(next.first_index, Index::new(1_000_000));
         assert_eq!(StateMachine::from_snapshot(epoch.limits, found.snapshot()).unwrap(), found);
-        // Both the session and the first key are older than that many indices.
-        let repeated = again(&mut found, 2);
+        // The session and the first idempotency key are still remembered, although the skipped
+        // indices exceed both windows.
+        let repeated = repeat_write(&mut found, 2);
         assert_eq!(repeated, Outcome::Repeated { first: Index::new(1), last: Index::new(2) });
         let newest = Some(log.index().get());
         let behind = restore_to(Path::new("nowhere"), &bytes, newest).unwrap_err();
@@ -334,7 +351,7 @@ mod tests {
             log.deliver(log.slot().next(), ballot(), Batch::of(&[command])).unwrap();
         };
         let begin = Operation::RaiseFormat { version: FormatVersion::KEYS };
-        // The cluster may still have an older version, or have no keys yet, or have some.
+        // Three cases: a format version without keys, an empty store, and a store with a key.
         let mut old = log.clone();
         skip(&mut old, Index::new(900), 7);
         assert_eq!(old.format(), FormatVersion::KEYS, "older programs can take part");

@@ -1,4 +1,4 @@
-//! Reads entries of a learner's log back from disk, from a known position on, also for a backup.
+//! Reads entries of a learner's log from disk, and encodes them as the parts of a backup.
 
 use std::collections::VecDeque;
 
@@ -8,10 +8,11 @@ use paxosd_core::types::Slot;
 
 use super::{Reader, Snapshot, slots_part, snapshot_part, values_part};
 
-/// Bytes that are read at once for a backup.
+/// Target size of one part of a backup, in bytes.
 const PIECE_BYTES: usize = 4 << 20;
 
-/// The same as [`LogReader::scan`].
+/// Passes the log's entries from `mark` on to `visit`, until `visit` returns false. See
+/// [`LogReader::scan`].
 ///
 /// # Errors
 /// When a batch cannot be read, or was deleted.
@@ -23,44 +24,50 @@ pub fn scan(
     reader.scan(mark, visit)
 }
 
-/// What a backup still needs from a learner's disk.
+/// A cursor over the parts of a backup that remain to be read from a learner's disk.
+///
+/// Call [`PartsLeft::read`] until it returns `None`. It yields the snapshot, then the list's values
+/// from before the snapshot, and then the slots after it.
 #[derive(Debug)]
 pub struct PartsLeft {
-    /// The state before the slots, and how much of it was read.
+    /// The snapshot that precedes the slots, and how many of its bytes have been read.
     snapshot: Option<(Snapshot, u64)>,
-    /// Where the values before the snapshot are.
+    /// The unread values from before the snapshot: where to start each scan, and the slot before
+    /// which to stop.
     values: VecDeque<(Mark, Slot)>,
+    /// The next slot to read.
     next: Slot,
+    /// The last slot that belongs in the backup.
     last: Slot,
-    /// A place before them.
+    /// A position in the log at or before slot `next`, at which the next scan starts.
     mark: Option<Mark>,
 }
 
 impl PartsLeft {
-    /// The slots from `next` through `last`. They are after `mark`, which may be absent if there
-    /// are none.
+    /// Creates a cursor over the slots from `next` through `last`. `mark` is a position in the log
+    /// at or before `next`. It may be `None` only if the range is empty.
     #[must_use]
     pub const fn new(next: Slot, last: Slot, mark: Option<Mark>) -> Self {
         Self { snapshot: None, values: VecDeque::new(), next, last, mark }
     }
 
-    /// The same with the snapshot after which these slots begin.
+    /// Adds the snapshot after which the slots begin.
     #[must_use]
     pub fn after(self, snapshot: Option<Snapshot>) -> Self {
         Self { snapshot: snapshot.map(|snapshot| (snapshot, 0)), ..self }
     }
 
-    /// The same with the values before that snapshot. They are after these marks, and before the
-    /// slot beside each one.
+    /// Adds the list's values from before the snapshot. Each item is a position at which to start
+    /// scanning, and the slot before which to stop.
     #[must_use]
     pub fn with_values(self, values: impl IntoIterator<Item = (Mark, Slot)>) -> Self {
         Self { values: values.into_iter().collect(), ..self }
     }
 
-    /// Reads the next part. Returns `None` if there is no other. Blocks.
+    /// Reads and encodes the next part, blocking on the disk. Returns `None` after the last part.
     ///
     /// # Errors
-    /// When it cannot be read, or was deleted.
+    /// When a file cannot be read, or was deleted.
     pub fn read(&mut self, reader: &Reader) -> Result<Option<Vec<u8>>, StorageError> {
         if let Some((snapshot, offset)) = &mut self.snapshot {
             let bytes = snapshot.part(*offset, PIECE_BYTES)?;
@@ -85,12 +92,16 @@ impl PartsLeft {
         mark: Mark,
         end: Slot,
     ) -> Result<Vec<u8>, JournalError> {
-        let (mut entries, mut bytes, mut slot) = (Vec::new(), 0, end);
+        let mut entries = Vec::new();
+        let mut bytes = 0;
+        let mut slot = end;
         let passed = reader.scan_before(mark, end, |entry| {
-            (slot, bytes) = (entry.slot.next(), bytes + entry.batch.len());
+            slot = entry.slot.next();
+            bytes += entry.batch.len();
             entries.push(entry);
             bytes < PIECE_BYTES
         })?;
+        // If the size limit ended the scan early, the next call resumes at `slot`.
         if let Some(last) = passed.last().filter(|_| bytes >= PIECE_BYTES && slot < end) {
             self.values.push_front((Mark { slot, ..*last }, end));
         }
@@ -99,7 +110,8 @@ impl PartsLeft {
 
     fn read_slots(&mut self, reader: &Reader) -> Result<Vec<u8>, JournalError> {
         let mark = self.mark.expect("slots that are left have a place");
-        let (mut entries, mut bytes) = (Vec::new(), 0);
+        let mut entries = Vec::new();
+        let mut bytes = 0;
         let passed = scan(reader, mark, |entry| {
             if entry.slot < self.next {
                 return true;

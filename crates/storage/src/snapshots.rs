@@ -1,5 +1,5 @@
-//! Reads and writes snapshot files: a learner's state at the points where its log may be cut.
-//! Each file's name says which point that is.
+//! Reads and writes snapshot files. A snapshot is a learner's state at a *cut*: a slot up to which
+//! the log may be deleted. The name of each file encodes its cut.
 
 use std::fs::{self, File};
 use std::io;
@@ -17,7 +17,8 @@ use super::{Directory, DiskError, Reader, aside, volumes};
 
 pub(super) const DIRECTORY: &str = "snapshots";
 
-/// Reads snapshots. It can be used on any thread, while others are written and deleted.
+/// Reads the snapshots of a learner. Usable from any thread, even while the learner writes and
+/// deletes snapshots.
 #[derive(Debug, Clone)]
 pub struct Snapshots {
     dir: PathBuf,
@@ -29,7 +30,7 @@ impl Snapshots {
         Self { dir: path.join(DIRECTORY) }
     }
 
-    /// All snapshots, in ascending order.
+    /// Returns the cuts of all snapshots, in ascending order.
     ///
     /// # Errors
     /// When the directory cannot be read.
@@ -48,18 +49,18 @@ impl Snapshots {
         Ok(cuts)
     }
 
-    /// Reads the state in the snapshot at `cut`. Returns `None` if it does not exist any more.
+    /// Reads the state in the snapshot at `cut`. Returns `None` if that snapshot no longer exists.
     ///
     /// # Errors
-    /// When it cannot be read or is damaged.
+    /// When the snapshot cannot be read or is damaged.
     pub fn load(&self, cut: Cut) -> Result<Option<Checkpoint>, DiskError> {
         self.open_if_there(cut)?.map(|snapshot| snapshot.load()).transpose()
     }
 
-    /// Opens the snapshot at `cut`, which may be deleted then.
+    /// Opens the snapshot at `cut`. The result stays readable even if the file is deleted later.
     ///
     /// # Errors
-    /// When it does not exist or cannot be read.
+    /// When the snapshot does not exist or cannot be read.
     pub fn open(&self, cut: Cut) -> Result<Snapshot, DiskError> {
         let path = self.dir.join(name_of(cut));
         let opened = File::open(&path).and_then(|file| {
@@ -71,11 +72,11 @@ impl Snapshots {
         Ok(Snapshot { file, path, begin, length })
     }
 
-    /// Reads up to `bytes_max` bytes from `offset` of the snapshot at `slot`, and the length of the
-    /// snapshot. Returns `None` if it does not exist any more.
+    /// Reads up to `bytes_max` bytes at `offset` of the snapshot at `slot`. Returns the snapshot's
+    /// total length and the bytes, or `None` if that snapshot no longer exists.
     ///
     /// # Errors
-    /// When it cannot be read.
+    /// When the snapshot cannot be read.
     pub fn part(
         &self,
         slot: Slot,
@@ -89,11 +90,15 @@ impl Snapshots {
         Ok(Some((snapshot.length, snapshot.part(offset, bytes_max)?)))
     }
 
-    /// The same for all that another learner gets of a log that begins at `start`: the volumes,
+    /// Reads up to `bytes_max` bytes at `offset` of the transfer that another learner receives for
+    /// a log that begins at `start`. A transfer consists of the encoded `start`, the value files,
     /// which `reader` reads, and the snapshot.
     ///
+    /// Returns the transfer's total length and the bytes, or `None` if the snapshot no longer
+    /// exists.
+    ///
     /// # Errors
-    /// When it cannot be read.
+    /// When a file cannot be read.
     pub fn transfer_part(
         &self,
         (start, reader): (&LogStart, &Reader),
@@ -101,13 +106,13 @@ impl Snapshots {
         bytes_max: usize,
     ) -> Result<Option<(u64, Bytes)>, DiskError> {
         let Some(snapshot) = self.open_if_there(start.cut)? else { return Ok(None) };
-        let (source, before) = start.source_of(offset);
+        let (source, bytes_before_snapshot) = start.source_of(offset);
         let bytes = match source {
             TransferSource::Start(bytes) => bytes.slice(..bytes.len().min(bytes_max)),
             TransferSource::Volume(volume, offset) => reader.bytes(volume, offset, bytes_max)?,
             TransferSource::Snapshot(offset) => snapshot.part(offset, bytes_max)?,
         };
-        Ok(Some((before + snapshot.length, bytes)))
+        Ok(Some((bytes_before_snapshot + snapshot.length, bytes)))
     }
 
     fn open_if_there(&self, cut: Cut) -> Result<Option<Snapshot>, DiskError> {
@@ -123,16 +128,18 @@ impl Snapshots {
 pub struct Snapshot {
     file: File,
     path: PathBuf,
-    /// Where the state begins in the file.
+    /// The file offset of the encoded state, after the header.
     begin: u64,
+    /// The length of the encoded state in bytes.
     length: u64,
 }
 
 impl Snapshot {
-    /// Reads up to `bytes_max` bytes from `offset` on. Returns none at its end.
+    /// Reads up to `bytes_max` bytes at `offset` of the encoded state. The result is empty at the
+    /// end.
     ///
     /// # Errors
-    /// When it cannot be read.
+    /// When the file cannot be read.
     pub fn part(&self, offset: u64, bytes_max: usize) -> Result<Bytes, DiskError> {
         let left = usize::try_from(self.length.saturating_sub(offset)).unwrap_or(usize::MAX);
         let mut bytes = vec![0; left.min(bytes_max)];
@@ -141,12 +148,14 @@ impl Snapshot {
         Ok(bytes.into())
     }
 
-    /// Its state hash. This reads the whole file, but keeps no keys.
+    /// Returns the hash of the state in this snapshot. Reads the whole file, but does not keep the
+    /// keys in memory.
     #[doc(hidden)]
     pub fn hash(&self) -> Result<u128, DiskError> {
         Ok(self.without_keys()?.into_log().hash())
     }
 
+    /// Decodes the snapshot, but leaves out the keys of the key-value store to save memory.
     pub(super) fn without_keys(&self) -> Result<Checkpoint, DiskError> {
         self.decode(Decoder::without_keys())
     }
@@ -168,7 +177,8 @@ impl Snapshot {
 }
 
 impl Directory {
-    /// Lets `save` write a state only once. The next checkpoint or start makes a second copy.
+    /// Runs `save` without copying a sole snapshot, which stays a hard link to the checkpoint. The
+    /// next checkpoint or start makes the second copy.
     #[doc(hidden)]
     pub fn with_one_copy<T>(&mut self, save: impl FnOnce(&mut Self) -> T) -> T {
         self.keeps_one_copy = true;
@@ -207,6 +217,8 @@ impl Files for Directory {
                 fs::remove_file(&path).map_err(DiskError::io("delete", &path))?;
             }
         }
+        // A sole snapshot may be a hard link to the checkpoint, and then the only copy of the
+        // state. A second copy is just a precaution, so a failure is not an error.
         if let [only] = cuts
             && !self.keeps_one_copy
             && let Err(error) = separate(self.path(), &snapshots.dir.join(name_of(*only)))
@@ -241,16 +253,18 @@ impl Files for Directory {
     }
 }
 
+/// Returns the file name of the snapshot at a cut.
 pub(super) fn name_of(Cut { slot, index, segment, at_ms }: Cut) -> String {
     format!("{:020}-{:020}-{segment:020}-{at_ms:020}", slot.get(), index.get())
 }
 
-/// The place of the snapshot in the file `name`. Returns `None` for other files, such as one that
-/// was not written to its end.
+/// Parses the cut from the file name of a snapshot. Returns `None` for other names, such as that of
+/// a temporary file.
 fn cut_of(name: &str) -> Option<Cut> {
     let mut numbers = name.split('-').map(str::parse::<u64>);
     let mut next = || numbers.next()?.ok();
-    let (slot, index) = (Slot::new(next()?), Index::new(next()?));
+    let slot = Slot::new(next()?);
+    let index = Index::new(next()?);
     let cut = Cut { slot, index, segment: next()?, at_ms: next()? };
     (name_of(cut) == name).then_some(cut)
 }
@@ -264,7 +278,8 @@ mod tests {
     use crate::checkpoint::tests::write;
 
     fn cut(number: u64) -> Cut {
-        let (slot, index) = (Slot::new(number), Index::new(number * 2));
+        let slot = Slot::new(number);
+        let index = Index::new(number * 2);
         Cut { slot, index, segment: number / 3, at_ms: 1_800_000_000_000 + number }
     }
 
@@ -283,7 +298,7 @@ mod tests {
         // A crash in the middle of a write leaves such a file.
         fs::write(snapshots.dir.join(format!("{}.tmp", name_of(cut(11)))), b"half").unwrap();
         assert_eq!(snapshots.all().unwrap(), [cut(9), cut(10), cut(200)]);
-        let whole = snapshots.open(cut(10)).unwrap();
+        let opened = snapshots.open(cut(10)).unwrap();
         let part = |offset, bytes| snapshots.part(Slot::new(200), offset, bytes).unwrap();
         assert_eq!(part(0, 2), Some((3, Bytes::from_static(b"20"))));
         assert_eq!(part(2, 2), Some((3, Bytes::from_static(b"0"))));
@@ -291,7 +306,7 @@ mod tests {
         directory.keep_snapshots(&[cut(10)]).unwrap();
         assert_eq!(snapshots.all().unwrap(), [cut(10)]);
         directory.keep_snapshots(&[]).unwrap();
-        assert_eq!(whole.part(0, 9).unwrap(), "10", "it is open");
+        assert_eq!(opened.part(0, 9).unwrap(), "10", "it is open");
         assert_eq!(snapshots.part(Slot::new(200), 0, 9).unwrap(), None);
     }
 }

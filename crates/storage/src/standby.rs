@@ -1,8 +1,13 @@
-//! The folder with an acceptor's standby identity, such as `standby-3`.
+//! Stores an acceptor's standby identity, in a folder such as `standby-3`.
 //!
-//! It looks like the directory of an acceptor that has never voted. Its name has the newest epoch
-//! that names the own identity, so a full disk can store that too. The core decides when the
-//! acceptor switches: see `paxos/standby.rs`.
+//! An acceptor that cannot read its journal must not vote under its own storage id. It leaves the
+//! journal in place, in case the error is temporary, and asks to be readmitted under a new id, the
+//! standby. It *adopts* the standby once an epoch names that id. The core decides when: see
+//! `paxos/standby.rs`.
+//!
+//! The folder looks like the directory of an acceptor that has never voted. The number in its name
+//! is the newest epoch known to name the acceptor's original id. A rename updates that number,
+//! which works even on a full disk.
 
 use std::path::{Path, PathBuf};
 
@@ -17,46 +22,57 @@ use super::{Directory, DiskError};
 const PREFIX: &str = "standby-";
 
 impl Directory {
-    /// The standby identity, if there is one that can be read.
+    /// Returns the standby identity, or `None` if there is none or its identity file is damaged.
     #[doc(hidden)]
     pub fn standby(&self) -> Result<Option<Standby>, DiskError> {
-        let Some(own_epoch) = find(self.path())? else { return Ok(None) };
+        let Some(own_epoch) = find_own_epoch(self.path())? else { return Ok(None) };
         match stored_identity(&folder(self.path(), own_epoch)) {
             Err(error) if error.is_damage() => Ok(None),
             stored => Ok(stored?.map(|(_, storage)| Standby { storage, own_epoch })),
         }
     }
 
-    /// Opens the folder of the standby, and makes it if necessary.
+    /// Opens the standby's folder as a node directory, creating it if necessary.
     #[doc(hidden)]
     pub fn open_standby(&self) -> Result<Self, DiskError> {
-        let path = folder(self.path(), find(self.path())?.unwrap_or(0));
+        let path = folder(self.path(), find_own_epoch(self.path())?.unwrap_or(0));
         Self::open_repairing(&path, self.identity()).map(|(standby, _)| standby)
     }
 
-    /// Frees the space of the standby's empty journal, which is not open.
+    /// Deletes the standby's empty journal to free its space, but keeps the standby identity. That
+    /// journal must not be open.
     #[doc(hidden)]
     pub fn close_standby(&self, standby: Standby) -> Result<(), DiskError> {
         remove_folder(&folder(self.path(), standby.own_epoch).join(segments::DIRECTORY))
     }
 
-    /// Stores that `epoch` names the own identity. The standby's journal is not open.
+    /// Durably records that `epoch` names the acceptor's original storage id, by renaming the
+    /// standby's folder. The standby's journal must not be open.
     #[doc(hidden)]
     pub fn stay(&self, standby: Standby, epoch: u64) -> Result<(), DiskError> {
         rename(&folder(self.path(), standby.own_epoch), &folder(self.path(), epoch))
     }
 
-    /// Sets the journal aside, and continues as the standby. No journal is open.
+    /// Quarantines the journal, and makes the standby's storage id the id of this directory.
+    /// Neither journal may be open. Can be called again after an error.
     #[doc(hidden)]
     pub fn adopt(&mut self, standby: Standby) -> Result<(), DiskError> {
-        let (dir, mut storage) = (self.path(), self.lock_storage_id());
-        if stored_identity(dir).ok().flatten().is_none_or(|(_, its)| its != standby.storage) {
+        let dir = self.path();
+        let mut storage = self.lock_storage_id();
+        if stored_identity(dir)
+            .ok()
+            .flatten()
+            .is_none_or(|(_, stored_id)| stored_id != standby.storage)
+        {
+            // Keep an earlier quarantine under another name. If the identity file is gone, the
+            // quarantine belongs to an interrupted attempt of this adoption, and stays.
             if dir.join(IDENTITY).exists() {
                 rename(&dir.join(DAMAGED), &unused_folder(dir, DAMAGED))?;
             }
-            // The old id must never be seen with an empty journal, so it goes first.
+            // Move the identity file before the journal. If a crash left the old id with an empty
+            // journal, the acceptor would vote as if it had promised nothing.
             move_into(dir, &[IDENTITY], &dir.join(DAMAGED))?;
-            take_over(dir, &folder(dir, standby.own_epoch))?;
+            install_standby(dir, &folder(dir, standby.own_epoch))?;
         }
         *storage = standby.storage;
         drop(storage);
@@ -67,23 +83,28 @@ impl Directory {
 
 /// Finishes an adoption in `dir` that a crash has interrupted.
 pub(super) fn finish_adoption(dir: &Path) -> Result<(), DiskError> {
-    let Some(standby) = find(dir)?.map(|epoch| folder(dir, epoch)) else { return Ok(()) };
+    let Some(standby) = find_own_epoch(dir)?.map(|epoch| folder(dir, epoch)) else { return Ok(()) };
     let has_identity =
-        |it: &Path| it.join(IDENTITY).try_exists().map_err(DiskError::io("list", it));
+        |folder: &Path| folder.join(IDENTITY).try_exists().map_err(DiskError::io("list", folder));
+    // An adoption first moves the identity file into quarantine, and last moves the standby's
+    // identity file up. This state exists only between those two steps.
     if !has_identity(dir)? && has_identity(&dir.join(DAMAGED))? && has_identity(&standby)? {
-        take_over(dir, &standby)?;
+        install_standby(dir, &standby)?;
     }
     Ok(())
 }
 
-/// The number in the name of the standby's folder in `dir`, if there is one.
-pub(super) fn find(dir: &Path) -> Result<Option<u64>, DiskError> {
+/// Returns the epoch number in the name of the standby's folder in `dir`, or `None` if there is no
+/// standby.
+pub(super) fn find_own_epoch(dir: &Path) -> Result<Option<u64>, DiskError> {
     Ok(names(dir)?.iter().filter_map(|name| name.strip_prefix(PREFIX)?.parse().ok()).max())
 }
 
-fn take_over(dir: &Path, standby: &Path) -> Result<(), DiskError> {
+/// Quarantines the old journal of `dir`, and then installs the identity file from the folder
+/// `standby`. In the other order, a crash could pair the new id with the old votes.
+fn install_standby(dir: &Path, standby: &Path) -> Result<(), DiskError> {
     move_into(dir, &[segments::DIRECTORY], &dir.join(DAMAGED))?;
-    Newest::forget(dir)?;
+    Newest::delete(dir)?;
     move_into(standby, &[IDENTITY], dir)?;
     remove_folder(standby)
 }
@@ -103,13 +124,16 @@ mod tests {
 
     #[test]
     fn an_adoption_that_has_begun_is_finished_by_the_next_start() {
-        let (node, role) = (NodeId::new(4).unwrap(), Role::Acceptor);
+        let node = NodeId::new(4).unwrap();
+        let role = Role::Acceptor;
         let identity = Identity { cluster: "demo".to_owned(), node, role };
         for moved in 0..=2 {
             let temp = tempfile::tempdir().unwrap();
-            let (dir, aside) = (temp.path(), temp.path().join(DAMAGED));
+            let dir = temp.path();
+            let aside = temp.path().join(DAMAGED);
             let before = Directory::open(dir, &identity).unwrap();
-            let (own, standby) = (before.storage_id(), before.open_standby().unwrap().storage_id());
+            let own = before.storage_id();
+            let standby = before.open_standby().unwrap().storage_id();
             fs::create_dir(dir.join(segments::DIRECTORY)).unwrap();
             move_into(dir, &[IDENTITY, segments::DIRECTORY][..moved], &aside).unwrap();
             drop(before);

@@ -1,7 +1,7 @@
-//! Builds a backup from the surviving nodes of a cluster that has lost most of its acceptors.
+//! Builds a backup from the surviving nodes of a cluster that has lost a majority of its acceptors.
 //!
-//! The learners have what was delivered. Acceptors may have votes for later slots. These may have
-//! been chosen, so they are taken too.
+//! The learners supply the slots that were delivered. The surviving acceptors may have votes for
+//! later slots. Those slots may have been chosen, so the backup includes them too.
 
 use std::collections::VecDeque;
 use std::error::Error;
@@ -24,122 +24,127 @@ use super::aside::DAMAGED;
 use super::old::{OldAcceptor, OldDirectory, OldLearner};
 use super::{Backup, BackupError, Contents, DiskError, PartsLeft, end_part, slots_part};
 
-/// Slots of acceptors in one part of the backup.
+/// Maximum number of slots recovered from acceptors in one part of the backup.
 const SLOTS_A_PART: usize = 16;
 
-/// Why nothing can be recovered. The directories are as they were.
+/// The reason why a recovery failed. The directories are unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum SurvivorsError {
-    /// There is no data of a node.
+    /// A given directory neither belongs to a node nor contains a node's directory.
     #[error("{path} is no directory of an acceptor or learner, and has none in it")]
     NoNode {
         /// The directory.
         path: PathBuf,
     },
-    /// Nobody knows whose data this is.
+    /// A directory contains data, but no identity file that names its owner.
     #[error("{path} contains {found} but no identity.json")]
     Unidentified {
         /// The directory.
         path: PathBuf,
-        /// What it contains.
+        /// The kind of data that was found: `segments` or `a checkpoint`.
         found: &'static str,
     },
     /// A directory cannot be used.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// What is in it cannot be read.
+    /// The journal in a directory cannot be read.
     #[error("cannot read the data in {path}")]
     Unreadable {
         /// The directory.
         path: PathBuf,
-        /// Why.
+        /// The journal's error.
         source: JournalError,
     },
-    /// Two directories do not belong together.
+    /// Two directories belong to different clusters.
     #[error("{one} and {other} belong to different clusters")]
     Strangers {
-        /// One of them.
+        /// The first directory.
         one: PathBuf,
-        /// The other one.
+        /// The second directory.
         other: PathBuf,
     },
-    /// The old cluster can continue.
+    /// A majority of the acceptors has survived, so the old cluster can continue without recovery.
     #[error("{here} of {all} acceptors are here: that is a majority, so they can go on")]
     Majority {
-        /// How many acceptors are there.
+        /// The number of surviving acceptors.
         here: usize,
-        /// How many there were.
+        /// The number of acceptors in the cluster.
         all: usize,
     },
-    /// The learners go on to a higher index.
+    /// The requested next index is not above the highest index that a learner has.
     #[error("a learner has a value at index {newest}, so the next one cannot have index {to}")]
     Behind {
         /// The highest index of a learner.
         newest: Index,
-        /// The index that was asked for.
+        /// The requested next index.
         to: Index,
     },
-    /// No slot is left.
+    /// The directories contain no slot that can be recovered.
     #[error("these directories contain no values or keys")]
     Nothing,
-    /// A newer program wrote it.
+    /// A newer version of paxosd wrote a slot that this version cannot read.
     #[error(transparent)]
     Newer(#[from] UnreadableSlot),
 }
 
 impl SurvivorsError {
-    /// The journal in the directory `path` cannot be read.
+    /// Returns a function for `map_err` that adds the directory `path` to a journal error.
     pub(super) fn unreadable(path: &Path) -> impl FnOnce(JournalError) -> Self {
         move |source| Self::Unreadable { path: path.to_owned(), source }
     }
 }
 
-/// The learners and acceptors that are left. Their directories stay locked.
+/// The data of a cluster's surviving learners and acceptors.
+///
+/// [`Survivors::find`] reads the directories, and the public fields summarize the result for the
+/// operator. [`Survivors::into_backup`] then streams the data. The directories stay locked while
+/// they are read.
 #[derive(Debug)]
 pub struct Survivors {
-    /// How far each learner is.
+    /// The directory name and the highest index of each surviving learner.
     pub learners: Vec<(String, Index)>,
-    /// How many acceptors are left, and how many there were.
+    /// The number of surviving acceptors, and the number of acceptors in the cluster.
     pub acceptors: (usize, usize),
-    /// The acceptors that are not there.
+    /// The acceptors whose directory is missing or cannot vote.
     pub missing: Vec<AcceptorId>,
-    /// The nodes whose last batch cannot be read. It is left out, as after a crash.
+    /// The nodes whose last batch is unreadable. That batch is left out, as after a crash.
     pub torn: Vec<(String, Torn)>,
-    /// The keys and leases that they have together.
+    /// The recovered key-value store, with its leases.
     pub keys: Store,
-    /// The highest index that a learner has. What comes after it is from acceptors.
+    /// The highest index that a learner has. Later values come from the votes of acceptors.
     pub delivered: Index,
     /// How many slots were left out, because earlier ones are lost.
     pub left_out: u64,
-    /// How many slots are taken from fewer acceptors than a quorum.
+    /// How many recovered slots have votes from fewer acceptors than a quorum.
     #[doc(hidden)]
     pub without_quorum: u64,
-    /// The nodes with damaged files.
+    /// The directory names of the nodes with damaged files.
     #[doc(hidden)]
     pub damaged: Vec<String>,
     contents: Contents,
-    /// The logs to read, one after the other, each with the last slot that is taken from it.
+    /// The learners whose logs are read, in slot order, each with the last slot taken from it.
     logs: Vec<(OldLearner, Slot)>,
-    /// What no learner has. It begins with the indices that are left out, if there are any.
+    /// The entries that no learner has. If indices are skipped, the first entry skips them.
     undelivered: Vec<Entry>,
-    /// Locked as long as this lives.
+    /// Held only to keep the acceptors' directories locked.
     _acceptors: Vec<OldAcceptor>,
 }
 
 impl Survivors {
-    /// Finds the survivors in `places`: their directories, or directories that contain these.
-    /// Nothing in them is changed. The values that no learner has get indices from `skip_to` on, if
-    /// that is given.
+    /// Reads the surviving nodes in `places`, without modifying them. Each place is a node's
+    /// directory, or a directory that contains such directories. If `skip_to` is given, the values
+    /// that no learner has get indices from `skip_to` on.
     ///
     /// # Errors
-    /// When a directory cannot be read, they do not belong together, this is not necessary, or the
-    /// learners go on to `skip_to`.
+    /// When a directory cannot be read, the directories belong to different clusters, a majority of
+    /// the acceptors has survived, or `skip_to` is not above the learners' highest index.
     pub fn find(
         places: &[PathBuf],
         skip_to: Option<Index>,
         now_ms: u64,
     ) -> Result<Self, SurvivorsError> {
-        let (mut learners, mut acceptors) = (Vec::new(), Vec::new());
+        let mut learners = Vec::new();
+        let mut acceptors = Vec::new();
         for directory in directories(places)? {
             match directory.identity.role {
                 Role::Learner => learners.extend(OldLearner::open(directory)?),
@@ -148,34 +153,44 @@ impl Survivors {
             }
         }
         let epoch = common_epoch(&learners, &acceptors)?;
-        // Several copies of an acceptor are one.
+        // Count by id, so that several copies of one acceptor's directory count once.
         let mut missing = epoch.acceptors.clone();
         missing.retain(|id, storage| {
-            !acceptors.iter().any(|it| (it.id, it.storage) == (*id, Some(*storage)))
+            !acceptors
+                .iter()
+                .any(|acceptor| (acceptor.id, acceptor.storage) == (*id, Some(*storage)))
         });
         let all = epoch.acceptors.len();
         let here = all - missing.len();
-        // Damage can leave all learners behind what the acceptors still have.
+        // After damage, every learner may need slots that the acceptors have already trimmed. The
+        // cluster is then stuck even with a majority, so recovery must be allowed.
         let trimmed =
             acceptors.iter().flat_map(OldAcceptor::states).map(Acceptor::trimmed_slot).min();
-        let is_stranded =
-            learners.iter().map(|it| it.log.slot()).max().is_some_and(|it| Some(it) < trimmed);
+        let is_stranded = learners
+            .iter()
+            .map(|learner| learner.log.slot())
+            .max()
+            .is_some_and(|slot| Some(slot) < trimmed);
         let paths = learners.iter().map(|it| &it.path).chain(acceptors.iter().map(|it| &it.path));
-        let is_unread = |path| acceptors.iter().any(|it| it.storage.is_none() && &it.path == path);
+        let has_unreadable_journal = |path| {
+            acceptors.iter().any(|acceptor| acceptor.storage.is_none() && &acceptor.path == path)
+        };
         let damaged = paths
-            .filter(|&it| it.join(DAMAGED).exists() || is_unread(it))
-            .map(|it| name_of(it))
+            .filter(|&path| path.join(DAMAGED).exists() || has_unreadable_journal(path))
+            .map(|path| name_of(path))
             .collect();
         if here > all / 2 && !is_stranded {
             return Err(SurvivorsError::Majority { here, all });
         }
-        let names = learners.iter().map(|it| (name_of(&it.path), it.log.index())).collect();
-        let ends = learners.iter().map(|it| (&it.path, it.torn));
-        let ends = ends.chain(acceptors.iter().map(|it| (&it.path, it.torn)));
+        let names =
+            learners.iter().map(|learner| (name_of(&learner.path), learner.log.index())).collect();
+        let ends = learners.iter().map(|learner| (&learner.path, learner.torn));
+        let ends = ends.chain(acceptors.iter().map(|acceptor| (&acceptor.path, acceptor.torn)));
         let torn = ends.filter_map(|(path, torn)| Some((name_of(path), torn?))).collect();
         let logs = in_order(learners);
-        let mut log =
-            logs.last().map_or_else(|| StateMachine::new(epoch.limits), |(it, _)| it.log.clone());
+        let mut log = logs
+            .last()
+            .map_or_else(|| StateMachine::new(epoch.limits), |(learner, _)| learner.log.clone());
         let delivered = log.index();
         if let Some(to) = skip_to.filter(|to| *to <= delivered) {
             return Err(SurvivorsError::Behind { newest: delivered, to });
@@ -189,7 +204,6 @@ impl Survivors {
         if last == Slot::ZERO {
             return Err(SurvivorsError::Nothing);
         }
-        let (slot, index, format, hash) = (log.slot(), log.index(), log.format(), log.hash());
         Ok(Self {
             learners: names,
             acceptors: (here, all),
@@ -200,29 +214,35 @@ impl Survivors {
             delivered,
             left_out,
             without_quorum,
-            contents: Contents { epoch, slot, index, format, hash },
+            contents: Contents {
+                epoch,
+                slot: log.slot(),
+                index: log.index(),
+                format: log.format(),
+                hash: log.hash(),
+            },
             logs,
             undelivered,
             _acceptors: acceptors,
         })
     }
 
-    /// What they have together.
+    /// The header of the backup: its epoch, and the last slot and index that were recovered.
     #[must_use]
     pub const fn contents(&self) -> &Contents {
         &self.contents
     }
 
-    /// The oldest index that is left.
+    /// The index of the oldest recovered value.
     #[must_use]
     pub fn oldest(&self) -> Index {
         self.logs.first().map_or(Index::FIRST, |(log, _)| log.oldest())
     }
 
-    /// Everything that is left, as a backup.
+    /// Returns all recovered data as a backup, which reads the directories on demand.
     ///
     /// # Errors
-    /// When it cannot be read.
+    /// When a file cannot be read.
     pub fn into_backup(self) -> Result<Backup<impl Read>, BackupError> {
         let ready = self.contents.to_bytes();
         let mut snapshot = None;
@@ -247,7 +267,8 @@ impl Survivors {
     }
 }
 
-/// The directories of nodes in `places`.
+/// Opens each of `places` that is a node's directory. For each other place, opens the node
+/// directories directly inside it.
 fn directories(places: &[PathBuf]) -> Result<Vec<OldDirectory>, SurvivorsError> {
     let mut found = Vec::new();
     for place in places {
@@ -256,10 +277,14 @@ fn directories(places: &[PathBuf]) -> Result<Vec<OldDirectory>, SurvivorsError> 
             continue;
         }
         let before = found.len();
-        let list = DiskError::io("list", place);
+        let list_error = DiskError::io("list", place);
         let inside: Result<Vec<_>, io::Error> = fs::read_dir(place).and_then(Iterator::collect);
-        let mut inside: Vec<PathBuf> =
-            inside.map_err(list)?.iter().map(fs::DirEntry::path).filter(|it| it.is_dir()).collect();
+        let mut inside: Vec<PathBuf> = inside
+            .map_err(list_error)?
+            .iter()
+            .map(fs::DirEntry::path)
+            .filter(|it| it.is_dir())
+            .collect();
         inside.sort();
         for path in inside {
             found.extend(OldDirectory::open(&path)?);
@@ -271,15 +296,16 @@ fn directories(places: &[PathBuf]) -> Result<Vec<OldDirectory>, SurvivorsError> 
     Ok(found)
 }
 
-/// The newest epoch that one of them knows.
+/// Returns the newest epoch that any survivor has stored. Fails if the survivors belong to
+/// different clusters.
 fn common_epoch(
     learners: &[OldLearner],
     acceptors: &[OldAcceptor],
 ) -> Result<Epoch, SurvivorsError> {
-    let learned = learners.iter().map(|it| (&it.path, &it.epoch));
-    let joined = acceptors
-        .iter()
-        .flat_map(|it| it.states().filter_map(|state| Some((&it.path, state.formed()?))));
+    let learned = learners.iter().map(|learner| (&learner.path, &learner.epoch));
+    let joined = acceptors.iter().flat_map(|acceptor| {
+        acceptor.states().filter_map(|state| Some((&acceptor.path, state.formed()?)))
+    });
     let known: Vec<(&PathBuf, &Epoch)> = learned.chain(joined).collect();
     let newest = known.iter().max_by_key(|(_, epoch)| epoch.number());
     let &(one, newest) = newest.ok_or(SurvivorsError::Nothing)?;
@@ -292,25 +318,29 @@ fn common_epoch(
     }
 }
 
-/// The logs that reach furthest together, in the order of their slots. Each comes with the last
-/// slot that is taken from it.
+/// Chooses the learners whose logs together cover the longest range, up to the highest delivered
+/// slot. Returns them in slot order, each with the last slot to take from it.
 fn in_order(mut learners: Vec<OldLearner>) -> Vec<(OldLearner, Slot)> {
     let last = learners.iter().map(|it| it.log.slot()).max();
-    // With volumes, a log can have older values although its slots begin later.
-    let reach = |it: &OldLearner| (it.oldest(), it.begin_slot());
-    let (mut through, mut order) = (last.unwrap_or(Slot::ZERO), Vec::new());
+    // Compare by the oldest value first: with value files, a log can have older values although its
+    // slots begin later.
+    let oldest_data = |learner: &OldLearner| (learner.oldest(), learner.begin_slot());
+    let mut through = last.unwrap_or(Slot::ZERO);
+    let mut order = Vec::new();
+    // Work backwards from the highest slot. Each round picks, among the logs that reach slot
+    // `through`, the one with the oldest data.
     loop {
-        let adds = |it: &OldLearner| {
+        let extends_range = |learner: &OldLearner| {
             let is_older = |(next, last): &(OldLearner, Slot)| {
-                reach(it) < reach(next) && it.begin_slot() <= *last
+                oldest_data(learner) < oldest_data(next) && learner.begin_slot() <= *last
             };
-            it.log.slot() >= through && order.last().is_none_or(is_older)
+            learner.log.slot() >= through && order.last().is_none_or(is_older)
         };
-        let found = learners.iter().enumerate().filter(|(_, it)| adds(it));
-        let Some((at, _)) = found.min_by_key(|(_, it)| reach(it)) else {
+        let found = learners.iter().enumerate().filter(|(_, learner)| extends_range(learner));
+        let Some((position, _)) = found.min_by_key(|(_, learner)| oldest_data(learner)) else {
             break;
         };
-        let learner = learners.swap_remove(at);
+        let learner = learners.swap_remove(position);
         let begin = learner.begin_slot();
         order.push((learner, through.max(begin)));
         through = begin;
@@ -319,7 +349,8 @@ fn in_order(mut learners: Vec<OldLearner>) -> Vec<(OldLearner, Slot)> {
     order
 }
 
-/// An error while the data in `path` was copied, with all its causes.
+/// Converts an error from reading the directory `path` into an I/O error whose text includes the
+/// path and all causes.
 fn broken(path: &Path, error: &(dyn Error + 'static)) -> io::Error {
     let causes = iter::successors(Some(error), |&error| error.source());
     let causes: Vec<String> = causes.map(ToString::to_string).collect();
@@ -330,16 +361,19 @@ fn name_of(path: &Path) -> String {
     path.file_name().unwrap_or(path.as_os_str()).to_string_lossy().into_owned()
 }
 
-/// The parts of the backup. Each is made when it is read.
+/// A reader that produces the bytes of the backup, building each part on demand.
 struct Parts {
+    /// The unread bytes of the current part.
     ready: Bytes,
     logs: VecDeque<(OldLearner, PartsLeft)>,
     undelivered: vec::IntoIter<Entry>,
+    /// Whether the end part has been built.
     is_over: bool,
 }
 
 impl Parts {
-    fn next(&mut self) -> io::Result<Vec<u8>> {
+    /// Builds the next part: from the learners' logs, then from the acceptors' votes, then the end.
+    fn next_part(&mut self) -> io::Result<Vec<u8>> {
         while let Some((log, parts)) = self.logs.front_mut() {
             if let Some(part) =
                 parts.read(&log.reader).map_err(|error| broken(&log.path, &error))?
@@ -348,19 +382,19 @@ impl Parts {
             }
             self.logs.pop_front();
         }
-        let some = self.undelivered.by_ref().take(SLOTS_A_PART);
-        let some: Vec<StoredEntry> = some.map(|entry| StoredEntry::from(&entry)).collect();
-        self.is_over = some.is_empty();
-        Ok(if self.is_over { end_part() } else { slots_part(some) })
+        let entries = self.undelivered.by_ref().take(SLOTS_A_PART);
+        let entries: Vec<StoredEntry> = entries.map(|entry| StoredEntry::from(&entry)).collect();
+        self.is_over = entries.is_empty();
+        Ok(if self.is_over { end_part() } else { slots_part(entries) })
     }
 }
 
 impl Read for Parts {
-    fn read(&mut self, to: &mut [u8]) -> io::Result<usize> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.ready.is_empty() && !self.is_over {
-            self.ready = self.next()?.into();
+            self.ready = self.next_part()?.into();
         }
-        Buf::reader(&mut self.ready).read(to)
+        Buf::reader(&mut self.ready).read(buffer)
     }
 }
 
@@ -411,7 +445,7 @@ mod tests {
             Self { dir, epoch, entries }
         }
 
-        /// The state after so many slots.
+        /// Returns the state after the first `slots` slots.
         fn log(&self, slots: usize) -> StateMachine {
             let mut log = StateMachine::new(LIMITS);
             for entry in &self.entries[..slots] {
@@ -426,7 +460,7 @@ mod tests {
             self.learner_with(id, 0, deleted, last);
         }
 
-        /// The same with the values of the first `moved` slots in a volume.
+        /// Like `learner`, but also stores the values of the first `moved` slots in a value file.
         fn learner_with(&self, id: u64, moved: usize, deleted: usize, last: usize) {
             let mut directory = open(self.dir.path(), id, Role::Learner);
             let segments = directory.segments(SETTINGS.0).unwrap();
@@ -445,7 +479,7 @@ mod tests {
             store.append(newest).unwrap();
         }
 
-        /// Lets an acceptor vote in these slots.
+        /// Makes acceptor `id` cast `votes`, each given as slot, ballot and batch.
         fn votes(&self, id: u64, votes: &[(usize, Ballot, Batch)]) {
             let directory = open(self.dir.path(), id, Role::Acceptor);
             let segments = directory.segments(SETTINGS.0).unwrap();
@@ -487,7 +521,7 @@ mod tests {
             let last = segments.filter(|it| it.extension().is_some_and(|it| it == "seg")).max();
             let last = last.unwrap();
             let mut bytes = fs::read(&last).unwrap();
-            // The file ends with a mark.
+            // Leave out the end mark that follows the segment.
             let (written, _) = bytes.split_at_mut(usize::try_from(SETTINGS.0).unwrap());
             *written.iter_mut().rfind(|byte| **byte != 0).unwrap() ^= 1;
             fs::write(last, bytes).unwrap();
@@ -518,8 +552,8 @@ mod tests {
         found
     }
 
-    /// What the first learner of the new cluster finds in its directory.
-    fn begin(survivors: Survivors) -> (Epoch, StateMachine) {
+    /// Restores the survivors' backup, and returns what the new cluster's first learner loads.
+    fn restore_and_load(survivors: Survivors) -> (Epoch, StateMachine) {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("learner1");
         let identity = Identity { cluster: "new".to_owned(), node: node(7), role: Role::Learner };
@@ -532,7 +566,7 @@ mod tests {
         opened.unwrap().1.state.unwrap()
     }
 
-    /// The first index and the state at the end of the backup.
+    /// Reads the survivors' backup, and returns its first index and its final state.
     fn read_all(survivors: Survivors) -> (Index, StateMachine) {
         let mut backup = survivors.into_backup().unwrap();
         let first = backup.log().index().next();
@@ -558,7 +592,7 @@ mod tests {
         assert_eq!(found.contents().index, old.log(10).index());
         assert_eq!(read_all(found), (Index::FIRST, old.log(10)));
 
-        // Without the one that has everything, the values begin where the other one begins.
+        // Without learner 7, which has the oldest slots, the values begin where learner 8 begins.
         old.lose("learner7");
         let found = old.find().unwrap();
         let first = old.log(3).index().next();
@@ -632,16 +666,16 @@ mod tests {
         let delivered = old.log(8).index();
         let found = old.find_after(Some(1000)).unwrap();
         assert_eq!((found.delivered, found.left_out), (delivered, 0));
-        let (_, log) = begin(found);
+        let (_, log) = restore_and_load(found);
         // Each slot has two values.
         assert_eq!((log.index(), log.count()), (Index::new(1003), old.log(10).count()));
 
         let behind = old.find_after(Some(delivered.get())).unwrap_err();
         assert!(matches!(behind, SurvivorsError::Behind { .. }), "{behind}");
 
-        // Learners with different gaps at the end do not belong together.
+        // Recoveries that skip to different indices must produce different epochs.
         old.lose("acceptor4");
-        let begin_at = |to| begin(old.find_after(Some(to)).unwrap());
+        let begin_at = |to| restore_and_load(old.find_after(Some(to)).unwrap());
         let ((one, log), (other, _)) = (begin_at(1000), begin_at(2000));
         assert_eq!(log.index(), Index::new(999));
         assert_eq!(begin_at(1000).0, one);
@@ -658,7 +692,7 @@ mod tests {
             old.lose(lost);
         }
         fs::remove_file(old.dir.path().join("acceptor4/lock")).unwrap();
-        // The last batch of both is torn.
+        // Tear the last batch of both nodes.
         for name in ["learner7", "acceptor4"] {
             old.harm_last_batch(name);
         }

@@ -1,6 +1,8 @@
-//! The files of a learner with old values of the list, and the file that says where its log starts.
+//! Stores a learner's value files, and the `start` file that records where its log begins.
 //!
-//! `values/00000000000000000007.vol` is volume 7. `start` names the volumes that count.
+//! When a learner deletes old slots, it keeps the list's values from those slots in value files.
+//! `values/00000000000000000007.vol` is value file 7. Only the value files that `start` lists are
+//! part of the log, so one that a crash has left unlisted is harmless.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -17,7 +19,7 @@ use super::segments::{check_space, names};
 pub(super) const DIRECTORY: &str = "values";
 pub(super) const START: &str = "start";
 
-/// The file of a volume in the node's directory `dir`.
+/// Returns the path of value file `number` in the node's directory `dir`.
 pub(super) fn path_of(dir: &Path, number: u64) -> PathBuf {
     dir.join(DIRECTORY).join(name_of(number))
 }
@@ -26,31 +28,34 @@ fn name_of(number: u64) -> String {
     format!("{number:020}.vol")
 }
 
+/// Durably writes value file `number` in the node's directory `dir`.
 pub(super) fn write_volume(dir: &Path, number: u64, bytes: &[u8]) -> Result<(), DiskError> {
     let values = dir.join(DIRECTORY);
     make_directory(&values)?;
-    // A long copy that does not fit must leave something for the log and for other nodes.
+    // Require twice the space. A long series of value files must not fill the disk, because the log
+    // and other nodes need it too.
     check_space(&values, 2 * u64::try_from(bytes.len()).unwrap_or(0))?;
     replace(&values, &name_of(number), &[bytes])
 }
 
-/// The length of each volume in `dir`, by its number.
+/// Returns the length in bytes of each value file in `dir`, by file number.
 pub(super) fn lengths(dir: &Path) -> Result<BTreeMap<u64, u64>, DiskError> {
     let numbers = names(&dir.join(DIRECTORY))?
         .into_iter()
-        .filter_map(|it| it.strip_suffix(".vol")?.parse().ok());
+        .filter_map(|name| name.strip_suffix(".vol")?.parse().ok());
     Ok(numbers
         .filter_map(|number| Some((number, fs::metadata(path_of(dir, number)).ok()?.len())))
         .collect())
 }
 
-/// Deletes the other volumes, and those that were not written to their end.
+/// Deletes the value files that are not in `numbers`, which must be sorted, and any temporary files
+/// of interrupted writes.
 pub(super) fn keep_volumes(dir: &Path, numbers: &[u64]) -> Result<(), DiskError> {
     let values = dir.join(DIRECTORY);
     for name in names(&values)? {
-        let Some((digits, ending)) = name.split_once('.') else { continue };
-        let is_needless = |number| ending != "vol" || numbers.binary_search(&number).is_err();
-        if ending.starts_with("vol") && digits.parse().is_ok_and(is_needless) {
+        let Some((digits, extension)) = name.split_once('.') else { continue };
+        let is_unwanted = |number| extension != "vol" || numbers.binary_search(&number).is_err();
+        if extension.starts_with("vol") && digits.parse().is_ok_and(is_unwanted) {
             let path = values.join(name);
             fs::remove_file(&path).map_err(DiskError::io("delete", &path))?;
         }
@@ -58,11 +63,13 @@ pub(super) fn keep_volumes(dir: &Path, numbers: &[u64]) -> Result<(), DiskError>
     Ok(())
 }
 
+/// Durably replaces the `start` file in `dir`.
 pub(super) fn write_start(dir: &Path, bytes: &[u8]) -> Result<(), DiskError> {
     replace(dir, START, &[bytes])
 }
 
-/// Tells `log` which start, snapshots and volumes its directory `dir` has.
+/// Registers the `start` file and the snapshots in `dir` with `log`, and checks that each value
+/// file that the log lists exists with the right length.
 pub(super) fn take_over<S: Storage>(dir: &Path, log: LogFile<S>) -> Result<LogFile<S>, DiskError> {
     let cuts = super::Snapshots::of(dir).all()?;
     let log = log.with_start(read_start(dir)?).with_snapshots(&cuts);

@@ -1,4 +1,5 @@
-//! Reads whole files from the disk itself, past the page cache, to find and to repair damage.
+//! Reads entire files from the disk, bypassing the page cache, to detect and repair damage. A
+//! cached page would hide a sector that has gone bad.
 
 use std::fs::File;
 use std::io;
@@ -14,7 +15,7 @@ use rustix::io::{Errno, pread, retry_on_intr};
 use super::checkpoint::{self, READ_BYTES, split_header};
 use super::{DiskError, aside, segments, snapshots, volumes};
 
-/// The unit of a direct read, and of what a bad sector takes away.
+/// The alignment of direct reads in bytes, and the amount of data given up for one bad sector.
 const BLOCK: usize = 4096;
 
 /// The path of `file` in the node's directory `dir`.
@@ -31,19 +32,20 @@ pub(super) fn path_of(dir: &Path, file: FileId) -> PathBuf {
     }
 }
 
-/// The bytes of `file`, with 0xff for bad sectors: zeros could pass for the end of a segment.
-/// `None` if it is missing.
+/// Reads all of `file`, or returns `None` if it is missing. Bad sectors are returned as 0xff bytes,
+/// because zeros could be mistaken for the end of a segment's data.
 pub(super) fn read(dir: &Path, file: FileId) -> Result<Option<Bytes>, DiskError> {
     with_file(dir, file, |open| {
         let mut bytes = Vec::with_capacity(usize::try_from(open.metadata()?.len()).unwrap_or(0));
         read_parts(open, |part| bytes.extend_from_slice(part))?;
-        // The mark at the end of a segment is no part of it.
+        // The end mark of a segment file is not part of the segment's data.
         bytes.truncate(bytes.strip_suffix(&segments::END).map_or(bytes.len(), <[u8]>::len));
         Ok(bytes.into())
     })
 }
 
-/// Whether a segment has its full size, or a checkpoint or a snapshot the right checksum.
+/// Returns whether a segment has its end mark, or a checkpoint or snapshot has the right checksum.
+/// Returns false for a missing file.
 pub(super) fn is_complete(dir: &Path, file: FileId) -> Result<bool, DiskError> {
     let is_complete = with_file(dir, file, |open| match file {
         FileId::Checkpoint | FileId::Snapshot(_) => is_sound_state(open, file),
@@ -54,13 +56,13 @@ pub(super) fn is_complete(dir: &Path, file: FileId) -> Result<bool, DiskError> {
     Ok(is_complete?.unwrap_or(false))
 }
 
-/// Whether the disk says with `error` that it has lost the bytes.
+/// Returns whether `error` reports that the disk has lost the requested bytes.
 pub fn is_bad_sector(error: &io::Error) -> bool {
     let copy = error.raw_os_error().map(io::Error::from_raw_os_error);
     copy.is_some_and(|error| StorageError::new(error).is_bad_sector())
 }
 
-/// Opens `file` for `read`. Returns `None` if it is missing, or the disk has lost it.
+/// Opens `file` and passes it to `read`. Returns `None` if the file is missing or damaged.
 fn with_file<T>(
     dir: &Path,
     file: FileId,
@@ -73,15 +75,19 @@ fn with_file<T>(
     }
 }
 
-/// Old checkpoints have only the checksum in their header, and old snapshots only their digest.
+/// Verifies a checkpoint by the checksum in its header, and a snapshot by the digest in its
+/// contents. Those are the only checks that older checkpoints and snapshots support.
 fn is_sound_state(open: &File, file: FileId) -> io::Result<bool> {
     let mut state = (file != FileId::Checkpoint).then(Decoder::without_keys);
-    let (mut is_first, mut expected, mut sum) = (true, None, 0);
+    let mut is_first = true;
+    let mut expected = None;
+    let mut sum = 0;
     read_parts(open, |mut part| {
         if std::mem::take(&mut is_first)
             && let Some((crc, rest)) = split_header(part)
         {
-            (expected, part) = (Some(crc), rest);
+            expected = Some(crc);
+            part = rest;
         }
         sum = crc32c::crc32c_append(sum, part);
         state.take_if(|state| state.add(part).is_err());
@@ -93,21 +99,26 @@ fn is_sound_state(open: &File, file: FileId) -> io::Result<bool> {
     })
 }
 
-/// Passes all of `file` to `visit`.
+/// Reads `file` from the disk and passes it to `visit` in chunks, with 0xff bytes in place of each
+/// unreadable block.
 fn read_parts(file: &File, mut visit: impl FnMut(&[u8])) -> io::Result<()> {
+    // If direct I/O is unavailable, evicting the cached pages has the same effect.
     if fcntl_setfl(file, OFlags::DIRECT).is_err() {
         fadvise(file, 0, None, Advice::DontNeed)?;
     }
     let mut memory = vec![0; READ_BYTES + BLOCK];
     let unaligned = memory.as_ptr().align_offset(BLOCK);
     let (_, aligned) = memory.split_at_mut(unaligned);
-    let (mut offset, mut step, length) = (0, READ_BYTES, file.metadata()?.len());
+    let mut offset = 0;
+    let mut step = READ_BYTES;
+    let length = file.metadata()?.len();
     while offset < length {
         let (buffer, _) = aligned.split_at_mut(step);
         let count = match read_at(file, buffer, offset) {
             Ok(0) => break,
             Ok(count) => count,
             Err(error) if !is_bad_sector(&error) => return Err(error),
+            // Continue block by block, so that only the bad blocks are lost.
             Err(_) if step > BLOCK => {
                 step = BLOCK;
                 continue;
@@ -126,7 +137,7 @@ fn read_parts(file: &File, mut visit: impl FnMut(&[u8])) -> io::Result<()> {
 fn read_at(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
     let mut read = || retry_on_intr(|| pread(file, &mut *buffer, offset));
     Ok(match read() {
-        // This file system has other rules for direct reads.
+        // This file system needs another alignment for direct reads, so use the page cache.
         Err(Errno::INVAL) => fcntl_setfl(file, OFlags::empty()).and_then(|()| read())?,
         count => count?,
     })

@@ -1,9 +1,14 @@
-//! The segment files of a journal. They get their full size in advance and are reused, so a sync
-//! writes no metadata.
+//! Stores a journal as a sequence of segment files.
 //!
-//! The file `segments/00000000000000000007.seg` is segment 7. Each file ends with a mark, so paxosd
-//! notices if it was cut short. `pool` keeps the spare files. `recycler` is the thread that
-//! prepares them, and that deletes or reuses old segments.
+//! Each file gets its full size in advance, and old files are reused. Appending therefore changes
+//! no file metadata, which keeps the sync of a commit cheap.
+//!
+//! The file `segments/00000000000000000007.seg` is segment 7. Each file ends with a fixed end mark,
+//! so that a truncated file is detected and not mistaken for a torn last write.
+//!
+//! - `pool` manages the spare files, which become the next segments.
+//! - `recycler` is the thread that prepares spare files, and deletes or reuses old segments.
+//! - `replay` reads ahead while a learner replays its log.
 
 mod pool;
 mod recycler;
@@ -33,41 +38,49 @@ use super::newest::Newest;
 use super::whole::is_bad_sector;
 use super::{DiskError, Reader};
 
-/// The mark at the end of each file, after the segment.
+/// The end mark: the last bytes of each segment file, after the segment's data.
 pub(super) const END: [u8; 8] = *b"PXSEGEND";
 const END_BYTES: u64 = 8;
 pub(super) const DIRECTORY: &str = "segments";
+/// The name prefix of spare files.
 pub(super) const SPARE: &str = "spare-";
 /// Maximum number of spare files. Further old segments are deleted.
 pub(super) const SPARES_MAX: usize = 2;
 
-/// The types of the file systems that copy on write: btrfs, ZFS and bcachefs.
+/// The `statfs` magic numbers of the copy-on-write file systems: btrfs, ZFS and bcachefs.
 const COPYING: [u32; 3] = [BTRFS, 0x2fc1_2fc1, 0xca45_1a4e];
 const BTRFS: u32 = 0x9123_683e;
 
-/// Such a file system keeps this much free, for its metadata and the writes of other programs.
+/// Bytes to leave free on a copy-on-write file system, for its metadata and for the writes of other
+/// processes.
 const COPYING_MARGIN_BYTES: u64 = 8 << 20;
 
-/// The segments of one directory.
+/// The segment files of one node, which implement the journal's [`Storage`].
+///
+/// Created by `Directory::segments`. One thread writes through this value, and other threads read
+/// through a [`Reader`]. Dropping the value waits until the retired segments are deleted or reused.
 #[derive(Debug)]
 pub struct Segments {
     pool: Arc<SegmentPool>,
+    /// The segments that are part of the journal, that is, created and not yet retired.
     live: BTreeSet<Generation>,
-    /// How far the journal was written at least, before it was opened.
+    /// The position in the end marker file when the journal was opened. The journal had been
+    /// written at least this far.
     noted_end: Option<Position>,
     /// The segment that is being written.
     current: Option<(Generation, Writer)>,
     reader: Reader,
     ahead: ReadAhead,
     recycler: Recycler,
+    /// Whether the file system needs free space even to overwrite a preallocated file.
     copies_on_write: bool,
     observer: Option<SyncObserver>,
-    /// This must be the last field, so that the directory stays locked until the recycler has
-    /// ended.
+    /// The directory's lock. This must be the last field, so that it is dropped after the recycler
+    /// thread has exited.
     _lock: Arc<File>,
 }
 
-/// A function that gets the duration of each sync.
+/// A callback that receives the duration of each sync.
 struct SyncObserver(Box<dyn Fn(Duration) + Send>);
 
 impl fmt::Debug for SyncObserver {
@@ -77,29 +90,39 @@ impl fmt::Debug for SyncObserver {
 }
 
 impl Segments {
-    /// Opens the segments in `parent`, and keeps its `lock`.
+    /// Opens the segments in the node's directory `parent`. Holds the directory's `lock` until the
+    /// result is dropped.
     pub(super) fn open(
-        (parent, reader): (&Path, Reader),
+        parent: &Path,
+        reader: Reader,
         segment_bytes: u64,
         route: Route,
         lock: Arc<File>,
     ) -> Result<Self, DiskError> {
         let dir = parent.join(DIRECTORY);
         fs::create_dir_all(&dir).map_err(DiskError::io("create the directory", &dir))?;
+        // The folder may be new, and its name must be durable before any segment in it is.
         sync_directory(parent)?;
         let mut live = list(&dir)?;
-        // A killed process may have left a batch in the cache that is not on the disk yet.
-        // A learner's older segments were synced from the cache, so it has what the disk has.
-        let doubted = if matches!(route, Route::Direct) { live.len() } else { 1 };
-        forget_cached(&dir, live.iter().rev().take(doubted), live.last())?;
+        // A killed process may have left a batch in the page cache that is not on the disk yet, so
+        // the newest segment is synced and evicted. Direct writes bypass the cache, so an acceptor
+        // evicts all segments. A learner's older segments were synced from the cache, and match the
+        // disk.
+        let segments_to_evict = if matches!(route, Route::Direct) { live.len() } else { 1 };
+        forget_cached(&dir, live.iter().rev().take(segments_to_evict), live.last())?;
         let pool = Arc::new(SegmentPool::open(dir, segment_bytes, route, !live.is_empty())?);
         let end = live.last().map(|&generation| Position { generation, offset: 0 });
         let newest = Newest::find(parent)?;
         let noted_end = newest.end();
         let recycler = Recycler::start(&pool, newest, end)?;
-        recycler.order(Order::Prepare)?;
+        recycler.submit(Order::Prepare)?;
+        // A repair may have replaced files that the reader still has open.
         reader.close(|_| true);
-        live.extend(noted_end.map(|it| it.generation).filter(|it| Some(it) > live.last()));
+        // If the end marker names a segment that is missing, list it anyway. The journal then sees
+        // a truncated segment, and reports the loss.
+        live.extend(
+            noted_end.map(|end| end.generation).filter(|generation| Some(generation) > live.last()),
+        );
         Ok(Self {
             pool,
             live,
@@ -108,7 +131,8 @@ impl Segments {
             reader,
             ahead: ReadAhead::default(),
             recycler,
-            copies_on_write: rustix::fs::statfs(parent).is_ok_and(|it| is_copying(&it)),
+            copies_on_write: rustix::fs::statfs(parent)
+                .is_ok_and(|file_system| is_copying(&file_system)),
             observer: None,
             _lock: lock,
         })
@@ -126,15 +150,17 @@ impl Segments {
         self.reader.clone()
     }
 
+    /// Removes a segment from the journal, and has the recycler delete its file or, if `may_reuse`
+    /// is true, keep it as a spare file.
     fn release(&mut self, generation: Generation, may_reuse: bool) -> Result<(), StorageError> {
         self.recycler.check()?;
         self.live.remove(&generation);
         self.reader.close(|other| other == generation);
-        Ok(self.recycler.order(Order::Retire(generation, may_reuse))?)
+        Ok(self.recycler.submit(Order::Retire(generation, may_reuse))?)
     }
 
-    /// Opens the file of a segment for writing.
-    fn file(&mut self, generation: Generation) -> Result<&mut Writer, DiskError> {
+    /// Returns the writer for a segment, opening the file unless it is the current one.
+    fn writer(&mut self, generation: Generation) -> Result<&mut Writer, DiskError> {
         let file = match self.current.take() {
             Some((current, file)) if current == generation => file,
             Some(_) | None => {
@@ -166,13 +192,15 @@ impl Storage for Segments {
         offset: u64,
         length: usize,
     ) -> Result<Bytes, StorageError> {
-        let held = self.ahead.get(generation, offset, length);
-        Ok(held.map_or_else(|| self.reader.bytes(generation, offset, length), Ok)?)
+        let prefetched = self.ahead.get(generation, offset, length);
+        Ok(prefetched.map_or_else(|| self.reader.bytes(generation, offset, length), Ok)?)
     }
 
     fn on_replay(&mut self, generation: Generation) {
-        // An acceptor keeps its votes, and each would keep the memory of its whole segment.
+        // Only learners read ahead. An acceptor keeps its replayed votes in memory, and each vote
+        // would pin the buffer of its whole segment.
         if self.pool.route == Route::Cached {
+            // Never read the last segment ahead: the journal may still write to it.
             let next = Some(generation.next()).filter(|next| Some(next) < self.live.last());
             self.ahead.advance(&self.reader, next);
         }
@@ -183,10 +211,11 @@ impl Storage for Segments {
         let spare = self.pool.take_spare()?;
         let path = path_of(&self.pool.dir, generation);
         fs::rename(&spare, &path).map_err(DiskError::io("rename", &spare))?;
+        // Syncing a batch does not persist the file's name, so do that before the first write.
         sync_directory(&self.pool.dir)?;
         self.live.insert(generation);
         self.note_end(Position { generation, offset: 0 });
-        self.recycler.order(Order::Prepare)?;
+        self.recycler.submit(Order::Prepare)?;
         Ok(())
     }
 
@@ -206,14 +235,18 @@ impl Storage for Segments {
         parts: &[&[u8]],
     ) -> Result<(), StorageError> {
         let count = bytes_in(parts);
-        let file = self.file(generation)?;
-        Ok(file.write(offset, parts).map_err(DiskError::writing("write", file.path(), count))?)
+        let writer = self.writer(generation)?;
+        Ok(writer.write(offset, parts).map_err(DiskError::writing(
+            "write",
+            writer.path(),
+            count,
+        ))?)
     }
 
     fn sync(&mut self, generation: Generation) -> Result<(), StorageError> {
-        let file = self.file(generation)?;
+        let writer = self.writer(generation)?;
         let started = Instant::now();
-        file.sync().map_err(DiskError::io("sync", file.path()))?;
+        writer.sync().map_err(DiskError::io("sync", writer.path()))?;
         if let Some(SyncObserver(observer)) = &self.observer {
             observer(started.elapsed());
         }
@@ -229,7 +262,7 @@ impl Storage for Segments {
     }
 
     fn reserve(&mut self, segments: usize) -> bool {
-        // The commit that needs the segment reports any other error.
+        // Only a full disk matters here. The commit that needs the segment reports other errors.
         !matches!(self.pool.prepare(segments), Err(DiskError::Full { .. }))
     }
 
@@ -251,7 +284,7 @@ impl Storage for Segments {
     }
 }
 
-/// Whether the directory `parent` contains segments.
+/// Returns whether the node's directory `parent` contains segments.
 pub(super) fn holds_segments(parent: &Path) -> Result<bool, DiskError> {
     Ok(!list(&parent.join(DIRECTORY))?.is_empty())
 }
@@ -260,7 +293,7 @@ pub(super) fn path_of(dir: &Path, generation: Generation) -> PathBuf {
     dir.join(format!("{:020}.seg", generation.get()))
 }
 
-/// The names in `dir`. A missing directory has none.
+/// Returns the names of the entries in `dir` that are valid UTF-8. A missing directory has none.
 pub(super) fn names(dir: &Path) -> Result<Vec<String>, DiskError> {
     let entries = match fs::read_dir(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -272,7 +305,7 @@ pub(super) fn names(dir: &Path) -> Result<Vec<String>, DiskError> {
         .collect()
 }
 
-/// The segments in `dir`.
+/// Returns the generations of the segment files in `dir`.
 pub(super) fn list(dir: &Path) -> Result<BTreeSet<Generation>, DiskError> {
     let names = names(dir)?;
     let numbers = names.iter().filter_map(|name| name.strip_suffix(".seg"));
@@ -280,11 +313,14 @@ pub(super) fn list(dir: &Path) -> Result<BTreeSet<Generation>, DiskError> {
     Ok(numbers.filter_map(|digits| digits.parse().ok()).map(Generation::new).collect())
 }
 
-/// Removes these segments from the page cache, so that they are read from the disk. The cache can
-/// be older than direct writes. It can also contain data that never reached the disk: after a
-/// failed sync, the kernel treats it as written, so the next sync succeeds without writing it.
+/// Evicts `segments` from the page cache, so that they are next read from the disk.
 ///
-/// Writes the segment `unsynced` first. Older ones were synced before it began.
+/// The cache can be stale after direct writes. It can also contain data that never reached the
+/// disk: after a failed sync, the kernel marks the pages clean, so the next sync succeeds without
+/// writing them.
+///
+/// Syncs the segment `unsynced` first, because dirty pages cannot be evicted. Older segments were
+/// synced before that segment was created.
 pub(super) fn forget_cached<'a>(
     dir: &Path,
     segments: impl IntoIterator<Item = &'a Generation>,
@@ -302,31 +338,34 @@ pub(super) fn forget_cached<'a>(
     Ok(())
 }
 
-/// The bytes that new files in `dir` can still take. If that is not known, there is no limit.
+/// Returns how many bytes are available for new files in `dir`: 0 if the file system has no free
+/// inodes, and `u64::MAX` if the free space is unknown.
 #[must_use]
 pub fn free_bytes(dir: &Path) -> u64 {
     match rustix::fs::statfs(dir) {
-        Ok(found) if found.f_files > 0 && found.f_ffree == 0 => 0,
-        Ok(found) if found.f_blocks > 0 => {
-            let margin = if is_copying(&found) { COPYING_MARGIN_BYTES } else { 0 };
-            let block = u64::try_from(found.f_frsize).unwrap_or(u64::MAX);
-            found.f_bavail.saturating_mul(block).saturating_sub(margin)
+        Ok(stats) if stats.f_files > 0 && stats.f_ffree == 0 => 0,
+        Ok(stats) if stats.f_blocks > 0 => {
+            let margin = if is_copying(&stats) { COPYING_MARGIN_BYTES } else { 0 };
+            let block = u64::try_from(stats.f_frsize).unwrap_or(u64::MAX);
+            stats.f_bavail.saturating_mul(block).saturating_sub(margin)
         }
         Ok(_) | Err(_) => u64::MAX,
     }
 }
 
 fn is_copying(file_system: &StatFs) -> bool {
-    u32::try_from(file_system.f_type).is_ok_and(|it| COPYING.contains(&it))
+    u32::try_from(file_system.f_type).is_ok_and(|magic| COPYING.contains(&magic))
 }
 
-/// Fails unless `dir` has space for `bytes`. An attempt would take the last bytes from others.
+/// Fails with a disk-full error unless `dir` has `bytes` of free space. Simply trying the write
+/// would briefly take the last free bytes away from other writers.
 pub(super) fn check_space(dir: &Path, bytes: u64) -> Result<(), DiskError> {
     let full = || DiskError::writing("reserve", dir, bytes)(rustix::io::Errno::NOSPC);
     (free_bytes(dir) >= bytes).then_some(()).ok_or_else(full)
 }
 
-/// The size of the segment in `file`, and whether it is complete.
+/// Returns the size of the segment in `file`, and whether the file is complete, that is, whether it
+/// has its end mark.
 pub(super) fn extent(file: &File) -> io::Result<Extent> {
     let length = file.metadata()?.len();
     let Some(bytes) = length.checked_sub(END_BYTES) else { return Ok(Extent::Cut(length)) };

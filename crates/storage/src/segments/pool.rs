@@ -1,5 +1,8 @@
-//! The spare files of a journal. A file such as `spare-3` is ready for the next segment. An
-//! acceptor's spare file has all its blocks written.
+//! Manages the spare files of a journal, so that a commit need not wait for a new segment file to
+//! be allocated.
+//!
+//! A file such as `spare-3` has its full size and its end mark, and becomes a segment by a rename.
+//! An acceptor's spare file also has all its blocks written.
 
 use std::fs::{self, File};
 use std::io;
@@ -16,7 +19,7 @@ use crate::DiskError;
 use crate::direct::{Route, Writer};
 use crate::durable::{make_directory, remove, sync_directory};
 
-/// How many zeros to write at once.
+/// Number of zero bytes to write at once when filling a new file.
 const ZEROS: usize = 256 << 10;
 
 /// The directory of the segments, with its spare files.
@@ -26,7 +29,7 @@ pub(super) struct SegmentPool {
     pub(super) segment_bytes: u64,
     pub(super) route: Route,
     spares: Mutex<Spares>,
-    /// Held while a spare file is written. Two at a time would each take twice as long.
+    /// Held while a spare file is written. Two concurrent writes would each take twice as long.
     writing: Mutex<()>,
 }
 
@@ -38,7 +41,7 @@ struct Spares {
 }
 
 impl SegmentPool {
-    /// Finds the spare files in `dir`. `has_segments` says whether the journal has begun.
+    /// Finds the spare files in `dir`. `has_segments` is false if the journal is empty.
     pub(super) fn open(
         dir: PathBuf,
         segment_bytes: u64,
@@ -51,12 +54,13 @@ impl SegmentPool {
         Ok(Self { dir, segment_bytes, route, spares, writing: Mutex::default() })
     }
 
-    /// Takes a spare file that is still complete, or else creates one.
+    /// Removes a complete spare file from the pool, or creates one if there is none. The caller
+    /// renames the returned file.
     pub(super) fn take_spare(&self) -> Result<PathBuf, DiskError> {
         if let Some(spare) = self.take_ready() {
             return Ok(spare);
         }
-        // The recycler may be about to finish one.
+        // The recycler may be about to finish a spare file, so wait for it and check again.
         let _writing = self.writing.lock();
         self.take_ready().map_or_else(|| self.write_spare(), Ok)
     }
@@ -67,12 +71,12 @@ impl SegmentPool {
             if is_whole(&spare, self.segment_bytes) {
                 return Some(spare);
             }
-            // The next start deletes it otherwise.
+            // The file is damaged. If deleting it fails, the next start deletes it.
             drop(fs::remove_file(&spare));
         }
     }
 
-    /// Makes so many spare files ready.
+    /// Creates spare files until `count` of them are ready.
     pub(super) fn prepare(&self, count: usize) -> Result<(), DiskError> {
         let _writing = self.writing.lock();
         while self.lock_spares().ready.len() < count {
@@ -82,17 +86,20 @@ impl SegmentPool {
         Ok(())
     }
 
-    /// Reuses a segment as a spare file, or deletes it. Its old name is durably gone before the
-    /// next segment is released.
+    /// Turns a segment into a spare file, or deletes it.
+    ///
+    /// Syncs the directory before returning, so that segments disappear in order. Otherwise a crash
+    /// could bring back an older segment without its successor, and leave a gap in the journal.
     pub(super) fn retire(&self, generation: Generation, may_reuse: bool) -> Result<(), DiskError> {
         let path = path_of(&self.dir, generation);
         self.replace_lost_folder()?;
-        // A file with a second name is set aside, or part of somebody's copy.
-        let is_spare = may_reuse
-            && fs::metadata(&path).is_ok_and(|it| it.nlink() == 1)
+        // Never overwrite a file with another hard link: it is in quarantine, or part of a copy
+        // that an operator has made.
+        let is_reusable = may_reuse
+            && fs::metadata(&path).is_ok_and(|metadata| metadata.nlink() == 1)
             && !needs_flag(&path)
             && is_whole(&path, self.segment_bytes);
-        if self.lock_spares().ready.len() < SPARES_MAX && is_spare {
+        if self.lock_spares().ready.len() < SPARES_MAX && is_reusable {
             let spare = self.dir.join(format!("{SPARE}{}", self.take_number()));
             fs::rename(&path, &spare).map_err(DiskError::io("rename", &path))?;
             sync_directory(&self.dir)?;
@@ -107,33 +114,37 @@ impl SegmentPool {
         self.spares.lock()
     }
 
-    /// Without the node's whole directory, its lock is gone too, and the node must end.
+    /// Recreates the `segments` folder if it was deleted. Does nothing if the node's whole
+    /// directory is gone: the lock file is then gone too, so the next operation must fail and stop
+    /// the node.
     fn replace_lost_folder(&self) -> Result<(), DiskError> {
         if self.dir.parent().is_some_and(Path::exists) { make_directory(&self.dir) } else { Ok(()) }
     }
 
-    /// Creates a spare file.
+    /// Creates a spare file under a temporary name, so that a crash cannot leave an incomplete file
+    /// with a spare's name. Returns the final path.
     fn write_spare(&self) -> Result<PathBuf, DiskError> {
         let number = self.take_number();
         let spare = self.dir.join(format!("{SPARE}{number}"));
-        let beside = spare.with_extension("tmp");
-        let written = self.write_zeros(&beside);
+        let temporary = spare.with_extension("tmp");
+        let written = self.write_zeros(&temporary);
         if written.is_err() {
             // If the disk is full, do not keep half a spare file on it.
-            drop(fs::remove_file(&beside));
+            drop(fs::remove_file(&temporary));
         }
         written?;
-        fs::rename(&beside, &spare).map_err(DiskError::io("rename", &beside))?;
+        fs::rename(&temporary, &spare).map_err(DiskError::io("rename", &temporary))?;
         Ok(spare)
     }
 
+    /// Creates the file `path` with the size of a segment, adds the end mark, and syncs it.
     fn write_zeros(&self, path: &Path) -> Result<(), DiskError> {
         let bytes = self.segment_bytes + END_BYTES;
         self.replace_lost_folder()?;
         check_space(&self.dir, bytes)?;
         let file = File::create(path).map_err(DiskError::writing("create", path, bytes))?;
-        // On btrfs, only a file that is overwritten in place reserves its space. Other file systems
-        // refuse or ignore the flag.
+        // On btrfs, preallocation reserves space for later writes only if copy-on-write is disabled
+        // for the file. Other file systems refuse or ignore the flag.
         ioctl_getflags(&file).and_then(|flags| ioctl_setflags(&file, flags | IFlags::NOCOW)).ok();
         let is_reserved = match fallocate(&file, FallocateFlags::empty(), 0, bytes) {
             Ok(()) => true,
@@ -141,19 +152,20 @@ impl SegmentPool {
             Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS) => false,
             Err(error) => return Err(DiskError::writing("reserve", path, bytes)(error)),
         };
-        // A sync must write metadata for blocks that are only reserved. That would delay votes. But
-        // no answer waits for a learner's log, and the zeros would double what it writes.
+        // The first write to a preallocated block changes metadata, which makes its sync slower and
+        // would delay votes. So an acceptor's file is filled with zeros now. No response waits for
+        // a learner's log, and there the zeros would only double the bytes written.
         if !is_reserved || matches!(self.route, Route::Direct) {
-            self.fill(path).map_err(DiskError::writing("write", path, bytes))?;
+            self.fill_with_zeros(path).map_err(DiskError::writing("write", path, bytes))?;
         }
         file.write_all_at(&END, self.segment_bytes)
             .map_err(DiskError::writing("write", path, bytes))?;
         file.sync_all().map_err(DiskError::writing("sync", path, bytes))
     }
 
-    /// Writes the zeros in small pieces and without the page cache. The cache would write them all
-    /// at once, and votes that are synced at the same time would have to wait.
-    fn fill(&self, path: &Path) -> io::Result<()> {
+    /// Fills the segment with zeros, in small direct writes. The page cache would write them all
+    /// back at once, and concurrent syncs of votes would have to wait.
+    fn fill_with_zeros(&self, path: &Path) -> io::Result<()> {
         let zeros = vec![0; ZEROS];
         let mut writer = Writer::open(path, self.segment_bytes, Route::Direct)?;
         for offset in (0..self.segment_bytes).step_by(ZEROS) {
@@ -174,13 +186,13 @@ impl SegmentPool {
 /// Finds the usable spare files in `dir`, and deletes the others: incomplete or damaged ones, and
 /// ones with another size. If the journal is empty, all are deleted, because their old contents
 /// could look newer than the journal.
-fn tidy_spares(dir: &Path, segment_bytes: u64, usable: bool) -> Result<Spares, DiskError> {
+fn tidy_spares(dir: &Path, segment_bytes: u64, has_segments: bool) -> Result<Spares, DiskError> {
     let mut spares = Spares::default();
     for name in names(dir)? {
         let Some(number) = name.strip_prefix(SPARE) else { continue };
         let path = dir.join(&name);
         match number.parse() {
-            Ok(number) if usable && is_whole(&path, segment_bytes) => {
+            Ok(number) if has_segments && is_whole(&path, segment_bytes) => {
                 spares.next = spares.next.max(number);
                 spares.ready.push(path);
             }
@@ -190,17 +202,18 @@ fn tidy_spares(dir: &Path, segment_bytes: u64, usable: bool) -> Result<Spares, D
     Ok(spares)
 }
 
-/// Whether `path` is on btrfs, and an older version has made it so that it reserves no space.
+/// Returns whether `path` is on btrfs without the `NOCOW` flag, as older versions created it. Such
+/// a file reserves no space for being overwritten, so it must not be reused.
 fn needs_flag(path: &Path) -> bool {
     File::open(path).is_ok_and(|file| {
-        fstatfs(&file).is_ok_and(|it| u32::try_from(it.f_type) == Ok(BTRFS))
+        fstatfs(&file).is_ok_and(|stats| u32::try_from(stats.f_type) == Ok(BTRFS))
             && ioctl_getflags(&file).is_ok_and(|flags| !flags.contains(IFlags::NOCOW))
     })
 }
 
-/// Whether `path` is a complete segment of this size.
+/// Returns whether `path` is a segment file of `segment_bytes` bytes with an intact end mark.
 fn is_whole(path: &Path, segment_bytes: u64) -> bool {
     File::open(path)
         .and_then(|file| extent(&file))
-        .is_ok_and(|it| it == Extent::Whole(segment_bytes))
+        .is_ok_and(|extent| extent == Extent::Whole(segment_bytes))
 }

@@ -1,5 +1,5 @@
-//! The thread for everything that a commit must not wait for. It prepares spare files, deletes or
-//! reuses old segments, the oldest first, and notes the end of the journal.
+//! The background thread for file operations that a commit must not wait for. It prepares spare
+//! files, deletes or reuses old segments (oldest first), and updates the journal's end marker file.
 
 use std::error::Error as _;
 use std::path::PathBuf;
@@ -15,12 +15,12 @@ use super::pool::SegmentPool;
 use crate::DiskError;
 use crate::newest::Newest;
 
-/// Maximum number of orders that wait for the recycler.
+/// Maximum number of queued jobs. When the queue is full, the sender blocks.
 const ORDERS_MAX: usize = 64;
-/// How often the end of the journal is noted.
+/// The longest interval between two updates of the end marker file.
 const NOTE_EVERY: Duration = Duration::from_secs(1);
 
-/// The handle of the thread. Dropping it waits until all orders are done.
+/// The handle of the recycler thread. Dropping it waits until all queued jobs are done.
 #[derive(Debug)]
 pub(super) struct Recycler {
     dir: PathBuf,
@@ -29,20 +29,21 @@ pub(super) struct Recycler {
     thread: Option<JoinHandle<()>>,
 }
 
-/// What the thread and its handle tell each other.
+/// The state shared between the recycler thread and its handle.
 #[derive(Debug)]
 struct Exchange {
-    /// All before this position is durable. The thread passes it on to [`Newest`].
+    /// The journal is durable up to this position. The thread records it in [`Newest`].
     end: Option<Position>,
     /// The error that ended the thread.
     failure: Option<DiskError>,
 }
 
+/// A job for the recycler thread.
 #[derive(Debug)]
 pub(super) enum Order {
     /// Prepare a spare file, if there is none.
     Prepare,
-    /// Delete a segment. If the flag is set, its file may become a spare one instead.
+    /// Delete a segment. If the flag is true, the file may be kept as a spare file instead.
     Retire(Generation, bool),
 }
 
@@ -54,13 +55,15 @@ impl Recycler {
         end: Option<Position>,
     ) -> Result<Self, DiskError> {
         let (orders, inbox) = mpsc::sync_channel(ORDERS_MAX);
-        let (dir, pool) = (pool.dir.clone(), Arc::clone(pool));
+        let dir = pool.dir.clone();
+        let pool = Arc::clone(pool);
         let exchange = Arc::new(Mutex::new(Exchange { end, failure: None }));
         let shared = Arc::clone(&exchange);
         let thread = thread::Builder::new()
             .name("segments".to_owned())
             .spawn(move || {
-                // The inbox closes only after this, so a refused order finds the error.
+                // The inbox is dropped only after the error is stored, so a sender that finds the
+                // channel closed also finds the error.
                 let failure = carry_out(&inbox, &pool, newest, &shared).err();
                 shared.lock().failure = failure;
             })
@@ -68,8 +71,9 @@ impl Recycler {
         Ok(Self { dir, exchange, orders: Some(orders), thread: Some(thread) })
     }
 
-    pub(super) fn order(&self, order: Order) -> Result<(), DiskError> {
-        let sent = self.orders.as_ref().is_some_and(|orders| orders.send(order).is_ok());
+    /// Queues a job. Fails if the thread has exited.
+    pub(super) fn submit(&self, job: Order) -> Result<(), DiskError> {
+        let sent = self.orders.as_ref().is_some_and(|orders| orders.send(job).is_ok());
         if !sent {
             self.check()?;
             return Err(DiskError::SegmentRecycler { path: self.dir.clone() });
@@ -77,11 +81,12 @@ impl Recycler {
         Ok(())
     }
 
+    /// Reports that the journal is durable up to `end`, for the next update of the end marker.
     pub(super) fn note_end(&self, end: Position) {
         self.exchange.lock().end = Some(end);
     }
 
-    /// Returns the error of the thread, if it has failed.
+    /// Returns the error that stopped the thread, if any. Each error is returned only once.
     pub(super) fn check(&self) -> Result<(), DiskError> {
         self.exchange.lock().failure.take().map_or(Ok(()), Err)
     }
@@ -94,13 +99,14 @@ impl Recycler {
 
 impl Drop for Recycler {
     fn drop(&mut self) {
+        // Closing the channel makes the thread exit after the queued jobs.
         self.orders = None;
-        // If the thread panicked, that was already reported.
+        // If the thread panicked, the panic hook has already reported that.
         drop(self.thread.take().map(JoinHandle::join));
     }
 }
 
-/// Carries out orders until the handle is dropped.
+/// The thread's main loop. Runs jobs until the handle is dropped, or retiring a segment fails.
 fn carry_out(
     inbox: &Receiver<Order>,
     pool: &SegmentPool,
@@ -108,20 +114,21 @@ fn carry_out(
     exchange: &Mutex<Exchange>,
 ) -> Result<(), DiskError> {
     loop {
-        let order = inbox.recv_timeout(NOTE_EVERY);
+        let job = inbox.recv_timeout(NOTE_EVERY);
         let end = exchange.lock().end;
-        newest.raise(end);
-        match order {
+        newest.advance(end);
+        match job {
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return Ok(()),
             Ok(Order::Prepare) => {
-                // The next commit that needs a spare file creates it, and reports any error.
+                // A failure is not fatal: the next commit that needs a spare file creates one
+                // itself, and reports any error.
                 if let Err(error) = pool.prepare(1) {
                     let cause = error.source().map(tracing::field::display);
                     tracing::warn!(%error, cause, "cannot prepare a spare segment file");
                 }
             }
-            // Stop at an error. Otherwise a segment in the middle could be missing.
+            // Stop at the first error. Deleting later segments would leave a gap in the journal.
             Ok(Order::Retire(generation, may_reuse)) => pool.retire(generation, may_reuse)?,
         }
     }

@@ -1,4 +1,4 @@
-//! Reads the next segment on another thread, while the journal replays one.
+//! Reads the next segment on a background thread while the journal replays the current one.
 
 use std::thread::{self, JoinHandle};
 
@@ -7,10 +7,12 @@ use paxosd_core::paxos::journal::Generation;
 
 use crate::Reader;
 
-/// Only so much of a segment is read ahead. One of the default size ends before.
+/// Maximum number of bytes read ahead per segment. A segment of the default size (16 MiB) fits.
 const AHEAD_BYTES_MAX: usize = 17 << 20;
 
-/// The beginnings of two segments. If a read fails here, the journal reads for itself.
+/// The prefetched bytes of the segment being replayed, and the pending read of the next segment.
+///
+/// Errors are ignored here. The journal then reads the file itself, and sees the error there.
 #[derive(Debug, Default)]
 pub(super) struct ReadAhead {
     current: Option<(Generation, Bytes)>,
@@ -18,7 +20,7 @@ pub(super) struct ReadAhead {
 }
 
 impl ReadAhead {
-    /// Waits for the segment that is being read, and begins to read `next`.
+    /// Waits for the pending read, makes its segment the current one, and starts reading `next`.
     pub(super) fn advance(&mut self, reader: &Reader, next: Option<Generation>) {
         self.current = self.wait();
         self.next = next.and_then(|next| {
@@ -28,13 +30,17 @@ impl ReadAhead {
         });
     }
 
-    /// What a read of the file would return, if all of that was read ahead.
+    /// Serves a read from the prefetched bytes. Returns `None` if they do not cover the range, in
+    /// which case the caller must read the file.
     pub(super) fn get(&self, generation: Generation, offset: u64, length: usize) -> Option<Bytes> {
-        let (_, bytes) = self.current.as_ref().filter(|(held, _)| *held == generation)?;
+        let (_, bytes) =
+            self.current.as_ref().filter(|(prefetched, _)| *prefetched == generation)?;
         let start = usize::try_from(offset).ok()?;
-        let (end, held) = (start.saturating_add(length), bytes.len());
-        let is_whole = held < AHEAD_BYTES_MAX;
-        (is_whole || end <= held).then(|| bytes.slice(start.min(held)..end.min(held)))
+        let end = start.saturating_add(length);
+        let available = bytes.len();
+        let is_entire_segment = available < AHEAD_BYTES_MAX;
+        (is_entire_segment || end <= available)
+            .then(|| bytes.slice(start.min(available)..end.min(available)))
     }
 
     fn wait(&mut self) -> Option<(Generation, Bytes)> {
@@ -44,7 +50,8 @@ impl ReadAhead {
 
 impl Drop for ReadAhead {
     fn drop(&mut self) {
-        // After a failed replay, the thread must not open a file that a repair then replaces.
+        // Join the thread. After a failed replay, it must not open a file that a repair is about to
+        // replace.
         self.wait();
     }
 }

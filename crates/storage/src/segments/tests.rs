@@ -20,7 +20,7 @@ use crate::{Directory, Identity};
 fn a_new_segment_size_is_used_from_the_next_start_on() {
     let temp = tempfile::tempdir().unwrap();
     let mut written = Vec::new();
-    for (life, segment_bytes) in (1..).zip([4096, 16384, 2048]) {
+    for (run, segment_bytes) in (1..).zip([4096, 16384, 2048]) {
         let mut found = Vec::new();
         let visit = |_, record| {
             found.extend(Some(record).filter(|found| matches!(found, Record::Trim { .. })));
@@ -30,7 +30,7 @@ fn a_new_segment_size_is_used_from_the_next_start_on() {
             Journal::open(open(temp.path(), segment_bytes), None, visit).unwrap();
         assert_eq!(found, written);
         for nth in 0..80 {
-            let record = Record::Trim { slot: Slot::new(life * 100 + nth) };
+            let record = Record::Trim { slot: Slot::new(run * 100 + nth) };
             (journal, _) = journal.append(std::slice::from_ref(&record), summary).unwrap();
             written.push(record);
         }
@@ -39,11 +39,11 @@ fn a_new_segment_size_is_used_from_the_next_start_on() {
 
 #[test]
 fn only_a_torn_batch_is_lost_and_its_file_is_used_again() {
-    let harms: [fn(&File, u64); 2] = [
-        |file, at| file.write_all_at(b"?", at + 9).unwrap(),
-        |file, at| file.write_all_at(&[0; 30], at + 20).unwrap(),
+    let corruptions: [fn(&File, u64); 2] = [
+        |file, offset| file.write_all_at(b"?", offset + 9).unwrap(),
+        |file, offset| file.write_all_at(&[0; 30], offset + 20).unwrap(),
     ];
-    for harm in harms {
+    for corrupt in corruptions {
         let temp = tempfile::tempdir().unwrap();
         let trims: Vec<_> = (1..4).map(|n| Record::Trim { slot: Slot::new(n) }).collect();
         let (journal, _) = Journal::open(open(temp.path(), 4096), None, |_, _| Ok(())).unwrap();
@@ -51,7 +51,7 @@ fn only_a_torn_batch_is_lost_and_its_file_is_used_again() {
         let (journal, torn) = journal.append(&trims[1..2], summary).unwrap();
         drop(journal);
         let path = path_of(&temp.path().join(DIRECTORY), Generation::FIRST);
-        harm(&File::options().write(true).open(path).unwrap(), torn[0].offset);
+        corrupt(&File::options().write(true).open(path).unwrap(), torn[0].offset);
 
         let (journal, recovery) =
             Journal::open(open(temp.path(), 4096), None, |_, _| Ok(())).unwrap();
@@ -68,8 +68,8 @@ fn only_a_torn_batch_is_lost_and_its_file_is_used_again() {
     }
 }
 
-/// Another test tries every byte in memory. This one tries some bytes of real files, including
-/// reused ones.
+/// A test in the core damages every byte of an in-memory journal. This test damages a sample of the
+/// bytes in real files, including reused ones.
 #[test]
 fn a_damaged_file_is_refused_or_loses_at_most_the_last_batch() {
     let temp = tempfile::tempdir().unwrap();
@@ -89,20 +89,20 @@ fn a_damaged_file_is_refused_or_loses_at_most_the_last_batch() {
         .map(|generation| path_of(&dir, generation))
         .map(|path| (path.clone(), fs::read(path).unwrap()))
         .collect();
-    let whole = trims(temp.path()).unwrap();
+    let intact = trims(temp.path()).unwrap();
     let (mut cut, mut changed) = (0, 0);
     for (path, bytes) in &files {
         let is_last = Some(path) == files.last().map(|(path, _)| path);
-        for at in (0..bytes.len()).step_by(61) {
-            fs::write(path, &bytes[..at]).unwrap();
+        for offset in (0..bytes.len()).step_by(61) {
+            fs::write(path, &bytes[..offset]).unwrap();
             assert!(trims(temp.path()).unwrap_err().to_string().contains("cut short"));
             cut += 1;
             let mut flipped = bytes.clone();
-            flipped[at] ^= 4;
+            flipped[offset] ^= 4;
             fs::write(path, &flipped).unwrap();
             match trims(temp.path()) {
-                Ok(found) if found == whole => {}
-                Ok(found) => assert!(is_last && found == whole[..whole.len() - 1], "{at}"),
+                Ok(found) if found == intact => {}
+                Ok(found) => assert!(is_last && found == intact[..intact.len() - 1], "{offset}"),
                 Err(error) => assert!(matches!(error, JournalError::Damaged { .. }), "{error}"),
             }
             changed += 1;
@@ -110,7 +110,7 @@ fn a_damaged_file_is_refused_or_loses_at_most_the_last_batch() {
         }
     }
     assert!(cut > 20 && changed > 20 && files.len() > 2);
-    assert_eq!(trims(temp.path()).unwrap(), whole);
+    assert_eq!(trims(temp.path()).unwrap(), intact);
 }
 
 #[test]
@@ -202,11 +202,11 @@ fn a_segment_that_cannot_be_deleted_is_reported_and_stops_the_recycler() {
     fs::remove_file(&first).unwrap();
     fs::create_dir(&first).unwrap();
     segments.retire(Generation::FIRST).unwrap();
-    let refused = (0..1000).any(|_| {
+    let has_stopped = (0..1000).any(|_| {
         thread::sleep(Duration::from_millis(1));
         segments.recycler.has_ended()
     });
-    assert!(refused);
+    assert!(has_stopped);
     let error = segments.retire(Generation::new(2)).unwrap_err();
     assert!(error.to_string().contains("00000000000000000001.seg"), "{error}");
     assert!(segments.create(Generation::new(4)).is_err());
@@ -320,7 +320,7 @@ fn a_learner_reads_ahead_until_its_last_segment() {
     }
 }
 
-/// The records in a journal with segments of 512 bytes.
+/// Opens a journal with segments of 512 bytes, and returns its `Trim` records.
 fn trims(path: &Path) -> Result<Vec<Record>, JournalError> {
     let mut found = Vec::new();
     Journal::open(open(path, 512), None, |_, record| {

@@ -1,4 +1,4 @@
-//! Tests of whole, cut and damaged backups.
+//! Tests of intact, truncated and damaged backups.
 
 use paxosd_core::backup::{Backup, BackupError, end_part, slots_part};
 use paxosd_core::paxos::log_file::StoredEntry;
@@ -6,7 +6,7 @@ use paxosd_core::paxos::state_machine::StateMachine;
 
 use crate::fixture::{backup_of, deliver};
 
-/// A backup begins with these bytes, and each part with a header.
+/// The lengths of the magic number at the start of a backup, and of the header of each part.
 const MAGIC_BYTES: usize = 8;
 const HEADER_BYTES: usize = 9;
 
@@ -58,17 +58,18 @@ fn parts_that_are_missing_repeated_or_added_are_noticed() {
     let (bytes, log) = backup_of(3);
     let mut after = log;
     let more = slots_part(vec![StoredEntry::from(&deliver(&mut after))]);
-    let (whole, end) = bytes.split_at(bytes.len() - end_part().len());
+    let (without_end, end) = bytes.split_at(bytes.len() - end_part().len());
     let packed = u32::from_le_bytes(*bytes[MAGIC_BYTES + 1..].first_chunk().unwrap());
-    let (head, _) = whole.split_at(MAGIC_BYTES + HEADER_BYTES + usize::try_from(packed).unwrap());
-    let stories = [
+    let (head, _) =
+        without_end.split_at(MAGIC_BYTES + HEADER_BYTES + usize::try_from(packed).unwrap());
+    let cases = [
         ("no slots", [head, end].concat()),
-        ("one more slot", [whole, &more, end].concat()),
-        ("a slot again", [whole, &whole[head.len()..], end].concat()),
+        ("one more slot", [without_end, &more, end].concat()),
+        ("a slot again", [without_end, &without_end[head.len()..], end].concat()),
         ("something after the end", [&bytes, &b"x"[..]].concat()),
     ];
-    for (story, bytes) in stories {
+    for (case, bytes) in cases {
         let found = read_all(&bytes);
-        assert!(matches!(found, Err(BackupError::Damaged { .. })), "{story}: {found:?}");
+        assert!(matches!(found, Err(BackupError::Damaged { .. })), "{case}: {found:?}");
     }
 }

@@ -1,4 +1,5 @@
-//! Tests the journal on a real disk: it turns segments, releases them, and finds its records again.
+//! Tests the journal on a real disk: it starts new segments, releases old ones, and finds its
+//! records after reopening.
 
 use std::fs;
 use std::path::Path;
@@ -20,9 +21,9 @@ fn the_journal_works_on_a_disk() {
     assert_eq!(recovery, Recovery::default());
     let mut positions = Vec::new();
     for slot in 1..=60 {
-        let at;
-        (journal, at) = journal.append(&[vote(slot)], || summary(slot)).unwrap();
-        positions.extend(at);
+        let appended;
+        (journal, appended) = journal.append(&[vote(slot)], || summary(slot)).unwrap();
+        positions.extend(appended);
     }
     for (slot, position) in (1..).zip(&positions) {
         assert!(journal.read(*position).unwrap().records.contains(&vote(slot)));

@@ -1,4 +1,4 @@
-//! Tests of the core's formats that share the fixtures or need the disk of this folder.
+//! Tests of the core's backup and journal formats that need this crate's fixtures or a real disk.
 
 mod backup;
 mod journal;
