@@ -12,16 +12,16 @@ use std::path::Path;
 
 use paxosd_core::paxos::log_file::{Checkpoint, Decoder};
 
-use super::ahead::read_ahead;
-use super::durable::{Replacement, duplicate, sync_directory};
+use super::durable::{Replacement, link_or_copy, sync_directory};
+use super::parallel_decode::decode_in_parallel;
 use super::{DiskError, free_bytes};
 
 pub(super) const NAME: &str = "checkpoint";
-const DRAFT: &str = "checkpoint.tmp";
+const DRAFT_FILE: &str = "checkpoint.tmp";
 const MAGIC: [u8; 8] = *b"PXCHECK1";
 
 /// Size of the file header in bytes: the magic number, then a CRC32C of the encoded state.
-const HEADER: u64 = 12;
+const HEADER_BYTES: u64 = 12;
 
 /// Number of bytes to read from a file at once.
 pub(super) const READ_BYTES: usize = 1 << 20;
@@ -30,9 +30,9 @@ pub(super) const READ_BYTES: usize = 1 << 20;
 /// would occupy the disk for a long time, and delay the syncs of the log.
 pub(super) const SYNC_BYTES: u64 = 8 << 20;
 
-/// The largest sole snapshot that `separate` copies, in bytes. A larger one remains a hard link to
-/// the checkpoint.
-const SEPARATE_BYTES_MAX: u64 = 256 << 20;
+/// The largest sole snapshot that `unshare_snapshot` copies, in bytes. A larger one remains a hard
+/// link to the checkpoint.
+const SNAPSHOT_COPY_BYTES_MAX: u64 = 256 << 20;
 
 /// A new checkpoint that is being written under a temporary name.
 ///
@@ -52,7 +52,7 @@ pub(super) struct Draft {
 impl Draft {
     /// Begins a checkpoint for the directory `dir`.
     pub(super) fn begin(dir: &Path) -> Result<Self, DiskError> {
-        let path = dir.join(DRAFT);
+        let path = dir.join(DRAFT_FILE);
         let writing = |act| DiskError::writing(act, &path, 0);
         let mut new = Replacement::begin(&dir.join(NAME), &path).map_err(writing("create"))?;
         // The checksum is not known yet. `finish` overwrites this header.
@@ -75,8 +75,8 @@ impl Draft {
         Ok(())
     }
 
-    /// Durably replaces the checkpoint in `dir` with this draft. If `snapshot` is given, also stores
-    /// the draft as a snapshot at that path.
+    /// Durably replaces the checkpoint in `dir` with this draft. If `snapshot` is given, also
+    /// stores the draft as a snapshot at that path.
     pub(super) fn finish(self, dir: &Path, snapshot: Option<&Path>) -> Result<(), DiskError> {
         let path = self.new.path().to_owned();
         let writing = |act| DiskError::writing(act, &path, self.bytes);
@@ -84,7 +84,7 @@ impl Draft {
         let synced = self.new.sync().map_err(writing("sync"))?;
         // The new checkpoint may refer to the snapshot, so the snapshot must be durable first.
         if let Some(snapshot) = snapshot {
-            duplicate(&path, snapshot).map_err(writing("copy"))?;
+            link_or_copy(&path, snapshot).map_err(writing("copy"))?;
             sync_directory(snapshot.parent().unwrap_or(dir))?;
         }
         synced.rename().map_err(writing("rename"))?;
@@ -108,20 +108,20 @@ fn header_of(crc: u32) -> Vec<u8> {
 pub(super) fn state_offset(file: &File) -> io::Result<u64> {
     let mut magic = [0; MAGIC.len()];
     file.read_exact_at(&mut magic, 0)?;
-    Ok(if magic == MAGIC { HEADER } else { 0 })
+    Ok(if magic == MAGIC { HEADER_BYTES } else { 0 })
 }
 
 /// Replaces `snapshot` with a real copy if it is a hard link to the checkpoint in `dir`. Otherwise
 /// one bad sector would destroy both. Does nothing if the file is large, or would take more than a
 /// quarter of the free space.
-pub(super) fn separate(dir: &Path, snapshot: &Path) -> io::Result<()> {
+pub(super) fn unshare_snapshot(dir: &Path, snapshot: &Path) -> io::Result<()> {
     let mut from = File::open(snapshot)?;
     let metadata = from.metadata()?;
-    let is_cheap = metadata.len() <= SEPARATE_BYTES_MAX.min(free_bytes(dir) / 4);
+    let is_cheap = metadata.len() <= SNAPSHOT_COPY_BYTES_MAX.min(free_bytes(dir) / 4);
     if metadata.ino() != fs::metadata(dir.join(NAME))?.ino() || !is_cheap {
         return Ok(());
     }
-    let mut new = Replacement::begin(snapshot, &dir.join(DRAFT))?;
+    let mut new = Replacement::begin(snapshot, &dir.join(DRAFT_FILE))?;
     let mut part = Vec::new();
     // Copy through a buffer: `io::copy` lets the kernel make a reflink, which would share the disk
     // blocks again.
@@ -152,15 +152,15 @@ pub fn read_checkpoint(dir: &Path) -> Result<Option<Checkpoint>, DiskError> {
         Err(error) => return Err(failed(error)),
     };
     let mut header = Vec::new();
-    let count = (&mut file).take(HEADER).read_to_end(&mut header).map_err(failed)?;
-    if u64::try_from(count) != Ok(HEADER) {
+    let count = (&mut file).take(HEADER_BYTES).read_to_end(&mut header).map_err(failed)?;
+    if u64::try_from(count) != Ok(HEADER_BYTES) {
         return Err(damaged("it is too short"));
     }
     let (crc, _) =
         split_header(&header).ok_or_else(|| damaged("it is not a checkpoint of this version"))?;
     let mut state = Decoder::without_digest();
     let (actual_crc, is_decoded) =
-        read_ahead(&file, |field| state.add_field(field)).map_err(failed)?;
+        decode_in_parallel(&file, |field| state.add_field(field)).map_err(failed)?;
     if actual_crc != crc {
         return Err(damaged("its checksum is wrong"));
     }
@@ -257,7 +257,7 @@ pub(super) mod tests {
         let (from, to) = (dir.path().join("from"), dir.path().join("to"));
         fs::write(&from, b"new").unwrap();
         fs::write(&to, b"old").unwrap();
-        duplicate(&from, &to).unwrap();
+        link_or_copy(&from, &to).unwrap();
         fs::remove_file(&from).unwrap();
         assert_eq!(fs::read(&to).unwrap(), b"new");
     }

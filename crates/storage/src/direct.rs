@@ -17,15 +17,15 @@ use rustix::io::{Errno, pwritev, retry_on_intr};
 
 /// Alignment for direct I/O, in bytes. Disks require file offsets and memory addresses to be
 /// multiples of 512 or 4096.
-const BLOCK: usize = 4096;
+const BLOCK_BYTES: usize = 4096;
 /// Zeros that fill the rest of a block after a batch.
-static PADDING: [u8; BLOCK] = [0; BLOCK];
+static PADDING: [u8; BLOCK_BYTES] = [0; BLOCK_BYTES];
 /// Size of the aligned buffer, and so the maximum size of one direct write.
-const MEMORY: usize = 1 << 20;
+const BUFFER_BYTES: usize = 1 << 20;
 
 /// Whether segment writes go through the page cache.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Route {
+pub(super) enum WriteMode {
     /// Write through the page cache. Used for files that will be read soon.
     Cached,
     /// Bypass the page cache, if the file system and the disk support direct I/O.
@@ -43,7 +43,7 @@ pub(super) struct Writer {
     /// The writer never writes at or after this offset.
     end: u64,
     /// The buffer for direct I/O. `None` if writes go through the page cache.
-    blocks: Option<Blocks>,
+    buffer: Option<AlignedBuffer>,
     /// The start and end offsets of the bytes written to the page cache since the last sync.
     unsynced: Option<(u64, u64)>,
 }
@@ -52,7 +52,7 @@ pub(super) struct Writer {
 ///
 /// After a write, the buffer keeps the last two blocks. A batch is followed by zeros that the next
 /// batch overwrites, so the next write can begin in either block.
-struct Blocks {
+struct AlignedBuffer {
     /// The block size in bytes.
     block: usize,
     /// The allocation, with one extra block so that the buffer can start at an aligned address.
@@ -60,27 +60,27 @@ struct Blocks {
     /// The file offset that corresponds to the start of the buffer.
     start: u64,
     /// How many bytes at the start of the buffer match the file's contents.
-    known: usize,
+    valid_bytes: usize,
 }
 
 impl Writer {
     /// Opens the existing file at `path`. The writer may use the bytes before the offset `end`.
-    pub(super) fn open(path: &Path, end: u64, route: Route) -> io::Result<Self> {
-        match route {
-            Route::Cached => Self::cached(path, end),
-            Route::Direct => Self::direct(path, end),
+    pub(super) fn open(path: &Path, end: u64, write_mode: WriteMode) -> io::Result<Self> {
+        match write_mode {
+            WriteMode::Cached => Self::cached(path, end),
+            WriteMode::Direct => Self::direct(path, end),
         }
     }
 
     fn cached(path: &Path, end: u64) -> io::Result<Self> {
         let file = File::options().write(true).open(path)?;
-        Ok(Self { file, path: path.into(), end, blocks: None, unsynced: None })
+        Ok(Self { file, path: path.into(), end, buffer: None, unsynced: None })
     }
 
     fn direct(path: &Path, end: u64) -> io::Result<Self> {
         // Direct I/O writes whole blocks. If the segment ends within a block, that would overwrite
         // the end mark that follows the segment.
-        if !end.is_multiple_of(bytes(BLOCK)) {
+        if !end.is_multiple_of(bytes(BLOCK_BYTES)) {
             return Self::cached(path, end);
         }
         // Open for reading too: if the first write starts within a block, the beginning of that
@@ -88,16 +88,16 @@ impl Writer {
         let flags = OFlags::RDWR | OFlags::DIRECT | OFlags::CLOEXEC;
         match rustix::fs::open(path, flags, Mode::empty()) {
             Ok(file) => {
-                let blocks = Some(Blocks::new(BLOCK));
-                Ok(Self { file: file.into(), path: path.into(), end, blocks, unsynced: None })
+                let buffer = Some(AlignedBuffer::new(BLOCK_BYTES));
+                Ok(Self { file: file.into(), path: path.into(), end, buffer, unsynced: None })
             }
-            Err(Errno::INVAL | Errno::OPNOTSUPP) => Self::refused(path, end),
+            Err(Errno::INVAL | Errno::OPNOTSUPP) => Self::fall_back_to_cache(path, end),
             Err(error) => Err(error.into()),
         }
     }
 
     /// Opens the file for cached writes, after the kernel has rejected direct I/O.
-    fn refused(path: &Path, end: u64) -> io::Result<Self> {
+    fn fall_back_to_cache(path: &Path, end: u64) -> io::Result<Self> {
         tracing::debug!(path = %path.display(), "direct writes fail; using the page cache");
         Self::cached(path, end)
     }
@@ -108,13 +108,13 @@ impl Writer {
 
     /// Writes the parts of `batch` at `offset`, and fills the rest of the last block with zeros.
     pub(super) fn write(&mut self, offset: u64, batch: &[&[u8]]) -> io::Result<()> {
-        if let Some(blocks) = &mut self.blocks {
-            match blocks.write(&self.file, offset, batch) {
+        if let Some(buffer) = &mut self.buffer {
+            match buffer.write(&self.file, offset, batch) {
                 // The disk needs larger blocks. Write everything again through the cache.
                 Err(error)
                     if matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::Unsupported) =>
                 {
-                    *self = Self::refused(&self.path, self.end)?;
+                    *self = Self::fall_back_to_cache(&self.path, self.end)?;
                 }
                 written => return written,
             }
@@ -125,8 +125,8 @@ impl Writer {
     /// Writes `batch` through the page cache, padded with zeros to the end of the last page. For a
     /// partial page that is not cached, the kernel would first have to read the rest from disk.
     fn write_cached(&mut self, mut offset: u64, batch: &[&[u8]]) -> io::Result<()> {
-        let end = offset + bytes_in(batch);
-        let padded = end.next_multiple_of(bytes(BLOCK)).min(self.end);
+        let end = offset + total_bytes(batch);
+        let padded = end.next_multiple_of(bytes(BLOCK_BYTES)).min(self.end);
         self.unsynced = Some((self.unsynced.map_or(offset, |(first, _)| first), padded));
         let padding = usize::try_from(padded.saturating_sub(end)).map_err(io::Error::other)?;
         let padding = PADDING.get(..padding).unwrap_or_default();
@@ -145,7 +145,7 @@ impl Writer {
 
     #[cfg(test)]
     pub(super) const fn is_direct(&self) -> bool {
-        self.blocks.is_some()
+        self.buffer.is_some()
     }
 
     /// Makes all writes durable.
@@ -156,7 +156,7 @@ impl Writer {
             // pages until it is mounted again. These writes were never acknowledged, so punch a
             // hole over them. Round the start up, to keep the block shared with synced data.
             let Some((first, end)) = unsynced else { return };
-            let first = first.next_multiple_of(bytes(BLOCK));
+            let first = first.next_multiple_of(bytes(BLOCK_BYTES));
             let punch = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
             if first < end
                 && let Err(error) = fallocate(&self.file, punch, first, end - first)
@@ -167,65 +167,65 @@ impl Writer {
     }
 }
 
-impl Blocks {
+impl AlignedBuffer {
     fn new(block: usize) -> Self {
         // Pages of this zeroed allocation take no physical memory until they are used.
-        let memory = vec![0; MEMORY + block].into_boxed_slice();
-        Self { block, memory, start: 0, known: 0 }
+        let memory = vec![0; BUFFER_BYTES + block].into_boxed_slice();
+        Self { block, memory, start: 0, valid_bytes: 0 }
     }
 
     /// Copies `batch` into the buffer and writes it at `offset`, in whole blocks.
     fn write(&mut self, file: &File, offset: u64, batch: &[&[u8]]) -> io::Result<()> {
         let start = offset - offset % bytes(self.block);
         let mut end = usize::try_from(offset - start).map_err(io::Error::other)?;
-        self.know(file, start, end)?;
+        self.move_to(file, start, end)?;
         for mut part in batch.iter().copied() {
             while !part.is_empty() {
-                if end == MEMORY {
-                    self.write_first(file, end)?;
+                if end == BUFFER_BYTES {
+                    self.write_prefix(file, end)?;
                     end = 0;
-                    self.know(file, self.start + bytes(self.known), end)?;
+                    self.move_to(file, self.start + bytes(self.valid_bytes), end)?;
                 }
-                let (chunk, rest) = part.split_at(part.len().min(MEMORY - end));
+                let (chunk, rest) = part.split_at(part.len().min(BUFFER_BYTES - end));
                 self.aligned_prefix(end + chunk.len()).split_at_mut(end).1.copy_from_slice(chunk);
                 end += chunk.len();
                 part = rest;
             }
         }
-        self.write_first(file, end)
+        self.write_prefix(file, end)
     }
 
     /// Moves the buffer to the file offset `start`, and fills its first `head` bytes with the
     /// file's contents. Reads from the file only if those bytes are not buffered already.
-    fn know(&mut self, file: &File, start: u64, head: usize) -> io::Result<()> {
+    fn move_to(&mut self, file: &File, start: u64, head: usize) -> io::Result<()> {
         let block = self.block;
         let offset_in_buffer =
             start.checked_sub(self.start).and_then(|skipped| usize::try_from(skipped).ok());
-        match offset_in_buffer.filter(|skipped| skipped.saturating_add(head) <= self.known) {
+        match offset_in_buffer.filter(|skipped| skipped.saturating_add(head) <= self.valid_bytes) {
             Some(skipped) => self.aligned_prefix(skipped + head).copy_within(skipped.., 0),
             None if head > 0 => {
-                self.known = 0;
+                self.valid_bytes = 0;
                 file.read_exact_at(self.aligned_prefix(block), start)?;
             }
             None => {}
         }
         self.start = start;
-        self.known = head;
+        self.valid_bytes = head;
         Ok(())
     }
 
     /// Writes the first `end` bytes of the buffer to the file, padded with zeros to a whole block.
     /// Then moves the last two blocks to the front of the buffer.
-    fn write_first(&mut self, file: &File, end: usize) -> io::Result<()> {
+    fn write_prefix(&mut self, file: &File, end: usize) -> io::Result<()> {
         let block = self.block;
         let start = self.start;
-        let blocks = self.aligned_prefix(end.next_multiple_of(block));
-        blocks.split_at_mut(end).1.fill(0);
-        file.write_all_at(blocks, start)?;
+        let buffer = self.aligned_prefix(end.next_multiple_of(block));
+        buffer.split_at_mut(end).1.fill(0);
+        file.write_all_at(buffer, start)?;
         let dropped_bytes = (end - end % block).saturating_sub(block);
-        blocks.copy_within(dropped_bytes.., 0);
+        buffer.copy_within(dropped_bytes.., 0);
         self.start += bytes(dropped_bytes);
-        self.known = end - dropped_bytes;
+        self.valid_bytes = end - dropped_bytes;
         Ok(())
     }
 
@@ -236,19 +236,19 @@ impl Blocks {
     }
 }
 
-impl fmt::Debug for Blocks {
+impl fmt::Debug for AlignedBuffer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { block, start, known, .. } = self;
-        f.debug_struct("Blocks")
+        let Self { block, start, valid_bytes, .. } = self;
+        f.debug_struct("AlignedBuffer")
             .field("block", block)
             .field("start", start)
-            .field("known", known)
+            .field("valid_bytes", valid_bytes)
             .finish_non_exhaustive()
     }
 }
 
 /// Returns the total length of `parts` in bytes.
-pub(super) fn bytes_in(parts: &[&[u8]]) -> u64 {
+pub(super) fn total_bytes(parts: &[&[u8]]) -> u64 {
     parts.iter().map(|part| bytes(part.len())).sum()
 }
 
@@ -264,7 +264,7 @@ mod tests {
 
     use super::*;
 
-    const ROUTES: [Route; 2] = [Route::Cached, Route::Direct];
+    const WRITE_MODES: [WriteMode; 2] = [WriteMode::Cached, WriteMode::Direct];
 
     /// Offsets and lengths of writes near block boundaries and near the size of the buffer.
     const WRITES: [(u64, usize); 12] = [
@@ -286,23 +286,23 @@ mod tests {
 
     #[test]
     fn bytes_are_where_they_were_written_with_zeros_after_them() {
-        for route in ROUTES {
+        for write_mode in WRITE_MODES {
             let temp = tempfile::tempdir().unwrap();
             let path = temp.path().join("7.seg");
             std::fs::write(&path, vec![7; 4 << 20]).unwrap();
             let mut expected = vec![7; 4 << 20];
-            let mut writer = Writer::open(&path, 4 << 20, route).unwrap();
+            let mut writer = Writer::open(&path, 4 << 20, write_mode).unwrap();
             for ((offset, length), nth) in WRITES.into_iter().zip(1..) {
                 if nth % 3 == 0 {
-                    writer = Writer::open(&path, 4 << 20, route).unwrap();
+                    writer = Writer::open(&path, 4 << 20, write_mode).unwrap();
                 }
                 let start = usize::try_from(offset).unwrap();
                 writer.write(offset, &[&vec![nth; length]]).unwrap();
                 writer.sync().unwrap();
                 expected[start..start + length].fill(nth);
-                let end = (start + length).next_multiple_of(BLOCK);
+                let end = (start + length).next_multiple_of(BLOCK_BYTES);
                 expected[start + length..end].fill(0);
-                assert!(std::fs::read(&path).unwrap() == expected, "{route:?}, write {nth}");
+                assert!(std::fs::read(&path).unwrap() == expected, "{write_mode:?}, write {nth}");
             }
         }
     }
@@ -310,14 +310,15 @@ mod tests {
     /// The kernel takes at most 1,024 parts in one call.
     #[test]
     fn thousands_of_parts_are_written_in_order() {
-        let batch: Vec<u8> = (0..251).cycle().take(3 * MEMORY).collect();
-        for route in ROUTES {
+        let batch: Vec<u8> = (0..251).cycle().take(3 * BUFFER_BYTES).collect();
+        for write_mode in WRITE_MODES {
             let file = tempfile::NamedTempFile::new().unwrap();
-            std::fs::write(&file, vec![7; 4 * MEMORY]).unwrap();
-            let mut writer = Writer::open(file.path(), bytes(4 * MEMORY), route).unwrap();
+            std::fs::write(&file, vec![7; 4 * BUFFER_BYTES]).unwrap();
+            let mut writer =
+                Writer::open(file.path(), bytes(4 * BUFFER_BYTES), write_mode).unwrap();
             writer.write(8, &batch.chunks(1001).collect::<Vec<_>>()).unwrap();
-            let expected = [&[7; 8][..], &batch, &[0; BLOCK - 8], &[7]].concat();
-            assert!(std::fs::read(&file).unwrap().starts_with(&expected), "{route:?}");
+            let expected = [&[7; 8][..], &batch, &[0; BLOCK_BYTES - 8], &[7]].concat();
+            assert!(std::fs::read(&file).unwrap().starts_with(&expected), "{write_mode:?}");
         }
     }
 
@@ -327,16 +328,16 @@ mod tests {
         /// Writes like a journal: each batch overwrites the zeros that follow the previous batch.
         #[test]
         fn batches_of_any_length_follow_each_other(
-            lengths in vec(1..3 * BLOCK, 1..40),
+            lengths in vec(1..3 * BLOCK_BYTES, 1..40),
             reopened in 0..40_usize,
-            route in select(&ROUTES),
+            write_mode in select(&WRITE_MODES),
         ) {
             const TRAILING_ZEROS: usize = 40;
             let temp = tempfile::tempdir().unwrap();
             let path = temp.path().join("7.seg");
-            let capacity = 128 * BLOCK;
+            let capacity = 128 * BLOCK_BYTES;
             std::fs::write(&path, vec![7; capacity]).unwrap();
-            let open = || Writer::open(&path, bytes(capacity), route).unwrap();
+            let open = || Writer::open(&path, bytes(capacity), write_mode).unwrap();
             let (mut writer, mut end, mut expected) = (open(), 0, Vec::new());
             for (nth, length) in lengths.into_iter().enumerate() {
                 if nth == reopened {
@@ -359,16 +360,16 @@ mod tests {
     fn a_disk_that_needs_larger_blocks_is_written_through_the_cache() {
         let temp = tempfile::tempdir().unwrap();
         let path = temp.path().join("7.seg");
-        std::fs::write(&path, vec![7; 4 * BLOCK]).unwrap();
-        let mut writer = Writer::open(&path, bytes(4 * BLOCK), Route::Direct).unwrap();
-        writer.blocks = Some(Blocks::new(8));
+        std::fs::write(&path, vec![7; 4 * BLOCK_BYTES]).unwrap();
+        let mut writer = Writer::open(&path, bytes(4 * BLOCK_BYTES), WriteMode::Direct).unwrap();
+        writer.buffer = Some(AlignedBuffer::new(8));
         writer.write(16, &[&[1; 100]]).unwrap();
         writer.write(116, &[&[2; 100]]).unwrap();
         let read = std::fs::read(&path).unwrap();
         assert_eq!(read[..16], [7; 16]);
         assert_eq!((&read[16..116], &read[116..216]), (&[1; 100][..], &[2; 100][..]));
-        assert!(read[216..BLOCK].iter().all(|&byte| byte == 0));
-        assert!(read[BLOCK..].iter().all(|&byte| byte == 7));
+        assert!(read[216..BLOCK_BYTES].iter().all(|&byte| byte == 0));
+        assert!(read[BLOCK_BYTES..].iter().all(|&byte| byte == 7));
     }
 
     #[test]
@@ -376,7 +377,7 @@ mod tests {
         let temp = tempfile::tempdir().unwrap();
         let path = temp.path().join("7.seg");
         std::fs::write(&path, vec![7; 5000]).unwrap();
-        let mut writer = Writer::open(&path, 4992, Route::Direct).unwrap();
+        let mut writer = Writer::open(&path, 4992, WriteMode::Direct).unwrap();
         writer.write(4984, &[&[1; 8]]).unwrap();
         assert_eq!(
             std::fs::read(&path).unwrap()[4980..],

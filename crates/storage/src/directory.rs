@@ -15,13 +15,13 @@ use rustix::fs::{FlockOperation, flock};
 use rustix::system::uname;
 
 use super::checkpoint::Draft;
-use super::direct::Route;
+use super::direct::WriteMode;
 use super::durable::sync_directory;
-use super::identity::{lost_storage_id, new_storage_id, read_identity, write_identity};
-use super::restore::check_finished;
+use super::identity::{new_storage_id, read_identity, recover_storage_id, write_identity};
+use super::restore::check_no_unfinished_restore;
 use super::{DiskError, Identity, Reader, Segments, Snapshots, is_full, read_checkpoint};
 
-const LOCK: &str = "lock";
+const LOCK_FILE: &str = "lock";
 
 /// The locked storage directory of one node.
 ///
@@ -37,7 +37,7 @@ pub struct Directory {
     /// The storage id from `identity.json`.
     pub(super) storage: StorageId,
     /// A copy of the storage id, shared with the thread that repairs the identity file.
-    repaired_as: Arc<Mutex<StorageId>>,
+    shared_storage_id: Arc<Mutex<StorageId>>,
     is_new: bool,
     reader: Reader,
     /// The checkpoint that is being written, if any.
@@ -63,11 +63,11 @@ impl Directory {
     /// Also returns whether the identity file had to be rewritten.
     #[doc(hidden)]
     pub fn open_repairing(path: &Path, identity: &Identity) -> Result<(Self, bool), DiskError> {
-        check_finished(path)?;
+        check_no_unfinished_restore(path)?;
         let mut was_damaged = false;
         let directory = Self::open_with(path, identity, |error| {
             was_damaged = error.is_damage() || matches!(error, DiskError::Unidentified { .. });
-            let storage = was_damaged.then(|| lost_storage_id(path, identity)).flatten();
+            let storage = was_damaged.then(|| recover_storage_id(path, identity)).flatten();
             write_identity(path, identity, storage.ok_or(error)?)
         })?;
         Ok((directory, was_damaged))
@@ -98,12 +98,12 @@ impl Directory {
         let identity = identity.clone();
         let reader = Reader::new(path);
         let path = path.to_owned();
-        let repaired_as = Arc::new(Mutex::new(storage));
+        let shared_storage_id = Arc::new(Mutex::new(storage));
         Ok(Self {
             path,
             identity,
             storage,
-            repaired_as,
+            shared_storage_id,
             is_new,
             reader,
             draft: None,
@@ -119,7 +119,7 @@ impl Directory {
     /// Blocks repairs of the identity file while the guard is held. Hold it to change the storage
     /// id, or a concurrent repair could write the old id back.
     pub(super) fn lock_storage_id(&self) -> MutexGuard<'_, StorageId> {
-        self.repaired_as.lock()
+        self.shared_storage_id.lock()
     }
 
     /// Returns a function that checks the identity file and rewrites it if it is missing or
@@ -128,7 +128,7 @@ impl Directory {
     pub fn identity_repair(&self) -> impl Fn() -> Result<bool, DiskError> + Clone + use<> {
         let path = self.path.clone();
         let identity = self.identity.clone();
-        let storage = self.repaired_as.clone();
+        let storage = self.shared_storage_id.clone();
         move || {
             let storage = storage.lock();
             match read_identity(&path, &identity) {
@@ -191,12 +191,12 @@ impl Directory {
     /// # Errors
     /// When the disk returns an error.
     pub fn segments(&self, segment_bytes: u64) -> Result<Segments, DiskError> {
-        let route = match self.identity.role {
-            Role::Acceptor => Route::Direct,
+        let write_mode = match self.identity.role {
+            Role::Acceptor => WriteMode::Direct,
             // A learner serves reads from its log, so the log should be in the page cache.
-            Role::Learner | Role::Proposer | Role::Client => Route::Cached,
+            Role::Learner | Role::Proposer | Role::Client => WriteMode::Cached,
         };
-        Segments::open(&self.path, self.reader(), segment_bytes, route, Arc::clone(&self.lock))
+        Segments::open(&self.path, self.reader(), segment_bytes, write_mode, Arc::clone(&self.lock))
     }
 
     /// The snapshots in this directory.
@@ -211,7 +211,7 @@ impl Directory {
     /// # Errors
     /// When a file that the log needs is missing or damaged.
     pub fn take_over(&self, log: LogFile<Segments>) -> Result<LogFile<Segments>, DiskError> {
-        super::volumes::take_over(&self.path, log)
+        super::value_files::register_files(&self.path, log)
     }
 
     /// Reads the checkpoint, if there is one.
@@ -246,7 +246,7 @@ pub(super) fn newest_checkpoint(dir: &Path) -> Result<Option<Checkpoint>, DiskEr
 /// Takes the exclusive lock on `dir`, and records this process's id and host in the lock file. The
 /// kernel releases the lock when the process exits.
 fn lock(dir: &Path) -> Result<File, DiskError> {
-    let path = dir.join(LOCK);
+    let path = dir.join(LOCK_FILE);
     let mut file = File::options()
         .read(true)
         .write(true)
@@ -265,8 +265,8 @@ fn lock(dir: &Path) -> Result<File, DiskError> {
 
 /// Takes a shared lock on the directory of a stopped node, without modifying the directory. The
 /// lock keeps the node from starting, but admits other readers.
-pub(super) fn lock_to_read(dir: &Path) -> Result<File, DiskError> {
-    let path = dir.join(LOCK);
+pub(super) fn lock_shared(dir: &Path) -> Result<File, DiskError> {
+    let path = dir.join(LOCK_FILE);
     let opened = match File::open(&path) {
         // A running node would have created the lock file, so no node is running here.
         Err(error) if error.kind() == io::ErrorKind::NotFound => File::open(dir),
@@ -288,7 +288,7 @@ fn acquire_flock(file: &mut File, dir: &Path, operation: FlockOperation) -> Resu
             let holder = file.read_to_string(&mut text).ok().and_then(|_| holder_of(&text));
             Err(DiskError::InUse { path: dir.to_owned(), holder })
         }
-        Err(error) => Err(DiskError::io("lock", &dir.join(LOCK))(error)),
+        Err(error) => Err(DiskError::io("lock", &dir.join(LOCK_FILE))(error)),
     }
 }
 
@@ -383,7 +383,7 @@ mod tests {
         let directory = Directory::open(&path, &acceptor(4)).unwrap();
         directory.segments(4096).unwrap().create(Generation::FIRST).unwrap();
         drop(directory);
-        fs::remove_file(path.join(IDENTITY)).unwrap();
+        fs::remove_file(path.join(IDENTITY_FILE)).unwrap();
         let error = Directory::open(&path, &acceptor(4)).unwrap_err();
         assert!(matches!(error, DiskError::Unidentified { found: "segments", .. }), "{error}");
     }
@@ -392,7 +392,7 @@ mod tests {
     fn a_damaged_identity_or_one_of_another_format_is_refused() {
         let (_temp, path) = temp_node_path();
         drop(Directory::open(&path, &acceptor(4)).unwrap());
-        let file = path.join(IDENTITY);
+        let file = path.join(IDENTITY_FILE);
         let text = fs::read_to_string(&file).unwrap();
         for damage in [text.replace("\"format\": 2", "\"format\": 1"), text[..40].to_owned()] {
             fs::write(&file, damage).unwrap();
@@ -408,7 +408,7 @@ mod tests {
     fn an_identity_with_any_damage_is_refused_or_unchanged() {
         let (_temp, path) = temp_node_path();
         let storage = Directory::open(&path, &acceptor(4)).unwrap().storage_id();
-        let file = path.join(IDENTITY);
+        let file = path.join(IDENTITY_FILE);
         let intact = fs::read(&file).unwrap();
         let flips = (0..intact.len()).flat_map(|byte| (0..8).map(move |bit| (byte, bit)));
         let flipped = flips.map(|(byte, bit)| {

@@ -20,8 +20,8 @@ use super::DiskError;
 /// In a directory that other processes may write, a temporary file is named
 /// `TARGET.new-RANDOM.part`. Without this infix, the eight random digits could be confused with the
 /// date in the name of another backup.
-const MARK: &str = ".new-";
-const PART: &str = ".part";
+const TEMPORARY_INFIX: &str = ".new-";
+const TEMPORARY_SUFFIX: &str = ".part";
 
 /// The longest file name on most file systems, in bytes.
 const NAME_BYTES_MAX: usize = 255;
@@ -131,9 +131,10 @@ impl Replacement {
     fn create_shared(target: &Path, mode: u32) -> io::Result<Self> {
         let dir = directory_of(target);
         let name = target.file_name().unwrap_or_default().as_bytes();
-        let suffix = format!("{MARK}{:08x}{PART}", Uuid::new_v4().as_fields().0);
-        let name = shortened(name, NAME_BYTES_MAX - suffix.len());
-        remove_parts(dir, name)?;
+        let suffix =
+            format!("{TEMPORARY_INFIX}{:08x}{TEMPORARY_SUFFIX}", Uuid::new_v4().as_fields().0);
+        let name = truncate_name(name, NAME_BYTES_MAX - suffix.len());
+        remove_stale_temporaries(dir, name)?;
         let path = dir.join(OsStr::from_bytes(&[name, suffix.as_bytes()].concat()));
         let new = Self::create(target, path, mode)?;
         // The lock shows later writers that this file is in use. If locking fails, a later writer
@@ -232,7 +233,7 @@ pub(super) fn sync_directory(dir: &Path) -> Result<(), DiskError> {
 
 /// Makes `to` a hard link to `from`, or a synced copy if linking fails. Replaces an existing `to`.
 /// The caller must sync the directory of `to`.
-pub(super) fn duplicate(from: &Path, to: &Path) -> io::Result<()> {
+pub(super) fn link_or_copy(from: &Path, to: &Path) -> io::Result<()> {
     remove(to)?;
     if fs::hard_link(from, to).is_ok() {
         return Ok(());
@@ -253,7 +254,7 @@ pub(super) fn remove(path: &Path) -> io::Result<()> {
 
 /// Truncates `name` to at most `bytes` bytes without splitting a character, because some file
 /// systems accept only valid UTF-8 names.
-fn shortened(name: &[u8], bytes: usize) -> &[u8] {
+fn truncate_name(name: &[u8], bytes: usize) -> &[u8] {
     let is_boundary =
         |end: &usize| str::from_utf8(name).map_or(true, |text| text.is_char_boundary(*end));
     name.get(..(0..=bytes).rfind(is_boundary).unwrap_or(0)).unwrap_or(name)
@@ -264,17 +265,21 @@ fn shortened(name: &[u8], bytes: usize) -> &[u8] {
 ///
 /// Fails if a live writer holds the lock on such a file. If each backup deleted the file of the
 /// previous one, overlapping backups might never finish.
-fn remove_parts(dir: &Path, name: &[u8]) -> io::Result<()> {
+fn remove_stale_temporaries(dir: &Path, name: &[u8]) -> io::Result<()> {
     let is_random = |digits: &[u8]| digits.len() == 8 && digits.iter().all(u8::is_ascii_hexdigit);
     let is_locked = |file: File| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock));
     for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
         let file_name = entry.file_name();
         let suffix = file_name.as_encoded_bytes().strip_prefix(name);
-        let Some(middle) = suffix.and_then(|suffix| suffix.strip_suffix(PART.as_bytes())) else {
+        let Some(middle) =
+            suffix.and_then(|suffix| suffix.strip_suffix(TEMPORARY_SUFFIX.as_bytes()))
+        else {
             continue;
         };
         // Earlier releases wrote `TARGET.part`.
-        if middle.is_empty() || middle.strip_prefix(MARK.as_bytes()).is_some_and(is_random) {
+        if middle.is_empty()
+            || middle.strip_prefix(TEMPORARY_INFIX.as_bytes()).is_some_and(is_random)
+        {
             let path = entry.path();
             match path.is_file().then(|| File::open(&path).map(is_locked)) {
                 Some(Ok(true)) => {

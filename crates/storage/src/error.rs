@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use paxosd_core::paxos::journal::StorageError;
 
-use super::whole::is_bad_sector;
+use super::uncached::is_bad_sector;
 
 /// The reason why a disk operation failed.
 #[derive(Debug, thiserror::Error)]

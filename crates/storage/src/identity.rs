@@ -19,10 +19,10 @@ use uuid::Uuid;
 
 use super::checkpoint::has_checkpoint;
 use super::durable::{replace, sync_directory};
-use super::segments::holds_segments;
+use super::segments::has_segments_in;
 use super::{DiskError, Reader};
 
-pub(super) const IDENTITY: &str = "identity.json";
+pub(super) const IDENTITY_FILE: &str = "identity.json";
 /// The version of the layout of `identity.json`. It is unrelated to the cluster's format version.
 const FORMAT: u32 = 2;
 
@@ -57,7 +57,7 @@ impl fmt::Display for Identity {
 /// The contents of `identity.json`.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Stored {
+struct IdentityFile {
     format: u32,
     cluster: String,
     node: u64,
@@ -71,11 +71,11 @@ struct Stored {
 /// The one field that every version of the file has. It is parsed first, so that the error for an
 /// unknown version can name that version.
 #[derive(Deserialize)]
-struct AnyFormat {
+struct FormatOnly {
     format: u32,
 }
 
-impl Stored {
+impl IdentityFile {
     fn checksum(&self) -> u32 {
         let Self { format, cluster, node, role, storage, check: _ } = self;
         crc32c::crc32c(format!("{format}\n{cluster}\n{node}\n{role}\n{storage}").as_bytes())
@@ -90,7 +90,7 @@ pub(super) fn read_identity(
 ) -> Result<Option<StorageId>, DiskError> {
     let Some((found, storage)) = stored_identity(dir)? else {
         let unidentified = |found| DiskError::Unidentified { path: dir.to_owned(), found };
-        return data_in(dir)?.map_or(Ok(None), |found| Err(unidentified(found)));
+        return kind_of_data_in(dir)?.map_or(Ok(None), |found| Err(unidentified(found)));
     };
     if found != *expected {
         return Err(DiskError::Mismatch {
@@ -103,8 +103,8 @@ pub(super) fn read_identity(
 }
 
 /// Returns which kind of node data `dir` contains, worded for an error message, or `None`.
-pub(super) fn data_in(dir: &Path) -> Result<Option<&'static str>, DiskError> {
-    Ok(if holds_segments(dir)? {
+pub(super) fn kind_of_data_in(dir: &Path) -> Result<Option<&'static str>, DiskError> {
+    Ok(if has_segments_in(dir)? {
         Some("segments")
     } else if has_checkpoint(dir) {
         Some("a checkpoint")
@@ -115,18 +115,19 @@ pub(super) fn data_in(dir: &Path) -> Result<Option<&'static str>, DiskError> {
 
 /// Reads the identity file. Returns `None` if there is none.
 pub(super) fn stored_identity(dir: &Path) -> Result<Option<(Identity, StorageId)>, DiskError> {
-    let path = dir.join(IDENTITY);
+    let path = dir.join(IDENTITY_FILE);
     let text = match fs::read(&path) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(DiskError::io("read", &path)(error)),
     };
     let damaged = |reason: String| DiskError::Damaged { path: path.clone(), reason };
-    let AnyFormat { format } = serde_json::from_slice(&text).map_err(|e| damaged(e.to_string()))?;
+    let FormatOnly { format } =
+        serde_json::from_slice(&text).map_err(|e| damaged(e.to_string()))?;
     if format != FORMAT {
         return Err(damaged(format!("its format is {format}, not {FORMAT}")));
     }
-    let stored: Stored = serde_json::from_slice(&text).map_err(|e| damaged(e.to_string()))?;
+    let stored: IdentityFile = serde_json::from_slice(&text).map_err(|e| damaged(e.to_string()))?;
     if stored.check != stored.checksum() {
         return Err(damaged("its checksum is wrong".to_owned()));
     }
@@ -166,7 +167,7 @@ pub(super) fn write_identity(
     {
         sync_directory(&ancestor)?;
     }
-    let mut stored = Stored {
+    let mut stored = IdentityFile {
         format: FORMAT,
         cluster: identity.cluster.clone(),
         node: u64::from(identity.node.get()),
@@ -175,10 +176,10 @@ pub(super) fn write_identity(
         check: 0,
     };
     stored.check = stored.checksum();
-    let path = dir.join(IDENTITY);
+    let path = dir.join(IDENTITY_FILE);
     let text = serde_json::to_vec_pretty(&stored)
         .map_err(|error| DiskError::io("encode", &path)(io::Error::from(error)))?;
-    replace(dir, IDENTITY, &[&text, b"\n"])?;
+    replace(dir, IDENTITY_FILE, &[&text, b"\n"])?;
     Ok(StorageId(storage))
 }
 
@@ -187,17 +188,17 @@ pub(super) fn write_identity(
 ///
 /// Returns `None` if rewriting the file is unsafe. The directory may then belong to another node
 /// than `expected` or to another version of paxosd, or it cannot be read right now.
-pub(super) fn lost_storage_id(dir: &Path, expected: &Identity) -> Option<StorageId> {
-    let text = fs::read(dir.join(IDENTITY));
+pub(super) fn recover_storage_id(dir: &Path, expected: &Identity) -> Option<StorageId> {
+    let text = fs::read(dir.join(IDENTITY_FILE));
     // A read error may be temporary. A new id would then overwrite the correct one.
     let may_be_readable_later =
         text.as_ref().is_err_and(|error| error.kind() != io::ErrorKind::NotFound);
     let text = text.unwrap_or_default();
     let is_other_format =
-        serde_json::from_slice(&text).is_ok_and(|AnyFormat { format }| format != FORMAT);
+        serde_json::from_slice(&text).is_ok_and(|FormatOnly { format }| format != FORMAT);
     // If the checksum matches with our format number, the other number is just a flipped bit.
     let is_only_format_corrupt =
-        |stored: Stored| stored.check == Stored { format: FORMAT, ..stored }.checksum();
+        |stored: IdentityFile| stored.check == IdentityFile { format: FORMAT, ..stored }.checksum();
     if is_other_format && !serde_json::from_slice(&text).is_ok_and(is_only_format_corrupt) {
         return None;
     }

@@ -16,7 +16,7 @@ use super::durable::remove;
 const NAME: &str = "incoming";
 
 /// Disk space is freed in multiples of this many bytes.
-const FREED_BYTES: u64 = 256 << 10;
+const FREE_STEP_BYTES: u64 = 256 << 10;
 
 /// The received part of a snapshot transfer.
 ///
@@ -83,7 +83,7 @@ impl Incoming {
 
     /// Frees the disk space of the bytes before `offset`. The caller must not read them again.
     pub fn free_before(&self, offset: u64) {
-        let end = offset - offset % FREED_BYTES;
+        let end = offset - offset % FREE_STEP_BYTES;
         if end > self.freed.get() {
             self.punch_hole(self.freed.replace(end)..end);
         }

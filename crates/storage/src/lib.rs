@@ -15,20 +15,20 @@
 //! synced, so a new file is synced before it is renamed into place. A file's name is durable only
 //! after its directory is synced, so the directory is synced before anything relies on the name.
 
-mod ahead;
-mod aside;
 mod checkpoint;
 mod direct;
 mod directory;
 mod durable;
+mod end_marker;
 mod error;
 #[cfg(test)]
 mod fixture;
 mod identity;
 mod incoming;
-mod newest;
-mod old;
+mod parallel_decode;
+mod quarantine;
 mod reader;
+mod recover;
 mod restore;
 #[doc(hidden)]
 pub mod roster;
@@ -36,14 +36,12 @@ mod scan;
 mod segments;
 mod snapshots;
 mod standby;
-mod survivors;
+mod stopped_nodes;
 #[cfg(test)]
 mod tests;
-mod volumes;
-mod whole;
+mod uncached;
+mod value_files;
 
-#[doc(hidden)]
-pub use aside::{has_state_aside, outvoted_folders, snapshot_aside};
 pub use checkpoint::read_checkpoint;
 pub use directory::Directory;
 #[doc(hidden)]
@@ -58,7 +56,10 @@ pub use paxosd_core::backup::{
     Backup, BackupError, Contents, Continuation, end_part, skip, slots_part, snapshot_part,
     values_part,
 };
+#[doc(hidden)]
+pub use quarantine::{has_state_aside, outvoted_folders, snapshot_aside};
 pub use reader::Reader;
+pub use recover::{Survivors, SurvivorsError};
 #[doc(hidden)]
 pub use restore::begin as begin_restore;
 pub use restore::{RestoreError, check_target, restore_directory};
@@ -69,6 +70,5 @@ pub use segments::Segments;
 #[doc(hidden)]
 pub use segments::free_bytes;
 pub use snapshots::{Snapshot, Snapshots};
-pub use survivors::{Survivors, SurvivorsError};
 #[doc(hidden)]
-pub use whole::is_bad_sector;
+pub use uncached::is_bad_sector;

@@ -19,8 +19,8 @@ use rustix::fs::{Advice, fadvise};
 use rustix::io::{pread, retry_on_intr};
 use tokio::sync::watch;
 
-use super::segments::{DIRECTORY, extent, forget_cached, list};
-use super::{DiskError, whole};
+use super::segments::{DIRECTORY, evict_from_page_cache, extent, list_segments};
+use super::{DiskError, uncached};
 
 /// Maximum number of files that a reader keeps open.
 const OPEN_FILES_MAX: usize = 16;
@@ -32,7 +32,7 @@ pub struct Reader {
     /// The directory of the node.
     dir: Arc<Path>,
     /// A cache of open segment files.
-    files: Arc<Mutex<BTreeMap<Generation, Arc<Open>>>>,
+    files: Arc<Mutex<BTreeMap<Generation, Arc<OpenFile>>>>,
     /// The log's value files, as last passed to `expect_volumes`.
     volumes: Arc<Mutex<Arc<[Volume]>>>,
     /// The files in which a read has failed since `suspects` last returned.
@@ -41,7 +41,7 @@ pub struct Reader {
 
 /// An open segment or value file.
 #[derive(Debug)]
-struct Open {
+struct OpenFile {
     file: File,
     path: PathBuf,
     /// The length of the file's data, and whether the file is complete.
@@ -63,8 +63,8 @@ impl Reader {
     /// Evicts the segments from the page cache, but modifies nothing.
     pub(super) fn of(parent: &Path) -> Result<(Self, BTreeSet<Generation>), DiskError> {
         let dir = parent.join(DIRECTORY);
-        let live = list(&dir)?;
-        forget_cached(&dir, &live, None)?;
+        let live = list_segments(&dir)?;
+        evict_from_page_cache(&dir, &live, None)?;
         Ok((Self::new(parent), live))
     }
 
@@ -130,25 +130,25 @@ impl Reader {
     }
 
     /// Opens a segment or value file, or returns it from the cache.
-    fn file(&self, generation: Generation) -> Result<Arc<Open>, DiskError> {
+    fn file(&self, generation: Generation) -> Result<Arc<OpenFile>, DiskError> {
         if Volume::number_of(generation).is_some() {
             // Do not cache a value file. It is deleted without a call to `close`, and an open
             // handle would keep its disk space in use.
-            let path = whole::path_of(&self.dir, FileId::Log(generation));
+            let path = uncached::path_of(&self.dir, FileId::Log(generation));
             let file = File::open(&path).map_err(DiskError::io("open", &path))?;
             let bytes = file.metadata().map_err(DiskError::io("inspect", &path))?.len();
-            return Ok(Arc::new(Open { file, path, extent: Extent::Whole(bytes) }));
+            return Ok(Arc::new(OpenFile { file, path, extent: Extent::Whole(bytes) }));
         }
         let mut files = self.lock_files();
         if let Some(open) = files.get(&generation) {
             return Ok(Arc::clone(open));
         }
-        let path = whole::path_of(&self.dir, FileId::Log(generation));
+        let path = uncached::path_of(&self.dir, FileId::Log(generation));
         let file = File::open(&path).map_err(DiskError::io("open", &path))?;
         let extent = extent(&file).map_err(DiskError::io("inspect", &path))?;
         // Speed up replays. Advising the kernel about single ranges was slower on a fast disk.
         fadvise(&file, 0, None, Advice::Sequential).ok();
-        let open = Arc::new(Open { file, path, extent });
+        let open = Arc::new(OpenFile { file, path, extent });
         if files.len() >= OPEN_FILES_MAX {
             files.pop_first();
         }
@@ -156,7 +156,7 @@ impl Reader {
         Ok(open)
     }
 
-    fn lock_files(&self) -> MutexGuard<'_, BTreeMap<Generation, Arc<Open>>> {
+    fn lock_files(&self) -> MutexGuard<'_, BTreeMap<Generation, Arc<OpenFile>>> {
         // The map stays usable even if another thread panicked.
         self.files.lock()
     }
@@ -168,11 +168,11 @@ impl LogReader for Reader {
     }
 
     fn read_file(&self, file: FileId) -> Result<Option<Bytes>, StorageError> {
-        Ok(whole::read(&self.dir, file)?)
+        Ok(uncached::read(&self.dir, file)?)
     }
 
     fn is_complete(&self, file: FileId) -> Result<bool, StorageError> {
-        Ok(whole::is_complete(&self.dir, file)?)
+        Ok(uncached::is_complete(&self.dir, file)?)
     }
 
     fn volume_bytes(&self, number: u64) -> Option<u64> {
@@ -186,7 +186,11 @@ impl LogReader for Reader {
 }
 
 /// Reads up to `length` bytes from `offset`, and fewer only at the end of the segment.
-fn read_at(Open { file, extent, .. }: &Open, offset: u64, length: usize) -> io::Result<Bytes> {
+fn read_at(
+    OpenFile { file, extent, .. }: &OpenFile,
+    offset: u64,
+    length: usize,
+) -> io::Result<Bytes> {
     let (Extent::Whole(end) | Extent::Cut(end)) = *extent;
     let left = end.saturating_sub(offset);
     let length = usize::try_from(left).map_or(length, |left| left.min(length));

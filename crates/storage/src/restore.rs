@@ -16,21 +16,21 @@ use paxosd_core::paxos::journal::{JournalError, Storage, StorageError};
 use paxosd_core::paxos::log_file::{Files, LogFile};
 use paxosd_core::types::Index;
 
-use super::aside::{move_into, remove_folder};
 use super::durable::sync_directory;
-use super::identity::IDENTITY;
-use super::segments::names;
+use super::identity::IDENTITY_FILE;
+use super::quarantine::{move_into, remove_folder};
+use super::segments::list_names;
 use super::{Directory, DiskError, Identity};
 
 /// The subfolder in which a restore writes its files.
 const RESTORING: &str = "restoring";
 
 /// Entries that do not count when checking whether a directory is empty.
-const IGNORED: [&str; 2] = [RESTORING, "lost+found"];
+const IGNORED_ENTRIES: [&str; 2] = [RESTORING, "lost+found"];
 
 /// Name prefixes of the entries that a restore moves up before the identity file. An interrupted
 /// restore may have left them behind.
-const RESTORED: [&str; 7] =
+const RESTORED_PREFIXES: [&str; 7] =
     ["checkpoint", "lock", "newest-segment-", "segments", "snapshots", "start", "values"];
 
 /// The reason why a restore failed. The directory then contains no usable part of the backup.
@@ -110,30 +110,31 @@ pub fn restore_directory<R: Read>(
     let continuation = continuation.into();
     check_target(path, backup.contents().index, continuation.skip_to)?;
     let is_new = !path.exists();
-    let inside = path.join(RESTORING);
+    let staging = path.join(RESTORING);
     begin(path)?;
     let (segment_bytes, now_ms) = settings;
-    let created = create(&inside, identity, backup, continuation, segment_bytes, now_ms);
+    let created = create(&staging, identity, backup, continuation, segment_bytes, now_ms);
     match &created {
         Ok(_) => {
-            let mut files = names(&inside)?;
+            let mut files = list_names(&staging)?;
             // Move the identity file last: its arrival marks the restore as complete.
-            files.sort_by_key(|name| name == IDENTITY);
-            move_into(&inside, &files, path)?;
-            remove_folder(&inside)?;
+            files.sort_by_key(|name| name == IDENTITY_FILE);
+            move_into(&staging, &files, path)?;
+            remove_folder(&staging)?;
         }
-        Err(RestoreError::Backup(_)) => remove_folder(if is_new { path } else { &inside })?,
+        Err(RestoreError::Backup(_)) => remove_folder(if is_new { path } else { &staging })?,
         // Free the space, but keep the empty subfolder, so that no node starts here without data.
-        Err(_) => clear(&inside)?,
+        Err(_) => clear(&staging)?,
     }
     created
 }
 
 /// Fails if `path` holds an unfinished restore. Nodes that started there would form an empty
 /// cluster.
-pub(super) fn check_finished(path: &Path) -> Result<(), DiskError> {
-    let remains = [path.join(RESTORING), beside(path)].into_iter().find(|it| it.exists());
-    remains.filter(|_| !path.join(IDENTITY).exists()).map_or(Ok(()), |remains| {
+pub(super) fn check_no_unfinished_restore(path: &Path) -> Result<(), DiskError> {
+    let remains =
+        [path.join(RESTORING), legacy_restore_folder(path)].into_iter().find(|it| it.exists());
+    remains.filter(|_| !path.join(IDENTITY_FILE).exists()).map_or(Ok(()), |remains| {
         let reason = format!(
             "a restore into it has not finished; run it again, or delete {} to begin without data",
             remains.display()
@@ -148,8 +149,8 @@ pub(super) fn check_finished(path: &Path) -> Result<(), DiskError> {
 /// # Errors
 /// When a file cannot be removed, or the folder cannot be created.
 pub fn begin(path: &Path) -> Result<(), DiskError> {
-    let inside = path.join(RESTORING);
-    fs::create_dir_all(&inside).map_err(DiskError::io("create the directory", &inside))?;
+    let staging = path.join(RESTORING);
+    fs::create_dir_all(&staging).map_err(DiskError::io("create the directory", &staging))?;
     // Ignore a failure: a mount point may belong to another user, who then controls its
     // permissions.
     drop(fs::set_permissions(path, Permissions::from_mode(0o700)));
@@ -157,12 +158,12 @@ pub fn begin(path: &Path) -> Result<(), DiskError> {
     // directory that merely looks new.
     sync_directory(path)?;
     clear(path)?;
-    clear(&inside)?;
-    remove_folder(&beside(path))
+    clear(&staging)?;
+    remove_folder(&legacy_restore_folder(path))
 }
 
 /// Returns the sibling folder `PATH.restoring`, in which older binaries wrote a restore.
-fn beside(path: &Path) -> PathBuf {
+fn legacy_restore_folder(path: &Path) -> PathBuf {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     path.with_file_name(format!("{name}.{RESTORING}"))
 }
@@ -216,15 +217,18 @@ pub fn fill<S: Storage, R: Read>(
 
 /// Returns whether `path` is empty, apart from the leftovers of an interrupted restore.
 fn is_empty(path: &Path) -> Result<bool, DiskError> {
-    let is_unfinished = path.join(RESTORING).join(IDENTITY).exists();
-    let is_leftover =
-        |name: &str| is_unfinished && RESTORED.iter().any(|prefix| name.starts_with(prefix));
-    Ok(names(path)?.iter().all(|name| IGNORED.contains(&name.as_str()) || is_leftover(name)))
+    let is_unfinished = path.join(RESTORING).join(IDENTITY_FILE).exists();
+    let is_leftover = |name: &str| {
+        is_unfinished && RESTORED_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+    };
+    Ok(list_names(path)?
+        .iter()
+        .all(|name| IGNORED_ENTRIES.contains(&name.as_str()) || is_leftover(name)))
 }
 
-/// Deletes all entries of `dir` except those in `IGNORED`.
+/// Deletes all entries of `dir` except those in `IGNORED_ENTRIES`.
 fn clear(dir: &Path) -> Result<(), DiskError> {
-    for name in names(dir)?.iter().filter(|name| !IGNORED.contains(&name.as_str())) {
+    for name in list_names(dir)?.iter().filter(|name| !IGNORED_ENTRIES.contains(&name.as_str())) {
         let path = dir.join(name);
         let removed =
             if path.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) };

@@ -11,9 +11,9 @@ use paxosd_core::paxos::journal::{Generation, StorageError};
 use paxosd_core::paxos::log_file::{Checkpoint, Cut, Decoder, Files, LogStart, TransferSource};
 use paxosd_core::types::{Index, Slot};
 
-use super::checkpoint::{Draft, READ_BYTES, separate, state_offset};
+use super::checkpoint::{Draft, READ_BYTES, state_offset, unshare_snapshot};
 use super::durable::make_directory;
-use super::{Directory, DiskError, Reader, aside, volumes};
+use super::{Directory, DiskError, Reader, quarantine, value_files};
 
 pub(super) const DIRECTORY: &str = "snapshots";
 
@@ -54,7 +54,7 @@ impl Snapshots {
     /// # Errors
     /// When the snapshot cannot be read or is damaged.
     pub fn load(&self, cut: Cut) -> Result<Option<Checkpoint>, DiskError> {
-        self.open_if_there(cut)?.map(|snapshot| snapshot.load()).transpose()
+        self.open_if_exists(cut)?.map(|snapshot| snapshot.load()).transpose()
     }
 
     /// Opens the snapshot at `cut`. The result stays readable even if the file is deleted later.
@@ -86,7 +86,7 @@ impl Snapshots {
         let Some(cut) = self.all()?.into_iter().find(|cut| cut.slot == slot) else {
             return Ok(None);
         };
-        let Some(snapshot) = self.open_if_there(cut)? else { return Ok(None) };
+        let Some(snapshot) = self.open_if_exists(cut)? else { return Ok(None) };
         Ok(Some((snapshot.length, snapshot.part(offset, bytes_max)?)))
     }
 
@@ -105,7 +105,7 @@ impl Snapshots {
         offset: u64,
         bytes_max: usize,
     ) -> Result<Option<(u64, Bytes)>, DiskError> {
-        let Some(snapshot) = self.open_if_there(start.cut)? else { return Ok(None) };
+        let Some(snapshot) = self.open_if_exists(start.cut)? else { return Ok(None) };
         let (source, bytes_before_snapshot) = start.source_of(offset);
         let bytes = match source {
             TransferSource::Start(bytes) => bytes.slice(..bytes.len().min(bytes_max)),
@@ -115,7 +115,7 @@ impl Snapshots {
         Ok(Some((bytes_before_snapshot + snapshot.length, bytes)))
     }
 
-    fn open_if_there(&self, cut: Cut) -> Result<Option<Snapshot>, DiskError> {
+    fn open_if_exists(&self, cut: Cut) -> Result<Option<Snapshot>, DiskError> {
         match self.open(cut) {
             Err(error) if error.is_missing() => Ok(None),
             opened => opened.map(Some),
@@ -221,7 +221,7 @@ impl Files for Directory {
         // state. A second copy is just a precaution, so a failure is not an error.
         if let [only] = cuts
             && !self.keeps_one_copy
-            && let Err(error) = separate(self.path(), &snapshots.dir.join(name_of(*only)))
+            && let Err(error) = unshare_snapshot(self.path(), &snapshots.dir.join(name_of(*only)))
         {
             tracing::debug!(%error, "the snapshot and the checkpoint stay one file");
         }
@@ -229,27 +229,27 @@ impl Files for Directory {
     }
 
     fn write_volume(&mut self, number: u64, bytes: &[u8]) -> Result<(), StorageError> {
-        Ok(volumes::write_volume(self.path(), number, bytes)?)
+        Ok(value_files::write_value_file(self.path(), number, bytes)?)
     }
 
     fn keep_volumes(&mut self, numbers: &[u64]) -> Result<(), StorageError> {
-        Ok(volumes::keep_volumes(self.path(), numbers)?)
+        Ok(value_files::retain_value_files(self.path(), numbers)?)
     }
 
     fn write_start(&mut self, bytes: &[u8]) -> Result<(), StorageError> {
-        Ok(volumes::write_start(self.path(), bytes)?)
+        Ok(value_files::write_start(self.path(), bytes)?)
     }
 
     fn keep_aside(&mut self, file: Generation) -> Result<(), StorageError> {
-        Ok(aside::keep(self.path(), file)?)
+        Ok(quarantine::link_into_quarantine(self.path(), file)?)
     }
 
     fn drop_aside(&mut self, file: Generation) -> Result<(), StorageError> {
-        Ok(aside::release_one(self.path(), file)?)
+        Ok(quarantine::delete_quarantined_file(self.path(), file)?)
     }
 
     fn release_aside(&mut self) -> Result<(), StorageError> {
-        Ok(aside::release(self.path())?)
+        Ok(quarantine::delete_damaged_folders(self.path())?)
     }
 }
 

@@ -13,10 +13,10 @@ use std::path::{Path, PathBuf};
 
 use paxosd_core::paxos::standby::Standby;
 
-use super::aside::{DAMAGED, move_into, remove_folder, rename, unused_folder};
-use super::identity::{IDENTITY, stored_identity};
-use super::newest::Newest;
-use super::segments::{self, names};
+use super::end_marker::EndMarker;
+use super::identity::{IDENTITY_FILE, stored_identity};
+use super::quarantine::{DAMAGED, move_into, remove_folder, rename_durably, unused_folder};
+use super::segments::{self, list_names};
 use super::{Directory, DiskError};
 
 const PREFIX: &str = "standby-";
@@ -26,7 +26,7 @@ impl Directory {
     #[doc(hidden)]
     pub fn standby(&self) -> Result<Option<Standby>, DiskError> {
         let Some(own_epoch) = find_own_epoch(self.path())? else { return Ok(None) };
-        match stored_identity(&folder(self.path(), own_epoch)) {
+        match stored_identity(&standby_folder(self.path(), own_epoch)) {
             Err(error) if error.is_damage() => Ok(None),
             stored => Ok(stored?.map(|(_, storage)| Standby { storage, own_epoch })),
         }
@@ -35,7 +35,7 @@ impl Directory {
     /// Opens the standby's folder as a node directory, creating it if necessary.
     #[doc(hidden)]
     pub fn open_standby(&self) -> Result<Self, DiskError> {
-        let path = folder(self.path(), find_own_epoch(self.path())?.unwrap_or(0));
+        let path = standby_folder(self.path(), find_own_epoch(self.path())?.unwrap_or(0));
         Self::open_repairing(&path, self.identity()).map(|(standby, _)| standby)
     }
 
@@ -43,14 +43,17 @@ impl Directory {
     /// journal must not be open.
     #[doc(hidden)]
     pub fn close_standby(&self, standby: Standby) -> Result<(), DiskError> {
-        remove_folder(&folder(self.path(), standby.own_epoch).join(segments::DIRECTORY))
+        remove_folder(&standby_folder(self.path(), standby.own_epoch).join(segments::DIRECTORY))
     }
 
     /// Durably records that `epoch` names the acceptor's original storage id, by renaming the
     /// standby's folder. The standby's journal must not be open.
     #[doc(hidden)]
     pub fn stay(&self, standby: Standby, epoch: u64) -> Result<(), DiskError> {
-        rename(&folder(self.path(), standby.own_epoch), &folder(self.path(), epoch))
+        rename_durably(
+            &standby_folder(self.path(), standby.own_epoch),
+            &standby_folder(self.path(), epoch),
+        )
     }
 
     /// Quarantines the journal, and makes the standby's storage id the id of this directory.
@@ -66,13 +69,13 @@ impl Directory {
         {
             // Keep an earlier quarantine under another name. If the identity file is gone, the
             // quarantine belongs to an interrupted attempt of this adoption, and stays.
-            if dir.join(IDENTITY).exists() {
-                rename(&dir.join(DAMAGED), &unused_folder(dir, DAMAGED))?;
+            if dir.join(IDENTITY_FILE).exists() {
+                rename_durably(&dir.join(DAMAGED), &unused_folder(dir, DAMAGED))?;
             }
             // Move the identity file before the journal. If a crash left the old id with an empty
             // journal, the acceptor would vote as if it had promised nothing.
-            move_into(dir, &[IDENTITY], &dir.join(DAMAGED))?;
-            install_standby(dir, &folder(dir, standby.own_epoch))?;
+            move_into(dir, &[IDENTITY_FILE], &dir.join(DAMAGED))?;
+            install_standby(dir, &standby_folder(dir, standby.own_epoch))?;
         }
         *storage = standby.storage;
         drop(storage);
@@ -83,9 +86,11 @@ impl Directory {
 
 /// Finishes an adoption in `dir` that a crash has interrupted.
 pub(super) fn finish_adoption(dir: &Path) -> Result<(), DiskError> {
-    let Some(standby) = find_own_epoch(dir)?.map(|epoch| folder(dir, epoch)) else { return Ok(()) };
+    let Some(standby) = find_own_epoch(dir)?.map(|epoch| standby_folder(dir, epoch)) else {
+        return Ok(());
+    };
     let has_identity =
-        |folder: &Path| folder.join(IDENTITY).try_exists().map_err(DiskError::io("list", folder));
+        |path: &Path| path.join(IDENTITY_FILE).try_exists().map_err(DiskError::io("list", path));
     // An adoption first moves the identity file into quarantine, and last moves the standby's
     // identity file up. This state exists only between those two steps.
     if !has_identity(dir)? && has_identity(&dir.join(DAMAGED))? && has_identity(&standby)? {
@@ -97,19 +102,19 @@ pub(super) fn finish_adoption(dir: &Path) -> Result<(), DiskError> {
 /// Returns the epoch number in the name of the standby's folder in `dir`, or `None` if there is no
 /// standby.
 pub(super) fn find_own_epoch(dir: &Path) -> Result<Option<u64>, DiskError> {
-    Ok(names(dir)?.iter().filter_map(|name| name.strip_prefix(PREFIX)?.parse().ok()).max())
+    Ok(list_names(dir)?.iter().filter_map(|name| name.strip_prefix(PREFIX)?.parse().ok()).max())
 }
 
 /// Quarantines the old journal of `dir`, and then installs the identity file from the folder
 /// `standby`. In the other order, a crash could pair the new id with the old votes.
 fn install_standby(dir: &Path, standby: &Path) -> Result<(), DiskError> {
     move_into(dir, &[segments::DIRECTORY], &dir.join(DAMAGED))?;
-    Newest::delete(dir)?;
-    move_into(standby, &[IDENTITY], dir)?;
+    EndMarker::delete(dir)?;
+    move_into(standby, &[IDENTITY_FILE], dir)?;
     remove_folder(standby)
 }
 
-fn folder(dir: &Path, own_epoch: u64) -> PathBuf {
+fn standby_folder(dir: &Path, own_epoch: u64) -> PathBuf {
     dir.join(format!("{PREFIX}{own_epoch}"))
 }
 
@@ -130,16 +135,17 @@ mod tests {
         for moved in 0..=2 {
             let temp = tempfile::tempdir().unwrap();
             let dir = temp.path();
-            let aside = temp.path().join(DAMAGED);
+            let quarantine_dir = temp.path().join(DAMAGED);
             let before = Directory::open(dir, &identity).unwrap();
             let own = before.storage_id();
             let standby = before.open_standby().unwrap().storage_id();
             fs::create_dir(dir.join(segments::DIRECTORY)).unwrap();
-            move_into(dir, &[IDENTITY, segments::DIRECTORY][..moved], &aside).unwrap();
+            move_into(dir, &[IDENTITY_FILE, segments::DIRECTORY][..moved], &quarantine_dir)
+                .unwrap();
             drop(before);
             let (after, _) = Directory::open_repairing(dir, &identity).unwrap();
             assert_eq!(after.storage_id(), if moved == 0 { own } else { standby });
-            assert_eq!(aside.join(segments::DIRECTORY).exists(), moved > 0);
+            assert_eq!(quarantine_dir.join(segments::DIRECTORY).exists(), moved > 0);
             assert_eq!(after.standby().unwrap().is_some(), moved == 0);
         }
     }

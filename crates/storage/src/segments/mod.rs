@@ -30,30 +30,30 @@ use paxosd_core::paxos::journal::{Extent, Generation, Position, Storage, Storage
 use rustix::fs::{Advice, StatFs, fadvise};
 
 use self::pool::SegmentPool;
-use self::recycler::{Order, Recycler};
+use self::recycler::{Job, Recycler};
 use self::replay::ReadAhead;
-use super::direct::{Route, Writer, bytes_in};
+use super::direct::{WriteMode, Writer, total_bytes};
 use super::durable::sync_directory;
-use super::newest::Newest;
-use super::whole::is_bad_sector;
+use super::end_marker::EndMarker;
+use super::uncached::is_bad_sector;
 use super::{DiskError, Reader};
 
 /// The end mark: the last bytes of each segment file, after the segment's data.
-pub(super) const END: [u8; 8] = *b"PXSEGEND";
-const END_BYTES: u64 = 8;
+pub(super) const END_MARK: [u8; 8] = *b"PXSEGEND";
+const END_MARK_BYTES: u64 = 8;
 pub(super) const DIRECTORY: &str = "segments";
 /// The name prefix of spare files.
-pub(super) const SPARE: &str = "spare-";
+pub(super) const SPARE_PREFIX: &str = "spare-";
 /// Maximum number of spare files. Further old segments are deleted.
 pub(super) const SPARES_MAX: usize = 2;
 
 /// The `statfs` magic numbers of the copy-on-write file systems: btrfs, ZFS and bcachefs.
-const COPYING: [u32; 3] = [BTRFS, 0x2fc1_2fc1, 0xca45_1a4e];
+const COPY_ON_WRITE_FILE_SYSTEMS: [u32; 3] = [BTRFS, 0x2fc1_2fc1, 0xca45_1a4e];
 const BTRFS: u32 = 0x9123_683e;
 
 /// Bytes to leave free on a copy-on-write file system, for its metadata and for the writes of other
 /// processes.
-const COPYING_MARGIN_BYTES: u64 = 8 << 20;
+const COPY_ON_WRITE_MARGIN_BYTES: u64 = 8 << 20;
 
 /// The segment files of one node, which implement the journal's [`Storage`].
 ///
@@ -96,26 +96,27 @@ impl Segments {
         parent: &Path,
         reader: Reader,
         segment_bytes: u64,
-        route: Route,
+        write_mode: WriteMode,
         lock: Arc<File>,
     ) -> Result<Self, DiskError> {
         let dir = parent.join(DIRECTORY);
         fs::create_dir_all(&dir).map_err(DiskError::io("create the directory", &dir))?;
         // The folder may be new, and its name must be durable before any segment in it is.
         sync_directory(parent)?;
-        let mut live = list(&dir)?;
+        let mut live = list_segments(&dir)?;
         // A killed process may have left a batch in the page cache that is not on the disk yet, so
         // the newest segment is synced and evicted. Direct writes bypass the cache, so an acceptor
         // evicts all segments. A learner's older segments were synced from the cache, and match the
         // disk.
-        let segments_to_evict = if matches!(route, Route::Direct) { live.len() } else { 1 };
-        forget_cached(&dir, live.iter().rev().take(segments_to_evict), live.last())?;
-        let pool = Arc::new(SegmentPool::open(dir, segment_bytes, route, !live.is_empty())?);
+        let segments_to_evict =
+            if matches!(write_mode, WriteMode::Direct) { live.len() } else { 1 };
+        evict_from_page_cache(&dir, live.iter().rev().take(segments_to_evict), live.last())?;
+        let pool = Arc::new(SegmentPool::open(dir, segment_bytes, write_mode, !live.is_empty())?);
         let end = live.last().map(|&generation| Position { generation, offset: 0 });
-        let newest = Newest::find(parent)?;
-        let noted_end = newest.end();
-        let recycler = Recycler::start(&pool, newest, end)?;
-        recycler.submit(Order::Prepare)?;
+        let end_marker = EndMarker::find(parent)?;
+        let noted_end = end_marker.end();
+        let recycler = Recycler::start(&pool, end_marker, end)?;
+        recycler.submit(Job::Prepare)?;
         // A repair may have replaced files that the reader still has open.
         reader.close(|_| true);
         // If the end marker names a segment that is missing, list it anyway. The journal then sees
@@ -132,7 +133,7 @@ impl Segments {
             ahead: ReadAhead::default(),
             recycler,
             copies_on_write: rustix::fs::statfs(parent)
-                .is_ok_and(|file_system| is_copying(&file_system)),
+                .is_ok_and(|file_system| is_copy_on_write(&file_system)),
             observer: None,
             _lock: lock,
         })
@@ -156,7 +157,7 @@ impl Segments {
         self.recycler.check()?;
         self.live.remove(&generation);
         self.reader.close(|other| other == generation);
-        Ok(self.recycler.submit(Order::Retire(generation, may_reuse))?)
+        Ok(self.recycler.submit(Job::Retire(generation, may_reuse))?)
     }
 
     /// Returns the writer for a segment, opening the file unless it is the current one.
@@ -166,7 +167,8 @@ impl Segments {
             Some(_) | None => {
                 let (Extent::Whole(end) | Extent::Cut(end)) = self.reader.extent(generation)?;
                 let path = &path_of(&self.pool.dir, generation);
-                Writer::open(path, end, self.pool.route).map_err(DiskError::io("open", path))?
+                Writer::open(path, end, self.pool.write_mode)
+                    .map_err(DiskError::io("open", path))?
             }
         };
         Ok(&mut self.current.insert((generation, file)).1)
@@ -199,7 +201,7 @@ impl Storage for Segments {
     fn on_replay(&mut self, generation: Generation) {
         // Only learners read ahead. An acceptor keeps its replayed votes in memory, and each vote
         // would pin the buffer of its whole segment.
-        if self.pool.route == Route::Cached {
+        if self.pool.write_mode == WriteMode::Cached {
             // Never read the last segment ahead: the journal may still write to it.
             let next = Some(generation.next()).filter(|next| Some(next) < self.live.last());
             self.ahead.advance(&self.reader, next);
@@ -215,7 +217,7 @@ impl Storage for Segments {
         sync_directory(&self.pool.dir)?;
         self.live.insert(generation);
         self.note_end(Position { generation, offset: 0 });
-        self.recycler.submit(Order::Prepare)?;
+        self.recycler.submit(Job::Prepare)?;
         Ok(())
     }
 
@@ -234,7 +236,7 @@ impl Storage for Segments {
         offset: u64,
         parts: &[&[u8]],
     ) -> Result<(), StorageError> {
-        let count = bytes_in(parts);
+        let count = total_bytes(parts);
         let writer = self.writer(generation)?;
         Ok(writer.write(offset, parts).map_err(DiskError::writing(
             "write",
@@ -285,8 +287,8 @@ impl Storage for Segments {
 }
 
 /// Returns whether the node's directory `parent` contains segments.
-pub(super) fn holds_segments(parent: &Path) -> Result<bool, DiskError> {
-    Ok(!list(&parent.join(DIRECTORY))?.is_empty())
+pub(super) fn has_segments_in(parent: &Path) -> Result<bool, DiskError> {
+    Ok(!list_segments(&parent.join(DIRECTORY))?.is_empty())
 }
 
 pub(super) fn path_of(dir: &Path, generation: Generation) -> PathBuf {
@@ -294,7 +296,7 @@ pub(super) fn path_of(dir: &Path, generation: Generation) -> PathBuf {
 }
 
 /// Returns the names of the entries in `dir` that are valid UTF-8. A missing directory has none.
-pub(super) fn names(dir: &Path) -> Result<Vec<String>, DiskError> {
+pub(super) fn list_names(dir: &Path) -> Result<Vec<String>, DiskError> {
     let entries = match fs::read_dir(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries.map_err(DiskError::io("list", dir))?,
@@ -306,8 +308,8 @@ pub(super) fn names(dir: &Path) -> Result<Vec<String>, DiskError> {
 }
 
 /// Returns the generations of the segment files in `dir`.
-pub(super) fn list(dir: &Path) -> Result<BTreeSet<Generation>, DiskError> {
-    let names = names(dir)?;
+pub(super) fn list_segments(dir: &Path) -> Result<BTreeSet<Generation>, DiskError> {
+    let names = list_names(dir)?;
     let numbers = names.iter().filter_map(|name| name.strip_suffix(".seg"));
     let numbers = numbers.filter(|digits| digits.len() == 20);
     Ok(numbers.filter_map(|digits| digits.parse().ok()).map(Generation::new).collect())
@@ -321,7 +323,7 @@ pub(super) fn list(dir: &Path) -> Result<BTreeSet<Generation>, DiskError> {
 ///
 /// Syncs the segment `unsynced` first, because dirty pages cannot be evicted. Older segments were
 /// synced before that segment was created.
-pub(super) fn forget_cached<'a>(
+pub(super) fn evict_from_page_cache<'a>(
     dir: &Path,
     segments: impl IntoIterator<Item = &'a Generation>,
     unsynced: Option<&Generation>,
@@ -345,7 +347,7 @@ pub fn free_bytes(dir: &Path) -> u64 {
     match rustix::fs::statfs(dir) {
         Ok(stats) if stats.f_files > 0 && stats.f_ffree == 0 => 0,
         Ok(stats) if stats.f_blocks > 0 => {
-            let margin = if is_copying(&stats) { COPYING_MARGIN_BYTES } else { 0 };
+            let margin = if is_copy_on_write(&stats) { COPY_ON_WRITE_MARGIN_BYTES } else { 0 };
             let block = u64::try_from(stats.f_frsize).unwrap_or(u64::MAX);
             stats.f_bavail.saturating_mul(block).saturating_sub(margin)
         }
@@ -353,8 +355,8 @@ pub fn free_bytes(dir: &Path) -> u64 {
     }
 }
 
-fn is_copying(file_system: &StatFs) -> bool {
-    u32::try_from(file_system.f_type).is_ok_and(|magic| COPYING.contains(&magic))
+fn is_copy_on_write(file_system: &StatFs) -> bool {
+    u32::try_from(file_system.f_type).is_ok_and(|magic| COPY_ON_WRITE_FILE_SYSTEMS.contains(&magic))
 }
 
 /// Fails with a disk-full error unless `dir` has `bytes` of free space. Simply trying the write
@@ -368,11 +370,11 @@ pub(super) fn check_space(dir: &Path, bytes: u64) -> Result<(), DiskError> {
 /// has its end mark.
 pub(super) fn extent(file: &File) -> io::Result<Extent> {
     let length = file.metadata()?.len();
-    let Some(bytes) = length.checked_sub(END_BYTES) else { return Ok(Extent::Cut(length)) };
-    let mut end = [0; END.len()];
+    let Some(bytes) = length.checked_sub(END_MARK_BYTES) else { return Ok(Extent::Cut(length)) };
+    let mut end = [0; END_MARK.len()];
     match file.read_exact_at(&mut end, bytes) {
         Err(error) if is_bad_sector(&error) => return Ok(Extent::Cut(length)),
         read => read?,
     }
-    Ok(if end == END { Extent::Whole(bytes) } else { Extent::Cut(length) })
+    Ok(if end == END_MARK { Extent::Whole(bytes) } else { Extent::Cut(length) })
 }

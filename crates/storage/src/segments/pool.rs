@@ -14,20 +14,23 @@ use paxosd_core::paxos::journal::{Extent, Generation};
 use paxosd_core::types::locks::Mutex;
 use rustix::fs::{FallocateFlags, IFlags, fallocate, fstatfs, ioctl_getflags, ioctl_setflags};
 
-use super::{BTRFS, END, END_BYTES, SPARE, SPARES_MAX, check_space, extent, names, path_of};
+use super::{
+    BTRFS, END_MARK, END_MARK_BYTES, SPARE_PREFIX, SPARES_MAX, check_space, extent, list_names,
+    path_of,
+};
 use crate::DiskError;
-use crate::direct::{Route, Writer};
+use crate::direct::{WriteMode, Writer};
 use crate::durable::{make_directory, remove, sync_directory};
 
 /// Number of zero bytes to write at once when filling a new file.
-const ZEROS: usize = 256 << 10;
+const ZERO_FILL_BYTES: usize = 256 << 10;
 
 /// The directory of the segments, with its spare files.
 #[derive(Debug)]
 pub(super) struct SegmentPool {
     pub(super) dir: PathBuf,
     pub(super) segment_bytes: u64,
-    pub(super) route: Route,
+    pub(super) write_mode: WriteMode,
     spares: Mutex<Spares>,
     /// Held while a spare file is written. Two concurrent writes would each take twice as long.
     writing: Mutex<()>,
@@ -45,13 +48,13 @@ impl SegmentPool {
     pub(super) fn open(
         dir: PathBuf,
         segment_bytes: u64,
-        route: Route,
+        write_mode: WriteMode,
         has_segments: bool,
     ) -> Result<Self, DiskError> {
         let spares = Mutex::new(tidy_spares(&dir, segment_bytes, has_segments)?);
         // A killed process may have created files whose names are not durable yet.
         sync_directory(&dir)?;
-        Ok(Self { dir, segment_bytes, route, spares, writing: Mutex::default() })
+        Ok(Self { dir, segment_bytes, write_mode, spares, writing: Mutex::default() })
     }
 
     /// Removes a complete spare file from the pool, or creates one if there is none. The caller
@@ -68,7 +71,7 @@ impl SegmentPool {
     fn take_ready(&self) -> Option<PathBuf> {
         loop {
             let spare = self.lock_spares().ready.pop()?;
-            if is_whole(&spare, self.segment_bytes) {
+            if is_complete_segment(&spare, self.segment_bytes) {
                 return Some(spare);
             }
             // The file is damaged. If deleting it fails, the next start deletes it.
@@ -92,15 +95,15 @@ impl SegmentPool {
     /// could bring back an older segment without its successor, and leave a gap in the journal.
     pub(super) fn retire(&self, generation: Generation, may_reuse: bool) -> Result<(), DiskError> {
         let path = path_of(&self.dir, generation);
-        self.replace_lost_folder()?;
+        self.recreate_lost_folder()?;
         // Never overwrite a file with another hard link: it is in quarantine, or part of a copy
         // that an operator has made.
         let is_reusable = may_reuse
             && fs::metadata(&path).is_ok_and(|metadata| metadata.nlink() == 1)
-            && !needs_flag(&path)
-            && is_whole(&path, self.segment_bytes);
+            && !lacks_nocow_flag(&path)
+            && is_complete_segment(&path, self.segment_bytes);
         if self.lock_spares().ready.len() < SPARES_MAX && is_reusable {
-            let spare = self.dir.join(format!("{SPARE}{}", self.take_number()));
+            let spare = self.dir.join(format!("{SPARE_PREFIX}{}", self.take_number()));
             fs::rename(&path, &spare).map_err(DiskError::io("rename", &path))?;
             sync_directory(&self.dir)?;
             self.lock_spares().ready.push(spare);
@@ -117,7 +120,7 @@ impl SegmentPool {
     /// Recreates the `segments` folder if it was deleted. Does nothing if the node's whole
     /// directory is gone: the lock file is then gone too, so the next operation must fail and stop
     /// the node.
-    fn replace_lost_folder(&self) -> Result<(), DiskError> {
+    fn recreate_lost_folder(&self) -> Result<(), DiskError> {
         if self.dir.parent().is_some_and(Path::exists) { make_directory(&self.dir) } else { Ok(()) }
     }
 
@@ -125,7 +128,7 @@ impl SegmentPool {
     /// with a spare's name. Returns the final path.
     fn write_spare(&self) -> Result<PathBuf, DiskError> {
         let number = self.take_number();
-        let spare = self.dir.join(format!("{SPARE}{number}"));
+        let spare = self.dir.join(format!("{SPARE_PREFIX}{number}"));
         let temporary = spare.with_extension("tmp");
         let written = self.write_zeros(&temporary);
         if written.is_err() {
@@ -139,8 +142,8 @@ impl SegmentPool {
 
     /// Creates the file `path` with the size of a segment, adds the end mark, and syncs it.
     fn write_zeros(&self, path: &Path) -> Result<(), DiskError> {
-        let bytes = self.segment_bytes + END_BYTES;
-        self.replace_lost_folder()?;
+        let bytes = self.segment_bytes + END_MARK_BYTES;
+        self.recreate_lost_folder()?;
         check_space(&self.dir, bytes)?;
         let file = File::create(path).map_err(DiskError::writing("create", path, bytes))?;
         // On btrfs, preallocation reserves space for later writes only if copy-on-write is disabled
@@ -155,10 +158,10 @@ impl SegmentPool {
         // The first write to a preallocated block changes metadata, which makes its sync slower and
         // would delay votes. So an acceptor's file is filled with zeros now. No response waits for
         // a learner's log, and there the zeros would only double the bytes written.
-        if !is_reserved || matches!(self.route, Route::Direct) {
+        if !is_reserved || matches!(self.write_mode, WriteMode::Direct) {
             self.fill_with_zeros(path).map_err(DiskError::writing("write", path, bytes))?;
         }
-        file.write_all_at(&END, self.segment_bytes)
+        file.write_all_at(&END_MARK, self.segment_bytes)
             .map_err(DiskError::writing("write", path, bytes))?;
         file.sync_all().map_err(DiskError::writing("sync", path, bytes))
     }
@@ -166,11 +169,11 @@ impl SegmentPool {
     /// Fills the segment with zeros, in small direct writes. The page cache would write them all
     /// back at once, and concurrent syncs of votes would have to wait.
     fn fill_with_zeros(&self, path: &Path) -> io::Result<()> {
-        let zeros = vec![0; ZEROS];
-        let mut writer = Writer::open(path, self.segment_bytes, Route::Direct)?;
-        for offset in (0..self.segment_bytes).step_by(ZEROS) {
+        let zeros = vec![0; ZERO_FILL_BYTES];
+        let mut writer = Writer::open(path, self.segment_bytes, WriteMode::Direct)?;
+        for offset in (0..self.segment_bytes).step_by(ZERO_FILL_BYTES) {
             let left = usize::try_from(self.segment_bytes - offset).map_err(io::Error::other)?;
-            let (piece, _) = zeros.split_at(left.min(ZEROS));
+            let (piece, _) = zeros.split_at(left.min(ZERO_FILL_BYTES));
             writer.write(offset, &[piece])?;
         }
         Ok(())
@@ -188,11 +191,11 @@ impl SegmentPool {
 /// could look newer than the journal.
 fn tidy_spares(dir: &Path, segment_bytes: u64, has_segments: bool) -> Result<Spares, DiskError> {
     let mut spares = Spares::default();
-    for name in names(dir)? {
-        let Some(number) = name.strip_prefix(SPARE) else { continue };
+    for name in list_names(dir)? {
+        let Some(number) = name.strip_prefix(SPARE_PREFIX) else { continue };
         let path = dir.join(&name);
         match number.parse() {
-            Ok(number) if has_segments && is_whole(&path, segment_bytes) => {
+            Ok(number) if has_segments && is_complete_segment(&path, segment_bytes) => {
                 spares.next = spares.next.max(number);
                 spares.ready.push(path);
             }
@@ -204,7 +207,7 @@ fn tidy_spares(dir: &Path, segment_bytes: u64, has_segments: bool) -> Result<Spa
 
 /// Returns whether `path` is on btrfs without the `NOCOW` flag, as older versions created it. Such
 /// a file reserves no space for being overwritten, so it must not be reused.
-fn needs_flag(path: &Path) -> bool {
+fn lacks_nocow_flag(path: &Path) -> bool {
     File::open(path).is_ok_and(|file| {
         fstatfs(&file).is_ok_and(|stats| u32::try_from(stats.f_type) == Ok(BTRFS))
             && ioctl_getflags(&file).is_ok_and(|flags| !flags.contains(IFlags::NOCOW))
@@ -212,7 +215,7 @@ fn needs_flag(path: &Path) -> bool {
 }
 
 /// Returns whether `path` is a segment file of `segment_bytes` bytes with an intact end mark.
-fn is_whole(path: &Path, segment_bytes: u64) -> bool {
+fn is_complete_segment(path: &Path, segment_bytes: u64) -> bool {
     File::open(path)
         .and_then(|file| extent(&file))
         .is_ok_and(|extent| extent == Extent::Whole(segment_bytes))

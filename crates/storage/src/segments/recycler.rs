@@ -13,26 +13,26 @@ use paxosd_core::types::locks::Mutex;
 
 use super::pool::SegmentPool;
 use crate::DiskError;
-use crate::newest::Newest;
+use crate::end_marker::EndMarker;
 
 /// Maximum number of queued jobs. When the queue is full, the sender blocks.
-const ORDERS_MAX: usize = 64;
+const QUEUED_JOBS_MAX: usize = 64;
 /// The longest interval between two updates of the end marker file.
-const NOTE_EVERY: Duration = Duration::from_secs(1);
+const END_MARKER_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The handle of the recycler thread. Dropping it waits until all queued jobs are done.
 #[derive(Debug)]
 pub(super) struct Recycler {
     dir: PathBuf,
-    exchange: Arc<Mutex<Exchange>>,
-    orders: Option<SyncSender<Order>>,
+    state: Arc<Mutex<SharedState>>,
+    jobs: Option<SyncSender<Job>>,
     thread: Option<JoinHandle<()>>,
 }
 
 /// The state shared between the recycler thread and its handle.
 #[derive(Debug)]
-struct Exchange {
-    /// The journal is durable up to this position. The thread records it in [`Newest`].
+struct SharedState {
+    /// The journal is durable up to this position. The thread records it in [`EndMarker`].
     end: Option<Position>,
     /// The error that ended the thread.
     failure: Option<DiskError>,
@@ -40,7 +40,7 @@ struct Exchange {
 
 /// A job for the recycler thread.
 #[derive(Debug)]
-pub(super) enum Order {
+pub(super) enum Job {
     /// Prepare a spare file, if there is none.
     Prepare,
     /// Delete a segment. If the flag is true, the file may be kept as a spare file instead.
@@ -51,29 +51,29 @@ impl Recycler {
     /// Starts the thread. The journal is durable up to `end`.
     pub(super) fn start(
         pool: &Arc<SegmentPool>,
-        newest: Newest,
+        end_marker: EndMarker,
         end: Option<Position>,
     ) -> Result<Self, DiskError> {
-        let (orders, inbox) = mpsc::sync_channel(ORDERS_MAX);
+        let (jobs, inbox) = mpsc::sync_channel(QUEUED_JOBS_MAX);
         let dir = pool.dir.clone();
         let pool = Arc::clone(pool);
-        let exchange = Arc::new(Mutex::new(Exchange { end, failure: None }));
-        let shared = Arc::clone(&exchange);
+        let state = Arc::new(Mutex::new(SharedState { end, failure: None }));
+        let shared = Arc::clone(&state);
         let thread = thread::Builder::new()
             .name("segments".to_owned())
             .spawn(move || {
                 // The inbox is dropped only after the error is stored, so a sender that finds the
                 // channel closed also finds the error.
-                let failure = carry_out(&inbox, &pool, newest, &shared).err();
+                let failure = run_jobs(&inbox, &pool, end_marker, &shared).err();
                 shared.lock().failure = failure;
             })
             .map_err(DiskError::io("start a thread for", &dir))?;
-        Ok(Self { dir, exchange, orders: Some(orders), thread: Some(thread) })
+        Ok(Self { dir, state, jobs: Some(jobs), thread: Some(thread) })
     }
 
     /// Queues a job. Fails if the thread has exited.
-    pub(super) fn submit(&self, job: Order) -> Result<(), DiskError> {
-        let sent = self.orders.as_ref().is_some_and(|orders| orders.send(job).is_ok());
+    pub(super) fn submit(&self, job: Job) -> Result<(), DiskError> {
+        let sent = self.jobs.as_ref().is_some_and(|jobs| jobs.send(job).is_ok());
         if !sent {
             self.check()?;
             return Err(DiskError::SegmentRecycler { path: self.dir.clone() });
@@ -83,12 +83,12 @@ impl Recycler {
 
     /// Reports that the journal is durable up to `end`, for the next update of the end marker.
     pub(super) fn note_end(&self, end: Position) {
-        self.exchange.lock().end = Some(end);
+        self.state.lock().end = Some(end);
     }
 
     /// Returns the error that stopped the thread, if any. Each error is returned only once.
     pub(super) fn check(&self) -> Result<(), DiskError> {
-        self.exchange.lock().failure.take().map_or(Ok(()), Err)
+        self.state.lock().failure.take().map_or(Ok(()), Err)
     }
 
     #[cfg(test)]
@@ -100,27 +100,27 @@ impl Recycler {
 impl Drop for Recycler {
     fn drop(&mut self) {
         // Closing the channel makes the thread exit after the queued jobs.
-        self.orders = None;
+        self.jobs = None;
         // If the thread panicked, the panic hook has already reported that.
         drop(self.thread.take().map(JoinHandle::join));
     }
 }
 
 /// The thread's main loop. Runs jobs until the handle is dropped, or retiring a segment fails.
-fn carry_out(
-    inbox: &Receiver<Order>,
+fn run_jobs(
+    inbox: &Receiver<Job>,
     pool: &SegmentPool,
-    mut newest: Newest,
-    exchange: &Mutex<Exchange>,
+    mut end_marker: EndMarker,
+    state: &Mutex<SharedState>,
 ) -> Result<(), DiskError> {
     loop {
-        let job = inbox.recv_timeout(NOTE_EVERY);
-        let end = exchange.lock().end;
-        newest.advance(end);
+        let job = inbox.recv_timeout(END_MARKER_INTERVAL);
+        let end = state.lock().end;
+        end_marker.advance(end);
         match job {
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return Ok(()),
-            Ok(Order::Prepare) => {
+            Ok(Job::Prepare) => {
                 // A failure is not fatal: the next commit that needs a spare file creates one
                 // itself, and reports any error.
                 if let Err(error) = pool.prepare(1) {
@@ -129,7 +129,7 @@ fn carry_out(
                 }
             }
             // Stop at the first error. Deleting later segments would leave a gap in the journal.
-            Ok(Order::Retire(generation, may_reuse)) => pool.retire(generation, may_reuse)?,
+            Ok(Job::Retire(generation, may_reuse)) => pool.retire(generation, may_reuse)?,
         }
     }
 }

@@ -83,7 +83,7 @@ fn a_damaged_file_is_refused_or_loses_at_most_the_last_batch() {
         }
     }
     drop(journal);
-    let files: Vec<(PathBuf, Vec<u8>)> = list(&dir)
+    let files: Vec<(PathBuf, Vec<u8>)> = list_segments(&dir)
         .unwrap()
         .into_iter()
         .map(|generation| path_of(&dir, generation))
@@ -119,7 +119,7 @@ fn a_segment_has_its_full_length_from_the_start_and_reads_as_zeros() {
     let mut segments = open(temp.path(), 3 << 20);
     segments.create(Generation::FIRST).unwrap();
     let path = path_of(&temp.path().join(DIRECTORY), Generation::FIRST);
-    assert_eq!(fs::metadata(path).unwrap().len(), (3 << 20) + END_BYTES);
+    assert_eq!(fs::metadata(path).unwrap().len(), (3 << 20) + END_MARK_BYTES);
     let bytes = segments.read(Generation::FIRST, 0, 4 << 20).unwrap();
     assert_eq!((bytes.len(), bytes.iter().all(|byte| *byte == 0)), (3 << 20, true));
     assert!(segments.read(Generation::FIRST, 3 << 20, 9).unwrap().is_empty());
@@ -166,13 +166,13 @@ fn half_written_spares_and_spares_of_another_size_are_deleted() {
     let dir = temp.path().join(DIRECTORY);
     fs::write(dir.join("spare-90.tmp"), b"half").unwrap();
     drop(open(temp.path(), 8192));
-    let mut lengths: Vec<_> = names(&dir)
+    let mut lengths: Vec<_> = list_names(&dir)
         .unwrap()
         .iter()
         .map(|name| fs::metadata(dir.join(name)).unwrap().len())
         .collect();
     lengths.sort_unstable();
-    assert_eq!(lengths, [4096 + END_BYTES, 8192 + END_BYTES]);
+    assert_eq!(lengths, [4096 + END_MARK_BYTES, 8192 + END_MARK_BYTES]);
 }
 
 #[test]
@@ -262,10 +262,10 @@ fn a_journal_full_of_short_votes_takes_its_segments_and_the_spares() {
         (durable, _) = durable.turn(request(accept)).unwrap();
     }
     let dir = temp.path().join(DIRECTORY);
-    let lengths = names(&dir).unwrap().into_iter().map(|it| fs::metadata(dir.join(it)));
+    let lengths = list_names(&dir).unwrap().into_iter().map(|it| fs::metadata(dir.join(it)));
     let bytes: u64 = lengths.map(|it| it.map_or(0, |it| it.len())).sum();
     let spares = u64::try_from(SPARES_MAX).unwrap();
-    assert!(bytes <= (8 + spares) * (SEGMENT + END_BYTES), "{bytes} bytes for {slot} votes");
+    assert!(bytes <= (8 + spares) * (SEGMENT + END_MARK_BYTES), "{bytes} bytes for {slot} votes");
 }
 
 #[test]

@@ -11,7 +11,7 @@ use paxosd_core::types::{Batch, FormatVersion, Role, Slot, StorageId};
 use uuid::Uuid;
 
 use crate::fixture::{ballot, node};
-use crate::segments::{DIRECTORY, SPARE, SPARES_MAX};
+use crate::segments::{DIRECTORY, SPARE_PREFIX, SPARES_MAX};
 use crate::{Directory, Identity, Segments};
 
 #[test]
@@ -51,7 +51,7 @@ fn the_journal_works_on_a_disk() {
 
     let files = fs::read_dir(temp.path().join(DIRECTORY)).unwrap();
     let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
-    let spares = names.filter(|name| name.starts_with(SPARE)).count();
+    let spares = names.filter(|name| name.starts_with(SPARE_PREFIX)).count();
     assert!((1..=SPARES_MAX + 1).contains(&spares), "{spares} spares");
 }
 

@@ -16,32 +16,32 @@ use paxosd_core::paxos::scrub::sound_records;
 use paxosd_core::paxos::state_machine::StateMachine;
 use paxosd_core::types::{AcceptorId, Epoch, Index, Slot, StorageId};
 
-use super::aside::damaged_folders;
-use super::directory::{lock_to_read, newest_checkpoint};
-use super::identity::{data_in, stored_identity};
-use super::{DiskError, Identity, Reader, Snapshots, SurvivorsError, standby, volumes};
+use super::directory::{lock_shared, newest_checkpoint};
+use super::identity::{kind_of_data_in, stored_identity};
+use super::quarantine::damaged_folders;
+use super::{DiskError, Identity, Reader, Snapshots, SurvivorsError, standby, value_files};
 
 /// The directory of a stopped node. A shared lock keeps the node from starting while this value
 /// exists.
 #[derive(Debug)]
-pub(super) struct OldDirectory {
+pub(super) struct StoppedDirectory {
     pub(super) path: PathBuf,
     pub(super) identity: Identity,
     storage: StorageId,
-    segments: OldSegments,
+    segments: ReadOnlySegments,
 }
 
-impl OldDirectory {
+impl StoppedDirectory {
     /// Locks and opens the directory at `path`. Returns `None` if it is not a node's directory.
     pub(super) fn open(path: &Path) -> Result<Option<Self>, SurvivorsError> {
         let Some((identity, storage)) = stored_identity(path)? else {
             let unidentified =
                 |found| SurvivorsError::Unidentified { path: path.to_owned(), found };
-            return data_in(path)?.map_or(Ok(None), |found| Err(unidentified(found)));
+            return kind_of_data_in(path)?.map_or(Ok(None), |found| Err(unidentified(found)));
         };
-        let lock = lock_to_read(path)?;
+        let lock = lock_shared(path)?;
         let (reader, live) = Reader::of(path)?;
-        let segments = OldSegments { live, reader, _lock: lock };
+        let segments = ReadOnlySegments { live, reader, _lock: lock };
         Ok(Some(Self { path: path.to_owned(), identity, storage, segments }))
     }
 }
@@ -51,13 +51,13 @@ impl OldDirectory {
 /// Opening a journal clears a torn last batch, so writes must succeed, but they are silently
 /// discarded. Never commit to a journal that was opened on this storage.
 #[derive(Debug)]
-pub(super) struct OldSegments {
+pub(super) struct ReadOnlySegments {
     live: BTreeSet<Generation>,
     reader: Reader,
     _lock: File,
 }
 
-impl Storage for OldSegments {
+impl Storage for ReadOnlySegments {
     fn segments(&self) -> Vec<Generation> {
         self.live.iter().copied().collect()
     }
@@ -99,7 +99,7 @@ impl Storage for OldSegments {
 
 /// The state of a surviving learner, loaded from its directory.
 #[derive(Debug)]
-pub(super) struct OldLearner {
+pub(super) struct SurvivingLearner {
     pub(super) path: PathBuf,
     pub(super) epoch: Epoch,
     /// The learner's state after its last delivered slot.
@@ -113,13 +113,13 @@ pub(super) struct OldLearner {
     /// The last batch of the learner's log, if that batch is incomplete or unreadable.
     pub(super) torn: Option<Torn>,
     /// The open log. It also holds the lock on the directory.
-    store: LogFile<OldSegments>,
+    store: LogFile<ReadOnlySegments>,
 }
 
-impl OldLearner {
+impl SurvivingLearner {
     /// Loads the learner's state. Returns `None` if the learner has never been in a cluster.
-    pub(super) fn open(directory: OldDirectory) -> Result<Option<Self>, SurvivorsError> {
-        let OldDirectory { path, storage, segments, .. } = directory;
+    pub(super) fn open(directory: StoppedDirectory) -> Result<Option<Self>, SurvivorsError> {
+        let StoppedDirectory { path, storage, segments, .. } = directory;
         let snapshots = Snapshots::of(&path);
         let reader = segments.reader.clone();
         let checkpoint = newest_checkpoint(&path)?;
@@ -127,7 +127,7 @@ impl OldLearner {
             .map_err(SurvivorsError::unreadable(&path))?;
         let Some((epoch, log)) = kept.state else { return Ok(None) };
         let cuts = snapshots.all()?;
-        let store = volumes::take_over(&path, store)?;
+        let store = value_files::register_files(&path, store)?;
         let deleted = store.deleted().slot;
         let mut begin = None;
         if deleted > Slot::ZERO {
@@ -157,7 +157,8 @@ impl OldLearner {
     pub(super) fn old_values(&self) -> Vec<(Mark, Slot)> {
         let cut = self.store.deleted();
         let end = self.begin_slot().next();
-        let mut parts: Vec<_> = self.volumes().iter().map(|volume| (volume.mark(), end)).collect();
+        let mut parts: Vec<_> =
+            self.usable_value_files().iter().map(|volume| (volume.mark(), end)).collect();
         // If the log's first snapshot is damaged, `begin` is a later one. The values between the
         // two are still in the segments.
         let slot = cut.slot.next();
@@ -169,14 +170,14 @@ impl OldLearner {
     }
 
     /// Returns the index of the oldest value that can be recovered from this learner.
-    pub(super) fn oldest(&self) -> Index {
+    pub(super) fn oldest_index(&self) -> Index {
         let after_cut = self.begin.map_or(Index::FIRST, |cut| cut.index.next());
-        self.volumes().first().map_or(after_cut, |volume| volume.first)
+        self.usable_value_files().first().map_or(after_cut, |volume| volume.first)
     }
 
     /// Returns the value files after the last hole (a range of lost values). Earlier files are
     /// unusable, because a backup cannot contain holes.
-    fn volumes(&self) -> &[Volume] {
+    fn usable_value_files(&self) -> &[Volume] {
         self.store.start().volumes.rsplit(Volume::is_hole).next().unwrap_or_default()
     }
 
@@ -188,7 +189,7 @@ impl OldLearner {
 
 /// The votes of a surviving acceptor, loaded from its directory.
 #[derive(Debug)]
-pub(super) struct OldAcceptor {
+pub(super) struct SurvivingAcceptor {
     pub(super) id: AcceptorId,
     pub(super) path: PathBuf,
     /// The acceptor's storage id. `None` if it cannot vote, because its journal is damaged.
@@ -202,12 +203,12 @@ pub(super) struct OldAcceptor {
     _lock: File,
 }
 
-impl OldAcceptor {
-    pub(super) fn open(directory: OldDirectory) -> Result<Self, SurvivorsError> {
-        let OldDirectory { path, identity, storage, segments } = directory;
+impl SurvivingAcceptor {
+    pub(super) fn open(directory: StoppedDirectory) -> Result<Self, SurvivorsError> {
+        let StoppedDirectory { path, identity, storage, segments } = directory;
         let id = AcceptorId(identity.node);
-        let lock = lock_to_read(&path)?;
-        let (storage, torn) = match open_votes(identity, storage, segments) {
+        let lock = lock_shared(&path)?;
+        let (storage, torn) = match open_acceptor_journal(identity, storage, segments) {
             Ok((_, recovery)) => (Some(storage), recovery.torn),
             // A standby identity shows that the node itself found this damage. So the damage is not
             // the result of a bad copy, and copying the directory again would not help.
@@ -246,7 +247,7 @@ fn salvage(folder: &Path) -> Result<Option<(Acceptor, Vec<Record>)>, DiskError> 
 }
 
 /// Opens the journal of an acceptor.
-pub(super) fn open_votes<S: Storage>(
+pub(super) fn open_acceptor_journal<S: Storage>(
     identity: Identity,
     storage: StorageId,
     segments: S,

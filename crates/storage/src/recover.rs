@@ -20,12 +20,12 @@ use paxosd_core::paxos::log_file::{Entry, StoredEntry};
 use paxosd_core::paxos::state_machine::{StateMachine, UnreadableSlot};
 use paxosd_core::types::{AcceptorId, Epoch, Index, Role, Slot};
 
-use super::aside::DAMAGED;
-use super::old::{OldAcceptor, OldDirectory, OldLearner};
+use super::quarantine::DAMAGED;
+use super::stopped_nodes::{StoppedDirectory, SurvivingAcceptor, SurvivingLearner};
 use super::{Backup, BackupError, Contents, DiskError, PartsLeft, end_part, slots_part};
 
 /// Maximum number of slots recovered from acceptors in one part of the backup.
-const SLOTS_A_PART: usize = 16;
+const SLOTS_PER_PART: usize = 16;
 
 /// The reason why a recovery failed. The directories are unchanged.
 #[derive(Debug, thiserror::Error)]
@@ -123,11 +123,11 @@ pub struct Survivors {
     pub damaged: Vec<String>,
     contents: Contents,
     /// The learners whose logs are read, in slot order, each with the last slot taken from it.
-    logs: Vec<(OldLearner, Slot)>,
+    logs: Vec<(SurvivingLearner, Slot)>,
     /// The entries that no learner has. If indices are skipped, the first entry skips them.
     undelivered: Vec<Entry>,
     /// Held only to keep the acceptors' directories locked.
-    _acceptors: Vec<OldAcceptor>,
+    _acceptors: Vec<SurvivingAcceptor>,
 }
 
 impl Survivors {
@@ -145,10 +145,10 @@ impl Survivors {
     ) -> Result<Self, SurvivorsError> {
         let mut learners = Vec::new();
         let mut acceptors = Vec::new();
-        for directory in directories(places)? {
+        for directory in open_directories(places)? {
             match directory.identity.role {
-                Role::Learner => learners.extend(OldLearner::open(directory)?),
-                Role::Acceptor => acceptors.push(OldAcceptor::open(directory)?),
+                Role::Learner => learners.extend(SurvivingLearner::open(directory)?),
+                Role::Acceptor => acceptors.push(SurvivingAcceptor::open(directory)?),
                 Role::Proposer | Role::Client => {}
             }
         }
@@ -165,7 +165,7 @@ impl Survivors {
         // After damage, every learner may need slots that the acceptors have already trimmed. The
         // cluster is then stuck even with a majority, so recovery must be allowed.
         let trimmed =
-            acceptors.iter().flat_map(OldAcceptor::states).map(Acceptor::trimmed_slot).min();
+            acceptors.iter().flat_map(SurvivingAcceptor::states).map(Acceptor::trimmed_slot).min();
         let is_stranded = learners
             .iter()
             .map(|learner| learner.log.slot())
@@ -177,17 +177,19 @@ impl Survivors {
         };
         let damaged = paths
             .filter(|&path| path.join(DAMAGED).exists() || has_unreadable_journal(path))
-            .map(|path| name_of(path))
+            .map(|path| directory_name(path))
             .collect();
         if here > all / 2 && !is_stranded {
             return Err(SurvivorsError::Majority { here, all });
         }
-        let names =
-            learners.iter().map(|learner| (name_of(&learner.path), learner.log.index())).collect();
+        let names = learners
+            .iter()
+            .map(|learner| (directory_name(&learner.path), learner.log.index()))
+            .collect();
         let ends = learners.iter().map(|learner| (&learner.path, learner.torn));
         let ends = ends.chain(acceptors.iter().map(|acceptor| (&acceptor.path, acceptor.torn)));
-        let torn = ends.filter_map(|(path, torn)| Some((name_of(path), torn?))).collect();
-        let logs = in_order(learners);
+        let torn = ends.filter_map(|(path, torn)| Some((directory_name(path), torn?))).collect();
+        let logs = choose_logs(learners);
         let mut log = logs
             .last()
             .map_or_else(|| StateMachine::new(epoch.limits), |(learner, _)| learner.log.clone());
@@ -236,7 +238,7 @@ impl Survivors {
     /// The index of the oldest recovered value.
     #[must_use]
     pub fn oldest(&self) -> Index {
-        self.logs.first().map_or(Index::FIRST, |(log, _)| log.oldest())
+        self.logs.first().map_or(Index::FIRST, |(log, _)| log.oldest_index())
     }
 
     /// Returns all recovered data as a backup, which reads the directories on demand.
@@ -249,7 +251,7 @@ impl Survivors {
         if let Some((log, _)) = self.logs.first()
             && let Some(cut) = log.begin
         {
-            let opened = log.snapshots.open(cut).map_err(|error| broken(&log.path, &error))?;
+            let opened = log.snapshots.open(cut).map_err(|error| read_error(&log.path, &error))?;
             snapshot = Some(opened);
         }
         let mut logs = VecDeque::new();
@@ -263,16 +265,16 @@ impl Survivors {
             next = last.next();
         }
         let undelivered = self.undelivered.into_iter();
-        Backup::open(Parts { ready: ready.into(), logs, undelivered, is_over: false })
+        Backup::open(BackupStream { ready: ready.into(), logs, undelivered, is_finished: false })
     }
 }
 
 /// Opens each of `places` that is a node's directory. For each other place, opens the node
 /// directories directly inside it.
-fn directories(places: &[PathBuf]) -> Result<Vec<OldDirectory>, SurvivorsError> {
+fn open_directories(places: &[PathBuf]) -> Result<Vec<StoppedDirectory>, SurvivorsError> {
     let mut found = Vec::new();
     for place in places {
-        if let Some(directory) = OldDirectory::open(place)? {
+        if let Some(directory) = StoppedDirectory::open(place)? {
             found.push(directory);
             continue;
         }
@@ -287,7 +289,7 @@ fn directories(places: &[PathBuf]) -> Result<Vec<OldDirectory>, SurvivorsError> 
             .collect();
         inside.sort();
         for path in inside {
-            found.extend(OldDirectory::open(&path)?);
+            found.extend(StoppedDirectory::open(&path)?);
         }
         if found.len() == before {
             return Err(SurvivorsError::NoNode { path: place.clone() });
@@ -299,8 +301,8 @@ fn directories(places: &[PathBuf]) -> Result<Vec<OldDirectory>, SurvivorsError> 
 /// Returns the newest epoch that any survivor has stored. Fails if the survivors belong to
 /// different clusters.
 fn common_epoch(
-    learners: &[OldLearner],
-    acceptors: &[OldAcceptor],
+    learners: &[SurvivingLearner],
+    acceptors: &[SurvivingAcceptor],
 ) -> Result<Epoch, SurvivorsError> {
     let learned = learners.iter().map(|learner| (&learner.path, &learner.epoch));
     let joined = acceptors.iter().flat_map(|acceptor| {
@@ -320,18 +322,18 @@ fn common_epoch(
 
 /// Chooses the learners whose logs together cover the longest range, up to the highest delivered
 /// slot. Returns them in slot order, each with the last slot to take from it.
-fn in_order(mut learners: Vec<OldLearner>) -> Vec<(OldLearner, Slot)> {
+fn choose_logs(mut learners: Vec<SurvivingLearner>) -> Vec<(SurvivingLearner, Slot)> {
     let last = learners.iter().map(|it| it.log.slot()).max();
     // Compare by the oldest value first: with value files, a log can have older values although its
     // slots begin later.
-    let oldest_data = |learner: &OldLearner| (learner.oldest(), learner.begin_slot());
+    let oldest_data = |learner: &SurvivingLearner| (learner.oldest_index(), learner.begin_slot());
     let mut through = last.unwrap_or(Slot::ZERO);
     let mut order = Vec::new();
     // Work backwards from the highest slot. Each round picks, among the logs that reach slot
     // `through`, the one with the oldest data.
     loop {
-        let extends_range = |learner: &OldLearner| {
-            let is_older = |(next, last): &(OldLearner, Slot)| {
+        let extends_range = |learner: &SurvivingLearner| {
+            let is_older = |(next, last): &(SurvivingLearner, Slot)| {
                 oldest_data(learner) < oldest_data(next) && learner.begin_slot() <= *last
             };
             learner.log.slot() >= through && order.last().is_none_or(is_older)
@@ -351,47 +353,47 @@ fn in_order(mut learners: Vec<OldLearner>) -> Vec<(OldLearner, Slot)> {
 
 /// Converts an error from reading the directory `path` into an I/O error whose text includes the
 /// path and all causes.
-fn broken(path: &Path, error: &(dyn Error + 'static)) -> io::Error {
+fn read_error(path: &Path, error: &(dyn Error + 'static)) -> io::Error {
     let causes = iter::successors(Some(error), |&error| error.source());
     let causes: Vec<String> = causes.map(ToString::to_string).collect();
     io::Error::other(format!("{}: {}", path.display(), causes.join(": ")))
 }
 
-fn name_of(path: &Path) -> String {
+fn directory_name(path: &Path) -> String {
     path.file_name().unwrap_or(path.as_os_str()).to_string_lossy().into_owned()
 }
 
 /// A reader that produces the bytes of the backup, building each part on demand.
-struct Parts {
+struct BackupStream {
     /// The unread bytes of the current part.
     ready: Bytes,
-    logs: VecDeque<(OldLearner, PartsLeft)>,
+    logs: VecDeque<(SurvivingLearner, PartsLeft)>,
     undelivered: vec::IntoIter<Entry>,
     /// Whether the end part has been built.
-    is_over: bool,
+    is_finished: bool,
 }
 
-impl Parts {
+impl BackupStream {
     /// Builds the next part: from the learners' logs, then from the acceptors' votes, then the end.
     fn next_part(&mut self) -> io::Result<Vec<u8>> {
         while let Some((log, parts)) = self.logs.front_mut() {
             if let Some(part) =
-                parts.read(&log.reader).map_err(|error| broken(&log.path, &error))?
+                parts.read(&log.reader).map_err(|error| read_error(&log.path, &error))?
             {
                 return Ok(part);
             }
             self.logs.pop_front();
         }
-        let entries = self.undelivered.by_ref().take(SLOTS_A_PART);
+        let entries = self.undelivered.by_ref().take(SLOTS_PER_PART);
         let entries: Vec<StoredEntry> = entries.map(|entry| StoredEntry::from(&entry)).collect();
-        self.is_over = entries.is_empty();
-        Ok(if self.is_over { end_part() } else { slots_part(entries) })
+        self.is_finished = entries.is_empty();
+        Ok(if self.is_finished { end_part() } else { slots_part(entries) })
     }
 }
 
-impl Read for Parts {
+impl Read for BackupStream {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if self.ready.is_empty() && !self.is_over {
+        if self.ready.is_empty() && !self.is_finished {
             self.ready = self.next_part()?.into();
         }
         Buf::reader(&mut self.ready).read(buffer)
@@ -410,21 +412,21 @@ mod tests {
     use tempfile::TempDir;
 
     use super::super::fixture::{LIMITS, ballot, deliver, node};
-    use super::super::old::open_votes;
+    use super::super::stopped_nodes::open_acceptor_journal;
     use super::super::{Directory, Identity, restore_directory};
     use super::*;
 
     const SETTINGS: (u64, u64) = (1 << 20, 7);
 
     /// The directories of a cluster with acceptors 4 to 6 and learners 7 and 8.
-    struct Old {
+    struct OldCluster {
         dir: TempDir,
         epoch: Epoch,
         /// The slots that were chosen.
         entries: Vec<Entry>,
     }
 
-    impl Old {
+    impl OldCluster {
         fn with(slots: usize) -> Self {
             let dir = tempfile::tempdir().unwrap();
             let mut log = StateMachine::new(LIMITS);
@@ -485,7 +487,7 @@ mod tests {
             let segments = directory.segments(SETTINGS.0).unwrap();
             let identity = Identity::of(directory.path()).unwrap().unwrap();
             let storage = directory.storage_id();
-            let (mut durable, _) = open_votes(identity, storage, segments).unwrap();
+            let (mut durable, _) = open_acceptor_journal(identity, storage, segments).unwrap();
             durable.set_limits(0, 100);
             let request =
                 |message| ((), Request { from: node(1), epoch: Some(self.epoch.id()), message });
@@ -515,7 +517,7 @@ mod tests {
         }
 
         /// Changes the last byte that a node has written to its journal.
-        fn harm_last_batch(&self, name: &str) {
+        fn corrupt_last_batch(&self, name: &str) {
             let segments = fs::read_dir(self.dir.path().join(name).join("segments")).unwrap();
             let segments = segments.map(|it| it.unwrap().path());
             let last = segments.filter(|it| it.extension().is_some_and(|it| it == "seg")).max();
@@ -576,7 +578,7 @@ mod tests {
 
     #[test]
     fn every_survivor_adds_what_only_it_has() {
-        let old = Old::with(12);
+        let old = OldCluster::with(12);
         old.learner(7, 0, 5);
         old.learner(8, 3, 8);
         old.votes(4, &[old.chosen(8), old.chosen(9), old.chosen(10), old.chosen(12)]);
@@ -601,8 +603,8 @@ mod tests {
     }
 
     #[test]
-    fn values_in_volumes_are_recovered_from_any_learner() {
-        let old = Old::with(12);
+    fn value_files_are_recovered_from_any_learner() {
+        let old = OldCluster::with(12);
         old.learner(7, 3, 12);
         old.learner_with(8, 6, 6, 8);
         for lost in ["acceptor4", "acceptor5", "acceptor6"] {
@@ -614,8 +616,8 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_snapshot_loses_no_value_in_or_after_the_volumes() {
-        let old = Old::with(12);
+    fn a_damaged_snapshot_loses_no_value_in_or_after_the_value_files() {
+        let old = OldCluster::with(12);
         old.learner_with(7, 4, 4, 12);
         let path = old.dir.path().join("learner7");
         let first = fs::read_dir(path.join("snapshots")).unwrap().next().unwrap().unwrap().path();
@@ -641,7 +643,7 @@ mod tests {
 
     #[test]
     fn the_highest_ballot_decides_and_acceptors_alone_are_enough() {
-        let mut old = Old::with(3);
+        let mut old = OldCluster::with(3);
         let more: Vec<_> =
             (4..=5).map(|id| (AcceptorId(node(id + 10)), StorageId(uuid::Uuid::nil()))).collect();
         old.epoch.acceptors.extend(more);
@@ -657,7 +659,7 @@ mod tests {
 
     #[test]
     fn values_that_only_acceptors_have_come_after_the_skipped_indices() {
-        let old = Old::with(10);
+        let old = OldCluster::with(10);
         old.learner(7, 0, 8);
         old.votes(4, &[old.chosen(9), old.chosen(10)]);
         for lost in ["acceptor5", "acceptor6"] {
@@ -684,7 +686,7 @@ mod tests {
 
     #[test]
     fn the_old_data_is_not_changed() {
-        let old = Old::with(6);
+        let old = OldCluster::with(6);
         old.learner(7, 3, 5);
         old.votes(4, &[old.chosen(5)]);
         old.votes(4, &[old.chosen(6)]);
@@ -694,7 +696,7 @@ mod tests {
         fs::remove_file(old.dir.path().join("acceptor4/lock")).unwrap();
         // Tear the last batch of both nodes.
         for name in ["learner7", "acceptor4"] {
-            old.harm_last_batch(name);
+            old.corrupt_last_batch(name);
         }
         let before = files(old.dir.path());
         let found = old.find().unwrap();
@@ -706,7 +708,7 @@ mod tests {
 
     #[test]
     fn copies_of_an_acceptor_count_once() {
-        let old = Old::with(2);
+        let old = OldCluster::with(2);
         old.votes(4, &[old.chosen(1)]);
         for lost in ["acceptor5", "acceptor6"] {
             old.lose(lost);
@@ -719,7 +721,7 @@ mod tests {
 
     #[test]
     fn data_without_an_identity_is_refused_with_its_path() {
-        let old = Old::with(3);
+        let old = OldCluster::with(3);
         old.learner(7, 0, 3);
         old.learner(8, 0, 2);
         let path = old.dir.path().join("learner7");
@@ -733,24 +735,24 @@ mod tests {
 
     #[test]
     fn an_error_while_copying_names_the_directory() {
-        let old = Old::with(3);
+        let old = OldCluster::with(3);
         old.learner(7, 0, 3);
         for lost in ["acceptor4", "acceptor5", "acceptor6"] {
             old.lose(lost);
         }
         let found = old.find().unwrap();
-        old.harm_last_batch("learner7");
+        old.corrupt_last_batch("learner7");
         let error = found.into_backup().err().unwrap().to_string();
         assert!(error.contains("learner7: the journal is damaged"), "{error}");
     }
 
     #[test]
     fn what_needs_no_recovery_or_does_not_belong_together_is_refused() {
-        let old = Old::with(3);
+        let old = OldCluster::with(3);
         old.learner(7, 0, 3);
         let error = old.find().unwrap_err();
         assert!(matches!(error, SurvivorsError::Majority { here: 3, all: 3 }), "{error}");
-        let other = Old::with(3);
+        let other = OldCluster::with(3);
         other.learner(8, 0, 3);
         let places = [&old, &other].map(|it| it.dir.path().to_owned());
         let error = Survivors::find(&places, None, 7).unwrap_err();

@@ -19,30 +19,31 @@ use super::checkpoint::READ_BYTES;
 const THREADS_MAX: usize = 4;
 
 /// Maximum number of fields, per decoder thread, that may be queued for the consumer.
-const WAITING_MAX: usize = 4;
+const QUEUED_FIELDS_MAX: usize = 4;
 
 /// Receives one field as soon as its decoder thread has finished decoding it.
-type Coming = Receiver<Result<Field, Unreadable>>;
+type PendingField = Receiver<Result<Field, Unreadable>>;
 
 /// Decodes the fields in the rest of `file` and passes them to `take` in order, stopping at the
 /// first field that cannot be decoded or that `take` rejects.
 ///
 /// Returns the CRC32C of all remaining bytes of `file`, and whether every field was consumed.
-pub(super) fn read_ahead(
+pub(super) fn decode_in_parallel(
     file: impl Read + Send,
     mut take: impl FnMut(Field) -> Result<(), Unreadable>,
 ) -> io::Result<(u32, bool)> {
     let threads = thread::available_parallelism().map_or(1, NonZero::get).min(THREADS_MAX);
-    let source = Mutex::new(SharedFile { file, early: Vec::new(), sum: 0 });
-    let is_taken = thread::scope(|scope| {
+    let source = Mutex::new(SharedFile { file, lookahead: Vec::new(), crc: 0 });
+    let all_consumed = thread::scope(|scope| {
         // The decoder threads exit once the receiver is dropped, even by a panic in `take`.
-        let (to_taker, in_order) = mpsc::sync_channel(threads * WAITING_MAX);
-        let start = |to_taker| {
+        let (to_consumer, in_order) = mpsc::sync_channel(threads * QUEUED_FIELDS_MAX);
+        let start = |to_consumer| {
             let builder = thread::Builder::new().name("checkpoint".into());
             let source = &source;
-            builder.spawn_scoped(scope, move || decode(source, &to_taker))
+            builder.spawn_scoped(scope, move || decode(source, &to_consumer))
         };
-        let decoders: io::Result<Vec<_>> = vec![to_taker; threads].into_iter().map(start).collect();
+        let decoders: io::Result<Vec<_>> =
+            vec![to_consumer; threads].into_iter().map(start).collect();
         let decoders = decoders?;
         let taken =
             in_order.into_iter().try_for_each(|pending| take(pending.recv().or(Err(Unreadable))??));
@@ -55,18 +56,21 @@ pub(super) fn read_ahead(
     // intact contents that this version cannot decode.
     let mut source = source.into_inner();
     while source.read(&mut Vec::new(), READ_BYTES)? > 0 {}
-    Ok((source.sum, is_taken))
+    Ok((source.crc, all_consumed))
 }
 
 /// Runs one decoder thread, until the file ends or the consumer stops receiving.
-fn decode(source: &Mutex<SharedFile<impl Read>>, to_taker: &SyncSender<Coming>) -> io::Result<()> {
+fn decode(
+    source: &Mutex<SharedFile<impl Read>>,
+    to_consumer: &SyncSender<PendingField>,
+) -> io::Result<()> {
     loop {
-        let (reply, coming) = mpsc::sync_channel(1);
+        let (reply, pending) = mpsc::sync_channel(1);
         let mut source = source.lock();
         let bytes = source.next_field()?;
         // Queue the receiver while holding the lock, so that the consumer sees the fields in file
         // order. The slow decoding happens after the lock is released.
-        if bytes.is_empty() || to_taker.send(coming).is_err() {
+        if bytes.is_empty() || to_consumer.send(pending).is_err() {
             return Ok(());
         }
         drop(source);
@@ -78,20 +82,20 @@ fn decode(source: &Mutex<SharedFile<impl Read>>, to_taker: &SyncSender<Coming>) 
 struct SharedFile<R> {
     file: R,
     /// Bytes that were read past the end of the previous field.
-    early: Vec<u8>,
+    lookahead: Vec<u8>,
     /// The CRC32C of all bytes read so far.
-    sum: u32,
+    crc: u32,
 }
 
 impl<R: Read> SharedFile<R> {
     /// Returns the bytes of the next field, or an empty buffer at the end of the file. If the
     /// field's header is invalid, returns the bytes read so far, which then fail to decode.
     fn next_field(&mut self) -> io::Result<Vec<u8>> {
-        let mut bytes = std::mem::take(&mut self.early);
+        let mut bytes = std::mem::take(&mut self.lookahead);
         self.read(&mut bytes, Field::HEAD_BYTES_MAX)?;
         let length = Field::length(&bytes).unwrap_or(bytes.len());
         self.read(&mut bytes, length)?;
-        self.early = bytes.split_off(length.min(bytes.len()));
+        self.lookahead = bytes.split_off(length.min(bytes.len()));
         Ok(bytes)
     }
 
@@ -104,7 +108,7 @@ impl<R: Read> SharedFile<R> {
         bytes.reserve_exact(missing.min(4 * READ_BYTES));
         let limit = u64::try_from(missing).unwrap_or(u64::MAX);
         let count = (&mut self.file).take(limit).read_to_end(bytes)?;
-        self.sum = crc32c::crc32c_append(self.sum, bytes.split_at(old_length).1);
+        self.crc = crc32c::crc32c_append(self.crc, bytes.split_at(old_length).1);
         Ok(count)
     }
 }
@@ -119,7 +123,7 @@ mod tests {
     use super::*;
 
     /// A field with the number 1 and no contents.
-    const SHORT: [u8; 2] = [1 << 3 | 2, 0];
+    const EMPTY_FIELD: [u8; 2] = [1 << 3 | 2, 0];
 
     #[test]
     fn fields_of_any_length_arrive_in_order() {
@@ -136,18 +140,18 @@ mod tests {
             Ok(())
         };
         let bytes = fields.concat();
-        assert_eq!(read_ahead(&bytes[..], take).unwrap(), (crc32c::crc32c(&bytes), true));
+        assert_eq!(decode_in_parallel(&bytes[..], take).unwrap(), (crc32c::crc32c(&bytes), true));
         let decoded = fields.into_iter().map(|bytes| Field::decode(bytes.into()).unwrap());
         assert!(decoded.map(|field| format!("{field:?}")).eq(taken));
     }
 
     #[test]
     fn the_checksum_covers_what_follows_an_unreadable_field() {
-        let endless = [SHORT[0], 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f];
-        for bad in [&[0][..], &endless] {
-            let bytes = [&SHORT[..], bad, &vec![7; 3 * READ_BYTES]].concat();
+        let huge_length = [EMPTY_FIELD[0], 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f];
+        for bad in [&[0][..], &huge_length] {
+            let bytes = [&EMPTY_FIELD[..], bad, &vec![7; 3 * READ_BYTES]].concat();
             let mut state = Decoder::without_digest();
-            let read = read_ahead(&bytes[..], |field| state.add_field(field));
+            let read = decode_in_parallel(&bytes[..], |field| state.add_field(field));
             assert_eq!(read.unwrap(), (crc32c::crc32c(&bytes), false));
         }
     }
@@ -155,13 +159,13 @@ mod tests {
     #[test]
     fn an_error_of_the_disk_is_returned() {
         let unreadable = File::open(env!("CARGO_MANIFEST_DIR")).unwrap();
-        let error = read_ahead(SHORT.chain(unreadable), |_| Ok(())).unwrap_err();
+        let error = decode_in_parallel(EMPTY_FIELD.chain(unreadable), |_| Ok(())).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::IsADirectory);
     }
 
     #[test]
-    fn a_panic_of_the_taker_ends_the_threads() {
-        let fields = || io::repeat(SHORT[0]);
-        assert!(catch_unwind(|| read_ahead(fields(), |_| panic!("on purpose"))).is_err());
+    fn a_panic_of_the_consumer_stops_the_threads() {
+        let fields = || io::repeat(EMPTY_FIELD[0]);
+        assert!(catch_unwind(|| decode_in_parallel(fields(), |_| panic!("on purpose"))).is_err());
     }
 }

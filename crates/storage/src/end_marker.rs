@@ -12,19 +12,19 @@ use std::path::{Path, PathBuf};
 use paxosd_core::paxos::journal::{Generation, Position};
 
 use super::DiskError;
-use super::segments::names;
+use super::segments::list_names;
 
 const PREFIX: &str = "newest-segment-";
 
 /// The end marker file of the journal in a node's directory.
 #[derive(Debug)]
-pub(super) struct Newest {
+pub(super) struct EndMarker {
     dir: PathBuf,
     /// The position in the marker's name. `None` if there is no marker file.
     end: Option<Position>,
 }
 
-impl Newest {
+impl EndMarker {
     /// Reads the end marker in `dir`. If there are several, the highest position is used.
     pub(super) fn find(dir: &Path) -> Result<Self, DiskError> {
         let end_in = |name: &String| {
@@ -34,14 +34,16 @@ impl Newest {
                 offset: offset.parse().ok()?,
             })
         };
-        Ok(Self { dir: dir.to_owned(), end: names(dir)?.iter().filter_map(end_in).max() })
+        Ok(Self { dir: dir.to_owned(), end: list_names(dir)?.iter().filter_map(end_in).max() })
     }
 
     /// Deletes the end marker, because a new journal begins in `dir`. With the old marker, the new
     /// journal would seem to have lost its end.
     pub(super) fn delete(dir: &Path) -> Result<(), DiskError> {
-        for path in
-            names(dir)?.iter().filter(|name| name.starts_with(PREFIX)).map(|name| dir.join(name))
+        for path in list_names(dir)?
+            .iter()
+            .filter(|name| name.starts_with(PREFIX))
+            .map(|name| dir.join(name))
         {
             fs::remove_file(&path).map_err(DiskError::io("delete", &path))?;
         }

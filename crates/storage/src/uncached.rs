@@ -13,22 +13,24 @@ use rustix::fs::{Advice, OFlags, fadvise, fcntl_setfl};
 use rustix::io::{Errno, pread, retry_on_intr};
 
 use super::checkpoint::{self, READ_BYTES, split_header};
-use super::{DiskError, aside, segments, snapshots, volumes};
+use super::{DiskError, quarantine, segments, snapshots, value_files};
 
 /// The alignment of direct reads in bytes, and the amount of data given up for one bad sector.
-const BLOCK: usize = 4096;
+const BLOCK_BYTES: usize = 4096;
 
 /// The path of `file` in the node's directory `dir`.
 pub(super) fn path_of(dir: &Path, file: FileId) -> PathBuf {
     match file {
         FileId::Log(generation) => match Volume::number_of(generation) {
-            Some(number) => volumes::path_of(dir, number),
+            Some(number) => value_files::path_of(dir, number),
             None => segments::path_of(&dir.join(segments::DIRECTORY), generation),
         },
-        FileId::Aside(generation) => path_of(&dir.join(aside::DAMAGED), FileId::Log(generation)),
+        FileId::Aside(generation) => {
+            path_of(&dir.join(quarantine::DAMAGED), FileId::Log(generation))
+        }
         FileId::Snapshot(cut) => dir.join(snapshots::DIRECTORY).join(snapshots::name_of(cut)),
         FileId::Checkpoint => dir.join(checkpoint::NAME),
-        FileId::Start => dir.join(volumes::START),
+        FileId::Start => dir.join(value_files::START),
     }
 }
 
@@ -39,7 +41,7 @@ pub(super) fn read(dir: &Path, file: FileId) -> Result<Option<Bytes>, DiskError>
         let mut bytes = Vec::with_capacity(usize::try_from(open.metadata()?.len()).unwrap_or(0));
         read_parts(open, |part| bytes.extend_from_slice(part))?;
         // The end mark of a segment file is not part of the segment's data.
-        bytes.truncate(bytes.strip_suffix(&segments::END).map_or(bytes.len(), <[u8]>::len));
+        bytes.truncate(bytes.strip_suffix(&segments::END_MARK).map_or(bytes.len(), <[u8]>::len));
         Ok(bytes.into())
     })
 }
@@ -48,7 +50,7 @@ pub(super) fn read(dir: &Path, file: FileId) -> Result<Option<Bytes>, DiskError>
 /// Returns false for a missing file.
 pub(super) fn is_complete(dir: &Path, file: FileId) -> Result<bool, DiskError> {
     let is_complete = with_file(dir, file, |open| match file {
-        FileId::Checkpoint | FileId::Snapshot(_) => is_sound_state(open, file),
+        FileId::Checkpoint | FileId::Snapshot(_) => is_intact_state(open, file),
         FileId::Log(_) | FileId::Aside(_) | FileId::Start => {
             Ok(matches!(segments::extent(open)?, Extent::Whole(_)))
         }
@@ -77,11 +79,11 @@ fn with_file<T>(
 
 /// Verifies a checkpoint by the checksum in its header, and a snapshot by the digest in its
 /// contents. Those are the only checks that older checkpoints and snapshots support.
-fn is_sound_state(open: &File, file: FileId) -> io::Result<bool> {
+fn is_intact_state(open: &File, file: FileId) -> io::Result<bool> {
     let mut state = (file != FileId::Checkpoint).then(Decoder::without_keys);
     let mut is_first = true;
     let mut expected = None;
-    let mut sum = 0;
+    let mut crc = 0;
     read_parts(open, |mut part| {
         if std::mem::take(&mut is_first)
             && let Some((crc, rest)) = split_header(part)
@@ -89,11 +91,11 @@ fn is_sound_state(open: &File, file: FileId) -> io::Result<bool> {
             expected = Some(crc);
             part = rest;
         }
-        sum = crc32c::crc32c_append(sum, part);
+        crc = crc32c::crc32c_append(crc, part);
         state.take_if(|state| state.add(part).is_err());
     })?;
     Ok(if file == FileId::Checkpoint {
-        expected == Some(sum)
+        expected == Some(crc)
     } else {
         state.and_then(Decoder::finish).is_some()
     })
@@ -106,8 +108,8 @@ fn read_parts(file: &File, mut visit: impl FnMut(&[u8])) -> io::Result<()> {
     if fcntl_setfl(file, OFlags::DIRECT).is_err() {
         fadvise(file, 0, None, Advice::DontNeed)?;
     }
-    let mut memory = vec![0; READ_BYTES + BLOCK];
-    let unaligned = memory.as_ptr().align_offset(BLOCK);
+    let mut memory = vec![0; READ_BYTES + BLOCK_BYTES];
+    let unaligned = memory.as_ptr().align_offset(BLOCK_BYTES);
     let (_, aligned) = memory.split_at_mut(unaligned);
     let mut offset = 0;
     let mut step = READ_BYTES;
@@ -119,13 +121,13 @@ fn read_parts(file: &File, mut visit: impl FnMut(&[u8])) -> io::Result<()> {
             Ok(count) => count,
             Err(error) if !is_bad_sector(&error) => return Err(error),
             // Continue block by block, so that only the bad blocks are lost.
-            Err(_) if step > BLOCK => {
-                step = BLOCK;
+            Err(_) if step > BLOCK_BYTES => {
+                step = BLOCK_BYTES;
                 continue;
             }
             Err(_) => {
                 buffer.fill(0xff);
-                usize::try_from(length - offset).map_or(BLOCK, |left| left.min(BLOCK))
+                usize::try_from(length - offset).map_or(BLOCK_BYTES, |left| left.min(BLOCK_BYTES))
             }
         };
         visit(buffer.split_at(count).0);

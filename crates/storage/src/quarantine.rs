@@ -17,12 +17,12 @@ use paxosd_core::paxos::scrub::FileId;
 use paxosd_core::types::Slot;
 
 use super::checkpoint;
-use super::durable::{self, duplicate, make_directory, sync_directory};
-use super::identity::IDENTITY;
-use super::newest::Newest;
-use super::segments::{self, list, names};
-use super::whole::{is_complete, path_of};
-use super::{Directory, DiskError, Snapshots, snapshots, volumes};
+use super::durable::{self, link_or_copy, make_directory, sync_directory};
+use super::end_marker::EndMarker;
+use super::identity::IDENTITY_FILE;
+use super::segments::{self, list_names, list_segments};
+use super::uncached::{is_complete, path_of};
+use super::{Directory, DiskError, Snapshots, snapshots, value_files};
 
 /// The quarantine folder for damaged files, inside a node's directory.
 pub(super) const DAMAGED: &str = "damaged";
@@ -56,10 +56,10 @@ impl Directory {
         let to = unused_folder(self.path(), OUTVOTED);
         // Move the files that contain values first. If a crash interrupts the move, a later repair
         // must not salvage values from the outvoted state.
-        move_into(dir, &[DAMAGED, volumes::DIRECTORY, segments::DIRECTORY], &to)?;
-        Newest::delete(dir)?;
-        move_into(dir, &[volumes::START, snapshots::DIRECTORY, checkpoint::NAME], &to)?;
-        duplicate(&dir.join(IDENTITY), &to.join(IDENTITY))
+        move_into(dir, &[DAMAGED, value_files::DIRECTORY, segments::DIRECTORY], &to)?;
+        EndMarker::delete(dir)?;
+        move_into(dir, &[value_files::START, snapshots::DIRECTORY, checkpoint::NAME], &to)?;
+        link_or_copy(&dir.join(IDENTITY_FILE), &to.join(IDENTITY_FILE))
             .map_err(DiskError::io("copy into", &to))?;
         Ok(to)
     }
@@ -68,14 +68,16 @@ impl Directory {
 impl LogDirectory for Directory {
     fn inventory(&self) -> Result<Inventory, StorageError> {
         let dir = self.path();
-        let aside = self.path().join(DAMAGED);
+        let quarantine_dir = self.path().join(DAMAGED);
         let mut files = Inventory::default();
-        files.segments.extend(list(&dir.join(segments::DIRECTORY))?);
-        files.volumes = volumes::lengths(dir)?;
+        files.segments.extend(list_segments(&dir.join(segments::DIRECTORY))?);
+        files.volumes = value_files::lengths(dir)?;
         files.cuts = self.snapshots().all()?;
         files.has_checkpoint = checkpoint::has_checkpoint(dir);
-        files.aside = list(&aside.join(segments::DIRECTORY))?;
-        files.aside.extend(volumes::lengths(&aside)?.into_keys().map(Volume::generation_of));
+        files.aside = list_segments(&quarantine_dir.join(segments::DIRECTORY))?;
+        files
+            .aside
+            .extend(value_files::lengths(&quarantine_dir)?.into_keys().map(Volume::generation_of));
         Ok(files)
     }
 
@@ -96,22 +98,23 @@ impl LogDirectory for Directory {
             return Ok(());
         }
         let dir = self.path().to_owned();
-        let aside = self.path().join(DAMAGED);
+        let quarantine_dir = self.path().join(DAMAGED);
         self.set_aside(SetAside::Segments)?;
-        let volumes = volumes::lengths(&aside)?.into_keys().map(Volume::generation_of);
-        let snapshots = Snapshots::of(&aside).all()?.into_iter().rev().map(FileId::Snapshot);
+        let volumes = value_files::lengths(&quarantine_dir)?.into_keys().map(Volume::generation_of);
+        let snapshots =
+            Snapshots::of(&quarantine_dir).all()?.into_iter().rev().map(FileId::Snapshot);
         // Move the checkpoint and the snapshots last. Until one of them is back, `has_state_aside`
         // stays true, so the next start resumes the move after a crash.
         let files = volumes.map(FileId::Log).chain([FileId::Start, FileId::Checkpoint]);
         for file in files.chain(snapshots) {
-            rename(&path_of(&aside, file), &path_of(&dir, file))?;
+            rename_durably(&path_of(&quarantine_dir, file), &path_of(&dir, file))?;
         }
         Ok(())
     }
 
     fn set_aside(&mut self, scope: SetAside) -> Result<(), StorageError> {
         let dir = self.path();
-        let aside = self.path().join(DAMAGED);
+        let quarantine_dir = self.path().join(DAMAGED);
         let found = self.inventory()?;
         let mut files: Vec<FileId> = found.segments.into_iter().map(FileId::Log).collect();
         if scope == SetAside::Everything {
@@ -121,12 +124,12 @@ impl LogDirectory for Directory {
         }
         for file in files {
             let from = path_of(dir, file);
-            rename(&from, &path_of(&aside, file))?;
+            rename_durably(&from, &path_of(&quarantine_dir, file))?;
             // If both paths were already hard links to the same file, the rename did nothing, so
             // the old name must be removed explicitly.
             durable::remove(&from).map_err(DiskError::io("delete", &from))?;
         }
-        Ok(Newest::delete(dir)?)
+        Ok(EndMarker::delete(dir)?)
     }
 }
 
@@ -134,42 +137,42 @@ impl LogDirectory for Directory {
 /// later than `slot`. The keys of the key-value store are not loaded.
 #[must_use]
 pub fn snapshot_aside(dir: &Path, slot: Slot) -> Option<Checkpoint> {
-    let aside = Snapshots::of(&dir.join(DAMAGED));
-    let newest = aside.all().ok()?.pop().filter(|cut| cut.slot > slot)?;
-    aside.open(newest).ok()?.without_keys().ok()
+    let snapshots = Snapshots::of(&dir.join(DAMAGED));
+    let newest = snapshots.all().ok()?.pop().filter(|cut| cut.slot > slot)?;
+    snapshots.open(newest).ok()?.without_keys().ok()
 }
 
 /// Returns whether the learner in `dir` has neither a checkpoint nor a snapshot, while one in its
 /// quarantine has become readable again.
 pub fn has_state_aside(dir: &Path) -> bool {
-    let aside = dir.join(DAMAGED);
+    let quarantine_dir = dir.join(DAMAGED);
     let snapshots = |dir| Snapshots::of(dir).all().unwrap_or_default();
     let mut states =
-        snapshots(&aside).into_iter().map(FileId::Snapshot).chain([FileId::Checkpoint]);
+        snapshots(&quarantine_dir).into_iter().map(FileId::Snapshot).chain([FileId::Checkpoint]);
     !checkpoint::has_checkpoint(dir)
         && snapshots(dir).is_empty()
-        && states.any(|file| is_complete(&aside, file).unwrap_or(false))
+        && states.any(|file| is_complete(&quarantine_dir, file).unwrap_or(false))
 }
 
 /// Durably links or copies a segment or value file of `dir` into quarantine, so that its data
 /// survives when the log deletes the original. Does nothing if the file is missing.
-pub(super) fn keep(dir: &Path, file: Generation) -> Result<(), DiskError> {
+pub(super) fn link_into_quarantine(dir: &Path, file: Generation) -> Result<(), DiskError> {
     let (from, to) = (path_of(dir, FileId::Log(file)), path_of(dir, FileId::Aside(file)));
     let exists = from.try_exists().map_err(DiskError::io("find", &from))?;
     let Some(folder) = to.parent().filter(|_| exists) else { return Ok(()) };
     make_directory(folder)?;
-    duplicate(&from, &to).map_err(DiskError::writing("copy", &from, 0))?;
+    link_or_copy(&from, &to).map_err(DiskError::writing("copy", &from, 0))?;
     sync_directory(folder)
 }
 
 /// Deletes one quarantined segment or value file of the node's directory `dir`.
-pub(super) fn release_one(dir: &Path, file: Generation) -> Result<(), DiskError> {
+pub(super) fn delete_quarantined_file(dir: &Path, file: Generation) -> Result<(), DiskError> {
     let path = path_of(dir, FileId::Aside(file));
     durable::remove(&path).map_err(DiskError::io("delete", &path))
 }
 
 /// Deletes all quarantine folders for damaged files in `dir`. Outvoted states are kept.
-pub(super) fn release(dir: &Path) -> Result<(), DiskError> {
+pub(super) fn delete_damaged_folders(dir: &Path) -> Result<(), DiskError> {
     damaged_folders(dir)?.iter().try_for_each(|folder| remove_folder(folder))
 }
 
@@ -202,7 +205,7 @@ pub(super) fn move_into(
     names: &[impl AsRef<Path>],
     to: &Path,
 ) -> Result<(), DiskError> {
-    names.iter().try_for_each(|name| rename(&dir.join(name), &to.join(name)))
+    names.iter().try_for_each(|name| rename_durably(&dir.join(name), &to.join(name)))
 }
 
 /// Returns the paths in `dir` that are named `kind` or `kind-N`, sorted by name.
@@ -211,7 +214,7 @@ fn folders(dir: &Path, kind: &str) -> Result<Vec<PathBuf>, DiskError> {
         name.split_once('-')
             .is_some_and(|(prefix, number)| prefix == kind && number.parse::<u32>().is_ok())
     };
-    let mut names = names(dir)?;
+    let mut names = list_names(dir)?;
     names.sort_unstable();
     Ok(names
         .iter()
@@ -228,7 +231,7 @@ pub(super) fn unused_folder(dir: &Path, kind: &str) -> PathBuf {
 
 /// Durably renames `from` to `to`, creating the parent of `to` if necessary. Does nothing if `from`
 /// is missing, so an interrupted sequence of moves can be repeated.
-pub(super) fn rename(from: &Path, to: &Path) -> Result<(), DiskError> {
+pub(super) fn rename_durably(from: &Path, to: &Path) -> Result<(), DiskError> {
     let exists = from.try_exists().map_err(DiskError::io("find", from))?;
     let Some((old_parent, new_parent)) = from.parent().zip(to.parent()).filter(|_| exists) else {
         return Ok(());

@@ -14,7 +14,7 @@ use paxosd_core::paxos::log_file::{LogFile, LogStart};
 
 use super::DiskError;
 use super::durable::{make_directory, replace};
-use super::segments::{check_space, names};
+use super::segments::{check_space, list_names};
 
 pub(super) const DIRECTORY: &str = "values";
 pub(super) const START: &str = "start";
@@ -29,7 +29,7 @@ fn name_of(number: u64) -> String {
 }
 
 /// Durably writes value file `number` in the node's directory `dir`.
-pub(super) fn write_volume(dir: &Path, number: u64, bytes: &[u8]) -> Result<(), DiskError> {
+pub(super) fn write_value_file(dir: &Path, number: u64, bytes: &[u8]) -> Result<(), DiskError> {
     let values = dir.join(DIRECTORY);
     make_directory(&values)?;
     // Require twice the space. A long series of value files must not fill the disk, because the log
@@ -40,7 +40,7 @@ pub(super) fn write_volume(dir: &Path, number: u64, bytes: &[u8]) -> Result<(), 
 
 /// Returns the length in bytes of each value file in `dir`, by file number.
 pub(super) fn lengths(dir: &Path) -> Result<BTreeMap<u64, u64>, DiskError> {
-    let numbers = names(&dir.join(DIRECTORY))?
+    let numbers = list_names(&dir.join(DIRECTORY))?
         .into_iter()
         .filter_map(|name| name.strip_suffix(".vol")?.parse().ok());
     Ok(numbers
@@ -50,9 +50,9 @@ pub(super) fn lengths(dir: &Path) -> Result<BTreeMap<u64, u64>, DiskError> {
 
 /// Deletes the value files that are not in `numbers`, which must be sorted, and any temporary files
 /// of interrupted writes.
-pub(super) fn keep_volumes(dir: &Path, numbers: &[u64]) -> Result<(), DiskError> {
+pub(super) fn retain_value_files(dir: &Path, numbers: &[u64]) -> Result<(), DiskError> {
     let values = dir.join(DIRECTORY);
-    for name in names(&values)? {
+    for name in list_names(&values)? {
         let Some((digits, extension)) = name.split_once('.') else { continue };
         let is_unwanted = |number| extension != "vol" || numbers.binary_search(&number).is_err();
         if extension.starts_with("vol") && digits.parse().is_ok_and(is_unwanted) {
@@ -70,7 +70,10 @@ pub(super) fn write_start(dir: &Path, bytes: &[u8]) -> Result<(), DiskError> {
 
 /// Registers the `start` file and the snapshots in `dir` with `log`, and checks that each value
 /// file that the log lists exists with the right length.
-pub(super) fn take_over<S: Storage>(dir: &Path, log: LogFile<S>) -> Result<LogFile<S>, DiskError> {
+pub(super) fn register_files<S: Storage>(
+    dir: &Path,
+    log: LogFile<S>,
+) -> Result<LogFile<S>, DiskError> {
     let cuts = super::Snapshots::of(dir).all()?;
     let log = log.with_start(read_start(dir)?).with_snapshots(&cuts);
     for volume in log.start().volumes.iter().filter(|volume| !volume.is_hole()) {
@@ -100,18 +103,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_needless_volumes_are_deleted() {
+    fn only_unlisted_value_files_are_deleted() {
         let dir = tempfile::tempdir().unwrap();
-        keep_volumes(dir.path(), &[]).unwrap();
+        retain_value_files(dir.path(), &[]).unwrap();
         for number in 1..=3 {
-            write_volume(dir.path(), number, b"values").unwrap();
+            write_value_file(dir.path(), number, b"values").unwrap();
         }
         let values = dir.path().join(DIRECTORY);
         for name in [format!("{}.tmp", name_of(2)), "notes.txt".to_owned()] {
             fs::write(values.join(name), "").unwrap();
         }
-        keep_volumes(dir.path(), &[2]).unwrap();
-        let mut left = names(&values).unwrap();
+        retain_value_files(dir.path(), &[2]).unwrap();
+        let mut left = list_names(&values).unwrap();
         left.sort();
         assert_eq!(left, [name_of(2), "notes.txt".to_owned()]);
     }
