@@ -7,12 +7,12 @@ use super::locate::KeyPath;
 use super::schema::{Config, Kind, SECTIONS, TOP, kind_of, section};
 use super::shape::{LISTS, check_text, unknown, words};
 
-/// Environment variables by name. They are passed as a value, so that tests need not change the
-/// process's own.
+/// Environment variables by name. They are passed around as a value, so that tests need not modify
+/// the process's environment.
 pub type Env = BTreeMap<String, String>;
 
-/// The variables of this process. Names and values that are not Unicode are left out, because
-/// paxosd has none.
+/// Returns the environment variables of this process. Omits those whose name or value is not valid
+/// Unicode, which paxosd never uses.
 #[must_use]
 pub fn environment() -> Env {
     std::env::vars_os()
@@ -20,9 +20,11 @@ pub fn environment() -> Env {
         .collect()
 }
 
-/// The variable `name` without spaces around it. If Windows has saved a file of variables, each
-/// value ends with a carriage return. An empty variable counts as unset, because Compose passes
-/// unset variables as empty ones.
+/// Returns the value of the variable `name`, trimmed, or `None` if it is unset or empty.
+///
+/// Trimming removes the carriage return that each value has if the variables come from a file saved
+/// on Windows. An empty variable counts as unset, because Docker Compose passes unset variables as
+/// empty ones.
 #[must_use]
 pub fn variable<'e>(env: &'e Env, name: &str) -> Option<&'e str> {
     env.get(name).map(|value| value.trim()).filter(|value| !value.is_empty())
@@ -41,7 +43,7 @@ pub(super) fn lay_over(mut config: Config, env: &Env, errors: &mut Vec<ConfigErr
             continue;
         };
         let Some(value) = variable(env, name) else { continue };
-        match setting(&key.to_lowercase(), value) {
+        match check_variable(&key.to_lowercase(), value) {
             Ok(path) => {
                 config.source.variables.insert(path, name.clone());
                 settings.insert(name.clone(), value.to_owned());
@@ -52,11 +54,11 @@ pub(super) fn lay_over(mut config: Config, env: &Env, errors: &mut Vec<ConfigErr
     if settings.is_empty() {
         return config;
     }
-    match layered(&config, settings) {
-        // Keep the fields that the file does not contain.
-        Ok(layered) => {
+    match merge_variables(&config, settings) {
+        // The round trip through serde drops these fields, so carry them over.
+        Ok(merged) => {
             let Config { machines, seeds, source, .. } = config;
-            Config { machines, seeds, source, ..layered }
+            Config { machines, seeds, source, ..merged }
         }
         Err(error) => {
             errors.push(refusal(&format!("{PREFIX}{SEPARATOR}*"), error.to_string()));
@@ -65,11 +67,13 @@ pub(super) fn lay_over(mut config: Config, env: &Env, errors: &mut Vec<ConfigErr
     }
 }
 
+/// Builds an error that points to the environment variable `name`.
 fn refusal(name: &str, message: String) -> ConfigError {
     ConfigError { place: Location::Variable(name.to_owned()), key: String::new(), message }
 }
 
-fn layered(
+/// Returns `config` with the variables in `settings` applied, using the `config` crate.
+fn merge_variables(
     config: &Config,
     settings: config::Map<String, String>,
 ) -> Result<Config, config::ConfigError> {
@@ -85,9 +89,10 @@ fn layered(
         .try_deserialize()
 }
 
-/// The path of the setting `key`, which is written as `section__key`. Returns an error message if
-/// it is unknown or `value` is not allowed.
-fn setting(key: &str, value: &str) -> Result<KeyPath, String> {
+/// Validates one variable, whose name without the prefix is `key` (`section__key` or a top-level
+/// key). Returns the setting's path, or an error message if the setting is unknown or `value` is
+/// not allowed.
+fn check_variable(key: &str, value: &str) -> Result<KeyPath, String> {
     let Some((name, key)) = key.split_once(SEPARATOR) else {
         let kind = kind_of(TOP, key).ok_or_else(|| not_at_the_top(key))?;
         check_text(key, value, kind)?;
@@ -105,7 +110,8 @@ fn setting(key: &str, value: &str) -> Result<KeyPath, String> {
     Ok(KeyPath::top(name).key(key))
 }
 
-/// The error message for a variable without a section whose `key` is not at the top of the file.
+/// Returns the error message for a variable that has no section, although `key` is not a top-level
+/// setting.
 fn not_at_the_top(key: &str) -> String {
     match section(key) {
         Some(known) => format!(

@@ -58,7 +58,8 @@ pub struct ConfigError {
 pub struct ConfigErrors(Vec<ConfigError>);
 
 impl ConfigErrors {
-    /// Returns `Ok` if there are no errors.
+    /// Returns `Ok` if `errors` is empty. Otherwise returns the errors, sorted by their position in
+    /// the file, with those from variables and the command line last.
     pub(super) fn none_of(mut errors: Vec<ConfigError>) -> Result<(), Self> {
         if errors.is_empty() {
             return Ok(());
@@ -71,7 +72,7 @@ impl ConfigErrors {
         Err(Self(errors))
     }
 
-    /// The errors, one by one.
+    /// Iterates over the errors, in the order of the file.
     pub fn iter(&self) -> impl Iterator<Item = &ConfigError> {
         self.0.iter()
     }
@@ -85,8 +86,8 @@ impl From<ConfigError> for ConfigErrors {
 
 impl fmt::Display for ConfigErrors {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (at, error) in self.0.iter().enumerate() {
-            if at > 0 {
+        for (position, error) in self.0.iter().enumerate() {
+            if position > 0 {
                 f.write_str("\n")?;
             }
             error.fmt(f)?;
@@ -97,25 +98,25 @@ impl fmt::Display for ConfigErrors {
 
 impl std::error::Error for ConfigErrors {}
 
-/// Returns `; did you mean …?` if one of the `known` words is similar to `word`. Otherwise returns
-/// the list of them.
+/// Returns the end of an error message about the unknown `word`: `; did you mean …?` if one of the
+/// `known` words is similar, and otherwise a list of all `known` words.
 pub(super) fn did_you_mean<'a>(
     word: &str,
     known: impl IntoIterator<Item = &'a str> + Clone,
 ) -> String {
-    // Up to a third of the letters may be wrong, or two letters swapped. With more, it is another
-    // word.
+    // Allow an edit distance of a third of the letters, and at least 2 (two swapped letters) for
+    // words of four letters or more. Anything further away is probably a different word.
     let letters = word.chars().count();
     let limit = if letters < 4 { 1 } else { (letters / 3).max(2) };
-    let slips = |candidate: &str| {
+    let edits = |candidate: &str| {
         // A missing ending, such as a unit, counts as one mistake.
-        let begun = letters > 2 && candidate.starts_with(word);
-        if begun { 1 } else { distance(word, candidate) }
+        let is_prefix = letters > 2 && candidate.starts_with(word);
+        if is_prefix { 1 } else { distance(word, candidate) }
     };
     let closest = known
         .clone()
         .into_iter()
-        .map(|candidate| (slips(candidate), candidate))
+        .map(|candidate| (edits(candidate), candidate))
         .filter(|(distance, _)| *distance <= limit)
         .min();
     if let Some((_, candidate)) = closest {
@@ -132,11 +133,11 @@ mod tests {
 
     #[test]
     fn the_distance_counts_wrong_letters() {
-        for (left, right, slips) in
+        for (left, right, edits) in
             [("", "", 0), ("abc", "abc", 0), ("hearbeat", "heartbeat", 1), ("kitten", "sitting", 3)]
         {
-            assert_eq!(distance(left, right), slips, "{left} {right}");
-            assert_eq!(distance(right, left), slips, "{right} {left}");
+            assert_eq!(distance(left, right), edits, "{left} {right}");
+            assert_eq!(distance(right, left), edits, "{right} {left}");
         }
     }
 

@@ -1,4 +1,5 @@
-//! Finds out which node this process is, and reads the additional addresses in `SEED_NODES`.
+//! Determines which node this process is, and reads the additional gossip addresses in
+//! `SEED_NODES`.
 
 use std::fmt;
 
@@ -13,16 +14,16 @@ use super::schema::{Config, NodeConfig};
 /// The monitor port of a node that the file does not list, unless `PAXOSD_MONITOR_PORT` sets it.
 const MONITOR_PORT: u16 = 8000;
 
-/// A node to contact first with gossip. This never changes who votes.
+/// A node to contact first through gossip. Seeds never affect which acceptors vote.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Seed {
     /// The id of the node.
     pub id: NodeId,
-    /// Its role.
+    /// The node's role.
     pub role: Role,
-    /// Its DNS name or IP address.
+    /// The node's DNS name or IP address.
     pub host: String,
-    /// Its API port.
+    /// The node's API port.
     pub port: u16,
 }
 
@@ -31,7 +32,7 @@ pub(super) fn seeds(env: &Env, errors: &mut Vec<ConfigError>) -> Vec<Seed> {
     let entries = variable(env, SEED_NODES).unwrap_or_default().split(',').map(str::trim);
     let mut seeds = Vec::new();
     for entry in entries.filter(|entry| !entry.is_empty()) {
-        match seed(entry) {
+        match parse_seed(entry) {
             Ok(seed) => seeds.push(seed),
             Err(wrong) => errors.push(refusal(
                 Location::Variable(SEED_NODES.to_owned()),
@@ -46,7 +47,8 @@ pub(super) fn seeds(env: &Env, errors: &mut Vec<ConfigError>) -> Vec<Seed> {
 
 const SEED_NODES: &str = "SEED_NODES";
 
-fn seed(entry: &str) -> Result<Seed, String> {
+/// Parses one entry of `SEED_NODES`, of the form `id:role:host:port`.
+fn parse_seed(entry: &str) -> Result<Seed, String> {
     let parts = || {
         let (id, rest) = entry.split_once(':')?;
         let (role, rest) = rest.split_once(':')?;
@@ -89,11 +91,14 @@ fn refusal(location: Location, message: String) -> ConfigError {
     ConfigError { place: location, key: String::new(), message }
 }
 
-/// The sources that tell which node this is. The first one wins.
+/// A source of this process's node name, in order of precedence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Says {
+    /// The `--name` flag.
     Flag,
+    /// The environment variable with this name.
     Variable(&'static str),
+    /// The `name` setting in the file.
     File,
 }
 
@@ -139,7 +144,7 @@ const NODE_ID: &str = "NODE_ID";
 const NODE_ROLE: &str = "NODE_ROLE";
 const PORT: &str = "PORT";
 
-/// The variables that tell which node a process is.
+/// The environment variables that say which node a process is.
 pub(super) const IDENTITY: [&str; 4] = [PAXOSD_NAME, NODE_ID, NODE_ROLE, PORT];
 
 /// Reads and parses the variable `name`. Adds an error if it is invalid.
@@ -159,17 +164,17 @@ fn read<T>(
 }
 
 impl Config {
-    /// Finds out which node this process is. The first of these sources that is set decides:
-    /// `name_flag`, `PAXOSD_NAME`, `NODE_ID`, and `name` in the file. `NODE_ROLE` and `PORT` must
-    /// match it.
+    /// Determines which node this process is. The first of these sources that is set decides:
+    /// `name_flag`, `PAXOSD_NAME`, `NODE_ID`, and `name` in the file. All other sources that are
+    /// set must agree with it, and so must `NODE_ROLE` and `PORT`.
     ///
-    /// A node whose id is not in the file joins the cluster by gossip. `NODE_ID`, `NODE_ROLE` and
-    /// `PORT` describe it. By default, its name is its role and id, its host (`PAXOSD_HOST`) is its
-    /// name, and its monitor port (`PAXOSD_MONITOR_PORT`) is 8000.
+    /// A node whose id is not in the file joins the cluster by gossip, and is described by
+    /// `NODE_ID`, `NODE_ROLE` and `PORT`. By default, such a node's name is its role and id, its
+    /// host (`PAXOSD_HOST`) is its name, and its monitor port (`PAXOSD_MONITOR_PORT`) is 8000.
     ///
     /// # Errors
-    /// When no source tells which node this is, when two sources disagree, or when the node is not
-    /// in the file and cannot join.
+    /// When no source identifies the node, when two sources disagree, or when the node is not in
+    /// the file and cannot join.
     pub fn identify(&self, name_flag: Option<&str>, env: &Env) -> Result<NodeConfig, ConfigErrors> {
         let mut errors = Vec::new();
         let variables = NodeVariables::read(env, &mut errors);
@@ -189,7 +194,8 @@ impl Config {
         Ok(node.clone())
     }
 
-    /// The name that all sources agree on, with the first of these sources.
+    /// Returns the node name from the first source that is set, together with that source. Adds an
+    /// error for each later source that gives a different name.
     fn agreed_name<'a>(
         &'a self,
         flag: Option<&'a str>,
@@ -203,9 +209,9 @@ impl Config {
         ];
         let mut given = sources.into_iter().filter_map(|(says, name)| Some((says, name?)));
         let (first, name) = given.next()?;
-        for (other, another) in given.filter(|(_, another)| *another != name) {
+        for (other, other_name) in given.filter(|(_, other_name)| *other_name != name) {
             let message = format!(
-                "{first} says `{name}`, but {other} says `{another}`; make them equal, or set only \
+                "{first} says `{name}`, but {other} says `{other_name}`; make them equal, or set only \
                  one"
             );
             errors.push(refusal(other.location(self), message));
@@ -213,7 +219,8 @@ impl Config {
         Some((first, name))
     }
 
-    /// Describes the node `id`, which is not in the file and wants to join.
+    /// Builds the configuration of node `id`, which is not in the file and joins by gossip, from
+    /// the environment.
     fn joining(
         &self,
         id: NodeId,
@@ -252,7 +259,7 @@ impl Config {
         Ok(node)
     }
 
-    /// The reasons why `node`, which is not in the file, cannot join.
+    /// Returns an error for each reason why `node`, which is not in the file, cannot join.
     fn cannot_join(&self, node: &NodeConfig) -> Vec<ConfigError> {
         let refuse =
             |variable: &str, message| refusal(Location::Variable(variable.to_owned()), message);
@@ -260,7 +267,8 @@ impl Config {
         errors.extend(not_a_label(&node.name).map(|wrong| refuse(PAXOSD_NAME, wrong)));
         errors.extend(not_a_host(&node.host).map(|wrong| refuse(PAXOSD_HOST, wrong)));
         if self.machines.iter().any(|machine| !machine.has_node_ports()) {
-            let message = "these machines call only other machines; add one to the file instead";
+            let message = "machines with shared ports accept no node that the file does not list; \
+                           add a machine to the file instead";
             errors.push(refuse(NODE_ID, message.to_owned()));
         }
         if node.api_port == node.monitor_port {
@@ -289,12 +297,13 @@ impl Config {
         errors
     }
 
-    /// The error for a `name` that is not in the file.
+    /// Builds the error for a node `name` that is not in the file.
     fn unlisted(&self, says: Says, name: &str) -> ConfigError {
         refusal(says.location(self), self.lists_no(name))
     }
 
-    /// Says that no node is called `name`, and what they are called.
+    /// Returns the message for an unknown node `name`, with a suggestion or the list of valid
+    /// names.
     pub(super) fn lists_no(&self, name: &str) -> String {
         if self.machine(name).is_some() {
             return format!("`{name}` is a machine; name it only with --name or {PAXOSD_NAME}");
@@ -304,7 +313,7 @@ impl Config {
         format!("{} lists no node `{name}`{}", self.source.file, did_you_mean(name, listed))
     }
 
-    /// The error if no source tells which node this is.
+    /// Builds the error for a process that no source identifies.
     fn nameless(&self) -> ConfigError {
         let mut listed: Vec<&str> = self.machines.iter().map(|it| it.name.as_str()).collect();
         if listed.is_empty() {
@@ -321,7 +330,8 @@ impl Config {
 const PAXOSD_HOST: &str = "PAXOSD_HOST";
 const PAXOSD_MONITOR_PORT: &str = "PAXOSD_MONITOR_PORT";
 
-/// Returns `node`, which `NODE_ID` names, unless `name` is the name of another node.
+/// Returns `node`, which `NODE_ID` selected, or an error if another source gives a different
+/// `name`.
 fn confirmed_name<'a>(
     node: &'a NodeConfig,
     name: Option<(Says, &str)>,

@@ -1,27 +1,30 @@
-//! The file that marks a machine as one that joins a cluster, and forms no empty one.
+//! The join marker: a file that tells a machine to join an existing cluster, and never to form a
+//! new, empty one.
 //!
-//! It lies beside the configuration file. That is the same on all machines, and older programs
-//! would refuse a new key in it.
+//! The marker is a separate file next to the configuration file. It cannot be a setting, because
+//! the configuration file is the same on all machines, and older binaries would reject a new key.
 
 use std::path::{Path, PathBuf};
 
 use super::schema::Config;
 
 impl Config {
-    /// The name of the file that marks the machine or learner `name`.
+    /// Returns the file name of the join marker for the machine or learner `name`.
     #[doc(hidden)]
     #[must_use]
     pub fn join_marker_name(name: &str) -> String {
         format!("{name}.joins")
     }
 
-    /// The file that marks `node` or its machine, if there is one. Blocks.
+    /// Returns the path of the join marker for `node` or its machine, if that file exists. Blocks
+    /// on the file system.
     #[doc(hidden)]
     #[must_use]
     pub fn join_marker(&self, node: &str) -> Option<PathBuf> {
         let name = self.machine_of(node).map_or(node, |machine| &machine.name);
         let path = Path::new(&self.source.file).with_file_name(Self::join_marker_name(name));
-        // In doubt, no empty cluster is formed.
+        // If the check fails, assume that the marker exists. Forming an empty cluster by mistake is
+        // the greater harm.
         path.try_exists().unwrap_or(true).then_some(path)
     }
 }

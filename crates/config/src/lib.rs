@@ -1,17 +1,27 @@
-//! The configuration: one YAML file, environment variables that win over it, and which node this
-//! process is.
+//! Reads and validates the configuration: one YAML file, environment variables that override it,
+//! and the sources that say which node this process is.
 //!
-//! - `schema`: every setting with its default, range and meaning.
-//! - `shape` checks each setting alone, and `rules` checks them together. Both report all mistakes.
-//! - `machines`: the short way to list the nodes. `usual_names`: those of unlisted machines.
-//! - `ports`, `url`: where a machine is reached. `separate`: ports with rules of their own.
-//! - `change`: what a running node does with a changed file.
-//! - `formed`: how the file differs from what the cluster was formed with.
-//! - `table`: the machines of the log in place of those of the file.
-//! - `environment`: variables such as `PAXOSD__SECTION__KEY`. `identity`: which node this is, and
-//!   seeds. `together`: which nodes share a process.
-//! - `locate`, `source`, `error`: where each value is in the file, and the errors that show it.
-//! - `text`, `written`, `units`: other encodings, spellings and units that people use.
+//! Start at [`Config::parse`], which runs these steps in order. Each step reports all the mistakes
+//! that it finds, with their locations.
+//!
+//! 1. `shape` checks each setting on its own against `schema`, which declares every setting with
+//!    its default, range and meaning.
+//! 2. serde builds the [`Config`]. `lenient`, `units` and `text` accept alternative spellings,
+//!    units and encodings.
+//! 3. `machines` expands each entry of `machines:` into four nodes.
+//! 4. `environment` applies variables such as `PAXOSD__SECTION__KEY`.
+//! 5. `rules` checks the settings in combination. `callers` adds the rules for `callers.separate`.
+//!
+//! The other modules work with the result:
+//!
+//! - `identity` determines which node this process is, and reads the gossip seeds. `process`
+//!   selects several nodes to run in one process.
+//! - `ports` and `url` determine where a node is reached. `default_names` names the nodes of
+//!   unlisted machines.
+//! - `origin` rereads the file, and `change` decides what a running node does with the changes.
+//! - `formed` compares the file with the settings that were fixed when the cluster was formed.
+//! - `table` substitutes the log's table of machines for the machines in the file.
+//! - `locate`, `source` and `error` find where a value was written, and report it in errors.
 
 mod change;
 mod environment;
@@ -70,7 +80,7 @@ pub use url::Url;
 const DEV_MONITOR_BASE: u16 = 8000;
 
 impl Config {
-    /// The proposers and members that the file lists.
+    /// Returns the ids and roles of the nodes in the file, in the form that the log records.
     #[doc(hidden)]
     #[must_use]
     pub fn listing(&self) -> paxosd_core::types::Listing {
@@ -86,7 +96,7 @@ impl Config {
         Self::parse(path.display().to_string(), read(path)?, env)
     }
 
-    /// The same as [`Config::load`] for a `text`. Errors call it `file`.
+    /// Like [`Config::load`], but parses `text`. `file` is the file name that errors show.
     ///
     /// # Errors
     /// When the text is not valid YAML, or breaks a rule.
@@ -95,7 +105,8 @@ impl Config {
         let document: Value =
             serde_yaml::from_str(&source.text).map_err(|error| unreadable(&source, &error))?;
         ConfigErrors::none_of(shape::check(&document, &source))?;
-        // Read the text again with known types, so that a name such as 1.10 stays text.
+        // Deserialize from the text and not from `document`, where a name such as 1.10 has already
+        // become a number.
         let mut config: Self =
             serde_yaml::from_str(&source.text).map_err(|error| unreadable(&source, &error))?;
         config.source = source;
@@ -108,8 +119,9 @@ impl Config {
         Ok(config)
     }
 
-    /// This configuration for a cluster on one machine: the nodes get the monitor ports 8001, 8002,
-    /// … in the order of ids, and allow protocol calls with curl.
+    /// Returns this configuration adapted to a development cluster on one machine. All nodes run on
+    /// 127.0.0.1 with the monitor ports 8001, 8002, … in the order of their ids, and accept
+    /// protocol and administration calls, for experiments with curl.
     ///
     /// # Errors
     /// When two nodes then have the same port.
@@ -120,7 +132,8 @@ impl Config {
         dev.acceptor.replace_on_root_disk = true;
         dev.listen_address = None;
         dev.callers = Callers::default();
-        // Machines usually have the same ports, and here they share a host.
+        // Machines usually all use the same ports, but here they share a host. Move each clashing
+        // API port up to the next free one.
         let mut taken = BTreeSet::new();
         for node in dev.nodes.iter_mut().filter(|_| !self.machines.is_empty()) {
             let free = (node.api_port..=u16::MAX).find(|port| taken.insert(*port));
@@ -166,8 +179,9 @@ impl Config {
         self.data_dir.join(&node.name)
     }
 
-    /// The host on which `node` listens. `None` means all addresses of its machine, because its own
-    /// host is the name that others use.
+    /// Returns the address on which `node` listens: `listen_address` if it is set, or else the
+    /// node's host if that is a loopback address. `None` means all local addresses, because any
+    /// other host is only the name by which other nodes reach `node`.
     #[must_use]
     pub fn listen_host<'c>(&'c self, node: &'c NodeConfig) -> Option<&'c str> {
         let is_loopback = node.host == "localhost"
@@ -175,8 +189,9 @@ impl Config {
         self.listen_address.as_deref().or_else(|| is_loopback.then_some(node.host.as_str()))
     }
 
-    /// Whether the certificate of a machine needs no name but its host. Many programs have such a
-    /// certificate, so callers must have a CA or a port of their own.
+    /// Returns whether a certificate that names only a machine's host identifies that machine's
+    /// nodes. Other software on the host often has such a certificate too, so this is allowed only
+    /// if callers have a separate CA or a separate port.
     #[must_use]
     pub fn knows_machines_by_host(&self) -> bool {
         let Tls { ca_file, client_ca_file, .. } = &self.tls;
@@ -184,7 +199,7 @@ impl Config {
             || !self.machines.is_empty() && !client_ca_file.is_empty() && client_ca_file != ca_file
     }
 
-    /// How the URLs of the nodes begin.
+    /// The URL scheme of the nodes: `https` if TLS is configured, and otherwise `http`.
     #[must_use]
     pub const fn scheme(&self) -> &'static str {
         if self.tls.ca_file.is_empty() { "http" } else { "https" }
@@ -196,8 +211,9 @@ impl Config {
         &self.source.text
     }
 
-    /// A digest of the file's text. Nodes with the same file have the same digest. With
-    /// `callers.separate`, each machine has its own file, and only what they must share counts.
+    /// Returns a digest of the file's text, by which nodes notice that their files differ. With
+    /// `callers.separate`, each machine has its own file, so the digest covers only the settings
+    /// that all machines must share.
     #[must_use]
     pub fn digest(&self) -> u64 {
         if self.callers.separate {
@@ -225,18 +241,18 @@ pub fn check(path: &Path, env: &Env) -> Result<String, ConfigErrors> {
         .map(|role| counted(config.with_role(role).count(), role.as_str()))
         .collect();
     let acceptors = config.acceptors();
-    let of = acceptors.len();
+    let acceptor_count = acceptors.len();
     // The rules have checked that there is an acceptor, so there is a majority.
-    let need = Quorum::majority(acceptors).map_or(0, |quorum| quorum.phase2());
+    let quorum_size = Quorum::majority(acceptors).map_or(0, |quorum| quorum.phase2());
     let nodes = counted(config.nodes.len(), "node");
     let nodes = match config.machines.len() {
         0 => nodes,
         count => format!("{} with {nodes}", counted(count, "machine")),
     };
-    Ok(format!("ok: {nodes} ({}), quorum {need} of {of}", counts.join(", ")))
+    Ok(format!("ok: {nodes} ({}), quorum {quorum_size} of {acceptor_count}", counts.join(", ")))
 }
 
-/// Reads the file at `path` as text.
+/// Reads the file at `path`, and decodes it from UTF-8 or UTF-16.
 fn read(path: &Path) -> Result<String, ConfigErrors> {
     let file = path.display().to_string();
     let refusal = |location, message| ConfigError { place: location, key: String::new(), message };
@@ -255,8 +271,8 @@ fn read(path: &Path) -> Result<String, ConfigErrors> {
             return refusal(Location::File { file }, message);
         }
         let before = String::from_utf8_lossy(bytes.get(..at).unwrap_or_default());
-        let (line, column) = (before.split('\n').count(), before.chars().rev());
-        let column = column.take_while(|letter| *letter != '\n').count() + 1;
+        let line = before.split('\n').count();
+        let column = before.chars().rev().take_while(|letter| *letter != '\n').count() + 1;
         let message = "this character is not UTF-8, perhaps because the file was saved in an older \
                        encoding of Windows (ANSI); save it as UTF-8";
         refusal(Location::Line { file, line, column }, message.to_owned())
@@ -264,30 +280,32 @@ fn read(path: &Path) -> Result<String, ConfigErrors> {
     Ok(text)
 }
 
+/// Formats a count with its noun, such as `1 node` or `3 nodes`.
 fn counted(count: usize, what: &str) -> String {
     if count == 1 { format!("1 {what}") } else { format!("{count} {what}s") }
 }
 
-/// The error for a text that is not valid YAML.
+/// Builds the error for a text that is not valid YAML, with a hint at the cause if one is found.
 fn unreadable(source: &SourceText, error: &serde_yaml::Error) -> ConfigErrors {
     let file = source.file.clone();
-    let at = error.location().map(|at| (at.line(), at.column()));
-    let slip = unseen(&source.text, at.map(|(line, _)| line));
-    let location = match at.or(slip.map(|(line, _)| (line, 1))) {
+    let position = error.location().map(|position| (position.line(), position.column()));
+    let hint = unseen(&source.text, position.map(|(line, _)| line));
+    let location = match position.or(hint.map(|(line, _)| (line, 1))) {
         Some((line, column)) => Location::Line { file, line, column },
         None => Location::File { file },
     };
-    let slip = slip.map(|(line, slip)| format!("; line {line} {slip}")).unwrap_or_default();
-    let message = format!("this is not valid YAML: {error}{slip}");
+    let hint = hint.map(|(line, hint)| format!("; line {line} {hint}")).unwrap_or_default();
+    let message = format!("this is not valid YAML: {error}{hint}");
     ConfigError { place: location, key: String::new(), message }.into()
 }
 
-/// Finds a mistake that editors do not show: in the line `at` of the error or the one before, or in
-/// any line if the error has none.
-fn unseen(text: &str, at: Option<usize>) -> Option<(usize, &'static str)> {
-    let is_near = |line| at.is_none_or(|at| line == at || line + 1 == at);
+/// Looks for a mistake that is hard to see in an editor, and returns its line number and a hint.
+/// Checks `error_line` and the line before it, or every line if the parser gave no position.
+fn unseen(text: &str, error_line: Option<usize>) -> Option<(usize, &'static str)> {
+    let is_near =
+        |line| error_line.is_none_or(|error_line| line == error_line || line + 1 == error_line);
     let lines = (1..).zip(text.lines()).filter(|(line, _)| is_near(*line));
-    let slip = |line: &str| {
+    let hint_for = |line: &str| {
         let indent = line.len() - line.trim_start().len();
         let code = line.split('#').next().unwrap_or_default();
         if line.get(..indent).is_some_and(|indent| indent.contains('\t')) {
@@ -300,7 +318,7 @@ fn unseen(text: &str, at: Option<usize>) -> Option<(usize, &'static str)> {
             None
         }
     };
-    lines.filter_map(|(number, line)| Some((number, slip(line)?))).last()
+    lines.filter_map(|(number, line)| Some((number, hint_for(line)?))).last()
 }
 
 #[cfg(test)]

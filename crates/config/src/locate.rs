@@ -1,8 +1,8 @@
 //! Finds the line and column of a setting, so that every error can show its location.
 //!
-//! The YAML reader tells positions only in its errors. So this code reads the text again, goes to
-//! the setting, and causes an error there. The reader handles all styles, comments, quotes and
-//! anchors.
+//! `serde_yaml` exposes positions only in its errors. So this module parses the text again, walks
+//! to the setting, and deliberately fails there. Unlike a text search, that handles every YAML
+//! style, comments, quotes and anchors.
 
 use std::fmt;
 
@@ -25,12 +25,12 @@ impl KeyPath {
         Self::default().key(key)
     }
 
-    /// The path of `key` inside this one.
+    /// Returns the path of `key` inside the mapping at this path.
     pub(super) fn key(&self, key: &str) -> Self {
         self.with(Step::Key(key.to_owned()))
     }
 
-    /// The path of an item in this list. The first item has number 0.
+    /// Returns the path of an item of the list at this path. The first item has number 0.
     pub(super) fn item(&self, item: usize) -> Self {
         self.with(Step::Item(item))
     }
@@ -52,9 +52,9 @@ impl KeyPath {
 
 impl fmt::Display for KeyPath {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (at, step) in self.0.iter().enumerate() {
+        for (position, step) in self.0.iter().enumerate() {
             match step {
-                Step::Key(key) if at == 0 => f.write_str(key)?,
+                Step::Key(key) if position == 0 => f.write_str(key)?,
                 Step::Key(key) => write!(f, ".{key}")?,
                 Step::Item(item) => write!(f, "[{item}]")?,
             }
@@ -63,8 +63,8 @@ impl fmt::Display for KeyPath {
     }
 }
 
-/// The line and column of `path` in `text`. Both start at 1. If the setting is not there, returns
-/// the location of the section or list around it. `text` must be valid YAML.
+/// Returns the line and column of `path` in `text`, both counted from 1. If the setting is absent,
+/// returns the location of the enclosing section or list. `text` must be valid YAML.
 pub(super) fn locate(text: &str, path: &KeyPath) -> (usize, usize) {
     for length in (1..=path.0.len()).rev() {
         let steps = path.0.get(..length).unwrap_or_default();
@@ -76,7 +76,8 @@ pub(super) fn locate(text: &str, path: &KeyPath) -> (usize, usize) {
     (1, 1)
 }
 
-/// Follows the steps into a value, and causes an error at the end.
+/// A visitor that follows the remaining steps of a path, and fails at the target so that the error
+/// carries the target's position.
 struct Walk<'a>(&'a [Step]);
 
 impl<'de> DeserializeSeed<'de> for Walk<'_> {
@@ -126,7 +127,8 @@ impl<'de> Visitor<'de> for Walk<'_> {
     }
 }
 
-/// Reads a key and returns whether it is `key`. If it is the `last` step, causes an error there.
+/// A visitor that reads a mapping key, and returns whether it equals `key`. If it does and this is
+/// the `last` step of the path, fails instead, so that the error carries the key's position.
 struct IsKey<'a> {
     key: &'a str,
     last: bool,

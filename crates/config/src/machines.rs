@@ -1,4 +1,5 @@
-//! `machines:`, the short way to list nodes: each machine stands for one node of each role.
+//! The `machines:` list, a short form of `nodes:`. Each machine stands for one node of each role,
+//! and is expanded into those four nodes when the file is read.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,25 +14,25 @@ use super::source::SourceText;
 use super::url::Url;
 use super::written;
 
-/// The roles of a machine's nodes, in the order of its lists.
+/// The roles of a machine's nodes, in the order used by `ids`, `api_ports` and `monitor_ports`.
 pub(super) const ROLES: [Role; 4] = [Role::Proposer, Role::Acceptor, Role::Learner, Role::Client];
 
 const PORT: Kind = Kind::Number { least: 1, most: 65_535 };
 
-/// A machine that runs a proposer, an acceptor, a learner and a client. Its lists have one item for
-/// each of them, in this order.
+/// A machine that runs a proposer, an acceptor, a learner and a client. Each four-item array has
+/// one item for each of these nodes, in that order.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MachineConfig {
-    /// Its unique name, a DNS label.
+    /// The machine's unique name, a DNS label.
     pub name: String,
-    /// The DNS name or IP address at which other machines reach it.
+    /// The DNS name or IP address at which other machines reach this machine.
     pub host: String,
-    /// The names of its nodes end with this number, and their ids follow from it. Default: the
-    /// first of `ids`.
+    /// The number with which the names of the machine's nodes end, and from which their ids are
+    /// derived. Default: the first of `ids`.
     #[serde(default, deserialize_with = "written::read")]
     pub number: Option<u64>,
-    /// The ids of its nodes, if they do not follow from the number.
+    /// The ids of the machine's nodes, if they are not derived from `number`.
     #[serde(default, deserialize_with = "written::read")]
     pub ids: Option<[u64; 4]>,
     /// The port for callers. Default: 6001.
@@ -43,41 +44,45 @@ pub struct MachineConfig {
     /// A port that serves only health, metrics and logs.
     #[serde(default, deserialize_with = "written::read")]
     pub monitor_port: Option<u16>,
-    /// The API ports of its nodes, if they keep their own.
+    /// The API ports of the machine's nodes, if each node has its own port.
     #[serde(default, deserialize_with = "written::read")]
     pub api_ports: Option<[u16; 4]>,
-    /// Their monitor ports. Default: 8001 to 8004.
+    /// The monitor ports of the machine's nodes, if each node has its own. Default: 8001 to 8004.
     #[serde(default, deserialize_with = "written::read")]
     pub monitor_ports: Option<[u16; 4]>,
-    /// Its name in etcd's member list. Default: `name`.
+    /// The machine's name in etcd's member list. Default: `name`.
     #[serde(default, deserialize_with = "written::read")]
     pub member_name: Option<String>,
-    /// Its URLs for callers in that list. Default: `host` and `port`.
+    /// The machine's client URLs in etcd's member list. Default: built from `host` and `port`.
     #[serde(default, deserialize_with = "written::read")]
     pub client_urls: Vec<String>,
-    /// With `callers.separate`: where it listens for callers, in place of `port`.
+    /// With `callers.separate`: the URLs at which the machine listens for callers, instead of
+    /// `port`.
     #[serde(default, deserialize_with = "written::read")]
     pub listen_urls: Vec<String>,
-    /// Likewise for the other machines, which call it at `host` and `peer_port`.
+    /// With `callers.separate`: the URLs at which the machine listens for other machines. They
+    /// still connect to `host` and `peer_port`.
     #[serde(default, deserialize_with = "written::read")]
     pub peer_listen_urls: Vec<String>,
-    /// Likewise in place of `monitor_port`.
+    /// With `callers.separate`: the URLs at which the machine listens for monitoring, instead of
+    /// `monitor_port`.
     #[serde(default, deserialize_with = "written::read")]
     pub monitor_listen_urls: Vec<String>,
 }
 
 impl MachineConfig {
-    /// The highest number whose ids are all valid. A machine with a higher one needs `ids`.
+    /// The highest machine number whose derived ids are all valid. A machine with a higher number
+    /// needs `ids`.
     pub const NUMBER_MAX: u64 = 24;
 
-    /// The fields with one value, which every machine has.
+    /// The required fields of a machine. `number` may be omitted if `ids` is given.
     pub(super) const SETTINGS: Settings = &[
         ("name", Kind::Text),
         ("host", Kind::Text),
         ("number", Kind::Number { least: 1, most: 999_999 }),
     ];
 
-    /// The fields that it may have.
+    /// The optional fields of a machine, apart from those in `PER_ROLE`.
     pub(super) const OPTIONAL: Settings = &[
         ("port", PORT),
         ("peer_port", PORT),
@@ -89,50 +94,53 @@ impl MachineConfig {
         ("monitor_listen_urls", Kind::Texts),
     ];
 
-    /// The fields with a value for each role.
-    pub(super) const LISTS: Settings = &[
+    /// The optional fields that are lists with one value for each role.
+    pub(super) const PER_ROLE: Settings = &[
         ("ids", Kind::Number { least: 1, most: 99 }),
         ("api_ports", PORT),
         ("monitor_ports", PORT),
     ];
 
-    /// The number with which the names of its nodes end.
+    /// The number with which the names of the machine's nodes end.
     #[must_use]
     pub fn number(&self) -> u64 {
         self.number.or(self.ids.map(|[first, ..]| first)).unwrap_or(1)
     }
 
-    /// The name of its node with this role, such as `acceptor2`.
+    /// The name of the machine's node with `role`, such as `acceptor2`.
     #[must_use]
     pub fn node_name(&self, role: Role) -> String {
         format!("{role}{}", self.number())
     }
 
-    /// The names of its four nodes.
+    /// The names of the machine's four nodes.
     #[must_use]
     pub fn node_names(&self) -> [String; 4] {
         ROLES.map(|role| self.node_name(role))
     }
 
-    /// The ids that follow from `number`.
+    /// Returns the node ids derived from a machine `number` N: 4N-3 to 4N.
     #[doc(hidden)]
     #[must_use]
     pub fn ids_of(number: u64) -> [u64; 4] {
-        [3, 2, 1, 0].map(|it| 4 * number - it)
+        [3, 2, 1, 0].map(|offset| 4 * number - offset)
     }
 
-    /// The ids depend on nothing but this entry, so they stay when other machines come or go.
+    /// Returns the ids of the machine's nodes. They depend only on this entry, so they do not
+    /// change when other machines are added or removed.
     pub(super) fn node_ids(&self) -> [u64; 4] {
         self.ids.unwrap_or_else(|| Self::ids_of(self.number()))
     }
 
-    /// Its nodes, in a file that lists the machines `all`.
+    /// Returns the machine's four nodes. `all` is every machine in the file, because machines on
+    /// the same host need different ports.
     fn nodes(&self, all: &[Self]) -> impl Iterator<Item = NodeConfig> {
         let ports = self.api_ports_among(all).into_iter().zip(self.node_monitor_ports());
         ROLES.into_iter().zip(self.node_ids()).zip(ports).map(
             |((role, id), (api_port, monitor_port))| {
                 let id = NodeId::new(id).expect("`shape` has checked the number and the ids");
-                let (name, host) = (self.node_name(role), self.host.clone());
+                let name = self.node_name(role);
+                let host = self.host.clone();
                 NodeConfig { name, id, role, host, api_port, monitor_port }
             },
         )
@@ -149,54 +157,66 @@ impl Config {
     /// The machine that runs the node with this name, if the file has machines.
     #[must_use]
     pub fn machine_of(&self, node: &str) -> Option<&MachineConfig> {
-        self.machines.iter().find(|machine| machine.node_names().iter().any(|it| it == node))
+        self.machines.iter().find(|machine| machine.node_names().iter().any(|name| name == node))
     }
 
-    /// Where the file lists its nodes.
+    /// Returns the path of the list that defines the nodes: `nodes` or `machines`.
     pub(super) fn list_path(&self) -> KeyPath {
         KeyPath::top(if self.machines.is_empty() { "nodes" } else { "machines" })
     }
 
-    /// Where the file describes the node at this position of `nodes`.
+    /// Returns the path of the list item that defines the node at `position` in `self.nodes`.
     pub(super) fn node_path(&self, position: usize) -> KeyPath {
         let per_item = if self.machines.is_empty() { 1 } else { ROLES.len() };
         self.list_path().item(position / per_item)
     }
 
-    /// Adds the nodes of the machines. Returns the mistakes in the machines, each only once and in
-    /// the words of the file.
+    /// Appends the nodes of every machine to `self.nodes`, and returns the mistakes in the
+    /// machines.
+    ///
+    /// The machines are checked here and not in `rules`, so that each mistake is reported once and
+    /// under the key that the user wrote, and not once for each of four nodes.
     pub(super) fn expand_machines(&mut self) -> Vec<ConfigError> {
-        self.nodes.extend(self.machines.iter().flat_map(|it| it.nodes(&self.machines)));
-        let mut checked = Checked::of(&self.source);
-        for (at, machine) in self.machines.iter().enumerate() {
-            let path = KeyPath::top("machines").item(at);
-            checked.check_name(&path, machine, self.named(&machine.name).is_some());
-            checked.check_nodes(&path, machine);
-            checked.check_ports(&path, machine, self);
-            checked.check_urls(&path, machine);
+        self.nodes.extend(self.machines.iter().flat_map(|machine| machine.nodes(&self.machines)));
+        let mut checker = Checked::of(&self.source);
+        for (position, machine) in self.machines.iter().enumerate() {
+            let path = KeyPath::top("machines").item(position);
+            checker.check_name(&path, machine, self.named(&machine.name).is_some());
+            checker.check_nodes(&path, machine);
+            checker.check_ports(&path, machine, self);
+            checker.check_urls(&path, machine);
         }
-        checked.errors
+        checker.errors
     }
 }
 
-/// What the earlier machines of a file have taken.
+/// Validates machines one after another, and records the names, numbers, ids and ports that the
+/// earlier machines use.
 struct Checked<'a> {
     source: &'a SourceText,
     names: BTreeSet<&'a str>,
-    /// Each with the name of its machine.
+    /// The machine numbers in use, each with the name of its machine.
     numbers: BTreeMap<u64, &'a str>,
+    /// The node ids in use, each with the name of its machine.
     ids: BTreeMap<u64, &'a str>,
-    /// Each with its host.
+    /// The pairs of lowercase host and port in use, each with its machine.
     ports: BTreeMap<(String, u16), &'a MachineConfig>,
     errors: Vec<ConfigError>,
 }
 
 impl<'a> Checked<'a> {
     fn of(source: &'a SourceText) -> Self {
-        let (numbers, ids, ports) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        Self { source, names: BTreeSet::new(), numbers, ids, ports, errors: Vec::new() }
+        Self {
+            source,
+            names: BTreeSet::new(),
+            numbers: BTreeMap::new(),
+            ids: BTreeMap::new(),
+            ports: BTreeMap::new(),
+            errors: Vec::new(),
+        }
     }
 
+    /// Records an error at `path` if there is a `message`.
     fn refuse(&mut self, path: &KeyPath, message: Option<String>) {
         self.errors.extend(message.map(|message| self.source.error(path, message)));
     }
@@ -233,10 +253,10 @@ impl<'a> Checked<'a> {
         ports.extend((!config.callers.separate).then(|| machine.caller_port()));
         let message = ports.into_iter().find_map(|port| {
             let first = self.ports.insert((machine.host.to_ascii_lowercase(), port), machine)?;
-            // `rules` names the clashes of nodes that have ports of their own.
+            // If both machines have per-node ports, `rules` reports the clash.
             (!first.has_node_ports() || !machine.has_node_ports()).then(|| {
                 let first = &first.name;
-                format!("{first} has this host already, and its port {port}; write other ports")
+                format!("{first} already uses port {port} on this host; write other ports")
             })
         });
         self.refuse(&path.key("host"), message);
@@ -266,7 +286,7 @@ mod tests {
     #[test]
     fn the_nodes_of_a_machine_do_not_depend_on_the_other_machines() {
         let alone = parse(&["name: c, host: h3, number: '3'"]).unwrap();
-        let shown = |it: &NodeConfig| format!("{} {} {}", it.name, it.id, it.api_port);
+        let shown = |node: &NodeConfig| format!("{} {} {}", node.name, node.id, node.api_port);
         assert_eq!(
             alone.nodes.iter().map(shown).collect::<Vec<_>>(),
             ["proposer3 9 3001", "acceptor3 10 4001", "learner3 11 5001", "client3 12 6001"]
@@ -276,7 +296,8 @@ mod tests {
         assert_eq!(two.machine_of("learner24"), Some(&two.machines[0]));
     }
 
-    /// Three machines with the nodes of a cluster that listed twelve, and with these `ports`.
+    /// Three machines with the node ids of a cluster that used to list twelve nodes. `ports` is
+    /// appended to each machine's fields.
     fn moved(ports: &str) -> Config {
         let machine = |n| {
             let ids = [n, n + 3, n + 6, n + 9];
@@ -286,8 +307,8 @@ mod tests {
     }
 
     fn follow(old: &Config, new: &Config) -> Result<Followed, String> {
-        let [me, its] = [old, new].map(|config| config.named("acceptor2").unwrap());
-        old.follow(new, me, its).map_err(|errors| errors.to_string())
+        let [me, new_me] = [old, new].map(|config| config.named("acceptor2").unwrap());
+        old.follow(new, me, new_me).map_err(|errors| errors.to_string())
     }
 
     const OWN_PORTS: &str = ", api_ports: [3001, 4001, 5001, 6001]";
@@ -303,9 +324,9 @@ mod tests {
     #[test]
     fn a_running_node_gives_up_its_ports_only_after_its_peer_port_is_open() {
         let both = moved(&format!("{OWN_PORTS}, peer_port: 7001"));
-        let told = follow(&moved(OWN_PORTS), &both).unwrap();
-        assert_eq!(told.waiting, ["m2.peer_port: not set -> 7001"]);
-        let refusal = follow(&told.config, &moved("")).unwrap_err();
+        let pending = follow(&moved(OWN_PORTS), &both).unwrap();
+        assert_eq!(pending.waiting, ["m2.peer_port: not set -> 7001"]);
+        let refusal = follow(&pending.config, &moved("")).unwrap_err();
         assert!(refusal.contains("restart m2 with `peer_port`"), "{refusal}");
         let alone = both.clone().for_process(&[both.named("acceptor2").unwrap()]).unwrap();
         assert!(follow(&alone, &moved("")).is_err(), "no process has the peer port");
@@ -337,7 +358,7 @@ mod tests {
             ("name: b, host: 'h2:1', number: 2", "host: `h2:1` is not a valid host"),
             ("name: b, host: h2, number: 2, idss: 1", "unknown key `idss`"),
             ("name: b, host: h2, number: 2, api_ports: [1, 1, 2, 3]", "api_ports: h2:1 is already"),
-            ("name: b, host: H1, number: 2, peer_port: 2", "a has this host already"),
+            ("name: b, host: H1, number: 2, peer_port: 2", "a already uses port"),
             ("name: b, host: h2, number: 2, port: 7001", "peer_port: this machine uses 7001"),
             ("name: b, host: h2, number: 2, peer_port: 4001", "peer_port: this machine uses 4001"),
             (

@@ -8,7 +8,8 @@ use super::read;
 use super::schema::Config;
 use super::schema::NodeConfig;
 
-/// The path of the file, the environment variables, and the name on the command line.
+/// The sources of a node's configuration: the file's path, the environment variables, and the name
+/// from the command line. A running node keeps them so that it can reload the file.
 #[derive(Debug, Clone)]
 pub struct Origin {
     path: PathBuf,
@@ -23,7 +24,7 @@ impl Origin {
         Self { path, env, name_flag }
     }
 
-    /// The same sources for the node that the command line calls `name`.
+    /// Returns these sources with `name` as the name from the command line.
     #[must_use]
     pub fn named(mut self, name: Option<String>) -> Self {
         self.name_flag = name;
@@ -52,7 +53,7 @@ impl Origin {
         Config::parse(self.path.display().to_string(), text, &self.env)
     }
 
-    /// Finds out which node of `config` this process is.
+    /// Determines which node of `config` this process is.
     ///
     /// # Errors
     /// The same as for [`Config::identify`].

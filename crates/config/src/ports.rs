@@ -1,8 +1,10 @@
-//! The ports that the nodes of a machine share, and where a node is reached behind them.
+//! Determines at which port and path prefix a node is reached, when the four nodes of a machine
+//! share their ports.
 //!
-//! A path picks the node: `/acceptor/health` is `/health` of the machine's acceptor. The client has
-//! no prefix. Among nodes, each keeps an address of its own, such as `host:4001`, although nothing
-//! listens there: gossip and links tell nodes apart by it.
+//! On a shared port, a path prefix selects the node: `/acceptor/health` is `/health` of the
+//! machine's acceptor. The client has no prefix. Each node also keeps a nominal address such as
+//! `host:4001`, at which nothing listens. Gossip and links identify nodes by that address, and
+//! `Config::peer_entrance` translates it when a node connects.
 
 use paxosd_core::types::Role;
 
@@ -10,29 +12,30 @@ use super::machines::{MachineConfig, ROLES};
 use super::schema::{Config, NodeConfig};
 use super::url::Url;
 
-/// The API ports of a machine's nodes, unless it lists others.
+/// The default API ports of a machine's nodes, in the order of `ROLES`.
 pub(super) const API_PORTS: [u16; 4] = [3001, 4001, 5001, 6001];
 
-/// Their monitor ports.
+/// The default monitor ports of a machine's nodes, in the order of `ROLES`.
 const MONITOR_PORTS: [u16; 4] = [8001, 8002, 8003, 8004];
 
-/// If machines share a host, the nodes of all but the first add this and their ids to their ports.
+/// Keeps nominal addresses unique when machines share a host. On all but the lowest-numbered
+/// machine, each node adds this offset and its id to its default port.
 const GUEST_OFFSET: u16 = 100;
 
-/// The port at which machines call each other.
+/// The default port at which machines connect to each other.
 const PEER_PORT: u16 = 7001;
 
-/// Where a node is reached on its host.
+/// The endpoint of a node on its host: a port and a path prefix.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Entrance {
     /// The TCP port.
     pub port: u16,
-    /// What comes before each path. It is empty at a port that the node has for itself.
+    /// The prefix to put before each request path. Empty if the node has the port to itself.
     pub prefix: &'static str,
 }
 
 impl Entrance {
-    /// The entrance of the node with `role` behind a `port` of its machine.
+    /// The endpoint of the node with `role` behind the shared `port` of its machine.
     #[must_use]
     pub const fn shared(port: u16, role: Role) -> Self {
         Self { port, prefix: Self::prefix_of(role) }
@@ -42,7 +45,7 @@ impl Entrance {
         Self { port, prefix: "" }
     }
 
-    /// The prefix that picks the node with `role`.
+    /// The path prefix that selects the node with `role` on a shared port.
     #[must_use]
     pub const fn prefix_of(role: Role) -> &'static str {
         match role {
@@ -55,7 +58,8 @@ impl Entrance {
 }
 
 impl MachineConfig {
-    /// Whether its nodes listen at ports of their own, and are called there.
+    /// Whether each of the machine's nodes listens on its own ports, instead of sharing the
+    /// machine's.
     #[must_use]
     pub const fn has_node_ports(&self) -> bool {
         self.api_ports.is_some() || self.monitor_ports.is_some()
@@ -68,26 +72,30 @@ impl MachineConfig {
         client
     }
 
-    /// The port for other machines, if it is open. A machine whose nodes have their own ports opens
-    /// it only if the file names it, to prepare the move.
+    /// The port for other machines, or `None` if it is not open. A machine with per-node ports
+    /// opens it only if the file sets `peer_port`, which prepares the switch to shared ports.
     #[must_use]
     pub fn open_peer_port(&self) -> Option<u16> {
         self.peer_port.or((!self.has_node_ports()).then_some(PEER_PORT))
     }
 
+    /// Returns the API ports of the machine's nodes, ignoring other machines on the same host.
     pub(super) fn node_api_ports(&self) -> [u16; 4] {
         let [proposer, acceptor, learner, client] = self.api_ports.unwrap_or(API_PORTS);
         [proposer, acceptor, learner, self.port.unwrap_or(client)]
     }
 
-    /// The ports in the addresses of its nodes, in a file that lists the machines `all`.
+    /// Returns the ports in the addresses of the machine's nodes, given `all` machines in the file.
+    /// The ports are offset if a lower-numbered machine has the same host.
     pub(super) fn api_ports_among(&self, all: &[Self]) -> [u16; 4] {
-        let is_before =
-            |it: &Self| it.host.eq_ignore_ascii_case(&self.host) && it.number() < self.number();
-        let is_guest = !self.has_node_ports() && all.iter().any(is_before);
-        if is_guest { self.guest_ports() } else { self.node_api_ports() }
+        let precedes_on_host = |other: &Self| {
+            other.host.eq_ignore_ascii_case(&self.host) && other.number() < self.number()
+        };
+        let needs_offset = !self.has_node_ports() && all.iter().any(precedes_on_host);
+        if needs_offset { self.guest_ports() } else { self.node_api_ports() }
     }
 
+    /// Returns the nominal ports for a machine that shares its host with a lower-numbered machine.
     fn guest_ports(&self) -> [u16; 4] {
         let mut ports = API_PORTS;
         for (port, id) in ports.iter_mut().zip(self.node_ids()) {
@@ -97,7 +105,8 @@ impl MachineConfig {
         [proposer, acceptor, learner, self.port.unwrap_or(client)]
     }
 
-    /// Where it listens for callers, for machines and for monitoring, each with its key.
+    /// Returns the listen URLs for callers, for other machines and for monitoring, each with the
+    /// name of its setting.
     pub(super) const fn listen_lists(&self) -> [(&'static str, &Vec<String>); 3] {
         [
             ("listen_urls", &self.listen_urls),
@@ -110,10 +119,11 @@ impl MachineConfig {
         self.monitor_ports.unwrap_or(MONITOR_PORTS)
     }
 
-    /// What is wrong with its ports: the key, and the message.
+    /// Checks that the machine uses no port twice. Returns the offending key and an error message.
     pub(super) fn port_fault(&self) -> Option<(&'static str, String)> {
         if self.port.is_some() && self.api_ports.is_some() {
-            return Some(("port", "`api_ports` has this port too; remove one of them".to_owned()));
+            let message = "`api_ports` already sets the port for callers; remove one of them";
+            return Some(("port", message.to_owned()));
         }
         let [proposer, acceptor, learner, client] = self.node_api_ports();
         let mut taken = vec![proposer, acceptor, learner];
@@ -129,8 +139,8 @@ impl MachineConfig {
             let is_taken = taken.contains(&port);
             taken.push(port);
             let message = format!(
-                "this machine uses {port} for something else; write another port, and not \
-                 {proposer}, {acceptor} or {learner}, which name its nodes"
+                "this machine uses {port} for something else; write another port, but not \
+                 {proposer}, {acceptor} or {learner}, which are reserved for its nodes"
             );
             is_taken.then_some((key, message))
         })
@@ -138,69 +148,80 @@ impl MachineConfig {
 }
 
 impl Config {
-    /// The machine of the node `name`, if that node has no ports of its own.
+    /// Returns the machine of the node `name`, if that node shares the machine's ports.
     #[must_use]
     pub fn sharing_machine(&self, name: &str) -> Option<&MachineConfig> {
         self.machine_of(name).filter(|machine| !machine.has_node_ports())
     }
 
-    /// Where callers reach the API of `node`.
+    /// Returns the endpoint at which callers reach the API of `node`.
     #[must_use]
     pub fn api_entrance(&self, node: &NodeConfig) -> Entrance {
-        self.entrance(node, node.api_port)
+        self.caller_endpoint(node, node.api_port)
     }
 
-    /// Where callers ask `node` for its state. A machine's monitor port may be closed to them.
+    /// Returns the endpoint at which callers query the status of `node`. On a machine with shared
+    /// ports, this is not the monitor port, which may be closed to callers.
     #[must_use]
     pub fn state_entrance(&self, node: &NodeConfig) -> Entrance {
-        self.entrance(node, node.monitor_port)
+        self.caller_endpoint(node, node.monitor_port)
     }
 
-    /// The callers' port of the machine of `node` if it shares that, otherwise `own_port`. With
-    /// `callers.separate`, a command that has the file calls the peer port, as a node does.
-    fn entrance(&self, node: &NodeConfig, own_port: u16) -> Entrance {
+    /// Returns the callers' port of the node's machine if `node` shares that port, and otherwise
+    /// `own_port`. With `callers.separate`, returns the peer port instead of the callers' port,
+    /// because a command that reads the file connects as a node does.
+    fn caller_endpoint(&self, node: &NodeConfig, own_port: u16) -> Entrance {
         let shared = |machine: &MachineConfig| {
-            let of_peers = machine.open_peer_port().filter(|_| self.callers.separate);
-            Entrance::shared(of_peers.unwrap_or(machine.caller_port()), node.role)
+            let peer_port = machine.open_peer_port().filter(|_| self.callers.separate);
+            Entrance::shared(peer_port.unwrap_or(machine.caller_port()), node.role)
         };
         self.sharing_machine(&node.name).map_or(Entrance::own(own_port), shared)
     }
 
-    /// Where monitoring reaches `node`.
+    /// Returns the endpoint at which monitoring tools reach `node`.
     #[must_use]
     pub fn monitor_entrance(&self, node: &NodeConfig) -> Entrance {
-        let entrance = self.state_entrance(node);
+        let endpoint = self.state_entrance(node);
         let port = self.sharing_machine(&node.name).and_then(|machine| machine.monitor_port);
-        Entrance { port: port.unwrap_or(entrance.port), ..entrance }
+        Entrance { port: port.unwrap_or(endpoint.port), ..endpoint }
     }
 
-    /// Where a node on `own_host` reaches the address `host`:`port`, if that is behind a peer port.
-    /// A host that the file does not list counts as a machine like `own_host`: it may be new, or
-    /// about to leave.
+    /// Translates the nominal node address `host`:`port` into the peer port and prefix to which a
+    /// node on `own_host` must connect. Returns `None` if the address is not behind a peer port.
+    ///
+    /// A host that the file does not list may be new or about to leave. It is assumed to have the
+    /// same ports as `own_host`.
     #[must_use]
     pub fn peer_entrance(&self, own_host: &str, host: &str, port: u16) -> Option<Entrance> {
-        let at = |host| self.machines.iter().filter(move |it| it.host.eq_ignore_ascii_case(host));
-        let host = if at(host).next().is_some() { host } else { own_host };
+        let machines_on = |host| {
+            self.machines.iter().filter(move |machine| machine.host.eq_ignore_ascii_case(host))
+        };
+        let host = if machines_on(host).next().is_some() { host } else { own_host };
         let find = |ports: &dyn Fn(&MachineConfig) -> [u16; 4]| {
-            at(host).filter(|machine| !machine.has_node_ports()).find_map(|machine| {
-                let (_, role) =
-                    ports(machine).into_iter().zip(ROLES).find(|(its, _)| *its == port)?;
+            machines_on(host).filter(|machine| !machine.has_node_ports()).find_map(|machine| {
+                let (_, role) = ports(machine)
+                    .into_iter()
+                    .zip(ROLES)
+                    .find(|(node_port, _)| *node_port == port)?;
                 Some(Entrance::shared(machine.open_peer_port()?, role))
             })
         };
-        // When the first machine of a host leaves, the next keeps its addresses until a restart.
-        find(&|it| it.api_ports_among(&self.machines)).or_else(|| find(&MachineConfig::guest_ports))
+        // When the first machine of a host is removed, the next machine keeps its offset ports
+        // until it restarts, so try those too.
+        find(&|machine| machine.api_ports_among(&self.machines))
+            .or_else(|| find(&MachineConfig::guest_ports))
     }
 
-    /// The URLs at which callers reach `machine`, as far as this file tells.
+    /// Returns the URLs at which callers reach `machine`: its `client_urls`, or else one URL
+    /// derived from its host and ports.
     #[doc(hidden)]
     pub fn client_urls(&self, machine: &MachineConfig) -> Vec<Url> {
         if !machine.client_urls.is_empty() {
             return Url::all_in(&machine.client_urls).collect();
         }
-        let usual = (self.callers_encrypt(), machine.caller_port());
+        let default = (self.callers_encrypt(), machine.caller_port());
         let listed = Url::all_in(&machine.listen_urls).min_by_key(Url::is_loopback);
-        let (is_https, port) = listed.map_or(usual, |url| (url.is_https, url.port));
+        let (is_https, port) = listed.map_or(default, |url| (url.is_https, url.port));
         vec![Url { is_https, host: machine.host.clone(), port }]
     }
 }
@@ -225,7 +246,7 @@ mod tests {
     #[test]
     fn callers_reach_each_node_at_the_port_of_its_machine() {
         let config = config();
-        for (name, entrances) in [
+        for (name, endpoints) in [
             ("acceptor1", ["6001/acceptor", "6001/acceptor", "6001/acceptor"]),
             ("learner2", ["2379/learner", "2379/learner", "2381/learner"]),
             ("client2", ["2379", "2379", "2381"]),
@@ -233,7 +254,7 @@ mod tests {
         ] {
             let node = config.named(name).unwrap();
             let found = [Config::api_entrance, Config::state_entrance, Config::monitor_entrance];
-            assert_eq!(found.map(|entrance| shown(entrance(&config, node))), entrances, "{name}");
+            assert_eq!(found.map(|endpoint| shown(endpoint(&config, node))), endpoints, "{name}");
         }
     }
 
@@ -243,16 +264,16 @@ mod tests {
   - {name: b, host: h, number: 2, port: 21, peer_port: 22}
   - {name: a, host: h, number: 1, port: 11, peer_port: 12}";
         let config = Config::parse(String::new(), text.to_owned(), &Env::new()).unwrap();
-        for (name, entrance) in [("learner1", "12/learner"), ("learner2", "22/learner")] {
+        for (name, endpoint) in [("learner1", "12/learner"), ("learner2", "22/learner")] {
             let port = config.named(name).unwrap().api_port;
-            assert_eq!(shown(config.peer_entrance("h", "h", port).unwrap()), entrance);
+            assert_eq!(shown(config.peer_entrance("h", "h", port).unwrap()), endpoint);
         }
     }
 
     #[test]
     fn nodes_reach_each_other_at_the_peer_port_even_if_the_file_lacks_the_machine() {
         let config = config();
-        for (from, host, port, entrance) in [
+        for (from, host, port, endpoint) in [
             ("ha", "HB", 4001, Some("2380/acceptor")),
             ("hc", "hb", 2379, Some("2380")),
             ("ha", "hb", 2380, None),
@@ -262,7 +283,7 @@ mod tests {
             ("hc", "new", 5001, None),
         ] {
             let found = config.peer_entrance(from, host, port).map(shown);
-            assert_eq!(found.as_deref(), entrance, "{from} calls {host}:{port}");
+            assert_eq!(found.as_deref(), endpoint, "{from} calls {host}:{port}");
         }
     }
 }

@@ -9,41 +9,43 @@ use super::error::ConfigError;
 use super::locate::KeyPath;
 use super::schema::{Config, Etcd, TlsMode};
 
-/// How many bytes a message or journal record needs besides the values of a request, with some
-/// reserve.
+/// Bytes that a message or journal record needs in addition to the values of a request, with a
+/// safety margin.
 const ENVELOPE_BYTES: u64 = 65_536;
 
 /// How many additional bytes each value of a request needs, for its length and its position in the
 /// batch.
 const PER_VALUE_BYTES: u64 = 16;
 
-/// With fewer segments, the journal could not delete one while it fills another.
+/// The minimum number of segments that `journal.max_bytes` must allow. With fewer, the journal
+/// could not delete one segment while it fills another.
 const SEGMENTS_LEAST: u64 = 4;
 
 /// Returns an error for each rule that `config` breaks.
 pub(super) fn check(config: &Config) -> Vec<ConfigError> {
     let mut rules = Rules { config, errors: Vec::new() };
-    rules.names();
-    rules.nodes();
-    rules.addresses();
-    rules.roles();
-    rules.times();
-    rules.sizes();
-    rules.access();
-    rules.etcd_version();
-    rules.origins();
+    rules.check_top_level();
+    rules.check_nodes();
+    rules.check_addresses();
+    rules.check_roles();
+    rules.check_timeouts();
+    rules.check_sizes();
+    rules.check_access();
+    rules.check_etcd_version();
+    rules.check_cors_origins();
     for (path, message) in config.separation_faults() {
         rules.refuse(&path, message);
     }
     rules.errors
 }
 
+/// Runs the checks on `config`, and collects their errors.
 struct Rules<'a> {
     config: &'a Config,
     errors: Vec<ConfigError>,
 }
 
-/// A setting with its value, for comparisons.
+/// A numeric setting's name and value, for comparing it with another setting.
 struct Setting {
     section: &'static str,
     key: &'static str,
@@ -60,7 +62,7 @@ macro_rules! setting {
     };
 }
 
-/// Converts a size for comparisons.
+/// Converts a size to `u64`, so that settings of different integer types can be compared.
 fn wide(size: impl TryInto<u64>) -> u64 {
     size.try_into().unwrap_or(u64::MAX)
 }
@@ -89,9 +91,9 @@ impl Rules<'_> {
         }
     }
 
-    /// Checks that `setting` leaves enough bytes in a message of size `frame`: for its own
-    /// fields, and a ninth for additional data of each command. A message that is too large could
-    /// never be sent.
+    /// Checks that a payload of `setting` bytes fits into a message of `frame` bytes. The message
+    /// also needs `ENVELOPE_BYTES` for its own fields, and a ninth of the rest for the overhead of
+    /// each command. A message that is too large could never be sent.
     fn within_frame(&mut self, setting: &Setting, frame: &Setting) {
         let most = frame.value.saturating_sub(ENVELOPE_BYTES) / 9 * 8;
         if setting.value > most {
@@ -109,7 +111,8 @@ impl Rules<'_> {
         self.at_least(setting, limit.value.saturating_add(1), &why);
     }
 
-    fn names(&mut self) {
+    /// Checks the cluster's name, `data_dir` and `listen_address`.
+    fn check_top_level(&mut self) {
         let cluster = &self.config.cluster.name;
         if let Some(wrong) = not_a_label(cluster) {
             self.refuse(&KeyPath::top("cluster").key("name"), wrong);
@@ -124,11 +127,12 @@ impl Rules<'_> {
     }
 
     /// Checks that names and ids are unique, and that hosts are valid.
-    fn nodes(&mut self) {
-        let (mut names, mut ids) = (BTreeSet::new(), BTreeMap::new());
+    fn check_nodes(&mut self) {
+        let mut names = BTreeSet::new();
+        let mut ids = BTreeMap::new();
         let config = self.config;
-        for (at, node) in config.nodes.iter().enumerate() {
-            let path = config.node_path(at);
+        for (position, node) in config.nodes.iter().enumerate() {
+            let path = config.node_path(position);
             if let Some(wrong) = not_a_label(&node.name) {
                 self.refuse(&path.key("name"), wrong);
             }
@@ -152,17 +156,17 @@ impl Rules<'_> {
     }
 
     /// Checks that no two ports have the same address.
-    fn addresses(&mut self) {
+    fn check_addresses(&mut self) {
         let mut taken = BTreeMap::new();
         let config = self.config;
-        for (at, node) in config.nodes.iter().enumerate() {
-            // The ports of such a machine were checked when it was read.
+        for (position, node) in config.nodes.iter().enumerate() {
+            // `expand_machines` has already checked the shared ports of a machine.
             if config.sharing_machine(&node.name).is_some() {
                 continue;
             }
             for (key, port) in [("api_port", node.api_port), ("monitor_port", node.monitor_port)] {
-                let user = format!("{key} of {}", node.name);
-                // An IPv6 address can be written in several ways.
+                let owner = format!("{key} of {}", node.name);
+                // Normalize the host, because an IPv6 address can be written in several ways.
                 let address = node.host.parse::<IpAddr>().map(|address| address.to_string());
                 let address = (address.unwrap_or(node.host.to_ascii_lowercase()), port);
                 if let Some(first) = taken.get(&address) {
@@ -171,7 +175,10 @@ impl Rules<'_> {
                         socket(&node.host, port)
                     );
                     let plural = if config.machines.is_empty() { "" } else { "s" };
-                    self.refuse(&config.node_path(at).key(&format!("{key}{plural}")), message);
+                    self.refuse(
+                        &config.node_path(position).key(&format!("{key}{plural}")),
+                        message,
+                    );
                 } else {
                     taken.insert(address, user);
                 }
@@ -181,7 +188,7 @@ impl Rules<'_> {
 
     /// Checks that there is a proposer, an acceptor and a learner. Without them, nothing can be
     /// chosen. Clients are optional, because proposers accept `/propose`.
-    fn roles(&mut self) {
+    fn check_roles(&mut self) {
         for role in [Role::Proposer, Role::Acceptor, Role::Learner] {
             if self.config.with_role(role).next().is_none() {
                 let message =
@@ -191,7 +198,8 @@ impl Rules<'_> {
         }
     }
 
-    fn times(&mut self) {
+    /// Checks that the timeouts and intervals are in a workable order.
+    fn check_timeouts(&mut self) {
         let config = self.config;
         let heartbeat = setting!(config, election.heartbeat_ms);
         self.at_least(
@@ -208,26 +216,29 @@ impl Rules<'_> {
         self.above(&setting!(config, gossip.forget_ms), &dead);
     }
 
-    /// Checks that nodes can still call each other when callers need tokens or TLS.
-    fn access(&mut self) {
-        let (api, tls) = (&self.config.api, &self.config.tls);
+    /// Checks that the TLS settings are complete, and that nodes can still authenticate each other
+    /// when callers need tokens or TLS.
+    fn check_access(&mut self) {
+        let api = &self.config.api;
+        let tls = &self.config.tls;
         let files = [
             ("ca_file", &tls.ca_file),
             ("certificate_file", &tls.certificate_file),
             ("key_file", &tls.key_file),
         ];
-        let is_on = files.iter().any(|(_, file)| !file.is_empty());
-        if let Some((missing, _)) = files.iter().find(|(_, file)| is_on && file.is_empty()) {
-            let message = format!("there is no {missing}; TLS needs all three files");
+        let has_tls = files.iter().any(|(_, file)| !file.is_empty());
+        if let Some((missing, _)) = files.iter().find(|(_, file)| has_tls && file.is_empty()) {
+            let message =
+                format!("{missing} is missing; TLS needs ca_file, certificate_file and key_file");
             self.refuse(&KeyPath::top("tls"), message);
         }
         let limits_peers = !tls.peer_common_names.is_empty() || !tls.peer_hostnames.is_empty();
-        if limits_peers && !(is_on && tls.mode == TlsMode::Required) {
+        if limits_peers && !(has_tls && tls.mode == TlsMode::Required) {
             let message = "peer_common_names and peer_hostnames need TLS in the mode `required`";
             self.refuse(&KeyPath::top("tls"), message.to_owned());
         }
-        if !is_on && !tls.client_ca_file.is_empty() {
-            let message = "callers show certificates only with TLS; write ca_file, \
+        if !has_tls && !tls.client_ca_file.is_empty() {
+            let message = "callers can present certificates only with TLS; write ca_file, \
                            certificate_file and key_file too";
             self.refuse(&KeyPath::top("tls").key("client_ca_file"), message.to_owned());
         }
@@ -237,43 +248,48 @@ impl Rules<'_> {
                            {machine} in place of {name}";
             self.refuse(&KeyPath::top("tls").key("certificate_file"), message.to_owned());
         }
-        // Then the nodes know each other by their certificates.
-        let is_certain = is_on && tls.mode == TlsMode::Required;
+        // With mandatory TLS, nodes authenticate each other by certificate and need no shared key.
+        let nodes_use_certificates = has_tls && tls.mode == TlsMode::Required;
         let file = (!api.tokens_file.is_empty()).then_some("tokens_file");
         if let Some(key) = file.or(api.users.then_some("users"))
             && api.node_key_file.is_empty()
-            && !is_certain
+            && !nodes_use_certificates
         {
-            let message = "the nodes would refuse each other; write api.node_key_file too, with a \
-                           key that `paxosd token` prints";
+            let message = "the nodes could not authenticate each other; write api.node_key_file \
+                           too, with a key that `paxosd token` prints";
             self.refuse(&KeyPath::top("api").key(key), message.to_owned());
         }
     }
 
-    /// Programs compare the three numbers, and some crash on anything else.
-    fn etcd_version(&mut self) {
+    /// Checks that `client.etcd_version` consists of three numbers. etcd's clients compare these
+    /// numbers, and some crash on anything else.
+    fn check_etcd_version(&mut self) {
         let version = &self.config.client.etcd_version;
-        let is_number = |it: &str| it.parse::<u16>().is_ok_and(|number| number.to_string() == it);
+        let is_number =
+            |part: &str| part.parse::<u16>().is_ok_and(|number| number.to_string() == part);
         if version.split('.').count() != 3 || !version.split('.').all(is_number) {
-            let message = format!("`{version}` is no version; write three numbers, such as 3.6.4");
+            let message =
+                format!("`{version}` is not a valid version; write three numbers, such as 3.6.4");
             self.refuse(&KeyPath::top("client").key("etcd_version"), message);
         }
     }
 
-    /// A browser names a page's origin in one way only, so any other spelling would never match.
-    fn origins(&mut self) {
+    /// Checks that each CORS origin is spelled the way a browser sends it. Any other spelling would
+    /// never match.
+    fn check_cors_origins(&mut self) {
         for origin in &self.config.api.cors_origins {
             let is_origin = origin.split_once("://").is_some_and(|(scheme, site)| {
-                let is_plain = |it: char| it.is_ascii_alphanumeric() || "-._:[]".contains(it);
-                let has_usual_port = [("http", ":80"), ("https", ":443")]
+                let is_plain =
+                    |letter: char| letter.is_ascii_alphanumeric() || "-._:[]".contains(letter);
+                let has_default_port = [("http", ":80"), ("https", ":443")]
                     .iter()
-                    .any(|(its, port)| scheme == *its && site.ends_with(port));
-                [scheme, site].iter().all(|it| !it.is_empty() && it.chars().all(is_plain))
-                    && !has_usual_port
+                    .any(|(known_scheme, port)| scheme == *known_scheme && site.ends_with(port));
+                [scheme, site].iter().all(|part| !part.is_empty() && part.chars().all(is_plain))
+                    && !has_default_port
             });
             if !is_origin {
                 let message = format!(
-                    "`{origin}` is no origin; write it like https://app.example.com or \
+                    "`{origin}` is not a valid origin; write it like https://app.example.com or \
                      http://localhost:3000, without a path, a wildcard or the default port"
                 );
                 self.refuse(&KeyPath::top("api").key("cors_origins"), message);
@@ -281,7 +297,8 @@ impl Rules<'_> {
         }
     }
 
-    fn sizes(&mut self) {
+    /// Checks that each size limit leaves enough space for the things that it must hold.
+    fn check_sizes(&mut self) {
         let config = self.config;
         let request = setting!(config, limits.request_bytes);
         let frame = setting!(config, limits.frame_bytes_max);
@@ -327,12 +344,12 @@ impl Rules<'_> {
 /// error message if not.
 #[must_use]
 pub fn not_a_label(name: &str) -> Option<String> {
-    let inner = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit();
-    let sound = (1..=63).contains(&name.len())
-        && name.chars().all(|letter| inner(letter) || letter == '-')
-        && name.starts_with(inner)
-        && name.ends_with(inner);
-    (!sound).then(|| {
+    let is_alphanumeric = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit();
+    let is_valid = (1..=63).contains(&name.len())
+        && name.chars().all(|letter| is_alphanumeric(letter) || letter == '-')
+        && name.starts_with(is_alphanumeric)
+        && name.ends_with(is_alphanumeric);
+    (!is_valid).then(|| {
         format!(
             "`{name}` is not a valid name; write 1 to 63 of a-z, 0-9 and `-`, beginning and ending \
              with a letter or digit"
@@ -340,26 +357,26 @@ pub fn not_a_label(name: &str) -> Option<String> {
     })
 }
 
-/// `host` and `port` in the usual form.
+/// Formats `host:port`, with brackets around an IPv6 address.
 pub(super) fn socket(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
 /// Checks that `host` is a DNS name or an IP address. Returns the error message if not.
 pub(super) fn not_a_host(host: &str) -> Option<String> {
-    let label = |label: &str| {
-        let sound = |letter: char| letter.is_ascii_alphanumeric() || "-_".contains(letter);
+    let is_label = |label: &str| {
+        let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "-_".contains(letter);
         (1..=63).contains(&label.len())
-            && label.chars().all(sound)
+            && label.chars().all(is_allowed)
             && !label.starts_with('-')
             && !label.ends_with('-')
     };
     // Something with only digits and dots is a mistyped address, not a name.
     let is_name = host.len() <= 253
-        && host.strip_suffix('.').unwrap_or(host).split('.').all(label)
+        && host.strip_suffix('.').unwrap_or(host).split('.').all(is_label)
         && !host.chars().all(|letter| letter.is_ascii_digit() || letter == '.');
-    let sound = is_name || host.parse::<IpAddr>().is_ok();
-    (!sound).then(|| {
+    let is_valid = is_name || host.parse::<IpAddr>().is_ok();
+    (!is_valid).then(|| {
         format!(
             "`{host}` is not a valid host; write a DNS name or an IP address, without `http://` \
              and port"

@@ -1,4 +1,10 @@
-//! Every setting, with its type, default, range and meaning.
+//! Declares every setting, with its type, default, range and meaning.
+//!
+//! To add a setting, add a line to its `section!`, and describe it in `config/cluster.yaml` and
+//! `docs/reference/configuration.md`. Tests compare both files with this module.
+//!
+//! New settings and sections are not serialized while they have their default value, because older
+//! binaries reject a file with an unknown key.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -21,9 +27,9 @@ pub(super) enum Kind {
     Number { least: u64, most: u64 },
     /// `true` or `false`.
     Flag,
-    /// Any text.
+    /// Any string.
     Text,
-    /// A list of texts.
+    /// A list of strings.
     Texts,
     /// One of these words.
     Word(&'static [&'static str]),
@@ -34,7 +40,7 @@ pub(super) enum Kind {
 pub(super) enum When {
     /// Immediately.
     Now,
-    /// When it restarts. Until then it keeps the old value.
+    /// At the node's next restart. Until then the node keeps the old value.
     NextStart,
     /// Never, because the value was fixed when the cluster was formed. The node refuses the change.
     Never,
@@ -96,7 +102,7 @@ macro_rules! section {
             )+
         }
 
-        // It is not derived, because the name of a setting tells the unit of its value.
+        // Implemented by hand, because the unit of a value depends on the setting's name.
         impl<'de> Deserialize<'de> for $name {
             fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
                 const KEYS: &[&str] = &[$(stringify!($key)),+];
@@ -138,19 +144,20 @@ macro_rules! section {
         impl $name {
             const SETTINGS: Settings = &[$((stringify!($key), kind!($($kind)+))),+];
 
-            /// Returns the section that a running node with `self` uses after the file has changed
-            /// to `new`. Adds the changed settings to `changes`.
+            /// Returns the values that a running node uses after this section has changed from
+            /// `self` to `new` in the file. Records each change in `changes`.
             pub(super) fn follow(
                 &self,
                 new: &Self,
-                at: &KeyPath,
+                path: &KeyPath,
                 changes: &mut Changes<'_>,
             ) -> Self {
                 Self {
                     $($key: changes.setting(
-                        &at.key(stringify!($key)),
+                        &path.key(stringify!($key)),
                         when!($when),
-                        (&self.$key, &new.$key),
+                        &self.$key,
+                        &new.$key,
                     )),+
                 }
             }
@@ -163,8 +170,8 @@ section! {
     Cluster {
         /// The cluster's name. Nodes refuse messages from a cluster with another name.
         name: String = "paxos".to_owned(), [text], never;
-        /// The highest format version to put in force. A lower one than the default keeps the way
-        /// back to an older version of paxosd open.
+        /// The highest format version that the cluster may activate. A value below the default
+        /// keeps a downgrade to an older version of paxosd possible.
         format_max: u64 = 10, [1..=10], now;
     }
 }
@@ -183,22 +190,22 @@ section! {
 section! {
     /// How the leader proposes writes.
     Proposer {
-        /// Maximum number of slots in flight. Meanwhile, new writes wait for the next batch.
+        /// Maximum number of slots in flight. At the limit, new writes wait for the next batch.
         window_slots: u64 = 8, [1..=10_000], now;
-        /// Additional milliseconds before the acceptors beyond a quorum get a proposal, together
-        /// with others; four times as many if it is chosen. At most a heartbeat interval. 0 sends
-        /// it to all at once.
+        /// Milliseconds by which the leader delays a proposal to the acceptors beyond a quorum, so
+        /// that it can send them several proposals together. The delay is four times as long once
+        /// the slot is chosen, and at most a heartbeat interval. 0 sends to all acceptors at once.
         spare_delay_ms: u64 = 5, [0..=1_000], now;
-        /// Bytes that must be queued before another slot opens while one is in flight. Twice as
-        /// many while two are, and so on. 1 opens it at once.
+        /// Bytes that must be queued before a second slot opens while one is in flight. A third
+        /// slot needs twice as many, and so on. 1 opens each slot at once.
         batch_bytes_min: usize = 16_384, [1..=268_435_456], now;
         /// Maximum size of a batch, in bytes. A larger command gets a batch of its own.
         batch_bytes_max: usize = 1_048_576, [1_024..=268_435_456], now;
         /// Maximum number of commands in a batch.
         batch_commands_max: usize = 4_096, [1..=1_000_000], now;
-        /// Commands that can wait for a slot. More get status 429.
+        /// Maximum number of commands that wait for a slot. Further commands get status 429.
         queue_commands_max: usize = 65_536, [1..=10_000_000], now;
-        /// Bytes of commands that can wait for a slot. More get status 429.
+        /// Maximum bytes of commands that wait for a slot. Further commands get status 429.
         queue_bytes_max: usize = 67_108_864, [1_024..=17_179_869_184], now;
         /// Milliseconds that a leader waits for its slots in flight before it stops.
         drain_ms: u64 = 2_000, [0..=600_000], now;
@@ -208,8 +215,8 @@ section! {
 section! {
     /// How acceptors vote and store their votes.
     Acceptor {
-        /// How far a slot can be above the highest known one. Acceptors refuse later slots, so that
-        /// nobody can create a large gap in the log.
+        /// How far a slot may be above the highest slot that an acceptor has seen. The acceptor
+        /// refuses later slots, so that no proposer can create a large gap in the log.
         accept_window_slots: u64 = 10_000, [1..=1_000_000_000], now;
         /// Maximum size of one page of a promise, in bytes.
         promise_page_bytes: usize = 1_048_576, [1_024..=268_435_456], now;
@@ -219,9 +226,9 @@ section! {
         /// Milliseconds until an acceptor that came back with an empty directory votes again. 0
         /// means never: then use `paxosd members replace`.
         replace_after_ms: u64 = 5_000, [0..=604_800_000], now;
-        /// Whether this also holds for a directory on the root file system. Leave it off where the
-        /// directory is a volume: otherwise a volume that is missing at the start looks like an
-        /// empty directory.
+        /// Whether `replace_after_ms` also applies to a directory on the root file system. Leave
+        /// this off if the directory is a mounted volume, because a volume that fails to mount
+        /// looks like an empty directory.
         replace_on_root_disk: bool = false, [flag], next_start;
     }
 }
@@ -235,11 +242,12 @@ section! {
         gap_ms: u64 = 20, [1..=60_000], now;
         /// Milliseconds to wait for a missing slot before asking the leader to decide it.
         fill_after_ms: u64 = 300, [1..=600_000], now;
-        /// Slots between two checkpoints. Before format 8, learners compare their states there.
+        /// Slots between two checkpoints. Before format version 8, learners also compare their
+        /// states at these slots.
         checkpoint_slots: u64 = 10_000, [1..=100_000_000], now;
-        /// Maximum number of values in one page of an answer.
+        /// Maximum number of values in one page of a response.
         page_values_max: usize = 10_000, [1..=1_000_000], now;
-        /// Reads that can wait at the same time. More get status 429.
+        /// Maximum number of reads that wait at the same time. Further reads get status 429.
         read_waiters_max: usize = 16_384, [1..=1_000_000], now;
         /// How many of the newest values to keep. Older ones are deleted in the background, in
         /// whole files. 0 is no limit.
@@ -252,15 +260,15 @@ section! {
 }
 
 section! {
-    /// The size of the key-value store. The leader puts these settings in force for all learners.
-    /// One that the file does not name keeps the value that is in force.
+    /// The size of the key-value store. The leader applies these settings to all learners through
+    /// the log. A setting that the file omits keeps the cluster's current value.
     Keys {
         /// Maximum size of keys, values and history together, in bytes of memory. A new cluster has
         /// 2 GiB. A lower limit deletes no key.
         #[serde(skip_serializing_if = "Option::is_none")]
         max_bytes: Option<u64> = None, [1_048_576..=1_099_511_627_776], now;
-        /// Minutes for which the history is kept beyond the newest 100,000 revisions or 64 MiB, if
-        /// there is room. A cluster begins with 15.
+        /// Minutes for which history is kept beyond the newest 100,000 revisions or 64 MiB, as far
+        /// as `max_bytes` allows. A new cluster has 15.
         #[serde(skip_serializing_if = "Option::is_none")]
         history_minutes: Option<u64> = None, [0..=5_256_000], now;
     }
@@ -271,28 +279,28 @@ section! {
     Client {
         /// Milliseconds that a request can take, unless it has its own `timeout_ms`.
         timeout_ms: u64 = 5_000, [1..=3_600_000], now;
-        /// Milliseconds to wait for an answer before a request is sent again with the same id.
+        /// Milliseconds to wait for a reply before a request is sent again with the same id.
         retry_ms: u64 = 250, [1..=600_000], now;
-        /// Requests without an answer yet. More get status 429.
+        /// Maximum number of requests in flight. Further requests get status 429.
         in_flight_max: usize = 20_000, [1..=1_000_000], now;
-        /// Bytes of requests without an answer yet. More get status 429. A single request can be
-        /// larger.
+        /// Maximum bytes of requests in flight. Further requests get status 429. A single request
+        /// may be larger.
         in_flight_bytes_max: usize = 268_435_456, [1..=68_719_476_736], now;
         /// How many of the newest values `/get-responses` shows.
         responses_kept: usize = 1_000, [1..=1_000_000], now;
         /// How many finished requests `/requests/{id}` finds in memory.
         requests_kept: usize = 10_000, [1..=10_000_000], now;
-        /// The version that etcd's API reports. Some programs refuse versions that they do not
-        /// know. It changes nothing else.
+        /// The version that etcd's API reports, for clients that refuse unknown versions. The
+        /// setting has no other effect.
         #[serde(skip_serializing_if = "is_usual_etcd_version")]
         etcd_version: String = ETCD_VERSION.to_owned(), [text], now;
     }
 }
 
-/// The version of etcd whose API this is.
+/// The version of etcd whose API paxosd implements.
 const ETCD_VERSION: &str = "3.6.4";
 
-/// Older programs refuse a file that names this setting.
+/// Keeps the default version out of a serialized file, because older binaries reject the setting.
 fn is_usual_etcd_version(version: &str) -> bool {
     version == ETCD_VERSION
 }
@@ -302,10 +310,10 @@ section! {
     Journal {
         /// Size of one segment file, in bytes. The file has its full size from the beginning.
         segment_bytes: u64 = 16_777_216, [65_536..=4_294_967_296], next_start;
-        /// Maximum size of an acceptor's journal, in bytes. It grows while learners are missing. At
-        /// the maximum, the leader refuses writes.
+        /// Maximum size of an acceptor's journal, in bytes. The journal grows while learners are
+        /// down. At the maximum, the leader refuses writes.
         max_bytes: u64 = 268_435_456, [262_144..=1_099_511_627_776], now;
-        /// Hours between two checks of all files, or 0 for none. Without this setting, it is 24.
+        /// Hours between two checks of all files for damage, or 0 for no checks. Unset means 24.
         #[serde(skip_serializing_if = "Option::is_none")]
         scrub_hours: Option<u64> = None, [0..=8_760], now;
     }
@@ -348,10 +356,10 @@ section! {
         connections_max: usize = 8_192, [1..=1_000_000], now;
         /// Maximum size of a message between nodes, in bytes. A larger one closes its connection.
         frame_bytes_max: usize = 16_777_216, [65_536..=1_073_741_824], next_start;
-        /// Messages that can wait for one node. More are dropped.
+        /// Maximum number of messages queued for one peer. Further messages are dropped.
         peer_queue_frames: usize = 16_384, [1..=1_000_000], next_start;
-        /// Threads of a process that do everything except disk writes. Without this setting, there
-        /// is one for every two processors, and at most eight.
+        /// Number of threads that do all of a process's work except disk writes. If unset, there is
+        /// one thread for every two processors, and at most eight.
         #[serde(skip_serializing_if = "Option::is_none")]
         threads: Option<u64> = None, [1..=256], next_start;
     }
@@ -360,15 +368,18 @@ section! {
 section! {
     /// Additional functions of the API port.
     Api {
-        /// Whether `/prepare`, `/accept` and `/learn` are allowed. A caller who ignores the value
-        /// rule can make the nodes disagree.
+        /// Whether `/prepare`, `/accept` and `/learn` are allowed. A caller who ignores Paxos's
+        /// rule for choosing the value to propose can make the nodes disagree.
         protocol_calls: bool = false, [flag], now;
-        /// Whether callers may change which acceptors vote when they need no token: whoever reaches
-        /// a proposer may do it then. With tokens, the right to administer decides.
+        /// Whether callers may change which acceptors vote while no tokens are required. Anyone who
+        /// can reach a proposer may then do so. With tokens, the caller's permission to administer
+        /// decides instead.
         admin_calls: bool = false, [flag], now;
-        /// The file with the tokens of callers. If it is empty, everybody may make every call.
+        /// The file with the tokens of callers. If no file is set, every caller may make every
+        /// call.
         tokens_file: String = String::new(), [text], now;
-        /// The file with the key by which nodes know each other when callers need tokens.
+        /// The file with the shared key by which nodes authenticate each other when callers need
+        /// tokens.
         node_key_file: String = String::new(), [text], now;
         /// The websites whose pages may call this node from a browser (CORS), such as
         /// `https://app.example.com`.
@@ -384,34 +395,36 @@ section! {
         /// Whether etcd's member list needs no login.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         open_member_list: bool = false, [flag], now;
-        /// Whether the node obeys the users and roles in the log.
+        /// Whether the node enforces the users and roles that are stored in the log.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         users: bool = false, [flag], next_start;
     }
 }
 
 section! {
-    /// Encryption. Without these files there is none.
+    /// TLS settings. If the files are not set, nothing is encrypted.
     Tls {
-        /// Whether callers must encrypt. Probes need not.
+        /// Whether callers must use TLS. Health checks never have to.
         mode: TlsMode = TlsMode::Required, ["optional" | "required"], now;
-        /// The file with the certificates of the authorities (CA) that vouch for the nodes.
+        /// The file with the certificates of the authorities (CAs) that sign the nodes'
+        /// certificates.
         ca_file: String = String::new(), [text], now;
-        /// The file with the certificate of this node. `{name}` stands for its name.
+        /// The file with the certificate of this node. `{name}` in the path stands for the node's
+        /// name.
         certificate_file: String = String::new(), [text], now;
-        /// The file with the key of this certificate.
+        /// The file with the private key for `certificate_file`.
         key_file: String = String::new(), [text], now;
-        /// The file with the certificates of the CAs that vouch for callers. If it is set, every
-        /// caller needs a certificate from one of them, or a token.
+        /// The file with the certificates of the CAs that sign callers' certificates. If set, every
+        /// caller needs a certificate from one of these CAs, or a token.
         client_ca_file: String = String::new(), [text], now;
-        /// If it is not empty, the certificate of a node must also have one of these common names.
+        /// If not empty, the certificate of a node must also have one of these common names.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         peer_common_names: Vec<String> = Vec::new(), [texts], next_start;
-        /// If it is not empty, the certificate of a node must also be valid for one of these hosts.
+        /// If not empty, the certificate of a node must also be valid for one of these hosts.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         peer_hostnames: Vec<String> = Vec::new(), [texts], next_start;
-        /// If it is not empty, TLS 1.2 uses only these cipher suites, at all ports. With `[none]`,
-        /// only TLS 1.3 is left.
+        /// If not empty, TLS 1.2 uses only these cipher suites, on all ports. `[none]` allows only
+        /// TLS 1.3.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         cipher_suites: Vec<String> = Vec::new(), [texts], next_start;
     }
@@ -432,8 +445,8 @@ section! {
     /// The archive that `paxosd archive run` writes.
     #[non_exhaustive]
     Backup {
-        /// `paxosd why` and an alert warn if the archive was last complete more than so many
-        /// seconds ago. With 0, they never do.
+        /// `paxosd why` and an alert warn if the archive was last complete more than this many
+        /// seconds ago. 0 disables the warning.
         max_age_s: u64 = 0, [0..=31_536_000], now;
     }
 }
@@ -444,58 +457,63 @@ section! {
     Txn {
         /// Maximum number of conditions, and of operations in each branch.
         operations: u64 = 128, [1..=16_384], now;
-        /// Maximum bytes of keys and values in an answer.
+        /// Maximum bytes of keys and values in a response.
         answer_bytes: u64 = 4_194_304, [4_194_304..=67_108_864], now;
     }
 }
 
 section! {
-    /// What the clients and the tools of etcd expect.
+    /// Settings for compatibility with etcd's clients and tools.
     #[non_exhaustive]
     Etcd {
         /// Maximum size of a write through etcd's API, in bytes.
         write_bytes: usize = 1_572_864, [1..=33_554_432], now;
         /// Seconds for which the token of a login is valid.
         login_s: u64 = 86_400, [1..=31_536_000], now;
-        /// Whether that time begins again at each use of the token.
+        /// Whether each use of a login token restarts its `login_s` period.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         prolong_logins: bool = false, [flag], now;
-        /// After how many revisions the history of the keys ends, apart from its reserve.
+        /// How many revisions of the keys' history to keep, apart from the reserve that is always
+        /// kept. If unset, the number of revisions is not limited.
         #[serde(skip_serializing_if = "Option::is_none")]
         history_revisions: Option<u64> = None, [1..=1_000_000_000_000], now;
-        /// Whether `/metrics` has etcd's names too.
+        /// Whether `/metrics` also exports metrics under etcd's names.
         metrics: bool = false, [flag], now;
-        /// Whether `/health` and `/readyz` of a client answer 503 without a quorum.
+        /// Whether `/health` and `/readyz` of a client node return 503 while there is no quorum.
         quorum_health: bool = false, [flag], now;
     }
 }
 
 section! {
-    /// Rules of its own for the callers' port of a machine, as in etcd.
+    /// Separate addresses and TLS settings for the port at which a machine serves callers, as in
+    /// etcd.
     #[non_exhaustive]
     Callers {
-        /// Whether the peer port is only for nodes, and the other ports are not for them. `tls`
-        /// then covers only the peer port.
+        /// Whether the peer port serves only nodes, and the other ports serve only callers and
+        /// monitoring. The `tls` section then covers only the peer port.
         separate: bool = false, [flag], next_start;
-        /// The file with the certificate that callers see. `{machine}` stands for the name.
+        /// The file with the certificate that callers see. `{machine}` in the path stands for the
+        /// machine's name.
         certificate_file: String = String::new(), [text], next_start;
-        /// The file with its key.
+        /// The file with the private key for `certificate_file`.
         key_file: String = String::new(), [text], next_start;
-        /// The file with the CAs from which every caller with TLS needs a certificate.
+        /// The file with the CAs for callers. Every caller that uses TLS needs a certificate from
+        /// one of them.
         ca_file: String = String::new(), [text], next_start;
-        /// Whether the common name of such a certificate names the caller.
+        /// Whether the common name of a caller's certificate is used as the caller's name.
         common_names: bool = false, [flag], next_start;
-        /// The paths of Unix sockets for callers, without TLS. With them, only `listen_urls` opens
-        /// a port for callers.
+        /// The paths of Unix sockets for callers, without TLS. If any are set, a TCP port for
+        /// callers is opened only through `listen_urls`.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         sockets: Vec<String> = Vec::new(), [texts], next_start;
-        /// Whether callers get etcd's API only over gRPC, and not as JSON.
+        /// Whether etcd's API is served only over gRPC, and not as JSON.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         only_grpc: bool = false, [flag], next_start;
     }
 }
 
-/// Older programs refuse a file that has a newer section.
+/// Keeps an unchanged section out of a serialized file, because older binaries reject sections that
+/// they do not know.
 fn is_default<T: Default + PartialEq>(section: &T) -> bool {
     *section == T::default()
 }
@@ -505,7 +523,8 @@ section! {
     Events {
         /// How many of the newest events are kept.
         ring: usize = 10_000, [1..=10_000_000], now;
-        /// Slots per second with all their events. If there are more, only some of them are shown.
+        /// Maximum number of slots per second whose events are all recorded. Above this rate, slots
+        /// are sampled.
         slots_per_s_max: u64 = 1_000, [1..=1_000_000], now;
     }
 }
@@ -514,9 +533,9 @@ section! {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum TlsMode {
-    /// They may. Nodes encrypt with those that can.
+    /// Callers may use TLS. Nodes use it with the peers that support it.
     Optional,
-    /// They must.
+    /// Callers must use TLS.
     Required,
 }
 
@@ -567,16 +586,16 @@ pub enum LogFormat {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NodeConfig {
-    /// Its unique name, a DNS label. Its storage directory has the same name.
+    /// The node's unique name, a DNS label. The node's storage directory has the same name.
     pub name: String,
-    /// Its unique id, from 1 to 99.
+    /// The node's unique id, from 1 to 99.
     #[serde(with = "id")]
     pub id: NodeId,
-    /// Its role.
+    /// The node's role.
     #[serde(with = "role")]
     pub role: Role,
-    /// The DNS name or IP address at which other nodes reach it. It is looked up again for each
-    /// connection.
+    /// The DNS name or IP address at which other nodes reach this node. A name is resolved again
+    /// for each connection.
     pub host: String,
     /// The port for requests and for the other nodes.
     #[serde(deserialize_with = "written::read")]
@@ -602,7 +621,7 @@ impl NodeConfig {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Config {
-    /// The name of the node that reads this file. Other sources can tell it too.
+    /// The name of the node that reads this file. A flag or a variable can supply it instead.
     #[serde(default)]
     pub name: Option<String>,
     /// The directory that contains the storage directory of each node. Default `./data`.
@@ -614,11 +633,11 @@ pub struct Config {
     /// The cluster as a whole.
     #[serde(default)]
     pub cluster: Cluster,
-    /// The nodes of the cluster, also if the file lists them as machines.
+    /// The nodes of the cluster, including those that were expanded from `machines`.
     #[serde(default)]
     pub nodes: Vec<NodeConfig>,
-    /// The machines, if the file has them in place of nodes. A configuration that is written out
-    /// has only their nodes.
+    /// The machines, if the file lists them instead of nodes. They are not serialized: a
+    /// configuration that is written out has only their nodes.
     #[serde(default, skip_serializing)]
     pub machines: Vec<MachineConfig>,
     /// How the nodes notice that the leader has failed, and elect a new one.
@@ -660,23 +679,23 @@ pub struct Config {
     /// The protocol events that `/view-logs` shows.
     #[serde(default)]
     pub events: Events,
-    /// The archive.
+    /// The archive that `paxosd archive run` writes.
     #[serde(default, skip_serializing_if = "is_default")]
     pub backup: Backup,
     /// How large transactions may be.
     #[serde(default, skip_serializing_if = "is_default")]
     pub txn: Txn,
-    /// What the clients and the tools of etcd expect.
+    /// Settings for compatibility with etcd's clients and tools.
     #[serde(default, skip_serializing_if = "is_default")]
     pub etcd: Etcd,
-    /// Rules of its own for the callers' port.
+    /// Separate addresses and TLS settings for the callers' port.
     #[serde(default, skip_serializing_if = "is_default")]
     pub callers: Callers,
     /// More addresses for the first gossip messages, from `SEED_NODES`. They never change who
     /// votes.
     #[serde(skip)]
     pub seeds: Vec<Seed>,
-    /// Where each value comes from, for later errors.
+    /// The origin of each value, so that later errors can point to it.
     #[serde(skip)]
     pub(super) source: SourceText,
 }
@@ -711,12 +730,12 @@ pub(super) const SECTIONS: &[(&str, Settings)] = &[
     ("callers", Callers::SETTINGS),
 ];
 
-/// The values that the setting `key` can have, if `known` contains it.
+/// Returns the allowed values of the setting `key`, or `None` if `known` does not contain it.
 pub(super) fn kind_of(known: Settings, key: &str) -> Option<Kind> {
     known.iter().find(|(name, _)| *name == key).map(|(_, kind)| *kind)
 }
 
-/// The settings of the section `name`.
+/// Returns the settings of the section `name`, or `None` if there is no such section.
 pub(super) fn section(name: &str) -> Option<Settings> {
     SECTIONS.iter().find(|(known, _)| *known == name).map(|(_, settings)| *settings)
 }

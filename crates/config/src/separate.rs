@@ -1,5 +1,5 @@
-//! The rules for `callers.separate`, with which each port of a machine has its own addresses,
-//! certificate and CA (ADR 0054).
+//! The rules for `callers.separate`. With that setting, each port of a machine has its own listen
+//! addresses, certificate and CA, as in etcd (ADR 0054).
 
 use serde_json::json;
 
@@ -13,43 +13,51 @@ impl Config {
     #[doc(hidden)]
     pub const FROM_FLAGS: &str = "from-flags.yaml";
 
-    /// Whether it was made from etcd's flags.
+    /// Whether `paxosd etcd` generated this configuration from etcd's flags.
     #[doc(hidden)]
     #[must_use]
     pub fn is_from_flags(&self) -> bool {
         self.source.file.ends_with(Self::FROM_FLAGS)
     }
 
-    /// Whether callers use TLS at a port whose URLs the file does not list.
+    /// Whether the callers' port uses TLS, unless `listen_urls` gives a scheme for it.
     #[doc(hidden)]
     #[must_use]
     pub const fn callers_encrypt(&self) -> bool {
         let Callers { separate, certificate_file, .. } = &self.callers;
-        !if *separate { certificate_file } else { &self.tls.ca_file }.is_empty()
+        let file = if *separate { certificate_file } else { &self.tls.ca_file };
+        !file.is_empty()
     }
 
-    /// The settings that must not differ between the machines, as a text.
+    /// Serializes the settings that must be equal on all machines, as input for a digest.
     pub(super) fn shared_settings(&self) -> String {
-        let place = |it: &MachineConfig| (it.number(), it.host.clone(), it.open_peer_port());
-        let mut machines: Vec<_> = self.machines.iter().map(place).collect();
+        let peer_address = |machine: &MachineConfig| {
+            (machine.number(), machine.host.clone(), machine.open_peer_port())
+        };
+        let mut machines: Vec<_> = self.machines.iter().map(peer_address).collect();
         machines.sort_unstable();
         json!([machines, self.election, self.keys, self.limits.frame_bytes_max]).to_string()
     }
 
-    /// What is wrong with the section `callers`, and with the URLs at which machines listen.
+    /// Returns the path and message of each mistake in the `callers` section and in the machines'
+    /// listen URLs.
     pub(super) fn separation_faults(&self) -> Vec<(KeyPath, String)> {
-        let of_section = self.callers_fault().map(|it| (KeyPath::top("callers"), it.to_owned()));
-        let mut faults = Vec::from_iter(of_section);
-        for (at, machine) in self.machines.iter().enumerate() {
+        let section_error =
+            self.callers_fault().map(|message| (KeyPath::top("callers"), message.to_owned()));
+        let mut errors = Vec::from_iter(section_error);
+        for (position, machine) in self.machines.iter().enumerate() {
             for (key, urls) in machine.listen_lists() {
-                let fault = Url::all_in(urls).find_map(|url| self.listen_fault(key, &url));
-                let fault = fault.or_else(|| mixed_schemes(urls));
-                faults.extend(fault.map(|it| (self.list_path().item(at).key(key), it)));
+                let error = Url::all_in(urls).find_map(|url| self.listen_fault(key, &url));
+                let error = error.or_else(|| mixed_schemes(urls));
+                errors.extend(
+                    error.map(|message| (self.list_path().item(position).key(key), message)),
+                );
             }
         }
         faults
     }
 
+    /// Returns the message for the first mistake in the `callers` section, if any.
     fn callers_fault(&self) -> Option<&'static str> {
         let Callers { separate, certificate_file, key_file, ca_file, common_names, .. } =
             &self.callers;
@@ -65,24 +73,27 @@ impl Config {
         } else if certificate_file.is_empty() != key_file.is_empty() {
             "write both certificate_file and key_file"
         } else if certificate_file.is_empty() && !ca_file.is_empty() {
-            "callers show certificates only with TLS; write certificate_file and key_file too"
+            "callers can present certificates only with TLS; write certificate_file and key_file \
+             too"
         } else if *common_names && ca_file.is_empty() {
             "common_names needs ca_file"
         } else if !self.tls.client_ca_file.is_empty() {
             "`tls` covers only the peer port; write callers.ca_file in place of tls.client_ca_file"
         } else if !peers_encrypt && self.api.node_key_file.is_empty() {
-            "the nodes would refuse each other; write `tls:` or api.node_key_file too"
+            "the nodes could not authenticate each other; write `tls:` or api.node_key_file too"
         } else {
             return None;
         })
     }
 
+    /// Returns an error message if `url` is not allowed in the machine's list `key`.
     fn listen_fault(&self, key: &str, url: &Url) -> Option<String> {
         if !self.callers.separate {
             Some("this needs callers.separate; without it, write listen_address".to_owned())
         } else if key == "peer_listen_urls" {
             let scheme = self.scheme();
-            (url.scheme() != scheme).then(|| format!("{url} contradicts `tls:`; write {scheme}"))
+            (url.scheme() != scheme)
+                .then(|| format!("{url} contradicts `tls:`; write {scheme}:// instead"))
         } else {
             let lacks_certificate = url.is_https && !self.callers_encrypt();
             lacks_certificate.then(|| format!("{url} needs callers.certificate_file"))
@@ -90,12 +101,14 @@ impl Config {
     }
 }
 
-/// etcd serves http and https at one address, but paxosd does not.
+/// Returns an error message if `urls` has the same address with both http and https. etcd can serve
+/// both on one port, but paxosd cannot.
 fn mixed_schemes(urls: &[String]) -> Option<String> {
-    let has_twin = |url: &Url| {
-        Url::all_in(urls).any(|it| it.is_https && (&it.host, it.port) == (&url.host, url.port))
+    let is_also_https = |url: &Url| {
+        Url::all_in(urls)
+            .any(|other| other.is_https && (&other.host, other.port) == (&url.host, url.port))
     };
-    let plain = Url::all_in(urls).find(|url| !url.is_https && has_twin(url))?;
+    let plain = Url::all_in(urls).find(|url| !url.is_https && is_also_https(url))?;
     Some(format!("{plain} is also listed with https; give each of them its own port"))
 }
 

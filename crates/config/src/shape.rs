@@ -1,5 +1,7 @@
-//! Checks each setting alone: whether it exists, and whether its value is allowed. It reports all
-//! mistakes together.
+//! Checks each setting on its own: whether the key is known, and whether its value is allowed.
+//!
+//! The check runs on the untyped YAML document, before serde builds the `Config`. serde would stop
+//! at the first mistake, whereas this module reports all of them, each with what to write instead.
 
 use serde_yaml::{Mapping, Value};
 
@@ -11,14 +13,14 @@ use super::source::SourceText;
 use super::units::Unit;
 use super::written;
 
-/// The two ways to list the nodes.
+/// The top-level keys of the two ways to list the nodes.
 pub(super) const LISTS: [&str; 2] = ["nodes", "machines"];
 
 /// Returns an error for each unknown setting in `document`, and for each value that is not allowed.
 pub(super) fn check(document: &Value, source: &SourceText) -> Vec<ConfigError> {
     let mut shape = Shape { source, errors: Vec::new() };
     match document {
-        Value::Mapping(top) => shape.top(top),
+        Value::Mapping(top) => shape.check_top_level(top),
         Value::Null => shape.refuse(
             &KeyPath::default(),
             "the file is empty; write at least `nodes:` with the nodes of the cluster".to_owned(),
@@ -35,6 +37,7 @@ pub(super) fn check(document: &Value, source: &SourceText) -> Vec<ConfigError> {
     shape.errors
 }
 
+/// Walks the YAML document, and collects an error for each invalid setting.
 struct Shape<'a> {
     source: &'a SourceText,
     errors: Vec<ConfigError>,
@@ -45,19 +48,19 @@ impl Shape<'_> {
         self.errors.push(self.source.error(path, message));
     }
 
-    fn top(&mut self, top: &Mapping) {
+    fn check_top_level(&mut self, top: &Mapping) {
         let root = KeyPath::default();
         for (key, value) in top {
-            let Some(key) = self.word(&root, key) else { continue };
+            let Some(key) = self.key_name(&root, key) else { continue };
             let path = root.key(key);
             if key == "nodes" {
-                self.nodes(&path, value);
+                self.check_nodes(&path, value);
             } else if key == "machines" {
-                self.machines(&path, value);
+                self.check_machines(&path, value);
             } else if let Some(known) = section(key) {
-                self.settings(&path, value, known);
+                self.check_settings(&path, value, known);
             } else if let Some(kind) = kind_of(TOP, key) {
-                self.value(&path, value, kind);
+                self.check_value(&path, value, kind);
             } else {
                 self.refuse(&path, unknown(key, &top_words()));
             }
@@ -75,70 +78,75 @@ impl Shape<'_> {
         }
     }
 
-    fn machines(&mut self, path: &KeyPath, value: &Value) {
+    fn check_machines(&mut self, path: &KeyPath, value: &Value) {
         let Some(machines) = value.as_sequence().filter(|it| !it.is_empty()) else {
             return self.refuse(path, format!("list at least one machine, like {MACHINE_EXAMPLE}"));
         };
-        for (at, machine) in machines.iter().enumerate() {
+        for (position, machine) in machines.iter().enumerate() {
             if let Value::Mapping(fields) = machine {
-                self.machine(&path.item(at), fields);
+                self.check_machine(&path.item(position), fields);
             } else {
                 let wrong = format!("{} is not a machine", shown(machine));
-                self.refuse(&path.item(at), format!("{wrong}; write it like {MACHINE_EXAMPLE}"));
+                self.refuse(
+                    &path.item(position),
+                    format!("{wrong}; write it like {MACHINE_EXAMPLE}"),
+                );
             }
         }
     }
 
-    fn machine(&mut self, path: &KeyPath, fields: &Mapping) {
+    fn check_machine(&mut self, path: &KeyPath, fields: &Mapping) {
         for (key, value) in fields {
-            let Some(key) = self.word(path, key) else { continue };
+            let Some(key) = self.key_name(path, key) else { continue };
             let path = path.key(key);
             let single = [MachineConfig::SETTINGS, MachineConfig::OPTIONAL];
             if let Some(kind) = single.into_iter().find_map(|known| kind_of(known, key)) {
-                self.value(&path, value, kind);
-            } else if let Some(kind) = kind_of(MachineConfig::LISTS, key) {
-                self.for_each_role(&path, value, kind);
+                self.check_value(&path, value, kind);
+            } else if let Some(kind) = kind_of(MachineConfig::PER_ROLE, key) {
+                self.check_per_role_list(&path, value, kind);
             } else {
-                let known = [single.map(words).concat(), words(MachineConfig::LISTS)].concat();
+                let known = [single.map(words).concat(), words(MachineConfig::PER_ROLE)].concat();
                 self.refuse(&path, unknown(key, &known));
             }
         }
         let number = fields.get("number").filter(|_| !fields.contains_key("ids"));
-        let number = number.and_then(|it| it.as_u64().or_else(|| it.as_str()?.trim().parse().ok()));
-        if let Some(number) = number.filter(|it| *it > MachineConfig::NUMBER_MAX) {
+        let number =
+            number.and_then(|value| value.as_u64().or_else(|| value.as_str()?.trim().parse().ok()));
+        if let Some(number) = number.filter(|number| *number > MachineConfig::NUMBER_MAX) {
             let most = MachineConfig::NUMBER_MAX;
             let message =
                 format!("{number} is over {most}; add four free ids, like `ids: [5, 6, 7, 8]`");
             self.refuse(&path.key("number"), message);
         }
         for (key, kind) in MachineConfig::SETTINGS {
-            let is_there =
+            let is_present =
                 fields.contains_key(*key) || *key == "number" && fields.contains_key("ids");
-            if !is_there {
+            if !is_present {
                 self.refuse(path, format!("`{key}` is missing; write {}", wanted(key, *kind)));
             }
         }
     }
 
     /// Checks that `value` is a list with a valid item for each node of a machine.
-    fn for_each_role(&mut self, path: &KeyPath, value: &Value, kind: Kind) {
-        let Some(items) = value.as_sequence().filter(|it| it.len() == ROLES.len()) else {
-            let message = "write a list of four: for the proposer, acceptor, learner and client";
+    fn check_per_role_list(&mut self, path: &KeyPath, value: &Value, kind: Kind) {
+        let Some(items) = value.as_sequence().filter(|items| items.len() == ROLES.len()) else {
+            let message = "write a list of four values, for the proposer, acceptor, learner and \
+                           client";
             return self.refuse(path, message.to_owned());
         };
-        for (at, item) in items.iter().enumerate() {
-            self.value(&path.item(at), item, kind);
+        for (position, item) in items.iter().enumerate() {
+            self.check_value(&path.item(position), item, kind);
         }
     }
 
-    fn nodes(&mut self, path: &KeyPath, value: &Value) {
+    fn check_nodes(&mut self, path: &KeyPath, value: &Value) {
         let Value::Sequence(nodes) = value else {
             let message =
                 format!("{} is not a list of nodes; begin each node with `- `", shown(value));
             return self.refuse(path, message);
         };
-        for (at, node) in nodes.iter().enumerate() {
-            let path = path.item(at);
+        for (position, node) in nodes.iter().enumerate() {
+            let path = path.item(position);
             let Value::Mapping(fields) = node else {
                 self.refuse(
                     &path,
@@ -146,7 +154,7 @@ impl Shape<'_> {
                 );
                 continue;
             };
-            self.settings(&path, node, NodeConfig::SETTINGS);
+            self.check_settings(&path, node, NodeConfig::SETTINGS);
             for (key, kind) in NodeConfig::SETTINGS {
                 if !fields.contains_key(*key) {
                     let message = format!("`{key}` is missing; write {}", wanted(key, *kind));
@@ -158,7 +166,7 @@ impl Shape<'_> {
 
     /// Checks that `value` contains only settings in `known`. An empty section is allowed and has
     /// the defaults.
-    fn settings(&mut self, path: &KeyPath, value: &Value, known: Settings) {
+    fn check_settings(&mut self, path: &KeyPath, value: &Value, known: Settings) {
         let settings = match value {
             Value::Mapping(settings) => settings,
             Value::Null => return,
@@ -176,16 +184,16 @@ impl Shape<'_> {
             }
         };
         for (key, value) in settings {
-            let Some(key) = self.word(path, key) else { continue };
+            let Some(key) = self.key_name(path, key) else { continue };
             let path = path.key(key);
             match kind_of(known, key) {
-                Some(kind) => self.value(&path, value, kind),
+                Some(kind) => self.check_value(&path, value, kind),
                 None => self.refuse(&path, unknown(key, &words(known))),
             }
         }
     }
 
-    fn value(&mut self, path: &KeyPath, value: &Value, kind: Kind) {
+    fn check_value(&mut self, path: &KeyPath, value: &Value, kind: Kind) {
         let key = path.last();
         let fits = match (kind, value) {
             (Kind::Number { .. }, Value::Number(number)) => match number.as_u64() {
@@ -197,8 +205,8 @@ impl Shape<'_> {
             (Kind::Flag | Kind::Word(_), Value::String(text)) if is_allowed(text, kind) => Ok(()),
             (Kind::Flag, Value::Bool(_))
             | (Kind::Texts, Value::String(_))
-            // A number or flag is allowed where text is expected. The next reader knows the types
-            // and keeps it as text.
+            // A number or a boolean is allowed where a string is expected. The typed second pass
+            // reads it as a string.
             | (Kind::Text, Value::String(_) | Value::Number(_) | Value::Bool(_)) => Ok(()),
             (Kind::Number { .. } | Kind::Flag | Kind::Text | Kind::Texts | Kind::Word(_), _) => {
                 Err(format!("{} is not valid", shown(value)))
@@ -209,8 +217,9 @@ impl Shape<'_> {
         }
     }
 
-    /// The name of a setting, which must be a word.
-    fn word<'k>(&mut self, path: &KeyPath, key: &'k Value) -> Option<&'k str> {
+    /// Returns a mapping key as a string. Records an error and returns `None` if it is not a
+    /// string.
+    fn key_name<'k>(&mut self, path: &KeyPath, key: &'k Value) -> Option<&'k str> {
         if key.as_str().is_none() {
             self.refuse(path, format!("{} is not the name of a setting; write a word", shown(key)));
         }
@@ -223,12 +232,13 @@ const MACHINE_EXAMPLE: &str = "`- {name: machine1, host: 10.0.0.1, number: 1}`";
 const NODE_EXAMPLE: &str = "`- {name: proposer1, id: 1, role: proposer, host: proposer1, \
                             api_port: 3001, monitor_port: 8000}`";
 
-/// Checks the value of an environment variable. The error says what to write.
-pub(super) fn check_text(key: &str, written: &str, kind: Kind) -> Result<(), String> {
+/// Checks the value of an environment variable for the setting `key`. The error message says what
+/// to write instead.
+pub(super) fn check_text(key: &str, text: &str, kind: Kind) -> Result<(), String> {
     let fits = match kind {
-        Kind::Number { .. } => check_number(key, written, kind),
-        Kind::Flag | Kind::Word(_) if !is_allowed(written, kind) => {
-            Err(format!("`{written}` is not valid"))
+        Kind::Number { .. } => check_number(key, text, kind),
+        Kind::Flag | Kind::Word(_) if !is_allowed(text, kind) => {
+            Err(format!("`{text}` is not valid"))
         }
         Kind::Flag | Kind::Word(_) | Kind::Text | Kind::Texts => Ok(()),
     };
@@ -256,7 +266,7 @@ fn in_range(number: u64, kind: Kind) -> Result<(), String> {
     }
 }
 
-/// What to write for `key`, for an error message.
+/// Describes the valid values of `key`, to follow "write" in an error message.
 fn wanted(key: &str, kind: Kind) -> String {
     match kind {
         Kind::Number { least, most } => {
@@ -265,8 +275,8 @@ fn wanted(key: &str, kind: Kind) -> String {
                 "port" | "api_port" | "peer_port" | "monitor_port" => "a port",
                 _ => "a whole number",
             };
-            let or = Unit::of_setting(key).map(|unit| format!(", or {}", unit.example()));
-            format!("{noun} from {least} to {most}{}", or.unwrap_or_default())
+            let with_unit = Unit::of_setting(key).map(|unit| format!(", or {}", unit.example()));
+            format!("{noun} from {least} to {most}{}", with_unit.unwrap_or_default())
         }
         Kind::Flag => "true or false".to_owned(),
         Kind::Word(words) => format!("one of {}", words.join(", ")),
@@ -283,7 +293,8 @@ fn wanted(key: &str, kind: Kind) -> String {
     }
 }
 
-/// The error message for an unknown `key`. It suggests a similar one, or the right section.
+/// Returns the error message for an unknown `key`. The message names the section that has such a
+/// key, or else suggests one of the `known` keys.
 pub(super) fn unknown(key: &str, known: &[&str]) -> String {
     let elsewhere: Vec<String> = SECTIONS
         .iter()
@@ -308,7 +319,7 @@ pub(super) fn words(known: Settings) -> Vec<&'static str> {
     known.iter().map(|(key, _)| *key).collect()
 }
 
-/// A value as error messages show it.
+/// Formats a YAML value for an error message.
 fn shown(value: &Value) -> String {
     match value {
         Value::Null => "nothing".to_owned(),

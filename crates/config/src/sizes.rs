@@ -1,10 +1,10 @@
-//! Sizes that follow from the settings.
+//! Size limits that are derived from the settings.
 
 use paxosd_core::kv::TxnLimits;
 
 use super::Config;
 
-/// Bytes that a message or a segment needs besides a single command. The largest part is the
+/// Bytes that a message or a segment needs in addition to a single command. The largest part is the
 /// summary at the start of a segment, which names up to 99 members.
 const AROUND_COMMAND_BYTES: usize = 8 << 10;
 
@@ -16,8 +16,8 @@ impl Config {
         TxnLimits::new(self.txn.operations, self.txn.answer_bytes)
     }
 
-    /// The longest encoded command, in bytes. It fits into a message between nodes, and into a
-    /// segment, because no segment is smaller than a message.
+    /// The maximum size of an encoded command, in bytes. Such a command fits into a message between
+    /// nodes, and also into a segment, because no segment is smaller than a message.
     #[must_use]
     pub const fn command_bytes_max(&self) -> usize {
         self.limits.frame_bytes_max.saturating_sub(AROUND_COMMAND_BYTES)

@@ -1,11 +1,11 @@
-//! Finds the file and line, or the variable, that a configuration error names.
+//! Maps a setting to the line or the environment variable that set it, for error messages.
 
 use std::collections::BTreeMap;
 
 use super::error::{ConfigError, Location};
 use super::locate::{KeyPath, locate};
 
-/// The file, and the environment variables that changed its values.
+/// The text of the configuration file, and the environment variables that overrode its values.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct SourceText {
     /// The file's path, as the user wrote it.
@@ -17,7 +17,7 @@ pub(super) struct SourceText {
 }
 
 impl SourceText {
-    /// Where to correct the value of `path`.
+    /// Returns where the user must correct the setting `path`: in a variable, or else in the file.
     pub(super) fn location(&self, path: &KeyPath) -> Location {
         if let Some(variable) = self.variables.get(path) {
             return Location::Variable(variable.clone());
@@ -26,7 +26,7 @@ impl SourceText {
         Location::Line { file: self.file.clone(), line, column }
     }
 
-    /// An error for the setting `path`.
+    /// Builds an error for the setting `path`, with its location.
     pub(super) fn error(&self, path: &KeyPath, message: String) -> ConfigError {
         ConfigError { place: self.location(path), key: path.to_string(), message }
     }

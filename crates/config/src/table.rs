@@ -1,4 +1,7 @@
-//! Converts between `machines:` and the table of machines in the log.
+//! Converts between `machines:` in the file and the table of machines that the log stores.
+//!
+//! Once a cluster has such a table, the table decides which machines there are, and the files may
+//! lag behind it. An entry of the table, a `Machine`, is called a *line*.
 
 use std::path::{Path, PathBuf};
 
@@ -10,24 +13,25 @@ use serde_yaml::Mapping;
 use super::{Config, ConfigError, MachineConfig, Url, rules};
 
 impl Config {
-    /// The name of the file in which `paxosd etcd` keeps its copy of the table.
+    /// The name of the file in which `paxosd etcd` stores its local member table.
     #[doc(hidden)]
     pub const ROSTER_OF_FLAGS: &str = "member.roster";
 
-    /// Begins a comment with the number of a machine that the newest lines replace. Older programs
-    /// would refuse a key for that.
+    /// The prefix of a YAML comment that gives the number of a machine which the file's newest
+    /// entries replace. It is a comment because older binaries would reject a new key.
     #[doc(hidden)]
     pub const REPLACED: &str = "# paxosd reads this line. Replaced machine: ";
 
-    /// The numbers in those comments.
+    /// Returns the machine numbers in the file's `REPLACED` comments.
     #[doc(hidden)]
     #[must_use]
     pub fn replaced_machines(&self) -> Vec<u64> {
-        let comments = self.text().lines().filter_map(|it| it.trim().strip_prefix(Self::REPLACED));
+        let comments =
+            self.text().lines().filter_map(|line| line.trim().strip_prefix(Self::REPLACED));
         comments.filter_map(|number| number.parse().ok()).collect()
     }
 
-    /// Where the machine `name` keeps its copy of the table.
+    /// Returns the path of the file in which the machine `name` stores its local member table.
     #[doc(hidden)]
     #[must_use]
     pub fn roster_file(&self, name: &str) -> PathBuf {
@@ -37,21 +41,24 @@ impl Config {
         self.data_dir.join(format!("{name}.roster"))
     }
 
-    /// The machines as a table has them. `None` unless all nodes share the ports of a machine.
+    /// Returns the file's machines as entries of the table. Returns `None` if the file lists no
+    /// machines, or if any machine has per-node ports.
     #[doc(hidden)]
     pub fn lines(&self) -> Option<Vec<Machine>> {
         let lines: Option<Vec<_>> = self.machines.iter().map(MachineConfig::line).collect();
         lines.filter(|it| !it.is_empty())
     }
 
-    /// This configuration with other machines. They keep the URLs that only the file has.
+    /// Returns this configuration with its machines replaced by the table entries `lines`. Each
+    /// machine keeps the URLs from the file, because the table does not store them.
     #[doc(hidden)]
     #[must_use]
     pub fn with_machines(&self, lines: &[Machine]) -> Self {
         self.checked_with(lines).0
     }
 
-    /// Why no configuration can have these machines, if none can.
+    /// Returns the first error message that this configuration would have with the machines
+    /// `lines`, or `None` if it would be valid.
     #[doc(hidden)]
     #[must_use]
     pub fn fault_with(&self, lines: &[Machine]) -> Option<String> {
@@ -59,7 +66,8 @@ impl Config {
         errors.into_iter().chain(rules::check(&config)).next().map(|it| it.message)
     }
 
-    /// As [`Config::digest`], for a cluster with a table. The machines in its files may lag.
+    /// Like [`Config::digest`], but without the list of machines. For a cluster with a table of
+    /// machines, where the lists in the files may lag behind the table.
     #[doc(hidden)]
     #[must_use]
     pub fn settings_digest(&self) -> u64 {
@@ -71,16 +79,20 @@ impl Config {
         xxh3_64(serde_yaml::to_string(&settings).unwrap_or_default().as_bytes())
     }
 
-    /// The URL of a peer port.
+    /// Returns the URL of the peer port at `address`, with this configuration's scheme.
     #[doc(hidden)]
     #[must_use]
     pub fn peer_url(&self, address: &PeerAddress) -> Url {
         Url::at(address, self.scheme() == "https")
     }
 
+    /// Returns this configuration with the machines `lines`, and the mistakes in those machines.
     fn checked_with(&self, lines: &[Machine]) -> (Self, Vec<ConfigError>) {
         let machine = |line: &Machine| {
-            MachineConfig::of_line(line, self.machines.iter().find(|it| it.number() == line.number))
+            MachineConfig::of_line(
+                line,
+                self.machines.iter().find(|listed| listed.number() == line.number),
+            )
         };
         let mut config = Self {
             machines: lines.iter().map(machine).collect(),
@@ -93,21 +105,22 @@ impl Config {
 }
 
 impl MachineConfig {
-    /// The node ids of the machines 1, 2, 3, …
+    /// Returns the four derived node ids of each machine number from 1 to `NUMBER_MAX`.
     #[doc(hidden)]
     #[must_use]
     pub fn id_groups() -> Vec<[NodeId; 4]> {
         (1..=Self::NUMBER_MAX).filter_map(|number| typed(Self::ids_of(number))).collect()
     }
 
-    /// The `ids` that a file needs for `line`, unless they follow from its number.
+    /// Returns the `ids` that a file must list for the table entry `line`, or `None` if they can be
+    /// derived from the machine's number.
     #[doc(hidden)]
     #[must_use]
     pub fn ids_for(line: &Machine) -> Option<[u64; 4]> {
-        Some(line.nodes.map(|it| it.get().into())).filter(|ids| *ids != Self::ids_of(line.number))
+        Some(line.nodes.map(|id| id.get().into())).filter(|ids| *ids != Self::ids_of(line.number))
     }
 
-    /// This machine as a table has it. `None` if its nodes have ports of their own.
+    /// Returns this machine as an entry of the table, or `None` if it has per-node ports.
     #[doc(hidden)]
     #[must_use]
     pub fn line(&self) -> Option<Machine> {
@@ -123,9 +136,12 @@ impl MachineConfig {
         })
     }
 
+    /// Converts a table entry to a machine, taking the URLs from the same machine `in_file`, if
+    /// any.
     fn of_line(line: &Machine, in_file: Option<&Self>) -> Self {
-        let [listen_urls, peer_listen_urls, monitor_listen_urls] =
-            in_file.map(|it| it.listen_lists().map(|(_, urls)| urls.clone())).unwrap_or_default();
+        let [listen_urls, peer_listen_urls, monitor_listen_urls] = in_file
+            .map(|machine| machine.listen_lists().map(|(_, urls)| urls.clone()))
+            .unwrap_or_default();
         Self {
             name: line.name.clone(),
             host: line.address.host.clone(),
@@ -152,19 +168,21 @@ impl Url {
         Self { is_https, host: address.host.clone(), port: address.port }
     }
 
-    /// Its host and port.
+    /// Returns the URL's host and port.
     #[must_use]
     pub fn peer_address(self) -> PeerAddress {
         PeerAddress { host: self.host, port: self.port }
     }
 
-    /// Of several peer URLs of a member, all members pick the one with the highest rank.
+    /// Returns a sort key for choosing among several peer URLs of a member. All members pick the
+    /// URL with the highest key, so they agree, and prefer an address that is not loopback.
     #[must_use]
     pub fn rank(&self) -> impl Ord + use<> {
         (!self.is_loopback(), self.clone())
     }
 }
 
+/// Converts four numbers to node ids. Returns `None` if one is out of range.
 fn typed(ids: [u64; 4]) -> Option<[NodeId; 4]> {
     let [proposer, acceptor, learner, client] = ids.map(|id| NodeId::new(id).ok());
     Some([proposer?, acceptor?, learner?, client?])

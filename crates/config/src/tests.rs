@@ -23,7 +23,7 @@ fn parse(text: &str, variables: &[(&str, &str)]) -> Result<Config, ConfigErrors>
     Config::parse("c.yaml".to_owned(), text.to_owned(), &env(variables))
 }
 
-/// The errors for a text, one per line.
+/// Returns the errors for `text`, one per line, or an empty string if it is valid.
 fn refusals(text: &str, variables: &[(&str, &str)]) -> String {
     parse(text, variables).map_or_else(|errors| errors.to_string(), |_| String::new())
 }
@@ -32,7 +32,7 @@ fn shipped() -> Config {
     parse(SHIPPED, &[]).unwrap()
 }
 
-/// The name of the node that these sources tell, or the errors.
+/// Returns the name of the node in the shipped file that these sources identify, or the errors.
 fn identity(name: Option<&str>, variables: &[(&str, &str)]) -> Result<String, String> {
     identified(SHIPPED, name, variables).map(|node| node.name)
 }
@@ -46,8 +46,8 @@ fn identified(
     config.identify(name, &env(variables)).map_err(|errors| errors.to_string())
 }
 
-/// The shipped file has settings that the first release does not know in comments, so that old
-/// nodes can still read it during an upgrade. This removes the `# ` before them.
+/// Uncomments the newer settings in the shipped file. They are commented out there, so that nodes
+/// of the first release can still read the file during an upgrade.
 pub(crate) fn with_new_settings(shipped: &str) -> String {
     let is_new = |line: &str| {
         let key = line.strip_prefix("  # ").and_then(|rest| rest.split_once(": "));
@@ -57,7 +57,7 @@ pub(crate) fn with_new_settings(shipped: &str) -> String {
                 .any(|(_, settings)| settings.iter().any(|(name, _)| *name == key))
         })
     };
-    // Some whole sections are new.
+    // Some sections are commented out entirely.
     let shipped = schema::SECTIONS.iter().fold(shipped.to_owned(), |text, (section, _)| {
         text.replace(&format!("\n# {section}:\n"), &format!("\n{section}:\n"))
     });
@@ -142,13 +142,13 @@ mod a_rule {
     use super::*;
 
     /// Appends `more` to `SMALL` and checks the errors, in order. `more` begins at line 5.
-    fn refused(more: &str, expected: &[&str]) {
+    fn assert_appended_errors(more: &str, expected: &[&str]) {
         let told = refusals(&format!("{SMALL}{more}"), &[]);
         assert_eq!(told.lines().collect::<Vec<_>>(), expected, "{more}");
     }
 
     /// Checks the errors for `SMALL` with `from` replaced by `to`.
-    fn altered(from: &str, to: &str, expected: &[&str]) {
+    fn assert_altered_errors(from: &str, to: &str, expected: &[&str]) {
         assert!(SMALL.contains(from), "{from}");
         let told = refusals(&SMALL.replacen(from, to, 1), &[]);
         assert_eq!(told.lines().collect::<Vec<_>>(), expected, "{from} -> {to}");
@@ -179,9 +179,9 @@ mod a_rule {
             ),
             ("log: {7: red}\n", "c.yaml:5:1: log: `7` is not the name of a setting; write a word"),
         ] {
-            refused(more, &[expected]);
+            assert_appended_errors(more, &[expected]);
         }
-        altered(
+        assert_altered_errors(
             "host: a1",
             "hots: a1",
             &[
@@ -244,7 +244,7 @@ mod a_rule {
                  and `-`, beginning and ending with a letter or digit",
             ),
         ] {
-            refused(more, &[expected]);
+            assert_appended_errors(more, &[expected]);
         }
     }
 
@@ -334,7 +334,7 @@ mod a_rule {
                  proposer`",
             ),
         ] {
-            altered(from, to, &[expected]);
+            assert_altered_errors(from, to, &[expected]);
         }
     }
 
@@ -434,7 +434,7 @@ mod a_rule {
                  (4096); write at most 4096, or raise learner.window_slots",
             ),
         ] {
-            refused(more, &[expected]);
+            assert_appended_errors(more, &[expected]);
         }
     }
 
@@ -442,29 +442,30 @@ mod a_rule {
     fn takes_only_three_numbers_as_the_version_of_etcd() {
         for version in ["v3.6.4", "3.6.4.1", "3.06.4"] {
             let expected = format!(
-                "c.yaml:5:10: client.etcd_version: `{version}` is no version; write three numbers, \
-                 such as 3.6.4"
+                "c.yaml:5:10: client.etcd_version: `{version}` is not a valid version; write three \
+                 numbers, such as 3.6.4"
             );
-            refused(&format!("client: {{etcd_version: {version}}}\n"), &[&expected]);
+            assert_appended_errors(&format!("client: {{etcd_version: {version}}}\n"), &[&expected]);
         }
     }
 
     #[test]
     fn lets_no_node_ask_for_tokens_that_the_others_lack() {
-        refused(
+        assert_appended_errors(
             "api: {tokens_file: t.yaml}\n",
-            &["c.yaml:5:7: api.tokens_file: the nodes would refuse each other; write \
+            &["c.yaml:5:7: api.tokens_file: the nodes could not authenticate each other; write \
                api.node_key_file too, with a key that `paxosd token` prints"],
         );
     }
 
     #[test]
     fn wants_all_files_of_tls_or_none() {
-        let error = "c.yaml:5:1: tls: there is no key_file; TLS needs all three files";
-        refused("tls: {ca_file: ca.crt, certificate_file: a.crt}\n", &[error]);
+        let error = "c.yaml:5:1: tls: key_file is missing; TLS needs ca_file, certificate_file and \
+                     key_file";
+        assert_appended_errors("tls: {ca_file: ca.crt, certificate_file: a.crt}\n", &[error]);
         let alone = parse(&format!("{SMALL}tls: {{client_ca_file: ca.crt}}\n"), &[]).unwrap_err();
-        assert!(alone.to_string().contains("callers show certificates only with TLS"), "{alone}");
-        // Nodes that know each other by certificates need no key for tokens.
+        assert!(alone.to_string().contains("present certificates only with TLS"), "{alone}");
+        // Nodes that authenticate each other by certificate need no shared key.
         let files = "tls: {ca_file: ca.crt, certificate_file: a.crt, key_file: a.key}\n";
         let both = format!("{SMALL}{files}api: {{tokens_file: t.yaml}}\n");
         assert!(parse(&both, &[]).is_ok());
@@ -472,7 +473,7 @@ mod a_rule {
 
     #[test]
     fn does_not_hide_another() {
-        refused(
+        assert_appended_errors(
             "gossip: {fanout: 0}\nlog: {format: xml}\nelection:\n  timeout: 9\n",
             &[
                 "c.yaml:5:10: gossip.fanout: 0 is below 1; write a whole number from 1 to 99",
@@ -480,7 +481,7 @@ mod a_rule {
                 "c.yaml:8:3: election.timeout: unknown key `timeout`; did you mean `timeout_ms`?",
             ],
         );
-        refused(
+        assert_appended_errors(
             "election: {timeout_ms: 2}\nclient: {retry_ms: 9999}\n",
             &[
                 "c.yaml:5:12: election.timeout_ms: 2 is too small; write at least 100 (twice \
@@ -546,7 +547,7 @@ mod a_file_that_people_wrote_in_another_way {
             utf16(&text, u16::to_le_bytes),
         ] {
             fs::write(&path, bytes).unwrap();
-            // A running node reads it again in the same way.
+            // A running node rereads the file with the same decoding.
             let origin = Origin::new(path.clone(), Env::new(), None);
             for config in [Config::load(&path, &Env::new()), origin.parse(origin.read().unwrap())] {
                 assert_eq!(config.unwrap().nodes, parse(SMALL, &[]).unwrap().nodes);
@@ -591,8 +592,8 @@ mod the_address_to_listen_at {
         ] {
             host.clone_into(&mut node.host);
             assert_eq!(config.listen_host(&node), listens_at);
-            let told = parse(SHIPPED, &[("PAXOSD__LISTEN_ADDRESS", "10.0.0.9")]).unwrap();
-            assert_eq!(told.listen_host(&node), Some("10.0.0.9"));
+            let overridden = parse(SHIPPED, &[("PAXOSD__LISTEN_ADDRESS", "10.0.0.9")]).unwrap();
+            assert_eq!(overridden.listen_host(&node), Some("10.0.0.9"));
         }
         let dev = parse(&format!("{SHIPPED}listen_address: '::'\n"), &[]).unwrap().for_dev();
         assert_eq!(dev.unwrap().listen_address, None);
@@ -731,12 +732,12 @@ mod the_environment {
     fn adds_seeds() {
         let seeds = "1:proposer:p1.paxos.svc.cluster.local:3001, 11:client:[::1]:6003,";
         let config = parse(SMALL, &[("SEED_NODES", seeds)]).unwrap();
-        let told: Vec<String> = config
+        let parsed: Vec<String> = config
             .seeds
             .iter()
             .map(|seed| format!("{} {} {} {}", seed.id, seed.role, seed.host, seed.port))
             .collect();
-        assert_eq!(told, ["1 proposer p1.paxos.svc.cluster.local 3001", "11 client ::1 6003"]);
+        assert_eq!(parsed, ["1 proposer p1.paxos.svc.cluster.local 3001", "11 client ::1 6003"]);
         assert_eq!(config.nodes.len(), 3);
     }
 

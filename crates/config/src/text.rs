@@ -7,11 +7,11 @@ pub enum Encoding {
     Utf8,
     /// Used by PowerShell's `>`, and called Unicode by some editors. The low byte comes first.
     Utf16Le,
-    /// The same as `Utf16Le`, but the high byte comes first.
+    /// UTF-16 with the high byte first.
     Utf16Be,
 }
 
-/// The bytes are not valid in their encoding.
+/// The error for bytes that are not valid in the expected encoding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("it is not {} at byte {at}", if *encoding == Encoding::Utf8 { "UTF-8" } else { "UTF-16" })]
 pub struct NotText {
@@ -22,8 +22,8 @@ pub struct NotText {
 }
 
 impl Encoding {
-    /// The encoding according to the byte order mark at the start of `bytes`, and the length of the
-    /// mark. `None` if there is no mark.
+    /// Returns the encoding that the byte order mark at the start of `bytes` indicates, and the
+    /// length of that mark. Returns `None` if there is no mark.
     #[must_use]
     pub const fn marked(bytes: &[u8]) -> Option<(Self, usize)> {
         match bytes {
@@ -50,11 +50,11 @@ impl Encoding {
     /// # Errors
     /// When `bytes` are not valid in this encoding.
     pub fn decode(self, bytes: &[u8]) -> Result<String, NotText> {
-        let wrong = |at| NotText { encoding: self, at };
-        let unit = match self {
+        let invalid_at = |at| NotText { encoding: self, at };
+        let to_code_unit = match self {
             Self::Utf8 => {
                 let text = str::from_utf8(bytes);
-                return text.map(str::to_owned).map_err(|error| wrong(error.valid_up_to()));
+                return text.map(str::to_owned).map_err(|error| invalid_at(error.valid_up_to()));
             }
             Self::Utf16Le => u16::from_le_bytes,
             Self::Utf16Be => u16::from_be_bytes,
@@ -62,12 +62,12 @@ impl Encoding {
         let (pairs, rest) = bytes.as_chunks::<2>();
         let mut text = String::with_capacity(bytes.len());
         let mut at = 0;
-        for letter in char::decode_utf16(pairs.iter().copied().map(unit)) {
-            let letter = letter.map_err(|_| wrong(at))?;
+        for letter in char::decode_utf16(pairs.iter().copied().map(to_code_unit)) {
+            let letter = letter.map_err(|_| invalid_at(at))?;
             at += 2 * letter.len_utf16();
             text.push(letter);
         }
-        if rest.is_empty() { Ok(text) } else { Err(wrong(at)) }
+        if rest.is_empty() { Ok(text) } else { Err(invalid_at(at)) }
     }
 }
 
@@ -95,7 +95,7 @@ mod tests {
     fn invalid_text_is_reported_with_its_location() {
         for (encoding, bytes, at) in [
             (Encoding::Utf8, &b"gr\xF6\xDFe"[..], 2),
-            // The last byte is missing. Then, one half of a surrogate pair.
+            // A missing last byte, and then two unpaired surrogates.
             (Encoding::Utf16Le, b"a\0b", 2),
             (Encoding::Utf16Le, b"a\0\x3D\xD8b\0", 2),
             (Encoding::Utf16Be, b"\0a\xDE\x42", 2),

@@ -1,4 +1,4 @@
-//! Finds the nodes that one process runs: all nodes of a host, or those given by name.
+//! Selects the nodes that one process runs together: all nodes of a host, or those given by name.
 
 use std::collections::BTreeSet;
 
@@ -9,10 +9,11 @@ use super::locate::KeyPath;
 use super::schema::{Config, NodeConfig};
 
 impl Config {
-    /// All nodes of `host`, in the order of the file.
+    /// Returns all nodes of `host`, in the order of the file.
     ///
     /// # Errors
-    /// When the file has no node there, or something else says that this process is one node.
+    /// When the file has no node on that host, or when there are several and a variable or the
+    /// `name` setting identifies this process as a single node.
     pub fn on_host(&self, host: &str, env: &Env) -> Result<Vec<NodeConfig>, ConfigErrors> {
         let is_here = |node: &&NodeConfig| node.host.eq_ignore_ascii_case(host);
         let nodes: Vec<NodeConfig> = self.nodes.iter().filter(is_here).cloned().collect();
@@ -29,11 +30,11 @@ impl Config {
         Ok(nodes)
     }
 
-    /// The nodes with these names, in the order of the file.
+    /// Returns the nodes with these `names`, in the order of the file.
     ///
     /// # Errors
-    /// When a name is not in the file or comes twice, if the nodes are on different hosts, or if
-    /// something else says that this process is one node.
+    /// When a name is unknown or repeated, when the nodes are on different hosts, or when there are
+    /// several and a variable or the `name` setting identifies this process as a single node.
     pub fn together(&self, names: &[String], env: &Env) -> Result<Vec<NodeConfig>, ConfigErrors> {
         let mut errors = Vec::new();
         let mut chosen = BTreeSet::new();
@@ -41,16 +42,17 @@ impl Config {
             if self.named(name).is_none() {
                 errors.push(refusal(self.lists_no(name)));
             } else if !chosen.insert(name.as_str()) {
-                errors.push(refusal(format!("`{name}` comes twice; write each name once")));
+                errors.push(refusal(format!("`{name}` is given twice; write each name once")));
             }
         }
         let is_chosen = |node: &&NodeConfig| chosen.contains(node.name.as_str());
         let nodes: Vec<NodeConfig> = self.nodes.iter().filter(is_chosen).cloned().collect();
         if let Some((first, rest)) = nodes.split_first()
-            && let Some(other) = rest.iter().find(|it| !it.host.eq_ignore_ascii_case(&first.host))
+            && let Some(other) =
+                rest.iter().find(|node| !node.host.eq_ignore_ascii_case(&first.host))
         {
             errors.push(refusal(format!(
-                "{} is on the host {}, but {} is on {}; a process runs nodes of one host",
+                "{} is on the host {}, but {} is on {}; all nodes of a process must have one host",
                 first.name, first.host, other.name, other.host
             )));
         }
@@ -59,15 +61,16 @@ impl Config {
         Ok(nodes)
     }
 
-    /// This configuration for a process that runs `nodes`. It opens the shared ports of a machine
-    /// only if it runs all its nodes.
+    /// Adapts this configuration to a process that runs `nodes`. The process opens a machine's peer
+    /// port and monitor port only if it runs all four nodes of that machine.
     ///
     /// # Errors
-    /// When it runs a part of a machine whose nodes have no other ports.
+    /// When `nodes` includes only some nodes of a machine that has no per-node ports.
     pub fn for_process(mut self, nodes: &[&NodeConfig]) -> Result<Self, ConfigErrors> {
         let is_here = |name: &&String| nodes.iter().any(|node| node.name == **name);
         for machine in &mut self.machines {
             let names = machine.node_names();
+            // Nothing changes for a machine of which the process runs all nodes or none.
             if !(1..names.len()).contains(&names.iter().filter(is_here).count()) {
                 continue;
             }
@@ -76,12 +79,14 @@ impl Config {
                 let message = format!("the nodes of {name} share their ports; write --name {name}");
                 return Err(refusal(message).into());
             }
-            (machine.peer_port, machine.monitor_port) = (None, None);
+            machine.peer_port = None;
+            machine.monitor_port = None;
         }
         Ok(self)
     }
 
-    /// Checks that nothing says which single node this process is, if it runs several.
+    /// If the process runs several `nodes`, checks that no variable or `name` setting identifies it
+    /// as a single node.
     fn is_nobody(&self, nodes: &[NodeConfig], env: &Env) -> Result<(), ConfigErrors> {
         if nodes.len() < 2 {
             return Ok(());
@@ -147,7 +152,7 @@ mod tests {
         assert_eq!(together(&["a", "p"]).unwrap(), ["p", "a"]);
         let why = together(&["a", "l"]).unwrap_err();
         assert!(why.contains("a is on the host one, but l is on two"), "{why}");
-        assert!(together(&["a", "a"]).unwrap_err().contains("`a` comes twice"));
+        assert!(together(&["a", "a"]).unwrap_err().contains("`a` is given twice"));
         assert!(together(&["a", "x"]).unwrap_err().contains("lists no node `x`"));
     }
 

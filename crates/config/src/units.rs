@@ -1,34 +1,36 @@
-//! Reads sizes and durations with units, such as `8GiB` or `15m`.
+//! Parses sizes and durations with units, such as `8GiB` or `15m`.
 //!
-//! The file, the environment, the command line and the HTTP API all read them here.
+//! The file, the environment, the command line and the HTTP API all use this parser.
 
 use std::time::Duration;
 
 use bytesize::ByteSize;
 
-/// What a plain number counts.
+/// The unit of a setting, which applies to a number that is written without one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unit {
     /// A size in bytes.
     Bytes,
     /// A duration in milliseconds.
     Milliseconds,
-    /// In seconds.
+    /// A duration in seconds.
     Seconds,
-    /// In minutes.
+    /// A duration in minutes.
     Minutes,
-    /// In hours.
+    /// A duration in hours.
     Hours,
-    /// In days.
+    /// A duration in days.
     Days,
 }
 
-/// The longest duration with units, and its longest number. So many years still fit.
+/// Maximum length of a duration with units, in bytes.
 const TEXT_BYTES_MAX: usize = 64;
+/// Maximum number of digits in one number of a duration. Even this many digits of years cannot
+/// overflow the seconds.
 const DIGITS_MAX: usize = 10;
 
 impl Unit {
-    /// The unit that the name of a setting has, if any.
+    /// Returns the unit that a setting's name implies, such as milliseconds for `timeout_ms`.
     pub(super) fn of_setting(name: &str) -> Option<Self> {
         name.split('_').find_map(|word| match word {
             "bytes" => Some(Self::Bytes),
@@ -40,33 +42,35 @@ impl Unit {
         })
     }
 
-    /// How many of this unit `text` stands for.
+    /// Parses `text` as an amount of this unit. For example, `2s` is 2000 milliseconds.
     ///
     /// # Errors
-    /// When it is no amount of this unit. The error says why.
+    /// When `text` is malformed, ambiguous, or not a whole number of this unit. The error message
+    /// says which.
     pub fn read(self, text: &str) -> Result<u64, String> {
         let text = text.trim();
         if let Ok(number) = text.parse() {
             return Ok(number);
         }
         let invalid = || format!("`{text}` is not valid");
-        // Both libraries would take a fraction without a unit.
+        // Require a unit from here on. `bytesize` and `humantime` would accept a bare fraction.
         if !text.ends_with(|last: char| last.is_ascii_alphabetic()) {
             return Err(invalid());
         }
         let Some(length) = self.length() else {
-            // Docker means mebibytes by this, and Kubernetes thousandths of a byte.
+            // Docker reads the suffix `m` as mebibytes, and Kubernetes as thousandths of a byte.
             if text.ends_with('m') {
-                return Err(format!("`{text}` is ambiguous: MiB and MB are not"));
+                return Err(format!("`{text}` is ambiguous: use MiB or MB"));
             }
             return text.parse::<ByteSize>().map(|size| size.as_u64()).map_err(|_| invalid());
         };
-        // The library reads this as months, and people may mean minutes.
+        // `humantime` reads `M` as months, but the user may mean minutes.
         if text.split(|letter: char| !letter.is_ascii_alphabetic()).any(|unit| unit == "M") {
             return Err(format!("`{text}` is ambiguous: m stands for minutes, and d for days"));
         }
-        // The library panics if seconds and their fractions together overflow.
-        let mut numbers = text.split(|it: char| !it.is_ascii_digit() && !it.is_whitespace());
+        // `humantime` panics if the seconds overflow when their fractions are added.
+        let mut numbers =
+            text.split(|letter: char| !letter.is_ascii_digit() && !letter.is_whitespace());
         if text.len() > TEXT_BYTES_MAX || numbers.any(|digits| digits.len() > DIGITS_MAX) {
             return Err(invalid());
         }
@@ -77,7 +81,7 @@ impl Unit {
         u64::try_from(nanos / length.as_nanos()).map_err(|_| invalid())
     }
 
-    /// The other way to write a number of this unit, for an error message.
+    /// Returns examples of amounts with a unit suffix, for an error message.
     #[must_use]
     pub const fn example(self) -> &'static str {
         match self {
@@ -89,7 +93,7 @@ impl Unit {
         }
     }
 
-    /// Its name in the plural.
+    /// Returns the unit's name in the plural.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -102,7 +106,7 @@ impl Unit {
         }
     }
 
-    /// How long it lasts, if it is a unit of time.
+    /// Returns the length of one unit of time, or `None` for bytes.
     const fn length(self) -> Option<Duration> {
         Some(Duration::from_millis(match self {
             Self::Bytes => return None,

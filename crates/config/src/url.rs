@@ -1,4 +1,4 @@
-//! The URL of a port: whether it has TLS, a host and a number.
+//! A URL that consists of only a scheme, a host and a port.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -6,12 +6,12 @@ use std::str::FromStr;
 
 use super::rules::{not_a_host, socket};
 
-/// Where a machine listens, or is reached.
+/// A URL at which a machine listens or is reached, such as `https://10.0.0.1:2379`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Url {
-    /// Whether it uses TLS.
+    /// Whether the scheme is `https`.
     pub is_https: bool,
-    /// An IPv6 address has no brackets here.
+    /// The DNS name or IP address. An IPv6 address is stored without brackets.
     pub host: String,
     /// The TCP port.
     pub port: u16,
@@ -24,19 +24,19 @@ impl Url {
         if self.is_https { "https" } else { "http" }
     }
 
-    /// Whether its host stands for all addresses of a machine.
+    /// Whether the host is a wildcard address (`0.0.0.0` or `::`), meaning all local addresses.
     #[must_use]
     pub fn is_everywhere(&self) -> bool {
         self.host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified())
     }
 
-    /// Whether only this machine reaches it.
+    /// Whether the host is `localhost` or a loopback address.
     #[must_use]
     pub fn is_loopback(&self) -> bool {
         self.host == "localhost" || self.host.parse::<IpAddr>().is_ok_and(|it| it.is_loopback())
     }
 
-    /// The URLs among `texts`. The rules of the configuration refuse all other texts.
+    /// Parses `texts`, skipping invalid URLs. A validated configuration has no invalid URLs.
     pub fn all_in(texts: &[String]) -> impl Iterator<Item = Self> {
         texts.iter().filter_map(|text| text.parse().ok())
     }
@@ -49,7 +49,7 @@ impl FromStr for Url {
         let read = || {
             let (scheme, rest) = text.trim().split_once("://")?;
             let (host, port) = rest.rsplit_once(':')?;
-            let in_brackets = host.strip_prefix('[').and_then(|it| it.strip_suffix(']'));
+            let in_brackets = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
             let host = in_brackets.or((!host.contains(':')).then_some(host))?;
             let port = port.parse().ok().filter(|port| *port > 0)?;
             let url = Self { is_https: scheme == "https", host: host.to_owned(), port };

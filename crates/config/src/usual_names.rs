@@ -1,4 +1,4 @@
-//! The names that nodes of machines get from their ids.
+//! Derives a node's default name from its id, for machines that the file does not list.
 
 use paxosd_core::types::NodeId;
 
@@ -6,16 +6,19 @@ use super::machines::ROLES;
 use super::schema::Config;
 
 impl Config {
-    /// The name of the node `id` on a machine that the file does not list. It is known if the
-    /// names of all listed nodes follow from their ids.
+    /// Returns the presumed name of node `id`, such as `acceptor2` for id 6, on a machine that the
+    /// file does not list. Returns `None` unless the file lists machines and all their nodes follow
+    /// that naming scheme.
     #[doc(hidden)]
     #[must_use]
     pub fn usual_name(&self, id: NodeId) -> Option<String> {
-        let is_usual = self.nodes.iter().all(|node| name_of(node.id).as_ref() == Some(&node.name));
-        name_of(id).filter(|_| is_usual && !self.machines.is_empty())
+        let all_have_default_names =
+            self.nodes.iter().all(|node| name_of(node.id).as_ref() == Some(&node.name));
+        name_of(id).filter(|_| all_have_default_names && !self.machines.is_empty())
     }
 }
 
+/// Returns the name that node `id` has on a machine whose ids are derived from its number.
 fn name_of(id: NodeId) -> Option<String> {
     let position = usize::from(id.get()).checked_sub(1)?;
     Some(format!("{}{}", ROLES.get(position % ROLES.len())?, position / ROLES.len() + 1))

@@ -1,5 +1,5 @@
-//! Accepts other spellings of a value if their meaning is clear, such as `"1000"` for a number or
-//! `INFO` for a word.
+//! Deserializes settings leniently: accepts other spellings of a value if their meaning is clear,
+//! such as `"1000"` for a number or `INFO` for `info`.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -12,7 +12,8 @@ use serde::de::{
 use super::schema::{LogFormat, LogLevel, TlsMode};
 use super::units::Unit;
 
-/// Reads `text` as a number of `unit`. The error says what is wrong with it.
+/// Parses `text` as a number of `unit`, or as a plain number if there is no unit. The error is a
+/// message for the user.
 pub(super) fn number(text: &str, unit: Option<Unit>) -> Result<u64, String> {
     match unit {
         Some(unit) => unit.read(text),
@@ -20,28 +21,28 @@ pub(super) fn number(text: &str, unit: Option<Unit>) -> Result<u64, String> {
     }
 }
 
-/// Reads `text` as a flag.
+/// Parses `true` or `false`, ignoring case and surrounding whitespace.
 pub(super) fn flag(text: &str) -> Option<bool> {
     text.trim().to_ascii_lowercase().parse().ok()
 }
 
-/// Whether `text` is `word`, ignoring upper and lower case.
+/// Returns whether `text` equals `word`, ignoring case and surrounding whitespace.
 pub(super) fn is_word(text: &str, word: &str) -> bool {
     text.trim().eq_ignore_ascii_case(word)
 }
 
-/// A type that settings can have.
+/// A type of setting that can be deserialized from any accepted spelling.
 pub(super) trait Written: Sized {
     /// Reads a value in any accepted spelling.
     fn read<'de, D: Deserializer<'de>>(from: D) -> Result<Self, D::Error>;
 
-    /// Likewise, for a setting that counts this `unit`.
+    /// Like `read`, for a setting with the given unit. Only numbers use the unit.
     fn read_in<'de, D: Deserializer<'de>>(from: D, _: Option<Unit>) -> Result<Self, D::Error> {
         Self::read(from)
     }
 }
 
-/// Reads a setting of a section, in the unit that its name has.
+/// A serde seed that deserializes one setting in the unit that the setting's name implies.
 pub(super) struct Setting<T>(Option<Unit>, PhantomData<T>);
 
 impl<T> Setting<T> {
@@ -58,7 +59,7 @@ impl<'de, T: Written> DeserializeSeed<'de> for Setting<T> {
     }
 }
 
-/// Reads a field of a node or a machine. `schema` passes this function to serde.
+/// Deserializes a field of a node or a machine. Used in `#[serde(deserialize_with)]`.
 pub(super) fn read<'de, T: Written, D: Deserializer<'de>>(from: D) -> Result<T, D::Error> {
     T::read(from)
 }
@@ -72,7 +73,7 @@ impl Written for String {
 impl Written for bool {
     fn read<'de, D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         match from.deserialize_any(AnyScalar)? {
-            Scalar::Flag(it) => Ok(it),
+            Scalar::Flag(value) => Ok(value),
             Scalar::Number(number) => {
                 Err(D::Error::custom(format!("{number} is not true or false")))
             }
@@ -94,11 +95,11 @@ macro_rules! written_numbers {
                 unit: Option<Unit>,
             ) -> Result<Self, D::Error> {
                 let found = match from.deserialize_any(AnyScalar)? {
-                    Scalar::Number(it) => Some(it),
+                    Scalar::Number(value) => Some(value),
                     Scalar::Text(text) => number(&text, unit).ok(),
                     Scalar::Flag(_) => None,
                 };
-                let fits = found.and_then(|it| it.try_into().ok());
+                let fits = found.and_then(|value| value.try_into().ok());
                 fits.ok_or_else(|| D::Error::custom("this is not a valid number"))
             }
         }
@@ -123,7 +124,8 @@ impl Written for Vec<String> {
     }
 }
 
-/// Reads a list of texts. An environment variable has commas between them.
+/// A visitor for a list of strings. Also accepts one comma-separated string, which is how an
+/// environment variable gives a list.
 struct Texts;
 
 impl<'de> Visitor<'de> for Texts {
@@ -145,7 +147,7 @@ impl<'de> Visitor<'de> for Texts {
 
 impl<T: Written> Written for [T; 4] {
     fn read<'de, D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        Ok(<[Item<T>; 4]>::deserialize(from)?.map(|Item(it)| it))
+        Ok(<[Item<T>; 4]>::deserialize(from)?.map(|Item(item)| item))
     }
 }
 
@@ -172,13 +174,14 @@ macro_rules! written_words {
 
 written_words!(LogLevel LogFormat TlsMode);
 
-/// A value whose type depends on how it is written.
+/// A YAML scalar, before it is converted to the setting's type.
 enum Scalar {
     Flag(bool),
     Number(u64),
     Text(String),
 }
 
+/// A visitor that accepts a boolean, a non-negative integer or a string.
 struct AnyScalar;
 
 impl Visitor<'_> for AnyScalar {
@@ -212,7 +215,7 @@ mod tests {
     fn parse(settings: &str, env: &[(&str, &str)]) -> Result<Config, String> {
         let text = format!("machines: [{{name: m, host: 127.0.0.1, number: 1}}]\n{settings}");
         let env: Env =
-            env.iter().map(|(name, it)| ((*name).to_owned(), (*it).to_owned())).collect();
+            env.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
         Config::parse("cluster.yaml".to_owned(), text, &env).map_err(|error| error.to_string())
     }
 
@@ -251,7 +254,7 @@ mod tests {
         assert_eq!(parse("", &[variable]).unwrap().api.cors_origins, both);
         for wrong in ["*", "a.example", "https://a.example/", "https://a.example:443", "null"] {
             let error = parse(&format!("api: {{cors_origins: ['{wrong}']}}"), &[]).unwrap_err();
-            assert!(error.contains("is no origin"), "{error}");
+            assert!(error.contains("is not a valid origin"), "{error}");
         }
     }
 }

@@ -1,8 +1,10 @@
-//! Decides what a running node does with a changed file: which changes it uses at once, which ones
-//! need a restart, and which ones it refuses.
+//! Decides what a running node does with a changed file: which changes it applies at once, which
+//! ones need a restart, and which ones it refuses.
 //!
-//! `schema` says for each setting when a change takes effect. This module handles the nodes: all
-//! can be added, moved and removed. The proposers then change the members.
+//! A node never applies part of a refused file. `schema` declares for each setting when a change
+//! takes effect. This module also handles the list of nodes: any node can be added, moved or
+//! removed. That does not change who votes by itself. The proposers change the membership
+//! afterwards.
 
 #[cfg(test)]
 mod tests;
@@ -16,17 +18,17 @@ use super::rules;
 use super::schema::{Config, NodeConfig, When};
 use super::source::SourceText;
 
-/// The result of a changed file.
+/// The outcome of applying a changed file to a running node.
 #[derive(Debug, Clone)]
 pub struct Followed {
     /// The configuration to use from now on.
     pub config: Config,
-    /// The changes that take effect now, as text.
+    /// A description of each change that takes effect now.
     pub taken: Vec<String>,
-    /// The changes that need a restart, as text.
+    /// A description of each change that needs a restart.
     pub waiting: Vec<String>,
-    /// Set if all changes must wait for a restart. Some could take effect now, but together with
-    /// the old values of the others they would break these rules.
+    /// The rules that a mix of old and new values would break. If this is set, all changes wait for
+    /// a restart, even those that could otherwise take effect now.
     pub conflict: Option<ConfigErrors>,
 }
 
@@ -35,39 +37,44 @@ pub struct Followed {
 pub(super) struct Changes<'a> {
     /// The source of the new configuration.
     source: &'a SourceText,
+    /// Descriptions of the changes that take effect now.
     taken: Vec<String>,
+    /// Descriptions of the changes that need a restart.
     waiting: Vec<String>,
     refused: Vec<ConfigError>,
 }
 
 impl Changes<'_> {
-    /// Compares the old and new value of a setting. Returns the one to use now.
+    /// Records the change of one setting, if its value has changed, and returns the value to use
+    /// from now on.
     pub(super) fn setting<T: Clone + PartialEq + Serialize>(
         &mut self,
         path: &KeyPath,
         when: When,
-        (was, is): (&T, &T),
+        old: &T,
+        new: &T,
     ) -> T {
-        if was == is {
-            return was.clone();
+        if old == new {
+            return old.clone();
         }
-        let (old, new) = (shown(was), shown(is));
+        let old_text = shown(old);
+        let new_text = shown(new);
         match when {
             When::Now => {
-                self.taken.push(format!("{path}: {old} -> {new}"));
-                is.clone()
+                self.taken.push(format!("{path}: {old_text} -> {new_text}"));
+                new.clone()
             }
             When::NextStart => {
-                self.waiting.push(format!("{path}: {old} -> {new}"));
-                was.clone()
+                self.waiting.push(format!("{path}: {old_text} -> {new_text}"));
+                old.clone()
             }
             When::Never => {
                 let message = format!(
-                    "{old} cannot change to {new}, because it was fixed when the cluster was \
-                     formed; write {old} again"
+                    "{old_text} cannot change to {new_text}, because it was fixed when the cluster \
+                     was formed; write {old_text} again"
                 );
                 self.refuse(path, message);
-                was.clone()
+                old.clone()
             }
         }
     }
@@ -77,18 +84,18 @@ impl Changes<'_> {
     }
 }
 
-/// A value as it is written in the file.
+/// Formats a setting's value for a message, as the file would spell it.
 fn shown(value: &impl Serialize) -> String {
     let text = serde_json::to_string(value).unwrap_or_default();
     if text == "null" { "not set".to_owned() } else { text.trim_matches('"').to_owned() }
 }
 
 impl Config {
-    /// Compares this configuration with `new`, a later version of the same file. `me` is the
-    /// running node, and `its` describes the same node in the new file.
+    /// Applies `new`, a later version of the same file, to this running configuration. `me` is the
+    /// running node, and `new_me` is the same node as the new file describes it.
     ///
     /// # Errors
-    /// One error for each change that is refused. Then no change is used, not even a valid one.
+    /// One error for each refused change. In that case no change is applied, not even a valid one.
     pub fn follow(
         &self,
         new: &Self,
@@ -101,7 +108,7 @@ impl Config {
         let config = self.merged(new, me, its, &mut changes);
         let Changes { taken, mut waiting, refused, .. } = changes;
         ConfigErrors::none_of(refused)?;
-        // Each file follows the rules, but a mix of old and new values may not.
+        // Each file satisfies the rules on its own, but a mix of old and new values may not.
         let Err(conflict) = ConfigErrors::none_of(rules::check(&config)) else {
             return Ok(Followed { config, taken, waiting, conflict: None });
         };
@@ -110,8 +117,8 @@ impl Config {
         Ok(Followed { config: self.clone(), taken: Vec::new(), waiting, conflict })
     }
 
-    /// Merges the changes that take effect now into `self`. A setting that is missing here does not
-    /// compile.
+    /// Returns `self` with the changes that take effect now, and records all changes in `changes`.
+    /// The exhaustive pattern makes a forgotten field a compile error.
     fn merged(
         &self,
         new: &Self,
@@ -120,7 +127,7 @@ impl Config {
         changes: &mut Changes<'_>,
     ) -> Self {
         let Self {
-            // They were checked when `its` was found.
+            // These two were checked when `new` was parsed and `new_me` was identified.
             name: _,
             seeds: _,
             data_dir,
@@ -147,42 +154,43 @@ impl Config {
             callers,
             source: _,
         } = self;
-        let at = KeyPath::top;
+        let top = KeyPath::top;
         Self {
             name: new.name.clone(),
             seeds: new.seeds.clone(),
-            data_dir: changes.setting(&at("data_dir"), When::NextStart, (data_dir, &new.data_dir)),
+            data_dir: changes.setting(&top("data_dir"), When::NextStart, data_dir, &new.data_dir),
             listen_address: changes.setting(
-                &at("listen_address"),
+                &top("listen_address"),
                 When::NextStart,
-                (listen_address, &new.listen_address),
+                listen_address,
+                &new.listen_address,
             ),
-            cluster: cluster.follow(&new.cluster, &at("cluster"), changes),
+            cluster: cluster.follow(&new.cluster, &top("cluster"), changes),
             nodes: self.merged_nodes(new, me, its, changes),
             machines: self.merged_machines(new, me, changes),
-            election: election.follow(&new.election, &at("election"), changes),
-            proposer: proposer.follow(&new.proposer, &at("proposer"), changes),
-            acceptor: acceptor.follow(&new.acceptor, &at("acceptor"), changes),
-            learner: learner.follow(&new.learner, &at("learner"), changes),
-            keys: keys.follow(&new.keys, &at("keys"), changes),
-            client: client.follow(&new.client, &at("client"), changes),
-            journal: journal.follow(&new.journal, &at("journal"), changes),
-            gossip: gossip.follow(&new.gossip, &at("gossip"), changes),
-            limits: limits.follow(&new.limits, &at("limits"), changes),
-            api: api.follow(&new.api, &at("api"), changes),
-            tls: tls.follow(&new.tls, &at("tls"), changes),
-            log: log.follow(&new.log, &at("log"), changes),
-            events: events.follow(&new.events, &at("events"), changes),
-            backup: backup.follow(&new.backup, &at("backup"), changes),
-            txn: txn.follow(&new.txn, &at("txn"), changes),
-            etcd: etcd.follow(&new.etcd, &at("etcd"), changes),
-            callers: callers.follow(&new.callers, &at("callers"), changes),
+            election: election.follow(&new.election, &top("election"), changes),
+            proposer: proposer.follow(&new.proposer, &top("proposer"), changes),
+            acceptor: acceptor.follow(&new.acceptor, &top("acceptor"), changes),
+            learner: learner.follow(&new.learner, &top("learner"), changes),
+            keys: keys.follow(&new.keys, &top("keys"), changes),
+            client: client.follow(&new.client, &top("client"), changes),
+            journal: journal.follow(&new.journal, &top("journal"), changes),
+            gossip: gossip.follow(&new.gossip, &top("gossip"), changes),
+            limits: limits.follow(&new.limits, &top("limits"), changes),
+            api: api.follow(&new.api, &top("api"), changes),
+            tls: tls.follow(&new.tls, &top("tls"), changes),
+            log: log.follow(&new.log, &top("log"), changes),
+            events: events.follow(&new.events, &top("events"), changes),
+            backup: backup.follow(&new.backup, &top("backup"), changes),
+            txn: txn.follow(&new.txn, &top("txn"), changes),
+            etcd: etcd.follow(&new.etcd, &top("etcd"), changes),
+            callers: callers.follow(&new.callers, &top("callers"), changes),
             source: new.source.clone(),
         }
     }
 
-    /// Other machines are called at their new ports at once. That of `me` opens its own when it
-    /// restarts.
+    /// Returns the machines to use from now on. New ports of other machines apply at once. The
+    /// machine of `me` keeps its old ports and listen URLs until it restarts.
     fn merged_machines(
         &self,
         new: &Self,
@@ -190,45 +198,57 @@ impl Config {
         changes: &mut Changes<'_>,
     ) -> Vec<MachineConfig> {
         let mut machines = new.machines.clone();
-        if let Some(was) = self.sharing_machine(&me.name)
+        if let Some(old_machine) = self.sharing_machine(&me.name)
             && new.sharing_machine(&me.name).is_none()
         {
             let message = format!(
                 "the nodes of {} open ports of their own only when they start; change one machine \
                  at a time, and restart it",
-                was.name
+                old_machine.name
             );
             changes.refuse(&new.list_path(), message);
         }
-        let is_mine = |(_, it): &(_, &mut MachineConfig)| it.node_names().contains(&me.name);
-        let Some((position, is)) = machines.iter_mut().enumerate().find(is_mine) else {
+        let is_mine =
+            |(_, machine): &(_, &mut MachineConfig)| machine.node_names().contains(&me.name);
+        let Some((position, machine)) = machines.iter_mut().enumerate().find(is_mine) else {
             return machines;
         };
-        let was = self.machine_of(&me.name);
-        let open = was.and_then(MachineConfig::open_peer_port);
-        if open.is_none() && !is.has_node_ports() {
+        let old_machine = self.machine_of(&me.name);
+        let old_peer_port = old_machine.and_then(MachineConfig::open_peer_port);
+        if old_peer_port.is_none() && !machine.has_node_ports() {
             let message = format!(
                 "the other machines would call a port that is not open; keep `api_ports`, and \
                  restart {} with `peer_port` first",
-                is.name
+                machine.name
             );
             changes.refuse(&new.list_path().item(position), message);
         }
-        let mut at_start =
-            |key, ports| changes.setting(&KeyPath::top(&is.name).key(key), When::NextStart, ports);
-        let (peer_port, monitor_port) = (is.open_peer_port(), was.and_then(|it| it.monitor_port));
-        let peer_port = at_start("peer_port", (&open, &peer_port));
-        let monitor_port = at_start("monitor_port", (&monitor_port, &is.monitor_port));
-        (is.peer_port, is.monitor_port) = (peer_port, monitor_port);
-        let before =
-            was.map(|it| it.listen_lists().map(|(_, urls)| urls.clone())).unwrap_or_default();
-        for ((key, urls), before) in is.listen_lists().into_iter().zip(&before) {
-            changes.setting(&KeyPath::top(&is.name).key(key), When::NextStart, (before, urls));
+        let mut after_restart = |key, old_port, new_port| {
+            changes.setting(
+                &KeyPath::top(&machine.name).key(key),
+                When::NextStart,
+                old_port,
+                new_port,
+            )
+        };
+        let new_peer_port = machine.open_peer_port();
+        let old_monitor_port = old_machine.and_then(|it| it.monitor_port);
+        let peer_port = after_restart("peer_port", &old_peer_port, &new_peer_port);
+        let monitor_port = after_restart("monitor_port", &old_monitor_port, &machine.monitor_port);
+        machine.peer_port = peer_port;
+        machine.monitor_port = monitor_port;
+        let old_lists = old_machine
+            .map(|old| old.listen_lists().map(|(_, urls)| urls.clone()))
+            .unwrap_or_default();
+        for ((key, urls), old_urls) in machine.listen_lists().into_iter().zip(&old_lists) {
+            changes.setting(&KeyPath::top(&machine.name).key(key), When::NextStart, old_urls, urls);
         }
-        [is.listen_urls, is.peer_listen_urls, is.monitor_listen_urls] = before;
+        [machine.listen_urls, machine.peer_listen_urls, machine.monitor_listen_urls] = old_lists;
         machines
     }
 
+    /// Returns the nodes to use from now on. Refuses a new id or role for an existing node, and a
+    /// new name for `me`.
     fn merged_nodes(
         &self,
         new: &Self,
@@ -246,35 +266,36 @@ impl Config {
             );
             changes.refuse(&list, message);
         }
-        for was in self.nodes.iter().filter(|was| new.node(was.id).is_none()) {
-            changes.taken.push(format!("nodes: {} removed", describe(was)));
+        for old_node in self.nodes.iter().filter(|old_node| new.node(old_node.id).is_none()) {
+            changes.taken.push(format!("nodes: {} removed", describe(old_node)));
         }
         let nodes = (0..).zip(&new.nodes).map(|(position, node)| {
-            let at = new.node_path(position);
+            let path = new.node_path(position);
             if let Some(other) = self.named(&node.name).filter(|other| other.id != node.id) {
                 let message =
                     format!("{} cannot get another id; write {1}", describe(other), other.id);
-                changes.refuse(&at.key("id"), message);
+                changes.refuse(&path.key("id"), message);
             }
-            // A node that joined by gossip may be added to the file later. Compare it with its own
-            // address.
-            let was = if node.id == me.id { Some(me) } else { self.node(node.id) };
-            let Some(was) = was else {
+            // This node may have joined by gossip, and so be absent from the old file. Compare its
+            // new entry with the address that it actually uses.
+            let old_node = if node.id == me.id { Some(me) } else { self.node(node.id) };
+            let Some(old_node) = old_node else {
                 changes.taken.push(format!("nodes: {} added", describe(node)));
                 return node.clone();
             };
             if node.id == me.id && self.has_same_ports(new, me) {
-                // Its address has changed only because an older machine has left the host. Nothing
-                // listens at that port, and the others still reach the old one.
+                // This node's nominal port can only have changed because a lower-numbered machine
+                // has left the host. Keep the old port: nothing listens there, and the other nodes
+                // can still resolve it.
                 let node = NodeConfig { api_port: me.api_port, ..node.clone() };
-                return changes.node(&at, true, was, &node);
+                return changes.node(&path, true, old_node, &node);
             }
-            changes.node(&at, node.id == me.id, was, node)
+            changes.node(&path, node.id == me.id, old_node, node)
         });
         nodes.collect()
     }
 
-    /// Whether `me` is behind the same shared port for callers in both files.
+    /// Returns whether `me` is behind the same shared port for callers in both files.
     fn has_same_ports(&self, new: &Self, me: &NodeConfig) -> bool {
         let port = |config: &Self| config.sharing_machine(&me.name).map(MachineConfig::caller_port);
         port(self).is_some() && port(self) == port(new)
@@ -282,32 +303,39 @@ impl Config {
 }
 
 impl Changes<'_> {
-    /// Compares a node with its new description in the file. Other nodes use its new address at
-    /// once. The node itself (`is_me`) uses it when it restarts.
-    fn node(&mut self, at: &KeyPath, is_me: bool, was: &NodeConfig, is: &NodeConfig) -> NodeConfig {
-        let NodeConfig { name, id, role, host, api_port, monitor_port } = was;
-        if is.role != *role {
-            let message = format!("{} cannot change its role; write {role} again", describe(was));
-            self.refuse(&at.key("role"), message);
+    /// Records the changes to one node, and returns the entry to use from now on. Another node's
+    /// new address applies at once. This node's own new address (`is_me`) applies after a restart.
+    fn node(
+        &mut self,
+        path: &KeyPath,
+        is_me: bool,
+        old: &NodeConfig,
+        new: &NodeConfig,
+    ) -> NodeConfig {
+        let NodeConfig { name, id, role, host, api_port, monitor_port } = old;
+        if new.role != *role {
+            let message = format!("{} cannot change its role; write {role} again", describe(old));
+            self.refuse(&path.key("role"), message);
         }
         let when = if is_me { When::NextStart } else { When::Now };
-        let own = KeyPath::top(name);
+        let node_key = KeyPath::top(name);
         NodeConfig {
             id: *id,
             role: *role,
-            name: self.setting(&own.key("name"), When::Now, (name, &is.name)),
-            host: self.setting(&own.key("host"), when, (host, &is.host)),
-            api_port: self.setting(&own.key("api_port"), when, (api_port, &is.api_port)),
+            name: self.setting(&node_key.key("name"), When::Now, name, &new.name),
+            host: self.setting(&node_key.key("host"), when, host, &new.host),
+            api_port: self.setting(&node_key.key("api_port"), when, api_port, &new.api_port),
             monitor_port: self.setting(
-                &own.key("monitor_port"),
+                &node_key.key("monitor_port"),
                 when,
-                (monitor_port, &is.monitor_port),
+                monitor_port,
+                &new.monitor_port,
             ),
         }
     }
 }
 
-/// A node as error messages show it.
+/// Formats a node for a message, such as `acceptor1 (acceptor, id 4)`.
 pub(super) fn describe(node: &NodeConfig) -> String {
     format!("{} ({}, id {})", node.name, node.role, node.id)
 }

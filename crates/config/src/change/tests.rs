@@ -5,7 +5,7 @@ use crate::environment::Env;
 use crate::schema::SECTIONS;
 use crate::tests::with_new_settings;
 
-/// From line 3 on, each line has one node.
+/// A valid file. From line 3 on, each line has one node.
 const FILE: &str = "\
 cluster: {name: paxos}
 nodes:
@@ -22,15 +22,16 @@ fn parse(text: &str) -> Config {
     Config::parse("c.yaml".to_owned(), text.to_owned(), &Env::new()).unwrap()
 }
 
-/// What the node `name` does when its file changes from `FILE` and `more` to `changed`.
+/// Returns what the node `name` does when its file changes from `FILE` plus `more` to `changed`.
 fn follow_from(more: &str, changed: &str, name: &str) -> Result<Followed, String> {
-    let (running, new) = (parse(&format!("{FILE}{more}")), parse(changed));
+    let running = parse(&format!("{FILE}{more}"));
+    let new = parse(changed);
     let me = running.named(name).unwrap();
     let its = new.identify(Some(name), &Env::new()).map_err(|errors| errors.to_string())?;
     running.follow(&new, me, &its).map_err(|errors| errors.to_string())
 }
 
-/// The same for the proposer.
+/// Returns what the proposer does when its file changes from `FILE` to `changed`.
 fn follow(changed: &str) -> Result<Followed, String> {
     follow_from("", changed, "p1")
 }
@@ -185,7 +186,7 @@ fn a_mix_of_old_and_new_settings_must_follow_the_rules() {
     assert_eq!(followed.config, parse(FILE));
 }
 
-/// The next test compares the marks of the shipped file with the code.
+/// Compares the manual with the shipped file. The next test compares that file with the code.
 #[test]
 fn the_manual_lists_every_setting_and_when_it_takes_effect() {
     use testkit::documents::{assert_same, codes, read, rows};
@@ -220,7 +221,8 @@ fn the_manual_lists_every_setting_and_when_it_takes_effect() {
 #[test]
 fn the_shipped_file_marks_the_settings_that_do_not_change_now() {
     let shipped = with_new_settings(include_str!("../../../../config/cluster.yaml"));
-    // The ten nodes cannot have the last section. The next test covers it.
+    // The shipped file lists nodes, but the `callers` section needs machines. The next test covers
+    // that section.
     let (shipped, callers) = shipped.split_once("\ncallers:\n").unwrap();
     assert!(callers.lines().all(|line| line.contains("# (restart) ")), "{callers}");
     let running = parse(shipped);
@@ -228,12 +230,12 @@ fn the_shipped_file_marks_the_settings_that_do_not_change_now() {
     for (section, settings) in SECTIONS.iter().filter(|(section, _)| *section != "callers") {
         for (key, _) in *settings {
             let setting = format!("{section}.{key}");
-            let was = shipped
+            let old_line = shipped
                 .lines()
                 .skip_while(|line| *line != format!("{section}:"))
                 .find(|line| line.starts_with(&format!("  {key}: ")))
                 .unwrap();
-            let value = was.split('#').next().unwrap().trim().split(": ").nth(1).unwrap();
+            let value = old_line.split('#').next().unwrap().trim().split(": ").nth(1).unwrap();
             let new = match value {
                 "paxos" => "other".to_owned(),
                 "false" => "true".to_owned(),
@@ -247,15 +249,15 @@ fn the_shipped_file_marks_the_settings_that_do_not_change_now() {
                 "4194304" if *key == "answer_bytes" => "5000000".to_owned(),
                 number => (number.parse::<u64>().unwrap() - 1).to_string(),
             };
-            let changed = shipped.replacen(was, &format!("  {key}: {new}"), 1);
+            let changed = shipped.replacen(old_line, &format!("  {key}: {new}"), 1);
             let new = parse(&changed);
             let followed = running.follow(&new, me, me);
-            if was.contains("# (fixed) ") {
+            if old_line.contains("# (fixed) ") {
                 assert!(followed.is_err(), "{setting}");
                 continue;
             }
             let followed = followed.unwrap();
-            let is_waiting = was.contains("# (restart) ");
+            let is_waiting = old_line.contains("# (restart) ");
             assert_eq!(followed.waiting.len(), usize::from(is_waiting), "{setting}");
             assert_eq!(followed.taken.len(), usize::from(!is_waiting), "{setting}");
         }
@@ -266,7 +268,8 @@ fn the_shipped_file_marks_the_settings_that_do_not_change_now() {
 fn the_rules_of_the_callers_port_wait_for_a_restart() {
     let file = "machines: [{name: m, host: h, number: 1}]\napi: {node_key_file: k}\n";
     let rules = "separate: true, certificate_file: a, key_file: b, ca_file: c, common_names: true";
-    let (running, new) = (parse(file), parse(&format!("{file}callers: {{{rules}}}")));
+    let running = parse(file);
+    let new = parse(&format!("{file}callers: {{{rules}}}"));
     let me = running.named("client1").unwrap();
     let followed = running.follow(&new, me, me).unwrap();
     assert_eq!((followed.waiting.len(), followed.taken.len()), (5, 0));

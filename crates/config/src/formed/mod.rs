@@ -1,5 +1,5 @@
-//! Compares the file with the settings that were fixed when the cluster was formed. A node uses
-//! those, and reports each difference, so that somebody can correct the file.
+//! Compares the file with the settings that were fixed when the cluster was formed. A node uses the
+//! stored settings, and reports each difference so that an operator can correct the file.
 
 #[cfg(test)]
 mod tests;
@@ -12,7 +12,8 @@ use super::locate::KeyPath;
 use super::schema::Config;
 
 impl Config {
-    /// The limits of the learners' memory, for a cluster that is formed with this file.
+    /// Returns how long learners remember sessions and idempotency keys in a cluster that is formed
+    /// with this file.
     #[must_use]
     pub fn log_limits(&self) -> LogLimits {
         LogLimits {
@@ -22,21 +23,22 @@ impl Config {
         }
     }
 
-    /// Compares everything that was fixed when the cluster was formed: the acceptors, the learners
-    /// whose copies count, and how long learners remember commands.
+    /// Checks that the file agrees with `epoch` about the acceptors, the member learners, and how
+    /// long learners remember commands.
     ///
     /// # Errors
-    /// One error for each difference, with what to write. The different values in the file have no
+    /// One error for each difference, with what to write. The differing values in the file have no
     /// effect.
     pub fn agrees_with(&self, epoch: &Epoch) -> Result<(), ConfigErrors> {
-        // A file may lag behind a table of machines.
+        // If the epoch has a table of machines, the file's list is allowed to lag behind it.
         let nodes = self.unlike_nodes(epoch).filter(|_| epoch.machines.is_none());
         ConfigErrors::none_of(nodes.chain(self.unlike_limits(epoch)).collect())
     }
 
+    /// Returns an error for each node whose membership or role in the file contradicts `epoch`.
     fn unlike_nodes(&self, epoch: &Epoch) -> impl Iterator<Item = ConfigError> {
         let list = self.list_path();
-        let mut unlike = Vec::new();
+        let mut errors = Vec::new();
         for (position, node) in (0..).zip(&self.nodes) {
             let formed = if epoch.acceptors.contains_key(&AcceptorId(node.id)) {
                 Some(Role::Acceptor)
@@ -60,28 +62,32 @@ impl Config {
             };
             let mut error = self.source.error(&self.node_path(position), message);
             error.key = describe(node);
-            unlike.push(error);
+            errors.push(error);
         }
         // A missing learner is not an error, because the other nodes may know it from gossip.
-        for acceptor in epoch.acceptors.keys().filter(|it| self.node(it.node()).is_none()) {
+        for acceptor in
+            epoch.acceptors.keys().filter(|acceptor| self.node(acceptor.node()).is_none())
+        {
             let name =
                 self.usual_name(acceptor.node()).map(|name| format!("the machine of {name}"));
             let name = name.unwrap_or_else(|| format!("the acceptor with id {acceptor}"));
             let message = format!("a voting member is missing; list {name} again");
-            unlike.push(self.source.error(&list, message));
+            errors.push(self.source.error(&list, message));
         }
-        unlike.into_iter()
+        errors.into_iter()
     }
 
+    /// Returns an error for each fixed limit whose value in the file differs from that in `epoch`.
     fn unlike_limits(&self, epoch: &Epoch) -> impl Iterator<Item = ConfigError> {
-        let (here, formed) = (self.log_limits(), epoch.limits);
+        let here = self.log_limits();
+        let formed = epoch.limits;
         let limits = [
             ("idempotency_window", here.idempotency_window, formed.idempotency_window),
             ("session_window", here.session_window, formed.session_window),
             ("sessions_max", here.sessions_max, formed.sessions_max),
         ];
-        let unlike = limits.into_iter().filter(|(_, here, formed)| here != formed);
-        unlike.map(|(key, here, formed)| {
+        let differing = limits.into_iter().filter(|(_, here, formed)| here != formed);
+        differing.map(|(key, here, formed)| {
             let message = format!(
                 "{here} has no effect, because the cluster was formed with {formed}; write {formed}"
             );

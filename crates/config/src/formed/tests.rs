@@ -26,9 +26,9 @@ fn the_file_that_formed_the_cluster_agrees() {
 #[test]
 fn every_difference_is_reported_with_its_location_and_what_to_write() {
     let limits = LogLimits { session_window: 9, ..config().log_limits() };
-    let unlike = config().agrees_with(&epoch(&[4, 6, 7], &[1], limits)).unwrap_err();
+    let errors = config().agrees_with(&epoch(&[4, 6, 7], &[1], limits)).unwrap_err();
     assert_eq!(
-        unlike.to_string(),
+        errors.to_string(),
         "c.yaml:2:1: nodes: a voting member is missing; list the acceptor with id 6 \
          again\nc.yaml:3:5: p1 (proposer, id 1): in this cluster, this id has the role learner; \
          write `role: learner`, or use another id\nc.yaml:5:5: a5 (acceptor, id 5): does not vote; \
